@@ -581,6 +581,16 @@ def test_held_commands_are_carried_with_tls(world, certs):
     assert replica.cmd("STRLEN", "carried") == 300_000
 
 
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_trusted_certificate_that_is_no_ca_signs_no_others(world, certs, tmp_path, kind):
+    bundle = tmp_path / "bundle.crt"
+    bundle.write_bytes(b"".join(one.certificate.public_bytes(serialization.Encoding.PEM) for one in (certs.ca, certs.client)))
+    node = tls_server(world, certs, kind, f"tls-ca-cert-file {bundle}")
+    for shown, answer in ((certs.client, "PONG\n"), (make(tmp_path, "forged", certs.client), "")):
+        at = ["-p", str(node.tls_port), "--tls", "--cacert", certs.ca.cert, "--cert", shown.cert, "--key", shown.key]
+        assert tool(tool_words("redis", "cli") + at + ["ping"]).stdout == answer
+
+
 def test_a_master_that_cannot_be_believed(world, certs):
     master = tls_server(world, certs)
     replica = tls_server(world, certs, PRODUCT, "tls-replication yes", f"replicaof 127.0.0.1 {master.tls_port}",

@@ -1,4 +1,4 @@
-//! The few fields of a certificate that rustls does not tell: how long it is valid, and its public key and
+//! The few fields of a certificate that rustls does not tell: how long it is valid, whether it may sign others, and its public key and
 //! signature also where it is of version 1.
 //!
 //! Source: RFC 5280, section 4.1; X.690 for the encoding.
@@ -31,6 +31,11 @@ fn next<'a>(bytes: &mut &'a [u8]) -> Option<Item<'a>> {
     Some(Item { tag, content, whole: &all[..used] })
 }
 
+/// One after the other.
+fn items(mut bytes: &[u8]) -> impl Iterator<Item = Item<'_>> {
+    std::iter::from_fn(move || next(&mut bytes))
+}
+
 /// The next item, if it is what has to stand there.
 fn take<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<Item<'a>> {
     next(bytes).filter(|item| item.tag == tag)
@@ -41,11 +46,21 @@ fn take_bits<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     take(bytes, BIT_STRING)?.content.strip_prefix(&[0])
 }
 
+const BOOLEAN: u8 = 0x01;
 const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
+const OCTET_STRING: u8 = 0x04;
+const OBJECT_ID: u8 = 0x06;
 const UTC_TIME: u8 = 0x17;
 const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
+const EXTENSIONS: u8 = 0xa3;
+
+/// The extensions 2.5.29.15 and 2.5.29.19.
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 15];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
+/// In the first byte of a key usage.
+const KEY_CERT_SIGN: u8 = 0x04;
 
 /// What a certificate says. Algorithms and names are without the head of their SEQUENCE, as rustls has them.
 pub(crate) struct Fields<'a> {
@@ -61,6 +76,36 @@ pub(crate) struct Fields<'a> {
     pub(crate) signed: &'a [u8],
     pub(crate) algorithm: &'a [u8],
     pub(crate) signature: &'a [u8],
+    subject: &'a [u8],
+    /// What stands behind the public key.
+    rest: &'a [u8],
+}
+
+impl<'a> Fields<'a> {
+    /// Whether it may sign others, if it is trusted. Source: RFC 5280, 4.2.1.3 and 4.2.1.9; like OpenSSL, a root of version 1 and
+    /// one that says so by its key usage alone.
+    pub(crate) fn may_sign(&self) -> bool {
+        if self.is_version_1 {
+            return self.issuer == self.subject;
+        }
+        let by_usage = self
+            .extension(KEY_USAGE)
+            .map(|usage| usage.get(1).is_some_and(|bits| bits & KEY_CERT_SIGN != 0));
+        let is_ca = self.extension(BASIC_CONSTRAINTS).map(|mut constraints| {
+            take(&mut constraints, BOOLEAN).is_some_and(|is_ca| is_ca.content != [0])
+        });
+        by_usage != Some(false) && is_ca.or(by_usage) == Some(true)
+    }
+
+    /// The content of the one item that an extension holds.
+    fn extension(&self, id: &[u8]) -> Option<&'a [u8]> {
+        let mut all = items(self.rest).find(|item| item.tag == EXTENSIONS)?.content;
+        items(take(&mut all, SEQUENCE)?.content).find_map(|Item { mut content, .. }| {
+            take(&mut content, OBJECT_ID).filter(|found| found.content == id)?;
+            let mut value = items(content).find(|item| item.tag == OCTET_STRING)?.content;
+            Some(next(&mut value)?.content)
+        })
+    }
 }
 
 /// Reads a certificate.
@@ -84,7 +129,7 @@ pub(crate) fn fields(certificate: &[u8]) -> Option<Fields<'_>> {
     let mut validity = take(&mut body, SEQUENCE)?.content;
     let not_before = seconds(&next(&mut validity)?)?;
     let not_after = seconds(&next(&mut validity)?)?;
-    let _subject = take(&mut body, SEQUENCE)?;
+    let subject = take(&mut body, SEQUENCE)?.content;
     let public_key = take(&mut body, SEQUENCE)?;
     // Extensions may restrict what a certificate is good for, and nobody reads them in version 1.
     if is_version_1 && !body.is_empty() {
@@ -100,6 +145,8 @@ pub(crate) fn fields(certificate: &[u8]) -> Option<Fields<'_>> {
         signed,
         algorithm,
         signature,
+        subject,
+        rest: body,
     })
 }
 
@@ -170,7 +217,7 @@ mod tests {
                 let mut changed = whole.to_vec();
                 changed[length] ^= 0xff;
                 let _ = fields(&changed)
-                    .map(|found| algorithm_and_key(found.public_key.content).is_some());
+                    .map(|found| (found.may_sign(), algorithm_and_key(found.public_key.content)));
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::version1;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, Der, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
@@ -38,7 +38,13 @@ impl Trusted {
         let mut roots = RootCertStore::empty();
         for certificate in &own {
             // One that cannot be read is as good as absent, if there are others.
-            let _ = roots.add(certificate.clone());
+            if roots.add(certificate.clone()).is_ok()
+                && !der::fields(certificate).is_some_and(|fields| fields.may_sign())
+                && let Some(root) = roots.roots.last_mut()
+            {
+                // webpki lets every root sign. This one keeps its name, by which clients choose what they show, and loses its key.
+                root.subject_public_key_info = Der::from_slice(&[]);
+            }
         }
         if file.is_some() && roots.is_empty() {
             return Err("no certificate that can be used was found".into());
