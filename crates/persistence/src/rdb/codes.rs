@@ -1,13 +1,13 @@
 //! The numbers of the RDB format.
 //!
-//! Source: redis 7.0 to 7.4 `rdb.h`, valkey 9.0 `rdb.h`; the project's fact sheet on RDB.
+//! Source: redis 7.0 to 7.4 `rdb.h`, valkey 9.0 `rdb.h`; the project's fact sheet on RDB; what redis-server 8.6 and 8.8 write.
 
 /// The version that is written unless a caller asks for another: what Redis 7.0 loads.
 pub const VERSION_DEFAULT: u32 = 10;
 /// The highest version that is written: the first that knows hashes whose fields have times.
 pub const VERSION_WRITE_MAX: u32 = 12;
 /// The highest version that is read.
-pub const VERSION_READ_MAX: u32 = 12;
+pub const VERSION_READ_MAX: u32 = 14;
 /// From this version on a checksum follows the end.
 pub(crate) const VERSION_CHECKSUM: u32 = 5;
 /// From this version on sets may be listpacks.
@@ -69,6 +69,8 @@ pub(crate) const TYPE_HASH_METADATA_PRE_GA: u8 = 22;
 pub(crate) const TYPE_HASH_LISTPACK_EX_PRE_GA: u8 = 23;
 pub(crate) const TYPE_HASH_METADATA: u8 = 24;
 pub(crate) const TYPE_HASH_LISTPACK_EX: u8 = 25;
+pub(crate) const TYPE_STREAM_4: u8 = 26;
+pub(crate) const TYPE_STREAM_5: u8 = 27;
 /// Hashes whose fields have times, as Valkey 9 writes them. In its files they have the number 22, which
 /// is another form elsewhere ([`type_in`]); this one no file has.
 pub(crate) const TYPE_HASH_VALKEY: u8 = 128;
@@ -117,6 +119,8 @@ pub fn type_name(code: u8) -> Option<&'static str> {
         TYPE_STREAM_2 => "stream-v2",
         TYPE_SET_LISTPACK => "set-listpack",
         TYPE_STREAM_3 => "stream-v3",
+        TYPE_STREAM_4 => "stream-v4",
+        TYPE_STREAM_5 => "stream-v5",
         TYPE_HASH_METADATA_PRE_GA => "hash-hashtable-md-pre-release",
         TYPE_HASH_LISTPACK_EX_PRE_GA => "hash-listpack-md-pre-release",
         TYPE_HASH_METADATA => "hash-hashtable-md",

@@ -147,7 +147,7 @@ impl<R: Read> Decoder<'_, R> {
             TYPE_ZSET | TYPE_ZSET_2 => self.zset_plain(),
             TYPE_ZSET_ZIPLIST => self.zset_ziplist(),
             TYPE_ZSET_LISTPACK => self.zset_listpack(),
-            TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 => {
+            TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 | TYPE_STREAM_4 | TYPE_STREAM_5 => {
                 let stream = StreamReader { src: self.src, code: self.code }.stream()?;
                 Ok(Some(Value::Stream(stream)))
             }

@@ -1,4 +1,4 @@
-//! The RDB format: versions 1 to 12 are read, and that of Valkey 9; 10 to 12 are written.
+//! The RDB format: versions 1 to 14 are read, and that of Valkey 9; 10 to 12 are written.
 //!
 //! Source: the project's fact sheet on RDB, verified against redis-server 7.0.15.
 

@@ -212,7 +212,7 @@ impl<R: Read> Parser<R> {
                 OP_IDLE => idle = Some(self.src.length()?),
                 OP_FREQ => freq = Some(self.src.byte()?),
                 OP_MODULE_AUX => self.skip_module_aux()?,
-                0..=TYPE_HASH_LISTPACK_EX => {
+                0..=TYPE_STREAM_5 => {
                     self.key.clear();
                     self.src.string_into(&mut self.key)?;
                     let code = type_in(self.version, code);

@@ -2,7 +2,8 @@
 //! entries and consumers.
 //!
 //! Three forms: type 15 (Redis 5), type 19 with the counters of Redis 7.0, and type 21 with the
-//! time of a consumer's last activity, which needs version 11.
+//! time of a consumer's last activity, which needs version 11. Two more are read only: type 26 (Redis 8.6)
+//! with the producers of XADD IDMP, and type 27 (8.8) with the entries that XNACK has given back.
 //!
 //! Source: redis 7.2 `rdb.c:rdbSaveObject`, `rdbLoadObject`; the project's fact sheet on RDB.
 
@@ -11,7 +12,9 @@ use std::io::Read;
 
 use structures::{Listpack, Pending, Stream, StreamGroup, StreamId, StreamMeta, UNKNOWN_READ};
 
-use super::codes::{TYPE_STREAM, TYPE_STREAM_2, TYPE_STREAM_3, VERSION_STREAM_3};
+use super::codes::{
+    TYPE_STREAM, TYPE_STREAM_2, TYPE_STREAM_3, TYPE_STREAM_4, TYPE_STREAM_5, VERSION_STREAM_3,
+};
 use super::decode::corrupt;
 use super::encode::{EncodeOptions, Sink, push_length, push_string};
 use super::error::RdbError;
@@ -87,7 +90,7 @@ fn put_group<S: Sink>(
     Ok(())
 }
 
-/// Reads streams of one of the three forms.
+/// Reads streams of any form.
 pub(super) struct StreamReader<'a, R> {
     pub(super) src: &'a mut Source<R>,
     pub(super) code: u8,
@@ -139,7 +142,23 @@ impl<R: Read> StreamReader<'_, R> {
                 return self.wrong("groups with different names", "one name twice");
             }
         }
+        if self.code >= TYPE_STREAM_4 {
+            self.skip_producers()?;
+        }
         Ok(stream)
+    }
+
+    /// Which messages each producer has sent lately. Only XADD IDMP asks that, which is refused here.
+    fn skip_producers(&mut self) -> Result<(), RdbError> {
+        let (_seconds, _most) = (self.src.length()?, self.src.length()?);
+        for _ in 0..self.src.length()? {
+            let _producer = self.text()?;
+            for _ in 0..self.src.length()? {
+                let (_message, _entry) = (self.text()?, self.id()?);
+            }
+        }
+        let (_added, _duplicates) = (self.src.length()?, self.src.length()?);
+        Ok(())
     }
 
     fn node(&mut self, stream: &mut Stream) -> Result<(), RdbError> {
@@ -170,6 +189,10 @@ impl<R: Read> StreamReader<'_, R> {
         for _ in 0..self.src.length()? {
             self.consumer(&mut group, &mut ownerless)?;
         }
+        if self.code >= TYPE_STREAM_5 {
+            // Here every pending entry has an owner: those that were given back get one without a name.
+            self.owned_by(b"", &mut group, &mut ownerless)?;
+        }
         if !ownerless.is_empty() {
             return self.wrong("a consumer for every pending entry", "one without");
         }
@@ -183,12 +206,28 @@ impl<R: Read> StreamReader<'_, R> {
     ) -> Result<(), RdbError> {
         let name = self.text()?;
         let seen_time = self.time()?;
-        let active_time = if self.code == TYPE_STREAM_3 { self.time()? } else { seen_time };
+        let active_time = if self.code >= TYPE_STREAM_3 { self.time()? } else { seen_time };
         let Some(consumer) = group.add_consumer(&name, seen_time) else {
             return self.wrong("consumers with different names", "one name twice");
         };
         group.consumer_mut(consumer).active_time = active_time;
-        for _ in 0..self.src.length()? {
+        self.owned_by(&name, group, ownerless)
+    }
+
+    /// A list of pending entries, which go to this consumer.
+    fn owned_by(
+        &mut self,
+        name: &[u8],
+        group: &mut StreamGroup,
+        ownerless: &mut BTreeMap<StreamId, (i64, u64)>,
+    ) -> Result<(), RdbError> {
+        let count = self.src.length()?;
+        if count == 0 {
+            return Ok(());
+        }
+        let consumer = group.consumer_no(name).or_else(|| group.add_consumer(name, 0));
+        let consumer = consumer.expect("a name that nobody has can be added");
+        for _ in 0..count {
             let id = self.raw_id()?;
             let Some((delivered_at, deliveries)) = ownerless.remove(&id) else {
                 return self.wrong("an entry that is pending in the group", "another ID");
