@@ -34,9 +34,14 @@ PRODUCT = "redis" if AGAINST == "redis" else "redoubt"
 ROOT = Path(__file__).resolve().parents[2]
 RUNS = Path(os.environ.get("E2E_RUNS", ROOT / "target" / "e2e-runs"))
 
+# Where servers like `redis-7.4` are installed (crates/xtask/src/newer.rs).
+NEWER = os.environ.get("E2E_NEWER")
+
 
 def program(kind, role):
-    """The words that start a program: kind redis or redoubt, role server, sentinel, cli or benchmark."""
+    """The words that start a program: kind redis, redoubt or a newer server, role server, sentinel, cli or benchmark."""
+    if "-" in kind:
+        return [f"{NEWER}/{kind}/bin/{kind.partition('-')[0]}-{role}"]
     name = {"server": "redis-server", "sentinel": "redis-sentinel"}.get(role, f"redis-{role}")
     if kind == "redis":
         path = shutil.which(name)

@@ -35,12 +35,16 @@ def trees(docs, prefix=""):
     return found
 
 
+def as_of_7_0(tree):
+    return [{**argument, "arguments": as_of_7_0(argument["arguments"])} for argument in tree if argument.get("since", "") < "7.2"]
+
+
 def test_arguments_are_those_of_a_real_server(world):
     ours, real = (trees(world.server(kind).raw().command("COMMAND", "DOCS")) for kind in (PRODUCT, "redis"))
     both = ours.keys() & real.keys()
     assert len(both) > 300
     for name in sorted(both):
-        assert ours[name] == real[name], name
+        assert as_of_7_0(ours[name]) == real[name], name
     # A newer one has its arguments, too.
     assert [argument["name"] for argument in ours["client|setinfo"]] == ["attr"]
 

@@ -209,7 +209,10 @@ impl<'a> ScanOptions<'a> {
             {
                 options.of_type = Some(value);
                 at += 2;
-            } else if kind == ScanKind::Hash && args.is(at, "novalues") {
+            } else if args.is(at, "novalues") {
+                if kind != ScanKind::Hash {
+                    return Err(CommandError::new("ERR NOVALUES option can only be used in HSCAN"));
+                }
                 options.no_values = true;
                 at += 1;
             } else {
@@ -256,7 +259,7 @@ pub fn help(ctx: &mut Ctx<'_, '_>, name: &str, lines: &[&str]) {
         ctx.reply.simple(line);
     }
     ctx.reply.simple("HELP");
-    ctx.reply.simple("    Prints this help.");
+    ctx.reply.simple("    Print this help.");
 }
 
 #[cfg(test)]

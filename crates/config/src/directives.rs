@@ -398,10 +398,10 @@ directives! {
         oom_score_adj: OomScoreAdj = "oom-score-adj", CHOICE, "no", Runtime, 0, "Whether to set the kernel's out-of-memory score.";
         oom_score_adj_values: [i32; 3] = "oom-score-adj-values", Kind::Words("three numbers from -2000 to 2000: master, replica, background child"), "0 200 800", Runtime, 0, "Out-of-memory scores; there are no children.";
         disable_thp: bool = "disable-thp", BOOL, "yes", AtStart, 0, "Turn transparent huge pages off for this process.";
-        server_cpulist: Text = "server_cpulist", UNSET, "", AtStart, 0, "CPUs of the threads that serve clients and replicate, as in `0,2-3,8-15:2`; without `threads` there is one for each.";
-        bio_cpulist: Text = "bio_cpulist", UNSET, "", AtStart, 0, "CPUs of the threads that write the append-only file and free memory.";
-        aof_rewrite_cpulist: Text = "aof_rewrite_cpulist", UNSET, "", AtStart, 0, "CPUs of a rewrite of the append-only file.";
-        bgsave_cpulist: Text = "bgsave_cpulist", UNSET, "", AtStart, 0, "CPUs of other snapshots.";
+        server_cpulist: Text = "server_cpulist" | "server-cpulist", UNSET, "", AtStart, 0, "CPUs of the threads that serve clients and replicate, as in `0,2-3,8-15:2`; without `threads` there is one for each.";
+        bio_cpulist: Text = "bio_cpulist" | "bio-cpulist", UNSET, "", AtStart, 0, "CPUs of the threads that write the append-only file and free memory.";
+        aof_rewrite_cpulist: Text = "aof_rewrite_cpulist" | "aof-rewrite-cpulist", UNSET, "", AtStart, 0, "CPUs of a rewrite of the append-only file.";
+        bgsave_cpulist: Text = "bgsave_cpulist" | "bgsave-cpulist", UNSET, "", AtStart, 0, "CPUs of other snapshots.";
         ignore_warnings: Text = "ignore-warnings", TEXT, "", Runtime, 0, "Warnings at start to leave out; the only one that Redis has, `ARM64-COW-BUG`, concerns `fork` and is never given here.";
         locale_collate: Text = "locale-collate", TEXT, "", Runtime, NO_EFFECT, "Locale of SORT ALPHA (since 7.2).";
         hz: u32 = "hz", Kind::Capped(1, 500), "10", Runtime, NO_EFFECT, "Runs of the periodic work per second: here always 40.";

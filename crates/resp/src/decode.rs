@@ -123,6 +123,11 @@ impl<'a> Args<'a> {
         head_len(self.len()) + words.sum::<usize>()
     }
 
+    /// The first `count` arguments, if there are so many.
+    pub fn head(&self, count: usize) -> Option<Args<'a>> {
+        Some(Args { ranges: self.ranges.get(..count)?, ..*self })
+    }
+
     /// A copy that owns its bytes.
     pub fn to_owned_args(&self) -> OwnedArgs {
         let total = self.iter().map(<[u8]>::len).sum();

@@ -313,8 +313,9 @@ impl Stream {
     /// Source: redis 7.0 `t_stream.c:xinfoCommand`.
     pub fn lag(&self, group: &StreamGroup) -> Option<i64> {
         let added = self.0.entries_added;
-        if added == 0 {
-            return Some(0);
+        // What was trimmed before the group came to it is no lag (redis-server 7.2.11).
+        if self.0.len == 0 || group.last_id.max(self.0.max_deleted_id) < self.0.first_id {
+            return Some(self.0.len as i64);
         }
         if group.entries_read != UNKNOWN_READ && !self.has_tombstones_from(group.last_id) {
             return Some((added as i64).wrapping_sub(group.entries_read));

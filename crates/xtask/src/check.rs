@@ -8,11 +8,14 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 
 use crate::run::{self, Counts, cargo};
-use crate::{diff, docker, e2e, paths, tidy};
+use crate::{diff, docker, e2e, newer, paths, tidy};
 
 /// Seeds of the differential test within `cargo xtask test`, and the commands of each.
 const DIFF_SEEDS: std::ops::RangeInclusive<u64> = 1..=5;
 const DIFF_COMMANDS: u64 = 100_000;
+/// The same beside newer servers, with one seed. Of Redis 8 we have the commands of hashes only.
+const NEWER_YARDSTICKS: &[(&str, Option<&str>)] =
+    &[("redis-7.2", None), ("redis-7.4", None), ("redis-8.8", Some(" $h "))];
 /// How long the simulator runs: over the sentinels' world, the cluster's, and that of data nodes.
 const SIM_SECONDS: &str = "30";
 const CLUSTER_SIM_SECONDS: &str = "15";
@@ -91,7 +94,16 @@ pub fn test() -> Result<()> {
     tally.remarks = remarks;
     for seed in DIFF_SEEDS {
         tally.part(&format!("differential test, seed {seed}"), || {
-            diff::run(&diff::Options::seeded(seed, DIFF_COMMANDS)).map(drop)
+            diff::run(&diff::Options::seeded("redis-server", seed, DIFF_COMMANDS, None)).map(drop)
+        });
+    }
+    if let Some(why) = newer::missing() {
+        tally.remarks.push(format!("SKIPPED: {why}"));
+        return tally.finish();
+    }
+    for (yardstick, only) in NEWER_YARDSTICKS {
+        tally.part(&format!("differential test, {yardstick}"), || {
+            diff::run(&diff::Options::seeded(yardstick, 1, DIFF_COMMANDS, *only)).map(drop)
         });
     }
     tally.finish()

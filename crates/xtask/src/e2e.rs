@@ -18,8 +18,8 @@ use anyhow::{Context, Result, bail};
 mod libs;
 mod suite;
 
-use crate::paths;
 use crate::run::{self, Counts};
+use crate::{newer, paths};
 
 /// More failures than these are no matter of a busy machine: they stand as they are.
 const AT_MOST_AGAIN: usize = 10;
@@ -67,6 +67,9 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
     product_environment(&mut command, &options.against)?;
     libs::environment(&mut command, &python)?;
     command.env("E2E_REDIS_SUITE", suite::sources()?);
+    if newer::missing().is_none() {
+        command.env("E2E_NEWER", newer::install()?);
+    }
     match options.filter.as_deref() {
         Some("libs-full") => {
             command.args(["-k", "test_lib_"]).env("E2E_LIBS_FULL", "1");

@@ -9,6 +9,7 @@ mod diff;
 mod docker;
 mod e2e;
 mod fuzz;
+mod newer;
 mod paths;
 mod run;
 mod server;

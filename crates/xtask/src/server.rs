@@ -32,6 +32,11 @@ impl Program {
         Ok(Program { name: stem.unwrap_or_else(|| first.clone()), words })
     }
 
+    /// The program in this file.
+    pub fn at(name: &str, path: &Path) -> Program {
+        Program { name: name.into(), words: vec![path.to_string_lossy().into_owned()] }
+    }
+
     /// Debian's redis-server.
     pub fn redis() -> Result<Program> {
         Program::parse("redis-server")

@@ -42,6 +42,7 @@ const WHOAMI: Command<NodeFn> = Command::new(
 
 const SETUSER: Command<NodeFn> = Command::new(
     spec("acl|setuser", -3, ADMIN)
+        .tips(super::TO_ALL_NODES)
         .doc("O(N). Where N is the number of rules provided.", "Makes a user, or changes one."),
     setuser,
 );
@@ -73,7 +74,7 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 const DELUSER: Command<NodeFn> = Command::new(
-    spec("acl|deluser", -3, ADMIN).doc(
+    spec("acl|deluser", -3, ADMIN).tips(super::TO_ALL_NODES).doc(
         "O(1) amortized time considering the typical user.",
         "Removes users, and ends their connections.",
     ),
@@ -340,7 +341,7 @@ const LOAD: Command<NodeFn> = Command::new(
 );
 
 const SAVE: Command<NodeFn> = Command::new(
-    spec("acl|save", 2, ADMIN).doc(
+    spec("acl|save", 2, ADMIN).tips(super::TO_ALL_NODES).doc(
         "O(N). Where N is the number of configured users.",
         "Writes all users into the ACL file.",
     ),

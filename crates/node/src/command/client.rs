@@ -74,7 +74,9 @@ const ID: Command<NodeFn> = Command::new(
 // ---- names -------------------------------------------------------------------------------------
 
 const SETNAME: Command<NodeFn> = Command::new(
-    spec("client|setname", 3, PLAIN, "2.6.9").doc("O(1)", "Names the connection."),
+    spec("client|setname", 3, PLAIN, "2.6.9")
+        .tips(super::TO_ALL_NODES)
+        .doc("O(1)", "Names the connection."),
     |cx, args| {
         let name = valid_name(args.at(2))?;
         lock(&cx.session.info.names).name = name;
@@ -99,7 +101,7 @@ const GETNAME: Command<NodeFn> = Command::new(
 const SETINFO: Command<NodeFn> = Command::new(
     spec("client|setinfo", 4, PLAIN, "7.2.0")
         .doc("O(1)", "Names the library that the client uses.")
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        .tips(super::TO_ALL_NODES),
     setinfo,
 );
 

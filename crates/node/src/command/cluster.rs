@@ -301,7 +301,7 @@ const SETSLOT: Command<NodeFn> = Command::new(
 );
 
 const SHARDS: Command<NodeFn> = Command::new(
-    sub("cluster|shards", 2, Flags::STALE, "7.0.0")
+    sub("cluster|shards", 2, Flags::STALE.union(Flags::LOADING), "7.0.0")
         .doc(
             "O(N) where N is the total number of cluster nodes",
             "Tells which nodes hold which hash slots.",
@@ -329,7 +329,7 @@ const SLOT_STATS: Command<NodeFn> = Command::new(
 );
 
 const SLOTS: Command<NodeFn> = Command::new(
-    sub("cluster|slots", 2, Flags::STALE, "3.0.0")
+    sub("cluster|slots", 2, Flags::STALE.union(Flags::LOADING), "3.0.0")
         .doc(
             "O(N) where N is the total number of Cluster nodes",
             "Tells which nodes hold which hash slots.",

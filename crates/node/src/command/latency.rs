@@ -81,7 +81,7 @@ const RESET: Command<NodeFn> = Command::new(
     spec("latency|reset", -2)
         .flags(ADMIN)
         .doc("O(1)", "Forgets the spikes of all events, or of some.")
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
     |cx, args| {
         let mut monitor = lock(&cx.node.latency);
         let before = monitor.events.len();

@@ -23,6 +23,9 @@ pub mod transactions;
 use crate::NodeFn;
 use commands::Command;
 
+/// Tips of a command that clients of a cluster are to send to every node.
+const TO_ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
+
 /// The tables of all groups.
 pub const TABLES: &[&[&Command<NodeFn>]] = &[
     connection::TABLE,

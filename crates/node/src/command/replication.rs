@@ -296,9 +296,9 @@ fn waitaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if !(0..=1).contains(&local) {
         return Err(CommandError::new("ERR value is out of range, value must between 0 and 1"));
     }
-    let replicas = stdx::parse_i64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
-    let replicas = usize::try_from(replicas)
-        .map_err(|_| CommandError::new("ERR value is out of range, must be positive"))?;
+    let replicas = stdx::parse_i64(args.at(2))
+        .and_then(|replicas| usize::try_from(replicas).ok())
+        .ok_or(CommandError::new("ERR value is out of range, must be positive"))?;
     let until = timeout_ms(args.at(3), cx.worker.now.unix())?;
     if cx.node.is_replica() {
         return Err(CommandError::new(

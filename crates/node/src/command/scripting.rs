@@ -127,7 +127,7 @@ const FLUSH: Command<NodeFn> = Command::new(
         .flags(Flags::NOSCRIPT)
         .since("2.6.0")
         .doc("O(N) with N being the number of scripts in cache", "Empties the cache of scripts.")
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        .tips(super::TO_ALL_NODES),
     |cx, args| {
         let fits =
             args.len() == 2 || (args.len() == 3 && (args.is(2, "async") || args.is(2, "sync")));
@@ -157,7 +157,7 @@ pub(super) fn help(reply: &mut resp::Reply, command: &str, lines: &[&str]) {
     reply.simple(&format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
     lines.iter().for_each(|line| reply.simple(line));
     reply.simple("HELP");
-    reply.simple("    Prints this help.");
+    reply.simple("    Print this help.");
 }
 
 const HELP_LINES: &[&str] = &[
@@ -198,7 +198,7 @@ const LOAD: Command<NodeFn> = Command::new(
             "O(N) with N being the length in bytes of the script body.",
             "Puts a script into the cache.",
         )
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        .tips(super::TO_ALL_NODES),
     load,
 );
 

@@ -203,7 +203,7 @@ const CONFIG_SET: Command<NodeFn> = Command::new(
             "O(N) when N is the number of configuration parameters provided",
             "Changes directives.",
         )
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        .tips(super::TO_ALL_NODES),
     config_set,
 );
 
@@ -273,6 +273,7 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 const CONFIG_REWRITE: Command<NodeFn> = Command::new(
     CommandSpec::new("config|rewrite", 2, Group::Server)
+        .tips(super::TO_ALL_NODES)
         .flags(CONFIG_FLAGS)
         .since("2.8.0")
         .doc("O(1)", "Writes the configuration into its file."),
@@ -288,6 +289,7 @@ const CONFIG_REWRITE: Command<NodeFn> = Command::new(
 
 const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
     CommandSpec::new("config|resetstat", 2, Group::Server)
+        .tips(super::TO_ALL_NODES)
         .flags(CONFIG_FLAGS.union(Flags::WALKS))
         .since("2.0.0")
         .doc("O(1)", "Sets the counters of INFO to zero."),

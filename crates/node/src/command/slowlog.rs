@@ -80,7 +80,7 @@ const RESET: Command<NodeFn> = Command::new(
         .flags(ADMIN)
         .since("2.2.12")
         .doc("O(N) where N is the number of entries in the slowlog", "Forgets the slow commands.")
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+        .tips(super::TO_ALL_NODES),
     |cx, _| {
         lock(&cx.node.slowlog).entries.clear();
         cx.reply.ok();

@@ -298,7 +298,7 @@ fn refuse_sort(args: &Args<'_>) -> Option<CommandError> {
             }
             at += 1;
         } else if args.is(at, "get") && at + 1 < args.len() {
-            if leads_elsewhere(args.at(at + 1)) {
+            if args.at(at + 1) != b"#" && leads_elsewhere(args.at(at + 1)) {
                 return Some(CommandError::new(
                     "ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
                 ));

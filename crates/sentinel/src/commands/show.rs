@@ -344,7 +344,7 @@ const HELP: [&str; 49] = [
     "SIMULATE-FAILURE [CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]",
     "    Simulate a Sentinel crash.",
     "HELP",
-    "    Prints this help.",
+    "    Print this help.",
 ];
 
 pub(super) fn help(reply: &mut Reply) {

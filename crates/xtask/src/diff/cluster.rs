@@ -29,7 +29,7 @@ impl Nodes {
             Server::start(program, &[&more[..], &[("cluster-port", &bus)]].concat())
         };
         let servers = [start(&programs[0])?, start(&programs[1])?];
-        let grammar = super::read_grammar("tests/diff-cluster.txt", None)?;
+        let grammar = super::read_grammar(&programs[0], "tests/diff-cluster.txt", None)?;
         let mut clients = [servers[0].client()?, servers[1].client()?];
         for client in &mut clients {
             client.expect_ok(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;

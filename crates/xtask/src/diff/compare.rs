@@ -74,6 +74,9 @@ impl Compare {
                 (Value::Int(a), Value::Int(b)) => {
                     *a >= 0 && *b >= 0 && a.saturating_sub(*b).abs() <= *tolerance
                 }
+                (Value::Array(a), Value::Array(b)) => {
+                    a.len() == b.len() && a.iter().zip(b).all(|(a, b)| self.equal(a, b))
+                }
                 _ => false,
             },
             Compare::Kind => same_kind(a, b),

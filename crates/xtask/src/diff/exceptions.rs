@@ -1,4 +1,4 @@
-//! Differences from redis-server 7.0.15 that are on purpose: rows of `tests/exceptions.tsv`, each with its source.
+//! Differences from redis-server that are on purpose: rows of `tests/exceptions.tsv`, each with its source.
 
 use anyhow::{Result, bail};
 
@@ -19,6 +19,8 @@ enum Rule {
     Doubles,
     /// The same replies, but messages before one of them here follow it there.
     MessagesFollow,
+    /// The same replies but for the values of these fields of maps.
+    ApartFrom(Vec<Value>),
 }
 
 /// All rows, with counts of their use.
@@ -45,6 +47,9 @@ impl Exceptions {
                 "patterns" => Rule::Patterns(a.to_owned(), b.to_owned()),
                 "doubles" => Rule::Doubles,
                 "messages-follow" => Rule::MessagesFollow,
+                "apart-from" => {
+                    Rule::ApartFrom(a.split(' ').map(|name| Value::Bulk(name.into())).collect())
+                }
                 other => bail!("exceptions, line {}: unknown rule {other:?}", at + 1),
             };
             rows.push(Exception { command: command.to_lowercase(), rule, line: at + 1, used: 0 });
@@ -72,6 +77,7 @@ impl Exceptions {
                 }
                 Rule::Doubles => same_doubles(a, b),
                 Rule::MessagesFollow => messages_follow(a, b),
+                Rule::ApartFrom(names) => without(names, a) == without(names, b),
             };
             if fits {
                 row.used += 1;
@@ -88,6 +94,20 @@ impl Exceptions {
             .filter(|row| row.used > 0)
             .map(|row| format!("line {} ({}): {} times", row.line, row.command, row.used))
             .collect()
+    }
+}
+
+/// A reply without these fields, at any depth.
+fn without(names: &[Value], value: &Value) -> Value {
+    match value {
+        Value::Array(items) => {
+            Value::Array(items.iter().map(|item| without(names, item)).collect())
+        }
+        Value::Map(pairs) => {
+            let kept = pairs.iter().filter(|(name, _)| !names.contains(name));
+            Value::Map(kept.map(|(name, item)| (name.clone(), without(names, item))).collect())
+        }
+        other => other.clone(),
     }
 }
 

@@ -8,6 +8,7 @@
 mod choices;
 mod cluster;
 mod compare;
+mod data;
 mod exceptions;
 mod grammar;
 mod procedures;
@@ -15,20 +16,22 @@ mod scripts;
 mod session;
 mod shrink;
 mod tokens;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
 
-use self::compare::{Compare, sorted};
+use self::compare::Compare;
 use self::exceptions::Exceptions;
 use self::grammar::Grammar;
 use self::session::{Session, Step, show};
 use self::tokens::Gen;
-use crate::paths;
+use self::versions::Version;
 use crate::server::{Program, Server};
-use crate::wire::{Value, escape, render};
+use crate::wire::{Value, escape};
+use crate::{newer, paths};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -39,7 +42,7 @@ pub struct Options {
     /// How many commands.
     #[arg(long, default_value_t = 500_000)]
     commands: u64,
-    /// The yardstick: a command line that takes redis-server's arguments.
+    /// The yardstick: redis-7.2, redis-7.4 or redis-8.8, which come from conda-forge, or a command line that takes redis-server's arguments.
     #[arg(long, default_value = "redis-server")]
     a: String,
     /// The server under test; the default is the release build of redoubt, or $REDOUBT_BIN.
@@ -54,10 +57,10 @@ pub struct Options {
 }
 
 impl Options {
-    /// A run of this seed against the product.
-    pub fn seeded(seed: u64, commands: u64) -> Options {
-        let a = "redis-server".into();
-        Options { seed: Some(seed), commands, a, b: None, mismatches: 10, only: None }
+    /// A run of this seed: the product beside this yardstick.
+    pub fn seeded(yardstick: &str, seed: u64, commands: u64, only: Option<&str>) -> Options {
+        let (a, only) = (yardstick.into(), only.map(str::to_owned));
+        Options { seed: Some(seed), commands, a, b: None, mismatches: 10, only }
     }
 }
 
@@ -128,7 +131,7 @@ pub fn run(options: &Options) -> Result<u64> {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
     let seed = options.seed.unwrap_or(clock.as_millis() as u64 % 1_000_000_000);
     let programs = [
-        Program::parse(&options.a)?,
+        newer::program(&options.a)?,
         match &options.b {
             Some(line) => Program::parse(line)?,
             None => Program::redoubt()?,
@@ -138,7 +141,8 @@ pub fn run(options: &Options) -> Result<u64> {
     for program in &programs {
         println!("  {}: {}", program.name, program.version()?);
     }
-    let exceptions = read_exceptions()?;
+    let exceptions = Exceptions::parse(&read_for(&programs[0], "tests/exceptions.tsv")?)?;
+    let grammar = read_grammar(&programs[0], "tests/diff-grammar.txt", options.only.as_deref())?;
     // Redis looks for expired timeouts of blocked clients once a tick.
     let directives = [("enable-debug-command", "yes"), ("hz", "500")];
     let mut servers =
@@ -149,7 +153,7 @@ pub fn run(options: &Options) -> Result<u64> {
     }
     let mut run = Run {
         session: Session::new(programs, servers, exceptions)?,
-        grammar: read_grammar("tests/diff-grammar.txt", options.only.as_deref())?,
+        grammar,
         random: Gen::new(seed, clock.as_secs() as i64),
         only: options.only.clone(),
         reported: 0,
@@ -161,22 +165,19 @@ pub fn run(options: &Options) -> Result<u64> {
     run.finish(seed, started.elapsed(), options)
 }
 
-fn read_grammar(file: &str, only: Option<&str>) -> Result<Grammar> {
-    let path = paths::root().join(file);
-    let text = std::fs::read_to_string(&path).with_context(|| format!("{}", path.display()))?;
-    let text: String = text
+/// What counts of a file beside this yardstick.
+fn read_for(yardstick: &Program, file: &str) -> Result<String> {
+    let text = std::fs::read_to_string(paths::root().join(file)).context(file.to_owned())?;
+    Version::of(yardstick)?.select(&text).context(file.to_owned())
+}
+
+fn read_grammar(yardstick: &Program, file: &str, only: Option<&str>) -> Result<Grammar> {
+    let text: String = read_for(yardstick, file)?
         .lines()
         .filter(|line| only.is_none_or(|word| line.to_lowercase().contains(&word.to_lowercase())))
         .map(|line| format!("{line}\n"))
         .collect();
-    Grammar::parse(&text).with_context(|| format!("{}", path.display()))
-}
-
-fn read_exceptions() -> Result<Exceptions> {
-    let path = paths::root().join("tests/exceptions.tsv");
-    Exceptions::parse(
-        &std::fs::read_to_string(&path).with_context(|| format!("{}", path.display()))?,
-    )
+    Grammar::parse(&text).context(file.to_owned())
 }
 
 struct Run {
@@ -203,7 +204,7 @@ impl Run {
                 _ => self.scene()?,
             }
             if self.session.sent >= next_digest {
-                self.whole_digest()?;
+                self.session.compare_data()?;
                 next_digest = self.session.sent + DIGEST_EVERY;
             }
             if self.session.tainted {
@@ -214,7 +215,7 @@ impl Run {
                 self.session.reset()?;
             }
         }
-        self.whole_digest()?;
+        self.session.compare_data()?;
         self.report(options)
     }
 
@@ -234,6 +235,13 @@ impl Run {
             if matches!(compare, Compare::Scan | Compare::ScanPairs) {
                 compare = Compare::Kind;
             }
+        }
+        // From 7.2 on Redis takes an index at the ends of the range of numbers for that of an element.
+        let index = args.get(2).and_then(|index| stdx::parse_i64(index));
+        let overflows =
+            args[0] == b"LSET" && index.is_some_and(|index| index.unsigned_abs() >= 1 << 62);
+        if overflows || sets_a_short_time(&args) {
+            return self.step();
         }
         vary_case(&mut args, &mut self.random);
         if args[0].eq_ignore_ascii_case(b"select")
@@ -308,12 +316,22 @@ impl Run {
             Step::exact(&["AUTH", "restricted", "wrong"]),
             Step::exact(&["AUTH", "restricted", "secret"]),
         ];
-        // WAIT has other categories since 7.2. What shuts the mouth of a connection, or changes more than the data, has scenes of its own.
+        // WAIT and WAITAOF have other categories since 7.4. What shuts the mouth of a connection, or changes more than the data, has scenes of its own.
         let apart = |step: &Step| {
             let name = step.args[0].to_ascii_lowercase();
-            ["client", "hello", "select", "swapdb", "subscribe", "psubscribe", "debug", "wait"]
-                .iter()
-                .any(|word| word.as_bytes() == name)
+            [
+                "client",
+                "hello",
+                "select",
+                "swapdb",
+                "subscribe",
+                "psubscribe",
+                "debug",
+                "wait",
+                "waitaof",
+            ]
+            .iter()
+            .any(|word| word.as_bytes() == name)
         };
         steps.extend((0..30).map(|_| self.step()).filter(|step| !apart(step)));
         self.session.db = db;
@@ -416,64 +434,6 @@ impl Run {
         unreachable!("the weights add up to the total")
     }
 
-    /// DEBUG DIGEST over everything; if it differs, the keys that do.
-    fn whole_digest(&mut self) -> Result<()> {
-        if self.session.tainted {
-            return Ok(());
-        }
-        let (a, b) = self.session.both(&["DEBUG", "DIGEST"])?;
-        if a == b {
-            return Ok(());
-        }
-        let here = self.session.db.clone();
-        let before = self.session.mismatches.len();
-        for db in 0..16 {
-            self.session.both(&["SELECT", &db.to_string()])?;
-            self.session.db = db.to_string().into_bytes();
-            let (keys_a, keys_b) = self.session.both(&["KEYS", "*"])?;
-            self.session.expect(&["KEYS", "*"], Compare::Sorted, &keys_a, &keys_b);
-            let mut keys = sorted(&keys_a);
-            keys.extend(sorted(&keys_b));
-            let keys: BTreeSet<Vec<u8>> =
-                keys.iter().filter_map(|key| key.bytes().map(<[u8]>::to_vec)).collect();
-            for key in keys {
-                self.one_digest(&key)?;
-                self.session.check(&[b"TTL", &key[..]], Compare::Within(2))?;
-            }
-        }
-        if self.session.mismatches.len() == before {
-            self.session.expect(&["DEBUG", "DIGEST"], Compare::Exact, &a, &b);
-        }
-        self.session.both(&[&b"SELECT"[..], &here])?;
-        self.session.db = here;
-        Ok(())
-    }
-
-    /// DEBUG DIGEST-VALUE of a key; if it differs, both values.
-    fn one_digest(&mut self, key: &[u8]) -> Result<()> {
-        let words = [&b"DEBUG"[..], b"DIGEST-VALUE", key];
-        let (a, b) = self.session.both(&words)?;
-        if a != b {
-            let kind = self.session.both(&[b"TYPE", key])?.0;
-            let read: Vec<&[u8]> = match kind.bytes() {
-                Some(b"string") => vec![b"GET", key],
-                Some(b"list") => vec![b"LRANGE", key, b"0", b"-1"],
-                Some(b"zset") => vec![b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"],
-                Some(b"stream") => vec![b"XRANGE", key, b"-", b"+"],
-                _ => vec![b"DUMP", key],
-            };
-            let (a, b) = self.session.both(&read)?;
-            let detail = format!(
-                "{}\n    a: {}\n    b: {}",
-                render(&kind, 100),
-                render(&a, 4000),
-                render(&b, 4000)
-            );
-            self.session.complain(&words, detail);
-        }
-        Ok(())
-    }
-
     /// Prints the differences since the last report, each with a history as short as it gets.
     fn report(&mut self, options: &Options) -> Result<()> {
         while self.reported < self.session.mismatches.len() {
@@ -572,6 +532,23 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Whether a key or field would expire while the test runs: the clock would decide which server still has it. Expiry itself
+/// has a scene.
+fn sets_a_short_time(args: &[Vec<u8>]) -> bool {
+    const LONG_MS: i64 = 1_000_000;
+    args.iter().enumerate().any(|(at, word)| {
+        let (distance, unit_ms) = match &word[..] {
+            b"EXPIRE" | b"HEXPIRE" | b"SETEX" => (2, 1000),
+            b"PEXPIRE" | b"HPEXPIRE" | b"PSETEX" => (2, 1),
+            b"EX" => (1, 1000),
+            b"PX" => (1, 1),
+            _ => return false,
+        };
+        let time = args.get(at + distance).and_then(|time| stdx::parse_i64(time));
+        time.is_some_and(|time| (1..LONG_MS / unit_ms).contains(&time))
+    })
 }
 
 /// Spoils a command: a word lost, added, replaced or doubled.

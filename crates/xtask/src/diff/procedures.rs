@@ -59,7 +59,7 @@ fn dump_restore(session: &mut Session, random: &mut Gen) -> Result<()> {
     };
     let options: &[&[u8]] = match random.rng.below(6) {
         0..3 => &[b"0", b"", b"REPLACE"],
-        3 => &[b"100000", b"", b"REPLACE"],
+        3 => &[b"10000000", b"", b"REPLACE"],
         4 => &[b"3000000000000", b"", b"REPLACE", b"ABSTTL"],
         _ => &[b"0", b""],
     };
@@ -76,7 +76,7 @@ fn dump_restore(session: &mut Session, random: &mut Gen) -> Result<()> {
     if !session.expect(&command(dump_a), Compare::Exact, &to_a, &to_b) {
         return Ok(());
     }
-    session.check(&[&b"DEBUG"[..], b"DIGEST-VALUE", &copy[..]], Compare::Exact)?;
+    session.compare_value(&copy)?;
     session.check(&[&b"OBJECT"[..], b"ENCODING", &copy[..]], Compare::Exact)?;
     session.check(&[b"PTTL", &copy[..]], Compare::Within(2000))?;
     Ok(())
@@ -539,7 +539,7 @@ fn raw_bytes(session: &mut Session, random: &mut Gen) -> Result<()> {
 /// Saves and loads: everything must be as before.
 fn reload(session: &mut Session, _: &mut Gen) -> Result<()> {
     session.check(&["DEBUG", "RELOAD"], Compare::Exact)?;
-    session.check(&["DEBUG", "DIGEST"], Compare::Exact)?;
+    session.compare_data()?;
     session.check(&["DBSIZE"], Compare::Exact)?;
     Ok(())
 }

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use super::cluster::Nodes;
 use super::compare::{Compare, sorted};
 use super::exceptions::Exceptions;
+use super::versions::Version;
 use crate::server::{Program, Server};
 use crate::wire::{Client, Value, escape, render};
 
@@ -80,6 +81,8 @@ pub struct Session {
     pub servers: [Server; 2],
     /// What they are.
     pub programs: [Program; 2],
+    /// The version of the first.
+    pub yardstick: Version,
     /// The same programs as nodes of a cluster, once they were needed.
     pub nodes: Option<Nodes>,
     /// The main connection to each.
@@ -124,6 +127,7 @@ impl Session {
             containers: commands.iter().filter_map(container).collect(),
             commands,
             servers,
+            yardstick: Version::of(&programs[0])?,
             programs,
             nodes: None,
             clients,

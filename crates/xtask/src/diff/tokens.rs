@@ -48,6 +48,7 @@ const TOKENS: &[(&str, Token)] = &[
     ("big", Gen::big),
     ("e", Gen::element),
     ("f", Gen::element),
+    ("tf", |draw| draw.numbered("f", 6)),
     ("m", Gen::element),
     ("int", Gen::int),
     ("flt", Gen::float),
@@ -98,7 +99,7 @@ const TOKENS: &[(&str, Token)] = &[
     ("dollar", |_| b"$".to_vec()),
     ("xstart", Gen::stream_bound),
     ("xend", Gen::stream_bound),
-    ("g", |draw| draw.one_of(&["g1", "g2", "g3", "nogroup"])),
+    ("grp", |draw| draw.one_of(&["g1", "g1", "g1", "g2", "g2", "g3"])),
     ("cons", |draw| draw.one_of(&["alice", "bob", "carol"])),
     // Names.
     ("ch", |draw| draw.one_of(&["news", "news.a", "x", "__sentinel__:hello", "c\u{0}h"])),

@@ -56,7 +56,7 @@ pub const SCAN: Command<DataFn> = Command::new(
     CommandSpec::new("scan", -2, Group::Generic)
         .flags(READ.union(Flags::WALKS))
         .since("2.8.0")
-        .tips(&["nondeterministic_output", "request_policy:special"])
+        .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
         .doc(
             "O(1) for a call, O(n) for all n keys",
             "Walks over the keys of a database, a part in each call.",
@@ -110,7 +110,7 @@ fn of_type(entry: &Entry, options: &ScanOptions<'_>) -> bool {
 pub const RANDOMKEY: Command<DataFn> = Command::new(
     CommandSpec::new("randomkey", 1, Group::Generic)
         .flags(READ.union(Flags::WALKS))
-        .tips(&["request_policy:all_shards", "nondeterministic_output"])
+        .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"])
         .doc("O(1)", "Returns a random key of the database."),
     randomkey,
 );

@@ -3,7 +3,7 @@
 //! On the log they become HDEL, HSET, HPEXPIREAT and HPERSIST, which every version that knows times
 //! of fields takes.
 //!
-//! Source: redis 8.0 `t_hash.c:hgetdelCommand`, `hgetexCommand`, `hsetexCommand`.
+//! Source: what redis-server 8.8 answers.
 
 use super::expire::{
     check_hash, delete_command, expire_command, field_time, fields_at, set_times, times_changed,
@@ -29,8 +29,11 @@ pub const HGETDEL: Command<DataFn> = Command::new(
 fn hgetdel(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let key = args.at(1);
     check_hash(ctx, key)?;
-    let fields = fields_at(args, 2)?;
-    // One after the other: a field that is named twice is not there the second time.
+    take_fields(ctx, key, fields_at(args, 2)?)
+}
+
+/// Answers the values and removes the fields, one after the other: one that is named twice is not there the second time.
+fn take_fields(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: Args<'_>) -> CommandResult {
     ctx.keys.expire_fields(key, fields.iter());
     ctx.reply.array(fields.len());
     let mut removed: Vec<&[u8]> = Vec::new();
@@ -82,15 +85,11 @@ pub const HGETEX: Command<DataFn> = Command::new(
 fn hgetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let key = args.at(1);
     check_hash(ctx, key)?;
-    let (mut time, mut persist, mut from) = (None, false, 2);
-    if let Some(form) = time_form(args.at(2)) {
-        time = Some(field_time(ctx, args.at(3), form, "hgetex")?);
-        from = 4;
-    } else if args.is(2, "persist") {
-        persist = true;
-        from = 3;
+    let Options { time, keep_or_persist: persist, listed: fields, .. } =
+        Options::parse(ctx, args, &GET)?;
+    if time.is_some_and(|time| already_expired(ctx, time)) {
+        return take_fields(ctx, key, fields);
     }
-    let fields = fields_at(args, from)?;
     ctx.keys.expire_fields(key, fields.iter());
     let now = ctx.keys.fields_now();
     ctx.reply.array(fields.len());
@@ -99,9 +98,8 @@ fn hgetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         bulk_elem_or_null(ctx.reply, hash.and_then(|hash| hash.get_at(field, now)));
     }
     if let Some(time) = time {
-        let past = already_expired(ctx, time);
-        let changed = set_times(ctx, key, fields, time, past)?;
-        return Ok(times_changed(ctx, key, time, past, &changed));
+        let changed = set_times(ctx, key, fields, time)?;
+        return Ok(times_changed(ctx, key, time, false, &changed));
     }
     if persist { take_times_away(ctx, key, fields) } else { Ok(Effect::None) }
 }
@@ -142,76 +140,89 @@ pub const HSETEX: Command<DataFn> = Command::new(
     hsetex,
 );
 
-/// What HSETEX is asked for.
-struct SetOptions<'a> {
+/// In what the arguments of HGETEX and HSETEX differ.
+struct Syntax {
+    name: &'static str,
+    /// The word that may stand in the place of a time.
+    no_time: &'static str,
+    /// A value follows each field, and there are FNX and FXX.
+    sets: bool,
+}
+
+const GET: Syntax = Syntax { name: "hgetex", no_time: "persist", sets: false };
+const SET: Syntax = Syntax { name: "hsetex", no_time: "keepttl", sets: true };
+
+/// What HGETEX or HSETEX is asked for.
+struct Options<'a> {
     /// Only if none (true) or all (false) of the fields are there.
     only_new: Option<bool>,
     time: Option<i64>,
-    keep: bool,
-    /// Fields and values in turn.
-    pairs: Args<'a>,
+    keep_or_persist: bool,
+    /// Fields; for HSETEX fields and values in turn.
+    listed: Args<'a>,
 }
 
-impl<'a> SetOptions<'a> {
-    fn parse(ctx: &Ctx<'_, '_>, args: &Args<'a>) -> Result<SetOptions<'a>, CommandError> {
-        const ONE_CONDITION: CommandError =
-            CommandError::new("ERR Only one of FXX or FNX arguments can be specified");
-        const ONE_TIME: CommandError = CommandError::new(
-            "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
-        );
-        let (mut only_new, mut time, mut keep) = (None, None, false);
+impl<'a> Options<'a> {
+    /// Options and FIELDS may come in any order.
+    fn parse(
+        ctx: &Ctx<'_, '_>,
+        args: &Args<'a>,
+        syntax: &Syntax,
+    ) -> Result<Options<'a>, CommandError> {
+        let (mut only_new, mut time, mut keep_or_persist, mut listed) = (None, None, false, None);
         let mut index = 2;
-        while index < args.len() {
-            let arg = args.at(index);
+        while let Some(arg) = args.get(index) {
+            let form = time_form(arg);
             if args.is(index, "fields") {
-                let pairs = Self::pairs(args, index + 1)?;
-                return Ok(SetOptions { only_new, time, keep, pairs });
-            } else if args.is(index, "fnx") || args.is(index, "fxx") {
-                if only_new.is_some() {
-                    return Err(ONE_CONDITION);
+                if listed.is_some() {
+                    return Err(CommandError::new("ERR FIELDS keyword specified multiple times"));
                 }
-                only_new = Some(args.is(index, "fnx"));
-            } else if args.is(index, "keepttl") {
-                if keep || time.is_some() {
-                    return Err(ONE_TIME);
+                index += 1 + listed.insert(Self::list(args, index + 1, syntax)?).len();
+            } else if syntax.sets && (args.is(index, "fnx") || args.is(index, "fxx")) {
+                if only_new.replace(args.is(index, "fnx")).is_some() {
+                    return Err(CommandError::new(
+                        "ERR Only one of FXX or FNX arguments can be specified",
+                    ));
                 }
-                keep = true;
-            } else if let Some(form) = time_form(arg) {
-                if keep || time.is_some() {
-                    return Err(ONE_TIME);
-                }
+            } else if form.is_none() && !args.is(index, syntax.no_time) {
+                return Err(CommandError::quoting(&[b"ERR unknown argument: ", arg]));
+            } else if keep_or_persist || time.is_some() {
+                return Err(CommandError::quoting(&[
+                    b"ERR Only one of EX, PX, EXAT, PXAT or ",
+                    syntax.no_time.to_uppercase().as_bytes(),
+                    b" arguments can be specified",
+                ]));
+            } else if let Some(form) = form {
                 index += 1;
                 let text = args.get(index).ok_or(CommandError::new("ERR missing expire time"))?;
-                time = Some(field_time(ctx, text, form, "hsetex")?);
+                time = Some(field_time(ctx, text, form, syntax.name)?);
             } else {
-                return Err(CommandError::quoting(&[b"ERR unknown argument: ", arg]));
+                keep_or_persist = true;
             }
             index += 1;
         }
-        Err(CommandError::arity("hsetex"))
+        let listed = listed.ok_or_else(|| CommandError::arity(syntax.name))?;
+        Ok(Options { only_new, time, keep_or_persist, listed })
     }
 
-    /// The pairs behind FIELDS: as many as the number at `from` says, and nothing else.
-    fn pairs(args: &Args<'a>, from: usize) -> Result<Args<'a>, CommandError> {
-        let arity = || CommandError::arity("hsetex");
-        let count = args.get(from).ok_or_else(arity)?;
+    /// What stands behind FIELDS: as much as the number at `from` says.
+    fn list(args: &Args<'a>, from: usize, syntax: &Syntax) -> Result<Args<'a>, CommandError> {
+        let count = args.get(from).ok_or_else(|| CommandError::arity(syntax.name))?;
         let error = CommandError::new("ERR invalid number of fields");
-        let count = int_between_or(count, 1, i64::from(i32::MAX), error)?;
-        let pairs = args.tail(from + 1);
-        if pairs.len() as i64 != count * 2 {
-            return Err(arity());
-        }
-        Ok(pairs)
+        let count = int_between_or(count, 1, i64::from(i32::MAX), error)? as usize;
+        let words = if syntax.sets { count * 2 } else { count };
+        args.tail(from + 1).head(words).ok_or(CommandError::new("ERR wrong number of arguments"))
     }
 
+    /// The fields that HSETEX sets.
     fn fields(&self) -> impl Iterator<Item = &'a [u8]> {
-        self.pairs.iter().step_by(2)
+        self.listed.iter().step_by(2)
     }
 }
 
 fn hsetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let key = args.at(1);
-    let options = SetOptions::parse(ctx, args)?;
+    let options = Options::parse(ctx, args, &SET)?;
     check_hash(ctx, key)?;
     ctx.keys.expire_fields(key, options.fields());
     let now = ctx.keys.fields_now();
@@ -223,13 +234,13 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             return Ok(Effect::None);
         }
     }
-    let count = options.pairs.len() / 2;
+    let count = options.listed.len() / 2;
     let limits = &ctx.env.limits;
     let hash = ctx.keys.hash_or_new(key)?;
     hash.reserve(count, limits);
     for at in 0..count {
-        let (field, value) = (options.pairs.at(at * 2), options.pairs.at(at * 2 + 1));
-        if options.keep && !hash.is_due(field, now) {
+        let (field, value) = (options.listed.at(at * 2), options.listed.at(at * 2 + 1));
+        if options.keep_or_persist && !hash.is_due(field, now) {
             hash.set_keep_time(field, value, limits);
         } else {
             hash.set(field, value, limits);
@@ -243,9 +254,9 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// The times that HSETEX gives to fields that it has just set, and its effect.
-fn set_ex_times(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &SetOptions<'_>) -> CommandResult {
+fn set_ex_times(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &Options<'_>) -> CommandResult {
     let mut set = OwnedArgs::from_parts(&[b"HSET", key]);
-    options.pairs.iter().for_each(|arg| set.push(arg));
+    options.listed.iter().for_each(|arg| set.push(arg));
     let fields: Vec<&[u8]> = options.fields().collect();
     let Some(time) = options.time else {
         let mut commands = vec![set];

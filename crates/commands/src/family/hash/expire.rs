@@ -324,14 +324,12 @@ fn hpersist(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     Ok(Effect::Verbatim)
 }
 
-/// Gives those of `fields` that are there this time, or removes them if it lies in the past. Returns
-/// the fields.
+/// Gives those of `fields` that are there this time. Returns them.
 pub(super) fn set_times<'a>(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
     fields: Args<'a>,
     time: i64,
-    past: bool,
 ) -> Result<Vec<&'a [u8]>, CommandError> {
     let now = ctx.keys.fields_now();
     let Some(hash) = ctx.keys.hash_mut(key)? else { return Ok(Vec::new()) };
@@ -341,11 +339,7 @@ pub(super) fn set_times<'a>(
             continue;
         }
         changed.push(field);
-        if past {
-            hash.remove(field);
-        } else {
-            hash.set_time(field, Some(time));
-        }
+        hash.set_time(field, Some(time));
     }
     ctx.keys.fields_changed(key);
     Ok(changed)

@@ -77,7 +77,7 @@ fn arguments_are_checked_in_order() {
             check(&mut kit, &format!("h 9 FIELDS {count} a"), expected);
         }
     }
-    for name in ["HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME", "HPERSIST", "HGETDEL", "HGETEX"] {
+    for name in ["HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME", "HPERSIST", "HGETDEL"] {
         kit.check(&[
             (&format!("{name} s FIELDS 1 a"), WRONG),
             (&format!("{name} h WORDS 1 a"), NO_FIELDS),
@@ -91,9 +91,12 @@ fn arguments_are_checked_in_order() {
         ("HGETEX h EX x FIELDS 1 a", NOT_INT),
         ("HGETEX h PX -1 FIELDS 1 a", NEGATIVE),
         ("HGETEX h PXAT 70368744177664 FIELDS 1 a", "-ERR invalid expire time in 'hgetex' command"),
-        ("HGETEX h PXAT 1 1", NO_FIELDS),
-        ("HGETEX h PERSIST 1 FIELDS 1 a", NO_FIELDS),
-        ("HGETEX h PX 5 FIELDS", NOT_AS_MANY),
+        ("HGETEX s FIELDS 1 a", WRONG),
+        ("HGETEX h PERSIST 1 FIELDS 1 a", "-ERR unknown argument: 1"),
+        ("HGETEX h FIELDS 0 a", "-ERR invalid number of fields"),
+        ("HGETEX h FIELDS 2 a", "-ERR wrong number of arguments"),
+        ("HGETEX h FIELDS 1 a FIELDS 1 a", "-ERR FIELDS keyword specified multiple times"),
+        ("HGETEX h PX 5 FIELDS", "-ERR wrong number of arguments for 'hgetex' command"),
     ]);
     let arity = "-ERR wrong number of arguments for 'hsetex' command";
     let one_time = "-ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified";
@@ -101,9 +104,8 @@ fn arguments_are_checked_in_order() {
     kit.check(&[
         ("HSETEX s FIELDS 1 a b", WRONG),
         ("HSETEX h FIELDS 1 a", arity),
-        ("HSETEX h FIELDS 2 a b", arity),
-        ("HSETEX h FIELDS 2 a b c", arity),
-        ("HSETEX h FIELDS 1 a b FXX", arity),
+        ("HSETEX h FIELDS 2 a b c", "-ERR wrong number of arguments"),
+        ("HSETEX h FIELDS 1 a b FNX", ":0"),
         ("HSETEX h EX 10 KEEPTTL FIELDS", one_time),
         ("HSETEX h FNX EX 10 FIELDS", arity),
         ("HSETEX h FIELDS 0 a b", "-ERR invalid number of fields"),

@@ -343,13 +343,16 @@ fn deliver(
     now: i64,
     effects: &mut Vec<OwnedArgs>,
 ) {
-    let Some(start) = stream.group(name).and_then(|group| group.last_id.next()) else { return };
+    let Some(mut last) = stream.group(name).map(|group| group.last_id) else { return };
+    let Some(start) = last.next() else { return };
     let mark = reply.mark();
     // Each with what is needed to count it: whether counting on is possible, and a fresh count.
     let mut given = Vec::new();
     for entry in stream.range(start, StreamId::MAX, false).take(request.count) {
         put_entry(reply, &entry);
-        let countable = !stream.has_tombstones_from(entry.id);
+        // Not over entries that were trimmed or deleted since the last one (redis-server 7.2.11).
+        let countable = last >= stream.meta().first_id && !stream.has_tombstones_from(last);
+        last = entry.id;
         given.push((entry.id, countable, stream.count_up_to(entry.id)));
     }
     reply.array_at(mark, given.len());

@@ -354,7 +354,6 @@ pub const MSETNX: Command<DataFn> = Command::new(
         .flags(GROW)
         .keys(&[span(1, -1, 2, OW_INSERT)])
         .since("1.0.1")
-        .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
         .doc("O(n) for n keys", "Sets several keys to strings if none of them is there."),
     msetnx,
 );

@@ -144,9 +144,8 @@ pub fn meet(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return Err(super::super::subcommand_error(args, "CLUSTER"));
     }
     let number = |at: usize, what: &[u8]| {
-        let wrong = || {
-            CommandError::quoting(&[b"ERR Invalid TCP ", what, b" port specified: ", args.at(at)])
-        };
+        let wrong =
+            || CommandError::quoting(&[b"ERR Invalid ", what, b" port specified: ", args.at(at)]);
         stdx::parse_i64(args.at(at)).ok_or_else(wrong)
     };
     let port = number(3, b"base")?;

@@ -1,0 +1,51 @@
+//! Servers that are newer than Debian's, from conda-forge: the yardsticks for what Redis 7.0 does not have.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, bail};
+
+use crate::server::Program;
+use crate::{e2e, paths, run};
+
+/// What tests call it, its package and program, its version.
+const SERVERS: &[(&str, &str, &str)] = &[
+    ("redis-7.2", "redis-server", "7.2.11"),
+    ("redis-7.4", "redis-server", "7.4.7"),
+    ("redis-8.8", "redis-server", "8.8.0"),
+    ("valkey-9.1", "valkey-server", "9.1.0"),
+];
+
+/// Why they can't be had on this machine, if they can't. Debian has no package of micromamba.
+pub fn missing() -> Option<&'static str> {
+    (!e2e::have("micromamba")).then_some("newer servers come from conda-forge: install micromamba")
+}
+
+/// Installs what is not there yet; the folder that has one of each name.
+pub fn install() -> Result<PathBuf> {
+    if let Some(why) = missing() {
+        bail!(why);
+    }
+    let home = paths::target().join("newer-servers");
+    for (name, package, version) in SERVERS {
+        let stamp = home.join(name).join(format!("installed-{version}"));
+        if !stamp.exists() {
+            let _ = std::fs::remove_dir_all(home.join(name));
+            let mut create = Command::new("micromamba");
+            create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
+            run::must(create.arg(home.join(name)).arg(format!("{package}={version}")))?;
+            std::fs::write(stamp, "")?;
+        }
+    }
+    Ok(home)
+}
+
+/// One of them by its name; anything else is taken for a command line.
+pub fn program(line: &str) -> Result<Program> {
+    match SERVERS.iter().find(|(name, ..)| *name == line) {
+        Some((name, program, _)) => {
+            Ok(Program::at(name, &install()?.join(name).join("bin").join(program)))
+        }
+        None => Program::parse(line),
+    }
+}
