@@ -36,7 +36,13 @@ pub const TABLE: &[&Command<DataFn>] = &[
 
 /// Writes an ID as a bulk string.
 fn put_id(reply: &mut Reply, id: StreamId) {
-    reply.bulk(&id.to_vec());
+    let digits = |number: u64| u64::from(number.checked_ilog10().unwrap_or(0)) + 1;
+    let out = reply.buffer_mut();
+    out.push(b'$');
+    stdx::push_u64(out, digits(id.ms) + 1 + digits(id.seq));
+    out.extend_from_slice(b"\r\n");
+    id.push_to(out);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Writes an entry: its ID and its fields with values, flat in both protocols.
