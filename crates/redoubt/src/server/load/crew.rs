@@ -2,9 +2,9 @@
 //! load goes into memory that nobody has touched before.
 //!
 //! Texts travel as they are, in batches, and become entries where they are stored. Where there is one
-//! core the reader stores by itself.
+//! core, and while the others do not keep up, the reader stores by itself.
 
-use crate::os::thread::{Builder, available_parallelism, scope};
+use crate::os::thread::{Builder, available_parallelism, scope, yield_now};
 use keyspace::Keyspace;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -48,6 +48,26 @@ struct Batch {
     items: Vec<(Item, u32)>,
 }
 
+impl Batch {
+    /// Empties it into the keyspace.
+    fn store(&mut self, keyspace: &Keyspace) -> Result<(), String> {
+        let Batch { db, bytes, items } = self;
+        for (item, access) in items.drain(..) {
+            let entry = match item {
+                Item::Text { key, value, expire_at } => {
+                    Entry::new_str(&bytes[key], &bytes[value], expire_at)
+                }
+                Item::Built(entry) => entry,
+            };
+            add(keyspace, *db, entry, access)?;
+        }
+        bytes.clear();
+        // A load takes every core. Who serves clients on this machine would wait for the scheduler's next tick.
+        yield_now();
+        Ok(())
+    }
+}
+
 #[derive(Default)]
 struct State {
     waiting: VecDeque<Batch>,
@@ -62,8 +82,6 @@ struct Crew<'a> {
     state: Mutex<State>,
     /// Something waits, or nothing more comes.
     work: Condvar,
-    /// Less waits than may.
-    room: Condvar,
 }
 
 /// Where the reader puts what it finds.
@@ -84,8 +102,7 @@ pub fn store_beside<R>(
     if hands == 0 {
         return read(&mut Store { keyspace, crew: None, batch: Batch::default() });
     }
-    let (state, work, room) = (Mutex::default(), Condvar::new(), Condvar::new());
-    let crew = Crew { keyspace, state, work, room };
+    let crew = Crew { keyspace, state: Mutex::default(), work: Condvar::new() };
     let result = scope(|scope| {
         let (crew, mut started) = (&crew, 0);
         for _ in 0..hands {
@@ -135,18 +152,19 @@ impl Store<'_> {
         Ok(())
     }
 
-    /// Gives the batch to who stores it; waits while too many are on their way.
+    /// Gives the batch to who stores it, unless too many are on their way.
     fn pass_on(&mut self) -> Result<(), String> {
         let Some(crew) = self.crew else { return Ok(()) };
         if self.batch.items.is_empty() {
             return Ok(());
         }
-        let mut state = crew
-            .room
-            .wait_while(crew.lock(), |state| state.waiting.len() >= WAITING_MAX)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = crew.lock();
         if let Some(why) = &state.failed {
             return Err(why.clone());
+        }
+        if state.waiting.len() >= WAITING_MAX {
+            drop(state);
+            return self.batch.store(self.keyspace);
         }
         let next = Batch { db: self.batch.db, ..state.spare.pop().unwrap_or_default() };
         state.waiting.push_back(std::mem::replace(&mut self.batch, next));
@@ -169,7 +187,7 @@ impl Crew<'_> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores batches until no more come. After an error they are dropped.
+    /// Stores batches until no more come, or one fails.
     fn store_all(&self) {
         loop {
             let mut state = self
@@ -177,23 +195,11 @@ impl Crew<'_> {
                 .wait_while(self.lock(), |state| state.waiting.is_empty() && !state.ended)
                 .unwrap_or_else(PoisonError::into_inner);
             let Some(mut batch) = state.waiting.pop_front() else { return };
-            let failed = state.failed.is_some();
             drop(state);
-            self.room.notify_one();
-            let Batch { db, bytes, items } = &mut batch;
-            for (item, access) in items.drain(..) {
-                let entry = match item {
-                    Item::Text { key, value, expire_at } => {
-                        Entry::new_str(&bytes[key], &bytes[value], expire_at)
-                    }
-                    Item::Built(entry) => entry,
-                };
-                if !failed && let Err(why) = add(self.keyspace, *db, entry, access) {
-                    self.lock().failed.get_or_insert(why);
-                    break;
-                }
+            if let Err(why) = batch.store(self.keyspace) {
+                self.lock().failed.get_or_insert(why);
+                return;
             }
-            bytes.clear();
             self.lock().spare.push(batch);
         }
     }
