@@ -61,6 +61,10 @@ pub type SlotBits = Arc<[u8; 2048]>;
 /// Bytes of a part of a value that [`PassEncoder::drain`] writes at one go.
 const DRAIN_BYTES: usize = 64 * 1024;
 
+/// What a step is charged for a key or element beside its bytes: fetching it from memory takes as long as encoding so many.
+/// Steps count what they read, not what they write: that may be compressed to a hundredth.
+const VISIT_BYTES: usize = 96;
+
 impl PassEncoder {
     /// Writes an entry that was handed over by pointer; `put` gets its bytes piece by piece. If
     /// it was in the midst of being written, `put` gets the rest.
@@ -82,7 +86,8 @@ impl PassEncoder {
             open_watch(&parts, entry, (0, 0), &Arc::default());
         }
         loop {
-            let done = part_step(&parts, entry, DRAIN_BYTES, &mut bytes);
+            let mut left = DRAIN_BYTES;
+            let done = part_step(&parts, entry, &mut left, &mut bytes);
             put(&bytes)?;
             bytes.clear();
             if done {
@@ -104,20 +109,27 @@ fn open_watch(
     entry.begin_parts(PartsHead { id, db, begun: false, bytes, base, held });
 }
 
-/// Writes the next part of a watched value, with its head if that was not written yet. True if that was
-/// all.
-fn part_step(parts: &PartsEncoder, entry: &mut Entry, budget: usize, out: &mut Vec<u8>) -> bool {
+/// Writes the next part of a watched value, with its head if that was not written yet. Its cost is taken
+/// off `left`. True if that was all.
+fn part_step(parts: &PartsEncoder, entry: &mut Entry, left: &mut usize, out: &mut Vec<u8>) -> bool {
     let mut base = None;
     if let Some(head) = entry.parts_head() {
         base = head.base;
         head.begun = true;
         out.append(&mut head.bytes);
     }
-    entry.parts_step(budget, &mut |part| {
-        let before = out.len();
+    let budget = *left;
+    let done = entry.parts_step(budget, &mut |part| {
         (parts.part)(out, part, base);
-        out.len() - before
-    })
+        let cost = VISIT_BYTES + part.bytes();
+        *left = left.saturating_sub(cost);
+        cost
+    });
+    if !done {
+        // Also if it went for empty buckets.
+        *left = 0;
+    }
+    done
 }
 
 /// Bytes held for the snapshot, counted as long as this lives.
@@ -468,7 +480,8 @@ impl StripePass {
     fn finish(&self, db: usize, entry: &mut Entry, begun: bool) -> Handed {
         let mut bytes = Vec::new();
         if let Some(parts) = self.encoder.parts {
-            while !part_step(&parts, entry, usize::MAX, &mut bytes) {}
+            let mut left = usize::MAX;
+            while !part_step(&parts, entry, &mut left, &mut bytes) {}
         }
         if begun {
             return Handed::Part { db, bytes, last: true };
@@ -540,8 +553,7 @@ impl StripePass {
                 continue;
             }
             let mut bytes = Vec::new();
-            let last = part_step(&parts, entry, *left, &mut bytes);
-            *left = left.saturating_sub(bytes.len().max(16));
+            let last = part_step(&parts, entry, left, &mut bytes);
             out.push(Handed::Part { db, bytes, last });
             if last {
                 self.common.watches.fetch_sub(1, Ordering::Relaxed);
@@ -575,18 +587,20 @@ impl StripePass {
             while *left > 0 && self.open.is_empty() {
                 // A table that shrank may show entries again that were reached: they are skipped.
                 let start = cursor.reverse_bits();
-                let before = met.bytes.len();
+                let mut cost = 0;
                 let next = stripe.table.scan_mut(cursor, &mut |entry| {
+                    cost += VISIT_BYTES;
                     if entry.mark() {
                         entry.set_mark(false);
                         return;
                     }
                     let hash = hash_bytes(entry.key());
                     if hash.reverse_bits() >= start {
+                        cost += entry.mem_estimate();
                         self.meet(db_at_start, hash, entry, &mut met);
                     }
                 });
-                *left = left.saturating_sub((met.bytes.len() - before).max(16));
+                *left = left.saturating_sub(cost.max(16));
                 let cursor_after = (next != 0).then_some(next);
                 stripe.pass = Some(TablePass { db_at_start, cursor: cursor_after });
                 if next == 0 {

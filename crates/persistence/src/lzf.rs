@@ -88,11 +88,7 @@ fn compress_with<P: Position, const SLOTS: usize>(
         }
         let longest = COPY_MAX.min(input.len() - at);
         let same = COPY_MIN
-            + input[candidate + COPY_MIN..]
-                .iter()
-                .zip(&input[at + COPY_MIN..at + longest])
-                .take_while(|(a, b)| a == b)
-                .count();
+            + common_prefix(&input[candidate + COPY_MIN..], &input[at + COPY_MIN..at + longest]);
         push_literals(out, &input[literals_from..at]);
         push_copy(out, distance, same);
         if out.len() > limit {
@@ -103,6 +99,20 @@ fn compress_with<P: Position, const SLOTS: usize>(
     }
     push_literals(out, &input[literals_from..]);
     out.len() <= limit
+}
+
+/// How many bytes are the same at the start of both.
+#[inline]
+fn common_prefix(a: &[u8], b: &[u8]) -> usize {
+    let mut same = 0;
+    for (a, b) in a.as_chunks().0.iter().zip(b.as_chunks().0) {
+        let differ = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if differ != 0 {
+            return same + differ.trailing_zeros() as usize / 8;
+        }
+        same += 8;
+    }
+    same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
 }
 
 fn push_literals(out: &mut Vec<u8>, literals: &[u8]) {

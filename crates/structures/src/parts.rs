@@ -43,6 +43,16 @@ pub enum Part<'a> {
     },
 }
 
+impl Part<'_> {
+    /// Bytes of its texts.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Part::Member(member) | Part::Scored { member, .. } => member.len(),
+            Part::Field { field, value, .. } => field.len() + value.len(),
+        }
+    }
+}
+
 /// What whoever opens a watch wants to find again when the value's turn comes.
 #[derive(Debug)]
 pub struct PartsHead {

@@ -377,6 +377,34 @@ fn a_pass_in_parts_sees_the_state_at_its_start() {
     }
 }
 
+/// An encoder that makes one byte of a thousand does not make a step a thousand times as long.
+#[test]
+fn a_step_is_bounded_by_what_it_reads() {
+    let space = Keyspace::new(1, 1, StripeBy::Hash);
+    let mut k = keys(&space, 0, 0);
+    for n in 0..2000 {
+        let text = format!("{n:01000}");
+        k.insert(Entry::new_str(format!("k{n}").as_bytes(), text.as_bytes(), None));
+        k.set_or_new(b"set").unwrap().add(text.as_bytes(), &Limits::default());
+    }
+    drop(k);
+    let parts = Some(PartsEncoder { head: |_, _| None, part: |out, _, _| out.push(0) });
+    assert!(space.begin_pass_in_parts(PassEncoder { entry: |out, _| out.push(0), parts }, || ()));
+    let (mut held, mut all, mut progress) = (space.hold(space.all()), 0, PassProgress::More);
+    while progress == PassProgress::More {
+        let mut out = Vec::new();
+        progress = held.stripe(0).pass_step(32_000, &mut out, &mut 0);
+        let encoded = out.iter().map(|handed| match handed {
+            Handed::Records { bytes, .. } | Handed::Part { bytes, .. } => bytes.len(),
+            _ => 0,
+        });
+        let encoded: usize = encoded.sum();
+        assert!(encoded < 80, "{encoded} in one step");
+        all += encoded;
+    }
+    assert_eq!(all, 4000);
+}
+
 /// However big a value is, renaming it writes nothing, and the snapshot has it under its old name.
 #[test]
 fn a_renamed_value_is_finished_where_it_went() {

@@ -21,6 +21,12 @@ impl<'a> Held<'a> {
         self.mask
     }
 
+    /// Lets the stripes go, straight to those who wait for them. For who works in steps: after a plain drop it would have
+    /// them again before a waiter is awake.
+    pub fn hand_on(self) {
+        self.guards.into_iter().for_each(MutexGuard::unlock_fair);
+    }
+
     /// Takes the stripes that are not held yet, if nobody holds any of them: trying does not wait, so
     /// it may be done out of order. False if somebody does; then nothing has changed.
     pub fn try_rest(&mut self) -> bool {

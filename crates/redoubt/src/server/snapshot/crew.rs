@@ -123,7 +123,7 @@ impl Crew<'_> {
                 let mut out = Vec::new();
                 let mut held = self.node.keyspace.hold(StripeMask::of(stripe));
                 more = held.stripe(stripe).pass_ahead(self.step_bytes, &mut out, &mut keys);
-                drop(held);
+                held.hand_on();
                 if !self.pass_on(Batch { stripe, keys, out }) {
                     break;
                 }

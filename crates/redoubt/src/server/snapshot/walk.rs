@@ -286,8 +286,8 @@ impl<S: PassSink> Walk<'_, S> {
         let (stripe, mut held) = self.node.keyspace.hold_for_pass(at);
         let since = Instant::now();
         let progress = held.stripe(stripe).pass_step(STEP_BYTES, &mut out, &mut keys[stripe]);
-        drop(held);
         self.longest = self.longest.max(since.elapsed());
+        held.hand_on();
         for handed in out.drain(..) {
             self.take(handed)?;
         }
