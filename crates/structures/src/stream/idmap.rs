@@ -64,6 +64,8 @@ impl<V: Copy> IdMap<V> {
             // IDs mostly come in order: what is full stays full.
             let half = if at + 1 == run.len() { RUN_MAX } else { RUN_MAX / 2 };
             let rest = run.split_off(half);
+            // The one entry too many has doubled its room.
+            run.shrink_to(RUN_MAX);
             self.runs.insert(rest[0].0, Arc::new(rest));
         }
         None
@@ -194,6 +196,7 @@ mod tests {
             map.insert(id(ms), ());
         }
         assert_eq!(map.runs.len(), 100_000usize.div_ceil(RUN_MAX));
+        assert!(map.mem_usage() < 100_000 * (size_of::<StreamId>() + 1));
         for ms in (0..100_000).filter(|ms| ms % 100 != 0) {
             map.remove(id(ms));
         }
