@@ -7,7 +7,7 @@ use node::Node;
 /// Work between two moments at which others may have the core; less than the scheduler's own slice.
 const SLICE: Duration = Duration::from_micros(500);
 /// How long it leaves the core to others then, while clients are served.
-const PAUSE: Duration = Duration::from_micros(250);
+const PAUSE: Duration = Duration::from_micros(100);
 /// The same for work that only goes on where a core is free.
 const LONG_PAUSE: Duration = Duration::from_millis(10);
 
