@@ -129,21 +129,21 @@ fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
 /// Resident bytes that each of `elements` takes.
 fn per_element(program: &Program, elements: u64, element: Element) -> Result<f64> {
     let server = Server::start(program, &[])?;
-    // What a server takes for its first requests, whatever they store, is not the elements'.
-    let make = &mut |out: &mut Vec<u8>| {
-        encode(&["SET", "key", "a value as long as an element, about"], out);
-    };
-    Load { port: server.port, clients: 1, pipeline: 64, requests: 100_000, make }.run()?;
-    let before = server.memory("VmRSS")? as f64;
     let mut number = 0;
-    let make = &mut |out: &mut Vec<u8>| {
-        encode(&element(number), out);
-        number += 1;
+    let mut add = |requests: u64| {
+        let make = &mut |out: &mut Vec<u8>| {
+            encode(&element(number), out);
+            number += 1;
+        };
+        // One connection: the IDs of streams have to rise.
+        Load { port: server.port, clients: 1, pipeline: 64, requests, make }.run()?;
+        std::thread::sleep(Duration::from_millis(1500));
+        server.memory("VmRSS")
     };
-    // One connection: the IDs of streams have to rise.
-    Load { port: server.port, clients: 1, pipeline: 64, requests: elements, make }.run()?;
-    std::thread::sleep(Duration::from_millis(1500));
-    Ok((server.memory("VmRSS")? as f64 - before) / elements as f64)
+    // What a server takes once for a command (its code, buffers, the allocator's caches) is not the elements'.
+    let first = elements / 10;
+    let before = add(first)? as f64;
+    Ok((add(elements - first)? as f64 - before) / (elements - first) as f64)
 }
 
 fn collection(

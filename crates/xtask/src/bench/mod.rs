@@ -28,8 +28,8 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// throughput, commands, memory, growth, stalls, sync, durability, aof, failover, cluster or tasks; all of them when left out.
-    name: Option<String>,
+    /// Some of throughput, commands, memory, growth, stalls, sync, durability, aof, failover, cluster, tasks; all of them when left out.
+    names: Vec<String>,
     /// Rounds (throughput) or runs (failover).
     #[arg(long)]
     rounds: Option<usize>,
@@ -83,15 +83,22 @@ const OWN_NETWORK: &str = "REDOUBT_BENCH_OWN_NETWORK";
 
 /// Runs the measurements.
 pub fn run(options: &Options) -> Result<()> {
+    if let Some(unknown) =
+        options.names.iter().find(|name| ALL.iter().all(|(known, _)| known != name))
+    {
+        bail!("there is no measurement {unknown:?}");
+    }
+    let is_wanted =
+        |name: &str| options.names.is_empty() || options.names.iter().any(|one| one == name);
     e2e::install_tools()?;
     if options.program.is_none() {
         e2e::build_product()?;
     }
     let isolated = std::env::var_os(OWN_NETWORK).is_some();
     let isolates = !isolated && rustix::process::geteuid().is_root();
-    if isolates && options.name.as_deref() != Some(NEEDS_NETWORK) {
+    if isolates && options.names != [NEEDS_NETWORK] {
         run_in_own_network()?;
-        if options.name.is_some() {
+        if !is_wanted(NEEDS_NETWORK) {
             return Ok(());
         }
     }
@@ -109,12 +116,9 @@ pub fn run(options: &Options) -> Result<()> {
     };
     let chosen: Vec<_> = ALL
         .iter()
-        .filter(|(name, _)| options.name.as_deref().is_none_or(|wanted| wanted == *name))
+        .filter(|(name, _)| is_wanted(name))
         .filter(|(name, _)| if *name == NEEDS_NETWORK { !isolated } else { !isolates })
         .collect();
-    if chosen.is_empty() {
-        bail!("there is no measurement {:?}", options.name);
-    }
     if !setting.quick {
         touch_memory()?;
     }
