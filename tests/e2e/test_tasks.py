@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from harness import PRODUCT
+from harness import PRODUCT, wait_until
 from network import sh
 from programs import LIBS, python
 from tasks import Tasks
@@ -73,6 +73,30 @@ def test_a_worker_is_back_at_work(world, settings, troubles):
         print(f"\n{settings} {trouble.__name__}: named after {named - began:.2f} s, rest {rest:.2f} s, after the switch {late:.2f} s", end="")
         heal(group, master)
     print()
+
+
+@pytest.mark.parametrize("kind", ["redis", PRODUCT])
+def test_what_no_server_spares_a_worker_with_plain_settings(world, kind):
+    """The two waits of docs/failover.md that are Celery's own. When this fails Celery has changed, and that page has to."""
+    hosts = [world.network.host() for _ in range(3)]
+    group = world.group([kind] * 2, [kind], quorum=1, down_after=3000, hosts=hosts)
+    tasks, master = Tasks(world, group, "plain"), group.data[0]
+    tasks.wait_work(time.monotonic(), BACK)
+
+    # A failover that takes no time at all: the same master is there at once.
+    began = time.monotonic()
+    master.cmd("CLIENT", "KILL", "TYPE", "normal")
+    wait_until(lambda: tasks.worker.text().count("mingle: all alone") > 1, "the worker has connected anew", BACK)
+    tasks.wait_work(time.monotonic(), BACK)
+    print(f"\n{kind}: rest after a mere reconnect {tasks.longest_rest(began):.2f} s")
+    assert tasks.longest_rest(began) > 1
+
+    # Nothing that the old master sends arrives, and the worker listens to nobody else, even if they hang up.
+    cut_off(group, master)
+    new = group.wait_new_master(master)
+    group.sentinels[0].cmd("CLIENT", "KILL", "TYPE", "normal")
+    time.sleep(3)
+    assert "cmd=brpop" not in new.cmd("CLIENT", "LIST")
 
 
 @pytest.mark.parametrize("kind", ["redis", PRODUCT])
