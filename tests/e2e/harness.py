@@ -89,8 +89,8 @@ def _port_range():
     """Where our ports are, below the range that outgoing connections use. Tests that run side by side have ranges of
     their own: a port is free only until somebody else is given it too."""
     worker = os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")
-    first = 20000 + int(worker) % 4 * 2500
-    return first, first + 2499
+    first = 20000 + int(worker) % 6 * 1650
+    return first, first + 1649
 
 
 def free_port():

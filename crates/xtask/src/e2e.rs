@@ -80,9 +80,9 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
         Some(filter) => {
             command.args(["-k", filter]);
         }
-        // Many tests wait more than they work: three files of them at a time.
+        // Many tests wait more than they work: six files of them at a time (`_port_range` in harness.py).
         None => {
-            command.args(["-n", "3", "--dist", "loadfile"]);
+            command.args(["-n", "6", "--dist", "loadfile"]);
         }
     }
     command.args(&options.pytest);
