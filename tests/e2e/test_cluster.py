@@ -287,6 +287,9 @@ def test_replies_are_those_of_redis(world):
         replies = [text(link.command(*words)) for link in links]
         if words[0] == "hello":
             replies = [[value for at, value in enumerate(reply) if at not in (3, 7)] for reply in replies]
+        if words[:2] == ("cluster", "meet"):
+            # As since 7.2: tests/exceptions.tsv.
+            replies[0] = replies[0].replace("Invalid TCP", "Invalid")
         assert replies[0] == replies[1], words
 
     def lines(table):

@@ -372,7 +372,7 @@ directives! {
     }
     "Process" {
         daemonize: bool = "daemonize", BOOL, "no", AtStart, 0, "Run in the background.";
-        supervised: Supervised = "supervised", CHOICE, "no", AtStart, 0, "How a supervisor is told that the server is ready.";
+        supervised: Supervised = "supervised", CHOICE, "no", AtStart, 0, "Whatever it says, systemd is told that the server is ready when `NOTIFY_SOCKET` is set.";
         pidfile: Text = "pidfile", UNSET, "", AtStart, 0, "File for the process id.";
         loglevel: LogLevel = "loglevel", CHOICE, "notice", Runtime, 0, "Lowest level that is logged.";
         logfile: Text = "logfile", TEXT, "", AtStart, 0, "Log file; empty = standard output.";

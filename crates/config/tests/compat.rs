@@ -81,6 +81,9 @@ fn names_defaults_and_mutability() {
         listed.iter().filter(|name| !rows.iter().any(|row| row[0][0] == name.as_bytes())).collect();
     let expected = [
         "announce-view",
+        "aof-rewrite-cpulist",
+        "bgsave-cpulist",
+        "bio-cpulist",
         "cluster-announce-human-nodename",
         "cluster-crash-grace",
         "cluster-databases",
@@ -91,6 +94,7 @@ fn names_defaults_and_mutability() {
         "max-new-connections-per-cycle",
         "max-new-tls-connections-per-cycle",
         "replica-aof-memory-max",
+        "server-cpulist",
         "set-max-listpack-entries",
         "set-max-listpack-value",
         "shutdown-handover",

@@ -136,7 +136,7 @@ fn keys_live_where_their_slots_do() {
         ("sort bar by {bar*}", BY_ELSEWHERE),
         ("sort {bar}none by {bar}*->x get {bar}*", "*0"),
         (
-            "sort bar by {bar}* get #",
+            "sort bar by {bar}* get # get other*",
             "-ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
         ),
         ("cluster countkeysinslot 5061", ":2"),

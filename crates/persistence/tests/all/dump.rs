@@ -198,7 +198,7 @@ fn edges() -> Vec<(Vec<u8>, &'static str)> {
         (good[..9].to_vec(), WRONG),
         (Vec::new(), WRONG),
         (flipped, WRONG),
-        (sealed(b"\0\x02hi", 13), WRONG),
+        (sealed(b"\0\x02hi", 15), WRONG),
         (sealed(b"\0\x02hi", 81), WRONG),
     ]
 }

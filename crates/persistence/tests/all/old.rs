@@ -281,11 +281,11 @@ fn types_that_are_not_supported_are_named() {
 
 #[test]
 fn headers() {
-    for version in [0, 13, 80, 9999] {
+    for version in [0, 15, 80, 9999] {
         let error = read(&file(version, b"")).unwrap_err();
         let kind = error.kind();
         assert!(
-            matches!(kind, RdbErrorKind::BadVersion { found, max: 12 } if *found == version),
+            matches!(kind, RdbErrorKind::BadVersion { found, max: 14 } if *found == version),
             "{error}"
         );
     }
@@ -463,7 +463,7 @@ fn damaged_values() {
 
 #[test]
 fn unknown_codes_between_keys() {
-    for code in [26, 100, 200, 243, 246] {
+    for code in [28, 100, 200, 243, 246] {
         let error = read(&file(12, &[code, 1, b'a', 1, b'b'])).unwrap_err();
         assert!(matches!(error.kind(), RdbErrorKind::Malformed { .. }), "{error}");
         assert_eq!(error.offset(), 9);

@@ -264,7 +264,7 @@ fn scan_options_and_cursors() {
         ("SCAN x", "-ERR invalid cursor"),
         ("SCAN 0 COUNT 0", "-ERR syntax error"),
         ("SCAN 0 COUNT x", NOT_INT),
-        ("SCAN 0 NOVALUES", "-ERR syntax error"),
+        ("SCAN 0 NOVALUES", "-ERR NOVALUES option can only be used in HSCAN"),
         ("SCAN 0 MATCH", "-ERR syntax error"),
     ]);
     let mut kit = Kit::default();

@@ -292,7 +292,7 @@ fn scans_see_everything() {
         ("SSCAN s 0 MATCH 1*", "*2 $1 0 *2 $1 1 $2 13"),
         ("SSCAN s x", "-ERR invalid cursor"),
         ("SSCAN s 0 COUNT 0", "-ERR syntax error"),
-        ("SSCAN s 0 NOVALUES", "-ERR syntax error"),
+        ("SSCAN s 0 NOVALUES", "-ERR NOVALUES option can only be used in HSCAN"),
     ]);
     let names: String = (0..1000).map(|n| format!(" m{n}")).collect();
     kit.line(&format!("SADD big{names}"));
