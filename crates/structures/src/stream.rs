@@ -1,9 +1,10 @@
 //! The stream: entries in order of their IDs, and the groups of consumers that read them.
 //!
 //! Entries lie in nodes, listpacks of up to `stream-node-max-bytes` or `stream-node-max-entries`,
-//! byte for byte as Redis has them, so that files and payloads take them as they are. An ordered
-//! map keeps the nodes by the ID of their first entry. Redis has a radix tree there; a node of 4 KiB
-//! or 100 entries makes the difference between index structures small.
+//! byte for byte as Redis has them, so that files and payloads take them as they are. They lie in a
+//! queue, with the ID of their first entry, and are found by halving. Redis has a radix tree there, but
+//! nodes come at one end and nearly all go at the other. One that XDEL empties in the middle moves 24
+//! bytes for each node up to the nearer end. Rejected: a B-tree, whose leaves stay half empty under rising keys.
 //!
 //! Copies share their nodes and groups, so a copy of a big stream costs a pointer for each node.
 //!
@@ -12,7 +13,7 @@
 use crate::Limits;
 use crate::listpack::{Corrupt, Listpack, SAFETY_LIMIT, corrupt};
 use crate::size::class_size;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 mod group;
@@ -43,9 +44,25 @@ pub enum TrimTo {
 #[derive(Clone)]
 pub struct Stream(Box<Inner>);
 
+/// Nodes with their keys, ascending.
+type Nodes = VecDeque<(StreamId, Node)>;
+
+/// How many nodes begin at or before an ID: the last of them is the one that may hold it.
+fn nodes_up_to(nodes: &Nodes, id: StreamId) -> usize {
+    nodes.partition_point(|(key, _)| *key <= id)
+}
+
+/// Takes a node out; room that a long stream has left is given back.
+fn remove_node(nodes: &mut Nodes, index: usize) {
+    nodes.remove(index);
+    if nodes.len() < nodes.capacity() / 4 {
+        nodes.shrink_to(nodes.len() * 2);
+    }
+}
+
 #[derive(Clone, Default)]
 struct Inner {
-    nodes: BTreeMap<StreamId, Node>,
+    nodes: Nodes,
     len: u64,
     first_id: StreamId,
     last_id: StreamId,
@@ -140,16 +157,12 @@ impl Stream {
         assert!(id > self.0.last_id && pairs.len().is_multiple_of(2), "IDs ascend");
         let inner = &mut *self.0;
         let bytes = pairs.iter().map(|text| text.len()).sum();
-        let tail = inner.nodes.last_entry().filter(|tail| has_room(tail.get(), bytes, limits));
-        match tail {
-            Some(mut tail) => {
-                let key = *tail.key();
-                tail.get_mut().push(key, id, pairs);
-            }
+        match inner.nodes.back_mut().filter(|(_, tail)| has_room(tail, bytes, limits)) {
+            Some((key, tail)) => tail.push(*key, id, pairs),
             None => {
                 let mut node = Node::new(pairs);
                 node.push(id, id, pairs);
-                inner.nodes.insert(id, node);
+                inner.nodes.push_back((id, node));
             }
         }
         if inner.len == 0 {
@@ -183,7 +196,8 @@ impl Stream {
     /// Deletes an entry; true if it was there.
     pub fn delete(&mut self, id: StreamId) -> bool {
         let inner = &mut *self.0;
-        let Some((&key, node)) = inner.nodes.range_mut(..=id).next_back() else { return false };
+        let Some(index) = nodes_up_to(&inner.nodes, id).checked_sub(1) else { return false };
+        let (key, ref mut node) = inner.nodes[index];
         let master = node.master();
         let mut at = master.entries_at;
         let raw = loop {
@@ -200,7 +214,7 @@ impl Stream {
             return false;
         }
         if node.delete(&raw) {
-            inner.nodes.remove(&key);
+            remove_node(&mut inner.nodes, index);
         }
         inner.len -= 1;
         inner.max_deleted_id = inner.max_deleted_id.max(id);
@@ -220,8 +234,8 @@ impl Stream {
     pub fn trim(&mut self, to: TrimTo, approx: bool, limit: u64) -> u64 {
         let inner = &mut *self.0;
         let before = inner.len;
-        while let Some(mut node) = inner.nodes.first_entry() {
-            let (key, alive) = (*node.key(), node.get().alive());
+        while let Some(&mut (key, ref mut node)) = inner.nodes.front_mut() {
+            let alive = node.alive();
             if matches!(to, TrimTo::MaxLen(max) if inner.len <= max) {
                 break;
             }
@@ -230,21 +244,21 @@ impl Stream {
             }
             let whole = match to {
                 TrimTo::MaxLen(max) => inner.len - alive >= max,
-                TrimTo::MinId(min) => node.get().last_id(key) < min,
+                TrimTo::MinId(min) => node.last_id(key) < min,
             };
             if whole {
-                node.remove();
+                remove_node(&mut inner.nodes, 0);
                 inner.len -= alive;
                 continue;
             }
             if !approx {
                 let len = inner.len;
-                inner.len -= node.get_mut().delete_front(key, |id, deleted| match to {
+                inner.len -= node.delete_front(key, |id, deleted| match to {
                     TrimTo::MaxLen(max) => len - deleted > max,
                     TrimTo::MinId(min) => id < min,
                 });
-                if node.get().alive() == 0 {
-                    node.remove();
+                if node.alive() == 0 {
+                    remove_node(&mut inner.nodes, 0);
                     continue;
                 }
             }
@@ -384,7 +398,7 @@ impl Stream {
             let below = keys.chunk_by(|a, b| a[at] == b[at]).map(|keys| count(keys, at + 1));
             run + 1 + below.sum::<usize>()
         }
-        let keys: Vec<[u8; 16]> = self.0.nodes.keys().map(|key| key.to_be_bytes()).collect();
+        let keys: Vec<[u8; 16]> = self.0.nodes.iter().map(|(key, _)| key.to_be_bytes()).collect();
         count(&keys, 0)
     }
 
@@ -395,14 +409,14 @@ impl Stream {
     pub fn push_node(&mut self, key: StreamId, pack: Listpack) -> Result<(), Corrupt> {
         let checked = Node::check(&pack, key)?;
         let inner = &mut *self.0;
-        if key <= inner.last_id && inner.last_id != StreamId::ZERO {
+        if key <= inner.last_id && (inner.last_id != StreamId::ZERO || !inner.nodes.is_empty()) {
             return corrupt(0, "nodes with ascending IDs");
         }
         inner.last_id = checked.last;
         inner.len = inner.len.saturating_add(checked.alive);
         // Redis's XTRIM MINID can leave a node of nothing but deleted entries.
         if checked.alive > 0 {
-            inner.nodes.insert(key, Node(Arc::new(pack)));
+            inner.nodes.push_back((key, Node(Arc::new(pack))));
         }
         Ok(())
     }
@@ -431,12 +445,9 @@ impl Stream {
         // A listpack with the two counts of its `Arc`.
         const SHARED: usize = size_of::<Listpack>() + 2 * size_of::<usize>();
         const ENTRY: usize = size_of::<StreamId>() + size_of::<Node>();
-        let nodes: usize = self.0.nodes.values().map(|node| SHARED + node.0.mem_usage()).sum();
+        let nodes: usize = self.0.nodes.iter().map(|(_, node)| SHARED + node.0.mem_usage()).sum();
         let groups: usize = self.groups().map(|(name, g)| group::named(name) + g.mem_usage()).sum();
-        class_size(size_of::<Inner>())
-            + group::map_bytes(self.0.nodes.len(), ENTRY)
-            + nodes
-            + groups
+        class_size(size_of::<Inner>()) + self.0.nodes.capacity() * ENTRY + nodes + groups
     }
 }
 

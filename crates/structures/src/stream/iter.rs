@@ -2,12 +2,12 @@
 
 use super::id::StreamId;
 use super::node::{Master, Node, StreamEntry};
-use std::collections::BTreeMap;
-use std::collections::btree_map::Range;
+use super::{Nodes, nodes_up_to};
+use std::collections::vec_deque::Iter;
 
 /// The living entries of a range of IDs.
 pub struct StreamIter<'a> {
-    nodes: Range<'a, StreamId, Node>,
+    nodes: Iter<'a, (StreamId, Node)>,
     within: Option<Place<'a>>,
     start: StreamId,
     end: StreamId,
@@ -24,15 +24,18 @@ struct Place<'a> {
 
 impl<'a> StreamIter<'a> {
     pub(super) fn new(
-        nodes: &'a BTreeMap<StreamId, Node>,
+        nodes: &'a Nodes,
         start: StreamId,
         end: StreamId,
         rev: bool,
     ) -> StreamIter<'a> {
         // The node that `start` is in begins at or before it.
-        let first = nodes.range(..=start).next_back().map_or(start, |(key, _)| *key);
-        let nodes =
-            if start <= end { nodes.range(first..=end) } else { nodes.range(..StreamId::ZERO) };
+        let first = nodes_up_to(nodes, start).saturating_sub(1);
+        let nodes = if start <= end {
+            nodes.range(first..nodes_up_to(nodes, end))
+        } else {
+            Iter::default()
+        };
         StreamIter { nodes, within: None, start, end, rev }
     }
 
@@ -72,7 +75,7 @@ impl<'a> Iterator for StreamIter<'a> {
                 // Whatever follows lies outside, too.
                 self.start = StreamId::MAX;
                 self.end = StreamId::ZERO;
-                self.nodes = Range::default();
+                self.nodes = Iter::default();
                 return None;
             }
             let entry = StreamEntry::new(place.node, &place.master, &raw);

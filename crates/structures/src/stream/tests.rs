@@ -49,7 +49,7 @@ fn check(stream: &Stream, model: &Model) {
     let first = model.keys().next().copied().unwrap_or(StreamId::ZERO);
     assert_eq!(stream.meta().first_id, first);
     assert_eq!(stream.last_entry_id(), model.keys().next_back().copied());
-    assert!(stream.0.nodes.values().all(|node| node.alive() > 0));
+    assert!(stream.0.nodes.iter().all(|(_, node)| node.alive() > 0));
     let twin = again(stream);
     assert_eq!(twin.meta(), stream.meta());
     assert!(twin.iter().map(|entry| (entry.id, flat(&entry))).eq(all));
