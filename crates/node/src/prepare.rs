@@ -6,10 +6,13 @@
 
 use crate::registry::{CommandRef, registry};
 use crate::{Node, Session};
-use commands::CommandError;
+use commands::{CommandError, Flags};
 use keyspace::Place;
 use resp::{Args, Batch};
 use std::sync::atomic::Ordering::Relaxed;
+
+/// Where EVAL, FCALL and their like have their first key, if they have any.
+const FIRST_KEY_OF_SCRIPT: usize = 3;
 
 /// What is known of a request before it runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,6 +21,8 @@ pub struct Prepared {
     pub command: Option<CommandRef>,
     /// Where its key lives, if it has just one at a fixed place.
     pub(crate) place: Option<Place>,
+    /// Where a script will probably look: good for the prefetch only.
+    likely: Option<Place>,
     /// The connection's database at that moment: a SELECT in between only spoils the prefetch.
     db: usize,
 }
@@ -36,7 +41,7 @@ impl Node {
         let key = command
             .filter(|command| command.single_key != 0)
             .and_then(|command| args.get(command.single_key));
-        Prepared { command, db, place: key.map(|key| self.keyspace.place_of(key)) }
+        Prepared { command, db, likely: None, place: key.map(|key| self.keyspace.place_of(key)) }
     }
 
     /// Prepares a connection's requests, which were cut from `bytes`.
@@ -50,16 +55,26 @@ impl Node {
         out.clear();
         let mut last = self.last_command(session);
         for index in 0..batch.len() {
-            let prepared = self.prepare(session.db, &batch.args(index, bytes), last);
+            let args = batch.args(index, bytes);
+            let mut prepared = self.prepare(session.db, &args, last);
             last = prepared.command;
+            if prepared.place.is_none()
+                && last.is_some_and(|command| command.spec.flags.contains(Flags::NO_MANDATORY_KEYS))
+            {
+                // Without keys it is an argument, which may be long.
+                let key = args.get(FIRST_KEY_OF_SCRIPT).filter(|_| args.at(2) != b"0");
+                prepared.likely = key.map(|key| self.keyspace.place_of(key));
+            }
             out.push(prepared);
         }
     }
 
     /// Starts loading what prepared requests will read. Pays off for more than one.
     pub fn prefetch<'p>(&self, requests: impl Iterator<Item = &'p Prepared> + Clone) {
-        self.keyspace
-            .prefetch(requests.filter_map(|prepared| Some((prepared.db, prepared.place?))));
+        self.keyspace.prefetch(
+            requests
+                .filter_map(|prepared| Some((prepared.db, prepared.place.or(prepared.likely)?))),
+        );
     }
 
     /// The command that the connection has run last.

@@ -13,7 +13,6 @@
 
 use crate::elem::Elem;
 use crate::pack::{PackBuf, PackFormat};
-use smallvec::SmallVec;
 use std::fmt;
 use stdx::parse_i64;
 
@@ -367,10 +366,33 @@ impl Listpack {
 
     /// Appends several elements at once: the buffer grows once.
     pub(crate) fn push_all<'a>(&mut self, elems: impl Iterator<Item = Elem<'a>>) {
-        let encoded: SmallVec<[Encoded<'a>; 12]> = elems.map(Encoded::new).collect();
-        let parts: SmallVec<[&[u8]; 36]> = encoded.iter().flat_map(Encoded::parts).collect();
-        self.0.splice(self.end(), 0, &parts);
-        self.change_count(0, encoded.len());
+        /// Head and backlen, at their longest.
+        const FRAME: usize = 9 + 5;
+        let (mut gathered, mut len, mut count) = ([0u8; 256], 0, 0);
+        elems.map(Encoded::new).for_each(|encoded| {
+            count += 1;
+            if len + FRAME + encoded.data.len() > gathered.len() {
+                let [head, data, back] = encoded.parts();
+                self.0.splice(
+                    self.end(),
+                    0,
+                    &[&gathered[..std::mem::take(&mut len)], head, data, back],
+                );
+                return;
+            }
+            // Whole arrays are copied without a call; what follows overwrites their unused ends.
+            let mut put = |bytes: &[u8], used: usize| {
+                gathered[len..len + bytes.len()].copy_from_slice(bytes);
+                len += used;
+            };
+            put(&encoded.head, encoded.head_len);
+            if !encoded.data.is_empty() {
+                put(encoded.data, encoded.data.len());
+            }
+            put(&encoded.back, encoded.back_len);
+        });
+        self.0.splice(self.end(), 0, &[&gathered[..len]]);
+        self.change_count(0, count);
     }
 
     /// The element with index `i`, counted from 0.

@@ -113,6 +113,8 @@ impl EventLoop {
         round.end = start + read;
         let Some(conn) = conns.get_mut(at) else { return };
         conn.in_round = true;
+        // Scripts, too, are cut ahead once, so that their keys are loaded together.
+        conn.runs_scripts = false;
         if round.aheads.len() == round.arrived.len() {
             round.aheads.push(Ahead::default());
         }
