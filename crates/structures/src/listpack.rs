@@ -364,7 +364,7 @@ impl Listpack {
         self.insert_elem(self.end(), elem);
     }
 
-    /// Appends several elements at once: the buffer grows once.
+    /// Appends several elements at once: the buffer grows once for all that are short.
     pub(crate) fn push_all<'a>(&mut self, elems: impl Iterator<Item = Elem<'a>>) {
         /// Head and backlen, at their longest.
         const FRAME: usize = 9 + 5;

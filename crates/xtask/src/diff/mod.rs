@@ -316,7 +316,8 @@ impl Run {
             Step::exact(&["AUTH", "restricted", "wrong"]),
             Step::exact(&["AUTH", "restricted", "secret"]),
         ];
-        // WAIT and WAITAOF have other categories since 7.4. What shuts the mouth of a connection, or changes more than the data, has scenes of its own.
+        // WAIT and WAITAOF have other categories since 7.4, COMMAND GETKEYS another arity since 7.2.
+        // What shuts the mouth of a connection, or changes more than the data, has scenes of its own.
         let apart = |step: &Step| {
             let name = step.args[0].to_ascii_lowercase();
             [
@@ -329,6 +330,7 @@ impl Run {
                 "debug",
                 "wait",
                 "waitaof",
+                "command",
             ]
             .iter()
             .any(|word| word.as_bytes() == name)
@@ -338,11 +340,18 @@ impl Run {
         for step in &steps {
             let replies = [pair[0].call(&step.args)?, pair[1].call(&step.args)?];
             self.session.sent += 1;
+            self.session.count(&step.args, &replies[0]);
             if !self.session.expect(&step.args, step.compare.clone(), &replies[0], &replies[1]) {
                 return Ok(());
             }
         }
-        self.session.check(&["ACL", "LOG"], Compare::AclLog)?;
+        // Of several forbidden keys in a malformed command that stores, Redis may name another one (docs/compatibility.md).
+        let stores = steps
+            .iter()
+            .flat_map(|step| &step.args)
+            .any(|word| word.to_ascii_lowercase().ends_with(b"store"));
+        self.session
+            .check(&["ACL", "LOG"], if stores { Compare::Kind } else { Compare::AclLog })?;
         self.session.check(&["ACL", "LOG", "RESET"], Compare::Exact)?;
         Ok(())
     }
