@@ -207,6 +207,8 @@ fn may_move(conn: &Conn) -> bool {
     let idle = !conn.is_stopped()
         && !conn.in_round
         && conn.pending_output() == 0
+        // It stands on this worker's list; the next one would never put it on its own, and leave replies of scripts unsent.
+        && !conn.unsent
         && conn.gated.is_none()
         && conn.input.is_empty()
         && matches!(conn.script, Script::None);
