@@ -280,3 +280,24 @@ def test_functions_survive_a_restart_and_move_between_servers(world):
     node.cmd("SAVE")
     node.restart()
     assert node.cmd("FCALL_RO", "look", "1", "a") in (b"1", "1")
+
+
+@pytest.mark.redoubt_only
+def test_scripts_are_answered_after_their_connection_went_to_another_worker(world):
+    """Behind a wait, a script runs late in the worker's turn; the sleep makes the move due in the same one."""
+    node = world.server(PRODUCT, "threads 2")
+    script = ("EVAL", "return 1", 0)
+    admin = node.raw()
+    admin.command("DEBUG", "ACTIVE-WORKERS", 1)
+    # These stay with the first worker, so that the next two are the second one's.
+    ballast = [node.raw() for _ in range(4)]
+    for connection in ballast:
+        connection.command("MULTI")
+    admin.command("DEBUG", "ACTIVE-WORKERS", 2)
+    waiter, pusher = node.raw(), node.raw()
+    steps = [("BLPOP", "list", 0), script, ("DEBUG", "ACTIVE-WORKERS", 1), ("DEBUG", "SLEEP", "0.15")]
+    waiter.send(b"".join(encode(*step) for step in steps))
+    pusher.command("BLPOP", "nothing", "0.3")
+    pusher.command("RPUSH", "list", "x")
+    assert [waiter.read() for _ in steps][1] == 1
+    assert waiter.command(*script) == 1
