@@ -80,21 +80,20 @@ impl Config {
     /// `*`, `?` and `[` is a name and also finds hidden directives; it is shown as it was asked.
     /// (Redis's order is that of a hash table, different in every process.)
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let mut found: Vec<(String, Vec<u8>, Vec<u8>)> = Vec::new();
+        let mut found: Vec<(&str, Vec<u8>, Vec<u8>)> = Vec::new();
+        let mut add = |row: &Directive, name, shown_as: &[u8]| {
+            if !found.iter().any(|(known, ..)| *known == name) {
+                found.push((name, shown_as.to_vec(), row.show(self)));
+            }
+        };
         for pattern in patterns {
-            let exact = !pattern.iter().any(|b| matches!(b, b'*' | b'?' | b'['));
-            for row in DIRECTIVES {
-                for name in row.names() {
-                    let matches = if exact {
-                        name.as_bytes().eq_ignore_ascii_case(pattern)
-                    } else {
-                        !row.is_hidden() && stdx::glob_match(pattern, name.as_bytes(), true)
-                    };
-                    if matches && !found.iter().any(|(known, ..)| known == name) {
-                        let shown_as = if exact { pattern } else { name.as_bytes() };
-                        found.push((name.into(), shown_as.to_vec(), row.show(self)));
-                    }
+            if pattern.iter().any(|b| matches!(b, b'*' | b'?' | b'[')) {
+                let matches = |name: &&str| stdx::glob_match(pattern, name.as_bytes(), true);
+                for row in DIRECTIVES.iter().filter(|row| !row.is_hidden()) {
+                    row.names().filter(matches).for_each(|name| add(row, name, name.as_bytes()));
                 }
+            } else if let Some((row, name)) = Directive::find_named(pattern) {
+                add(row, name, pattern);
             }
         }
         found.sort();

@@ -17,6 +17,7 @@ use crate::types::{
 };
 use crate::value::{Origin, Value};
 use crate::views::AnnounceViews;
+use std::sync::LazyLock;
 
 /// Refuses a text that can't work, with Redis's reason.
 pub type Check = fn(&[u8]) -> Result<(), String>;
@@ -108,11 +109,15 @@ impl Directive {
 
     /// Finds a row, and the one of its names that was asked for.
     pub(crate) fn find_named(asked: &[u8]) -> Option<(&'static Directive, &'static str)> {
-        DIRECTIVES.iter().find_map(|row| {
-            row.names()
-                .find(|name| name.as_bytes().eq_ignore_ascii_case(asked))
-                .map(|name| (row, name))
-        })
+        static SORTED: LazyLock<Vec<(&Directive, &str)>> = LazyLock::new(|| {
+            let named = DIRECTIVES.iter().flat_map(|row| row.names().map(move |name| (row, name)));
+            let mut all: Vec<_> = named.collect();
+            all.sort_by_key(|(_, name)| *name);
+            all
+        });
+        let asked = asked.iter().map(u8::to_ascii_lowercase);
+        let at = SORTED.binary_search_by(|(_, name)| name.bytes().cmp(asked.clone())).ok()?;
+        Some(SORTED[at])
     }
 
     /// The name, then the alias if it has one.

@@ -118,7 +118,11 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
 fn push_literals(out: &mut Vec<u8>, literals: &[u8]) {
     for run in literals.chunks(LITERALS_MAX) {
         out.push((run.len() - 1) as u8);
-        out.extend_from_slice(run);
+        match run {
+            // Between the copies of packed values there are few, for which a call costs most.
+            [_] | [_, _] | [_, _, _] => run.iter().for_each(|byte| out.push(*byte)),
+            _ => out.extend_from_slice(run),
+        }
     }
 }
 

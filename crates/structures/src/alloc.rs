@@ -10,6 +10,10 @@ use std::alloc::{GlobalAlloc, Layout};
 /// Hands requests on to `A`, an allocator whose size classes step by 8 bytes.
 pub struct SmallSteps<A>(pub A);
 
+/// Up to so many bytes a block that grows is moved here. It would move anyway, to its new size class,
+/// and the allocator has fast paths for taking and releasing, and none for that.
+const MOVED_MAX: usize = 4096;
+
 /// What is asked for in place of `layout`.
 #[inline]
 fn stepped(layout: Layout) -> Layout {
@@ -37,6 +41,19 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for SmallSteps<A> {
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let size = if layout.align() <= 8 { size } else { size.next_multiple_of(layout.align()) };
+        if layout.size() < size && size <= MOVED_MAX {
+            // SAFETY: the alignment is a layout's, and `size` is small, above 0 and what `stepped` gives.
+            // The new block is another one and larger, so it takes the old one's bytes; that is
+            // released as the caller has described it, and only if there is a new one.
+            unsafe {
+                let new = self.0.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                if !new.is_null() {
+                    new.copy_from_nonoverlapping(block, layout.size());
+                    self.dealloc(block, layout);
+                }
+                return new;
+            }
+        }
         // SAFETY: as in `dealloc`; the caller promises that `size` rounded up to the alignment
         // does not overflow, and the new block's layout is what `stepped` gives for it.
         unsafe { self.0.realloc(block, stepped(layout), size) }
@@ -59,15 +76,15 @@ mod tests {
     #[test]
     fn a_block_keeps_its_bytes_when_it_grows() {
         let allocator = SmallSteps(System);
-        for align in [1, 8, 16, 64] {
+        for (align, size) in [(1, 53), (8, 1000), (16, 1000), (64, 60), (1, 9000), (64, 9000)] {
             let layout = Layout::from_size_align(52, align).unwrap();
             // SAFETY: the sizes are not 0, and each block is released with its own layout.
             unsafe {
                 let block = allocator.alloc_zeroed(layout);
-                block.write(7);
-                let grown = allocator.realloc(block, layout, 1000);
-                assert_eq!((grown.read(), grown.addr() % align), (7, 0));
-                allocator.dealloc(grown, Layout::from_size_align(1000, align).unwrap());
+                block.add(51).write(7);
+                let grown = allocator.realloc(block, layout, size);
+                assert_eq!((grown.add(51).read(), grown.addr() % align), (7, 0));
+                allocator.dealloc(grown, Layout::from_size_align(size, align).unwrap());
             }
         }
     }

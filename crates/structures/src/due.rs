@@ -14,16 +14,28 @@ use stdx::Prng;
 const TICK_SHIFT: u32 = 6;
 
 /// The expiry times of one stripe of one database, or of one hash.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct ExpireIndex {
     ticks: BTreeMap<i64, Vec<u32>>,
     len: usize,
+    /// Notes that the ticks have room for. INFO asks, and there may be a tick for each key.
+    room: usize,
+}
+
+impl Clone for ExpireIndex {
+    fn clone(&self) -> ExpireIndex {
+        let ticks = self.ticks.clone();
+        ExpireIndex { len: self.len, room: ticks.values().map(Vec::capacity).sum(), ticks }
+    }
 }
 
 impl ExpireIndex {
     /// Notes that the key with this hash expires at `at` (Unix ms).
     pub fn insert(&mut self, at: i64, hash: u64) {
-        self.ticks.entry(at >> TICK_SHIFT).or_default().push(hash as u32);
+        let hashes = self.ticks.entry(at >> TICK_SHIFT).or_default();
+        self.room -= hashes.capacity();
+        hashes.push(hash as u32);
+        self.room += hashes.capacity();
         self.len += 1;
     }
 
@@ -46,7 +58,7 @@ impl ExpireIndex {
         }
         let hash = first.get_mut().pop();
         if first.get().is_empty() {
-            first.remove();
+            self.room -= first.remove().capacity();
         }
         if hash.is_some() {
             self.len -= 1;
@@ -85,12 +97,30 @@ impl ExpireIndex {
 
     /// Forgets everything.
     pub fn clear(&mut self) {
-        self.ticks.clear();
-        self.len = 0;
+        *self = ExpireIndex::default();
     }
 
     /// Bytes held.
     pub fn mem_usage(&self) -> usize {
-        self.ticks.values().map(|v| v.capacity() * 4 + 48).sum()
+        self.room * 4 + self.ticks.len() * 48
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_bytes_are_known_without_a_walk() {
+        let (mut index, mut rng) = (ExpireIndex::default(), Prng::new(1));
+        for now in 0..5000 {
+            match rng.below(100) {
+                0 => index = index.clone(),
+                1..50 => index.insert(now + rng.below(1000) as i64, 7),
+                _ => _ = index.pop_due(now),
+            }
+            let walked = index.ticks.values().map(|hashes| hashes.capacity() * 4 + 48);
+            assert_eq!(index.mem_usage(), walked.sum());
+        }
     }
 }

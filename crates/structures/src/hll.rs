@@ -414,14 +414,29 @@ impl Union {
         }
     }
 
-    /// The registers.
-    pub fn registers(&self) -> &[u8] {
-        &self.0[..]
+    /// Raises the registers of one that was taken in to those of the union. `max_sparse`: see [`sparse_raise`].
+    pub fn write_to(&self, hll: &mut Vec<u8>, max_sparse: usize) -> Result<(), InvalidHll> {
+        if encoding(hll) == Some(HllEncoding::Dense) {
+            let fours = self.0.as_chunks::<4>().0;
+            for (three, four) in hll[HEADER..].chunks_exact_mut(3).zip(fours) {
+                let bits = four.iter().rev().fold(0, |bits, &value| bits << 6 | u32::from(value));
+                three.copy_from_slice(&bits.to_le_bytes()[..3]);
+            }
+            return Ok(());
+        }
+        for (index, &value) in self.0.iter().enumerate().filter(|(_, value)| **value > 0) {
+            raise(hll, index, value, max_sparse)?;
+        }
+        Ok(())
     }
 
     /// Estimate of the union.
     pub fn estimate(&self) -> u64 {
-        estimate_of(&histogram(self.0.iter().copied()))
+        // Of sparse ones nearly all registers are 0: they are passed over by the word.
+        let words = self.0.as_chunks::<8>().0.iter().filter(|word| **word != [0; 8]);
+        let mut counts = histogram(words.flatten().copied());
+        counts[0] = REGISTERS as u64 - counts[1..].iter().sum::<u64>();
+        estimate_of(&counts)
     }
 }
 

@@ -47,6 +47,16 @@ fn width_of(value: i64) -> usize {
     }
 }
 
+/// Where a value is, or belongs, among those of `N` bytes.
+fn search<const N: usize, T: Into<i64>>(
+    bytes: &[u8],
+    value: i64,
+    read: impl Fn([u8; N]) -> T,
+) -> Result<usize, usize> {
+    bytes[HEADER..].as_chunks().0.binary_search_by_key(&value, |own| read(*own).into())
+}
+
+#[inline]
 fn value_at(bytes: &[u8], width: usize, i: usize) -> i64 {
     let at = HEADER + i * width;
     let b = &bytes[at..at + width];
@@ -130,20 +140,16 @@ impl Intset {
     /// Where `value` is (`Ok`) or belongs (`Err`).
     fn position(&self, value: i64) -> Result<usize, usize> {
         let (bytes, width) = (self.0.bytes(), self.width());
-        let (mut low, mut high) = (0, self.len());
+        let len = self.len();
         // Appending in order is the common way to fill a set.
-        if high > 0 && value_at(bytes, width, high - 1) < value {
-            return Err(high);
+        if len > 0 && value_at(bytes, width, len - 1) < value {
+            return Err(len);
         }
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match value_at(bytes, width, middle).cmp(&value) {
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Greater => high = middle,
-                std::cmp::Ordering::Equal => return Ok(middle),
-            }
+        match width {
+            2 => search(bytes, value, i16::from_le_bytes),
+            4 => search(bytes, value, i32::from_le_bytes),
+            _ => search(bytes, value, i64::from_le_bytes),
         }
-        Err(low)
     }
 
     /// Whether `value` is a member.

@@ -171,49 +171,43 @@ fn encode_backlen(len: usize, out: &mut [u8; 5]) -> usize {
 
 /// Decodes the entry at `at`: the element and the whole entry's size with its backlen.
 /// `None` when the entry does not fit in `bytes`, or `at` is the end mark.
-#[inline]
+#[inline(always)]
 fn decode(bytes: &[u8], at: usize) -> Option<(Elem<'_>, usize)> {
-    // Small integers and short strings, nearly all there is, have a backlen of one byte.
+    // Integers and short strings, nearly all there is, have a backlen of one byte.
     match *bytes.get(at)? {
         lead @ 0..=0x7f => Some((Elem::Int(i64::from(lead)), 2)),
         lead @ 0x80..=0xbf => {
             let len = usize::from(lead & 0x3f);
             Some((Elem::Bytes(bytes.get(at + 1..at + 1 + len)?), len + 2))
         }
-        lead => decode_long(bytes, at, lead),
+        lead @ 0xc0..=0xdf => {
+            let bits = (i64::from(lead & 0x1f) << 8) | i64::from(*bytes.get(at + 1)?);
+            Some((Elem::Int((bits << 51) >> 51), 3))
+        }
+        0xf1 => Some((Elem::Int(i16::from_le_bytes(chunk(bytes, at + 1)?).into()), 4)),
+        // Read together with its lead byte: shifting that out extends the sign.
+        0xf2 => Some((Elem::Int((i32::from_le_bytes(chunk(bytes, at)?) >> 8).into()), 5)),
+        0xf3 => Some((Elem::Int(i32::from_le_bytes(chunk(bytes, at + 1)?).into()), 6)),
+        0xf4 => Some((Elem::Int(i64::from_le_bytes(chunk(bytes, at + 1)?)), 10)),
+        lead => decode_long(bytes, at, lead).map(|(text, size)| (Elem::Bytes(text), size)),
     }
 }
 
-fn decode_long(bytes: &[u8], at: usize, lead: u8) -> Option<(Elem<'_>, usize)> {
-    let le = |n: usize| -> Option<i64> {
-        let mut wide = [0u8; 8];
-        wide[..n].copy_from_slice(bytes.get(at + 1..at + 1 + n)?);
-        // Shifting up and back down extends the sign.
-        let shift = 64 - 8 * n as u32;
-        Some((i64::from_le_bytes(wide) << shift) >> shift)
+#[inline]
+fn chunk<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    bytes.get(at..)?.first_chunk().copied()
+}
+
+/// [`decode`] for strings of 64 bytes or more.
+fn decode_long(bytes: &[u8], at: usize, lead: u8) -> Option<(&[u8], usize)> {
+    let (head, len) = match lead {
+        0xe0..=0xef => (2, (usize::from(lead & 0x0f) << 8) | usize::from(*bytes.get(at + 1)?)),
+        0xf0 => (5, u32::from_le_bytes(chunk(bytes, at + 1)?) as usize),
+        // The end mark, and bytes without a meaning.
+        _ => return None,
     };
-    let text = |start: usize, len: usize| -> Option<(Elem<'_>, usize)> {
-        let end = at.checked_add(start)?.checked_add(len)?;
-        Some((Elem::Bytes(bytes.get(at + start..end)?), start + len))
-    };
-    let (elem, len) = match lead {
-        0xc0..=0xdf => {
-            let bits = (i64::from(lead & 0x1f) << 8) | i64::from(*bytes.get(at + 1)?);
-            (Elem::Int((bits << 51) >> 51), 2)
-        }
-        0xe0..=0xef => text(2, (usize::from(lead & 0x0f) << 8) | usize::from(*bytes.get(at + 1)?))?,
-        0xf0 => {
-            let len = bytes.get(at + 1..at + 5)?;
-            text(5, u32::from_le_bytes([len[0], len[1], len[2], len[3]]) as usize)?
-        }
-        0xf1 => (Elem::Int(le(2)?), 3),
-        0xf2 => (Elem::Int(le(3)?), 4),
-        0xf3 => (Elem::Int(le(4)?), 5),
-        0xf4 => (Elem::Int(le(8)?), 9),
-        // The end mark, bytes without a meaning, and what `decode` has handled.
-        0xf5..=END | 0..=0xbf => return None,
-    };
-    Some((elem, len + backlen_size(len)))
+    let text = bytes.get(at + head..)?.get(..len)?;
+    Some((text, head + len + backlen_size(head + len)))
 }
 
 /// Bytes that an element takes in a listpack.
@@ -509,7 +503,8 @@ impl Listpack {
             let (elem, size) = decode(bytes, at)?;
             if pass == 0 {
                 let found = match elem {
-                    Elem::Bytes(own) => own == text,
+                    // Names of one kind begin alike and differ at their ends: that saves the call.
+                    Elem::Bytes(own) => own.last() == text.last() && own == text,
                     Elem::Int(value) => wanted == Some(value),
                 };
                 if found {

@@ -358,7 +358,13 @@ impl Zset {
 
     fn count_while_score(&self, holds: impl Fn(f64) -> bool) -> usize {
         match &self.0 {
-            Repr::Listpack(_) => self.iter().take_while(|&(_, score)| holds(score)).count(),
+            // An open end.
+            _ if holds(f64::INFINITY) => self.len(),
+            Repr::Listpack(pack) => {
+                let mut elems = pack.iter();
+                let scores = std::iter::from_fn(|| elems.next().and_then(|_| elems.next()));
+                scores.take_while(|&score| holds(score_of(score))).count()
+            }
             Repr::Big(big) => big.count_while_score(holds),
         }
     }

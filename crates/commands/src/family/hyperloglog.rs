@@ -162,7 +162,9 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     };
     let (bytes, _) = hll_of(entry)?;
     if let Some(estimate) = hll::cached(&bytes) {
-        loosen(ctx, key);
+        if entry.encoding_name() != "raw" {
+            loosen(ctx, key);
+        }
         ctx.reply.integer(estimate as i64);
         return Ok(Effect::None);
     }
@@ -205,9 +207,7 @@ fn pfmerge(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     if dense {
         hll::make_dense(&mut merged).map_err(corrupt)?;
     }
-    for (index, &value) in union.registers().iter().enumerate().filter(|(_, value)| **value > 0) {
-        hll::raise(&mut merged, index, value, max).map_err(corrupt)?;
-    }
+    union.write_to(&mut merged, max).map_err(corrupt)?;
     hll::invalidate(&mut merged);
     put_back(ctx, key, &merged);
     ctx.keys.modified(EventClass::STRING, "pfadd", key);

@@ -30,6 +30,16 @@ pub static LINES: [u8; CHUNK as usize] = {
     lines
 };
 
+/// The padding that belongs between two offsets, in pieces.
+pub fn between(mut from: u64, to: u64) -> impl Iterator<Item = &'static [u8]> {
+    std::iter::from_fn(move || {
+        let lines = &LINES[(from % CHUNK) as usize..];
+        let piece = &lines[..to.saturating_sub(from).min(lines.len() as u64) as usize];
+        from += piece.len() as u64;
+        (!piece.is_empty()).then_some(piece)
+    })
+}
+
 /// An empty line of padding.
 pub const FILLER: &[u8] = b"#\n";
 

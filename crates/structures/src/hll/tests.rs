@@ -65,7 +65,11 @@ fn registers_follow_a_model() {
             if round % 600 == 0 {
                 let mut union = Union::new();
                 union.merge(&sparse).unwrap();
-                assert_eq!(union.registers(), model);
+                assert_eq!(union.0[..], model[..]);
+                let mut written = dense.clone();
+                written[HEADER..].fill(0);
+                union.write_to(&mut written, max).unwrap();
+                assert_eq!(written, dense);
                 assert!((0..REGISTERS).all(|at| dense_get(&dense, at) == model[at]));
                 assert_eq!(estimate(&sparse), estimate(&dense));
                 assert_eq!(estimate(&sparse), Ok(union.estimate()));
