@@ -252,6 +252,40 @@ def test_rewrite_under_load_is_one_moment(world):
 
 
 @pytest.mark.redoubt_only
+def test_a_pipeline_of_scripts_shares_its_syncs(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always", "enable-debug-command yes")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 100_000)
+    connection = node.raw()
+    connection.send(encode("EVAL", "return redis.call('incr', KEYS[1])", 1, "n") * 100)
+    assert [connection.read() for _ in range(100)] == list(range(1, 101))
+    node.kill9()
+    assert data_of(parts(node, "incr")[-1]).count(b"#CRC:") < 30
+    node.start()
+    assert node.cmd("INCR", "n") == 101
+
+
+@pytest.mark.redoubt_only
+def test_batches_past_the_page_cache_and_through_it_make_one_file(world):
+    """Under `always` they go past it unless they are large; they end anywhere in a block."""
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always", "auto-aof-rewrite-percentage 0")
+    rng = random.Random(1)
+    for _ in range(3):
+        connection = node.raw()
+        for step in range(200):
+            if step % 25 == 24:
+                connection.command("CONFIG", "SET", "appendfsync", rng.choice(["always", "always", "everysec"]))
+            size = 3 << 20 if step % 90 == 10 else rng.randrange(rng.choice([100, 9000, 300_000]))
+            connection.command("SET", rng.random(), rng.randbytes(size))
+        digest = node.cmd("DEBUG", "DIGEST")
+        node.kill9()
+        for kind in (PRODUCT, "redis"):
+            code, said = check_aof(folder(node) / "appendonly.aof.manifest", kind=kind)
+            assert code == 0, said
+        node.start()
+        assert node.cmd("DEBUG", "DIGEST") == digest
+
+
+@pytest.mark.redoubt_only
 def test_no_sync_beside_a_rewrite(world):
     """no-appendfsync-on-rewrite"""
     node = world.server(PRODUCT, "appendonly yes", "no-appendfsync-on-rewrite yes", "rdb-key-save-delay 100000")

@@ -117,6 +117,36 @@ def test_an_endless_script_is_killed(world, loop, threads):
     assert node.client().get("k") in (b"v", "v")
 
 
+@pytest.mark.redoubt_only
+def test_a_pipeline_of_scripts_keeps_its_order_around_a_long_one(world):
+    """Scripts that follow each other run in one go. What arrives meanwhile, from the middle of a request on, comes behind."""
+    node = world.server(PRODUCT, "lua-time-limit 50")
+    count = encode("EVAL", "return redis.call('incr', KEYS[1])", 1, "n")
+    connection = node.raw()
+    connection.send(count * 5 + encode("EVAL", "while true do end", 0) + count * 3 + count[:30])
+    wait_until(lambda: busy(node), "others hear BUSY")
+    connection.send(count[30:] + (encode("INCR", "n") + count * 2) * 20 + count * 2000)
+    assert busy(node)
+    node.cmd("SCRIPT", "KILL")
+    replies = [connection.read() for _ in range(2070)]
+    assert "killed by user" in replies.pop(5)
+    assert replies == list(range(1, 2070))
+
+
+@pytest.mark.redoubt_only
+def test_a_pause_holds_a_script_in_the_middle_of_a_pipeline(world):
+    node = world.server(PRODUCT)
+    read, write = encode("EVAL_RO", "return redis.call('exists', 'n')", 0), encode("EVAL", "return redis.call('incr', 'n')", 0)
+    node.cmd("CLIENT", "PAUSE", 600_000, "WRITE")
+    connection = node.raw()
+    connection.send(read * 4 + write * 2 + read + b"*x\r\n")
+    assert [connection.read() for _ in range(4)] == [0] * 4
+    assert node.cmd("EXISTS", "n") == 0
+    node.cmd("CLIENT", "UNPAUSE")
+    assert [connection.read() for _ in range(3)] == [1, 2, 1]
+    assert "Protocol error" in connection.read()
+
+
 def test_a_script_that_wrote_is_not_killed(world):
     lines = ["lua-time-limit 50"]
     node = world.server(PRODUCT, *lines)

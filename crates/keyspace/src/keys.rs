@@ -75,15 +75,21 @@ fn effort_to_free(entry: &Entry) -> usize {
 
 impl<'a> Keys<'a> {
     /// Looks at database `db` through held stripes.
+    #[inline]
     pub fn new(held: Held<'a>, db: usize, options: KeyOptions) -> Keys<'a> {
-        Keys { held, known: None, db, options, changes: Changes::default(), undo: None }
+        Keys::knowing(held, db, options, None)
     }
 
-    /// Tells the hash of a key that the command will ask for by this very slice.
+    /// The same, with the hash of a key that the command will ask for by this very slice.
     #[inline]
-    pub fn know(&mut self, key: &'a [u8], hash: u64) {
-        debug_assert_eq!(hash, hash_bytes(key));
-        self.known = Some((key, hash));
+    pub fn knowing(
+        held: Held<'a>,
+        db: usize,
+        options: KeyOptions,
+        known: Option<(&'a [u8], u64)>,
+    ) -> Keys<'a> {
+        debug_assert!(known.is_none_or(|(key, hash)| hash == hash_bytes(key)));
+        Keys { held, known, db, options, changes: Changes::default(), undo: None }
     }
 
     /// The keyspace as a whole.
@@ -533,7 +539,9 @@ impl<'a> Keys<'a> {
         let db = self.db;
         let (_, stripe) = self.locate(key);
         stripe.touch(db, key);
-        self.wake(key);
+        if stripe.has_waiters() {
+            self.wake(key);
+        }
         self.note(key);
     }
 

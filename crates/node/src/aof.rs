@@ -6,7 +6,7 @@
 //! otherwise up to what is written, so that a process that is killed has lost nothing that it has
 //! answered.
 
-use crate::{Message, Node, lock};
+use crate::{Message, Node, SyncGroup, lock};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering, fence};
 
@@ -59,6 +59,8 @@ pub struct Aof {
     pub seen_offset: AtomicU64,
     /// The file's thread sleeps until it is woken.
     pub parked: AtomicBool,
+    /// Who waits for the next sync under `always`.
+    pub group: SyncGroup,
     state: AtomicU8,
     /// Why writes are refused, in the words of the operating system.
     error: Mutex<Option<String>>,
@@ -103,6 +105,7 @@ impl Default for Aof {
             hangs: AtomicBool::new(false),
             seen_offset: AtomicU64::new(0),
             parked: AtomicBool::new(false),
+            group: SyncGroup::default(),
             state: AtomicU8::new(0),
             error: Mutex::new(None),
             has_error: AtomicBool::new(false),
@@ -152,6 +155,7 @@ impl Aof {
     }
 
     /// Why writes are refused, if they are.
+    #[inline]
     pub fn error(&self) -> Option<String> {
         if !self.has_error.load(Ordering::Acquire) {
             return None;

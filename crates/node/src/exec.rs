@@ -74,7 +74,7 @@ impl Node {
         reply: &mut Reply,
     ) -> Next {
         let prepared = self.prepare(session.db, args, self.last_command(session));
-        self.handle_as(worker, session, prepared, args, reply, None)
+        self.handle_prepared(worker, session, prepared, args, reply, None)
     }
 
     /// As [`Node::handle`]; what takes long calls `serve` from time to time, for the worker's other
@@ -88,23 +88,12 @@ impl Node {
         serve: &mut dyn FnMut(),
     ) -> Next {
         let prepared = self.prepare(session.db, args, self.last_command(session));
-        self.handle_as(worker, session, prepared, args, reply, Some(serve))
+        self.handle_prepared(worker, session, prepared, args, reply, Some(serve))
     }
 
-    /// As [`Node::handle`], with what [`Node::prepare_batch`] has found for these arguments.
-    /// What may take long is not run ([`Next::Script`]).
+    /// As [`Node::handle_long`], with what [`Node::prepare_batch`] has found for these arguments.
+    /// Without `serve`, what may take long is not run ([`Next::Script`]).
     pub fn handle_prepared(
-        &self,
-        worker: &mut Worker,
-        session: &mut Session,
-        prepared: Prepared,
-        args: &Args<'_>,
-        reply: &mut Reply,
-    ) -> Next {
-        self.handle_as(worker, session, prepared, args, reply, None)
-    }
-
-    fn handle_as(
         &self,
         worker: &mut Worker,
         session: &mut Session,
@@ -337,16 +326,14 @@ impl Node {
         loop {
             let held =
                 self.keyspace.hold_unless(mask, &|| !from_master && self.scripts.is_busy())?;
-            let mut keys = Keys::new(held, db, options);
-            if let Some(place) = place {
-                keys.know(args.at(command.single_key), place.hash);
-            }
+            let known = place.map(|place| (args.at(command.single_key), place.hash));
             if !command.spec.flags.contains(Flags::WRITE)
                 || self.blocking.is_empty()
                 || mask == self.keyspace.all()
             {
-                return Some(keys);
+                return Some(Keys::knowing(held, db, options, known));
             }
+            let mut keys = Keys::knowing(held, db, options, known);
             let names: SmallVec<[&[u8]; 4]> = match keys_of(command.spec, args) {
                 Some(list) => list.iter().map(|&(at, _)| args.at(at)).collect(),
                 None => return Some(keys),
@@ -388,13 +375,14 @@ impl Node {
             return next;
         }
         let options = self.key_options(worker, session, from_master);
-        let held = if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
+        // Looked at where it is: each move would copy some hundred bytes.
+        let mut held = if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
             self.hold_for_script(worker, session.db, command, args, options, from_master)
         } else {
             let waits = from_master || session.importing;
             self.hold_for(session.db, command, place, args, options, waits)
         };
-        let Some(mut keys) = held else {
+        let Some(keys) = &mut held else {
             worker.script = None;
             bump(&worker.stats.commands[command.index].rejected, 1);
             return self.refuse(session, Some(command), &self.scripts.busy_error(), reply);
@@ -404,14 +392,14 @@ impl Node {
         }
         let judged = !from_master && !session.importing;
         if !session.importing && self.times_changed(worker, from_master, command.spec.flags) {
-            drop(keys);
+            drop(held);
             worker.script = None;
             return self.start_again(worker, session, command, place, args, reply, serve);
         }
         if judged
-            && let Some(error) = self.redirect_holding(worker, session, None, command, args, &keys)
+            && let Some(error) = self.redirect_holding(worker, session, None, command, args, keys)
         {
-            drop(keys);
+            drop(held);
             worker.script = None;
             bump(&worker.stats.commands[command.index].rejected, 1);
             return self.refuse(session, Some(command), &error, reply);
@@ -422,24 +410,15 @@ impl Node {
         }
         let mark = reply.mark();
         let gate_before = worker.gate_position;
-        let outcome = self.run_one(
-            worker,
-            session,
-            command,
-            args,
-            &mut keys,
-            reply,
-            from_master,
-            false,
-            serve,
-        );
+        let outcome =
+            self.run_one(worker, session, command, args, keys, reply, from_master, false, serve);
         let mut failed = false;
         let next = match outcome {
             Ok(Outcome::Done) => Next::Continue,
             Ok(Outcome::Close) => Next::Close,
             Ok(Outcome::Wait(mut block)) => {
                 let owned = block.rerun.take().unwrap_or_else(|| args.to_owned_args());
-                let blocked = self.block_on_keys(worker, &mut keys, session, command, owned, block);
+                let blocked = self.block_on_keys(worker, keys, session, command, owned, block);
                 session.waiting = Some(Waiting::for_keys(blocked));
                 session.info.blocked.store(true, Relaxed);
                 Next::Blocked
@@ -451,7 +430,7 @@ impl Node {
             }
             Ok(Outcome::Again) => {
                 reply.rewind(mark);
-                drop(keys);
+                drop(held);
                 return self.start_again(worker, session, command, place, args, reply, serve);
             }
             Err(error) => {
@@ -464,12 +443,12 @@ impl Node {
         };
         self.append_effects(worker, session, Some(args), from_master);
         if !worker.ready.is_empty() {
-            self.serve_blocked(worker, &mut keys, from_master);
+            self.serve_blocked(worker, keys, from_master);
         }
         if worker.gates_reads {
-            self.note_gate(worker, &mut keys, gate_before, command.spec.flags);
+            self.note_gate(worker, keys, gate_before, command.spec.flags);
         }
-        drop(keys);
+        drop(held);
         self.do_later();
         if command.spec.name == "flushall" && !failed && judged {
             self.save_emptied(worker);
@@ -760,15 +739,11 @@ const TURN_US: u64 = 1000;
 
 /// True for commands that run a script, for an EXEC of such, and for KEYS.
 fn takes_long(command: CommandRef, session: &Session) -> bool {
-    let script = |command: CommandRef| {
-        command.spec.group == commands::Group::Scripting
-            && command.spec.flags.contains(Flags::NO_MANDATORY_KEYS)
-    };
     match &session.multi {
         Some(multi) if command.spec.name == "exec" => {
-            multi.queue.iter().any(|(command, _)| script(command))
+            multi.queue.iter().any(|(command, _)| command.runs_script())
         }
-        _ => script(command) || command.spec.name == "keys",
+        _ => command.runs_script() || command.spec.name == "keys",
     }
 }
 

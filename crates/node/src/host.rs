@@ -22,6 +22,23 @@ pub struct ShutdownHow {
 pub struct ProcessFacts {
     /// Process id.
     pub pid: u32,
+    /// CPU seconds: system, user, of this process.
+    pub cpu: (f64, f64),
+    /// CPU seconds: system, user, of the calling thread.
+    pub cpu_thread: (f64, f64),
+    /// `uname` words: system, release, machine.
+    pub os: String,
+    /// Path of the program.
+    pub executable: String,
+    /// Path of the configuration file, empty without one.
+    pub config_file: String,
+    /// `no`, `systemd`, `upstart`.
+    pub supervised: &'static str,
+}
+
+/// What the allocator and the kernel say of the memory.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryFacts {
     /// Bytes allocated and in use.
     pub used_memory: u64,
     /// The most that ever was.
@@ -36,18 +53,6 @@ pub struct ProcessFacts {
     pub allocator_name: &'static str,
     /// Physical memory of the machine.
     pub total_system_memory: u64,
-    /// CPU seconds: system, user, of this process.
-    pub cpu: (f64, f64),
-    /// CPU seconds: system, user, of the calling thread.
-    pub cpu_thread: (f64, f64),
-    /// `uname` words: system, release, machine.
-    pub os: String,
-    /// Path of the program.
-    pub executable: String,
-    /// Path of the configuration file, empty without one.
-    pub config_file: String,
-    /// `no`, `systemd`, `upstart`.
-    pub supervised: &'static str,
 }
 
 /// The program around the node. Methods return at once unless they say otherwise.
@@ -97,9 +102,11 @@ pub trait Host: Send + Sync {
     fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String>;
     /// Facts for INFO.
     fn facts(&self) -> ProcessFacts;
+    /// Those about memory, for which the allocator adds up its statistics: some 50 microseconds.
+    fn memory(&self) -> MemoryFacts;
     /// Bytes allocated and in use, without the other facts.
     fn used_memory(&self) -> u64 {
-        self.facts().used_memory
+        self.memory().used_memory
     }
     /// Gives back what the allocator keeps at hand for the calling thread, so that [`Host::used_memory`] counts as
     /// free what the thread has freed.

@@ -8,6 +8,7 @@
 
 mod access;
 mod aof;
+mod aof_group;
 mod apply;
 mod block;
 mod carry;
@@ -52,6 +53,7 @@ mod worker;
 
 pub use access::{Access, UserCell, check_user_lines, check_users};
 pub use aof::{Aof, AofState, OnFile};
+pub use aof_group::{GateVisit, SyncGroup};
 pub use apply::{FileApplier, Stray, StreamApplier};
 pub use block::{Blocked, Blocking};
 pub use carry::Carried;
@@ -63,7 +65,7 @@ pub use exec::Next;
 pub use export::{Export, Exports};
 pub use failover::{Failover, is_sentinel};
 pub use gate::{Durability, Gate, Progress};
-pub use host::{Host, ProcessFacts, ShutdownHow};
+pub use host::{Host, MemoryFacts, ProcessFacts, ShutdownHow};
 pub use import::ImportApplier;
 pub use mailbox::{Mailbox, Message};
 pub use migrate::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};

@@ -6,7 +6,7 @@
 
 use crate::registry::{CommandRef, registry};
 use crate::{Node, Session};
-use commands::{CommandError, Flags};
+use commands::CommandError;
 use keyspace::Place;
 use resp::{Args, Batch};
 use std::sync::atomic::Ordering::Relaxed;
@@ -58,9 +58,7 @@ impl Node {
             let args = batch.args(index, bytes);
             let mut prepared = self.prepare(session.db, &args, last);
             last = prepared.command;
-            if prepared.place.is_none()
-                && last.is_some_and(|command| command.spec.flags.contains(Flags::NO_MANDATORY_KEYS))
-            {
+            if prepared.place.is_none() && last.is_some_and(|command| command.runs_script()) {
                 // Without keys it is an argument, which may be long.
                 let key = args.get(FIRST_KEY_OF_SCRIPT).filter(|_| args.at(2) != b"0");
                 prepared.likely = key.map(|key| self.keyspace.place_of(key));

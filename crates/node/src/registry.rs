@@ -36,6 +36,12 @@ pub struct CommandEntry {
 }
 
 impl CommandEntry {
+    /// True for EVAL, FCALL and their like.
+    pub fn runs_script(&self) -> bool {
+        self.spec.group == commands::Group::Scripting
+            && self.spec.flags.contains(Flags::NO_MANDATORY_KEYS)
+    }
+
     /// True if a data node has it.
     pub fn is_of_data_node(&self) -> bool {
         !self.spec.flags.contains(Flags::ONLY_SENTINEL)
@@ -222,11 +228,9 @@ impl Registry {
 
     /// Finds a subcommand of a container.
     pub fn find_sub(&self, container: CommandRef, name: &[u8]) -> Option<CommandRef> {
-        container
-            .subcommands
-            .iter()
-            .copied()
-            .find(|sub| sub.spec.short_name().as_bytes().eq_ignore_ascii_case(name))
+        // Their names are `container|name`.
+        let short = |sub: CommandRef| &sub.spec.name.as_bytes()[container.spec.name.len() + 1..];
+        container.subcommands.iter().copied().find(|sub| short(sub).eq_ignore_ascii_case(name))
     }
 
     /// Finds `name` or `container|sub`.

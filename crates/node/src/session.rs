@@ -158,7 +158,8 @@ impl Session {
 
     /// A fresh session of the same connection and user.
     pub fn stand_in(&self) -> Session {
-        Session::of_user(Arc::clone(&self.info), Arc::clone(&self.user), self.authenticated)
+        let (info, user) = (Arc::clone(&self.info), Arc::clone(&self.user));
+        Session { db: self.db, ..Session::of_user(info, user, self.authenticated) }
     }
 
     fn of_user(info: Arc<ClientInfo>, user: Arc<UserCell>, authenticated: bool) -> Session {

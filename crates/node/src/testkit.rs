@@ -5,9 +5,9 @@
 //! of `ab` is `$2 ab`.
 
 use crate::{
-    Answer, ClientInfo, Delivery, Export, Host, Mailbox, Message, Next, Node, NodeOptions, Now,
-    Parcel, ProcessFacts, ReplicationHost, Session, ShutdownHow, Worker, lock, master_options,
-    replica_options,
+    Answer, ClientInfo, Delivery, Export, Host, Mailbox, MemoryFacts, Message, Next, Node,
+    NodeOptions, Now, Parcel, ProcessFacts, ReplicationHost, Session, ShutdownHow, Worker, lock,
+    master_options, replica_options,
 };
 use config::Config;
 use keyspace::DbStripe;
@@ -31,6 +31,8 @@ pub struct Notes {
     pub now: Now,
     /// Facts for INFO.
     pub facts: ProcessFacts,
+    /// What it says of its memory.
+    pub memory: MemoryFacts,
     /// Calls, in order.
     pub calls: Vec<String>,
     /// The text of the configuration file.
@@ -102,6 +104,9 @@ impl Host for FakeHost {
     }
     fn facts(&self) -> ProcessFacts {
         lock(&self.0).facts.clone()
+    }
+    fn memory(&self) -> MemoryFacts {
+        lock(&self.0).memory.clone()
     }
     fn free(&self, _: Vec<Entry>, _: Vec<DbStripe>) {}
     fn random_hex(&self, digits: usize) -> String {
@@ -179,8 +184,7 @@ impl Kit {
         change(&mut config);
         let notes = Arc::new(Mutex::new(Notes {
             now: Now { unix_us: START * 1_000_000, mono_us: 50_000_000 },
-            facts: ProcessFacts {
-                pid: 4711,
+            memory: MemoryFacts {
                 used_memory: 3 << 20,
                 used_memory_peak: 4 << 20,
                 used_memory_startup: 1 << 20,
@@ -188,6 +192,9 @@ impl Kit {
                 allocator: (3 << 20, 4 << 20, 5 << 20),
                 allocator_name: "test-1.0",
                 total_system_memory: 8 << 30,
+            },
+            facts: ProcessFacts {
+                pid: 4711,
                 cpu: (1.5, 2.25),
                 cpu_thread: (0.5, 0.25),
                 os: "Linux 6.1 x86_64".into(),

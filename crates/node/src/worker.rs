@@ -94,7 +94,7 @@ pub struct Worker {
     /// File position of the writes that those replies show.
     pub(crate) read_position: u64,
     /// Replies to reads wait, too (`appendfsync always`).
-    pub(crate) gates_reads: bool,
+    pub gates_reads: bool,
     /// Writes of the master's stream, for the append-only file.
     pub(crate) applied: crate::apply::Applied,
     /// The interpreter of scripts, once there was one.

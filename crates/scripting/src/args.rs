@@ -14,7 +14,7 @@ pub(crate) struct Argv<'l> {
 impl<'l> Argv<'l> {
     /// Arguments of the function called `name`.
     pub(crate) fn new(lua: &'l Lua, name: &'static str, values: MultiValue) -> Argv<'l> {
-        Argv { lua, values: values.into_iter().collect(), name }
+        Argv { lua, values: values.into_vec(), name }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -74,6 +74,14 @@ impl<'l> Argv<'l> {
     /// A string, or a number as one.
     pub(crate) fn bytes(&self, at: usize) -> mlua::Result<Vec<u8>> {
         self.get(at).and_then(as_bytes).ok_or_else(|| self.wrong_type(at, "string"))
+    }
+
+    /// The same without a copy: a script may go through a long text by many calls.
+    pub(crate) fn text(&self, at: usize) -> mlua::Result<mlua::BorrowedBytes> {
+        match self.get(at) {
+            Some(Value::String(text)) => Ok(text.as_bytes()),
+            _ => Ok(self.lua.create_string(self.bytes(at)?)?.as_bytes()),
+        }
     }
 
     /// A number, or a string that holds one.

@@ -5,6 +5,7 @@ mod decode;
 mod encode;
 
 use crate::args::{Argv, type_name};
+use crate::memory::making;
 use mlua::{Lua, MultiValue, Table, Value};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -195,16 +196,17 @@ pub(crate) fn library(lua: &Lua) -> mlua::Result<Table> {
     let encode = lua.create_function(move |lua, args: MultiValue| {
         let argv = Argv::new(lua, "encode", args);
         one_argument(&argv)?;
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(256);
         encode::value(lua, &options.get(), &argv.values()[0], 0, &mut out)?;
-        lua.create_string(out)
+        making(lua, out.len(), || lua.create_string(&out))
     })?;
     table.raw_set("encode", encode)?;
     let options = shared.clone();
     let decode = lua.create_function(move |lua, args: MultiValue| {
         let argv = Argv::new(lua, "decode", args);
         one_argument(&argv)?;
-        decode::document(lua, &options.get(), &argv.bytes(1)?)
+        let text = argv.text(1)?;
+        making(lua, text.len(), || decode::document(lua, &options.get(), &text))
     })?;
     table.raw_set("decode", decode)?;
     let int_max = i64::from(i32::MAX);

@@ -2,6 +2,7 @@
 //! Source: behaviour of lua-cmsgpack 0.4.0 as Redis has it; the MessagePack specification.
 
 use crate::args::{Argv, to_integer};
+use crate::memory::making;
 use crate::raise;
 use mlua::{Lua, MultiValue, Table, Value};
 
@@ -90,15 +91,16 @@ fn head(out: &mut Vec<u8>, length: usize, fix: u8, long: u8) {
 /// Number of elements if the keys are 1 to that number, else `None` and the number of pairs.
 fn shape(table: &Table) -> mlua::Result<(bool, usize)> {
     let (mut highest, mut count, mut array) = (0i64, 0usize, true);
-    for pair in table.pairs::<Value, Value>() {
+    table.for_each(|key: Value, _: bool| {
         count += 1;
-        match pair?.0 {
+        match key {
             Value::Integer(index) if index > 0 && index <= i64::from(i32::MAX) => {
                 highest = highest.max(index);
             }
             _ => array = false,
         }
-    }
+        Ok(())
+    })?;
     Ok((array && highest == count as i64, count))
 }
 
@@ -137,11 +139,11 @@ fn pack(lua: &Lua, args: MultiValue) -> mlua::Result<mlua::LuaString> {
     if argv.len() == 0 {
         return Err(argv.bad(0, "MessagePack pack needs input."));
     }
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(256);
     for value in argv.values() {
         pack_value(lua, &mut out, value, 0)?;
     }
-    lua.create_string(out)
+    making(lua, out.len(), || lua.create_string(&out))
 }
 
 struct Cursor<'a> {
@@ -221,8 +223,8 @@ impl<'a> Cursor<'a> {
     }
 
     fn array(&mut self, count: u64, depth: usize) -> mlua::Result<Value> {
-        // Room is not reserved by the announced count: it may be a lie.
-        let table = self.lua.create_table()?;
+        // Room is not reserved by a large count: it may be a lie.
+        let table = self.lua.create_table_with_capacity(count.min(4) as usize, 0)?;
         for index in 1..=count as i64 {
             let value = self.value(depth + 1)?;
             table.raw_set(index, value)?;
@@ -249,7 +251,7 @@ impl<'a> Cursor<'a> {
 
 fn unpack_from(argv: &Argv<'_>, limit: i64, offset: i64) -> mlua::Result<MultiValue> {
     let lua = argv.lua;
-    let bytes = argv.bytes(1)?;
+    let bytes = argv.text(1)?;
     let all = limit == 0 && offset == 0;
     if limit < 0 || offset < 0 {
         let text = format!(
@@ -270,7 +272,7 @@ fn unpack_from(argv: &Argv<'_>, limit: i64, offset: i64) -> mlua::Result<MultiVa
         if values.len() >= RESULTS_MAX {
             return Err(raise::text(lua, "stack overflow (too many results)"));
         }
-        values.push(cursor.value(0)?);
+        values.push(making(lua, cursor.left(), || cursor.value(0))?);
     }
     if !all {
         let next = if cursor.left() == 0 { -1.0 } else { cursor.at as f64 };

@@ -2,12 +2,28 @@
 //! Source: redis 7.0 `script_lua.c:redisProtocolToLuaType*`, `luaReplyToRedisReply`.
 
 use crate::args::to_integer;
+use crate::memory::unlimited;
 use crate::raise::error_table;
-use mlua::{Lua, Table, Value};
+use mlua::{Either, IntoLua, Lua, Table, Value};
 use resp::Reply;
 
 /// Nesting beyond this is refused.
 const DEPTH_MAX: usize = 1000;
+
+/// Longest text that is worth the look whether it is UTF-8.
+const SHORT: usize = 256;
+
+/// A string on its way into a table. A `&str` is the one form that gets there without a handle being made for it.
+pub(crate) fn text(bytes: &[u8]) -> impl IntoLua {
+    struct Bytes<'a>(&'a [u8]);
+    impl IntoLua for Bytes<'_> {
+        fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
+            lua.create_string(self.0).map(Value::String)
+        }
+    }
+    let short = (bytes.len() <= SHORT).then(|| str::from_utf8(bytes).ok()).flatten();
+    short.map_or(Either::Right(Bytes(bytes)), Either::Left)
+}
 
 /// One reply as a value; an error reply is `Err` with its text.
 pub(crate) fn to_lua(lua: &Lua, bytes: &[u8]) -> mlua::Result<Result<Value, Vec<u8>>> {
@@ -28,7 +44,7 @@ struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     fn line(&mut self) -> &'a [u8] {
         let rest = self.bytes.get(self.at..).unwrap_or_default();
-        let end = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+        let end = rest.iter().position(|&byte| byte == b'\n').unwrap_or(rest.len());
         self.at += (end + 1).min(rest.len());
         let line = &rest[..end];
         line.strip_suffix(b"\r").unwrap_or(line)
@@ -45,10 +61,22 @@ impl<'a> Cursor<'a> {
         Ok(Value::String(self.lua.create_string(bytes)?))
     }
 
-    fn field(&self, name: &str, value: Value) -> mlua::Result<Value> {
+    fn field(&self, name: &str, value: impl IntoLua) -> mlua::Result<Value> {
         let table = self.lua.create_table_with_capacity(0, 1)?;
         table.raw_set(name, value)?;
         Ok(Value::Table(table))
+    }
+
+    fn array(&mut self, count: usize) -> mlua::Result<Value> {
+        let (lua, mut failed) = (self.lua, None);
+        let table = lua.create_sequence_from((0..count).map(|_| {
+            if let Some([b'$', b'0'..=b'9', ..]) = self.bytes.get(self.at..) {
+                let length = stdx::parse_i64(&self.line()[1..]).unwrap_or(0);
+                return Either::Left(text(self.bulk(length).unwrap_or_default()));
+            }
+            Either::Right(self.value().map_err(|error| failed = Some(error)).ok())
+        }))?;
+        failed.map_or(Ok(Value::Table(table)), Err)
     }
 
     /// Replies are our own: they are whole, and nested as deep as commands nest them.
@@ -58,7 +86,7 @@ impl<'a> Cursor<'a> {
         let number = || stdx::parse_i64(rest).unwrap_or(0);
         match mark {
             b':' => Ok(Value::Number(number() as f64)),
-            b'+' => self.field("ok", self.string(rest)?),
+            b'+' => self.field("ok", text(rest)),
             b'-' => Ok(Value::Table(error_table(self.lua, rest, true)?)),
             b'$' => match self.bulk(number()) {
                 Some(bytes) => self.string(bytes),
@@ -78,18 +106,10 @@ impl<'a> Cursor<'a> {
                 table.raw_set("format", self.string(bytes.get(..3).unwrap_or_default())?)?;
                 self.field("verbatim_string", Value::Table(table))
             }
-            b'*' | b'>' => {
-                let count = number();
-                if count < 0 {
-                    return Ok(Value::Boolean(false));
-                }
-                let table = self.lua.create_table_with_capacity(count as usize, 0)?;
-                for index in 1..=count {
-                    let value = self.value()?;
-                    table.raw_set(index, value)?;
-                }
-                Ok(Value::Table(table))
-            }
+            b'*' | b'>' => match usize::try_from(number()) {
+                Ok(count) => self.array(count),
+                Err(_) => Ok(Value::Boolean(false)),
+            },
             b'~' => {
                 let table = self.lua.create_table()?;
                 for _ in 0..number() {
@@ -122,17 +142,25 @@ impl<'a> Cursor<'a> {
 /// Writes what a script returned. `script_resp3` says whether the script asked for RESP3: then
 /// booleans are written as such. An error table as the whole result is `Err` with its text.
 pub(crate) fn to_reply(
+    lua: &Lua,
     value: &Value,
     script_resp3: bool,
     reply: &mut Reply,
 ) -> mlua::Result<Result<(), Vec<u8>>> {
-    if let Value::Table(table) = value
-        && let Value::String(text) = table.raw_get::<Value>("err")?
-    {
-        return Ok(Err(up_to_nul(&text.as_bytes()).to_vec()));
+    match value {
+        // The names that it is asked for are all the strings that are made.
+        Value::Table(table) => unlimited(lua, || match error_of(table)? {
+            Some(text) => Ok(Err(text)),
+            None => write_table(table, script_resp3, 1, reply).map(Ok),
+        }),
+        _ => write(value, script_resp3, 0, reply).map(Ok),
     }
-    write(value, script_resp3, 0, reply)?;
-    Ok(Ok(()))
+}
+
+/// The text of an error table.
+fn error_of(table: &Table) -> mlua::Result<Option<Vec<u8>>> {
+    let err: Value = table.raw_get("err")?;
+    Ok(err.as_string().map(|text| up_to_nul(&text.as_bytes()).to_vec()))
 }
 
 fn write(value: &Value, script_resp3: bool, depth: usize, reply: &mut Reply) -> mlua::Result<()> {
@@ -145,6 +173,8 @@ fn write(value: &Value, script_resp3: bool, depth: usize, reply: &mut Reply) -> 
         Value::Table(table) => {
             if depth >= DEPTH_MAX {
                 reply.error("ERR reached lua stack limit");
+            } else if let Some(text) = error_of(table)? {
+                reply.error_bytes(&text);
             } else {
                 write_table(table, script_resp3, depth + 1, reply)?;
             }
@@ -160,10 +190,6 @@ fn write_table(
     depth: usize,
     reply: &mut Reply,
 ) -> mlua::Result<()> {
-    if let Value::String(text) = table.raw_get::<Value>("err")? {
-        reply.error_bytes(up_to_nul(&text.as_bytes()));
-        return Ok(());
-    }
     if let Value::String(text) = table.raw_get::<Value>("ok")? {
         simple(&text.as_bytes(), reply);
         return Ok(());
@@ -222,13 +248,10 @@ fn write_table(
     }
     let mark = reply.mark();
     let mut items = 0;
-    loop {
-        match table.raw_get::<Value>(items as i64 + 1)? {
-            Value::Nil => break,
-            value => write(&value, script_resp3, depth, reply)?,
-        }
+    table.for_each_value(|value: Value| {
         items += 1;
-    }
+        write(&value, script_resp3, depth, reply)
+    })?;
     reply.array_at(mark, items);
     Ok(())
 }

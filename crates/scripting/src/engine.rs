@@ -4,6 +4,7 @@ use crate::api::{self, About};
 use crate::args::{as_bytes, as_number, to_integer};
 use crate::convert;
 use crate::current::{self, Ask, Asked};
+use crate::memory::{MEMORY_MAX, unlimited};
 use crate::raise::{self, Raise};
 use crate::random::Random;
 use crate::sandbox::{Sandbox, compile};
@@ -51,10 +52,6 @@ pub enum Kind {
 
 /// Instructions between two questions to the host.
 const INSTRUCTIONS: u32 = 10_000;
-/// Bytes that one interpreter may have.
-const MEMORY_MAX: usize = 1 << 30;
-/// Arguments of a script that are handed over one by one.
-const FEW: usize = 8;
 /// Memory at which a round of the garbage collector begins, in percent of what the last one left. All that an
 /// interpreter consists of is looked at in each round, some 60 KB: rounds are rare. They must not be so rare that a
 /// script which has much meets the limit by its garbage.
@@ -67,7 +64,7 @@ pub struct Compiled(pub(crate) Code);
 #[derive(Clone)]
 pub(crate) enum Code {
     /// What [`Sandbox::bind`] makes of a script.
-    Script { lists: Function, few: Function, one: Function },
+    Script { lists: Function, one: Function },
     /// A function of a library.
     Function(Function),
 }
@@ -153,12 +150,12 @@ impl Engine {
     pub fn compile(&self, source: &[u8]) -> Result<Compiled, Vec<u8>> {
         compile(&self.lua, source, "@user_script")
             .and_then(|code| {
-                let (lists, few, one) = self
+                let (lists, one) = self
                     .sandbox
                     .bind
                     .call((code, &self.handler, &self.sandbox.globals))
                     .map_err(|error| raise::read(&error).to_string().into_bytes())?;
-                Ok(Compiled(Code::Script { lists, few, one }))
+                Ok(Compiled(Code::Script { lists, one }))
             })
             .map_err(|text| [b"ERR Error compiling script (new function): ", &text[..]].concat())
     }
@@ -203,8 +200,11 @@ impl Engine {
         // With lists of their own, whatever the last script has left is gone.
         let afresh = self.sandbox.has_marked.swap(false, Ordering::Relaxed);
         let (ok, value): (bool, Value) = match (&script.0, keys) {
-            (Code::Script { few, one, .. }, [key]) if argv.len() <= FEW && !afresh => {
-                call_with_few(lua, few, one, key, argv, run)?
+            (Code::Script { one, .. }, [] | [_]) if argv.len() <= 1 && !afresh => {
+                let first =
+                    |words: &[&[u8]]| words.first().map(|word| lua.create_string(word)).transpose();
+                let (key, arg) = unlimited(lua, || Ok((first(keys)?, first(argv)?)))?;
+                current::enter(run, || one.call((key.as_ref(), arg.as_ref())))?
             }
             (code, keys) => {
                 let (keys, argv) = unlimited(lua, || Ok((list(lua, keys)?, list(lua, argv)?)))?;
@@ -220,7 +220,7 @@ impl Engine {
             return Ok(Err(self.failure(name, &value, run.killed)));
         }
         let resp3 = run.scratch.is_resp3();
-        Ok(convert::to_reply(&value, resp3, reply)?.map_err(|text| {
+        Ok(convert::to_reply(lua, &value, resp3, reply)?.map_err(|text| {
             let counted = matches!(&value, Value::Table(table)
                 if table.raw_get::<bool>("ignore_error_stats_update").unwrap_or(false));
             Failure { text, counted }
@@ -272,49 +272,8 @@ fn running(name: &str, text: &[u8]) -> Vec<u8> {
     [b"ERR Error running script ", name.as_bytes(), b", ", text].concat()
 }
 
-/// Makes values of the server's own, without the limit of memory: with one, each string is a protected call, which
-/// costs four times as much. A script that has too much then ends where it wants more.
-fn unlimited<T>(lua: &Lua, make: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
-    lua.set_memory_limit(0)?;
-    let made = make();
-    lua.set_memory_limit(MEMORY_MAX)?;
-    made
-}
-
-/// Runs a script with one key and a few arguments.
-fn call_with_few(
-    lua: &Lua,
-    few: &Function,
-    one: &Function,
-    key: &[u8],
-    argv: &[&[u8]],
-    run: &mut Run<'_>,
-) -> mlua::Result<(bool, Value)> {
-    match argv {
-        [] => {
-            let key = unlimited(lua, || lua.create_string(key))?;
-            current::enter(run, || one.call(&key))
-        }
-        [first] => {
-            let (key, first) =
-                unlimited(lua, || Ok((lua.create_string(key)?, lua.create_string(first)?)))?;
-            current::enter(run, || one.call((&key, &first)))
-        }
-        _ => {
-            let words = std::iter::once(&key).chain(argv);
-            let strings = words.map(|word| lua.create_string(word).map(Value::String));
-            let args: MultiValue = unlimited(lua, || strings.collect())?;
-            current::enter(run, || few.call(args))
-        }
-    }
-}
-
 fn list(lua: &Lua, items: &[&[u8]]) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(items.len(), 0)?;
-    for item in items {
-        table.raw_push(lua.create_string(item)?)?;
-    }
-    Ok(table)
+    lua.create_sequence_from(items.iter().map(|item| convert::text(item)))
 }
 
 /// The text of an error value: of `error("x")`, of `error({err = "x"})`, of one of our own.
@@ -480,7 +439,7 @@ fn command_args(args: &MultiValue, out: &mut OwnedArgs) -> bool {
                 room = left;
                 out.push(&text);
             }
-            Value::Integer(number) => out.push(number.to_string().as_bytes()),
+            Value::Integer(number) => out.push(itoa::Buffer::new().format(*number).as_bytes()),
             Value::Number(number) => {
                 let mut text = Vec::new();
                 stdx::format_f64(&mut text, *number);

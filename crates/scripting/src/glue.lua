@@ -103,33 +103,38 @@ local function load(f, name)
   return loadstring(concat0(parts), name or '=(load)')
 end
 
-local function run(f, handler, keys, argv)
-  return xpcall0(function() return f(keys, argv) end, handler)
+-- How a library's function is run. xpcall hands no arguments on, and a closure for each call would be garbage.
+local due, due_keys, due_argv
+local function run_due()
+  local f, keys, argv = due, due_keys, due_argv
+  due, due_keys, due_argv = nil
+  return f(keys, argv)
 end
 
--- Tables for one key and at most one argument. They are used again as long as scripts leave them as they were made;
--- `shown` is the one that the globals have as ARGV, nil if they have other tables.
-local one_key, no_args, one_arg, shown
+local function run(f, handler, keys, argv)
+  due, due_keys, due_argv = f, keys, argv
+  return xpcall0(run_due, handler)
+end
 
--- How a script is run: with tables of keys and arguments; with one key and a few arguments; with one key and one
--- argument or none, as most scripts are called. What is always the same need not be handed over each time.
+-- Tables for at most one key and one argument. They are used again as long as scripts leave them as they were made,
+-- and only for as many; `shown` is false if the globals have had other tables since.
+local no_keys, one_key, no_args, one_arg, shown
+
+-- How a script is run: with tables of keys and arguments, or with at most one of each, as most scripts are called.
+-- What is always the same need not be handed over each time.
 local function bind(f, handler, globals)
   return function(keys, argv)
-    globals.KEYS, globals.ARGV, shown = keys, argv, nil
-    return xpcall0(f, handler)
-  end, function(key, ...)
-    globals.KEYS, globals.ARGV, shown = {key}, {...}, nil
+    globals.KEYS, globals.ARGV, shown = keys, argv, false
     return xpcall0(f, handler)
   end, function(key, arg)
-    if not shown then one_key, no_args, one_arg = {}, {}, {} end
-    local argv = arg and one_arg or no_args
-    one_key[1] = key
-    if arg then argv[1] = arg end
-    if next0(one_key, 1) ~= nil or next0(argv, arg and 1) ~= nil then
-      one_key, no_args, one_arg, shown = {key}, {}, {arg}, nil
-      argv = arg and one_arg or no_args
+    if not shown then no_keys, one_key, no_args, one_arg, shown = {}, {false}, {}, {false}, true end
+    local keys, argv = no_keys, no_args
+    if key then keys, one_key[1] = one_key, key end
+    if arg then argv, one_arg[1] = one_arg, arg end
+    if next0(keys, key and 1) ~= nil or next0(argv, arg and 1) ~= nil then
+      keys, argv, shown = {key}, {arg}, false
     end
-    if shown ~= argv then globals.KEYS, globals.ARGV, shown = one_key, argv, argv end
+    globals.KEYS, globals.ARGV = keys, argv
     return xpcall0(f, handler)
   end
 end

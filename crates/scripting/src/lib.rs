@@ -16,6 +16,7 @@ mod current;
 mod engine;
 pub mod header;
 mod library;
+mod memory;
 mod number;
 mod pattern;
 mod raise;

@@ -9,6 +9,13 @@ pub(crate) fn format_g(value: f64, precision: usize) -> Vec<u8> {
         return if value < 0.0 { b"-inf".to_vec() } else { b"inf".to_vec() };
     }
     let precision = precision.max(1);
+    let whole = value as i64;
+    // Nearly all numbers of scripts.
+    if (whole as f64).to_bits() == value.to_bits()
+        && value.abs() < 10f64.powi(precision.min(15) as i32)
+    {
+        return itoa::Buffer::new().format(whole).into();
+    }
     let scientific = format!("{value:.*e}", precision - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);

@@ -6,6 +6,7 @@
 //! `next`, …) is replaced by one that knows which tables are protected.
 
 use crate::args::{Argv, type_name};
+use crate::memory::making;
 use crate::random::Random;
 use crate::{bit, cjson, cmsgpack, raise, random, strings, structs};
 use mlua::chunk::ChunkMode;
@@ -50,9 +51,9 @@ pub(crate) struct Sandbox {
     pub backing: Table,
     /// Runs a function of a library with an error handler: (function, handler, keys, arguments).
     pub run: Function,
-    /// Makes the three functions that run a script, for which keys and arguments are put into the
-    /// globals: (script, handler, globals) to one that takes (keys, arguments), one that takes
-    /// (key, arguments…) and one that takes (key, argument or nil).
+    /// Makes the two functions that run a script, for which keys and arguments are put into the
+    /// globals: (script, handler, globals) to one that takes (keys, arguments) and one that takes
+    /// (key or nil, argument or nil).
     pub bind: Function,
     /// A script has given some table a metatable: its `KEYS` and `ARGV` are not for others.
     pub has_marked: Arc<AtomicBool>,
@@ -405,8 +406,11 @@ fn install_tables(lua: &Lua, table: &Table, backing: &Table) -> mlua::Result<()>
         let end = table.raw_len() as i64 + 1;
         match argv.len() {
             2 => {
-                refuse_protected(&known, table)?;
-                table.raw_set(end, &argv.values()[1])?;
+                // A protected table is empty.
+                if end == 1 {
+                    refuse_protected(&known, table)?;
+                }
+                making(lua, 0, || table.raw_set(end, &argv.values()[1]))?;
             }
             3 => {
                 let at = i64::from(argv.integer(2)? as i32);

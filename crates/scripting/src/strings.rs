@@ -2,6 +2,7 @@
 
 use crate::args::{Argv, as_bytes, type_name};
 use crate::current;
+use crate::memory::making;
 use crate::pattern::{Capture, Matcher, Stop};
 use crate::raise;
 use mlua::{Lua, MultiValue, Table, Value};
@@ -20,7 +21,9 @@ fn stopped(lua: &Lua, stop: Stop) -> mlua::Error {
 
 fn captured(lua: &Lua, text: &[u8], capture: Capture) -> mlua::Result<Value> {
     match capture {
-        Capture::Piece(start, end) => Ok(Value::String(lua.create_string(&text[start..end])?)),
+        Capture::Piece(start, end) => {
+            making(lua, end - start, || lua.create_string(&text[start..end])).map(Value::String)
+        }
         Capture::Position(at) => Ok(Value::Number((at + 1) as f64)),
         Capture::Open(_) => Err(raise::text(lua, "unfinished capture")),
     }
@@ -49,7 +52,7 @@ fn find_plain(text: &[u8], needle: &[u8], start: usize) -> Option<usize> {
 
 fn find(lua: &Lua, args: MultiValue, is_find: bool) -> mlua::Result<MultiValue> {
     let argv = Argv::new(lua, if is_find { "find" } else { "match" }, args);
-    let (text, pattern) = (argv.bytes(1)?, argv.bytes(2)?);
+    let (text, pattern) = (argv.text(1)?, argv.text(2)?);
     let mut at = start_of(&argv, 3, text.len())?;
     let flag =
         matches!(argv.get(4), Some(value) if !matches!(value, Value::Nil | Value::Boolean(false)));

@@ -212,7 +212,7 @@ const RESULTS_MAX: usize = 7900;
 fn unpack(lua: &Lua, args: MultiValue) -> mlua::Result<MultiValue> {
     let argv = Argv::new(lua, "unpack", args);
     let format = argv.bytes(1)?;
-    let data = argv.bytes(2)?;
+    let data = argv.text(2)?;
     let offset = argv.integer_or(3, 1)?;
     if offset < 1 {
         return Err(argv.bad(3, "offset must be 1 or greater"));

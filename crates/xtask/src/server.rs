@@ -152,6 +152,16 @@ impl Server {
         Ok((user / ticks, system / ticks))
     }
 
+    /// Microseconds that its present threads have run: finer than [`Server::cpu_seconds`], but without threads that have ended.
+    pub fn run_micros(&self) -> Result<f64> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?;
+        let nanos = threads.filter_map(|thread| {
+            let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+            text.split(' ').next()?.parse::<f64>().ok()
+        });
+        Ok(nanos.reduce(|a, b| a + b).context("this kernel has no schedstat")? / 1e3)
+    }
+
     /// A size in bytes from the process's status: `VmRSS` is resident memory.
     pub fn memory(&self, field: &str) -> Result<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid()))?;

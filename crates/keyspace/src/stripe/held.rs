@@ -139,6 +139,7 @@ impl<'a> Held<'a> {
 
     /// Runs `f` on a stripe, which is taken for the moment if it is not held. Only for commands
     /// that hold none or all.
+    #[inline]
     pub fn with_stripe<R>(&mut self, index: usize, f: impl FnOnce(&mut StripeData) -> R) -> R {
         if self.mask.has(index) {
             return f(self.stripe(index));

@@ -1,7 +1,7 @@
 //! FCALL, FUNCTION.
 //! Source: redis 7.0 `functions.c`.
 
-use super::scripting::{READS_KEYS, RUNS, RUNS_RO, WRITES_KEYS, help};
+use super::scripting::{READS_KEYS, RUNS, RUNS_RO, WRITES_KEYS};
 use crate::script::{RestorePolicy, fcall};
 use crate::{After, Node, NodeCtx, NodeFn, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, keynum};
@@ -127,49 +127,31 @@ const HELP: Command<NodeFn> = Command::new(
         .since("7.0.0")
         .doc("O(1)", "Shows the subcommands."),
     |cx, _| {
-        help(cx.reply, "FUNCTION", HELP_LINES);
+        super::help(cx.reply, "FUNCTION", HELP_LINES);
         Ok(After::Done)
     },
 );
 
 const HELP_LINES: &[&str] = &[
     "LOAD [REPLACE] <FUNCTION CODE>",
-    "    Create a new library with the given library name and code.",
+    "    Add a library; the code's first line names it, as in `#!lua name=mine`.",
     "DELETE <LIBRARY NAME>",
-    "    Delete the given library.",
+    "    Remove a library with its functions.",
     "LIST [LIBRARYNAME PATTERN] [WITHCODE]",
-    "    Return general information on all the libraries:",
-    "    * Library name",
-    "    * The engine used to run the Library",
-    "    * Library description",
-    "    * Functions list",
-    "    * Library code (if WITHCODE is given)",
-    "    It also possible to get only function that matches a pattern using LIBRARYNAME argument.",
+    "    Show libraries and their functions, WITHCODE also their source.",
     "STATS",
-    "    Return information about the current function running:",
-    "    * Function name",
-    "    * Command used to run the function",
-    "    * Duration in MS that the function is running",
-    "    If no function is running, return nil",
-    "    In addition, returns a list of available engines.",
+    "    Show which function runs and since when, and count libraries and functions.",
     "KILL",
-    "    Kill the current running function.",
+    "    End a function that runs for too long, unless it has written.",
     "FLUSH [ASYNC|SYNC]",
-    "    Delete all the libraries.",
-    "    When called without the optional mode argument, the behavior is determined by the",
-    "    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-    "    * ASYNC: Asynchronously flush the libraries.",
-    "    * SYNC: Synchronously flush the libraries.",
+    "    Remove every library.",
     "DUMP",
-    "    Return a serialized payload representing the current libraries, can be restored using FUNCTION RESTORE command",
+    "    Give all libraries as one payload for RESTORE.",
     "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
-    "    Restore the libraries represented by the given payload, it is possible to give a restore policy to",
-    "    control how to handle existing libraries (default APPEND):",
-    "    * FLUSH: delete all existing libraries.",
-    "    * APPEND: appends the restored libraries to the existing libraries. On collision, abort.",
-    "    * REPLACE: appends the restored libraries to the existing libraries, On collision, replace the old",
-    "      libraries with the new libraries (notice that even on this option there is a chance of failure",
-    "      in case of functions name collision with another library).",
+    "    Add the libraries of a payload. As for those that are there:",
+    "    * APPEND, if left out: they stay, and the same name is an error.",
+    "    * REPLACE: those of the same name go.",
+    "    * FLUSH: all go.",
 ];
 
 const KILL: Command<NodeFn> = Command::new(

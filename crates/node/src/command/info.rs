@@ -86,8 +86,9 @@ struct Writer<'w, 'a, 'k> {
 
 impl Writer<'_, '_, '_> {
     fn field(&mut self, name: &str, value: impl std::fmt::Display) {
+        self.out.extend([name, ":"]);
         // Writing into a string does not fail.
-        let _ = write!(self.out, "{name}:{value}\r\n");
+        let _ = write!(self.out, "{value}\r\n");
     }
 
     fn fields(&mut self, fields: &[(&str, u64)]) {
@@ -178,8 +179,8 @@ pub(crate) struct DbSums {
     timed_hashes: u64,
 }
 
-/// Keys looked at per stripe and database for the mean time to live.
-const TTL_SAMPLES: usize = 16;
+/// Keys looked at per stripe and database to find one for the mean time to live.
+const TTL_TRIES: usize = 16;
 
 impl KeyspaceWalk {
     pub(crate) fn new(cx: &mut NodeCtx<'_, '_>) -> KeyspaceWalk {
@@ -215,12 +216,10 @@ impl KeyspaceWalk {
             if db.volatile() == 0 {
                 continue;
             }
-            for _ in 0..TTL_SAMPLES {
-                let stamp = db.table().random(rng).and_then(structures::Entry::stamp);
-                if let Some(at) = stamp.filter(|&at| at > now) {
-                    sums.ttl_sum = sums.ttl_sum.saturating_add((at - now) as u64);
-                    sums.ttl_samples += 1;
-                }
+            let mut stamps = (0..TTL_TRIES).filter_map(|_| db.table().random(rng)?.stamp());
+            if let Some(at) = stamps.find(|&at| at > now) {
+                sums.ttl_sum = sums.ttl_sum.saturating_add((at - now) as u64);
+                sums.ttl_samples += 1;
             }
         }
     }

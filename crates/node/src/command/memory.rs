@@ -224,16 +224,15 @@ const HELP: Command<NodeFn> = Command::new(
             "MEMORY",
             &[
                 "DOCTOR",
-                "    Return memory problems reports.",
+                "    Say whether something is wrong with the memory, with advice.",
                 "MALLOC-STATS",
-                "    Return internal statistics report from the memory allocator.",
+                "    Show the allocator's own figures.",
                 "PURGE",
-                "    Attempt to purge dirty pages for reclamation by the allocator.",
+                "    Give unused pages back to the system.",
                 "STATS",
-                "    Return information about the memory usage of the server.",
+                "    Show where the memory goes.",
                 "USAGE <key> [SAMPLES <count>]",
-                "    Return memory in bytes used by <key> and its value. Nested values are",
-                "    sampled up to <count> times (default: 5, 0 means sample all).",
+                "    Tell the bytes of a key with its value, judged by <count> elements: 5 if left out, all if 0.",
             ],
         );
         Ok(After::Done)
@@ -243,9 +242,9 @@ const HELP: Command<NodeFn> = Command::new(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ProcessFacts;
+    use crate::MemoryFacts;
 
-    fn report(facts: ProcessFacts, clients_normal: u64) -> MemoryReport {
+    fn report(facts: MemoryFacts, clients_normal: u64) -> MemoryReport {
         MemoryReport {
             facts,
             backlog: 0,
@@ -260,19 +259,19 @@ mod tests {
     #[test]
     fn the_doctor_names_what_is_out_of_bounds() {
         let mb = |n: u64| n << 20;
-        let healthy = ProcessFacts {
+        let healthy = MemoryFacts {
             used_memory: mb(100),
             used_memory_peak: mb(100),
             rss: mb(105),
             allocator: (mb(100), mb(101), mb(103)),
-            ..ProcessFacts::default()
+            ..MemoryFacts::default()
         };
         assert_eq!(diagnosis(&report(healthy.clone(), 0)), "No problem was found.\n");
         let cases = [
-            (ProcessFacts { used_memory: mb(1), ..healthy.clone() }, 0, "very little data"),
-            (ProcessFacts { used_memory_peak: mb(200), ..healthy.clone() }, 0, "The peak"),
+            (MemoryFacts { used_memory: mb(1), ..healthy.clone() }, 0, "very little data"),
+            (MemoryFacts { used_memory_peak: mb(200), ..healthy.clone() }, 0, "The peak"),
             (
-                ProcessFacts {
+                MemoryFacts {
                     allocator: (mb(100), mb(130), mb(131)),
                     rss: mb(131),
                     ..healthy.clone()
@@ -281,7 +280,7 @@ mod tests {
                 "partly filled",
             ),
             (
-                ProcessFacts {
+                MemoryFacts {
                     allocator: (mb(100), mb(101), mb(140)),
                     rss: mb(140),
                     ..healthy.clone()
@@ -289,7 +288,7 @@ mod tests {
                 0,
                 "nothing uses",
             ),
-            (ProcessFacts { rss: mb(150), ..healthy.clone() }, 0, "do not come from the allocator"),
+            (MemoryFacts { rss: mb(150), ..healthy.clone() }, 0, "do not come from the allocator"),
             (healthy, mb(30), "Buffers of clients"),
         ];
         for (facts, clients, part) in cases {

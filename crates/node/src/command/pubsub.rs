@@ -352,16 +352,15 @@ const HELP: Command<NodeFn> = Command::new(
             "PUBSUB",
             &[
                 "CHANNELS [<pattern>]",
-                "    Return the currently active channels matching a <pattern> (default: '*').",
+                "    Name the channels that have a subscriber.",
                 "NUMPAT",
-                "    Return number of subscriptions to patterns.",
+                "    Count the patterns that have a subscriber.",
                 "NUMSUB [<channel> ...]",
-                "    Return the number of subscribers for the specified channels, excluding",
-                "    pattern subscriptions(default: no channels).",
+                "    Count each channel's subscribers, without those by a pattern.",
                 "SHARDCHANNELS [<pattern>]",
-                "    Return the currently active shard level channels matching a <pattern> (default: '*').",
+                "    As CHANNELS, for those of SSUBSCRIBE.",
                 "SHARDNUMSUB [<shardchannel> ...]",
-                "    Return the number of subscribers for the specified shard level channel(s)",
+                "    As NUMSUB, for those of SSUBSCRIBE.",
             ],
         );
         Ok(After::Done)

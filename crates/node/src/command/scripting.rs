@@ -146,35 +146,22 @@ const HELP: Command<NodeFn> = Command::new(
         .since("5.0.0")
         .doc("O(1)", "Shows the subcommands."),
     |cx, _| {
-        help(cx.reply, "SCRIPT", HELP_LINES);
+        super::help(cx.reply, "SCRIPT", HELP_LINES);
         Ok(After::Done)
     },
 );
 
-/// As Redis words it for these two containers.
-pub(super) fn help(reply: &mut resp::Reply, command: &str, lines: &[&str]) {
-    reply.array(lines.len() + 3);
-    reply.simple(&format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
-    lines.iter().for_each(|line| reply.simple(line));
-    reply.simple("HELP");
-    reply.simple("    Print this help.");
-}
-
 const HELP_LINES: &[&str] = &[
     "DEBUG (YES|SYNC|NO)",
-    "    Set the debug mode for subsequent scripts executed.",
+    "    There is no debugger: only NO is accepted.",
     "EXISTS <sha1> [<sha1> ...]",
-    "    Return information about the existence of the scripts in the script cache.",
+    "    Tell for each SHA1 whether EVALSHA would find its script.",
     "FLUSH [ASYNC|SYNC]",
-    "    Flush the Lua scripts cache. Very dangerous on replicas.",
-    "    When called without the optional mode argument, the behavior is determined by the",
-    "    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-    "    * ASYNC: Asynchronously flush the scripts cache.",
-    "    * SYNC: Synchronously flush the scripts cache.",
+    "    Forget all scripts.",
     "KILL",
-    "    Kill the currently executing Lua script.",
+    "    End a script that runs for too long, unless it has written.",
     "LOAD <script>",
-    "    Load a script into the scripts cache without executing it.",
+    "    Keep a script for EVALSHA, and tell its SHA1.",
 ];
 
 const KILL: Command<NodeFn> = Command::new(

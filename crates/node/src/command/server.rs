@@ -318,13 +318,13 @@ const CONFIG_HELP: Command<NodeFn> = Command::new(
             "CONFIG",
             &[
                 "GET <pattern>",
-                "    Return parameters matching the glob-like <pattern> and their values.",
+                "    Show the directives whose names match.",
                 "SET <directive> <value>",
-                "    Set the configuration <directive> to <value>.",
+                "    Change directives while the server runs.",
                 "RESETSTAT",
-                "    Reset statistics reported by the INFO command.",
+                "    Let the counters of INFO begin at zero.",
                 "REWRITE",
-                "    Rewrite the configuration file.",
+                "    Bring the file that the server was started with up to date.",
             ],
         );
         Ok(After::Done)

@@ -99,14 +99,12 @@ const HELP: Command<NodeFn> = Command::new(
             "SLOWLOG",
             &[
                 "GET [<count>]",
-                "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-                "    Entries are made of:",
-                "    id, timestamp, time in microseconds, arguments array, client IP and port,",
-                "    client name",
+                "    Show the latest slow commands: 10 if left out, all if -1. Each has its number,",
+                "    Unix time, microseconds, words, and the address and name of its client.",
                 "LEN",
-                "    Return the length of the slowlog.",
+                "    Count the slow commands that are kept.",
                 "RESET",
-                "    Reset the slowlog.",
+                "    Forget them.",
             ],
         );
         Ok(After::Done)

@@ -33,10 +33,8 @@ pub(crate) enum Found {
     Unknown(String),
 }
 
-/// The script that a worker looked up last by its source: whoever sends sources sends the same one again
-/// and again.
+/// The script that a worker looked up last: mostly the same one comes again and again.
 pub(crate) struct Recent {
-    body: Vec<u8>,
     script: Arc<Script>,
     epoch: u64,
 }
@@ -53,23 +51,18 @@ impl Found {
         by: EvalBy,
     ) -> Found {
         let name = args.at(1);
-        if by == EvalBy::Sha {
-            return node.scripts.get(name).map_or(Found::Unknown(String::new()), Found::Cached);
-        }
         let epoch = node.scripts.epoch.load(Ordering::Acquire);
-        if let Some(recent) = recent
-            && recent.epoch == epoch
-            && recent.body == name
+        if let Some(Recent { script, .. }) = recent.as_ref().filter(|recent| recent.epoch == epoch)
+            && name == if by == EvalBy::Sha { script.sha.as_bytes() } else { &script.body }
         {
-            return Found::Cached(Arc::clone(&recent.script));
+            return Found::Cached(Arc::clone(script));
         }
-        let sha = scripting::sha1_hex(name);
-        match node.scripts.get(sha.as_bytes()) {
-            None => Found::Unknown(sha),
+        let sha = (by == EvalBy::Source).then(|| scripting::sha1_hex(name));
+        match node.scripts.get(sha.as_ref().map_or(name, String::as_bytes)) {
+            None => Found::Unknown(sha.unwrap_or_default()),
             Some(script) => {
-                if name.len() <= RECENT_MAX {
-                    let script = Arc::clone(&script);
-                    *recent = Some(Recent { body: name.to_vec(), script, epoch });
+                if script.body.len() <= RECENT_MAX {
+                    *recent = Some(Recent { script: Arc::clone(&script), epoch });
                 }
                 Found::Cached(script)
             }
@@ -217,11 +210,11 @@ pub(crate) fn eval(
 
 /// FCALL, FCALL_RO.
 pub(crate) fn fcall(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, read_only: bool) -> Result<After> {
-    let name = String::from_utf8_lossy(args.at(1)).to_ascii_lowercase();
+    let name = String::from_utf8_lossy(args.at(1));
     let (mut engine, function) = {
         let mut functions = lock(&cx.node.scripts.functions);
         let found = functions
-            .find(&String::from_utf8_lossy(args.at(1)))
+            .find(&name)
             .or_else(|| {
                 let mut all = functions.libraries.values().flat_map(|l| l.functions.values());
                 all.find(|function| function.name.eq_ignore_ascii_case(&name))

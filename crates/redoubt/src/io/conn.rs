@@ -56,6 +56,8 @@ pub struct Conn {
     pub over_soft_since: Option<u64>,
     /// For [`super::gather::Gather::note_read`].
     pub last_read: u32,
+    /// For [`Node::arrive_at_gate`].
+    pub visit: node::GateVisit,
 }
 
 /// A request that runs a script: it has the worker's loop to itself.
@@ -115,6 +117,7 @@ impl Conn {
             class: 0,
             over_soft_since: None,
             last_read: 0,
+            visit: node::GateVisit::default(),
         }
     }
 

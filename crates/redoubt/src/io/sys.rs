@@ -6,6 +6,20 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+/// Opens a file for writes that go past the page cache (`O_DIRECT`).
+pub fn open_direct(path: &std::path::Path) -> std::io::Result<std::fs::File> {
+    use std::os::unix::fs::OpenOptionsExt;
+    std::fs::OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path)
+}
+
+/// The page cache need not keep the first so many bytes of a file, which are on disk.
+pub fn uncache(file: &std::fs::File, bytes: u64) {
+    if let Some(bytes) = std::num::NonZeroU64::new(bytes) {
+        // Advice: where it is not taken, the pages stay.
+        let _ = rustix::fs::fadvise(file, 0, Some(bytes), rustix::fs::Advice::DontNeed);
+    }
+}
+
 /// Broken-down local time.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalTime {

@@ -137,6 +137,10 @@ pub struct EventLoop {
     gated: Vec<usize>,
     /// Some of them need not wait any more.
     gate_open: bool,
+    /// How far the gate was open when they were looked at last.
+    opened_to: u64,
+    /// A clock that stands still while this worker is at work, us.
+    idle_us: u64,
     /// Stands in for `worker` while a script has that one.
     spare: Option<Box<Worker>>,
     /// The first worker's: how all are doing.
@@ -175,6 +179,8 @@ impl EventLoop {
             script_reply: Vec::new(),
             gated: Vec::new(),
             gate_open: false,
+            opened_to: 0,
+            idle_us: 0,
             spare: None,
             watcher,
             active_seen: workers,
@@ -229,6 +235,8 @@ impl EventLoop {
             self.stand_still();
             self.tick();
             let began_us = self.worker.now.mono_us;
+            self.idle_us =
+                began_us.wrapping_sub(self.worker.stats.cycle_usec.load(Ordering::Relaxed));
             if self.shared.node.mailboxes[self.worker.index].is_signalled() {
                 // Older than what clients have just sent: who learns of a write elsewhere and asks here gets the
                 // messages about it first.
@@ -261,6 +269,7 @@ impl EventLoop {
     fn let_requests_gather(&mut self, events: &Events) {
         let served = events.into_iter().count();
         if let Some(pause) = self.gather.pause(self.worker.now.mono_us, served)
+            && self.gated.is_empty()
             && !self.timeout().is_zero()
         {
             crate::os::thread::sleep(pause);

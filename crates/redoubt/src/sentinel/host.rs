@@ -8,7 +8,7 @@ use crate::server::server_spawn;
 use config::Config;
 use keyspace::DbStripe;
 use mio::Waker;
-use node::{Host, Now, ProcessFacts, ShutdownHow};
+use node::{Host, MemoryFacts, Now, ProcessFacts, ShutdownHow};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -178,6 +178,10 @@ impl Host for SentinelHost {
 
     fn facts(&self) -> ProcessFacts {
         self.process.facts()
+    }
+
+    fn memory(&self) -> MemoryFacts {
+        self.process.memory()
     }
 
     fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>) {

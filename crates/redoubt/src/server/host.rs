@@ -20,8 +20,8 @@ use crate::os::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use config::{Config, LogLevel};
 use keyspace::DbStripe;
 use node::{
-    AofState, Broken, Delivery, Export, Host, Message, Now, Parcel, ProcessFacts, ReplicationHost,
-    ShutdownHow, Worker,
+    AofState, Broken, Delivery, Export, Host, MemoryFacts, Message, Now, Parcel, ProcessFacts,
+    ReplicationHost, ShutdownHow, Worker,
 };
 use replication::{ConnId, JobId, RdbFilter, Transport};
 use std::cell::Cell;
@@ -471,12 +471,11 @@ impl Host for ProcessHost {
         crate::io::gateway::gateways()
     }
 
-    fn facts(&self) -> ProcessFacts {
+    fn memory(&self) -> MemoryFacts {
         let allocated = memory::allocated();
         let (active, resident) = memory::active_and_resident();
         self.0.peak.fetch_max(allocated, Ordering::Relaxed);
-        ProcessFacts {
-            pid: std::process::id(),
+        MemoryFacts {
             used_memory: allocated,
             used_memory_peak: self.0.peak.load(Ordering::Relaxed),
             used_memory_startup: self.0.startup_memory.load(Ordering::Relaxed),
@@ -484,6 +483,12 @@ impl Host for ProcessHost {
             allocator: (allocated, active, resident),
             allocator_name: "jemalloc-5.3.1",
             total_system_memory: memory::total(),
+        }
+    }
+
+    fn facts(&self) -> ProcessFacts {
+        ProcessFacts {
+            pid: std::process::id(),
             cpu: sys::cpu_seconds(false),
             cpu_thread: sys::cpu_seconds(true),
             os: sys::uname(),
@@ -561,7 +566,7 @@ impl Host for ProcessHost {
     }
 
     fn malloc_stats(&self) -> String {
-        let facts = self.facts();
+        let facts = self.memory();
         format!(
             "{}: allocated {} active {} resident {}\n",
             facts.allocator_name, facts.allocator.0, facts.allocator.1, facts.allocator.2

@@ -470,7 +470,7 @@ fn write_aux<W: Write>(
     stream.aux(b"redis-ver", node::command::REDIS_VERSION.as_bytes())?;
     stream.aux_int(b"redis-bits", 64)?;
     stream.aux_int(b"ctime", now.unix().secs())?;
-    stream.aux_int(b"used-mem", node.host.facts().used_memory as i64)?;
+    stream.aux_int(b"used-mem", node.host.used_memory() as i64)?;
     // Without a backlog there is no history that could be gone on with.
     // A base is loaded together with what was written after it, so its offset would be too low.
     if for_replicas || (!how.aof_base && node.log.backlog_active()) {

@@ -181,9 +181,11 @@ impl Parser<'_> {
                     out.push(plain);
                     self.at += 2;
                 }
-                byte => {
-                    out.push(byte);
-                    self.at += 1;
+                _ => {
+                    let rest = self.rest();
+                    let plain = memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len());
+                    out.extend_from_slice(&rest[..plain]);
+                    self.at += plain;
                 }
             }
         }
@@ -259,7 +261,7 @@ impl Parser<'_> {
             }
             let inner = self.next();
             let value = self.value(inner)?;
-            table.raw_set(self.lua.create_string(key)?, value)?;
+            table.raw_set(crate::convert::text(&key), value)?;
             match self.next() {
                 Token::ObjectEnd => break,
                 Token::Comma => token = self.next(),
@@ -272,8 +274,10 @@ impl Parser<'_> {
 
     fn array(&mut self) -> mlua::Result<Value> {
         self.descend()?;
-        let table = self.lua.create_table()?;
         let mut token = self.next();
+        // Growing from nothing would rebuild it three times for so many.
+        let room = if matches!(token, Token::ArrayEnd) { 0 } else { 4 };
+        let table = self.lua.create_table_with_capacity(room, 0)?;
         if matches!(token, Token::ArrayEnd) {
             self.depth -= 1;
             return Ok(Value::Table(table));

@@ -57,7 +57,10 @@ fn number(
 fn string(text: &[u8], out: &mut Vec<u8>) {
     out.reserve(text.len() + 2);
     out.push(b'"');
-    for &byte in text {
+    let plain = text.iter().take_while(|byte| !matches!(byte, 0..=31 | 127 | b'"' | b'\\' | b'/'));
+    let (plain, rest) = text.split_at(plain.count());
+    out.extend_from_slice(plain);
+    for &byte in rest {
         match byte {
             b'"' => out.extend_from_slice(b"\\\""),
             b'\\' => out.extend_from_slice(b"\\\\"),
@@ -82,7 +85,7 @@ fn array_length(
     table: &Table,
 ) -> mlua::Result<Option<i64>> {
     let (mut highest, mut items) = (0i64, 0i64);
-    for pair in table.pairs::<Value, Value>() {
+    for pair in table.pairs::<Value, bool>() {
         let index = match pair?.0 {
             Value::Integer(index) if index >= 1 => index,
             Value::Number(index) if index >= 1.0 && index.floor() == index => index as i64,

@@ -465,7 +465,7 @@ fn libraries_of_functions() {
 fn nothing_is_left_in_keys_and_arguments() {
     const LOOK: &str = "local n = 0 for _ in pairs(KEYS) do n = n + 1 end for _ in pairs(ARGV) do n = n + 1 end
         return {KEYS[1], ARGV[1] or '-', #KEYS, #ARGV, n, tostring(KEYS.x), tostring(ARGV[2]), tostring(getmetatable(KEYS))}";
-    let mut engine = engine();
+    let (mut engine, mut without_keys) = (engine(), engine());
     let mut run = |source: &str, argv: &[&[u8]]| {
         run_with(&mut engine, &mut Notes::default(), source, &[b"k"], argv)
     };
@@ -486,5 +486,13 @@ fn nothing_is_left_in_keys_and_arguments() {
             run(mess, before);
             assert_eq!(run(LOOK, &[b"a"]), "*8 $1 k $1 a :1 :1 :2 $3 nil $3 nil $3 nil", "{mess}");
         }
+        let mut bare =
+            |source| run_with(&mut without_keys, &mut Notes::default(), source, &[], &[]);
+        bare(mess);
+        assert_eq!(
+            bare("return next(KEYS) == nil and next(ARGV) == nil and not KEYS.x"),
+            ":1",
+            "{mess}"
+        );
     }
 }

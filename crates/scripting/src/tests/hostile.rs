@@ -162,3 +162,11 @@ fn a_script_that_has_much_may_make_much_garbage() {
         assert_eq!(run_on(&mut engine, &mut Notes::default(), "return 7"), ":7");
     }
 }
+
+/// Nothing in the loop allocates but functions that lift the limit while it is far.
+#[test]
+fn our_functions_meet_the_limit_of_memory() {
+    let got = run("local text, all = ('x'):rep(500000), {}
+        for i = 1, 4000 do table.insert(all, cmsgpack.pack(text, i)) end");
+    assert!(got.contains("not enough memory"), "{got}");
+}

@@ -7,6 +7,14 @@ pub fn monotonic_us() -> u64 {
     turns::with(|state, _| state.now_us)
 }
 
+/// A file like any other: what is not synced may be lost in a disk's own cache, too.
+pub fn open_direct(path: &std::path::Path) -> std::io::Result<super::fs::File> {
+    super::fs::OpenOptions::new().write(true).open(path)
+}
+
+/// Nothing to be done here.
+pub fn uncache(_: &super::fs::File, _bytes: u64) {}
+
 /// Nothing to be done here.
 pub fn ask_for_slices_of(_us: u64) {}
 

@@ -40,7 +40,7 @@ const CASES: &[Case] = &[
 
 /// The measurement.
 pub fn run(setting: &Setting) -> Result<Report> {
-    let rounds = setting.rounds.unwrap_or(if setting.quick { 1 } else { 3 });
+    let rounds = setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 });
     let scale = if setting.quick { 10 } else { 1 };
     let one: &[(&str, &str)] = if setting.product { &[("threads", "1")] } else { &[] };
     let servers = [Server::start(&setting.redis, &[])?, Server::start(&setting.ours, one)?];

@@ -70,8 +70,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
         let measure = |program: &Program| per_element(program, keys, *element);
         let (redis, ours) = (measure(&setting.redis)?, measure(&setting.ours)?);
         let row = Row::new(format!("{what}, each: RSS"), "bytes", Some(redis), ours);
-        // Resident pages of two allocators: what is the same differs by a percent.
-        report.add(row.ratio(Bound::AtMost(1.02)));
+        report.add(row.ratio(Bound::AtMost(1.0)));
     }
     let count = if setting.quick { 1_000 } else { 9_000 };
     let (redis, ours) = (connections(&setting.redis, count)?, connections(&setting.ours, count)?);
@@ -102,7 +101,7 @@ const COLLECTIONS: &[(&str, Collection)] = &[
 
 type Element = fn(u64) -> Vec<String>;
 
-/// What adds an element to one large value.
+/// What adds one element of many.
 const LARGE: &[(&str, Element)] = &[
     ("fields of a large hash", |at| {
         words(["HSET", "big", &format!("field:{at:08}"), &format!("value:{at:08}")])
@@ -115,6 +114,10 @@ const LARGE: &[(&str, Element)] = &[
     }),
     ("entries of a large stream", |at| {
         words(["XADD", "big", &format!("{}-1", at + 1), "field", &format!("value:{at:08}")])
+    }),
+    ("keys with times to live all over a month", |at| {
+        let ttl = 3600 + at * 7919 % (30 * 86_400);
+        words(["SET", &format!("key:{at:012}"), &format!("{at:032}"), "EX", &ttl.to_string()])
     }),
     ("streams of 20", |at| {
         let (key, entry) = (format!("stream:{:06}", at / 20), format!("{}-1", at % 20 + 1));

@@ -14,6 +14,7 @@ mod memory;
 mod probe;
 mod report;
 mod stalls;
+mod survey;
 mod sync;
 mod tasks;
 mod throughput;
@@ -28,7 +29,7 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of throughput, commands, memory, growth, stalls, sync, durability, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of throughput, commands, survey, memory, growth, stalls, sync, durability, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (throughput) or runs (failover).
     #[arg(long)]
@@ -64,6 +65,7 @@ type Measurement = fn(&Setting) -> Result<report::Report>;
 const ALL: &[(&str, Measurement)] = &[
     ("throughput", throughput::run),
     ("commands", commands::run),
+    ("survey", survey::run),
     ("memory", memory::run),
     ("growth", growth::run),
     ("stalls", stalls::run),

@@ -72,29 +72,39 @@ fn bitop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::Verbatim);
     }
     let result = combined(ctx, args, operation, len)?;
-    ctx.keys.set_string(dest, b"", SetTtl::Clear);
+    ctx.keys.set_string(dest, &result[LEAD..], SetTtl::Clear);
     if let Some(entry) = ctx.keys.write(dest) {
-        entry.write_str_at(0, &result);
+        // Its encoding is `raw`, also if it is short or looks like a number.
+        entry.grow_str(0);
     }
     ctx.keys.modified(EventClass::STRING, "set", dest);
     ctx.reply.count(len);
     Ok(Effect::Verbatim)
 }
 
+/// Unused bytes before a result. It would often begin a page, and its copy in the key 16 bytes into one: between such
+/// addresses AMD's Zen 3 copies many times slower (`rep movsb`), which doubled the time for 8 KiB.
+const LEAD: usize = 64;
+
+/// [`LEAD`] bytes and the result.
 fn combined(
     ctx: &Ctx<'_, '_>,
     args: &Args<'_>,
     operation: Operation,
     len: usize,
 ) -> Result<Vec<u8>, CommandError> {
-    let mut result = vec![0; len];
-    for (index, key) in args.tail(3).iter().enumerate() {
-        let operation = if index == 0 && operation != Operation::Not {
-            Operation::Or // The first string is taken as it is.
-        } else {
-            operation
-        };
-        let mut at = 0;
+    let mut result = Vec::with_capacity(LEAD + len);
+    result.resize(LEAD, 0);
+    let mut sources = args.tail(3).iter();
+    // The first string is taken as it is.
+    if operation != Operation::Not
+        && let Some(entry) = sources.next().and_then(|key| ctx.keys.view(key))
+    {
+        each_piece(text_of(entry)?, 0, usize::MAX, &mut |piece| result.extend_from_slice(piece));
+    }
+    result.resize(LEAD + len, 0);
+    for key in sources {
+        let mut at = LEAD;
         if let Some(entry) = ctx.keys.view(key) {
             each_piece(text_of(entry)?, 0, usize::MAX, &mut |piece| {
                 operation.combine(&mut result[at..], piece);

@@ -107,17 +107,13 @@ const HELP: Command<DataFn> = Command::new(
             "OBJECT",
             &[
                 "ENCODING <key>",
-                "    Return the kind of internal representation used in order to store the value",
-                "    associated with a <key>.",
+                "    Name the form in which the value is kept, such as listpack or hashtable.",
                 "FREQ <key>",
-                "    Return the access frequency index of the <key>. The returned integer is",
-                "    proportional to the logarithm of the recent access frequency of the key.",
+                "    Tell the key's counter of uses, which grows by their logarithm. Needs an LFU policy.",
                 "IDLETIME <key>",
-                "    Return the idle time of the <key>, that is the approximated number of",
-                "    seconds elapsed since the last access to the key.",
+                "    Tell for how many seconds, about, nobody has used the key.",
                 "REFCOUNT <key>",
-                "    Return the number of references of the value associated with the specified",
-                "    <key>.",
+                "    Tell how often the value is referred to.",
             ],
         );
         Ok(Effect::None)

@@ -121,7 +121,7 @@ const RANDOM_TRIES: u32 = 100;
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     let (db, visible, rng) = (ctx.keys.db, visible(ctx.keys), &mut *ctx.rng);
     for _ in 0..RANDOM_TRIES {
-        let mut sizes = Vec::new();
+        let mut sizes = Vec::with_capacity(ctx.keys.space().stripes());
         ctx.keys.each_stripe(|stripe| sizes.push(stripe.db(db).len() as u64));
         let total: u64 = sizes.iter().sum();
         if total == 0 {

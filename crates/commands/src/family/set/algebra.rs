@@ -8,6 +8,7 @@ use crate::{
 };
 use keyspace::{EventClass, Keys};
 use resp::Args;
+use structures::hash::hash_bytes;
 use structures::{Elem, Limits, Set, SetRepr, Value, ValueRef};
 
 /// The sets at several keys, in their order; a missing one is empty. Fails if any key holds
@@ -27,8 +28,43 @@ fn sets<'a, 'n>(
     Ok(names.map(view).collect())
 }
 
-fn contains(set: &Set, member: Elem<'_>) -> bool {
-    member.with(|text| set.contains(text))
+/// A set that is asked for many members.
+enum Asked<'a> {
+    Itself(&'a Set),
+    /// A listpack's members, and a byte of each one's hash: it is walked once, not for each question.
+    Listed(Vec<Elem<'a>>, Vec<u8>),
+}
+
+impl<'a> Asked<'a> {
+    /// For so many questions.
+    fn new(set: &'a Set, questions: usize) -> Asked<'a> {
+        if questions < 8 || !matches!(set.repr(), SetRepr::Listpack(_)) {
+            return Asked::Itself(set);
+        }
+        let mut members = Vec::with_capacity(set.len());
+        members.extend(set.iter());
+        let tags = members.iter().map(|member| member.with(hash_bytes) as u8).collect();
+        Asked::Listed(members, tags)
+    }
+
+    fn contains(&self, member: Elem<'_>) -> bool {
+        match self {
+            Asked::Itself(set) => match (set.repr(), member) {
+                (SetRepr::Intset(ints), Elem::Int(value)) => ints.contains(value),
+                _ => member.with(|text| set.contains(text)),
+            },
+            Asked::Listed(members, tags) => member.with(|text| {
+                memchr::memchr_iter(hash_bytes(text) as u8, tags)
+                    .any(|at| members[at].eq_bytes(text))
+            }),
+        }
+    }
+}
+
+/// Sets that are asked in this order. Only the first few are prepared: those behind them are seldom reached.
+fn asked<'a>(sets: &[&'a Set], questions: usize) -> Vec<Asked<'a>> {
+    let each = sets.iter().enumerate();
+    each.map(|(at, set)| Asked::new(set, if at < 8 { questions } else { 0 })).collect()
 }
 
 /// Shows the members that are in all `sets` to `f`, in the order of the smallest set, as long as
@@ -36,8 +72,9 @@ fn contains(set: &Set, member: Elem<'_>) -> bool {
 fn intersect(mut sets: Vec<&Set>, f: &mut dyn FnMut(Elem<'_>) -> bool) {
     sets.sort_by_key(|set| set.len());
     let Some((smallest, others)) = sets.split_first() else { return };
+    let others = asked(others, smallest.len());
     for member in smallest.iter() {
-        if others.iter().all(|set| contains(set, member)) && !f(member) {
+        if others.iter().all(|set| set.contains(member)) && !f(member) {
             return;
         }
     }
@@ -188,8 +225,9 @@ fn difference(sets: &[Option<&Set>], limits: &Limits) -> Set {
     }
     // The biggest first: it is the likeliest to have a member.
     others.sort_by_key(|set| std::cmp::Reverse(set.len()));
+    let others = asked(&others, first.len());
     for member in first.iter() {
-        if !others.iter().any(|set| contains(set, member)) {
+        if !others.iter().any(|set| set.contains(member)) {
             member.with(|text| result.add(text, limits));
         }
     }

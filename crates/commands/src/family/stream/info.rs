@@ -215,11 +215,11 @@ const HELP: Command<DataFn> = Command::new(
             "XINFO",
             &[
                 "CONSUMERS <key> <groupname>",
-                "    Show consumers of <groupname>.",
+                "    List who reads in the group, with pending entries and idle times.",
                 "GROUPS <key>",
-                "    Show the stream consumer groups.",
+                "    List the groups, and how far each has read.",
                 "STREAM <key> [FULL [COUNT <count>]",
-                "    Show information about the stream.",
+                "    Tell length, first and last entry; with FULL also entries, groups and consumers.",
             ],
         );
         Ok(Effect::None)

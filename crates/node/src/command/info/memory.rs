@@ -1,12 +1,12 @@
 //! Where the memory goes: INFO memory, and the figures behind MEMORY STATS and MEMORY DOCTOR.
 
 use super::{KeyspaceWalk, Writer};
-use crate::{ClientKind, NodeCtx, ProcessFacts};
+use crate::{ClientKind, MemoryFacts, NodeCtx};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The figures at one moment, in bytes.
 pub(crate) struct MemoryReport {
-    pub(crate) facts: ProcessFacts,
+    pub(crate) facts: MemoryFacts,
     /// Blocks of the log up to `repl-backlog-size`.
     pub(crate) backlog: u64,
     /// Blocks of the log that only slow replicas keep.
@@ -34,7 +34,7 @@ pub(crate) fn difference(a: u64, b: u64) -> i64 {
 impl MemoryReport {
     /// Source: redis 7.0 `object.c:getMemoryOverheadData`.
     pub(crate) fn new(cx: &NodeCtx<'_, '_>, walk: &KeyspaceWalk) -> MemoryReport {
-        let facts = cx.node.host.facts();
+        let facts = cx.node.host.memory();
         let log = cx.node.log.stats();
         let backlog = log.memory_bytes.min(log.size);
         let mut replicas = 0;

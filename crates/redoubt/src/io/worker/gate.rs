@@ -6,11 +6,19 @@ impl EventLoop {
     /// The replies that come next wait if what they depend on is not on disk yet.
     pub(super) fn hold_if_gated(&mut self, at: usize) {
         let needs = self.worker.take_dependence();
+        self.hold_until(at, needs);
+    }
+
+    /// The same for what another worker than the loop's has run.
+    pub(super) fn hold_until(&mut self, at: usize, needs: OnFile) {
         if !self.shared.node.aof.is_open_to(needs)
             && let Some(conn) = self.conns.get_mut(at)
         {
+            if conn.gated.is_none() {
+                self.shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
+                self.gated.push(at);
+            }
             conn.hold_replies(needs);
-            self.gated.push(at);
         }
     }
 
@@ -25,6 +33,7 @@ impl EventLoop {
     /// Sends the replies that need not wait any more; their connections go on.
     fn open_gate(&mut self) {
         self.gate_open = false;
+        self.opened_to = self.shared.node.aof.open_to();
         for at in std::mem::take(&mut self.gated) {
             let Some(conn) = self.conns.get_mut(at) else { continue };
             let Some(gated) = conn.gated.take() else { continue };
@@ -33,6 +42,7 @@ impl EventLoop {
                 self.gated.push(at);
                 continue;
             }
+            conn.visit.left_us = self.idle_us;
             if conn.send(&gated.bytes) == Flush::Broken
                 || (conn.closing && conn.pending_output() == 0)
             {

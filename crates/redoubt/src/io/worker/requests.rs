@@ -22,11 +22,14 @@ const AHEAD: usize = 32;
 /// hundred small commands, so it pays to let a few collect.
 const GATED_AT_ONCE: usize = 64;
 
+/// Connections that are read together under `appendfsync always`: the next sync may wait for just these.
+const READ_BEFORE_SYNC: usize = 5;
+
 /// Requests of one connection, cut and prepared. Empty unless they wait to be run.
 #[derive(Default)]
 pub(super) struct Ahead {
-    batch: Batch,
-    prepared: Vec<Prepared>,
+    pub(super) batch: Batch,
+    pub(super) prepared: Vec<Prepared>,
 }
 
 impl Ahead {
@@ -38,15 +41,27 @@ impl Ahead {
         conn: &mut Conn,
         bytes: &[u8],
     ) -> Result<(), ProtocolError> {
+        self.cut_up_to(if conn.runs_scripts { 1 } else { AHEAD }, node, worker, conn, bytes)
+    }
+
+    /// The same, and no more than `most` of them.
+    pub(super) fn cut_up_to(
+        &mut self,
+        most: usize,
+        node: &Node,
+        worker: &Worker,
+        conn: &mut Conn,
+        bytes: &[u8],
+    ) -> Result<(), ProtocolError> {
         let authenticated = !node.must_authenticate(&conn.session);
         let limits = Limits { bulk_max: worker.settings.config.proto_max_bulk_len, authenticated };
-        let most = if authenticated && !conn.runs_scripts { AHEAD } else { 1 };
+        let most = if authenticated { most.min(AHEAD) } else { 1 };
         conn.decoder.decode_ahead(bytes, &limits, most, &mut self.batch)?;
         node.prepare_batch(&conn.session, &self.batch, bytes, &mut self.prepared);
         Ok(())
     }
 
-    fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.batch.clear();
         self.prepared.clear();
     }
@@ -127,7 +142,10 @@ impl EventLoop {
         }
         round.requests += ahead.batch.len();
         round.arrived.push(Arrived { at, start, end: round.end });
-        if round.requests >= AHEAD || round.end > READ_BYTES {
+        if round.requests >= AHEAD
+            || (worker.gates_reads && round.arrived.len() >= READ_BEFORE_SYNC)
+            || round.end > READ_BYTES
+        {
             self.run_round();
         }
     }
@@ -155,7 +173,13 @@ impl EventLoop {
         round.arrived.clear();
         (round.end, round.requests) = (0, 0);
         self.round = round;
-        if self.gated.len() >= GATED_AT_ONCE && self.shared.node.aof.is_written_by_workers() {
+        let aof = &self.shared.node.aof;
+        let is_due = match aof.is_written_by_workers() {
+            true => self.gated.len() >= GATED_AT_ONCE,
+            // A sync has ended: its writers are to be back for the next but one.
+            false => aof.open_to() != self.opened_to,
+        };
+        if is_due {
             self.settle_gate();
         }
     }
@@ -235,6 +259,7 @@ impl EventLoop {
             return (bytes.len(), false);
         }
         worker.begin_turn();
+        let was_gated = conn.gated.is_some();
         conn.input_start = 0;
         conn.argv_bytes = 0;
         conn.in_round = false;
@@ -253,7 +278,8 @@ impl EventLoop {
             bump(&worker.stats.writes, 1);
             alive = send(&shared.node, worker, conn, &reply);
         }
-        if conn.gated.is_some() {
+        if conn.gated.is_some() && !was_gated {
+            shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
             gated.push(at);
         }
         conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
@@ -360,7 +386,7 @@ fn run_batch(
             return (index + 1, false);
         }
         let (mark, is_replica) = (reply.mark(), conn.session.info.replica.load(Ordering::Relaxed));
-        let next = node.handle_prepared(worker, &mut conn.session, *prepared, &args, reply);
+        let next = node.handle_prepared(worker, &mut conn.session, *prepared, &args, reply, None);
         if is_replica && !reply.since(mark).is_empty() && !args.is(0, "replconf") {
             let command = prepared.command.map_or("<unknown>", |command| command.spec.name);
             refuse_to_answer(node, worker, conn, reply.since(mark), command);

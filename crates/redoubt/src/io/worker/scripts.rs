@@ -5,15 +5,25 @@
 //! answered with -BUSY, and what ends the script gets through. KEYS holds nothing while others have their
 //! turn, so that they are served as ever; scripts among them wait for its end.
 
-use super::EventLoop;
+use super::{EventLoop, QUEUE_BYTES};
 use crate::io::conn::Script;
 use crate::os::mio::Events;
 use crate::os::time::Duration;
-use node::{Next, Worker};
-use resp::{OwnedArgs, Reply};
+use node::{Next, Node, Session, Worker};
+use resp::{Args, OwnedArgs, Reply};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Bytes kept for the replies of scripts.
 const ROOM_MAX: usize = 64 << 10;
+
+/// What scripts have for themselves while the loop goes on with stand-ins.
+struct Lent {
+    worker: Box<Worker>,
+    session: Session,
+    reply: Reply,
+    /// Present once the loop was turned from within.
+    events: Option<Events>,
+}
 
 impl EventLoop {
     /// Runs the scripts that are due, and what their connections ask next.
@@ -31,7 +41,7 @@ impl EventLoop {
         let node = self.node();
         let Some(conn) = self.conns.get_mut(at) else { return };
         let stand_in = conn.session.stand_in();
-        let mut session = std::mem::replace(&mut conn.session, stand_in);
+        let session = std::mem::replace(&mut conn.session, stand_in);
         conn.script = Script::Runs;
         conn.runs_scripts = true;
         let spare = match self.spare.take() {
@@ -42,25 +52,88 @@ impl EventLoop {
             }
         };
         let mut worker = std::mem::replace(&mut self.worker, spare);
-        let room = std::mem::take(&mut self.script_reply);
-        let mut reply = Reply::with_buffer(room, session.protocol);
         worker.begin_turn();
-        let mut events = None;
+        let reply = Reply::with_buffer(std::mem::take(&mut self.script_reply), session.protocol);
+        let mut lent = Lent { worker, session, reply, events: None };
+        let (Lent { worker, session, reply, events }, args) = (&mut lent, args.as_args());
         let next =
-            node.handle_long(&mut worker, &mut session, &args.as_args(), &mut reply, &mut || {
-                self.serve_meanwhile(events.get_or_insert_with(|| Events::with_capacity(256)));
-            });
-        let spare = std::mem::replace(&mut self.worker, worker);
-        self.take_over(spare);
-        let Some(conn) = self.conns.get_mut(at) else { return };
-        conn.session = session;
-        conn.script = Script::None;
-        self.after_script(at, next, args, &reply);
-        let mut room = reply.into_bytes();
+            node.handle_long(worker, session, &args, reply, &mut || self.serve_meanwhile(events));
+        if self.answer_script(at, &mut lent, next, &args) {
+            self.run_following(&node, at, &mut lent);
+        }
+        let room = lent.reply.into_bytes();
         if room.capacity() <= ROOM_MAX {
-            room.clear();
             self.script_reply = room;
         }
+        let spare = std::mem::replace(&mut self.worker, lent.worker);
+        self.take_over(spare);
+        self.after_scripts(at, lent.session);
+    }
+
+    /// Runs the scripts that the connection has sent right behind the first one. They share the way here, and one
+    /// write to the append-only file.
+    fn run_following(&mut self, node: &Node, at: usize, lent: &mut Lent) {
+        let Some(conn) = self.conns.get_mut(at).filter(|conn| !conn.input.is_empty()) else {
+            return;
+        };
+        let mut input = std::mem::take(&mut conn.input);
+        let mut start = std::mem::take(&mut conn.input_start);
+        let mut ahead = std::mem::take(&mut self.ahead);
+        // What is cut in vain, since something else comes first, is never more than what has run.
+        let mut ran = 1;
+        'scripts: while let Some(conn) = self.conns.get_mut(at)
+            && ahead.cut_up_to(ran, node, &lent.worker, conn, &input[start..]).is_ok()
+            && !ahead.batch.is_empty()
+        {
+            node.prefetch(ahead.prepared.iter());
+            let from = start;
+            for (index, prepared) in ahead.prepared.iter().enumerate() {
+                if !prepared.command.is_some_and(|command| command.runs_script()) {
+                    break 'scripts;
+                }
+                let args = ahead.batch.args(index, &input[from..]);
+                (start, ran) = (from + ahead.batch.end(index), ran + 1);
+                let Lent { worker, session, reply, events } = &mut *lent;
+                let serve = &mut || self.serve_meanwhile(events);
+                let next =
+                    node.handle_prepared(worker, session, *prepared, &args, reply, Some(serve));
+                if !self.answer_script(at, lent, next, &args) {
+                    break 'scripts;
+                }
+            }
+        }
+        ahead.clear();
+        self.ahead = ahead;
+        let Some(conn) = self.conns.get_mut(at) else { return };
+        conn.decoder.start_over();
+        if start < input.len() {
+            // What was read during a long script comes behind what is left.
+            input.extend_from_slice(&conn.input[conn.input_start..]);
+            (conn.input, conn.input_start) = (input, start);
+        }
+        lent.session.info.qbuf.store((conn.input.len() - conn.input_start) as u64, Relaxed);
+    }
+
+    /// Queues a script's reply. True if the connection's next script may follow at once.
+    fn answer_script(&mut self, at: usize, lent: &mut Lent, next: Next, args: &Args<'_>) -> bool {
+        self.hold_until(at, lent.worker.take_dependence());
+        if !lent.reply.is_empty() {
+            self.queue(at, lent.reply.bytes());
+            lent.reply.buffer_mut().clear();
+        }
+        let Some(conn) = self.conns.get_mut(at) else { return false };
+        match next {
+            Next::Continue | Next::Blocked | Next::Script => {}
+            Next::Held => conn.held = Some(args.to_owned_args()),
+            Next::Close => conn.closing = true,
+        }
+        let info = &lent.session.info;
+        next == Next::Continue
+            && lent.events.is_none()
+            && !conn.closing
+            && conn.pending_output() < QUEUE_BYTES
+            && !info.killed.load(Relaxed)
+            && !info.replica.load(Relaxed)
     }
 
     /// What the spare worker has collected goes to the real one.
@@ -73,19 +146,11 @@ impl EventLoop {
         self.spare = Some(spare);
     }
 
-    fn after_script(&mut self, at: usize, next: Next, args: &OwnedArgs, reply: &Reply) {
+    /// The connection gets its session back, and goes on.
+    fn after_scripts(&mut self, at: usize, session: Session) {
         let Some(conn) = self.conns.get_mut(at) else { return };
-        match next {
-            Next::Continue | Next::Blocked | Next::Script => {}
-            Next::Held => conn.held = Some(args.clone()),
-            Next::Close => conn.closing = true,
-        }
-        self.hold_if_gated(at);
-        if !reply.is_empty() {
-            // The connection's next script may follow at once: their replies go out together.
-            self.queue(at, reply.bytes());
-        }
-        let Some(conn) = self.conns.get_mut(at) else { return };
+        conn.session = session;
+        conn.script = Script::None;
         conn.argv_bytes = 0;
         if conn.account(&self.shared.node) {
             self.shared.node.evict_clients();
@@ -98,7 +163,8 @@ impl EventLoop {
     }
 
     /// One turn of the loop from within a script, without waiting.
-    fn serve_meanwhile(&mut self, events: &mut Events) {
+    fn serve_meanwhile(&mut self, events: &mut Option<Events>) {
+        let events = events.get_or_insert_with(|| Events::with_capacity(256));
         // An interrupted wait brings no events; they come next time.
         if self.poll.poll(events, Some(Duration::ZERO)).is_err() {
             return;

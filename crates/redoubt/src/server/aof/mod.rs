@@ -5,6 +5,7 @@
 //! has replies to send, and the thread syncs beside it. Replies whose effects are not in the file
 //! yet (under `always`: on disk) wait at the gate ([`node::Aof`]).
 
+mod direct;
 pub mod files;
 pub mod load;
 mod pen;

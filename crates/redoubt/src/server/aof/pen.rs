@@ -11,6 +11,7 @@
 //!
 //! Under `always` batches are written into room that was made before ([`persistence::aof::padding`]).
 
+use super::direct::{self, BLOCK, Direct};
 use crate::io::sys;
 use crate::log::WARNING;
 use crate::os::fs::{File, OpenOptions};
@@ -30,11 +31,11 @@ use std::sync::atomic::Ordering::Relaxed;
 const BARE_PERIOD: Duration = Duration::from_secs(1);
 /// A buffer above this is not kept for the next batch.
 const SPARE_MAX: usize = 4 << 20;
-/// Room is made for so many batches like the last one, within these bounds: in bytes.
-const BATCHES_AHEAD: u64 = 64;
+/// Room is made for so many batches like the last one, within these bounds: in bytes. Writers wait meanwhile.
+const BATCHES_AHEAD: u64 = 8;
 const AHEAD: (u64, u64) = (256 << 10, 1 << 20);
 /// Room below so many batches is added to.
-const BATCHES_LEFT: u64 = 4;
+const BATCHES_LEFT: u64 = 2;
 /// Bytes of padding behind each batch, at least: by these a start knows that it may have holes.
 const BEHIND: u64 = 1024;
 
@@ -43,6 +44,8 @@ pub struct Part {
     file: File,
     /// The same file, for a sync beside which others write.
     twin: Arc<File>,
+    /// The same file once more, for batches that are synced at once.
+    direct: Option<Direct>,
     /// Bytes of whole batches. That is where the file's cursor is.
     len: u64,
     /// Behind them there is padding up to here. All of it is on disk when the last batch is.
@@ -419,21 +422,15 @@ pub fn open_part(path: &Path, fresh: bool) -> std::io::Result<Part> {
     let len = padding::data_len(&mut file)?;
     file.set_len(len)?;
     file.seek(SeekFrom::Start(len))?;
-    Ok(Part { file, twin, len, end: len, sealed: false, torn: false })
+    Ok(Part { file, twin, direct: Direct::open(path), len, end: len, sealed: false, torn: false })
 }
 
 impl Part {
     /// Padding from `end` on, `bytes` or a little more.
     fn pad(&mut self, bytes: u64) -> std::io::Result<()> {
-        let step = padding::LINES.len() as u64;
-        let to = (self.end + bytes).next_multiple_of(4096);
+        let to = (self.end + bytes).next_multiple_of(BLOCK);
         self.file.seek(SeekFrom::Start(self.end))?;
-        let (mut slices, mut at) = (Vec::new(), self.end);
-        while at < to {
-            let (phase, n) = (at % step, (to - at).min(step - at % step));
-            slices.push(IoSlice::new(&padding::LINES[phase as usize..(phase + n) as usize]));
-            at += n;
-        }
+        let mut slices: Vec<_> = padding::between(self.end, to).map(IoSlice::new).collect();
         write_all_of(&mut self.file, &mut slices)?;
         self.file.seek(SeekFrom::Start(self.len))?;
         self.end = to;
@@ -466,16 +463,40 @@ impl Part {
 
     /// There was a batch of so many bytes: room for more like it is on disk when it is.
     fn look_ahead(&mut self, bytes: u64) {
-        let more = (bytes * BATCHES_AHEAD).clamp(AHEAD.0, AHEAD.1);
-        if self.end - self.len < bytes * BATCHES_LEFT && self.pad(more).is_err() {
+        if room_to_add(self.end - self.len, bytes).is_some_and(|more| self.pad(more).is_err()) {
             // A full disk: there is room for batches, or the next one says that there is none.
             self.torn = true;
             let _ = self.cut();
         }
     }
 
+    /// Writes a batch of so many bytes into its room, past the page cache, and with it the room that is to be added.
+    /// False if it is left to the plain way, which tells the reason if that fails, too.
+    fn write_directly(&mut self, batch: &[IoSlice<'_>], bytes: u64) -> std::io::Result<bool> {
+        let behind = self.len + bytes;
+        let (Some(direct), Some(left)) = (&mut self.direct, self.end.checked_sub(behind)) else {
+            return Ok(false);
+        };
+        let to =
+            room_to_add(left, bytes).map_or(behind, |more| self.end + more).next_multiple_of(BLOCK);
+        if to - self.len > direct::BYTES_MAX {
+            return Ok(false);
+        }
+        let result = direct.write(&mut self.file, self.len, batch, to);
+        match &result {
+            Ok(()) => self.end = self.end.max(to),
+            // A file system with larger blocks.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => self.direct = None,
+            // Perhaps only for the room that was to be added.
+            Err(_) => self.file.set_len(self.end)?,
+        }
+        self.file.seek(SeekFrom::Start(if result.is_ok() { behind } else { self.len }))?;
+        Ok(result.is_ok())
+    }
+
     /// Cuts off everything behind the last whole batch.
     fn cut(&mut self) -> std::io::Result<()> {
+        self.direct.iter_mut().for_each(Direct::forget);
         self.file.set_len(self.len)?;
         self.file.seek(SeekFrom::Start(self.len))?;
         self.end = self.len;
@@ -487,6 +508,11 @@ impl Part {
     fn trim(&mut self) -> std::io::Result<()> {
         if self.end > self.len { self.cut() } else { Ok(()) }
     }
+}
+
+/// Bytes of room to be added when `left` are left behind a batch of `bytes`.
+fn room_to_add(left: u64, bytes: u64) -> Option<u64> {
+    (left < bytes * BATCHES_LEFT + BLOCK).then(|| (bytes * BATCHES_AHEAD).clamp(AHEAD.0, AHEAD.1))
 }
 
 /// Why a batch was not written.
@@ -545,7 +571,9 @@ fn write_run(part: &mut Part, run: &Run, stamp: Option<&[u8]>, ahead: bool) -> R
     let pieces = run.pieces.iter().map(|piece| IoSlice::new(piece));
     let mut slices: Vec<IoSlice<'_>> =
         [IoSlice::new(&head)].into_iter().chain(pieces).chain([IoSlice::new(&tail)]).collect();
-    write_all_of(&mut part.file, &mut slices)?;
+    if !(ahead && part.write_directly(&slices, total as u64)?) {
+        write_all_of(&mut part.file, &mut slices)?;
+    }
     part.sealed = true;
     Ok(total as u64)
 }

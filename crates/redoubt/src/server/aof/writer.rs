@@ -32,6 +32,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Time between two syncs under `everysec`.
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
 
+/// Bytes at the end of the file that stay in the page cache after a sync, at most: the next write goes on in them.
+const CACHED_MAX: u64 = 2 << 20;
+
 /// The thread's state.
 pub struct Writer {
     node: Arc<Node>,
@@ -175,6 +178,8 @@ impl Writer {
             for task in self.tools.aof.take_tasks() {
                 self.act(task);
             }
+            let began = Instant::now();
+            let served = self.node.aof.group.begin();
             let wrote = self.turn();
             self.finish_rewrite();
             let (idle, unsynced) = {
@@ -189,6 +194,10 @@ impl Writer {
                 self.sleep(wait.max(COLLECT), true);
             } else if self.policy() != AppendFsync::Always {
                 crate::os::thread::sleep(COLLECT);
+            } else if let Some(us) =
+                self.node.aof.group.end(served, began.elapsed().as_micros() as u64)
+            {
+                self.sleep(Duration::from_micros(us), false);
             }
         }
     }
@@ -291,17 +300,17 @@ impl Writer {
     fn sync(&mut self) -> std::io::Result<()> {
         let Some((file, upto)) = self.pen().to_sync() else { return Ok(()) };
         self.last_sync = Instant::now();
+        let len = file.metadata().map_or(0, |metadata| metadata.len());
         self.tools.aof.begin_sync();
         self.node.aof.syncing.store(true, Relaxed);
         let result = file.sync_data();
         self.node.aof.syncing.store(false, Relaxed);
         self.tools.aof.end_sync(&self.node);
-        let mut pen = self.pen();
-        match result {
-            Ok(()) => pen.note_synced(upto),
-            Err(_) => pen.doubt(),
-        }
-        result
+        result.inspect_err(|_| self.pen().doubt())?;
+        self.pen().note_synced(upto);
+        // Nobody reads it. Its pages serve the next writes, and a container's memory does not fill up with them.
+        sys::uncache(&file, len - len % CACHED_MAX);
+        Ok(())
     }
 
     // ---- rewriting and switching ---------------------------------------------------------
