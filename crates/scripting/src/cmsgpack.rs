@@ -223,8 +223,8 @@ impl<'a> Cursor<'a> {
     }
 
     fn array(&mut self, count: u64, depth: usize) -> mlua::Result<Value> {
-        // Room is not reserved by a large count: it may be a lie.
-        let table = self.lua.create_table_with_capacity(count.min(4) as usize, 0)?;
+        // Room is not reserved by the announced count: it may be a lie, and `#` of an array with holes would differ.
+        let table = self.lua.create_table()?;
         for index in 1..=count as i64 {
             let value = self.value(depth + 1)?;
             table.raw_set(index, value)?;

@@ -274,10 +274,8 @@ impl Parser<'_> {
 
     fn array(&mut self) -> mlua::Result<Value> {
         self.descend()?;
+        let table = self.lua.create_table()?;
         let mut token = self.next();
-        // Growing from nothing would rebuild it three times for so many.
-        let room = if matches!(token, Token::ArrayEnd) { 0 } else { 4 };
-        let table = self.lua.create_table_with_capacity(room, 0)?;
         if matches!(token, Token::ArrayEnd) {
             self.depth -= 1;
             return Ok(Value::Table(table));

@@ -496,3 +496,12 @@ fn nothing_is_left_in_keys_and_arguments() {
         );
     }
 }
+
+/// `#` of a table with holes depends on how the table has grown. The lengths are those of redis-server 7.0.15.
+#[test]
+fn decoded_arrays_with_holes_are_as_long_as_in_redis() {
+    check(&[
+        (r"return #cmsgpack.unpack('\147\1\192\3')", ":1"),
+        ("local t = cjson.decode('[1]') t[4] = 4 return #t", ":1"),
+    ]);
+}
