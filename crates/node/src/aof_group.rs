@@ -79,8 +79,8 @@ impl SyncGroup {
         served
     }
 
-    /// The sync for `served` writers has ended after so many microseconds. Returns for how many the next group is worth
-    /// waiting, at most.
+    /// The sync for `served` writers has ended after so many microseconds. Returns for how long the next group is worth
+    /// waiting, at most, in microseconds; `None` if the next sync is to begin at once.
     pub fn end(&self, served: u32, took_us: u64) -> Option<u64> {
         let before = self.sync_us.load(Relaxed);
         // One sync that hangs does not make a slow disk.

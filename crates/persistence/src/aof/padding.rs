@@ -20,7 +20,7 @@ const SECTOR: u64 = 512;
 const CHUNK: u64 = 64 << 10;
 
 /// Padding; it fits a place that is a multiple of 64.
-pub static LINES: [u8; CHUNK as usize] = {
+static LINES: [u8; CHUNK as usize] = {
     let mut lines = [b'#'; CHUNK as usize];
     let mut end = LINE;
     while end <= lines.len() {
