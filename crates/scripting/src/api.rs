@@ -53,6 +53,7 @@ fn one_field(lua: &Lua, args: &MultiValue) -> mlua::Result<Result<Vec<u8>, Table
 /// The text of `redis.error_reply`: a code is put before what has none.
 /// Source: redis 7.0 `script_lua.c:luaPushErrorBuff`.
 fn error_text(text: &[u8]) -> Vec<u8> {
+    let text = crate::convert::up_to_nul(text);
     let text = text.strip_prefix(b"-").unwrap_or(text);
     let text: Vec<u8> = if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() };
     let end = text.iter().rposition(|b| !matches!(b, b'\r' | b'\n')).map_or(0, |at| at + 1);

@@ -8,12 +8,12 @@ use mlua::{Error, Lua, MultiValue, Value};
 pub(crate) struct Argv<'l> {
     pub(crate) lua: &'l Lua,
     values: Vec<Value>,
-    name: &'static str,
+    name: &'l str,
 }
 
 impl<'l> Argv<'l> {
     /// Arguments of the function called `name`.
-    pub(crate) fn new(lua: &'l Lua, name: &'static str, values: MultiValue) -> Argv<'l> {
+    pub(crate) fn new(lua: &'l Lua, name: &'l str, values: MultiValue) -> Argv<'l> {
         Argv { lua, values: values.into_vec(), name }
     }
 

@@ -48,7 +48,7 @@ fn one(lua: &Lua, name: &'static str, of: fn(u32) -> u32) -> mlua::Result<mlua::
 fn to_hex(lua: &Lua, args: MultiValue) -> mlua::Result<String> {
     let argv = Argv::new(lua, "tohex", args);
     let value = bits(&argv, 1)?;
-    let digits = if argv.is_none_or_nil(2) { 8 } else { bits(&argv, 2)? as i32 };
+    let digits = if argv.len() < 2 { 8 } else { bits(&argv, 2)? as i32 };
     let count = (digits.unsigned_abs() as usize).min(8);
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
     Ok(text[8 - count..].to_string())

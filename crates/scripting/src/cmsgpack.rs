@@ -1,9 +1,9 @@
 //! The library `cmsgpack`: MessagePack both ways.
 //! Source: behaviour of lua-cmsgpack 0.4.0 as Redis has it; the MessagePack specification.
 
-use crate::args::{Argv, to_integer};
+use crate::args::Argv;
 use crate::memory::making;
-use crate::raise;
+use crate::{current, raise};
 use mlua::{Lua, MultiValue, Table, Value};
 
 /// Tables nested deeper than this are packed as nil.
@@ -105,6 +105,7 @@ fn shape(table: &Table) -> mlua::Result<(bool, usize)> {
 }
 
 fn pack_value(lua: &Lua, out: &mut Vec<u8>, value: &Value, level: usize) -> mlua::Result<()> {
+    current::step()?;
     if out.len() > BYTES_MAX {
         return Err(raise::text(lua, "resulting string too large"));
     }
@@ -112,6 +113,8 @@ fn pack_value(lua: &Lua, out: &mut Vec<u8>, value: &Value, level: usize) -> mlua
         Value::String(bytes) => text(out, &bytes.as_bytes()),
         Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
         Value::Integer(value) => integer(out, *value),
+        // Minus zero.
+        Value::Number(0.0) => integer(out, 0),
         Value::Number(value) => float(out, *value),
         Value::Table(table) if level < NESTING_MAX => {
             let (array, count) = shape(table)?;
@@ -253,16 +256,17 @@ fn unpack_from(argv: &Argv<'_>, limit: i64, offset: i64) -> mlua::Result<MultiVa
     let lua = argv.lua;
     let bytes = argv.text(1)?;
     let all = limit == 0 && offset == 0;
+    let shown = offset as i32;
     if limit < 0 || offset < 0 {
         let text = format!(
-            "Invalid request to unpack with offset of {offset} and limit of {}.",
+            "Invalid request to unpack with offset of {shown} and limit of {}.",
             bytes.len()
         );
         return Err(raise::text(lua, text));
     }
     if offset as usize > bytes.len() {
         let length = bytes.len();
-        let text = format!("Start offset {offset} greater than input length {length}.");
+        let text = format!("Start offset {shown} greater than input length {length}.");
         return Err(raise::text(lua, text));
     }
     let limit = if all { usize::MAX } else { limit as usize };
@@ -291,15 +295,12 @@ pub(crate) fn library(lua: &Lua) -> mlua::Result<Table> {
     table.raw_set("unpack", all)?;
     let one = lua.create_function(|lua, args: MultiValue| {
         let argv = Argv::new(lua, "unpack_one", args);
-        let offset = argv.integer_or(2, 0)?;
-        unpack_from(&argv, 1, i64::from(to_integer(offset as f64) as i32))
+        unpack_from(&argv, 1, argv.integer_or(2, 0)?)
     })?;
     table.raw_set("unpack_one", one)?;
     let some = lua.create_function(|lua, args: MultiValue| {
         let argv = Argv::new(lua, "unpack_limit", args);
-        let limit = argv.integer(2)? as i32;
-        let offset = argv.integer_or(3, 0)? as i32;
-        unpack_from(&argv, i64::from(limit), i64::from(offset))
+        unpack_from(&argv, argv.integer(2)?, argv.integer_or(3, 0)?)
     })?;
     table.raw_set("unpack_limit", some)?;
     table.raw_set("_NAME", "cmsgpack")?;

@@ -2,8 +2,9 @@
 //! Source: redis 7.0 `script_lua.c:redisProtocolToLuaType*`, `luaReplyToRedisReply`.
 
 use crate::args::to_integer;
-use crate::memory::unlimited;
-use crate::raise::error_table;
+use crate::current;
+use crate::memory::{MEMORY_MAX, unlimited};
+use crate::raise::{self, error_table};
 use mlua::{Either, IntoLua, Lua, Table, Value};
 use resp::Reply;
 
@@ -164,6 +165,13 @@ fn error_of(table: &Table) -> mlua::Result<Option<Vec<u8>>> {
 }
 
 fn write(value: &Value, script_resp3: bool, depth: usize, reply: &mut Reply) -> mlua::Result<()> {
+    if depth > 0 {
+        // Tables may hold the same value many times, and themselves.
+        current::step()?;
+        if reply.bytes().len() > MEMORY_MAX {
+            return Err(raise::bare("the result is too large"));
+        }
+    }
     match value {
         Value::String(text) => reply.bulk(&text.as_bytes()),
         Value::Boolean(value) if script_resp3 => reply.boolean(*value),

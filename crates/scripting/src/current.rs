@@ -4,6 +4,7 @@
 
 use mlua::{Lua, MultiValue, Value};
 use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
+use std::cell::Cell;
 
 /// What is asked of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,20 @@ pub(crate) fn ask(lua: &Lua, what: Ask, args: MultiValue) -> mlua::Result<Option
 /// Tells the server that time passes. False if the script has to end.
 pub(crate) fn tick() -> bool {
     with(|run| run.tick()).unwrap_or(true)
+}
+
+/// The same, with the error that ends the script.
+pub(crate) fn go_on() -> mlua::Result<()> {
+    if tick() { Ok(()) } else { Err(crate::raise::kill(kill_text())) }
+}
+
+/// One step of a loop of ours, in which the interpreter counts no instructions. A few tables that contain each other
+/// are enough to make such a loop endless.
+#[inline]
+pub(crate) fn step() -> mlua::Result<()> {
+    thread_local!(static STEPS: Cell<u32> = const { Cell::new(0) });
+    STEPS.set(STEPS.get().wrapping_add(1));
+    if STEPS.get().is_multiple_of(4096) { go_on() } else { Ok(()) }
 }
 
 /// What a killed script says.

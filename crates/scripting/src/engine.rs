@@ -4,12 +4,14 @@ use crate::api::{self, About};
 use crate::args::{as_bytes, as_number, to_integer};
 use crate::convert;
 use crate::current::{self, Ask, Asked};
-use crate::memory::{MEMORY_MAX, unlimited};
+use crate::memory::{MEMORY_MAX, making, unlimited};
 use crate::raise::{self, Raise};
 use crate::random::Random;
 use crate::sandbox::{Sandbox, compile};
 use mlua::state::{GcIncParams, GcMode};
-use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
+use mlua::{
+    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, Value, VmState,
+};
 use resp::{OwnedArgs, Protocol, Reply};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -56,18 +58,11 @@ const INSTRUCTIONS: u32 = 10_000;
 /// interpreter consists of is looked at in each round, some 60 KB: rounds are rare. They must not be so rare that a
 /// script which has much meets the limit by its garbage.
 const PAUSE: i32 = 400;
+/// So many bytes between two scripts are always worth a collection.
+const SUSPICIOUS_MAX: usize = MEMORY_MAX / 2;
 
-/// A compiled script or function.
-#[derive(Clone)]
-pub struct Compiled(pub(crate) Code);
-
-#[derive(Clone)]
-pub(crate) enum Code {
-    /// What [`Sandbox::bind`] makes of a script.
-    Script { lists: Function, one: Function },
-    /// A function of a library.
-    Function(Function),
-}
+/// A compiled script or function. It lies in the registry: an interpreter has only 8000 handles.
+pub struct Compiled(pub(crate) RegistryKey);
 
 /// An error that ended a script: its text, whether statistics have counted it, and its place
 /// (source, line).
@@ -96,7 +91,10 @@ pub struct Engine {
     pub(crate) lua: Lua,
     pub(crate) about: About,
     pub(crate) sandbox: Sandbox,
-    handler: Function,
+    /// Runs (code, keys, arguments).
+    with_lists: Function,
+    /// Runs (code, key or nil, argument or nil), as most scripts are called.
+    with_one: Function,
     seen: Seen,
     /// Room for a run's replies and commands, kept for the next run.
     room: (Vec<u8>, OwnedArgs),
@@ -115,27 +113,37 @@ impl Engine {
     fn build(kind: Kind, about: About, random: &Random) -> mlua::Result<Engine> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
-        let sandbox = Sandbox::new(&lua, random)?;
+        let seen = Seen::default();
+        let sandbox = Sandbox::new(&lua, random, error_handler(&lua, seen.clone())?)?;
+        let (with_lists, with_one) = match kind {
+            Kind::Eval => ("script_with_lists", "script_with_one"),
+            Kind::Functions => ("function_with_lists", "function_with_one"),
+        };
+        let (with_lists, with_one) =
+            (sandbox.glue.raw_get(with_lists)?, sandbox.glue.raw_get(with_one)?);
         let redis = api::library(&lua, about, kind == Kind::Eval)?;
         let redis = sandbox.protect(&lua, &redis)?;
         sandbox.globals.raw_set("redis", &redis)?;
         sandbox.globals.raw_set("server", &redis)?;
-        let seen = Seen::default();
-        let handler = error_handler(&lua, seen.clone())?;
         if kind == Kind::Eval {
             sandbox.globals.raw_set("__redis__err__handler", plain_handler(&lua)?)?;
         }
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS), |_, _| {
-            if current::tick() {
-                Ok(VmState::Continue)
-            } else {
-                Err(raise::kill(current::kill_text()))
-            }
+            current::go_on().map(|()| VmState::Continue)
         })?;
         lua.set_memory_limit(MEMORY_MAX)?;
         let room = Default::default();
-        let mut engine =
-            Engine { lua, about, sandbox, handler, seen, room, suspicious: 0, memory: 0 };
+        let mut engine = Engine {
+            lua,
+            about,
+            sandbox,
+            with_lists,
+            with_one,
+            seen,
+            room,
+            suspicious: 0,
+            memory: 0,
+        };
         engine.collect();
         Ok(engine)
     }
@@ -145,17 +153,19 @@ impl Engine {
         self.memory
     }
 
+    /// True if what is compiled takes so much that running scripts would lack memory: time for a fresh one.
+    pub fn is_crowded(&self) -> bool {
+        self.suspicious == SUSPICIOUS_MAX
+    }
+
     /// Compiles a script; `source` has no first line with flags any more. The error is a reply's
     /// text.
-    pub fn compile(&self, source: &[u8]) -> Result<Compiled, Vec<u8>> {
+    pub fn compile(&mut self, source: &[u8]) -> Result<Compiled, Vec<u8>> {
+        self.clean_up();
         compile(&self.lua, source, "@user_script")
             .and_then(|code| {
-                let (lists, one) = self
-                    .sandbox
-                    .bind
-                    .call((code, &self.handler, &self.sandbox.globals))
-                    .map_err(|error| raise::read(&error).to_string().into_bytes())?;
-                Ok(Compiled(Code::Script { lists, one }))
+                let kept = self.lua.create_registry_value(code);
+                kept.map(Compiled).map_err(|error| raise::read(&error).to_string().into_bytes())
             })
             .map_err(|text| [b"ERR Error compiling script (new function): ", &text[..]].concat())
     }
@@ -199,28 +209,21 @@ impl Engine {
         let lua = &self.lua;
         // With lists of their own, whatever the last script has left is gone.
         let afresh = self.sandbox.has_marked.swap(false, Ordering::Relaxed);
-        let (ok, value): (bool, Value) = match (&script.0, keys) {
-            (Code::Script { one, .. }, [] | [_]) if argv.len() <= 1 && !afresh => {
-                let first =
-                    |words: &[&[u8]]| words.first().map(|word| lua.create_string(word)).transpose();
-                let (key, arg) = unlimited(lua, || Ok((first(keys)?, first(argv)?)))?;
-                current::enter(run, || one.call((key.as_ref(), arg.as_ref())))?
-            }
-            (code, keys) => {
-                let (keys, argv) = unlimited(lua, || Ok((list(lua, keys)?, list(lua, argv)?)))?;
-                current::enter(run, || match code {
-                    Code::Script { lists, .. } => lists.call((&keys, &argv)),
-                    Code::Function(code) => {
-                        self.sandbox.run.call((code, &self.handler, &keys, &argv))
-                    }
-                })?
-            }
+        let (ok, value): (bool, Value) = if keys.len() <= 1 && argv.len() <= 1 && !afresh {
+            let first =
+                |words: &[&[u8]]| words.first().map(|word| lua.create_string(word)).transpose();
+            let (key, arg) = unlimited(lua, || Ok((first(keys)?, first(argv)?)))?;
+            current::enter(run, || self.with_one.call((&script.0, key.as_ref(), arg.as_ref())))?
+        } else {
+            let (keys, argv) = unlimited(lua, || Ok((list(lua, keys)?, list(lua, argv)?)))?;
+            current::enter(run, || self.with_lists.call((&script.0, &keys, &argv)))?
         };
         if !ok {
             return Ok(Err(self.failure(name, &value, run.killed)));
         }
         let resp3 = run.scratch.is_resp3();
-        Ok(convert::to_reply(lua, &value, resp3, reply)?.map_err(|text| {
+        let written = current::enter(run, || convert::to_reply(lua, &value, resp3, reply))?;
+        Ok(written.map_err(|text| {
             let counted = matches!(&value, Value::Table(table)
                 if table.raw_get::<bool>("ignore_error_stats_update").unwrap_or(false));
             Failure { text, counted }
@@ -257,10 +260,11 @@ impl Engine {
     fn collect(&mut self) {
         self.lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().pause(PAUSE)));
         self.lua.gc_restart();
+        self.lua.expire_registry_values();
         // An error of the collector is an error of a finalizer; scripts have none.
         let _ = self.lua.gc_collect();
         self.memory = self.lua.used_memory();
-        self.suspicious = (self.memory / 100 * PAUSE as usize * 2).min(MEMORY_MAX / 2);
+        self.suspicious = (self.memory / 100 * PAUSE as usize * 2).min(SUSPICIOUS_MAX);
     }
 }
 
@@ -371,7 +375,8 @@ fn answer(
         Ask::Call => call(lua, run, &args, true)?,
         Ask::Pcall => call(lua, run, &args, false)?,
         Ask::Log => {
-            log(run, &args)?;
+            let (level, line) = log_line(&args)?;
+            run.host.log(level, &line);
             run.end_if_over()?;
             return Ok(None);
         }
@@ -458,7 +463,7 @@ fn call(lua: &Lua, run: &mut Run<'_>, args: &MultiValue, raises: bool) -> mlua::
         if command_args(args, &mut run.words) {
             run.scratch.buffer_mut().clear();
             match run.host.call(&run.words, &mut run.scratch) {
-                Ok(()) => unlimited(lua, || convert::to_lua(lua, run.scratch.bytes()))?
+                Ok(()) => making(lua, 0, || convert::to_lua(lua, run.scratch.bytes()))?
                     .map_err(|text| (text, true)),
                 Err(text) => {
                     run.end_if_over()?;
@@ -482,7 +487,11 @@ fn call(lua: &Lua, run: &mut Run<'_>, args: &MultiValue, raises: bool) -> mlua::
     }
 }
 
-fn log(run: &mut Run<'_>, args: &MultiValue) -> mlua::Result<()> {
+/// Bytes at which a line for the log is cut.
+const LINE_MAX: usize = 1 << 20;
+
+/// Level and text of a call of `redis.log`.
+pub(crate) fn log_line(args: &MultiValue) -> mlua::Result<(u8, Vec<u8>)> {
     if args.len() < 2 {
         return Err(raise::table("ERR redis.log() requires two arguments or more."));
     }
@@ -494,7 +503,14 @@ fn log(run: &mut Run<'_>, args: &MultiValue) -> mlua::Result<()> {
     let Some(level) = u8::try_from(level).ok().filter(|level| *level <= 3) else {
         return Err(raise::table("ERR Invalid debug level."));
     };
-    let words: Vec<Vec<u8>> = args.iter().skip(1).filter_map(as_bytes).collect();
-    run.host.log(level, &words.join(&b' '));
-    Ok(())
+    let mut line = Vec::new();
+    for word in args.iter().skip(1).filter_map(as_bytes) {
+        line.extend(word.iter().take(LINE_MAX - line.len()));
+        line.push(b' ');
+        if line.len() >= LINE_MAX {
+            break;
+        }
+    }
+    line.pop();
+    Ok((level, line))
 }

@@ -1,11 +1,16 @@
 -- The parts of the sandbox that have to be Lua: whatever calls a script's function lets its errors
 -- pass unchanged. Names ending in 0 are the originals.
-local pcall0, xpcall0, resume0, error0, type0, gsub0, matches_of, visible, sort0, backing, concat0,
-  loadstring, write_error, select0, tostring0, type_error, next0 = ...
+local globals, string, table, coroutine, backing, own = ...
+local pcall0, xpcall0, error0, type0 = globals.pcall, globals.xpcall, globals.error, globals.type
+local select0, next0, loadstring = globals.select, globals.next, globals.loadstring
+local resume0, sort0, foreach0, concat0, gsub0 = coroutine.resume, table.sort, table.foreach, table.concat, string.gsub
+local visible, refuse_write, refuse, refuse_type = own.visible, own.refuse_write, own.refuse, own.refuse_type
+local next_match, gsub_arguments, handler = own.next_match, own.gsub_arguments, own.handler
 
 -- pcall: an error table is seen as its text. An end that must not be held up goes on.
-local function after_pcall(ok, e, ...)
-  if ok then return true, e, ... end
+local function after_pcall(ok, ...)
+  if ok then return true, ... end
+  local e = ...
   if type0(e) == 'userdata' then e = visible(e, true) end
   if type0(e) == 'table' then
     local text = e.err
@@ -15,46 +20,45 @@ local function after_pcall(ok, e, ...)
   return false, e
 end
 
-local function pcall(...)
-  if select0('#', ...) == 0 then return false end
+function globals.pcall(...)
+  if ... == nil and select0('#', ...) == 0 then return false, 'attempt to call a boolean value' end
   return after_pcall(pcall0(...))
 end
 
-local function after_xpcall(ok, e, ...)
-  if not ok and type0(e) == 'userdata' then visible(e, true) end
-  return ok, e, ...
+local function after_xpcall(ok, ...)
+  if not ok and type0(...) == 'userdata' then visible(..., true) end
+  return ok, ...
 end
 
-local function xpcall(f, ...)
-  if select0('#', ...) == 0 then error0(type_error('xpcall', 2), 2) end
-  local handler = ...
+function globals.xpcall(f, ...)
+  if select0('#', ...) == 0 then refuse('xpcall', 2, 'value expected') end
+  local handle = ...
   return after_xpcall(xpcall0(f, function(e)
     if type0(e) == 'userdata' then
       local seen, final = visible(e)
       if final then return e end
       e = seen
     end
-    return handler(e)
+    return handle(e)
   end))
 end
 
-local function after_resume(ok, e, ...)
-  if not ok and type0(e) == 'userdata' then return false, visible(e, true) end
-  return ok, e, ...
+local function after_resume(ok, ...)
+  if not ok and type0(...) == 'userdata' then return false, (visible(..., true)) end
+  return ok, ...
 end
 
-local function resume(...)
-  return after_resume(resume0(...))
+function coroutine.resume(co, ...)
+  if type0(co) ~= 'thread' then refuse('resume', 1, 'coroutine expected') end
+  return after_resume(resume0(co, ...))
 end
 
-local function gsub(s, p, r, n)
-  if type0(r) ~= 'function' then return gsub0(s, p, r, n) end
-  local next_match = matches_of(s, p)
-  if type0(s) == 'number' then s = tostring0(s) end
-  if type0(p) == 'number' then p = tostring0(p) end
+function string.gsub(...)
+  local _, _, r = ...
+  if type0(r) ~= 'function' then return gsub0(...) end
+  local s, p, most = gsub_arguments(...)
   local at, count, out, size = 1, 0, {}, 0
   local length = #s
-  local most = n or length + 1
   local function apply(start, stop, first, ...)
     if start == nil then return nil end
     count = count + 1
@@ -79,29 +83,55 @@ local function gsub(s, p, r, n)
   end
   local anchored = p:sub(1, 1) == '^'
   while count < most and at <= length + 1 do
-    if not apply(next_match(at)) then break end
+    if not apply(next_match(s, p, at, anchored)) then break end
     if anchored then break end
   end
   out[size + 1] = s:sub(at)
   return concat0(out), count
 end
 
-local function sort(t, f)
-  if backing[t] then write_error() end
+-- What `gmatch` returns. It keeps its text here, where the limit on memory sees it.
+function own.matches(s, p)
+  local at = 1
+  local function found(start, stop, ...)
+    at = not start and #s + 2 or stop < start and start + 1 or stop + 1
+    return ...
+  end
+  return function() return found(next_match(s, p, at, false)) end
+end
+
+function table.sort(...)
+  local t, f = ...
+  if type0(t) ~= 'table' then refuse_type('sort', 1, 'table', ...) end
+  if f ~= nil and type0(f) ~= 'function' then refuse_type('sort', 2, 'function', ...) end
+  if backing[t] then refuse_write() end
   return sort0(t, f)
 end
 
-local function load(f, name)
-  local parts, n = {}, 0
+function table.foreach(...)
+  local t, f = ...
+  if type0(t) ~= 'table' then refuse_type('foreach', 1, 'table', ...) end
+  if type0(f) ~= 'function' then refuse_type('foreach', 2, 'function', ...) end
+  return foreach0(backing[t] or t, f)
+end
+
+function globals.load(...)
+  local f, name = ...
+  if name ~= nil and type0(name) ~= 'string' and type0(name) ~= 'number' then refuse_type('load', 2, 'string', ...) end
+  if type0(f) ~= 'function' then refuse_type('load', 1, 'function', ...) end
+  local parts = {}
   while true do
-    local piece = f()
+    local ok, piece = after_resume(pcall0(f))
+    if not ok then return nil, piece end
     if piece == nil or piece == '' then break end
-    if type0(piece) ~= 'string' then error0('reader function must return a string', 2) end
-    n = n + 1
-    parts[n] = piece
+    if type0(piece) ~= 'string' and type0(piece) ~= 'number' then return nil, 'reader function must return a string' end
+    parts[#parts + 1] = piece
   end
   return loadstring(concat0(parts), name or '=(load)')
 end
+
+-- How the source of a library is run.
+own.xpcall = xpcall0
 
 -- How a library's function is run. xpcall hands no arguments on, and a closure for each call would be garbage.
 local due, due_keys, due_argv
@@ -111,8 +141,13 @@ local function run_due()
   return f(keys, argv)
 end
 
-local function run(f, handler, keys, argv)
+function own.function_with_lists(f, keys, argv)
   due, due_keys, due_argv = f, keys, argv
+  return xpcall0(run_due, handler)
+end
+
+function own.function_with_one(f, key, arg)
+  due, due_keys, due_argv = f, key and {key} or {}, arg and {arg} or {}
   return xpcall0(run_due, handler)
 end
 
@@ -120,23 +155,19 @@ end
 -- and only for as many; `shown` is false if the globals have had other tables since.
 local no_keys, one_key, no_args, one_arg, shown
 
--- How a script is run: with tables of keys and arguments, or with at most one of each, as most scripts are called.
--- What is always the same need not be handed over each time.
-local function bind(f, handler, globals)
-  return function(keys, argv)
-    globals.KEYS, globals.ARGV, shown = keys, argv, false
-    return xpcall0(f, handler)
-  end, function(key, arg)
-    if not shown then no_keys, one_key, no_args, one_arg, shown = {}, {false}, {}, {false}, true end
-    local keys, argv = no_keys, no_args
-    if key then keys, one_key[1] = one_key, key end
-    if arg then argv, one_arg[1] = one_arg, arg end
-    if next0(keys, key and 1) ~= nil or next0(argv, arg and 1) ~= nil then
-      keys, argv, shown = {key}, {arg}, false
-    end
-    globals.KEYS, globals.ARGV = keys, argv
-    return xpcall0(f, handler)
-  end
+function own.script_with_lists(f, keys, argv)
+  globals.KEYS, globals.ARGV, shown = keys, argv, false
+  return xpcall0(f, handler)
 end
 
-return pcall, xpcall, resume, gsub, sort, load, run, bind
+function own.script_with_one(f, key, arg)
+  if not shown then no_keys, one_key, no_args, one_arg, shown = {}, {false}, {}, {false}, true end
+  local keys, argv = no_keys, no_args
+  if key then keys, one_key[1] = one_key, key end
+  if arg then argv, one_arg[1] = one_arg, arg end
+  if next0(keys, key and 1) ~= nil or next0(argv, arg and 1) ~= nil then
+    keys, argv, shown = {key}, {arg}, false
+  end
+  globals.KEYS, globals.ARGV = keys, argv
+  return xpcall0(f, handler)
+end

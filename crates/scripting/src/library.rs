@@ -4,7 +4,7 @@
 use crate::api;
 use crate::args::{as_bytes, type_name};
 use crate::current::{self, Ask, Asked};
-use crate::engine::{Code, Compiled, Engine};
+use crate::engine::{Compiled, Engine, log_line};
 use crate::header::{self, Flags};
 use crate::raise::{self, Raise};
 use crate::sandbox::{compile, guard_missing};
@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// One function of a library.
-#[derive(Clone)]
 pub struct Function {
     /// Its name.
     pub name: String,
@@ -25,6 +24,8 @@ pub struct Function {
     pub code: Compiled,
 }
 
+type Functions = BTreeMap<String, Arc<Function>>;
+
 /// One library.
 #[derive(Clone)]
 pub struct Library {
@@ -33,12 +34,12 @@ pub struct Library {
     /// Its whole source, the first line included.
     pub source: Vec<u8>,
     /// Its functions by name.
-    pub functions: BTreeMap<String, Function>,
+    pub functions: Functions,
 }
 
 /// What a library has registered; nothing any more once it is loaded. A function may keep the way to register others.
 #[derive(Clone)]
-struct Found(Arc<Mutex<Option<BTreeMap<String, Function>>>>);
+struct Found(Arc<Mutex<Option<Functions>>>);
 
 impl Found {
     fn add(&self, function: Function) -> mlua::Result<()> {
@@ -51,7 +52,7 @@ impl Found {
         if all.contains_key(&function.name) {
             return Err(raise::table("ERR Function already exists in the library"));
         }
-        all.insert(function.name.clone(), function);
+        all.insert(function.name.clone(), Arc::new(function));
         Ok(())
     }
 }
@@ -103,10 +104,13 @@ impl Engine {
         guard_missing(lua, &globals)?;
         let metatable = self.sandbox.visible.metatable();
         let Some(metatable) = metatable else { return Ok(Err(b"ERR no globals".to_vec())) };
-        metatable.raw_set("__index", globals)?;
         let describing = self.describing(lua)?;
+        metatable.raw_set("__index", globals)?;
         let result = current::enter(&mut Loading { go_on, log }, || {
-            self.sandbox.run.call::<(bool, Value)>((code, describing, Value::Nil, Value::Nil))
+            self.sandbox
+                .glue
+                .raw_get::<mlua::Function>("xpcall")?
+                .call::<(bool, Value)>((code, describing))
         });
         metatable.raw_set("__index", &self.sandbox.globals)?;
         let (ok, value) = result?;
@@ -146,18 +150,8 @@ impl Asked for Loading<'_, '_> {
         if what != Ask::Log {
             return Err(raise::table("ERR redis API can not be called while a library is loaded"));
         }
-        if args.len() < 2 {
-            return Err(raise::table("ERR redis.log() requires two arguments or more."));
-        }
-        let level = match args.front() {
-            Some(Value::Integer(level)) => *level,
-            _ => return Err(raise::table("ERR First argument must be a number (log level).")),
-        };
-        let Some(level) = u8::try_from(level).ok().filter(|level| *level <= 3) else {
-            return Err(raise::table("ERR Invalid debug level."));
-        };
-        let words: Vec<Vec<u8>> = args.iter().skip(1).filter_map(as_bytes).collect();
-        (self.log)(level, &words.join(&b' '));
+        let (level, line) = log_line(&args)?;
+        (self.log)(level, &line);
         Ok(None)
     }
 
@@ -172,10 +166,10 @@ impl Asked for Loading<'_, '_> {
 
 fn register(lua: &Lua, found: &Found) -> mlua::Result<mlua::Function> {
     let found = found.clone();
-    lua.create_function(move |_, args: MultiValue| {
+    lua.create_function(move |lua, args: MultiValue| {
         let function = match args.len() {
-            1 => named(args.front())?,
-            2 => positional(&args)?,
+            1 => named(lua, args.front())?,
+            2 => positional(lua, &args)?,
             _ => {
                 let text = "ERR wrong number of arguments to redis.register_function";
                 return Err(raise::table(text));
@@ -188,7 +182,7 @@ fn register(lua: &Lua, found: &Found) -> mlua::Result<mlua::Function> {
     })
 }
 
-fn positional(args: &MultiValue) -> mlua::Result<Function> {
+fn positional(lua: &Lua, args: &MultiValue) -> mlua::Result<Function> {
     let name = args.front().and_then(as_bytes);
     let code = match args.get(1) {
         Some(Value::Function(code)) => code.clone(),
@@ -205,7 +199,7 @@ fn positional(args: &MultiValue) -> mlua::Result<Function> {
         name: String::from_utf8_lossy(&name).into_owned(),
         description: None,
         flags: Flags::default(),
-        code: Compiled(Code::Function(code)),
+        code: Compiled(lua.create_registry_value(code)?),
     })
 }
 
@@ -224,7 +218,7 @@ fn flags_of(table: &Table) -> mlua::Result<Flags> {
     Ok(flags)
 }
 
-fn named(argument: Option<&Value>) -> mlua::Result<Function> {
+fn named(lua: &Lua, argument: Option<&Value>) -> mlua::Result<Function> {
     let Some(Value::Table(table)) = argument else {
         return Err(raise::table(
             "ERR calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).",
@@ -280,7 +274,7 @@ fn named(argument: Option<&Value>) -> mlua::Result<Function> {
         name: String::from_utf8_lossy(&name).into_owned(),
         description,
         flags,
-        code: Compiled(Code::Function(code)),
+        code: Compiled(lua.create_registry_value(code)?),
     })
 }
 

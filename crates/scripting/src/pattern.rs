@@ -16,7 +16,7 @@ const CAPTURES_MAX: usize = 32;
 /// How deep items of a pattern may nest the matcher.
 const DEPTH_MAX: usize = 200;
 /// Steps between two questions.
-const STEPS: u32 = 50_000;
+const STEPS: usize = 50_000;
 
 /// One capture: where, and what it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct Matcher<'a> {
     pattern: &'a [u8],
     captures: Vec<Capture>,
     depth: usize,
-    steps: u32,
+    steps: usize,
     go_on: &'a mut dyn FnMut() -> bool,
 }
 
@@ -47,6 +47,8 @@ impl<'a> Matcher<'a> {
         pattern: &'a [u8],
         go_on: &'a mut dyn FnMut() -> bool,
     ) -> Matcher<'a> {
+        // Lua 5.1 reads it as a C string.
+        let pattern = crate::convert::up_to_nul(pattern);
         Matcher { text, pattern, captures: Vec::new(), depth: 0, steps: 0, go_on }
     }
 
@@ -66,8 +68,9 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn step(&mut self) -> Result<(), Stop> {
-        self.steps += 1;
+    /// Counts work, in bytes that were looked at.
+    fn step(&mut self, bytes: usize) -> Result<(), Stop> {
+        self.steps += bytes;
         if self.steps < STEPS {
             return Ok(());
         }
@@ -87,7 +90,7 @@ impl<'a> Matcher<'a> {
 
     fn items(&mut self, mut s: usize, mut p: usize) -> Found {
         loop {
-            self.step()?;
+            self.step(1)?;
             let Some(&item) = self.pattern.get(p) else { return Ok(Some(s)) };
             match item {
                 b'(' => {
@@ -112,6 +115,7 @@ impl<'a> Matcher<'a> {
                             return Err(Stop::Bad("missing '[' after '%f' in pattern"));
                         }
                         let end = self.class_end(p)?;
+                        self.step(end - p)?;
                         let before = if s == 0 { 0 } else { self.text[s - 1] };
                         let here = self.text.get(s).copied().unwrap_or(0);
                         if self.in_set(before, p, end - 1) || !self.in_set(here, p, end - 1) {
@@ -137,6 +141,7 @@ impl<'a> Matcher<'a> {
                 _ => {}
             }
             let end = self.class_end(p)?;
+            self.step(end - p)?;
             let here = s < self.text.len() && self.single(self.text[s], p, end);
             match self.pattern.get(end) {
                 Some(b'?') => {
@@ -161,7 +166,7 @@ impl<'a> Matcher<'a> {
     fn most(&mut self, s: usize, p: usize, end: usize, least: usize) -> Found {
         let mut count = 0;
         while s + count < self.text.len() && self.single(self.text[s + count], p, end) {
-            self.step()?;
+            self.step(end - p)?;
             count += 1;
         }
         while count >= least {
@@ -182,6 +187,7 @@ impl<'a> Matcher<'a> {
                 return Ok(Some(found));
             }
             if s < self.text.len() && self.single(self.text[s], p, end) {
+                self.step(end - p)?;
                 s += 1;
             } else {
                 return Ok(None);
@@ -219,6 +225,7 @@ impl<'a> Matcher<'a> {
         match self.captures.get(at) {
             Some(Capture::Piece(start, end)) => {
                 let piece = &self.text[*start..*end];
+                self.step(piece.len())?;
                 Ok(self.text[s..].starts_with(piece).then_some(s + piece.len()))
             }
             // A position has no text; nothing is equal to it.
@@ -236,7 +243,7 @@ impl<'a> Matcher<'a> {
         }
         let mut depth = 1;
         for at in s + 1..self.text.len() {
-            self.step()?;
+            self.step(1)?;
             if self.text[at] == close {
                 depth -= 1;
                 if depth == 0 {

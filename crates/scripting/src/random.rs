@@ -3,7 +3,7 @@
 
 use crate::args::Argv;
 use crate::raise;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, MultiValue, Table};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -66,7 +66,7 @@ pub(crate) fn install(lua: &Lua, math: &Table, random: &Random) -> mlua::Result<
     let generator = random.clone();
     let function = lua.create_function(move |lua, args: MultiValue| {
         generator.seed(Argv::new(lua, "randomseed", args).integer(1)?);
-        Ok(Value::Nil)
+        Ok(())
     })?;
     math.raw_set("randomseed", function)
 }

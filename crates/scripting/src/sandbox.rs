@@ -5,12 +5,12 @@
 //! leads to the real one and refuses writes; every function that goes past metatables (`rawset`,
 //! `next`, …) is replaced by one that knows which tables are protected.
 
-use crate::args::{Argv, type_name};
+use crate::args::Argv;
 use crate::memory::making;
 use crate::random::Random;
-use crate::{bit, cjson, cmsgpack, raise, random, strings, structs};
+use crate::{bit, cjson, cmsgpack, current, raise, random, strings, structs};
 use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, MultiValue, Table, Value, Variadic};
+use mlua::{Function, Lua, MultiValue, Table, Value};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -49,19 +49,15 @@ pub(crate) struct Sandbox {
     pub visible: Table,
     /// Real tables by their protected ones.
     pub backing: Table,
-    /// Runs a function of a library with an error handler: (function, handler, keys, arguments).
-    pub run: Function,
-    /// Makes the two functions that run a script, for which keys and arguments are put into the
-    /// globals: (script, handler, globals) to one that takes (keys, arguments) and one that takes
-    /// (key or nil, argument or nil).
-    pub bind: Function,
+    /// What `glue.lua` is given, and what it makes: the ways to run scripts and functions.
+    pub glue: Table,
     /// A script has given some table a metatable: its `KEYS` and `ARGV` are not for others.
     pub has_marked: Arc<AtomicBool>,
 }
 
 impl Sandbox {
-    /// Cuts a fresh interpreter down.
-    pub(crate) fn new(lua: &Lua, generator: &Random) -> mlua::Result<Sandbox> {
+    /// Cuts a fresh interpreter down. `handler` gets the errors that end a run.
+    pub(crate) fn new(lua: &Lua, generator: &Random, handler: Function) -> mlua::Result<Sandbox> {
         let original = lua.globals();
         let globals = lua.create_table()?;
         for name in BASE {
@@ -75,9 +71,12 @@ impl Sandbox {
         let os = lua.create_table()?;
         os.raw_set("clock", original.raw_get::<Table>("os")?.raw_get::<Value>("clock")?)?;
         random::install(lua, &math, generator)?;
-        let (next_match, gsub) = strings::install(lua, &string)?;
-        let (run, bind) =
-            install_glue(lua, &globals, &string, &table, &coroutine, &backing, next_match, gsub)?;
+        globals.raw_set("loadstring", lua.create_function(load_string)?)?;
+        let glue = for_glue(lua, handler)?;
+        strings::install(lua, &string, &glue)?;
+        let source = lua.load(include_str!("glue.lua")).set_name(raise::GLUE);
+        source.call::<()>((&globals, &string, &table, &coroutine, &backing, &glue))?;
+        install_coroutines(lua, &coroutine)?;
         install_raw(lua, &globals, &backing)?;
         install_tables(lua, &table, &backing)?;
 
@@ -106,7 +105,7 @@ impl Sandbox {
         let visible = protect(lua, &backing, &globals)?;
         globals.raw_set("_G", &visible)?;
         lua.set_globals(visible.clone())?;
-        Ok(Sandbox { globals, visible, backing, run, bind, has_marked })
+        Ok(Sandbox { globals, visible, backing, glue, has_marked })
     }
 
     /// A table that shows another one and refuses writes.
@@ -146,21 +145,8 @@ pub(crate) fn guard_missing(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     globals.set_metatable(Some(metatable))
 }
 
-fn original(globals: &Table, name: &str) -> mlua::Result<Value> {
-    globals.raw_get(name)
-}
-
-#[allow(clippy::too_many_arguments)]
-fn install_glue(
-    lua: &Lua,
-    globals: &Table,
-    string: &Table,
-    table: &Table,
-    coroutine: &Table,
-    backing: &Table,
-    next_match: Function,
-    gsub: Function,
-) -> mlua::Result<(Function, Function)> {
+/// What `glue.lua` needs of us.
+fn for_glue(lua: &Lua, handler: Function) -> mlua::Result<Table> {
     // Turns an error object into what scripts see. With a second argument an end that must not be
     // held up is raised again; without, it is told by a second result.
     let visible = lua.create_function(|lua, (value, strict): (Value, Option<bool>)| {
@@ -171,50 +157,38 @@ fn install_glue(
             None => Ok((Value::Nil, true)),
         }
     })?;
-    let write_error =
-        lua.create_function(|_, ()| -> mlua::Result<()> { Err(raise::bare(READONLY)) })?;
-    let load_text = lua.create_function(load_string)?;
-    globals.raw_set("loadstring", &load_text)?;
-    let type_error = lua.create_function(|_, (name, at): (String, i64)| {
-        Ok(format!("bad argument #{at} to '{name}' (value expected)"))
+    type Refusal = (String, usize, String, MultiValue);
+    let write = lua.create_function(|_, ()| Err::<(), _>(raise::bare(READONLY)))?;
+    let value = lua.create_function(|lua, (name, at, why, args): Refusal| {
+        Err::<(), _>(Argv::new(lua, &name, args).bad(at, why))
     })?;
-    let chunk = lua
-        .load(include_str!("glue.lua"))
-        .set_name(raise::GLUE)
-        .set_mode(ChunkMode::Text)
-        .into_function()?;
-    let arguments = MultiValue::from_vec(vec![
-        original(globals, "pcall")?,
-        original(globals, "xpcall")?,
-        coroutine.raw_get("resume")?,
-        original(globals, "error")?,
-        original(globals, "type")?,
-        Value::Function(gsub),
-        Value::Function(next_match),
-        Value::Function(visible),
-        table.raw_get("sort")?,
-        Value::Table(backing.clone()),
-        table.raw_get("concat")?,
-        Value::Function(load_text),
-        Value::Function(write_error),
-        original(globals, "select")?,
-        original(globals, "tostring")?,
-        Value::Function(type_error),
-        original(globals, "next")?,
-    ]);
-    let parts: [Function; 8] = chunk
-        .call::<Variadic<Function>>(arguments)?
-        .to_vec()
-        .try_into()
-        .map_err(|_| mlua::Error::runtime("glue"))?;
-    let [pcall, xpcall, resume, gsub, sort, load, run, bind] = parts;
-    globals.raw_set("pcall", pcall)?;
-    globals.raw_set("xpcall", xpcall)?;
-    coroutine.raw_set("resume", resume)?;
-    string.raw_set("gsub", gsub)?;
-    table.raw_set("sort", sort)?;
-    globals.raw_set("load", load)?;
-    Ok((run, bind))
+    let kind = lua.create_function(|lua, (name, at, wanted, args): Refusal| {
+        Err::<(), _>(Argv::new(lua, &name, args).wrong_type(at, &wanted))
+    })?;
+    lua.create_table_from([
+        ("handler", handler),
+        ("visible", visible),
+        ("refuse_write", write),
+        ("refuse", value),
+        ("refuse_type", kind),
+    ])
+}
+
+/// Each coroutine counts its instructions from zero: a tree of short ones would never be asked to end.
+fn install_coroutines(lua: &Lua, coroutine: &Table) -> mlua::Result<()> {
+    for name in ["create", "wrap"] {
+        let plain: Function = coroutine.raw_get(name)?;
+        let asking = lua.create_function(move |lua, args: MultiValue| {
+            current::go_on()?;
+            let argv = Argv::new(lua, name, args);
+            plain.call::<Value>(argv.get(1)).map_err(|error| match error {
+                mlua::Error::RuntimeError(_) => argv.bad(1, "Lua function expected"),
+                other => other,
+            })
+        })?;
+        coroutine.raw_set(name, asking)?;
+    }
+    Ok(())
 }
 
 /// `loadstring`, for source text only: compiled code could break out of the interpreter.
@@ -259,7 +233,19 @@ pub(crate) fn compile(lua: &Lua, text: &[u8], name: &str) -> Result<Function, Ve
 /// Values that `unpack` may return: what the stack of a function in C holds, but for two places that the way there
 /// takes. In Redis it is one more.
 const UNPACK_MAX: i64 = 7998;
-const UNPACK_PLAIN_MAX: i64 = 7990;
+
+/// Lua's own writes beyond its stack if the number of elements overflows (CVE-2025-46817): it is never called.
+fn unpack(lua: &Lua, args: MultiValue) -> mlua::Result<MultiValue> {
+    let argv = Argv::new(lua, "unpack", args);
+    let table = argv.table(1)?;
+    let first = argv.integer_or(2, 1)? as i32;
+    let last = argv.integer_or(3, table.raw_len() as i64)? as i32;
+    // The arguments stay on the stack.
+    if i64::from(last) - i64::from(first) + argv.len() as i64 > UNPACK_MAX {
+        return Err(raise::text(lua, "too many results to unpack"));
+    }
+    (first..=last).map(|at| table.raw_get::<Value>(at)).collect()
+}
 
 fn install_raw(lua: &Lua, globals: &Table, backing: &Table) -> mlua::Result<()> {
     let known = backing.clone();
@@ -271,9 +257,9 @@ fn install_raw(lua: &Lua, globals: &Table, backing: &Table) -> mlua::Result<()> 
         }
         refuse_protected(&known, table)?;
         match &argv.values()[1] {
-            Value::Nil => return Err(raise::text(lua, "table index is nil")),
+            Value::Nil => return Err(raise::bare("table index is nil")),
             Value::Number(key) if key.is_nan() => {
-                return Err(raise::text(lua, "table index is NaN"));
+                return Err(raise::bare("table index is NaN"));
             }
             key => table.raw_set(key, &argv.values()[2])?,
         }
@@ -309,25 +295,7 @@ fn install_raw(lua: &Lua, globals: &Table, backing: &Table) -> mlua::Result<()> 
         }
     })?;
     globals.raw_set("next", next)?;
-    let plain: Function = globals.raw_get("unpack")?;
-    let unpack = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "unpack", args);
-        let first = argv.integer_or(2, 1)?;
-        let last = match argv.is_none_or_nil(3) {
-            true => argv.table(1)?.raw_len() as i64,
-            false => argv.integer(3)?,
-        };
-        let more = last.saturating_sub(first);
-        if more >= UNPACK_MAX {
-            return Err(raise::text(lua, "too many results to unpack"));
-        }
-        if more >= UNPACK_PLAIN_MAX {
-            // The plain function has no room beside what it was called with.
-            return (first..=last).map(|at| argv.table(1)?.raw_get::<Value>(at)).collect();
-        }
-        plain.call::<MultiValue>((argv.table(1)?, first, last))
-    })?;
-    globals.raw_set("unpack", unpack)
+    globals.raw_set("unpack", lua.create_function(unpack)?)
 }
 
 fn real(backing: &Table, table: &Table) -> mlua::Result<Table> {
@@ -377,6 +345,7 @@ fn install_getmetatable(
     })?;
     globals.raw_set("getmetatable", getmetatable)?;
     let known = backing.clone();
+    let plain: Function = globals.raw_get("setmetatable")?;
     let setmetatable = lua.create_function(move |lua, args: MultiValue| {
         let argv = Argv::new(lua, "setmetatable", args);
         let table = argv.table(1)?;
@@ -386,12 +355,11 @@ fn install_getmetatable(
             _ => return Err(argv.bad(2, "nil or table expected")),
         };
         refuse_protected(&known, table)?;
-        if let Some(old) = table.metatable()
-            && !matches!(old.raw_get::<Value>("__metatable")?, Value::Nil)
-        {
-            return Err(raise::text(lua, "cannot change a protected metatable"));
-        }
-        table.set_metatable(metatable)?;
+        // `Table::metatable` panics when handles have run out.
+        plain.call::<()>((table, metatable)).map_err(|error| match error {
+            mlua::Error::RuntimeError(_) => raise::text(lua, "cannot change a protected metatable"),
+            other => other,
+        })?;
         marks.store(true, Ordering::Relaxed);
         Ok(table.clone())
     })?;
@@ -416,10 +384,8 @@ fn install_tables(lua: &Lua, table: &Table, backing: &Table) -> mlua::Result<()>
                 let at = i64::from(argv.integer(2)? as i32);
                 refuse_protected(&known, table)?;
                 let mut index = end.max(at);
-                if index - at > 50_000_000 {
-                    return Err(raise::text(lua, "position out of bounds"));
-                }
                 while index > at {
+                    current::step()?;
                     table.raw_set(index, table.raw_get::<Value>(index - 1)?)?;
                     index -= 1;
                 }
@@ -435,32 +401,18 @@ fn install_tables(lua: &Lua, table: &Table, backing: &Table) -> mlua::Result<()>
         let argv = Argv::new(lua, "remove", args);
         let table = argv.table(1)?;
         let end = table.raw_len() as i64;
-        let at = argv.integer_or(2, end)?;
+        let at = i64::from(argv.integer_or(2, end)? as i32);
         if at < 1 || at > end {
             return Ok(MultiValue::new());
         }
         refuse_protected(&known, table)?;
         let removed: Value = table.raw_get(at)?;
         for index in at..end {
+            current::step()?;
             table.raw_set(index, table.raw_get::<Value>(index + 1)?)?;
         }
         table.raw_set(end, Value::Nil)?;
         Ok(MultiValue::from_vec(vec![removed]))
     })?;
-    table.raw_set("remove", remove)?;
-    let known = backing.clone();
-    let plain: Function = table.raw_get("foreach")?;
-    let foreach = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "foreach", args);
-        let real = real(&known, argv.table(1)?)?;
-        let function = match argv.get(2) {
-            Some(Value::Function(function)) => function.clone(),
-            other => {
-                let got = other.map_or("no value", type_name);
-                return Err(argv.bad(2, format!("function expected, got {got}")));
-            }
-        };
-        plain.call::<MultiValue>((real, function))
-    })?;
-    table.raw_set("foreach", foreach)
+    table.raw_set("remove", remove)
 }

@@ -5,9 +5,7 @@ use crate::current;
 use crate::memory::making;
 use crate::pattern::{Capture, Matcher, Stop};
 use crate::raise;
-use mlua::{Lua, MultiValue, Table, Value};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use mlua::{BorrowedBytes, Function, Lua, LuaString, MultiValue, Table, Value};
 
 /// The most bytes that `gsub` and `rep` make.
 const BYTES_MAX: usize = 512 << 20;
@@ -38,8 +36,7 @@ fn start_of(argv: &Argv<'_>, at: usize, length: usize) -> mlua::Result<usize> {
 
 fn is_plain(pattern: &[u8]) -> bool {
     // As a C string: what follows a NUL is not looked at.
-    let end = pattern.iter().position(|&b| b == 0).unwrap_or(pattern.len());
-    !pattern[..end].iter().any(|byte| b"^$*+?.([%-".contains(byte))
+    !crate::convert::up_to_nul(pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte))
 }
 
 fn find_plain(text: &[u8], needle: &[u8], start: usize) -> Option<usize> {
@@ -92,57 +89,36 @@ fn find(lua: &Lua, args: MultiValue, is_find: bool) -> mlua::Result<MultiValue> 
     }
 }
 
-fn gmatch(lua: &Lua, args: MultiValue) -> mlua::Result<mlua::Function> {
-    let argv = Argv::new(lua, "gmatch", args);
-    let (text, pattern) = (argv.bytes(1)?, argv.bytes(2)?);
-    let position = Arc::new(AtomicUsize::new(0));
-    lua.create_function(move |lua, _: MultiValue| {
-        let mut go_on = current::tick;
-        let mut matcher = Matcher::new(&text, &pattern, &mut go_on);
-        let first = position.load(Ordering::Relaxed);
-        for at in first..=text.len() {
-            let found = matcher.run(at, 0).map_err(|stop| stopped(lua, stop))?;
-            if let Some(end) = found {
-                position.store(if end == at { end + 1 } else { end }, Ordering::Relaxed);
-                let values: mlua::Result<Vec<Value>> = matcher
-                    .captures(at, end)
-                    .into_iter()
-                    .map(|capture| captured(lua, &text, capture))
-                    .collect();
-                return Ok(MultiValue::from_vec(values?));
-            }
+/// The next match from a position on (from 1), as its start, its end and its captures; or nothing. For `gmatch`, and for
+/// `gsub` with a function: both go on in Lua, so that errors of a script's own function pass through unchanged.
+fn next_match(
+    lua: &Lua,
+    (text, pattern, at, anchored): (BorrowedBytes, BorrowedBytes, usize, bool),
+) -> mlua::Result<MultiValue> {
+    let mut go_on = current::tick;
+    let mut matcher = Matcher::new(&text, &pattern, &mut go_on);
+    for start in at.saturating_sub(1)..=text.len() {
+        let found = matcher.run(start, usize::from(anchored)).map_err(|stop| stopped(lua, stop))?;
+        if let Some(end) = found {
+            let bounds = [start + 1, end].map(|at| Ok(Value::Number(at as f64)));
+            let captures = matcher.captures(start, end).into_iter();
+            return bounds
+                .into_iter()
+                .chain(captures.map(|one| captured(lua, &text, one)))
+                .collect();
         }
-        position.store(text.len() + 1, Ordering::Relaxed);
-        Ok(MultiValue::from_vec(vec![Value::Nil]))
-    })
+        if anchored {
+            break;
+        }
+    }
+    Ok(MultiValue::new())
 }
 
-/// The matches of a text for `gsub`: a function that gives the next one from a position on, as its
-/// start (from 1), its end and its captures, or nil. The replacing is done by Lua code, so that
-/// errors of a script's own function pass through unchanged.
-fn matches_of(lua: &Lua, args: MultiValue) -> mlua::Result<mlua::Function> {
-    let argv = Argv::new(lua, "gsub", args);
-    let (text, pattern) = (argv.bytes(1)?, argv.bytes(2)?);
-    lua.create_function(move |lua, at: usize| {
-        let anchored = pattern.first() == Some(&b'^');
-        let mut go_on = current::tick;
-        let mut matcher = Matcher::new(&text, &pattern, &mut go_on);
-        for start in at.saturating_sub(1)..=text.len() {
-            let found =
-                matcher.run(start, usize::from(anchored)).map_err(|stop| stopped(lua, stop))?;
-            if let Some(end) = found {
-                let mut out = vec![Value::Number((start + 1) as f64), Value::Number(end as f64)];
-                for capture in matcher.captures(start, end) {
-                    out.push(captured(lua, &text, capture)?);
-                }
-                return Ok(MultiValue::from_vec(out));
-            }
-            if anchored {
-                break;
-            }
-        }
-        Ok(MultiValue::from_vec(vec![Value::Nil]))
-    })
+/// Text, pattern, and the most replacements.
+fn gsub_arguments(argv: &Argv<'_>) -> mlua::Result<(BorrowedBytes, BorrowedBytes, i32)> {
+    let (text, pattern) = (argv.text(1)?, argv.text(2)?);
+    let most = argv.integer_or(4, text.len() as i64 + 1)? as i32;
+    Ok((text, pattern, most))
 }
 
 /// What takes the place of a match.
@@ -151,15 +127,14 @@ enum Replacement<'a> {
     Table(&'a Table),
 }
 
-fn gsub(lua: &Lua, args: MultiValue) -> mlua::Result<(mlua::LuaString, f64)> {
+fn gsub(lua: &Lua, args: MultiValue) -> mlua::Result<(LuaString, f64)> {
     let argv = Argv::new(lua, "gsub", args);
-    let (text, pattern) = (argv.bytes(1)?, argv.bytes(2)?);
+    let (text, pattern, most) = gsub_arguments(&argv)?;
     let replacement = match argv.get(3) {
         Some(Value::Table(table)) => Replacement::Table(table),
         Some(value) if as_bytes(value).is_some() => Replacement::Text(argv.bytes(3)?),
         _ => return Err(argv.bad(3, "string/function/table expected")),
     };
-    let most = argv.integer_or(4, text.len() as i64 + 1)?;
     let anchored = pattern.first() == Some(&b'^');
     let mut go_on = current::tick;
     let mut matcher = Matcher::new(&text, &pattern, &mut go_on);
@@ -187,7 +162,7 @@ fn gsub(lua: &Lua, args: MultiValue) -> mlua::Result<(mlua::LuaString, f64)> {
         }
     }
     out.extend_from_slice(text.get(at..).unwrap_or_default());
-    Ok((lua.create_string(out)?, count as f64))
+    Ok((lua.create_string(out)?, f64::from(count)))
 }
 
 fn replace(
@@ -201,7 +176,8 @@ fn replace(
     match replacement {
         Replacement::Text(template) => {
             let mut bytes = template.iter();
-            while let Some(&byte) = bytes.next() {
+            while let Some(&byte) = bytes.next().filter(|_| out.len() <= BYTES_MAX) {
+                current::step()?;
                 if byte != b'%' {
                     out.push(byte);
                     continue;
@@ -217,7 +193,8 @@ fn replace(
                         out.extend(as_bytes(&value).unwrap_or_default());
                     }
                     Some(other) => out.push(*other),
-                    None => {}
+                    // Lua reads the NUL behind the text.
+                    None => out.push(0),
                 }
             }
         }
@@ -239,24 +216,31 @@ fn replace(
     Ok(())
 }
 
-fn repeat(lua: &Lua, args: MultiValue) -> mlua::Result<mlua::LuaString> {
+fn repeat(lua: &Lua, args: MultiValue) -> mlua::Result<LuaString> {
     let argv = Argv::new(lua, "rep", args);
-    let (text, times) = (argv.bytes(1)?, argv.integer(2)?.max(0) as usize);
+    let (text, times) = (argv.bytes(1)?, (argv.integer(2)? as i32).max(0) as usize);
     if text.len().checked_mul(times).is_none_or(|length| length > BYTES_MAX) {
         return Err(raise::text(lua, "resulting string too large"));
     }
     lua.create_string(text.repeat(times))
 }
 
-/// Puts our functions into `string`; returns the matches for `gsub` and `gsub` without functions.
-pub(crate) fn install(lua: &Lua, string: &Table) -> mlua::Result<(mlua::Function, mlua::Function)> {
+/// Puts our functions into `string`, and into `glue` what those need that are Lua.
+pub(crate) fn install(lua: &Lua, string: &Table, glue: &Table) -> mlua::Result<()> {
     let of =
         |is_find: bool| lua.create_function(move |lua, args: MultiValue| find(lua, args, is_find));
     string.raw_set("find", of(true)?)?;
     string.raw_set("match", of(false)?)?;
-    let function = lua.create_function(gmatch)?;
-    string.raw_set("gmatch", &function)?;
-    string.raw_set("gfind", function)?;
+    let made = glue.clone();
+    let gmatch = lua.create_function(move |lua, args: MultiValue| {
+        let argv = Argv::new(lua, "gmatch", args);
+        made.raw_get::<Function>("matches")?.call::<Function>((argv.text(1)?, argv.text(2)?))
+    })?;
+    string.raw_set("gmatch", &gmatch)?;
+    string.raw_set("gfind", gmatch)?;
     string.raw_set("rep", lua.create_function(repeat)?)?;
-    Ok((lua.create_function(matches_of)?, lua.create_function(gsub)?))
+    string.raw_set("gsub", lua.create_function(gsub)?)?;
+    glue.raw_set("next_match", lua.create_function(next_match)?)?;
+    let arguments = |lua: &Lua, args| gsub_arguments(&Argv::new(lua, "gsub", args));
+    glue.raw_set("gsub_arguments", lua.create_function(arguments)?)
 }

@@ -214,11 +214,11 @@ fn unpack(lua: &Lua, args: MultiValue) -> mlua::Result<MultiValue> {
     let format = argv.bytes(1)?;
     let data = argv.text(2)?;
     let offset = argv.integer_or(3, 1)?;
-    if offset < 1 {
+    if offset == 0 {
         return Err(argv.bad(3, "offset must be 1 or greater"));
     }
     let mut layout = Layout::new(&format);
-    let mut position = (offset - 1) as usize;
+    let mut position = offset.wrapping_sub(1) as usize;
     let mut results: Vec<Value> = Vec::new();
     while let Some(option) = layout.next() {
         let mut size = layout.size_of(lua, option)?;
@@ -285,7 +285,7 @@ fn unpack(lua: &Lua, args: MultiValue) -> mlua::Result<MultiValue> {
         }
         position += size;
     }
-    results.push(Value::Number((position + 1) as f64));
+    results.push(Value::Number((position + 1) as i64 as f64));
     Ok(MultiValue::from_vec(results))
 }
 

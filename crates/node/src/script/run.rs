@@ -112,7 +112,11 @@ const TELL_STEP: u64 = 1024;
 impl Evaluator {
     fn of<'w>(cx: &'w mut NodeCtx<'_, '_>) -> Result<&'w mut Evaluator> {
         let epoch = cx.node.scripts.epoch.load(Ordering::Acquire);
-        let stale = cx.worker.evaluator.as_ref().is_none_or(|old| old.epoch != epoch);
+        let stale = cx
+            .worker
+            .evaluator
+            .as_ref()
+            .is_none_or(|old| old.epoch != epoch || old.engine.is_crowded());
         if stale {
             let engine = Engine::new(Kind::Eval, ABOUT, &cx.node.scripts.random)
                 .map_err(|text| CommandError::owned(format!("ERR {text}")))?;

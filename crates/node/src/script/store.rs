@@ -278,7 +278,7 @@ impl Scripts {
 
 impl Functions {
     /// One function.
-    pub fn find(&self, name: &str) -> Option<&Function> {
+    pub fn find(&self, name: &str) -> Option<&Arc<Function>> {
         self.libraries.values().find_map(|library| library.functions.get(name))
     }
 

@@ -2,7 +2,7 @@
 
 use super::{DEPTH_MAX, Invalid, Options, cannot};
 use crate::number::format_g;
-use crate::raise;
+use crate::{current, raise};
 use mlua::{Lua, Table, Value};
 
 /// The most bytes that are written: a string cannot be longer.
@@ -16,6 +16,7 @@ pub(super) fn value(
     depth: i64,
     out: &mut Vec<u8>,
 ) -> mlua::Result<()> {
+    current::step()?;
     if out.len() > BYTES_MAX {
         return Err(raise::text(lua, "resulting string too large"));
     }

@@ -108,6 +108,10 @@ fn greed_ends_with_an_error() {
         "return unpack({}, 1, 1e8)",
         "return unpack({}, -2147483648, 2147483647)",
         "return {unpack({}, 0, 2147483647)}",
+        "return unpack({1}, 2^31)",
+        "return unpack({1}, 2^32, 2^31 - 1)",
+        "local t, x = {}, ('x'):rep(1e7) for i = 1, 1e5 do t[i] = x end return t",
+        "return ('x'):rep(1e6):gsub('.+', ('%0'):rep(1e6))",
         "return string.find(string.rep('a', 10000), string.rep('a?', 100000))",
         "return string.format('%99999d', 1)",
         "local t = {} for i = 1, 300 do t = {t} end return loadstring(string.rep('(', 10000))() ",
@@ -169,4 +173,40 @@ fn our_functions_meet_the_limit_of_memory() {
     let got = run("local text, all = ('x'):rep(500000), {}
         for i = 1, 4000 do table.insert(all, cmsgpack.pack(text, i)) end");
     assert!(got.contains("not enough memory"), "{got}");
+}
+
+#[test]
+fn a_kill_reaches_loops_without_instructions() {
+    let tree = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end";
+    for end in ["t", "cjson.encode(t)", "cmsgpack.pack(t)"] {
+        killed(&format!("{tree} return {end}"));
+    }
+    killed("return ('a'):rep(1000):find('[' .. ('b'):rep(1e5) .. ']')");
+    killed("table.insert({}, -2e9, 1)");
+    killed("local function f(n) for i = 1, n do coroutine.wrap(f)(n - 1) end end f(50)");
+}
+
+#[test]
+fn any_number_of_scripts_and_functions_can_be_kept() {
+    let mut engine = engine();
+    let compile = |n| engine.compile(format!("return {n}").as_bytes()).unwrap();
+    let _kept: Vec<Compiled> = (0..20_000).map(compile).collect();
+    let many =
+        "local t = {} for i = 1, 7900 do t[i] = 'a' .. i end return redis.call('get', unpack(t))";
+    assert_eq!(run_on(&mut engine, &mut Notes::default(), many), "$5 value");
+
+    let mut engine = Engine::new(Kind::Functions, ABOUT, &Random::default()).unwrap();
+    let source =
+        b"#!lua name=a\nfor i = 1, 20000 do redis.register_function('f' .. i, function() end) end";
+    let library = engine.load_library(source, &mut || true, &mut |_, _| ()).unwrap();
+    assert_eq!(library.functions.len(), 20_000);
+}
+
+#[test]
+fn arguments_may_take_the_last_handle() {
+    let source = "local t = {} for i = 1, 7998 do t[i] = 'a' end
+        for n = 7900, 7998 do
+          pcall(function() setmetatable(setmetatable({}, {}), {}, unpack(t, 1, n)) end)
+        end return 1";
+    assert_eq!(run(source), ":1");
 }
