@@ -3,8 +3,8 @@
 //! As Redis: a few random keys are drawn, the best of them enter a small pool that lives on, and
 //! the best of the pool goes, until enough is free. Whoever is about to run a command does the work,
 //! before it holds any stripe; the cron does what is left over when no command comes. Memory in use
-//! is asked of the allocator every millisecond or every 64 KiB of requests, since that costs some
-//! microseconds. The log beyond the backlog does not count, so that slow replicas feed no eviction.
+//! is looked at every millisecond or every 64 KiB of requests, since that reads the counters of all
+//! threads. The log beyond the backlog does not count, so that slow replicas feed no eviction.
 //! Source: redis 7.0 `evict.c`.
 
 use crate::{Node, Worker, lock};
@@ -178,7 +178,6 @@ impl Node {
                 break Outcome::Enough;
             }
             let Some(victim) = pool.next(&self.keyspace, config, policy, now) else {
-                self.host.settle_memory();
                 let enough = count > 0 && self.excess(config.maxmemory) == 0;
                 break if enough { Outcome::Enough } else { Outcome::Nothing };
             };
@@ -189,7 +188,6 @@ impl Node {
                 if config.lazyfree_lazy_eviction {
                     break Outcome::Enough;
                 }
-                self.host.settle_memory();
                 (excess, freed) = (self.excess(config.maxmemory), 0);
                 if excess == 0 {
                     break Outcome::Enough;

@@ -22,10 +22,6 @@ pub struct ShutdownHow {
 pub struct ProcessFacts {
     /// Process id.
     pub pid: u32,
-    /// CPU seconds: system, user, of this process.
-    pub cpu: (f64, f64),
-    /// CPU seconds: system, user, of the calling thread.
-    pub cpu_thread: (f64, f64),
     /// `uname` words: system, release, machine.
     pub os: String,
     /// Path of the program.
@@ -101,16 +97,15 @@ pub trait Host: Send + Sync {
     /// Acts on changed directives (port, bind, loglevel …). An error takes the change back.
     fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String>;
     /// Facts for INFO.
-    fn facts(&self) -> ProcessFacts;
-    /// Those about memory, for which the allocator adds up its statistics: some 50 microseconds.
+    fn facts(&self) -> &ProcessFacts;
+    /// CPU seconds (system, user) of the process, or of the calling thread.
+    fn cpu_seconds(&self, thread: bool) -> (f64, f64);
+    /// Facts about memory; those of allocator and kernel may be 100 ms old.
     fn memory(&self) -> MemoryFacts;
     /// Bytes allocated and in use, without the other facts.
     fn used_memory(&self) -> u64 {
         self.memory().used_memory
     }
-    /// Gives back what the allocator keeps at hand for the calling thread, so that [`Host::used_memory`] counts as
-    /// free what the thread has freed.
-    fn settle_memory(&self) {}
     /// Frees values and tables on a thread of its own.
     fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>);
     /// Random lower-case hexadecimal digits from the system's secure source.

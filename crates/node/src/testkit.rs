@@ -29,8 +29,6 @@ pub const START: i64 = 1_700_000_000;
 pub struct Notes {
     /// Both clocks.
     pub now: Now,
-    /// Facts for INFO.
-    pub facts: ProcessFacts,
     /// What it says of its memory.
     pub memory: MemoryFacts,
     /// Calls, in order.
@@ -102,8 +100,20 @@ impl Host for FakeHost {
         self.note(format!("config {}", names.join(" ")));
         Ok(())
     }
-    fn facts(&self) -> ProcessFacts {
-        lock(&self.0).facts.clone()
+    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
+        if thread { (0.5, 0.25) } else { (1.5, 2.25) }
+    }
+
+    fn facts(&self) -> &ProcessFacts {
+        static FACTS: std::sync::LazyLock<ProcessFacts> =
+            std::sync::LazyLock::new(|| ProcessFacts {
+                pid: 4711,
+                os: "Linux 6.1 x86_64".into(),
+                executable: "/usr/bin/redoubt".into(),
+                config_file: String::new(),
+                supervised: "no",
+            });
+        &FACTS
     }
     fn memory(&self) -> MemoryFacts {
         lock(&self.0).memory.clone()
@@ -192,15 +202,6 @@ impl Kit {
                 allocator: (3 << 20, 4 << 20, 5 << 20),
                 allocator_name: "test-1.0",
                 total_system_memory: 8 << 30,
-            },
-            facts: ProcessFacts {
-                pid: 4711,
-                cpu: (1.5, 2.25),
-                cpu_thread: (0.5, 0.25),
-                os: "Linux 6.1 x86_64".into(),
-                executable: "/usr/bin/redoubt".into(),
-                config_file: String::new(),
-                supervised: "no",
             },
             ..Notes::default()
         }));

@@ -5,9 +5,14 @@
 //! So every request aligned to 16 is rounded up to a multiple of 16 here: all classes of that form
 //! begin at multiples of 16, since regions of one class stand side by side from the start of a page.
 
+mod count;
+
+use crate::size::class_size;
 use std::alloc::{GlobalAlloc, Layout};
 
-/// Hands requests on to `A`, an allocator whose size classes step by 8 bytes.
+pub use count::bytes_in_use;
+
+/// Hands requests on to `A`, an allocator whose size classes step by 8 bytes, and counts them: [`bytes_in_use`].
 pub struct SmallSteps<A>(pub A);
 
 /// Up to so many bytes a block that grows is moved here. It would move anyway, to its new size class,
@@ -20,21 +25,31 @@ fn stepped(layout: Layout) -> Layout {
     if layout.align() <= 8 { layout } else { layout.pad_to_align() }
 }
 
+/// Counts a block that was asked for with `size` bytes, if there is one, in place of `old` bytes.
+#[inline]
+fn counted(block: *mut u8, size: usize, old: usize) -> *mut u8 {
+    if !block.is_null() {
+        count::add(class_size(size).wrapping_sub(old));
+    }
+    block
+}
+
 // SAFETY: every request goes to `A`, which is an allocator, with a layout that depends on the
 // caller's layout alone (so that allocation and release agree), has its alignment and at least its
 // size.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for SmallSteps<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promise (a size above 0) holds for the rounded size too.
-        unsafe { self.0.alloc(stepped(layout)) }
+        counted(unsafe { self.0.alloc(stepped(layout)) }, stepped(layout).size(), 0)
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: as in `alloc`.
-        unsafe { self.0.alloc_zeroed(stepped(layout)) }
+        counted(unsafe { self.0.alloc_zeroed(stepped(layout)) }, stepped(layout).size(), 0)
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        count::add(class_size(stepped(layout).size()).wrapping_neg());
         // SAFETY: `block` was allocated by `A` with this very layout, see `stepped`.
         unsafe { self.0.dealloc(block, stepped(layout)) }
     }
@@ -46,7 +61,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for SmallSteps<A> {
             // The new block is another one and larger, so it takes the old one's bytes; that is
             // released as the caller has described it, and only if there is a new one.
             unsafe {
-                let new = self.0.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                let new = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
                 if !new.is_null() {
                     new.copy_from_nonoverlapping(block, layout.size());
                     self.dealloc(block, layout);
@@ -56,7 +71,8 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for SmallSteps<A> {
         }
         // SAFETY: as in `dealloc`; the caller promises that `size` rounded up to the alignment
         // does not overflow, and the new block's layout is what `stepped` gives for it.
-        unsafe { self.0.realloc(block, stepped(layout), size) }
+        let new = unsafe { self.0.realloc(block, stepped(layout), size) };
+        counted(new, size, class_size(stepped(layout).size()))
     }
 }
 
@@ -73,8 +89,21 @@ mod tests {
         }
     }
 
+    /// One test, for the count is the whole process's.
     #[test]
-    fn a_block_keeps_its_bytes_when_it_grows() {
+    fn blocks_keep_their_bytes_and_are_counted_by_any_number_of_threads() {
+        grow_blocks(|bytes| assert_eq!(bytes_in_use(), bytes));
+        for _ in 0..100 {
+            std::thread::scope(|scope| {
+                for _ in 0..4 {
+                    scope.spawn(|| (0..200).for_each(|_| grow_blocks(|_| ())));
+                }
+            });
+        }
+        grow_blocks(|bytes| assert_eq!(bytes_in_use(), bytes));
+    }
+
+    fn grow_blocks(in_use: impl Fn(usize)) {
         let allocator = SmallSteps(System);
         for (align, size) in [(1, 53), (8, 1000), (16, 1000), (64, 60), (1, 9000), (64, 9000)] {
             let layout = Layout::from_size_align(52, align).unwrap();
@@ -84,6 +113,7 @@ mod tests {
                 block.add(51).write(7);
                 let grown = allocator.realloc(block, layout, size);
                 assert_eq!((grown.add(51).read(), grown.addr() % align), (7, 0));
+                in_use(class_size(size.next_multiple_of(align)));
                 allocator.dealloc(grown, Layout::from_size_align(size, align).unwrap());
             }
         }

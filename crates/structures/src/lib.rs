@@ -35,7 +35,7 @@ mod tree;
 mod value;
 mod zset;
 
-pub use alloc::SmallSteps;
+pub use alloc::{SmallSteps, bytes_in_use};
 pub use due::ExpireIndex;
 pub use elem::Elem;
 pub use entry::Entry;

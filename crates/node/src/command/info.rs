@@ -93,13 +93,13 @@ impl Writer<'_, '_, '_> {
 
     fn fields(&mut self, fields: &[(&str, u64)]) {
         for (name, value) in fields {
-            self.field(name, value);
+            self.out.extend([name, ":", itoa::Buffer::new().format(*value), "\r\n"]);
         }
     }
 
     fn zeroes(&mut self, names: &[&str]) {
         for name in names {
-            self.field(name, 0);
+            self.out.extend([name, ":0\r\n"]);
         }
     }
 }
@@ -115,7 +115,7 @@ fn text(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> String {
     if chosen.iter().any(|section| section.walks) {
         walk = KeyspaceWalk::new(cx);
     }
-    let mut writer = Writer { cx, walk, out: String::with_capacity(4096) };
+    let mut writer = Writer { cx, walk, out: String::with_capacity(8192) };
     for (index, section) in chosen.iter().enumerate() {
         if index > 0 {
             writer.out.push_str("\r\n");
@@ -207,6 +207,9 @@ impl KeyspaceWalk {
             let db = stripe.db(index);
             if waits {
                 self.waited_keys += stripe.waited_keys(index).len();
+            }
+            if db.is_empty() {
+                continue;
             }
             sums.keys += db.len() as u64;
             sums.volatile += db.volatile() as u64;
@@ -455,14 +458,14 @@ fn replication(w: &mut Writer<'_, '_, '_>) {
 }
 
 fn cpu(w: &mut Writer<'_, '_, '_>) {
-    let facts = w.cx.node.host.facts();
+    let [process, thread] = [false, true].map(|thread| w.cx.node.host.cpu_seconds(thread));
     let mut seconds = |name: &str, value: f64| w.field(name, format_args!("{value:.6}"));
-    seconds("used_cpu_sys", facts.cpu.0);
-    seconds("used_cpu_user", facts.cpu.1);
+    seconds("used_cpu_sys", process.0);
+    seconds("used_cpu_user", process.1);
     seconds("used_cpu_sys_children", 0.0);
     seconds("used_cpu_user_children", 0.0);
-    seconds("used_cpu_sys_main_thread", facts.cpu_thread.0);
-    seconds("used_cpu_user_main_thread", facts.cpu_thread.1);
+    seconds("used_cpu_sys_main_thread", thread.0);
+    seconds("used_cpu_user_main_thread", thread.1);
 }
 
 fn keyspace(w: &mut Writer<'_, '_, '_>) {

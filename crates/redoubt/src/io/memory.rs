@@ -4,15 +4,16 @@ use super::sys;
 
 /// Bytes allocated and in use.
 pub fn allocated() -> u64 {
-    // The statistics are cached by the allocator until the epoch moves on.
-    let _ = tikv_jemalloc_ctl::epoch::advance();
-    known(tikv_jemalloc_ctl::stats::allocated::read())
+    structures::bytes_in_use() as u64
 }
 
-/// Bytes in pages with something in use, and bytes that the allocator holds; as of the last
-/// [`allocated`].
-pub fn active_and_resident() -> (u64, u64) {
+/// By the allocator's statistics: bytes handed out or kept at hand by threads, bytes in pages with some of these, and
+/// bytes that it holds. Takes some hundred microseconds.
+pub fn of_allocator() -> (u64, u64, u64) {
+    // The statistics are cached by the allocator until the epoch moves on.
+    let _ = tikv_jemalloc_ctl::epoch::advance();
     (
+        known(tikv_jemalloc_ctl::stats::allocated::read()),
         known(tikv_jemalloc_ctl::stats::active::read()),
         known(tikv_jemalloc_ctl::stats::resident::read()),
     )
@@ -25,16 +26,7 @@ fn known(value: Result<usize, tikv_jemalloc_ctl::Error>) -> u64 {
 /// Unused memory goes back to the system.
 pub fn purge() {
     // 4096 is the allocator's name for 'all arenas'.
-    order(c"arena.4096.purge");
-}
-
-/// What this thread has freed, and the allocator keeps for it, counts as free.
-pub fn settle() {
-    order(c"thread.tcache.flush");
-}
-
-/// Has one of the allocator's controls do its work; `name` must be one without input or output.
-fn order(name: &std::ffi::CStr) {
+    let name = c"arena.4096.purge";
     // SAFETY: the control has no input or output, so all pointers may be null.
     unsafe {
         tikv_jemalloc_sys::mallctl(

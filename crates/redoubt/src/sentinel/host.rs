@@ -176,7 +176,11 @@ impl Host for SentinelHost {
         self.process.gateways()
     }
 
-    fn facts(&self) -> ProcessFacts {
+    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
+        self.process.cpu_seconds(thread)
+    }
+
+    fn facts(&self) -> &ProcessFacts {
         self.process.facts()
     }
 

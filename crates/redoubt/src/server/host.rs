@@ -34,6 +34,9 @@ use structures::Entry;
 /// How long BGSAVE waits for its snapshot to begin, at most: another one may be under way.
 const SNAPSHOT_BEGINS: Duration = Duration::from_millis(10);
 
+/// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
+const SAMPLE_LASTS: Duration = Duration::from_millis(100);
+
 const RELOAD_FAILED: &str = "ERR Error trying to load the RDB dump, check server logs.";
 
 const REWRITE_FAILED: &str = "ERR Can't execute an AOF background rewriting. Please check the server logs for more information.";
@@ -55,6 +58,8 @@ pub struct Tools {
     pub oom_score: OomScore,
     peak: AtomicU64,
     startup_memory: AtomicU64,
+    memory_sample: Mutex<Option<(Instant, MemoryFacts)>>,
+    facts: OnceLock<ProcessFacts>,
 }
 
 impl Tools {
@@ -81,6 +86,8 @@ impl Tools {
             oom_score: OomScore::default(),
             peak: AtomicU64::new(0),
             startup_memory: AtomicU64::new(0),
+            memory_sample: Mutex::new(None),
+            facts: OnceLock::new(),
         }
     }
 
@@ -472,40 +479,48 @@ impl Host for ProcessHost {
     }
 
     fn memory(&self) -> MemoryFacts {
-        let allocated = memory::allocated();
-        let (active, resident) = memory::active_and_resident();
-        self.0.peak.fetch_max(allocated, Ordering::Relaxed);
-        MemoryFacts {
-            used_memory: allocated,
-            used_memory_peak: self.0.peak.load(Ordering::Relaxed),
-            used_memory_startup: self.0.startup_memory.load(Ordering::Relaxed),
-            rss: memory::resident(),
-            allocator: (allocated, active, resident),
-            allocator_name: "jemalloc-5.3.1",
-            total_system_memory: memory::total(),
-        }
+        let used_memory = memory::allocated();
+        let mut sample = self.0.memory_sample.lock().unwrap_or_else(PoisonError::into_inner);
+        // Ratios are made of the sample and the present figure: they have to fit together.
+        sample.take_if(|(at, facts)| {
+            at.elapsed() >= SAMPLE_LASTS
+                || facts.used_memory.abs_diff(used_memory) > used_memory / 16
+        });
+        let (_, sampled) = sample.get_or_insert_with(|| {
+            let facts = MemoryFacts {
+                used_memory,
+                used_memory_peak: 0,
+                used_memory_startup: self.0.startup_memory.load(Ordering::Relaxed),
+                rss: memory::resident(),
+                allocator: memory::of_allocator(),
+                allocator_name: "jemalloc-5.3.1",
+                total_system_memory: memory::total(),
+            };
+            (Instant::now(), facts)
+        });
+        let used_memory_peak =
+            self.0.peak.fetch_max(used_memory, Ordering::Relaxed).max(used_memory);
+        MemoryFacts { used_memory, used_memory_peak, ..*sampled }
     }
 
-    fn facts(&self) -> ProcessFacts {
-        ProcessFacts {
+    fn facts(&self) -> &ProcessFacts {
+        self.0.facts.get_or_init(|| ProcessFacts {
             pid: std::process::id(),
-            cpu: sys::cpu_seconds(false),
-            cpu_thread: sys::cpu_seconds(true),
             os: sys::uname(),
             executable: std::env::current_exe()
                 .map(|path| path.display().to_string())
                 .unwrap_or_default(),
             config_file: self.0.file.shown(),
             supervised: if std::env::var_os("NOTIFY_SOCKET").is_some() { "systemd" } else { "no" },
-        }
+        })
+    }
+
+    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
+        sys::cpu_seconds(thread)
     }
 
     fn used_memory(&self) -> u64 {
         memory::allocated()
-    }
-
-    fn settle_memory(&self) {
-        memory::settle();
     }
 
     fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>) {

@@ -106,14 +106,12 @@ pub mod memory {
     pub fn allocated() -> u64 {
         1 << 20
     }
-    /// Bytes in pages in use, and held.
-    pub fn active_and_resident() -> (u64, u64) {
-        (1 << 20, 1 << 20)
+    /// Bytes handed out, in pages in use, and held.
+    pub fn of_allocator() -> (u64, u64, u64) {
+        (1 << 20, 1 << 20, 1 << 20)
     }
     /// Nothing to be done here.
     pub fn purge() {}
-    /// Nothing to be done here.
-    pub fn settle() {}
     /// Resident set.
     pub fn resident() -> u64 {
         1 << 20

@@ -157,7 +157,8 @@ pub(super) fn section(w: &mut Writer<'_, '_, '_>) {
 
 fn with_human(w: &mut Writer<'_, '_, '_>, name: &str, bytes: u64) {
     w.field(name, bytes);
-    w.field(&format!("{name}_human"), human_bytes(bytes));
+    w.out.push_str(name);
+    w.field("_human", human_bytes(bytes));
 }
 
 #[cfg(test)]

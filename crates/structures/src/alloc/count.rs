@@ -1,0 +1,50 @@
+//! Bytes in use, counted by each thread for itself.
+//!
+//! The allocator's own figure takes a hundred microseconds to add up, and has in it what threads keep at hand.
+//! `maxmemory` asks all the time. Sums wrap around: a thread may release more than it has taken.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// The first threads, among them all that live as long as the process, have a counter each.
+const OWN: usize = 128;
+/// Later ones take these in turn.
+const SHARED: usize = 32;
+/// The number of a thread that has counted nothing yet.
+const NONE: usize = usize::MAX;
+
+#[repr(align(128))]
+struct Counter(AtomicUsize);
+
+static COUNTERS: [Counter; OWN + SHARED] = [const { Counter(AtomicUsize::new(0)) }; OWN + SHARED];
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    // Without a destructor, so that using it allocates nothing and works while the thread ends.
+    static NUMBER: Cell<usize> = const { Cell::new(NONE) };
+}
+
+#[inline]
+pub(super) fn add(bytes: usize) {
+    match COUNTERS[..OWN].get(NUMBER.get()) {
+        Some(Counter(own)) => own.store(own.load(Relaxed).wrapping_add(bytes), Relaxed),
+        None => add_first_or_shared(bytes),
+    }
+}
+
+#[cold]
+fn add_first_or_shared(bytes: usize) {
+    if NUMBER.get() == NONE {
+        let number = THREADS.fetch_add(1, Relaxed);
+        NUMBER.set(if number < OWN { number } else { OWN + number % SHARED });
+    }
+    COUNTERS[NUMBER.get()].0.fetch_add(bytes, Relaxed);
+}
+
+/// Bytes of all blocks that [`super::SmallSteps`] has handed out, by their size classes, as Redis's `used_memory`.
+pub fn bytes_in_use() -> usize {
+    let counters = COUNTERS.iter().take(THREADS.load(Relaxed));
+    let sum = counters.fold(0, |sum: usize, counter| sum.wrapping_add(counter.0.load(Relaxed)));
+    // A release may be seen before the taking.
+    sum.cast_signed().max(0).cast_unsigned()
+}
