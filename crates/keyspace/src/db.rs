@@ -300,18 +300,10 @@ impl DbStripe {
 
     /// Rebuilds the index when most of its notes are stale.
     pub(crate) fn compact_expires(&mut self) {
-        if self.expires.len() < 4096 || self.expires.len() < self.volatile * 3 {
-            return;
-        }
-        self.expires.clear();
-        let mut notes = Vec::with_capacity(self.volatile);
-        for entry in self.table.iter() {
-            if let Some(at) = entry.stamp() {
-                notes.push((at, structures::hash::hash_bytes(entry.key())));
-            }
-        }
-        for (at, hash) in notes {
-            self.expires.insert(at, hash);
+        if self.expires.is_mostly_stale(self.volatile, self.table.len()) {
+            let note =
+                |entry: &Entry| Some((entry.stamp()?, structures::hash::hash_bytes(entry.key())));
+            self.expires.rebuild(self.volatile, self.table.iter().filter_map(note));
         }
     }
 

@@ -65,7 +65,11 @@ impl DbStripe {
             Candidate { db, key, access, stamp }
         };
         let end = out.len() + count;
-        let mut tries = if volatile { LOOKED_AT_MAX } else { count };
+        let mut tries = match volatile {
+            true if self.volatile < self.len() / 16 => 0,
+            true => LOOKED_AT_MAX,
+            false => count,
+        };
         // One by one, each from anywhere: neighbours in a bucket would be drawn by their places.
         while out.len() < end && tries > 0 {
             tries -= 1;

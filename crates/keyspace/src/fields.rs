@@ -129,19 +129,14 @@ impl DbStripe {
     }
 
     /// Rebuilds the index when most of its notes are stale.
-    fn compact_fields(&mut self) {
-        let DbStripe { table, fields, timed_hashes, .. } = self;
-        if fields.len() < 4096 || fields.len() < *timed_hashes * 3 {
-            return;
-        }
-        fields.clear();
-        for entry in table.iter() {
-            if let ValueRef::Hash(value) = entry.value()
-                && let Some(noted) = value.note()
-            {
+    pub(crate) fn compact_fields(&mut self) {
+        if self.fields.is_mostly_stale(self.timed_hashes, self.table.len()) {
+            let note = |entry: &Entry| match entry.value() {
                 // For the time that the hash believes to be noted for; it may be stale itself.
-                fields.insert(noted, hash_bytes(entry.key()));
-            }
+                ValueRef::Hash(value) => Some((value.note()?, hash_bytes(entry.key()))),
+                _ => None,
+            };
+            self.fields.rebuild(self.timed_hashes, self.table.iter().filter_map(note));
         }
     }
 
@@ -198,7 +193,6 @@ impl StripeData {
                     left = left.saturating_sub(taken);
                 }
             }
-            self.dbs[db].compact_fields();
             if left == 0 {
                 return true;
             }

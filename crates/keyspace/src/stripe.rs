@@ -169,7 +169,6 @@ impl StripeData {
                     out.push((db, entry));
                 }
             }
-            self.dbs[db].compact_expires();
             if left == 0 {
                 return true;
             }
@@ -212,10 +211,13 @@ impl StripeData {
         }
     }
 
-    /// Moves a few buckets of tables that are growing or shrinking.
+    /// Moves a few buckets of tables that are growing or shrinking, and rids the indexes of times of stale notes. In any
+    /// role: a replica takes no note out, nor does a master whose keys go before their time.
     pub fn rehash_step(&mut self, budget: usize) {
         for db in &mut self.dbs {
             db.table.maintenance(budget);
+            db.compact_expires();
+            db.compact_fields();
         }
     }
 
@@ -331,7 +333,9 @@ impl StripeData {
     pub fn stop_waiting(&mut self, db: usize, key: &[u8], ticket: u64) {
         let at = (db, Box::from(key));
         if let Some(queue) = self.waiters.get_mut(&at) {
-            queue.retain(|&t| t != ticket);
+            if let Some(place) = queue.iter().position(|&t| t == ticket) {
+                queue.remove(place);
+            }
             if queue.is_empty() {
                 self.waiters.remove(&at);
             }

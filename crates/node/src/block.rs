@@ -60,6 +60,15 @@ pub struct Blocked {
 }
 
 impl Blocked {
+    /// The keys of whose removal it is told.
+    fn keys_on_removal(&self) -> impl Iterator<Item = DbKey> {
+        let keys = match &self.what {
+            WaitFor::Keys { block, .. } if block.on_removal => &block.keys[..],
+            _ => &[],
+        };
+        keys.iter().map(|key| (self.db, key.clone()))
+    }
+
     /// Wins the right to answer.
     pub fn claim(&self) -> bool {
         !self.claimed.swap(true, Ordering::AcqRel)
@@ -82,10 +91,17 @@ pub(crate) enum Served {
     Refused,
 }
 
+type DbKey = (usize, Box<[u8]>);
+
+/// With more waiters for a key than this, taking all stripes is cheaper than asking each of them for its own.
+const ASKED_MAX: usize = 64;
+
 /// All waiting connections.
 #[derive(Default)]
 pub struct Blocking {
     by_ticket: Mutex<BTreeMap<u64, Arc<Blocked>>>,
+    /// The tickets of those who are told when a key is removed.
+    on_removal: Mutex<BTreeMap<DbKey, BTreeSet<u64>>>,
     next: AtomicU64,
     count: AtomicUsize,
 }
@@ -119,13 +135,12 @@ impl Blocking {
 
     /// For how many keys somebody waits who is told of their removal.
     pub fn keys_on_removal(&self) -> usize {
-        let all = self.all();
-        let keys_of = |blocked: &Arc<Blocked>| match &blocked.what {
-            WaitFor::Keys { block, .. } if block.on_removal => block.keys.clone(),
-            _ => Vec::new(),
-        };
-        let keys = all.iter().flat_map(|b| keys_of(b).into_iter().map(|key| (b.db, key)));
-        keys.collect::<BTreeSet<_>>().len()
+        lock(&self.on_removal).len()
+    }
+
+    /// Who is told when this key is removed, oldest first.
+    fn told_of_removal(&self, db: usize, key: &[u8]) -> Vec<u64> {
+        lock(&self.on_removal).get(&(db, Box::from(key))).into_iter().flatten().copied().collect()
     }
 
     /// A ticket for something that is not in this list.
@@ -135,13 +150,24 @@ impl Blocking {
 
     fn add(&self, blocked: Arc<Blocked>) {
         let mut all = lock(&self.by_ticket);
+        for key in blocked.keys_on_removal() {
+            lock(&self.on_removal).entry(key).or_default().insert(blocked.ticket);
+        }
         all.insert(blocked.ticket, blocked);
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
     fn remove(&self, ticket: u64) {
         let mut all = lock(&self.by_ticket);
-        all.remove(&ticket);
+        for key in all.remove(&ticket).iter().flat_map(|blocked| blocked.keys_on_removal()) {
+            let mut told = lock(&self.on_removal);
+            if told
+                .get_mut(&key)
+                .is_some_and(|tickets| tickets.remove(&ticket) && tickets.is_empty())
+            {
+                told.remove(&key);
+            }
+        }
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
@@ -196,9 +222,7 @@ impl Node {
             mask.add(stripe);
             keys.held().stripe(stripe).wait_on(client.db, key, ticket);
         }
-        if let Some(until) = block.until {
-            worker.timeouts.insert((until, ticket));
-        }
+        self.note_timeout(worker, block.until, ticket);
         let blocked = Arc::new(Blocked {
             ticket,
             client: client.id(),
@@ -213,6 +237,16 @@ impl Node {
         blocked
     }
 
+    /// Notes when a wait is over. Notes of waits that have ended otherwise go when they are the most.
+    fn note_timeout(&self, worker: &mut Worker, until: Option<UnixMs>, ticket: u64) {
+        let Some(until) = until else { return };
+        if worker.timeouts.len() > 2 * self.blocking.len() + 64 {
+            let all = lock(&self.blocking.by_ticket);
+            worker.timeouts.retain(|(_, ticket)| all.contains_key(ticket));
+        }
+        worker.timeouts.insert((until, ticket));
+    }
+
     /// Makes a connection wait until its writes are durable.
     pub fn block_on_durability(
         &self,
@@ -222,9 +256,7 @@ impl Node {
         until: Option<UnixMs>,
     ) -> u64 {
         let ticket = self.blocking.next.fetch_add(1, Ordering::Relaxed) + 1;
-        if let Some(until) = until {
-            worker.timeouts.insert((until, ticket));
-        }
+        self.note_timeout(worker, until, ticket);
         self.blocking.add(Arc::new(Blocked {
             ticket,
             client: client.id(),
@@ -288,6 +320,17 @@ impl Node {
     /// Ends a wait unserved. False if somebody else answers at this moment.
     pub fn end_wait(&self, blocked: &Blocked, how: EndWait) -> bool {
         self.end_wait_by(blocked, how, |block| self.stop_waiting(blocked, block))
+    }
+
+    /// The connection is gone. Its wait ends also if somebody has the claim just now, who may give it back.
+    pub(crate) fn forget_wait(&self, blocked: &Blocked) {
+        blocked.claim();
+        self.blocking.remove(blocked.ticket);
+        match &blocked.what {
+            WaitFor::Keys { block, .. } => self.stop_waiting(blocked, block),
+            WaitFor::Durable(_) => _ = self.gate.remove(blocked.ticket),
+            WaitFor::Shutdown => {}
+        }
     }
 
     /// As [`Node::end_wait`] for a caller that holds all stripes.
@@ -408,22 +451,18 @@ impl Node {
     /// Answers the consumers who wait for one of these keys, which are gone, with `-NOGROUP`: the
     /// removals by the clock, after which nobody else looks at who waits. Call it without locks.
     pub fn end_waits_of_removed(&self, removed: &[(usize, structures::Entry)]) {
-        if self.blocking.is_empty() {
+        if self.blocking.keys_on_removal() == 0 {
             return;
         }
-        for blocked in self.blocking.all() {
-            let WaitFor::Keys { args, block, .. } = &blocked.what else { continue };
-            let waits_for = |db: usize, key: &[u8]| {
-                block.on_removal && blocked.db == db && block.keys.iter().any(|own| **own == *key)
-            };
-            let gone = removed.iter().find(|(db, entry)| waits_for(*db, entry.key()));
-            let Some((_, entry)) = gone.filter(|_| blocked.claim()) else { continue };
-            self.stop_waiting(&blocked, block);
-            let args = args.as_args();
-            let group = (0..args.len()).find(|at| args.is(*at, "group"));
-            let group = group.and_then(|at| args.get(at + 1)).unwrap_or_default();
-            let error = commands::no_group_to_read(entry.key(), group);
-            self.answer_error(&blocked, &error);
+        for (db, entry) in removed {
+            let tickets = self.blocking.told_of_removal(*db, entry.key());
+            for blocked in tickets.into_iter().filter_map(|ticket| self.blocking.get(ticket)) {
+                let WaitFor::Keys { args, .. } = &blocked.what else { continue };
+                let args = args.as_args();
+                let group = (0..args.len()).find(|at| args.is(*at, "group"));
+                let group = group.and_then(|at| args.get(at + 1)).unwrap_or_default();
+                self.end_wait_with(&blocked, &commands::no_group_to_read(entry.key(), group));
+            }
         }
     }
 
@@ -456,7 +495,11 @@ impl Node {
         let mut mask = keys.held().mask();
         for (db, key) in dbs.flat_map(|db| names.iter().map(move |key| (db, key))) {
             let stripe = self.keyspace.stripe_of(key);
-            for ticket in keys.held().stripe(stripe).waiters_of(db, key) {
+            let tickets = keys.held().stripe(stripe).waiters_of(db, key);
+            if tickets.len() > ASKED_MAX {
+                return self.keyspace.all();
+            }
+            for ticket in tickets {
                 let Some(blocked) = self.blocking.get(ticket) else { continue };
                 let WaitFor::Keys { command, mask: others, .. } = &blocked.what else { continue };
                 if matches!(command.spec.name, "blmove" | "brpoplpush") {
@@ -516,6 +559,10 @@ impl Node {
                 self.blocking.remove(ticket);
                 let position = self.append_record(worker, None).unwrap_or(Position::START);
                 self.answer(&blocked, reply.into_bytes(), position, served == Served::Refused);
+                let is_emptied = !block.on_removal && keys.view(&key).is_none();
+                if is_emptied && self.blocking.told_of_removal(db, &key).is_empty() {
+                    break;
+                }
             }
         }
         keys.db = own_db;

@@ -9,7 +9,7 @@
 
 use crate::{Node, Worker, lock};
 use config::{Config, MaxmemoryPolicy};
-use keyspace::{Candidate, EventClass, StripeMask};
+use keyspace::{Candidate, EventClass};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -155,6 +155,9 @@ impl Node {
         } else if self.paused(now, true) {
             // Nobody may change data now; what is too much goes later.
             Outcome::Enough
+        } else if self.scripts.is_busy() {
+            // The script may hold its stripes on this very thread.
+            Outcome::Running
         } else {
             self.evict(config, now, excess)
         };
@@ -177,9 +180,10 @@ impl Node {
             if self.paused(now, true) {
                 break Outcome::Enough;
             }
-            let Some(victim) = pool.next(&self.keyspace, config, policy, now) else {
-                let enough = count > 0 && self.excess(config.maxmemory) == 0;
-                break if enough { Outcome::Enough } else { Outcome::Nothing };
+            let victim = match pool.next(self, config, policy, now) {
+                Ok(victim) => victim,
+                Err(_) if count > 0 && self.excess(config.maxmemory) == 0 => break Outcome::Enough,
+                Err(outcome) => break outcome,
             };
             freed += self.timed(&["eviction-del"], || self.evict_one(config, &victim, now));
             count += 1;
@@ -207,7 +211,7 @@ impl Node {
     /// Removes one key if it is still there; returns the bytes that this frees, about.
     fn evict_one(&self, config: &Config, victim: &Candidate, now: UnixMs) -> u64 {
         let stripe = self.keyspace.stripe_of(&victim.key);
-        let mut held = self.keyspace.hold(StripeMask::of(stripe));
+        let Some(mut held) = self.hold_unless_busy(stripe) else { return 0 };
         if self.paused(now, true) {
             // Since the look before; under the lock it stays so.
             return 0;
@@ -243,29 +247,30 @@ fn is_volatile(policy: MaxmemoryPolicy) -> bool {
 }
 
 impl Pool {
-    /// The next key to go.
+    /// The next key to go, or why there is none.
     fn next(
         &mut self,
-        space: &keyspace::Keyspace,
+        node: &Node,
         config: &Config,
         policy: keyspace::MemoryPolicy,
         now: UnixMs,
-    ) -> Option<Candidate> {
+    ) -> Result<Candidate, Outcome> {
         use MaxmemoryPolicy::*;
+        let space = &node.keyspace;
         let volatile = is_volatile(config.maxmemory_policy);
         let random = matches!(config.maxmemory_policy, AllkeysRandom | VolatileRandom);
         let samples = if random { 1 } else { config.maxmemory_samples as usize };
         let first = self.rng.below(space.stripes() as u64) as usize;
         for offset in 0..space.stripes() {
             let stripe = (first + offset) % space.stripes();
-            let mut held = space.hold(StripeMask::of(stripe));
+            let mut held = node.hold_unless_busy(stripe).ok_or(Outcome::Running)?;
             held.stripe(stripe).sample(volatile, samples, &mut self.rng, &mut self.drawn);
             drop(held);
             if random && !self.drawn.is_empty() {
                 let at = self.rng.below(self.drawn.len() as u64) as usize;
                 let chosen = self.drawn.swap_remove(at);
                 self.drawn.clear();
-                return Some(chosen);
+                return Ok(chosen);
             }
             for candidate in std::mem::take(&mut self.drawn) {
                 let score = match config.maxmemory_policy {
@@ -278,10 +283,10 @@ impl Pool {
                 self.offer(score, candidate);
             }
             if let Some((_, candidate)) = self.best.pop() {
-                return Some(candidate);
+                return Ok(candidate);
             }
         }
-        None
+        Err(Outcome::Nothing)
     }
 
     /// Keeps a candidate if it is among the best.

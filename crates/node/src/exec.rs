@@ -117,7 +117,12 @@ impl Node {
                 false => None,
             };
         let start_us = worker.now.mono_us;
-        let next = self.process(worker, session, prepared, args, reply, serve);
+        let next = match worker.settings.config.client_output_buffer_limit.normal.hard_bytes {
+            0 => self.process(worker, session, prepared, args, reply, serve),
+            bytes => self.within_limit(bytes, session, reply, |session, reply| {
+                self.process(worker, session, prepared, args, reply, serve)
+            }),
+        };
         if let Some(asked) = asked
             && next == Next::Continue
         {
@@ -143,6 +148,12 @@ impl Node {
             session.caching =
                 prepared.command.is_some_and(|command| command.spec.name.starts_with("client|"));
         }
+        if next == Next::Blocked
+            && session.is_silenced()
+            && let Some(waiting) = &mut session.waiting
+        {
+            waiting.is_silenced = true;
+        }
         match session.reply_mode {
             ReplyMode::On => {}
             ReplyMode::Off => reply.rewind(mark),
@@ -164,6 +175,37 @@ impl Node {
             reply.buffer_mut().extend_from_slice(&std::mem::take(&mut session.after));
         }
         next
+    }
+
+    /// Runs a request to its end. If its reply passes the hard limit of normal clients, the rest is not made, and the
+    /// connection ends. Source: redis 7.0 `networking.c:closeClientOnOutputBufferLimitReached`.
+    fn within_limit(
+        &self,
+        bytes: u64,
+        session: &mut Session,
+        reply: &mut Reply,
+        run: impl FnOnce(&mut Session, &mut Reply) -> Next,
+    ) -> Next {
+        let mark = reply.mark();
+        let counts = session.info.kind() == crate::ClientKind::Normal && !session.importing;
+        reply.set_limit(counts.then(|| reply.len().saturating_add(bytes as usize)));
+        let mut next = run(session, reply);
+        if reply.is_over_limit() && !session.is_silenced() {
+            reply.rewind(mark);
+            self.note_over_output_limit(session);
+            next = Next::Close;
+        }
+        reply.set_limit(None);
+        next
+    }
+
+    /// Counts and logs a connection that ends because of `client-output-buffer-limit`.
+    pub fn note_over_output_limit(&self, session: &Session) {
+        self.stats.over_output_limit.fetch_add(1, Relaxed);
+        let (id, addr) = (session.id(), &session.info.addr);
+        let line =
+            format!("Client id={id} addr={addr} closed for overcoming of output buffer limits.");
+        self.host.log(3, &line);
     }
 
     fn process(

@@ -156,7 +156,7 @@ impl PubSub {
     /// that it precedes its reply.
     pub fn publish(
         &self,
-        mailboxes: &[Mailbox],
+        node: &crate::Node,
         shard: bool,
         channel: &[u8],
         message: &[u8],
@@ -176,19 +176,23 @@ impl PubSub {
             tables.patterns.iter().filter(|(pattern, _)| fits(pattern)).collect()
         };
         let event = Event { shard, channel, message };
-        let mailbox = |worker: usize| mailboxes.get(worker);
+        let mailbox = |worker: usize| node.mailboxes.get(worker);
         if matching.is_empty() {
             return direct.map_or(0, |listeners| event.to_all(listeners, mailbox, own, own_out));
         }
         // A client that gets the message several times gets all of them in one piece, as from a
         // server with one thread: what it sends upon the first comes too late to part them.
         let mut receivers = 0;
+        let limit = node.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
         let mut deliveries: BTreeMap<u64, (usize, Reply)> = BTreeMap::new();
         let mut deliver = |client: &ClientInfo, pattern: Option<&[u8]>| {
             let (_, reply) = deliveries
                 .entry(client.id)
                 .or_insert_with(|| (client.worker(), Reply::new(client.protocol())));
-            event.encode(pattern, reply);
+            // Beyond its limit the connection is going to end.
+            if limit == 0 || reply.len() as u64 <= limit {
+                event.encode(pattern, reply);
+            }
             receivers += 1;
         };
         for client in direct.into_iter().flat_map(Listeners::values) {

@@ -75,6 +75,8 @@ pub enum ReplyMode {
 pub struct Waiting {
     /// Its ticket.
     pub ticket: u64,
+    /// CLIENT REPLY said that the command gets no answer.
+    pub is_silenced: bool,
     /// The command, which counts as called when the wait is over, and the microseconds that it ran before.
     pub(crate) uncounted: Option<(CommandRef, u64)>,
     /// For elements: with the command's arguments, for SLOWLOG.
@@ -84,12 +86,22 @@ pub struct Waiting {
 impl Waiting {
     /// A wait with this ticket.
     pub fn on(ticket: u64) -> Waiting {
-        Waiting { ticket, uncounted: None, blocked: None }
+        Waiting { ticket, is_silenced: false, uncounted: None, blocked: None }
     }
 
     /// A wait for elements of keys.
     pub(crate) fn for_keys(blocked: Arc<Blocked>) -> Waiting {
-        Waiting { ticket: blocked.ticket, uncounted: None, blocked: Some(blocked) }
+        Waiting {
+            ticket: blocked.ticket,
+            is_silenced: false,
+            uncounted: None,
+            blocked: Some(blocked),
+        }
+    }
+
+    /// True if it waits for elements of keys.
+    pub fn is_for_keys(&self) -> bool {
+        self.blocked.is_some()
     }
 }
 
@@ -151,6 +163,11 @@ pub struct Session {
 }
 
 impl Session {
+    /// CLIENT REPLY says that the present command gets no answer.
+    pub(crate) fn is_silenced(&self) -> bool {
+        matches!(self.reply_mode, ReplyMode::Off | ReplyMode::Skip)
+    }
+
     /// A fresh connection of the user `default`.
     pub fn new(info: Arc<ClientInfo>, access: &Access) -> Session {
         Session::of_user(info, access.default_user(), access.is_open())

@@ -358,6 +358,9 @@ impl Node {
                 .map(|(key, &by)| (&**key, by))
                 .take_while(|(key, _)| key.starts_with(prefix))
                 .collect();
+            if keys.is_empty() {
+                continue;
+            }
             for client in clients.values() {
                 let no_loop = client.track().contains(Track::NOLOOP);
                 let told: Vec<&[u8]> = keys

@@ -25,17 +25,19 @@ pub struct ReplyMark(usize);
 pub struct Reply {
     buffer: Vec<u8>,
     protocol: Protocol,
+    /// See [`Reply::set_limit`].
+    limit: Option<usize>,
 }
 
 impl Reply {
     /// An empty buffer for a connection of this protocol version.
     pub fn new(protocol: Protocol) -> Reply {
-        Reply { buffer: Vec::new(), protocol }
+        Reply::with_buffer(Vec::new(), protocol)
     }
 
     /// Writes on into `buffer`.
     pub fn with_buffer(buffer: Vec<u8>, protocol: Protocol) -> Reply {
-        Reply { buffer, protocol }
+        Reply { buffer, protocol, limit: None }
     }
 
     /// The protocol version in force.
@@ -77,6 +79,18 @@ impl Reply {
     /// True if nothing was written.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
+    }
+
+    /// Beyond this length strings are left out: a short request can ask for the same long one many times. Who sets it
+    /// must not send what [`Reply::is_over_limit`].
+    pub fn set_limit(&mut self, limit: Option<usize>) {
+        self.limit = limit;
+    }
+
+    /// True if strings are left out from here on.
+    #[inline]
+    pub fn is_over_limit(&self) -> bool {
+        self.limit.is_some_and(|limit| self.buffer.len() > limit)
     }
 
     /// The present end of the reply.
@@ -148,6 +162,9 @@ impl Reply {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        if self.is_over_limit() {
+            return;
+        }
         self.buffer.reserve(bytes.len() + 16);
         push_bulk(&mut self.buffer, bytes);
     }

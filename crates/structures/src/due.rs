@@ -95,6 +95,23 @@ impl ExpireIndex {
         self.ticks.range(..now >> TICK_SHIFT).map(|(_, hashes)| hashes.len()).sum()
     }
 
+    /// True if it is to be rebuilt for the `timed` ones among `all` keys: most notes are stale, and so many that they
+    /// pay for a walk over all.
+    pub fn is_mostly_stale(&self, timed: usize, all: usize) -> bool {
+        if timed == 0 { self.len > 0 } else { self.len > 2 * timed + all / 8 + 16 }
+    }
+
+    /// Forgets everything but these (time, hash), of which there are `timed`.
+    pub fn rebuild(&mut self, timed: usize, notes: impl Iterator<Item = (i64, u64)>) {
+        self.clear();
+        notes.take(timed).for_each(|(at, hash)| self.insert(at, hash));
+    }
+
+    /// At most so many keys are due at `now`.
+    pub fn due_at_most(&self, now: i64) -> usize {
+        self.due(now.saturating_add(1 << TICK_SHIFT))
+    }
+
     /// Forgets everything.
     pub fn clear(&mut self) {
         *self = ExpireIndex::default();

@@ -20,6 +20,9 @@ mod node;
 
 use node::{Node, NodeLimit};
 
+/// Bytes up to which a node grows by elements that replace shorter ones: twice the largest size that can be configured.
+const REPLACED_MAX: usize = 128 << 10;
+
 #[derive(Clone)]
 enum Repr {
     Packed(Listpack),
@@ -500,7 +503,7 @@ impl Quick {
         let node = &mut self.nodes[n];
         if node.is_plain() {
             *node = Node::of(text, limit);
-        } else if !limit.is_large(text.len()) {
+        } else if !limit.is_large(text.len()) && node.mem_usage() + text.len() <= REPLACED_MAX {
             node.replace(inside, text);
         } else {
             // The node is cut around the element that gets a node of its own.
@@ -518,20 +521,30 @@ impl Quick {
     }
 
     fn remove(&mut self, text: &[u8], most: usize, from_tail: bool) -> usize {
-        let mut removed = 0;
+        let (mut removed, mut seen, mut kept) = (0, 0, 0);
         let count = self.nodes.len();
-        for i in 0..count {
-            if removed == most {
-                break;
+        let place = |nth: usize| if from_tail { count - 1 - nth } else { nth };
+        while seen < count && removed < most {
+            let node = &mut self.nodes[place(seen)];
+            removed += node.remove(text, most - removed, from_tail);
+            if node.len() > 0 {
+                // Emptied nodes gather behind those that stay; the others are not looked at.
+                self.nodes.swap(place(kept), place(seen));
+                kept += 1;
             }
-            let n = if from_tail { count - 1 - i } else { i };
-            removed += self.nodes[n].remove(text, most - removed, from_tail);
+            seen += 1;
         }
-        if removed > 0 {
-            self.nodes.retain(|node| node.len() > 0);
-            self.len -= removed;
-        }
+        self.drop_nodes(if from_tail { count - seen..count - kept } else { kept..seen });
+        self.len -= removed;
         removed
+    }
+
+    /// Takes nodes out; room that a long list has left is given back.
+    fn drop_nodes(&mut self, nodes: std::ops::Range<usize>) {
+        self.nodes.drain(nodes);
+        if self.nodes.len() < self.nodes.capacity() / 8 {
+            self.nodes.shrink_to(self.nodes.len() * 2);
+        }
     }
 
     /// Removes `n` elements from `start` on; there are that many.
@@ -555,7 +568,7 @@ impl Quick {
             at += 1;
             inside = 0;
         }
-        self.nodes.drain(emptied);
+        self.drop_nodes(emptied);
         self.len -= n;
     }
 }

@@ -39,7 +39,7 @@ pub enum TrimTo {
 
 /// A stream.
 ///
-/// Invariants: no node is without a living entry; IDs ascend over all nodes and end at or before
+/// Invariants: no node is without a living entry; their IDs ascend over all nodes and end at or before
 /// `last_id`; `len` is the number of living entries.
 #[derive(Clone)]
 pub struct Stream(Box<Inner>);
@@ -205,12 +205,12 @@ impl Stream {
                 return false;
             }
             let raw = node.entry(key, &master, at);
-            if raw.id >= id {
+            if raw.id >= id && !raw.deleted {
                 break raw;
             }
             at = raw.next;
         };
-        if raw.id != id || raw.deleted {
+        if raw.id != id {
             return false;
         }
         if node.delete(&raw) {
@@ -384,7 +384,7 @@ impl Stream {
     }
 
     /// How many nodes Redis's radix tree has over these keys (XINFO STREAM): one for each run of
-    /// bytes without a branch, one for each branch, and one for each end.
+    /// bytes without a branch, one for each branch, and one for each end. Of a long stream it is told by the first keys.
     pub fn radix_nodes(&self) -> usize {
         fn count(keys: &[[u8; 16]], from: usize) -> usize {
             let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return 1 };
@@ -398,8 +398,9 @@ impl Stream {
             let below = keys.chunk_by(|a, b| a[at] == b[at]).map(|keys| count(keys, at + 1));
             run + 1 + below.sum::<usize>()
         }
-        let keys: Vec<[u8; 16]> = self.0.nodes.iter().map(|(key, _)| key.to_be_bytes()).collect();
-        count(&keys, 0)
+        let keys: Vec<[u8; 16]> =
+            self.0.nodes.iter().take(256).map(|(key, _)| key.to_be_bytes()).collect();
+        count(&keys, 0) * self.0.nodes.len().max(1) / keys.len().max(1)
     }
 
     /// Appends a node that was read from a file or peer.
@@ -409,15 +410,14 @@ impl Stream {
     pub fn push_node(&mut self, key: StreamId, pack: Listpack) -> Result<(), Corrupt> {
         let checked = Node::check(&pack, key)?;
         let inner = &mut *self.0;
-        if key <= inner.last_id && (inner.last_id != StreamId::ZERO || !inner.nodes.is_empty()) {
+        // Redis's XTRIM MINID can leave a node of nothing but deleted entries.
+        let Some(last) = checked.last else { return Ok(()) };
+        if key <= inner.last_id && !inner.nodes.is_empty() {
             return corrupt(0, "nodes with ascending IDs");
         }
-        inner.last_id = checked.last;
+        inner.last_id = last;
         inner.len = inner.len.saturating_add(checked.alive);
-        // Redis's XTRIM MINID can leave a node of nothing but deleted entries.
-        if checked.alive > 0 {
-            inner.nodes.push_back((key, Node(Arc::new(pack))));
-        }
+        inner.nodes.push_back((key, Node(Arc::new(pack))));
         Ok(())
     }
 

@@ -69,6 +69,9 @@ pub fn bulk_str(reply: &mut Reply, text: StrRef<'_>) {
 /// Writes the bytes `start..end` of a string value, which must lie in it, as a bulk string. A
 /// string in pages is copied piece by piece into the reply, never as a whole beside it.
 pub fn bulk_str_range(reply: &mut Reply, text: StrRef<'_>, start: usize, end: usize) {
+    if reply.is_over_limit() {
+        return;
+    }
     let buffer = reply.buffer_mut();
     buffer.reserve(end - start + 16);
     buffer.push(b'$');

@@ -256,14 +256,8 @@ pub const SPUBLISH: Command<NodeFn> = Command::new(
 fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
-    let receivers = cx.node.pubsub.publish(
-        &cx.node.mailboxes,
-        shard,
-        channel,
-        message,
-        own,
-        &mut cx.session.after,
-    );
+    let receivers =
+        cx.node.pubsub.publish(cx.node, shard, channel, message, own, &mut cx.session.after);
     cx.reply.count(receivers);
     if cx.node.cluster.is_on() {
         // Replicas hear of it as every other node does.

@@ -376,7 +376,7 @@ impl Node {
         if let Some(waiting) = session.waiting.take()
             && let Some(blocked) = self.blocking.get(waiting.ticket)
         {
-            self.end_wait(&blocked, crate::block::EndWait::Gone);
+            self.forget_wait(&blocked);
         }
         self.clients.remove(session.id());
         self.forget_client_memory(&session.info);

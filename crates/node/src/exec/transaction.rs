@@ -42,6 +42,20 @@ impl Node {
             return self.refuse(session, Some(exec), &self.scripts.busy_error(), reply);
         };
         let mut keys = Keys::new(held, session.db, options);
+        // Somebody may have begun to wait meanwhile; from here on nobody can, for these keys.
+        if !self.blocking.is_empty() && !mask.covers(self.transaction_mask(session, &multi)) {
+            drop(keys);
+            session.multi = Some(multi);
+            return self.execute_transaction(
+                worker,
+                session,
+                exec,
+                args,
+                reply,
+                from_master,
+                serve,
+            );
+        }
         if self.times_changed(worker, from_master, Flags::WRITE) {
             drop(keys);
             session.multi = Some(multi);

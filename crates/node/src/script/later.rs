@@ -2,7 +2,7 @@
 //! all stripes must not wait for the script.
 
 use crate::{Node, lock};
-use keyspace::{StripeMask, WatchFlag};
+use keyspace::{Held, StripeMask, WatchFlag};
 use std::sync::Arc;
 
 /// Something to be taken out of a stripe.
@@ -29,12 +29,16 @@ pub(crate) enum Later {
 }
 
 impl Node {
+    /// Takes a stripe, unless that would mean waiting for a script that runs too long.
+    pub(crate) fn hold_unless_busy(&self, stripe: usize) -> Option<Held<'_>> {
+        self.keyspace.hold_unless(StripeMask::of(stripe), &|| self.scripts.is_busy())
+    }
+
     /// Takes it out, now or when the running script has ended. Call it without stripes held.
     pub(crate) fn forget(&self, what: Later) {
         let (Later::Unwatch { key, .. } | Later::StopWaiting { key, .. }) = &what;
         let stripe = self.keyspace.stripe_of(key);
-        let give_up = || self.scripts.is_busy();
-        match self.keyspace.hold_unless(StripeMask::of(stripe), &give_up) {
+        match self.hold_unless_busy(stripe) {
             None => lock(&self.scripts.later).push(what),
             Some(mut held) => match what {
                 Later::Unwatch { db, key, flag } => held.stripe(stripe).unwatch(db, &key, &flag),

@@ -278,7 +278,7 @@ impl Driver {
             Output::Log { level, line } => crate::log::write(log_level(level), &line),
             Output::Deliver { sharded, channel, message } => {
                 let mut own = Vec::new();
-                node.pubsub.publish(&node.mailboxes, sharded, &channel, &message, 0, &mut own);
+                node.pubsub.publish(node, sharded, &channel, &message, 0, &mut own);
             }
             Output::MoveDeclined { id, why } => {
                 let node = self.node();

@@ -5,6 +5,7 @@ use super::stream::Stream;
 use node::{ClientKind, Node, OnFile, Session};
 use resp::{Decoder, OwnedArgs};
 use std::io::ErrorKind;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Bytes that may wait for a client that has yet to log in: strangers cannot fill the memory.
 /// Source: redis 7.2 `networking.c:checkClientOutputBufferLimits`.
@@ -54,6 +55,10 @@ pub struct Conn {
     pub class: u32,
     /// Since when the output is above the soft limit, monotonic ms.
     pub over_soft_since: Option<u64>,
+    /// It was sent something, other than a reply that left at once, since the last [`Conn::idle_ms`].
+    pub was_served: bool,
+    /// When that was seen last, or that it waited for us; monotonic ms.
+    served_at: u64,
     /// For [`super::gather::Gather::note_read`].
     pub last_read: u32,
     /// For [`Node::arrive_at_gate`].
@@ -116,6 +121,8 @@ impl Conn {
             argv_bytes: 0,
             class: 0,
             over_soft_since: None,
+            was_served: false,
+            served_at: 0,
             last_read: 0,
             visit: node::GateVisit::default(),
         }
@@ -166,6 +173,27 @@ impl Conn {
             || !matches!(self.script, Script::None)
     }
 
+    /// True if it is stopped and has sent enough ahead. Who waits for elements is read on: its end must be seen, or
+    /// an element would go to nobody.
+    pub fn has_sent_enough(&self, ahead: usize, config: &config::Config) -> bool {
+        let unread = self.input.len().saturating_sub(self.input_start);
+        match self.session.waiting.as_ref().is_some_and(|waiting| waiting.is_for_keys()) {
+            true => unread as u64 > config.client_query_buffer_limit,
+            false => self.is_stopped() && unread > ahead,
+        }
+    }
+
+    /// For how long it has been idle as `timeout` means it; ask several times a second.
+    /// Source: redis 7.0 `timeout.c:clientsCronHandleTimeout`.
+    pub fn idle_ms(&mut self, now_ms: u64) -> u64 {
+        let session = &self.session;
+        let listens = session.subscriptions() > 0 || session.is_replica || session.is_monitor;
+        if std::mem::take(&mut self.was_served) || listens || (self.is_stopped() && !self.closing) {
+            self.served_at = now_ms;
+        }
+        now_ms.saturating_sub(self.served_at.max(session.info.last_active.load(Relaxed)))
+    }
+
     /// Sends what waits and may leave.
     pub fn flush(&mut self) -> Flush {
         while self.output_start < self.output.len() {
@@ -173,7 +201,8 @@ impl Conn {
                 Ok(0) => return Flush::Broken,
                 Ok(sent) => self.output_start += sent,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    if self.output_start > 1 << 20 {
+                    // What is moved is paid for by what was sent.
+                    if self.output_start > (self.output.len() / 4).max(1 << 20) {
                         self.output.drain(..self.output_start);
                         self.output_start = 0;
                     }

@@ -395,6 +395,7 @@ impl EventLoop {
     fn on_writable(&mut self, at: usize) {
         let Some(conn) = self.conns.get_mut(at) else { return };
         if conn.pending_output() > 0 {
+            conn.was_served = true;
             let flushed = conn.flush();
             conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
             conn.account(&self.shared.node);
@@ -420,6 +421,7 @@ impl EventLoop {
             conn.send(bytes);
             return;
         }
+        conn.was_served = true;
         conn.output.extend_from_slice(bytes);
         if !conn.unsent {
             conn.unsent = true;
@@ -447,7 +449,7 @@ impl EventLoop {
         let EventLoop { shared, worker, conns, .. } = self;
         let Some(conn) = conns.get_mut(at) else { return };
         if conn.over_hard_limit(&worker.settings.config, 0) {
-            log_over_limit(&shared.node, conn);
+            shared.node.note_over_output_limit(&conn.session);
             return self.close(at);
         }
         let flushed = if conn.pending_output() > 0 {
@@ -459,7 +461,7 @@ impl EventLoop {
         conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
         let over = conn.over_limit(&shared.node, &worker.settings.config, worker.now.mono().0);
         if over {
-            log_over_limit(&shared.node, conn);
+            shared.node.note_over_output_limit(&conn.session);
         }
         if flushed == Flush::Broken || over || (flushed == Flush::Done && conn.closing) {
             self.close(at);
@@ -521,14 +523,7 @@ impl EventLoop {
                 close.push(at);
                 continue;
             }
-            let idle =
-                now.mono().0.saturating_sub(conn.session.info.last_active.load(Ordering::Relaxed));
-            if idle_ms > 0
-                && idle > idle_ms
-                && conn.session.waiting.is_none()
-                && conn.session.subscriptions() == 0
-                && !conn.session.is_replica
-            {
+            if conn.idle_ms(now.mono().0) > idle_ms && idle_ms > 0 {
                 crate::log::write(crate::log::VERBOSE, "Closing idle client");
                 close.push(at);
             }
@@ -572,16 +567,4 @@ impl EventLoop {
 
 fn bump(counter: &std::sync::atomic::AtomicU64, by: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(by), Ordering::Relaxed);
-}
-
-fn log_over_limit(node: &Node, conn: &Conn) {
-    node.stats.over_output_limit.fetch_add(1, Ordering::Relaxed);
-    crate::log::write(
-        crate::log::WARNING,
-        &format!(
-            "Client id={} addr={} closed for overcoming of output buffer limits.",
-            conn.session.id(),
-            conn.session.info.addr
-        ),
-    );
 }

@@ -202,7 +202,7 @@ impl Brain {
         if views.is_empty() {
             // Nobody asks from here: every subscriber has a mailbox.
             let (channel, payload, mut own) = (channel.as_bytes(), payload.as_bytes(), Vec::new());
-            node.pubsub.publish(&node.mailboxes, false, channel, payload, 0, &mut own);
+            node.pubsub.publish(node, false, channel, payload, 0, &mut own);
             return;
         }
         node.pubsub.publish_each(&node.mailboxes, channel.as_bytes(), &|client| {

@@ -75,7 +75,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         if round.is_multiple_of(4) {
             node.sample_rates();
-            rehash(node);
+            rehash(node, round as usize / 4);
             rate(node, tools, &mut rated_as_replica);
         }
         if round.is_multiple_of(8) {
@@ -165,6 +165,10 @@ fn expire_fields(node: &Node, round: usize) {
             if !data.has_due_fields(due) {
                 break;
             }
+            if node.is_replica() || node.paused(now, true) {
+                // Since the look above; under the lock it stays so.
+                return;
+            }
             let more = data.expire_fields_step(due, &spared, EXPIRE_STEP, &mut removed);
             // As with keys: on the log before anybody else can touch the hashes.
             node.log_expired_fields(&removed);
@@ -180,8 +184,11 @@ fn expire_fields(node: &Node, round: usize) {
     }
 }
 
-fn rehash(node: &Node) {
-    for stripe in 0..node.keyspace.stripes() {
+/// Begins with another stripe each time: the indexes of all of them become stale together.
+fn rehash(node: &Node, round: usize) {
+    let (begun, stripes) = (Instant::now(), node.keyspace.stripes());
+    let in_turn = (0..stripes).map(|offset| (round + offset) % stripes);
+    for stripe in in_turn.take_while(|_| begun.elapsed() < ROUND) {
         node.keyspace.hold(StripeMask(1 << stripe)).stripe(stripe).rehash_step(32);
     }
 }

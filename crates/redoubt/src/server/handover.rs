@@ -106,14 +106,7 @@ fn run_with_sentinels(node: &Node, number: u64, until: MonoMs) -> bool {
                 "Asking a sentinel to hand this master's role over before shutting down.",
             );
         }
-        node.pubsub.publish(
-            &node.mailboxes,
-            false,
-            &channel,
-            node.run_id.as_bytes(),
-            0,
-            &mut Vec::new(),
-        );
+        node.pubsub.publish(node, false, &channel, node.run_id.as_bytes(), 0, &mut Vec::new());
         let patience = until.min(now() + ASK_MS);
         let open = || now() < patience && node.shutdown.is_wanted(number);
         while open() && !node.failover.is_running() && !node.is_replica() {

@@ -223,9 +223,6 @@ impl Clone for TimedTable {
     }
 }
 
-/// An index with fewer notes than this is not rebuilt.
-const NOTES_MIN: usize = 1024;
-
 impl TimedTable {
     /// Takes over a table of fields without times.
     pub(super) fn from_table(table: Table<Field>) -> TimedTable {
@@ -253,6 +250,7 @@ impl TimedTable {
         if !keep && entry.time().is_some() {
             self.timed -= 1;
             *entry = Field::new(field, value);
+            self.compact();
         } else {
             entry.set_value(value);
         }
@@ -262,6 +260,7 @@ impl TimedTable {
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         let Some(entry) = self.table.remove(hash_bytes(field), field) else { return false };
         self.timed -= usize::from(entry.time().is_some());
+        self.compact();
         true
     }
 
@@ -279,23 +278,16 @@ impl TimedTable {
             && old.is_none_or(|old| time < old)
         {
             self.due.insert(time, hash);
-            self.compact();
         }
+        self.compact();
         true
     }
 
-    /// Rebuilds the index when most of its notes are stale: not more often than the walk over all
-    /// fields is paid for by changes.
+    /// Rebuilds the index when most of its notes are stale.
     fn compact(&mut self) {
-        let notes = self.due.len();
-        if notes < NOTES_MIN || notes < self.timed * 3 || notes < self.table.len() / 4 {
-            return;
-        }
-        self.due.clear();
-        for entry in self.table.iter() {
-            if let Some(time) = entry.time() {
-                self.due.insert(time, hash_bytes(entry.field()));
-            }
+        if self.due.is_mostly_stale(self.timed, self.table.len()) {
+            let note = |entry: &Field| Some((entry.time()?, hash_bytes(entry.field())));
+            self.due.rebuild(self.timed, self.table.iter().filter_map(note));
         }
     }
 

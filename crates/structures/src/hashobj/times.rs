@@ -163,6 +163,14 @@ impl Hash {
         if self.may_have_due(now) { self.iter_at(now).count() } else { self.len() }
     }
 
+    /// At least so many fields are not due at `now`; without a walk over a big hash.
+    pub fn len_at_least(&self, now: i64) -> usize {
+        match &self.0 {
+            Repr::TimedTable(big) => self.len() - big.due.due_at_most(now).min(big.timed),
+            _ => self.len_at(now),
+        }
+    }
+
     /// The fields that are not due at `now`, with their values.
     pub fn iter_at(&self, now: i64) -> HashIter<'_> {
         let now = if self.may_have_due(now) { now } else { i64::MIN };

@@ -51,6 +51,8 @@ pub struct StreamGroup {
     consumers: Vec<Option<StreamConsumer>>,
     /// Places in the order of names.
     order: Vec<u32>,
+    /// The other places.
+    free: Vec<u32>,
 }
 
 impl StreamConsumer {
@@ -79,6 +81,7 @@ impl StreamGroup {
             pending: IdMap::default(),
             consumers: Vec::new(),
             order: Vec::new(),
+            free: Vec::new(),
         }
     }
 
@@ -128,14 +131,11 @@ impl StreamGroup {
             active_time: -1,
             pending: IdMap::default(),
         };
-        let has_free = self.order.len() < self.consumers.len();
-        let free = has_free.then(|| self.consumers.iter().position(Option::is_none)).flatten();
-        let place = free.unwrap_or(self.consumers.len());
-        match free {
-            Some(free) => self.consumers[free] = Some(consumer),
-            None => self.consumers.push(Some(consumer)),
-        }
-        let place = u32::try_from(place).expect("fewer consumers than memory holds");
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.consumers.push(None);
+            u32::try_from(self.consumers.len() - 1).expect("fewer consumers than memory holds")
+        });
+        self.consumers[place as usize] = Some(consumer);
         self.order.insert(at, place);
         Some(ConsumerNo(place))
     }
@@ -148,9 +148,7 @@ impl StreamGroup {
         for id in consumer.pending.ids() {
             self.pending.remove(id);
         }
-        while matches!(self.consumers.last(), Some(None)) {
-            self.consumers.pop();
-        }
+        self.free.push(place);
         Some(consumer.pending.len())
     }
 
@@ -202,7 +200,7 @@ impl StreamGroup {
         let consumers: usize =
             self.consumers().map(|c| class_size(c.name.len()) + c.pending.mem_usage()).sum();
         let slab = self.consumers.capacity() * size_of::<Option<StreamConsumer>>();
-        let order = self.order.capacity() * size_of::<u32>();
+        let order = (self.order.capacity() + self.free.capacity()) * size_of::<u32>();
         self.pending.mem_usage() + consumers + slab + order
     }
 }

@@ -71,7 +71,7 @@ impl<'a> Iterator for StreamIter<'a> {
                 place.at = raw.next;
                 raw
             };
-            if if self.rev { raw.id < self.start } else { raw.id > self.end } {
+            if if self.rev { raw.id < self.start } else { raw.id > self.end && !raw.deleted } {
                 // Whatever follows lies outside, too.
                 self.start = StreamId::MAX;
                 self.end = StreamId::ZERO;

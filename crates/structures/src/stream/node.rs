@@ -24,8 +24,8 @@ const SAME_FIELDS: i64 = 2;
 
 /// A run of entries.
 ///
-/// Invariant: the listpack has the form above; IDs ascend and none is below the node's key; the
-/// counts are true.
+/// Invariant: the listpack has the form above; each ID is above those of the living entries before it, and none is
+/// below the node's key; the counts are true. (XSETID may go back behind deleted entries.)
 #[derive(Clone)]
 pub(super) struct Node(pub(super) Arc<Listpack>);
 
@@ -92,10 +92,9 @@ impl Reader<'_> {
     }
 }
 
-/// The first ID (deleted or not), the last one, and how many entries are alive.
+/// The last living entry, and how many there are.
 pub(super) struct Checked {
-    pub(super) first: StreamId,
-    pub(super) last: StreamId,
+    pub(super) last: Option<StreamId>,
     pub(super) alive: u64,
 }
 
@@ -122,7 +121,7 @@ impl Node {
         if reader.int("the master entry's end")? != 0 {
             return corrupt(reader.at, "the master entry's end");
         }
-        let mut checked = Checked { first: key, last: key, alive: 0 };
+        let mut checked = Checked { last: None, alive: 0 };
         let (mut seen, mut marked) = (0u64, 0u64);
         while reader.at < pack.end() {
             let at = reader.at;
@@ -130,13 +129,12 @@ impl Node {
             let ms = reader.int("milliseconds")? as u64;
             let seq = reader.int("a sequence number")? as u64;
             let id = StreamId::new(key.ms.wrapping_add(ms), key.seq.wrapping_add(seq));
-            if id < key || (seen > 0 && id <= checked.last) {
+            if id < key || Some(id) <= checked.last {
                 return corrupt(at, "ascending IDs");
             }
-            if seen == 0 {
-                checked.first = id;
+            if flags & DELETED == 0 {
+                checked.last = Some(id);
             }
-            checked.last = id;
             let elements = if flags & SAME_FIELDS != 0 {
                 reader.skip(fields, "a value")?;
                 fields.checked_add(3)

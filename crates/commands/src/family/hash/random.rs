@@ -38,7 +38,7 @@ fn hrandfield(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
     }
     let now = ctx.keys.fields_now();
-    let there = |hash: &&Hash| count != 0 && hash.len_at(now) > 0;
+    let there = |hash: &&Hash| count != 0 && hash.iter_at(now).next().is_some();
     let Some(hash) = ctx.keys.hash(args.at(1))?.filter(there) else {
         ctx.reply.array(0);
         return Ok(Effect::None);
@@ -61,10 +61,13 @@ fn hrandfield(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         })?;
         return Ok(Effect::None);
     }
-    let wanted = (count as usize).min(hash.len_at(now));
+    // They are counted only if that may matter.
+    let surely = hash.len_at_least(now);
+    let there = if are_few(hash, count as usize, surely) { surely } else { hash.len_at(now) };
+    let wanted = (count as usize).min(there);
     head(ctx.reply, wanted, with_values);
     let reply = &mut *ctx.reply;
-    sample(hash, wanted, now, ctx.rng, &mut |pair| item(reply, pair, with_values));
+    sample(hash, wanted, there, now, ctx.rng, &mut |pair| item(reply, pair, with_values));
     Ok(Effect::None)
 }
 
@@ -85,20 +88,25 @@ fn item(reply: &mut Reply, (field, value): (Elem<'_>, Elem<'_>), with_values: bo
 
 /// Whether more fields are due at `now` than not.
 fn mostly_due(hash: &Hash, now: i64) -> bool {
-    hash.may_have_due(now) && hash.len_at(now) < hash.len() / 2
+    hash.len_at_least(now) < hash.len() / 2 && hash.len_at(now) < hash.len() / 2
+}
+
+/// Whether drawing until `wanted` fields differ is quicker than one walk over all: most draws are new, and among those
+/// that are `there`.
+fn are_few(hash: &Hash, wanted: usize, there: usize) -> bool {
+    wanted < there / 4 && there >= hash.len() / 2 && hash.encoding() == "hashtable"
 }
 
 /// Hands `wanted` different fields to `f`, each set of so many fields being as likely as any other.
 fn sample(
     hash: &Hash,
     wanted: usize,
+    there: usize,
     now: i64,
     rng: &mut Prng,
     f: &mut dyn FnMut((Elem<'_>, Elem<'_>)),
 ) {
-    let there = hash.len_at(now);
-    // Drawing until enough differ is quick while most draws are new; else one walk over all.
-    if wanted < there / 4 && hash.encoding() == "hashtable" && !mostly_due(hash, now) {
+    if are_few(hash, wanted, there) {
         let mut seen = BTreeSet::new();
         while seen.len() < wanted {
             let Some(pair) = hash.random_at(now, rng) else { return };

@@ -8,8 +8,11 @@ use crate::family::common::*;
 use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at, keynum,
 };
+use hashbrown::HashTable;
 use keyspace::{EventClass, Keys};
 use resp::Args;
+use std::borrow::Cow;
+use structures::hash::hash_bytes;
 use structures::{Elem, Limits, Set, Value, ValueRef, Zset};
 
 /// ZUNION numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]
@@ -330,21 +333,32 @@ impl Request {
 fn union(mut sources: Vec<(Source<'_>, f64)>, aggregate: Aggregate, limits: &Limits) -> Zset {
     // The smallest first, as in Redis: the order of additions decides their rounding.
     sources.sort_by_key(|(source, _)| source.len());
-    let mut result = Zset::new();
-    result.reserve(sources.last().map_or(0, |(source, _)| source.len()), 0, limits);
+    // Not in the result yet, where each new score would move its member.
+    let mut scores: HashTable<(Cow<'_, [u8]>, f64)> =
+        HashTable::with_capacity(sources.last().map_or(0, |(source, _)| source.len()));
     for (source, weight) in sources {
         for (member, score) in source.iter() {
             let score = number(weight * score);
-            member.with(|text| {
-                let before = result.score(text);
-                let score = before.map_or(score, |before| aggregate.apply(before, score));
-                // An update to a score that differs only in the sign of zero is none.
-                if score == 0.0 && before == Some(0.0) {
-                    result.remove(text);
-                }
-                result.insert(text, score, limits);
-            });
+            let text = match member {
+                Elem::Bytes(text) => Cow::Borrowed(text),
+                Elem::Int(_) => Cow::Owned(member.to_vec()),
+            };
+            scores
+                .entry(
+                    hash_bytes(&text),
+                    |(known, _)| *known == text,
+                    |(known, _)| hash_bytes(known),
+                )
+                .and_modify(|(_, before)| *before = aggregate.apply(*before, score))
+                .or_insert((text, score));
         }
+    }
+    let mut members: Vec<_> = scores.into_iter().collect();
+    members.sort_unstable_by(|(_, a), (_, b)| a.total_cmp(b));
+    let mut result = Zset::new();
+    result.reserve(members.len(), 0, limits);
+    for (text, score) in members {
+        result.insert(&text, score, limits);
     }
     result
 }

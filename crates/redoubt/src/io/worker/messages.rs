@@ -174,9 +174,11 @@ impl EventLoop {
     ) {
         let Some(&at) = self.by_client.get(&client) else { return };
         let conn = &mut self.conns[at];
-        if conn.session.waiting.as_ref().is_none_or(|waiting| waiting.ticket != ticket) {
-            return;
-        }
+        let sent = match conn.session.waiting.as_ref().filter(|waiting| waiting.ticket == ticket) {
+            None => return,
+            Some(waiting) if waiting.is_silenced => &[],
+            Some(_) => bytes,
+        };
         self.shared.node.end_waiting(&mut self.worker, &mut conn.session, bytes, refused);
         if position > Position::START {
             conn.session.last_write = position;
@@ -186,8 +188,8 @@ impl EventLoop {
                 self.gated.push(at);
             }
         }
-        bump(&self.worker.stats.net_output, bytes.len() as u64);
-        if conn.send(bytes) == Flush::Broken {
+        bump(&self.worker.stats.net_output, sent.len() as u64);
+        if conn.send(sent) == Flush::Broken {
             return self.close(at);
         }
         if conn.leaving && conn.input.is_empty() {

@@ -6,7 +6,7 @@
 //! requests cut one by one, and those left over when it stops (blocked, held, closing) are
 //! forgotten and cut again.
 
-use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, bump, log_over_limit};
+use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, bump};
 use crate::io::conn::{Conn, Flush, Script};
 use node::{Next, Node, Prepared, Stray, Worker};
 use replication::{ConnId, MasterInput};
@@ -106,7 +106,7 @@ impl EventLoop {
             return self.finish_handshake(at);
         }
         conn.more_to_read = false;
-        if conn.is_stopped() && conn.input.len() > READ_BYTES {
+        if conn.has_sent_enough(READ_BYTES, &self.worker.settings.config) {
             // Not read further while it waits; looked at again when it goes on.
             conn.more_to_read = true;
             return;
@@ -240,7 +240,7 @@ impl EventLoop {
         } else if let Some(conn) = self.conns.get_mut(at)
             && (more || conn.stream.has_more())
         {
-            if conn.is_stopped() {
+            if conn.has_sent_enough(0, &self.worker.settings.config) {
                 conn.more_to_read = true;
             } else {
                 self.again.push(at);
@@ -449,7 +449,7 @@ fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &Reply) -> boo
         }
     }
     if conn.over_hard_limit(&worker.settings.config, reply.len()) {
-        log_over_limit(node, conn);
+        node.note_over_output_limit(&conn.session);
         return false;
     }
     bump(&worker.stats.net_output, reply.len() as u64);
@@ -457,7 +457,7 @@ fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &Reply) -> boo
         return false;
     }
     if conn.over_limit(node, &worker.settings.config, worker.now.mono().0) {
-        log_over_limit(node, conn);
+        node.note_over_output_limit(&conn.session);
         return false;
     }
     true
@@ -481,18 +481,18 @@ const HTTP_WARNING: &str = "Possible SECURITY ATTACK detected. It looks like som
 
 /// Reads behind the bytes that the connection has already; returns how much room there was.
 fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
-    if conn.input_start > 0 {
+    if conn.input_start > conn.input.len() / 4 {
         conn.input.drain(..conn.input_start);
         conn.input_start = 0;
     }
     let have = conn.input.len();
     // For a request that is arriving in many pieces the buffer grows by a quarter, so that copying stays linear. More
     // would count for `maxmemory-clients` although nobody has sent it.
-    let room = match conn.input.capacity() - have {
-        free if free >= READ_BYTES => free,
-        _ => (have / 4).clamp(READ_BYTES, 16 << 20),
-    };
-    conn.input.reserve_exact(room);
+    if conn.input.capacity() - have < READ_BYTES {
+        conn.input.reserve_exact((have / 4).max(READ_BYTES));
+    }
+    // Room is filled with zeros first, however little comes.
+    let room = (conn.input.capacity() - have).min(8 * READ_BYTES);
     conn.input.resize(have + room, 0);
     let result = conn.stream.read(&mut conn.input[have..]);
     let read = *result.as_ref().unwrap_or(&0);
