@@ -10,50 +10,34 @@ use config::PropagationErrorBehavior;
 use replication::AppliedPart;
 use resp::{Args, Decoded, Decoder, Limits, ProtocolError, Reply};
 use smallvec::SmallVec;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Writes of the master's stream that were applied and are not in the log yet, for the append-only
-/// file of this replica.
+/// file of this replica. They are noted also while there is no file: one may begin before they have their stripes.
 #[derive(Default)]
 pub(crate) struct Applied {
-    bytes: Vec<u8>,
-    /// Databases before and behind, end in `bytes`.
-    parts: Vec<(u32, u32, usize)>,
-    /// A transaction in progress: the database in which it began, the one selected by now, and
-    /// where its bytes begin.
-    multi: Option<(u32, u32, usize)>,
+    /// Of each command: the databases before and behind it, and its place in `Worker::verbatim`.
+    parts: Vec<(u32, u32, Range<usize>)>,
 }
 
 impl Applied {
-    /// Takes one command that is about to be run in `db`. Transactions are kept whole.
-    fn note(&mut self, args: &Args<'_>, bytes: &[u8], db: usize) {
-        let db = db as u32;
-        if let Some((began, selected, from)) = &mut self.multi {
-            self.bytes.extend_from_slice(bytes);
-            if args.is(0, "select") {
-                let to = args.get(1).and_then(stdx::parse_i64);
-                *selected = to.and_then(|to| u32::try_from(to).ok()).unwrap_or(*selected);
-            } else if args.is(0, "exec") {
-                self.parts.push((*began, *selected, self.bytes.len()));
-                self.multi = None;
-            } else if args.is(0, "discard") {
-                self.bytes.truncate(*from);
-                self.multi = None;
-            }
-        } else if args.is(0, "multi") {
-            self.multi = Some((db, db, self.bytes.len()));
-            self.bytes.extend_from_slice(bytes);
-        } else if is_written(args) {
-            self.bytes.extend_from_slice(bytes);
-            self.parts.push((db, db, self.bytes.len()));
+    /// Takes one command that the session is about to run. Transactions are kept whole.
+    fn note(&mut self, args: &Args<'_>, place: Range<usize>, session: &Session) {
+        let in_multi = session.multi.is_some();
+        if in_multi && args.is(0, "discard") {
+            self.parts.clear();
+        } else if in_multi || is_written(args) {
+            let db = self.parts.last().map_or(session.db as u32, |(_, behind, _)| *behind);
+            let to = args.get(1).filter(|_| args.is(0, "select")).and_then(stdx::parse_i64);
+            self.parts.push((db, to.and_then(|to| u32::try_from(to).ok()).unwrap_or(db), place));
         }
     }
 
     fn clear(&mut self) {
-        empty(&mut self.bytes);
         self.parts.clear();
-        self.multi = None;
+        self.parts.shrink_to(1024);
     }
 }
 
@@ -199,8 +183,9 @@ impl StreamApplier {
             self.session.info.held.store(false, Relaxed);
         } else {
             worker.verbatim.extend_from_slice(bytes);
-            if !asks && node.log.wants_file() {
-                worker.applied.note(&args, bytes, self.session.db);
+            if !asks {
+                let end = worker.verbatim.len();
+                worker.applied.note(&args, end - consumed..end, &self.session);
             }
         }
         if asks {
@@ -325,15 +310,15 @@ impl Node {
         if worker.verbatim.is_empty() {
             return;
         }
-        let mut start = 0;
-        let applied: SmallVec<[AppliedPart<'_>; 4]> = worker
-            .applied
-            .parts
+        // Under the stripes of a write this stays as it is.
+        let parts = if self.log.wants_file() { &worker.applied.parts[..] } else { &[] };
+        let applied: SmallVec<[AppliedPart<'_>; 4]> = parts
             .iter()
-            .map(|&(db, db_after, end)| {
-                let commands = &worker.applied.bytes[start..end];
-                start = end;
-                AppliedPart { db, db_after, commands }
+            .cloned()
+            .map(|(db, db_after, place)| AppliedPart {
+                db,
+                db_after,
+                commands: &worker.verbatim[place],
             })
             .collect();
         self.log.append_applied(&worker.verbatim, selected_db as u32, worker.tenure, &applied);

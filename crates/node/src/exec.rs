@@ -514,8 +514,10 @@ impl Node {
         }
         let state = &self.persistence;
         let flushes = state.flushes.load(Relaxed);
-        // A rewrite would have to be waited for. What can't be done now the cron does.
-        if !self.aof.rewriting.load(Relaxed) && self.host.save().is_ok() {
+        // These would have to be waited for; a BGSAVE gives up. What can't be done now the cron does.
+        let is_taken =
+            self.aof.rewriting.load(Relaxed) || state.replica_snapshots.load(Relaxed) > 0;
+        if !is_taken && self.host.save().is_ok() {
             state.flushes_saved.store(flushes, Relaxed);
         }
     }
@@ -663,7 +665,9 @@ impl Node {
         }
         keys.changes.dirty = 0;
         bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
-        if self.records(from_master) && worker.targets != Targets::NONE {
+        if self.records(from_master) {
+            // Keys whose time has come go everywhere, whatever a script says of its own effects.
+            let effect = if worker.targets == Targets::NONE { &Effect::None } else { effect };
             self.collect(worker, keys.db, args, dirty, &keys.changes.implied, effect, alone);
         }
         if keys.changes.is_quiet() {

@@ -72,6 +72,8 @@ pub struct Persistence {
     pub flushes: AtomicU64,
     /// How many of them a file has followed.
     pub flushes_saved: AtomicU64,
+    /// How often the data were given up for those of a master.
+    pub replacements: AtomicU64,
     /// How many RDB snapshots have begun.
     pub passes: AtomicU64,
     /// Seconds that the last one took, -1 never.
@@ -254,6 +256,7 @@ impl Node {
                 given_up: AtomicBool::new(false),
                 flushes: AtomicU64::new(0),
                 flushes_saved: AtomicU64::new(0),
+                replacements: AtomicU64::new(0),
                 passes: AtomicU64::new(0),
                 last_bgsave_secs: AtomicI64::new(-1),
                 bgsave_started: AtomicI64::new(0),

@@ -249,7 +249,7 @@ fn load(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let name = cx
         .node
-        .load_functions(args.at(at), replace)
+        .load_functions(args.at(at), replace, is_client(cx))
         .map_err(|text| CommandError::quoting(&[&text]))?;
     changed(cx);
     cx.reply.text(&name);
@@ -285,7 +285,9 @@ fn restore(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     };
     let sources = persistence::dump::function_restore_payload(args.at(2))
         .map_err(|error| CommandError::owned(error.to_string()))?;
-    cx.node.restore_functions(&sources, policy).map_err(|text| CommandError::quoting(&[&text]))?;
+    cx.node
+        .restore_functions(&sources, policy, is_client(cx))
+        .map_err(|text| CommandError::quoting(&[&text]))?;
     changed(cx);
     cx.reply.ok();
     Ok(After::Propagate)
@@ -334,6 +336,10 @@ fn stats(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     Ok(After::Done)
 }
 
+fn is_client(cx: &NodeCtx<'_, '_>) -> bool {
+    cx.session.info.kind() != crate::ClientKind::Master
+}
+
 impl Node {
     /// The sources of all libraries.
     pub fn function_sources(&self) -> Vec<Vec<u8>> {
@@ -341,14 +347,16 @@ impl Node {
         functions.libraries.values().map(|library| library.source.clone()).collect()
     }
 
-    /// Adds a library; returns its name. The error is a reply's text. No function may be running.
+    /// Adds a library; returns its name. The error is a reply's text. No function may be running. Only what a client
+    /// sends is `timed`: what a master or a file has was loaded once, and a slow moment must not lose it.
     pub fn load_functions(
         &self,
         source: &[u8],
         replace: bool,
+        timed: bool,
     ) -> std::result::Result<String, Vec<u8>> {
         let until = self.host.mono_us().saturating_add(LOAD_US);
-        let mut go_on = || self.host.mono_us() < until;
+        let mut go_on = || !timed || self.host.mono_us() < until;
         let mut log = |level: u8, line: &[u8]| self.host.log(level, &String::from_utf8_lossy(line));
         let random = &self.scripts.random;
         lock(&self.scripts.functions).load(random, source, replace, &mut go_on, &mut log)
@@ -359,9 +367,10 @@ impl Node {
         &self,
         sources: &[Vec<u8>],
         policy: RestorePolicy,
+        timed: bool,
     ) -> std::result::Result<(), Vec<u8>> {
         let until = self.host.mono_us().saturating_add(LOAD_US * (sources.len() as u64).max(1));
-        let mut go_on = || self.host.mono_us() < until;
+        let mut go_on = || !timed || self.host.mono_us() < until;
         let mut log = |level: u8, line: &[u8]| self.host.log(level, &String::from_utf8_lossy(line));
         let random = &self.scripts.random;
         lock(&self.scripts.functions).restore(random, sources, policy, &mut go_on, &mut log)

@@ -25,6 +25,9 @@ pub const SAVE: Command<NodeFn> = Command::new(
             "Writes the data set to its file, and waits for that.",
         ),
     |cx, _| {
+        if cx.node.persistence.is_saving() {
+            return Err(CommandError::new("ERR Background save already in progress"));
+        }
         cx.node.host.save().map_err(CommandError::owned)?;
         cx.reply.ok();
         Ok(After::Done)

@@ -121,6 +121,8 @@ impl Node {
         let state = &self.persistence;
         let refused_while_loading = state.loading.load(Relaxed)
             && !flags.contains(Flags::LOADING)
+// The load waits for the script.
+&& !(flags.contains(Flags::ALLOW_BUSY) && self.scripts.is_busy())
             && !shows_cluster(spec.name);
         if refused_while_loading && worker.now.mono().0 < state.load_patience.load(Relaxed) {
             return Admission::Held;

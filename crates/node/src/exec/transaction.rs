@@ -4,10 +4,11 @@ use super::{Again, Next, Outcome};
 use crate::registry::CommandRef;
 use crate::session::Multi;
 use crate::stats::bump;
-use crate::{Node, Session, Worker};
+use crate::{Node, Session, Stray, Worker};
 use commands::Flags;
 use keyspace::{Keys, StripeMask};
 use resp::{Args, OwnedArgs, Reply};
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Node {
     /// EXEC: all queued commands under all their stripes, as one record.
@@ -123,6 +124,14 @@ impl Node {
                     reply.rewind(mark);
                     self.count_failure(worker, &error);
                     reply.error_bytes(error.bytes());
+                    if from_master {
+                        let to = if self.persistence.loading.load(Relaxed) {
+                            Stray::File
+                        } else {
+                            Stray::Master
+                        };
+                        self.note_stray_error(to, reply.since(mark), command.spec.name);
+                    }
                 }
             }
             self.account(worker, session, command, &args, start_us, failed);

@@ -110,7 +110,14 @@ impl Tools {
     pub(super) fn save_and_wait(&self) -> Result<(), String> {
         let (answer, done) = channel();
         self.snapshot(Job::Wait(answer));
-        done.recv().unwrap_or_else(|_| Err(NO_SNAPSHOTS.into()))
+        // The save waits for a script that takes long, and the caller may be the worker that has to hear SCRIPT KILL.
+        while !self.shared().node.scripts.is_busy() {
+            match done.recv_timeout(Duration::from_millis(100)) {
+                Err(RecvTimeoutError::Timeout) => {}
+                saved => return saved.unwrap_or_else(|_| Err(NO_SNAPSHOTS.into())),
+            }
+        }
+        Err(self.shared().node.scripts.busy_error().text().into())
     }
 
     /// For the end of the process: gives up all snapshots, so that no slow replica holds it up, and saves the data
@@ -246,9 +253,6 @@ impl Host for ProcessHost {
     }
 
     fn save(&self) -> Result<(), String> {
-        if self.0.shared().node.persistence.is_saving() {
-            return Err(SAVING.into());
-        }
         self.0.save_and_wait().map_err(|_| "ERR".to_string())
     }
 

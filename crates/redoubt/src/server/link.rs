@@ -482,6 +482,7 @@ impl LinkDriver {
     }
 
     fn after_round(&mut self, node: &Node) {
+        self.begin_aof_again(node, false);
         if self.worker.log_grew {
             self.worker.log_grew = false;
             node.wake_streams(usize::MAX);

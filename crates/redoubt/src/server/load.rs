@@ -146,7 +146,7 @@ fn read<R: Read>(
                 report.functions.push(source.to_vec());
             }
             Event::Function(source) => {
-                node.load_functions(source, how.replace).map_err(|text| {
+                node.load_functions(source, how.replace, false).map_err(|text| {
                     format!(
                         "Failed creating the functions library: {}",
                         String::from_utf8_lossy(&text)

@@ -13,23 +13,21 @@ use crate::log::{NOTICE, VERBOSE, WARNING};
 use crate::os::fs::File;
 use crate::os::mpsc::{Receiver, Sender};
 use crate::os::time::{Duration, Instant};
-use keyspace::{PartsEncoder, PassEncoder, SlotBits};
+use keyspace::{PassEncoder, SlotBits};
 use node::{AofState, Export, Node};
 use persistence::aof::History;
-use persistence::rdb::{
-    Access, EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES, encode_head,
-    encode_key_record, encode_part,
-};
+use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
 use replication::{ConnId, JobId, MasterInput, RdbFilter, SnapshotMark, Transport};
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use structures::Entry;
 use walk::{PassSink, abandon, walk};
 
 mod crew;
+mod encoder;
 mod export;
 mod walk;
 
@@ -73,38 +71,6 @@ impl Aborted {
 
     fn has(&self, job: JobId) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&job)
-    }
-}
-
-const PACKED: EncodeOptions = EncodeOptions { version: 10, compress: true };
-const PLAIN: EncodeOptions = EncodeOptions { version: 10, compress: false };
-
-fn encode(out: &mut Vec<u8>, entry: &Entry, options: &EncodeOptions) {
-    encode_key_record(out, entry.key(), entry.value(), entry.stamp(), Access::None, options);
-}
-
-fn head(out: &mut Vec<u8>, entry: &Entry, options: &EncodeOptions) -> Option<i64> {
-    encode_head(out, entry.key(), entry.value(), entry.stamp(), Access::None, options)
-}
-
-/// Entries as records of an RDB, in the way that `rdbcompression` asks for.
-pub fn rdb_encoder(compress: bool) -> PassEncoder {
-    if compress {
-        PassEncoder {
-            entry: |out, entry| encode(out, entry, &PACKED),
-            parts: Some(PartsEncoder {
-                head: |out, entry| head(out, entry, &PACKED),
-                part: |out, part, base| encode_part(out, part, base, true),
-            }),
-        }
-    } else {
-        PassEncoder {
-            entry: |out, entry| encode(out, entry, &PLAIN),
-            parts: Some(PartsEncoder {
-                head: |out, entry| head(out, entry, &PLAIN),
-                part: |out, part, base| encode_part(out, part, base, false),
-            }),
-        }
     }
 }
 
@@ -159,7 +125,8 @@ fn background(node: &Node) {
     crate::log::write(NOTICE, "Background saving started");
     // What FLUSHALL has removed since is not to be in a file.
     let flushes = state.flushes.load(Relaxed);
-    let is_void = || state.flushes.load(Relaxed) != flushes;
+    let is_replaced = watch_for_full_sync(node);
+    let is_void = || state.flushes.load(Relaxed) != flushes || is_replaced();
     let result = save_unless(node, &is_void);
     let secs = (node.host.now().mono_us - started.mono_us) / 1_000_000;
     state.last_bgsave_secs.store(secs as i64, Relaxed);
@@ -180,7 +147,14 @@ pub fn temp_file() -> PathBuf {
 
 /// Writes the data set to `dbfilename` in `dir`, by way of a file beside it.
 pub fn save_to_file(node: &Node) -> Result<(), String> {
-    save_unless(node, &|| false)
+    save_unless(node, &watch_for_full_sync(node))
+}
+
+/// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
+fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
+    let state = &node.persistence;
+    let (before, was_loading) = (state.replacements.load(SeqCst), state.loading.load(SeqCst));
+    move || was_loading || state.replacements.load(SeqCst) != before
 }
 
 fn save_unless(node: &Node, is_void: &dyn Fn() -> bool) -> Result<(), String> {
@@ -191,6 +165,9 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool) -> Result<(), String> {
     let temp = folder.join(temp_file());
     let dirty_before = node.dirty();
     let result = write_file(node, &temp, is_void).and_then(|()| {
+        if is_void() {
+            return Err(io::Error::other("its data are gone"));
+        }
         crate::os::fs::rename(&temp, &path)?;
         sync_folder_of(&path)
     });
@@ -417,7 +394,7 @@ fn write_rdb_from<W: Write>(
     let &RdbOf { for_replicas, filter, ref slots, .. } = how;
     let settings = node.settings.load_full();
     let compress = settings.config.rdbcompression;
-    let encoder = rdb_encoder(compress);
+    let encoder = encoder::for_rdb(&settings.config);
     let mut mark = None;
     let mut functions = Vec::new();
     let begun = node.keyspace.begin_pass_of(slots.as_ref(), encoder, || {
@@ -518,6 +495,8 @@ struct FanOut<'a> {
     node: &'a Node,
     queues: Vec<(ConnId, Arc<SnapshotQueue>)>,
     buffer: Vec<u8>,
+    /// A pass waits while a replica takes nothing.
+    holds_pass: bool,
 }
 
 impl FanOut<'_> {
@@ -530,7 +509,7 @@ impl FanOut<'_> {
         // Asked again while it waits: `repl-timeout` may change.
         let patience =
             || Duration::from_secs(u64::from(node.settings.load().config.repl_timeout.max(1)));
-        let mut idle = || walk::while_waiting(node);
+        let mut idle = || !self.holds_pass || walk::while_waiting(node);
         self.queues.retain(|(conn, queue)| {
             let begun = Instant::now();
             let taken = queue.push(&chunk, &patience, &mut idle);
@@ -614,13 +593,13 @@ fn for_replicas(
     let begun = Instant::now();
     let result = match transport {
         Transport::Diskless => {
-            let fan_out = FanOut { node, queues, buffer: Vec::new() };
+            let fan_out = FanOut { node, queues, buffer: Vec::new(), holds_pass: true };
             let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
             write_rdb(node, fan_out, &how, &give_up, &mut started)
                 .and_then(|(mut fan_out, ())| fan_out.end())
                 .map(|()| 0)
         }
-        Transport::Disk => by_file(node, job, filter, queues, &give_up, &mut started),
+        Transport::Disk => by_file(shared, job, filter, queues, &give_up, &mut started),
     };
     match result {
         Ok(length) => {
@@ -636,12 +615,15 @@ fn for_replicas(
                 );
             }
         }
-        Err(error) => {
-            crate::log::write(WARNING, &format!("Snapshot for replicas failed: {error}"));
-            shared.queues.drop_job(job);
-            node.master_input(now(), MasterInput::SnapshotEnded { job, length: None }, None);
-        }
+        Err(error) => fail_replicas(shared, job, &error),
     }
+}
+
+fn fail_replicas(shared: &Shared, job: JobId, error: &io::Error) {
+    crate::log::write(WARNING, &format!("Snapshot for replicas failed: {error}"));
+    shared.queues.drop_job(job);
+    let now = shared.node.host.now().mono();
+    shared.node.master_input(now, MasterInput::SnapshotEnded { job, length: None }, None);
 }
 
 /// Why these replicas can't get the data set: no form that they read holds some key. The key, and
@@ -667,38 +649,37 @@ fn refusal(node: &Node, filter: RdbFilter, conns: &[ConnId]) -> Option<(String, 
     Some((key, why))
 }
 
-/// The form with a length: a whole file first, which is then sent.
+/// The form with a length: a whole file first, which a thread of its own then sends, at the replicas' pace.
 fn by_file(
-    node: &Node,
+    shared: &Arc<Shared>,
     job: JobId,
     filter: RdbFilter,
     queues: Vec<(ConnId, Arc<SnapshotQueue>)>,
     give_up: &dyn Fn() -> bool,
     started: &mut dyn FnMut(SnapshotMark),
 ) -> io::Result<u64> {
+    let node = &*shared.node;
     let temp = PathBuf::from(format!("temp-repl-{}.rdb", std::process::id()));
     let made = File::create(&temp)
         .and_then(|file| {
             let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
             write_rdb(node, file, &how, give_up, started)
         })
-        .map(|_| ());
-    let outcome = made.and_then(|()| {
-        let mut file = File::open(&temp)?;
-        let length = file.metadata()?.len();
-        let now = node.host.now().mono();
-        node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
-        let mut fan_out = FanOut { node, queues, buffer: Vec::new() };
-        let mut piece = vec![0; CHUNK_BYTES];
-        loop {
-            match file.read(&mut piece)? {
-                0 => break,
-                n => fan_out.write_all(&piece[..n])?,
-            }
-        }
-        fan_out.end()?;
-        Ok(length)
-    });
+        .and_then(|_| File::open(&temp));
     let _ = crate::os::fs::remove_file(&temp);
-    outcome
+    let file = made?;
+    let length = file.metadata()?.len();
+    let now = node.host.now().mono();
+    node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
+    let shared = Arc::clone(shared);
+    let send = move || {
+        let mut fan_out =
+            FanOut { node: &shared.node, queues, buffer: Vec::new(), holds_pass: false };
+        let sent = io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, file), &mut fan_out);
+        if let Err(error) = sent.and_then(|_| fan_out.end()) {
+            fail_replicas(&shared, job, &error);
+        }
+    };
+    super::server_spawn("send-rdb", send).map_err(io::Error::other)?;
+    Ok(length)
 }

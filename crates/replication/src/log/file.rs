@@ -46,7 +46,7 @@ pub struct AppliedPart<'a> {
     pub db: u32,
     /// The one that is selected after them: a transaction may select.
     pub db_after: u32,
-    /// The commands: one, or a whole transaction with its MULTI and EXEC.
+    /// The commands. The parts of a transaction are appended together.
     pub commands: &'a [u8],
 }
 

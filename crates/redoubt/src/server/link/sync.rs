@@ -75,6 +75,8 @@ impl Incoming {
 #[derive(Default)]
 pub struct Loaders {
     running: usize,
+    /// The append-only file was stopped for a load.
+    stopped_aof: bool,
     /// Ends when the newest of them has.
     newest: Option<Receiver<()>>,
 }
@@ -269,18 +271,24 @@ impl LinkDriver {
         report: &LoadReport,
         tables: Vec<DbStripe>,
     ) -> Result<(), String> {
-        if let Err(why) = node.restore_functions(&report.functions, RestorePolicy::Flush) {
-            discard(node, tables);
-            return Err(format!(
-                "Failed creating the functions library: {}",
-                String::from_utf8_lossy(&why)
-            ));
-        }
+        // No function runs under all stripes.
         let mut held = node.keyspace.hold(node.keyspace.all());
-        if node.repl.link().link() != link {
+        let is_wanted = node.repl.link().link() == link;
+        let restored = match is_wanted {
+            true => node.restore_functions(&report.functions, RestorePolicy::Flush, false).map_err(
+                |why| {
+                    format!(
+                        "Failed creating the functions library: {}",
+                        String::from_utf8_lossy(&why)
+                    )
+                },
+            ),
+            false => Err("this node has another role now".into()),
+        };
+        if restored.is_err() {
             drop(held);
             discard(node, tables);
-            return Err("this node has another role now".into());
+            return restored;
         }
         self.give_up_own_data(node, link);
         say("Swapping active DB with loaded DB");
@@ -296,9 +304,11 @@ impl LinkDriver {
     /// From here on the node's own data are no master's any more.
     fn give_up_own_data(&mut self, node: &Node, link: LinkId) {
         node.repl.link().handle_input(self.worker.now.mono(), ReplicaInput::LoadStarted { link });
+        node.persistence.replacements.fetch_add(1, Ordering::SeqCst);
         if node.aof.state() != AofState::Off {
             // What is replaced needs no file; the new data gets one when it is there.
             self.tools.stop_aof();
+            self.loaders.stopped_aof = true;
         }
     }
 
@@ -363,11 +373,12 @@ impl LinkDriver {
             }
             // The link has ended meanwhile.
             (_, result) => {
+                let has_data = result.as_ref().is_ok_and(|data| data.beside.is_none());
                 if let Some(tables) = result.ok().and_then(|data| data.beside) {
                     discard(node, tables);
                 }
                 self.note_load_ended(node);
-                self.begin_aof_again(node);
+                self.begin_aof_again(node, has_data);
             }
         }
     }
@@ -394,12 +405,19 @@ impl LinkDriver {
         }
         let now = self.worker.now.mono();
         node.repl.link().handle_input(now, ReplicaInput::LoadFinished { link, ok, stream_db });
-        self.begin_aof_again(node);
+        self.begin_aof_again(node, ok);
     }
 
-    fn begin_aof_again(&self, node: &Node) {
-        let is_wanted = node.settings.load().config.appendonly;
-        if is_wanted && self.incoming.is_none() && node.aof.state() == AofState::Off {
+    /// The append-only file that was stopped for a load goes on once the node has data, or is a master. After a load that
+    /// failed it is all that is left of the old data. Source: redis 7.0 `replication.c:restartAOFAfterSYNC`.
+    pub(super) fn begin_aof_again(&mut self, node: &Node, has_data: bool) {
+        let is_promoted =
+            self.loaders.stopped_aof && self.loaders.running == 0 && !node.is_replica();
+        if self.incoming.is_some() || !(has_data || is_promoted) {
+            return;
+        }
+        self.loaders.stopped_aof = false;
+        if node.settings.load().config.appendonly && node.aof.state() == AofState::Off {
             self.tools.restart_aof();
             node.set_file_gate();
         }
