@@ -137,8 +137,8 @@ pub struct EventLoop {
     gated: Vec<usize>,
     /// Some of them need not wait any more.
     gate_open: bool,
-    /// How far the gate was open when they were looked at last.
-    opened_to: u64,
+    /// When the present turn of the loop began, monotonic us.
+    turn_began_us: u64,
     /// A clock that stands still while this worker is at work, us.
     idle_us: u64,
     /// Stands in for `worker` while a script has that one.
@@ -179,7 +179,7 @@ impl EventLoop {
             script_reply: Vec::new(),
             gated: Vec::new(),
             gate_open: false,
-            opened_to: 0,
+            turn_began_us: 0,
             idle_us: 0,
             spare: None,
             watcher,
@@ -234,9 +234,10 @@ impl EventLoop {
             }
             self.stand_still();
             self.tick();
-            let began_us = self.worker.now.mono_us;
-            self.idle_us =
-                began_us.wrapping_sub(self.worker.stats.cycle_usec.load(Ordering::Relaxed));
+            self.turn_began_us = self.worker.now.mono_us;
+            self.idle_us = self
+                .turn_began_us
+                .wrapping_sub(self.worker.stats.cycle_usec.load(Ordering::Relaxed));
             if self.shared.node.mailboxes[self.worker.index].is_signalled() {
                 // Older than what clients have just sent: who learns of a write elsewhere and asks here gets the
                 // messages about it first.
@@ -253,16 +254,16 @@ impl EventLoop {
             self.run_scripts();
             self.after_round();
             self.flush_unsent();
-            self.count_turn(began_us);
+            self.count_turn();
             self.let_requests_gather(&events);
         }
     }
 
     /// One turn of the loop, and for how long it was at work.
-    fn count_turn(&self, began_us: u64) {
+    fn count_turn(&self) {
         let stats = &self.worker.stats;
         bump(&stats.cycles, 1);
-        bump(&stats.cycle_usec, self.shared.node.host.mono_us().saturating_sub(began_us));
+        bump(&stats.cycle_usec, self.shared.node.host.mono_us().saturating_sub(self.turn_began_us));
     }
 
     /// See [`Gather`]. Nothing is at hand that could be done meanwhile.

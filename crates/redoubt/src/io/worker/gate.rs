@@ -2,6 +2,13 @@
 
 use super::*;
 
+/// Under `always` a turn of the loop answers this part of those who wait, or [`SLICE_MIN`] of them. The first ones are back
+/// before the last ones are answered: reading them in between lets the next sync begin while there is still work beside it.
+const SLICE_PART: usize = 6;
+const SLICE_MIN: usize = 8;
+/// After a turn that took longer than this all are answered, us.
+const SHORT_TURN_US: u64 = 1000;
+
 impl EventLoop {
     /// The replies that come next wait if what they depend on is not on disk yet.
     pub(super) fn hold_if_gated(&mut self, at: usize) {
@@ -33,10 +40,17 @@ impl EventLoop {
     /// Sends the replies that need not wait any more; their connections go on.
     fn open_gate(&mut self) {
         self.gate_open = false;
-        self.opened_to = self.shared.node.aof.open_to();
-        for at in std::mem::take(&mut self.gated) {
+        let in_slices = !self.shared.node.aof.is_written_by_workers()
+            && self.worker.now.mono_us < self.turn_began_us + SHORT_TURN_US;
+        let most =
+            if in_slices { (self.gated.len() / SLICE_PART).max(SLICE_MIN) } else { usize::MAX };
+        let EventLoop { gated, conns, shared, .. } = self;
+        let due: Vec<usize> =
+            gated.extract_if(.., |at| may_go(&shared.node, conns.get(*at))).take(most).collect();
+        for at in due {
             let Some(conn) = self.conns.get_mut(at) else { continue };
             let Some(gated) = conn.gated.take() else { continue };
+            // The gate may have closed again, when an error of the file has ended.
             if !self.shared.node.aof.is_open_to(gated.needs) {
                 conn.gated = Some(gated);
                 self.gated.push(at);
@@ -79,13 +93,14 @@ impl EventLoop {
 
     /// Says that replies wait, and looks whether they had to meanwhile.
     pub(super) fn wait_at_gate(&mut self) {
-        let aof = &self.shared.node.aof;
-        aof.wait(self.worker.index);
+        self.shared.node.aof.wait(self.worker.index);
         // Who had the file may have let it go before it could know.
         self.shared.node.write_file();
-        self.gate_open = self.gated.iter().any(|at| {
-            let gated = self.conns.get(*at).and_then(|conn| conn.gated.as_ref());
-            gated.is_none_or(|gated| aof.is_open_to(gated.needs))
-        });
+        self.gate_open = self.gated.iter().any(|at| may_go(&self.shared.node, self.conns.get(*at)));
     }
+}
+
+/// True if a connection need not be in the list of those who wait any more.
+fn may_go(node: &Node, conn: Option<&Conn>) -> bool {
+    conn.and_then(|conn| conn.gated.as_ref()).is_none_or(|gated| node.aof.is_open_to(gated.needs))
 }

@@ -173,13 +173,7 @@ impl EventLoop {
         round.arrived.clear();
         (round.end, round.requests) = (0, 0);
         self.round = round;
-        let aof = &self.shared.node.aof;
-        let is_due = match aof.is_written_by_workers() {
-            true => self.gated.len() >= GATED_AT_ONCE,
-            // A sync has ended: its writers are to be back for the next but one.
-            false => aof.open_to() != self.opened_to,
-        };
-        if is_due {
+        if self.gated.len() >= GATED_AT_ONCE && self.shared.node.aof.is_written_by_workers() {
             self.settle_gate();
         }
     }
