@@ -162,3 +162,15 @@ def test_a_replica_learns_how_keys_were_used(world, kind, policy, word):
     replica = world.server(kind, f"maxmemory-policy {policy}", f"replicaof 127.0.0.1 {master.port}")
     replica.wait_link_up()
     assert all(190 <= replica.cmd("OBJECT", word, key) < 300 for key in ("big", "small"))
+
+
+def test_a_reader_that_has_waited_sees_only_what_is_on_disk(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    reader, writer = node.raw(), node.raw()
+    reader.send(encode("XREAD", "BLOCK", 0, "STREAMS", "x", "$"))
+    wait_until(lambda: node.info("clients")["blocked_clients"] == "1", "it waits")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 500_000)
+    writer.send(encode("XADD", "x", "*", "a", "b"))
+    assert reader.read()
+    crash(node)
+    assert node.cmd("XLEN", "x") == 1

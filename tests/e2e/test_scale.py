@@ -169,3 +169,13 @@ def test_elements_that_grow_get_nodes_of_their_own(world):
         repeat(node, 1000, "redis.call('lset', 'l', i * 7 % 1000, ('x'):rep(5000) .. i)")
     assert ours.digest() == real.digest()
     assert "ql_nodes:1 " not in ours.cmd("DEBUG", "OBJECT", "l")
+
+
+def test_the_last_keys_with_a_time_are_found_for_eviction(world):
+    node = world.server(PRODUCT, "maxmemory-policy volatile-lru", "maxmemory-eviction-tenacity 100")
+    node.cmd("DEBUG", "POPULATE", 500_000)
+    repeat(node, 1000, "redis.call('set', i, 1, 'ex', 3600) redis.call('set', -i, 1, 'ex', 1e8) redis.call('del', -i)")
+    node.cmd("DEBUG", "PAUSE-CRON", 1)
+    connection = node.raw()
+    connection.command("CONFIG", "SET", "maxmemory", 1)
+    assert connection.command("DBSIZE") == 500_000

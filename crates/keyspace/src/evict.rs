@@ -65,11 +65,7 @@ impl DbStripe {
             Candidate { db, key, access, stamp }
         };
         let end = out.len() + count;
-        let mut tries = match volatile {
-            true if self.volatile < self.len() / 16 => 0,
-            true => LOOKED_AT_MAX,
-            false => count,
-        };
+        let mut tries = if volatile { LOOKED_AT_MAX } else { count };
         // One by one, each from anywhere: neighbours in a bucket would be drawn by their places.
         while out.len() < end && tries > 0 {
             tries -= 1;
@@ -79,15 +75,24 @@ impl DbStripe {
             }
         }
         // Few keys have a time: their notes lead to them.
-        tries = LOOKED_AT_MAX;
-        while volatile && out.len() < end && tries > 0 {
-            tries -= 1;
-            let Some(low) = self.expires.random(rng) else { return };
-            self.table.scan(u64::from(low), &mut |entry| {
+        let look_at = |cursor: u64, out: &mut Vec<Candidate>| {
+            self.table.scan(cursor, &mut |entry| {
                 if out.len() < end && entry.stamp().is_some() {
                     out.push(candidate(entry));
                 }
-            });
+            })
+        };
+        tries = LOOKED_AT_MAX;
+        while volatile && out.len() < end && tries > 0 {
+            tries -= 1;
+            let Some(low) = self.expires.random(rng) else { break };
+            look_at(low.into(), out);
+        }
+        // A stale note far from the others wins nearly all draws. Writes must not be refused while a key may go.
+        let (mut cursor, mut ends) = (rng.below(1 << 32), 0);
+        while volatile && out.len() + count == end && ends < 2 {
+            cursor = look_at(cursor, out);
+            ends += u8::from(cursor == 0);
         }
     }
 }

@@ -94,6 +94,8 @@ pub struct StripeData {
     pub(crate) pass: Option<StripePass>,
     /// Position of the last write, on the log that the caller keeps.
     pub last_write: u64,
+    /// The time of the last command, see [`Held::time_of_command`].
+    time: u64,
     pub(crate) stats: KeyspaceStats,
     /// State of the pseudo-random numbers that LFU counting draws.
     pub(crate) noise: u64,
@@ -136,6 +138,7 @@ impl StripeData {
             own_times: BTreeSet::new(),
             pass: None,
             last_write: 0,
+            time: 0,
             stats: KeyspaceStats::default(),
             noise: 0,
         }
@@ -537,12 +540,12 @@ impl Keyspace {
     pub fn hold_unless(&self, mask: StripeMask, give_up: &dyn Fn() -> bool) -> Option<Held<'_>> {
         let mask = StripeMask(mask.0 & self.all().0);
         let mut guards = Guards::new();
-        let mut left = mask.0;
+        let (mut left, mut waited) = (mask.0, false);
         while left != 0 {
             let stripe = left.trailing_zeros() as usize;
             match self.stripes[stripe].try_lock() {
                 Some(guard) => guards.push(guard),
-                None if self.wait_for(stripe, &mut guards, give_up)? => {}
+                None if self.wait_for(stripe, &mut guards, give_up)? => waited = true,
                 None => {
                     left = mask.0;
                     continue;
@@ -550,7 +553,7 @@ impl Keyspace {
             }
             left &= left - 1;
         }
-        Some(Held { guards, mask, space: self, right: None })
+        Some(Held { guards, mask, space: self, right: None, waited })
     }
 
     /// As [`Keyspace::hold_unless`], with the right to wait for the other stripes later
@@ -562,7 +565,7 @@ impl Keyspace {
     ) -> Option<Held<'_>> {
         let right = lock_unless(&self.right, give_up)?;
         let held = self.hold_unless(mask, give_up)?;
-        Some(Held { right: Some(right), ..held })
+        Some(Held { right: Some(right), waited: true, ..held })
     }
 
     /// Waits for a stripe and adds it to those in hand. If somebody claims the rest meanwhile, these are

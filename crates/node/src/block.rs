@@ -32,6 +32,8 @@ pub enum WaitFor {
         block: Block,
         /// Stripes of all its keys.
         mask: StripeMask,
+        /// What it reads is remembered for CLIENT TRACKING.
+        is_tracked: bool,
     },
     /// Durability (WAIT, WAITAOF).
     Durable(Durability),
@@ -223,6 +225,8 @@ impl Node {
             keys.held().stripe(stripe).wait_on(client.db, key, ticket);
         }
         self.note_timeout(worker, block.until, ticket);
+        let is_tracked =
+            client.tracks_reads() && command.spec.flags.contains(commands::Flags::READONLY);
         let blocked = Arc::new(Blocked {
             ticket,
             client: client.id(),
@@ -230,7 +234,7 @@ impl Node {
             db: client.db,
             protocol: client.protocol,
             user: user_of(client),
-            what: WaitFor::Keys { command, args, block, mask },
+            what: WaitFor::Keys { command, args, block, mask, is_tracked },
             claimed: AtomicBool::new(false),
         });
         self.blocking.add(Arc::clone(&blocked));
@@ -541,7 +545,10 @@ impl Node {
                 {
                     continue;
                 }
-                if !blocked.claim() {
+                let client = self.clients.get(blocked.client);
+                if client.is_some_and(|client| client.killed.load(Ordering::Relaxed))
+                    || !blocked.claim()
+                {
                     continue;
                 }
                 let mut reply = Reply::new(blocked.protocol);

@@ -18,7 +18,7 @@ use crate::registry::{CommandEntry, CommandRef, Run};
 use crate::session::{ReplyMode, Waiting};
 use crate::slot_stats;
 use crate::stats::bump;
-use crate::tracking::{Own, Track};
+use crate::tracking::Own;
 use crate::{After, Node, NodeCtx, Session, Worker};
 use commands::{CommandError, Ctx, Effect, Flags, keys_of};
 use keyspace::{ExpireRule, KeyOptions, Keys, Place, StripeMask};
@@ -48,9 +48,10 @@ pub(crate) fn runs_inside_multi(name: &str) -> bool {
     matches!(name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
 }
 
-/// EXEC is shown to monitors behind its commands, and SELECT with the database that it has selected.
+/// EXEC is shown to monitors behind its commands, SELECT with the database that it has selected, and RESET to those that
+/// are monitors still.
 fn is_shown_behind(command: CommandRef) -> bool {
-    matches!(command.spec.name, "exec" | "select")
+    matches!(command.spec.name, "exec" | "select" | "reset")
 }
 
 impl Node {
@@ -327,6 +328,16 @@ impl Node {
         }
     }
 
+    /// The stripes of a command are held: this is its moment.
+    #[inline]
+    fn take_time(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
+        let mono_us = keys.held().time_of_command(worker.now.mono_us, || self.host.mono_us());
+        if mono_us > worker.now.mono_us {
+            worker.now = worker.now.moved_to(mono_us);
+            keys.options.now = worker.now.unix();
+        }
+    }
+
     /// The stripes that a command needs from the start.
     pub(crate) fn mask_of(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
         let mut mask = StripeMask::default();
@@ -433,6 +444,11 @@ impl Node {
             return Next::Close;
         }
         let judged = !from_master && !session.importing;
+        if judged && session.is_killed() {
+            worker.script = None;
+            return Next::Close;
+        }
+        self.take_time(worker, keys);
         if !session.importing && self.times_changed(worker, from_master, command.spec.flags) {
             drop(held);
             worker.script = None;
@@ -495,7 +511,7 @@ impl Node {
         if command.spec.name == "flushall" && !failed && judged {
             self.save_emptied(worker);
         }
-        if command.spec.name == "select" {
+        if is_shown_behind(command) {
             self.tell_monitors(worker, session, command, args);
         }
         if next != Next::Script {
@@ -614,8 +630,8 @@ impl Node {
         self.settle(worker, own, keys, args, effect, from_master, !in_exec);
         // Of a script the keys count that its commands read, not those that it declares.
         let reads = command.spec.flags & (Flags::READONLY | Flags::NO_MANDATORY_KEYS);
-        if !session.info.track().is_empty() && reads == Flags::READONLY {
-            self.remember_reads(session, keys, command, args);
+        if session.tracks_reads() && reads == Flags::READONLY {
+            self.remember_reads(session.id(), keys, command, args);
         }
         result.map(|_| outcome)
     }
@@ -625,24 +641,16 @@ impl Node {
     #[cold]
     fn remember_reads(
         &self,
-        session: &Session,
+        client: u64,
         keys: &mut Keys<'_>,
         command: CommandRef,
         args: &Args<'_>,
     ) {
-        let mode = session.info.track();
-        let wanted = mode.contains(Track::ON)
-            && !mode.contains(Track::BCAST)
-            && (!mode.contains(Track::OPTIN) || session.caching)
-            && !(mode.contains(Track::OPTOUT) && session.caching);
-        if !wanted {
-            return;
-        }
         let held = keys.held().mask();
         for (at, _) in keys_of(command.spec, args).unwrap_or_default() {
             let stripe = self.keyspace.stripe_of(args.at(at));
             if held.has(stripe) {
-                self.tracking.remember(stripe, args.at(at), session.info.id);
+                self.tracking.remember(stripe, args.at(at), client);
             }
         }
     }

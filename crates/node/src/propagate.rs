@@ -154,6 +154,7 @@ impl Node {
             self.log_expired(&removed);
             drop(held);
             if !removed.is_empty() {
+                self.end_waits_of_removed(&removed);
                 self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             }
         }

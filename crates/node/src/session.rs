@@ -5,6 +5,7 @@ use crate::block::Blocked;
 use crate::client::ClientInfo;
 use crate::pubsub::Topic;
 use crate::registry::CommandRef;
+use crate::tracking::Track;
 use keyspace::WatchFlag;
 use replication::Position;
 use resp::{OwnedArgs, Protocol};
@@ -163,6 +164,22 @@ pub struct Session {
 }
 
 impl Session {
+    /// Who sent CLIENT KILL may have its answer already: nothing more is run, but for the second half of a MIGRATE.
+    #[inline]
+    pub(crate) fn is_killed(&self) -> bool {
+        self.info.killed.load(Relaxed) && self.arrived.is_none()
+    }
+
+    /// True if the keys that the present command reads are remembered for CLIENT TRACKING.
+    #[inline]
+    pub(crate) fn tracks_reads(&self) -> bool {
+        let mode = self.info.track();
+        mode.contains(Track::ON)
+            && !mode.contains(Track::BCAST)
+            && (!mode.contains(Track::OPTIN) || self.caching)
+            && !(mode.contains(Track::OPTOUT) && self.caching)
+    }
+
     /// CLIENT REPLY says that the present command gets no answer.
     pub(crate) fn is_silenced(&self) -> bool {
         matches!(self.reply_mode, ReplyMode::Off | ReplyMode::Skip)

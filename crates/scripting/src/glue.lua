@@ -90,16 +90,6 @@ function string.gsub(...)
   return concat0(out), count
 end
 
--- What `gmatch` returns. It keeps its text here, where the limit on memory sees it.
-function own.matches(s, p)
-  local at = 1
-  local function found(start, stop, ...)
-    at = not start and #s + 2 or stop < start and start + 1 or stop + 1
-    return ...
-  end
-  return function() return found(next_match(s, p, at, false)) end
-end
-
 function table.sort(...)
   local t, f = ...
   if type0(t) ~= 'table' then refuse_type('sort', 1, 'table', ...) end

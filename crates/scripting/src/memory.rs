@@ -4,6 +4,8 @@
 //! which costs four times as much as the thing itself.
 
 use mlua::Lua;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Bytes that one interpreter may have.
 pub(crate) const MEMORY_MAX: usize = 1 << 30;
@@ -30,5 +32,41 @@ pub(crate) fn making<T>(
         unlimited(lua, make)
     } else {
         make()
+    }
+}
+
+/// Bytes of the texts that functions of ours keep for scripts, and that the interpreter does not count.
+#[derive(Clone, Default)]
+pub(crate) struct Copies(Arc<AtomicUsize>);
+
+/// One such text.
+pub(crate) struct Kept(Vec<u8>, Copies);
+
+impl Copies {
+    /// Counts a text until it is dropped. All of them have a limit of their own.
+    pub(crate) fn keep(&self, lua: &Lua, text: Vec<u8>) -> mlua::Result<Kept> {
+        // The collector does not know what their garbage weighs.
+        const COLLECT_EACH: usize = 16 << 20;
+        let before = self.0.fetch_add(text.len(), Relaxed);
+        let kept = Kept(text, self.clone());
+        if self.0.load(Relaxed) / COLLECT_EACH > before / COLLECT_EACH {
+            lua.gc_collect()?;
+        }
+        if self.0.load(Relaxed) > MEMORY_MAX {
+            return Err(crate::raise::bare("not enough memory"));
+        }
+        Ok(kept)
+    }
+}
+
+impl Kept {
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        self.1.0.fetch_sub(self.0.len(), Relaxed);
     }
 }

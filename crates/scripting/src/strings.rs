@@ -2,7 +2,7 @@
 
 use crate::args::{Argv, as_bytes, type_name};
 use crate::current;
-use crate::memory::making;
+use crate::memory::{Copies, making};
 use crate::pattern::{Capture, Matcher, Stop};
 use crate::raise;
 use mlua::{BorrowedBytes, Function, Lua, LuaString, MultiValue, Table, Value};
@@ -89,29 +89,50 @@ fn find(lua: &Lua, args: MultiValue, is_find: bool) -> mlua::Result<MultiValue> 
     }
 }
 
-/// The next match from a position on (from 1), as its start, its end and its captures; or nothing. For `gmatch`, and for
-/// `gsub` with a function: both go on in Lua, so that errors of a script's own function pass through unchanged.
+/// The first match at or behind `from`: start, end, captures.
+fn first_match(
+    lua: &Lua,
+    text: &[u8],
+    pattern: &[u8],
+    from: usize,
+    anchored: bool,
+) -> mlua::Result<Option<(usize, usize, MultiValue)>> {
+    let mut go_on = current::tick;
+    let mut matcher = Matcher::new(text, pattern, &mut go_on);
+    for start in (from..=text.len()).take(if anchored { 1 } else { usize::MAX }) {
+        let found = matcher.run(start, usize::from(anchored)).map_err(|stop| stopped(lua, stop))?;
+        if let Some(end) = found {
+            let captures =
+                matcher.captures(start, end).into_iter().map(|one| captured(lua, text, one));
+            return Ok(Some((
+                start,
+                end,
+                MultiValue::from_vec(captures.collect::<mlua::Result<_>>()?),
+            )));
+        }
+    }
+    Ok(None)
+}
+
+fn gmatch(lua: &Lua, args: MultiValue, copies: &Copies) -> mlua::Result<Function> {
+    let argv = Argv::new(lua, "gmatch", args);
+    let (text, pattern) = (copies.keep(lua, argv.bytes(1)?)?, copies.keep(lua, argv.bytes(2)?)?);
+    let mut at = 0;
+    lua.create_function_mut(move |lua, ()| {
+        let found = first_match(lua, text.bytes(), pattern.bytes(), at, false)?;
+        at = found.as_ref().map_or(usize::MAX, |&(start, end, _)| end.max(start + 1));
+        Ok(found.map(|(.., captures)| captures).unwrap_or_default())
+    })
+}
+
+/// For `gsub` with a function: the next match from a position on (from 1), as its start, its end and its captures; or nil.
+/// The replacing is done by Lua code, so that errors of a script's own function pass through unchanged.
 fn next_match(
     lua: &Lua,
     (text, pattern, at, anchored): (BorrowedBytes, BorrowedBytes, usize, bool),
-) -> mlua::Result<MultiValue> {
-    let mut go_on = current::tick;
-    let mut matcher = Matcher::new(&text, &pattern, &mut go_on);
-    for start in at.saturating_sub(1)..=text.len() {
-        let found = matcher.run(start, usize::from(anchored)).map_err(|stop| stopped(lua, stop))?;
-        if let Some(end) = found {
-            let bounds = [start + 1, end].map(|at| Ok(Value::Number(at as f64)));
-            let captures = matcher.captures(start, end).into_iter();
-            return bounds
-                .into_iter()
-                .chain(captures.map(|one| captured(lua, &text, one)))
-                .collect();
-        }
-        if anchored {
-            break;
-        }
-    }
-    Ok(MultiValue::new())
+) -> mlua::Result<(Option<usize>, usize, MultiValue)> {
+    let found = first_match(lua, &text, &pattern, at.saturating_sub(1), anchored)?;
+    Ok(found.map(|(start, end, captures)| (Some(start + 1), end, captures)).unwrap_or_default())
 }
 
 /// Text, pattern, and the most replacements.
@@ -231,11 +252,8 @@ pub(crate) fn install(lua: &Lua, string: &Table, glue: &Table) -> mlua::Result<(
         |is_find: bool| lua.create_function(move |lua, args: MultiValue| find(lua, args, is_find));
     string.raw_set("find", of(true)?)?;
     string.raw_set("match", of(false)?)?;
-    let made = glue.clone();
-    let gmatch = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "gmatch", args);
-        made.raw_get::<Function>("matches")?.call::<Function>((argv.text(1)?, argv.text(2)?))
-    })?;
+    let copies = Copies::default();
+    let gmatch = lua.create_function(move |lua, args| gmatch(lua, args, &copies))?;
     string.raw_set("gmatch", &gmatch)?;
     string.raw_set("gfind", gmatch)?;
     string.raw_set("rep", lua.create_function(repeat)?)?;

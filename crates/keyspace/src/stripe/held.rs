@@ -13,12 +13,28 @@ pub struct Held<'a> {
     pub(super) space: &'a Keyspace,
     /// The right to wait for the others.
     pub(super) right: Option<MutexGuard<'a, ()>>,
+    /// Taking them may have taken long.
+    pub(super) waited: bool,
 }
 
 impl<'a> Held<'a> {
     /// The stripes held.
     pub fn mask(&self) -> StripeMask {
         self.mask
+    }
+
+    /// The time of the command that has just taken them, on a monotonic clock: not before the end of its wait, nor before
+    /// that of the last command in any of them. Else a lock with a time to live could be over when it is given, and a key
+    /// that has expired could be seen again. `known` is the caller's last reading; mostly that saves a `look`.
+    #[inline]
+    pub fn time_of_command(&mut self, known: u64, look: impl FnOnce() -> u64) -> u64 {
+        let time = match &self.guards[..] {
+            [] => known,
+            [stripe] if !self.waited => stripe.time.max(known),
+            _ => look(),
+        };
+        self.guards.iter_mut().for_each(|stripe| stripe.time = time);
+        time
     }
 
     /// Lets the stripes go, straight to those who wait for them. For who works in steps: after a plain drop it would have

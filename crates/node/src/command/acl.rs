@@ -16,6 +16,9 @@ const PLAIN: Flags =
     Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::SENTINEL);
 const ADMIN: Flags = PLAIN.union(Flags::ADMIN);
 
+/// Rights do not change in the midst of a transaction or script.
+const CHANGES: Flags = ADMIN.union(Flags::ALL_STRIPES);
+
 const fn spec(name: &'static str, arity: i32, flags: Flags) -> CommandSpec {
     CommandSpec::new(name, arity, Group::Server).flags(flags).since("6.0.0")
 }
@@ -41,7 +44,7 @@ const WHOAMI: Command<NodeFn> = Command::new(
 // ---- users -------------------------------------------------------------------------------------
 
 const SETUSER: Command<NodeFn> = Command::new(
-    spec("acl|setuser", -3, ADMIN)
+    spec("acl|setuser", -3, CHANGES)
         .tips(super::TO_ALL_NODES)
         .doc("O(N). Where N is the number of rules provided.", "Makes a user, or changes one."),
     setuser,
@@ -74,7 +77,7 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 const DELUSER: Command<NodeFn> = Command::new(
-    spec("acl|deluser", -3, ADMIN).tips(super::TO_ALL_NODES).doc(
+    spec("acl|deluser", -3, CHANGES).tips(super::TO_ALL_NODES).doc(
         "O(1) amortized time considering the typical user.",
         "Removes users, and ends their connections.",
     ),
@@ -324,7 +327,7 @@ fn needs_file(cx: &NodeCtx<'_, '_>) -> std::result::Result<(), CommandError> {
 }
 
 const LOAD: Command<NodeFn> = Command::new(
-    spec("acl|load", 2, ADMIN).doc(
+    spec("acl|load", 2, CHANGES).doc(
         "O(N). Where N is the number of configured users.",
         "Takes the users of the ACL file in the place of all users.",
     ),

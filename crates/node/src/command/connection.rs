@@ -108,6 +108,7 @@ fn reset(cx: &mut NodeCtx<'_, '_>, _args: &Args<'_>) -> Result {
     super::pubsub::unsubscribe_all(cx.node, cx.session);
     cx.node.tracking.disable(&cx.node.keyspace, cx.session);
     cx.node.stop_monitor(cx.session);
+    super::pubsub::take_pushes(cx.node, cx.session);
     cx.session.select(0);
     cx.keys.db = 0;
     cx.session.set_protocol(Protocol::Resp2);
@@ -215,6 +216,8 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if let Some(version) = version {
         cx.session.set_protocol(version);
         cx.reply.set_protocol(version);
+        // They are in the old one.
+        super::pubsub::take_pushes(cx.node, cx.session);
     }
     let reply = &mut *cx.reply;
     let is_sentinel = cx.node.sentinel().is_some();

@@ -119,10 +119,11 @@ impl Node {
             );
         }
         let state = &self.persistence;
+        // A load waits for a script that runs.
+        let may_end_script = || flags.contains(Flags::ALLOW_BUSY) && self.scripts.is_busy();
         let refused_while_loading = state.loading.load(Relaxed)
             && !flags.contains(Flags::LOADING)
-// The load waits for the script.
-&& !(flags.contains(Flags::ALLOW_BUSY) && self.scripts.is_busy())
+            && !may_end_script()
             && !shows_cluster(spec.name);
         if refused_while_loading && worker.now.mono().0 < state.load_patience.load(Relaxed) {
             return Admission::Held;

@@ -20,7 +20,7 @@ impl Node {
         reply: &mut Reply,
         from_master: bool,
     ) -> Served {
-        let WaitFor::Keys { command, args, .. } = &blocked.what else {
+        let WaitFor::Keys { command, args, is_tracked, .. } = &blocked.what else {
             return Served::Not;
         };
         let Run::Data(run) = command.run else { return Served::Not };
@@ -56,6 +56,9 @@ impl Node {
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());
             }
+        }
+        if *is_tracked {
+            self.remember_reads(blocked.client, keys, command, &args);
         }
         reply.buffer_mut().extend_from_slice(&after);
         Served::Ran

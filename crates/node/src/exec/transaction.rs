@@ -43,6 +43,10 @@ impl Node {
             return self.refuse(session, Some(exec), &self.scripts.busy_error(), reply);
         };
         let mut keys = Keys::new(held, session.db, options);
+        if !from_master && session.is_killed() {
+            return Next::Close;
+        }
+        self.take_time(worker, &mut keys);
         // Somebody may have begun to wait meanwhile; from here on nobody can, for these keys.
         if !self.blocking.is_empty() && !mask.covers(self.transaction_mask(session, &multi)) {
             drop(keys);

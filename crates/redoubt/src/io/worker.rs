@@ -148,6 +148,8 @@ pub struct EventLoop {
     /// Number of serving workers that the connections were spread for.
     active_seen: usize,
     gather: Gather,
+    /// Messages about the session that a running script has.
+    after_script: Vec<Message>,
 }
 
 impl EventLoop {
@@ -185,6 +187,7 @@ impl EventLoop {
             watcher,
             active_seen: workers,
             gather: Gather::new(),
+            after_script: Vec::new(),
         };
         this.set_listeners(listeners)?;
         Ok(this)

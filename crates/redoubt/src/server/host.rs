@@ -27,7 +27,7 @@ use replication::{ConnId, JobId, RdbFilter, Transport};
 use std::cell::Cell;
 use std::io::BufReader;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
@@ -36,6 +36,9 @@ const SNAPSHOT_BEGINS: Duration = Duration::from_millis(10);
 
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
 const SAMPLE_LASTS: Duration = Duration::from_millis(100);
+
+/// A wall clock that is off by more than this was set, us.
+const CLOCK_SET_US: u64 = 100;
 
 const RELOAD_FAILED: &str = "ERR Error trying to load the RDB dump, check server logs.";
 
@@ -49,6 +52,8 @@ pub struct Tools {
     link_waker: Arc<Waker>,
     started_us: u64,
     started_unix_us: i64,
+    /// The wall clock less the monotonic one; 0 at first.
+    wall_ahead_us: AtomicI64,
     shared: OnceLock<Arc<Shared>>,
     /// Snapshots that nobody wants any more.
     pub aborted: Aborted,
@@ -80,6 +85,7 @@ impl Tools {
             link_waker,
             started_us: sys::monotonic_us() - started.elapsed().as_micros() as u64,
             started_unix_us: unix_us - started.elapsed().as_micros() as i64,
+            wall_ahead_us: AtomicI64::new(0),
             shared: OnceLock::new(),
             aborted: Aborted::default(),
             aof: AofControl::default(),
@@ -243,7 +249,17 @@ impl Host for ProcessHost {
         let unix_us = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(self.0.started_unix_us, |d| d.as_micros() as i64);
-        Now { unix_us, mono_us }
+        // All threads go by one distance between the clocks, or their times would cross. It changes when the wall clock
+        // was set, not when this thread was held up between the two readings.
+        let (seen, mut ahead) =
+            (unix_us - mono_us as i64, self.0.wall_ahead_us.load(Ordering::Relaxed));
+        if seen.abs_diff(ahead) > CLOCK_SET_US
+            && (ahead == 0 || self.mono_us() - mono_us < CLOCK_SET_US / 4)
+        {
+            self.0.wall_ahead_us.store(seen, Ordering::Relaxed);
+            ahead = seen;
+        }
+        Now { unix_us: mono_us as i64 + ahead, mono_us }
     }
 
     #[inline]

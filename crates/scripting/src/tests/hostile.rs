@@ -108,6 +108,7 @@ fn greed_ends_with_an_error() {
         "return unpack({}, 1, 1e8)",
         "return unpack({}, -2147483648, 2147483647)",
         "return {unpack({}, 0, 2147483647)}",
+        "local t, x = {}, ('x'):rep(1e7) for i = 1, 200 do t[i] = x:gmatch('x') end return 1",
         "return unpack({1}, 2^31)",
         "return unpack({1}, 2^32, 2^31 - 1)",
         "local t, x = {}, ('x'):rep(1e7) for i = 1, 1e5 do t[i] = x end return t",

@@ -354,7 +354,7 @@ fn union(mut sources: Vec<(Source<'_>, f64)>, aggregate: Aggregate, limits: &Lim
         }
     }
     let mut members: Vec<_> = scores.into_iter().collect();
-    members.sort_unstable_by(|(_, a), (_, b)| a.total_cmp(b));
+    members.sort_unstable_by(|a, b| a.1.total_cmp(&b.1).then_with(|| a.0.cmp(&b.0)));
     let mut result = Zset::new();
     result.reserve(members.len(), 0, limits);
     for (text, score) in members {

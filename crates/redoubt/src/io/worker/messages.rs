@@ -8,9 +8,16 @@ impl EventLoop {
         if messages.is_empty() {
             return;
         }
-        let mut pump = false;
+        // Some may be for connections that are on their way here.
+        self.take_moved();
+        let (mut pump, mut answered) = (false, Vec::new());
         for message in messages {
             match message {
+                Message::CheckChannels { client } | Message::LeaveShard { client, .. }
+                    if self.has_lent_session(client) =>
+                {
+                    self.after_script.push(message);
+                }
                 Message::PushAll { clients, bytes } => {
                     for client in clients {
                         if let Some(&at) = self.by_client.get(&client) {
@@ -28,7 +35,8 @@ impl EventLoop {
                     }
                 }
                 Message::Unblock { client, ticket, bytes, position, refused } => {
-                    self.unblock(client, ticket, &bytes, position, refused)
+                    self.unblock(client, ticket, &bytes, position, refused);
+                    answered.extend(self.by_client.get(&client).copied());
                 }
                 Message::Close { client, flush } => {
                     if let Some(&at) = self.by_client.get(&client) {
@@ -81,6 +89,8 @@ impl EventLoop {
                 }
             }
         }
+        // Only now: UNSUBSCRIBE and RESET look for older messages in the mailbox.
+        answered.into_iter().for_each(|at| self.go_on(at));
         if let Some(listeners) = self.take_listeners()
             && let Err(error) = self.set_listeners(listeners)
         {
@@ -179,14 +189,20 @@ impl EventLoop {
             Some(waiting) if waiting.is_silenced => &[],
             Some(_) => bytes,
         };
+        // XREAD writes nothing, and shows what was written just now.
+        let shows_data = self.worker.gates_reads
+            && conn.session.waiting.as_ref().is_some_and(|waiting| waiting.is_for_keys());
         self.shared.node.end_waiting(&mut self.worker, &mut conn.session, bytes, refused);
+        let mut needs = OnFile { write: 0, read: 0 };
         if position > Position::START {
             conn.session.last_write = position;
-            let needs = OnFile { write: position.file_position(), read: 0 };
-            if !self.shared.node.aof.is_open_to(needs) {
-                conn.hold_replies(needs);
-                self.gated.push(at);
-            }
+            needs.write = position.file_position();
+        } else if shows_data {
+            needs.read = self.shared.node.log.file_position();
+        }
+        if !self.shared.node.aof.is_open_to(needs) {
+            conn.hold_replies(needs);
+            self.gated.push(at);
         }
         bump(&self.worker.stats.net_output, sent.len() as u64);
         if conn.send(sent) == Flush::Broken {
@@ -197,9 +213,12 @@ impl EventLoop {
             if conn.pending_output() == 0 {
                 self.close(at);
             }
-            return;
         }
-        self.go_on(at);
+    }
+
+    /// True if the connection's session is with a script that runs.
+    fn has_lent_session(&self, client: u64) -> bool {
+        self.by_client.get(&client).is_some_and(|&at| matches!(self.conns[at].script, Script::Runs))
     }
 
     /// Runs what CLIENT PAUSE held back.

@@ -155,11 +155,15 @@ impl EventLoop {
         let mut conn = self.conns.remove(at);
         conn.stream.deregister(self.poll.registry());
         self.by_client.remove(&conn.session.id());
-        conn.session.info.set_worker(target);
         let handover = &self.shared.handover;
         handover.loads[self.worker.index].fetch_sub(1, Ordering::Relaxed);
         handover.loads[target].fetch_add(1, Ordering::Relaxed);
-        handover.moves.queues[target].lock().unwrap_or_else(PoisonError::into_inner).push(conn);
+        let mut queue =
+            handover.moves.queues[target].lock().unwrap_or_else(PoisonError::into_inner);
+        // Under this lock, so that the other worker finds the connection once it has a message for it.
+        conn.session.info.set_worker(target);
+        queue.push(conn);
+        drop(queue);
         // Any message wakes the worker, which then looks at its queue.
         self.shared.node.mailboxes[target].send(Message::Resume);
     }

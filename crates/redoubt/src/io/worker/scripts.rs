@@ -148,6 +148,9 @@ impl EventLoop {
 
     /// The connection gets its session back, and goes on.
     fn after_scripts(&mut self, at: usize, session: Session) {
+        for message in self.after_script.drain(..) {
+            self.shared.node.mailboxes[self.worker.index].send(message);
+        }
         let Some(conn) = self.conns.get_mut(at) else { return };
         conn.session = session;
         conn.script = Script::None;

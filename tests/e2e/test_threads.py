@@ -1,0 +1,140 @@
+"""What one thread gives Redis for nothing, and several have to see to."""
+
+import subprocess
+import time
+
+import pytest
+
+from harness import PRODUCT, encode, wait_until
+
+# Keeps the stripes of its keys for a second of CPU time.
+SPIN = "local begun = os.clock() while os.clock() < begun + 1 do end "
+
+
+@pytest.fixture
+def node(world):
+    node = world.server(PRODUCT, "threads 4", "busy-reply-threshold 0")
+    node.cmd("DEBUG", "ACTIVE-WORKERS", 4)
+    return node
+
+
+def clients(node, count):
+    """Connections, spread over the workers."""
+    made = [node.raw() for _ in range(count)]
+    assert all(one.command("PING") == b"PONG" for one in made)
+    return made
+
+
+def start(connection, script, *keys):
+    connection.send(encode("EVAL", script, len(keys), *keys))
+    time.sleep(0.2)
+
+
+def test_a_time_to_live_begins_when_the_wait_for_the_key_is_over(node):
+    holder, locker = clients(node, 2)
+    begun = time.time()
+    start(holder, "redis.call('set', KEYS[1], 'first') " + SPIN, "k")
+    has_waited = locker.command("SET", "k", "mine", "EX", 1000, "GET") == b"first"
+    assert not has_waited or locker.command("PEXPIRETIME", "k") / 1000 > begun + 1000.5
+
+
+def test_time_never_goes_back_for_a_key(node):
+    script = """local now = redis.call('time') now = now[1] * 1e6 + now[2]
+        if now < tonumber(redis.call('hget', KEYS[1], 'last') or 0) then redis.call('hincrby', KEYS[1], 'back', 1) end
+        redis.call('hset', KEYS[1], 'last', now)"""
+    subprocess.run(["redis-benchmark", "-p", str(node.port), "-q", "-c", "8", "-n", "20000", "EVAL", script, "1", "k"], check=True)
+    assert node.cmd("HKEYS", "k") == ["last"]
+
+
+def test_rights_do_not_change_within_a_script(node):
+    admin, user = clients(node, 2)
+    admin.command("ACL", "SETUSER", "u", "on", "nopass", "~*", "+@all")
+    user.command("AUTH", "u", "x")
+    start(user, "redis.call('incr', KEYS[1]) " + SPIN + "redis.call('incr', KEYS[2])", "x", "y")
+    admin.command("ACL", "SETUSER", "u", "-@write")
+    user.read()
+    assert admin.command("GET", "x") == admin.command("GET", "y")
+
+
+def test_a_channel_is_taken_from_a_subscriber_whose_keys_runs(node):
+    admin, user = clients(node, 2)
+    admin.command("DEBUG", "POPULATE", 300_000)
+    admin.command("ACL", "SETUSER", "u", "on", "nopass", "~*", "&*", "+@all")
+    user.command("HELLO", 3, "AUTH", "u", "x")
+    user.command("SUBSCRIBE", "secret")
+    user.send(encode("KEYS", "none*") * 20)
+    time.sleep(0.02)
+    admin.command("ACL", "SETUSER", "u", "resetchannels")
+    wait_until(lambda: admin.command("PUBSUB", "CHANNELS") == [], "it listens no more")
+
+
+def test_a_killed_waiter_takes_no_element(node):
+    admin = node.raw()
+    for turn in range(20):
+        waiter = node.raw()
+        number = waiter.command("CLIENT", "ID")
+        waiter.send(encode("BLPOP", turn, 0))
+        wait_until(lambda: b"flags=b" in admin.command("CLIENT", "LIST", "ID", number), "it waits")
+        admin.send(encode("CLIENT", "KILL", "ID", number) + encode("RPUSH", turn, "job") + encode("LLEN", turn))
+        assert [admin.read() for _ in range(3)] == [1, 1, 1]
+
+
+def test_a_killed_client_writes_no_more(node):
+    holder, victim, admin = clients(node, 3)
+    number = victim.command("CLIENT", "ID")
+    start(holder, SPIN, "k")
+    victim.send(encode("GET", "k") + encode("SET", "z", "late"))
+    time.sleep(0.1)
+    admin.command("CLIENT", "KILL", "ID", number)
+    admin.command("SET", "z", "mine")
+    victim.read_all()
+    assert admin.command("GET", "z") == b"mine"
+
+
+@pytest.mark.parametrize("listen", ["CLIENT TRACKING ON BCAST", "SUBSCRIBE c"])
+def test_nothing_is_pushed_behind_reset(node, listen):
+    listener, other = clients(node, 2)
+    for _ in range(30):
+        listener.command("HELLO", 3)
+        listener.command(*listen.split())
+        listener.send(encode("BLPOP", "q", 0) + encode("RESET"))
+        other.send(encode("RPUSH", "q", 1) + (encode("PUBLISH", "c", "m") + encode("SET", "z", 1)) * 50)
+        while listener.read() != b"RESET":
+            pass
+        for _ in range(101):
+            other.read()
+        assert listener.command("PING") == b"PONG"
+
+
+def test_a_monitor_is_not_shown_its_reset(node):
+    monitor = node.raw()
+    assert [monitor.command(word) for word in ("MONITOR", "RESET", "PING")] == [b"OK", b"RESET", b"PONG"]
+
+
+def test_invalidations_follow_a_connection_to_another_worker(node):
+    writer, *others = clients(node, 21)
+    receivers, count = others[:10], 0
+    for receiver, tracker in zip(receivers, others[10:]):
+        receiver.command("HELLO", 3)
+        tracker.command("CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", receiver.command("CLIENT", "ID"))
+    for workers in [1, 4] * 6:
+        writer.command("DEBUG", "ACTIVE-WORKERS", workers)
+        until = time.monotonic() + 0.22
+        while time.monotonic() < until:
+            writer.command("SET", count, 1)
+            count += 1
+            time.sleep(0.0001)
+    for receiver in receivers:
+        assert len({receiver.read()[1][0] for _ in range(count)}) == count
+
+
+def test_a_read_that_has_waited_is_tracked(node):
+    reader = node.raw(proto=3)
+    reader.command("CLIENT", "TRACKING", "ON")
+    reader.send(encode("XREAD", "BLOCK", 0, "STREAMS", "s", 0))
+    wait_until(lambda: node.info("clients")["blocked_clients"] == "1", "it waits")
+    node.cmd("XADD", "s", 1, "a", "b")
+    while not isinstance(reader.read(), dict):
+        pass
+    node.cmd("XADD", "s", 2, "a", "b")
+    assert reader.read() == [b"invalidate", [b"s"]]
