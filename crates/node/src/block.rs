@@ -197,7 +197,7 @@ pub enum EndWait {
     NoFile,
     /// The shutdown that it waited for has failed, or was aborted.
     Shutdown,
-    /// Without an answer: the connection is gone.
+    /// Without an answer.
     Gone,
 }
 
