@@ -254,7 +254,9 @@ fn a_monitor_reads_no_keys() {
     let mut kit = Kit::default();
     let refused = "-ERR Replica can't interact with the keyspace";
     kit.check(&[("monitor", "+OK"), ("ping", "+PONG"), ("get k", refused), ("set k v", refused)]);
-    kit.check(&[("reset", "+RESET"), ("get k", "$-1")]);
+    // What it has still to be shown comes first.
+    let shown = "+1700000000.000000 [0 127.0.0.1:40001] \"ping\" +RESET";
+    kit.check(&[("reset", shown), ("get k", "$-1")]);
 }
 
 #[test]
