@@ -101,7 +101,8 @@ def test_the_largest_go_first(world):
     large = hoard_output(node, "large", 50)
     spared = named(node, "spared")
     assert spared.command("CLIENT", "NO-EVICT", "on") == b"OK"
-    spared.socket.sendall(encode("GET", "mb") * 60)
+    spared.socket.sendall(encode("GET", "mb") * 60 + encode("PING"))
+    wait_until(lambda: listed(node)["spared"]["cmd"] == "ping", "its buffer grows no more")
     wait_until(lambda: int(listed(node)["spared"]["omem"]) > 40 * MB, "the spared one has output")
     idle = named(node, "idle")
     sizes = {name: int(row["tot-mem"]) for name, row in listed(node).items()}
