@@ -155,6 +155,8 @@ pub struct SentinelConf {
     warnings: Vec<String>,
 }
 
+/// Settings are kept as text: other bytes would be changed silently.
+pub(crate) const NOT_UTF8: &str = "Names, paths and passwords of a sentinel must be valid UTF-8";
 const UNRECOGNIZED: &str = "Unrecognized sentinel configuration statement.";
 const NO_MASTER: &str = "No such master with specified name.";
 
@@ -264,8 +266,12 @@ impl SentinelConf {
                     message: "Unbalanced quotes in configuration line".to_string(),
                 })?,
             };
-            let mut args: Vec<String> =
-                words.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect();
+            let args: Result<Vec<String>, _> = words.into_iter().map(String::from_utf8).collect();
+            let mut args = args.map_err(|_| ConfError {
+                line: number,
+                text: text.clone(),
+                message: NOT_UTF8.to_string(),
+            })?;
             if args.first().is_some_and(|a| a.eq_ignore_ascii_case("sentinel")) {
                 args.remove(0);
                 if !args.is_empty() {

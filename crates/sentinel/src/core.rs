@@ -54,6 +54,8 @@ pub(crate) struct Core {
     pub periods: Periods,
     pub current_epoch: u64,
     pub links: BTreeMap<LinkId, Link>,
+    /// The names of the masters.
+    pub names: BTreeMap<MasterId, String>,
     next_link: u64,
     next_master: u64,
     pub scripts: Scripts,
@@ -104,6 +106,7 @@ impl Core {
             periods: Periods::default(),
             current_epoch,
             links: BTreeMap::new(),
+            names: BTreeMap::new(),
             next_link: 1,
             next_master: 1,
             scripts: Scripts::default(),

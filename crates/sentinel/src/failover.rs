@@ -151,7 +151,7 @@ fn become_wait_promotion(c: &mut Core, m: &mut Master) {
     let Failover::SendReplicaofNoOne { term, chosen } = m.failover.clone() else {
         unreachable!("a promotion is awaited after it was ordered");
     };
-    assert!(term.failover_epoch >= c.current_epoch, "a later epoch ends this failover");
+    assert!(term.failover_epoch >= vote::latest_epoch(c, m), "a later epoch ends this failover");
     let now = c.now();
     let node = m.replicas.get_mut(&chosen).expect("the chosen replica stays known");
     // While waiting, its role is asked for again and again, not once a second.
@@ -293,7 +293,7 @@ fn may_go_on(c: &mut Core, m: &mut Master, away: u64) -> bool {
             | Failover::SendReplicaofNoOne { .. }
     );
     let Some(term) = m.failover.term() else { return false };
-    let overtaken = c.current_epoch > term.failover_epoch;
+    let overtaken = vote::latest_epoch(c, m) > term.failover_epoch;
     let needless = term.cause == Cause::Down && m.o_down.is_none();
     let stopped = away > LEADER_PAUSE_MAX_MS && term.since < c.now();
     if before_promotion && (overtaken || needless || stopped) {
@@ -367,7 +367,8 @@ fn step_wait_start(c: &mut Core, m: &mut Master) {
 
 fn step_select_replica(c: &mut Core, m: &mut Master) {
     let Failover::SelectReplica { term } = m.failover else { return };
-    if !select::all_answered(c, m) && !c.io.due(term.since, LIVE_OFFSET_WAIT_MS) {
+    let patience = if term.cause.is_planned() { LIVE_OFFSET_WAIT_MS } else { LIVE_ANSWER_WAIT_MS };
+    if !select::all_answered(c, m) && !c.io.due(term.since, patience) {
         return;
     }
     if term.cause.is_planned() {
@@ -375,7 +376,6 @@ fn step_select_replica(c: &mut Core, m: &mut Master) {
     }
     match select::choose(c, m) {
         Some(key) => become_send_replicaof_no_one(c, m, key),
-        None if !select::all_answered(c, m) && !c.io.due(term.since, LIVE_ANSWER_WAIT_MS) => {}
         None => {
             become_idle_aborted(c, m, "-failover-abort-no-good-slave");
             retry_later(c, m);
@@ -411,10 +411,11 @@ fn step_wait_promotion(c: &mut Core, m: &mut Master) {
     }
     // The order may have been lost with its connection: on a new one it is repeated, unless
     // somebody else has been elected meanwhile.
+    let leads = term.failover_epoch >= vote::latest_epoch(c, m);
     let conn = c.links[&link].cmd.conn();
     let node = m.replicas.get_mut(&chosen).expect("the chosen replica stays known");
     let lost = node.info_conn != conn && c.links[&link].cmd.is_up();
-    if lost && term.failover_epoch >= c.current_epoch && send_replicaof(c, link, None) {
+    if lost && leads && send_replicaof(c, link, None) {
         node.info_conn = conn;
         node.info_sent = c.now();
     }
@@ -455,7 +456,8 @@ fn step_reconf_replicas(c: &mut Core, m: &mut Master) {
     let to = m.replicas[&promoted].addr.clone();
     note_reconf_progress(c, m, &promoted, &to);
     let now = c.now();
-    if now.since(term.since) > m.failover_timeout {
+    // Nobody gets in sync with a new master that is down: the next failover must not wait for this one.
+    if now.since(term.since) > m.failover_timeout || m.replicas[&promoted].s_down.is_some() {
         become_update_config(c, m, false);
         return tell_the_rest(c, m, &promoted, &to);
     }
@@ -524,7 +526,8 @@ fn note_reconf_progress(c: &mut Core, m: &mut Master, promoted: &ReplicaKey, to:
 /// After a planned switch they all have what the new master has: then it is all of them.
 fn tell_next(c: &mut Core, m: &mut Master, promoted: &ReplicaKey, to: &Addr, planned: bool) {
     let syncing = |n: &Node| matches!(n.reconf, Reconf::Sent(_) | Reconf::InProgress);
-    let mut in_progress = m.replicas.values().filter(|n| syncing(n)).count() as i64;
+    let mut in_progress =
+        m.replicas.values().filter(|n| syncing(n) && n.s_down.is_none()).count() as i64;
     let keys: Vec<_> = m.replicas.keys().filter(|k| *k != promoted).cloned().collect();
     for key in keys {
         if in_progress >= m.parallel_syncs && !planned {

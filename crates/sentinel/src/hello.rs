@@ -168,13 +168,17 @@ pub(crate) fn receive(c: &mut Core, m: &mut Master, hello: &Hello) {
     }
     vote::heard_from(m, &hello.runid, hello.master_config_epoch);
     if hello.master_config_epoch > m.config_epoch {
+        let addr = c.addr(&hello.master_host, hello.master_port);
+        if addr.ip.is_none() && !c.globals.resolve_hostnames {
+            // With its epoch alone we would announce the old master as the new one.
+            return;
+        }
         m.config_epoch = hello.master_config_epoch;
         c.persist();
-        if m.node.addr.is(&hello.master_host, hello.master_port) {
+        if m.node.addr.same(&addr) {
             // The same master under a newer epoch: whatever we were about to do is over.
             failover::become_idle_superseded(c, m);
         } else {
-            let addr = c.addr(&hello.master_host, hello.master_port);
             switch::adopt_configuration(c, m, &hello.runid, addr);
         }
     }

@@ -11,7 +11,7 @@ use crate::core::Core;
 use crate::failover;
 use crate::link::{Owner, Pending};
 use crate::model::{Failover, Master, Node, ReplicaKey, Role};
-use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS};
+use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS, OUTLIVED_MS};
 
 /// How long a master that is new to us is asked for its replicas every second.
 const SETTLING_MS: u64 = 15_000;
@@ -46,6 +46,8 @@ pub(crate) struct Facts {
     pub role: Option<Role>,
     pub replicas: Vec<(String, u16)>,
     pub link_down_ms: u64,
+    /// A replica whose link has not been up since its start.
+    pub never_linked: bool,
     pub master_host: Option<String>,
     pub master_port: Option<u16>,
     pub link_up: Option<bool>,
@@ -56,6 +58,10 @@ pub(crate) struct Facts {
     pub histories: Vec<String>,
     /// `master_repl_offset`
     pub master_offset: Option<i64>,
+    /// `second_repl_offset`: the first byte that is not of its second history.
+    pub second_offset: Option<i64>,
+    /// `master_came_back_empty`: it refuses writes, as it was told to.
+    pub came_back_empty: bool,
     /// `master_failover_state` is other than `no-failover`; `None` where FAILOVER is not known.
     pub handing_over: Option<bool>,
     /// `master_sync_held_back`, see [`Node::held_back`].
@@ -69,6 +75,11 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
+    /// What a node has said last.
+    pub fn of(node: &Node) -> Facts {
+        Facts::parse(&String::from_utf8_lossy(&node.info_text))
+    }
+
     /// Reads the text of INFO. Lines that make no sense are passed over.
     pub fn parse(text: &str) -> Facts {
         let mut facts = Facts::default();
@@ -85,6 +96,7 @@ impl Facts {
                 "role" if value.starts_with("master") => facts.role = Some(Role::Master),
                 "role" if value.starts_with("slave") => facts.role = Some(Role::Replica),
                 "master_link_down_since_seconds" => {
+                    facts.never_linked = atoi(value) < 0;
                     facts.link_down_ms =
                         u64::try_from(atoi(value)).unwrap_or(0).saturating_mul(1000);
                 }
@@ -97,6 +109,8 @@ impl Facts {
                     facts.histories.push(value.to_string());
                 }
                 "master_repl_offset" => facts.master_offset = Some(atoi(value)),
+                "second_repl_offset" => facts.second_offset = Some(atoi(value)),
+                "master_came_back_empty" => facts.came_back_empty = atoi(value) != 0,
                 "master_failover_state" => facts.handing_over = Some(value != "no-failover"),
                 "master_sync_held_back" => facts.held_back = atoi(value) != 0,
                 "loading" => loading = atoi(value) != 0,
@@ -155,9 +169,10 @@ pub(crate) fn ask_due(c: &mut Core, m: &mut Master) {
     let settling = c.now().since(m.node.added_at) < SETTLING_MS;
     // Whether a replica that calls itself master is still connected is the master's to tell.
     let disputed = m.replicas.values().any(|node| node.role == Role::Master);
+    let in_doubt = m.node.role == Role::Replica || m.node.poor_since.is_some();
     let master_period = if handing_over {
         HAND_OVER_INFO_MS
-    } else if settling || following || disputed || m.node.role == Role::Replica {
+    } else if settling || following || disputed || in_doubt {
         c.periods.info.min(1000)
     } else {
         c.periods.info
@@ -279,20 +294,30 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
 /// replica of it, has lost data that the replica still has: it counts as down, so that the replica
 /// takes over before it obeys.
 fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
+    let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
     if rebooted {
         m.node.fresh_run = true;
+    } else if refused_writes && !facts.came_back_empty {
+        // An operator has confirmed it.
+        m.node.fresh_run = false;
+    }
+    for node in m.replicas.values_mut().filter(|_| !m.node.fresh_run) {
+        if node.s_down.is_some_and(|since| c.now().since(since) > OUTLIVED_MS) {
+            node.keys = 0;
+        }
     }
     let master = facts.role == Some(Role::Master);
     let (Some(keys), Some(offset)) = (facts.keys, facts.master_offset) else { return };
     let richer = |node: &&Node| node.keys > keys && node.repl_offset > offset;
     let lost = m.replicas.values().filter(richer).map(|node| node.repl_offset).max();
     let poor = m.node.fresh_run && master && lost.is_some();
-    if poor && m.node.poor_since.is_none() {
+    if poor && (rebooted || m.node.poor_since.is_none()) {
         m.node.poor_since = Some(c.now());
         node_event(c, m, &Which::Master, LogLevel::Warning, "+came-back-empty", "");
         // One of our kind takes no writes then; others answer an error.
         let offset = lost.unwrap_or(0).to_string();
-        c.send(m.node.link, Pending::Ignored, &["REPLCONF", "empty-master", &offset]);
+        let told = ["REPLCONF", "empty-master", &offset];
+        c.send_all(m.node.link, &[(Pending::Ignored, &told), (Pending::Info, &["INFO"])]);
     } else if !poor {
         m.node.poor_since = None;
         // What it has now is what its replicas have, or more: nothing is lost any more.
@@ -383,7 +408,8 @@ pub(crate) fn node_event(
 /// Makes a replica known that the master has named.
 pub(crate) fn add_replica(c: &mut Core, m: &mut Master, host: &str, port: u16) {
     let addr = c.addr(host, port);
-    if m.replica_at(host, port).is_some() || m.node.addr.same(&addr) {
+    let is_known = |host: &str| m.replica_at(host, port).is_some();
+    if is_known(host) || is_known(&addr.announced(c.hostnames())) || m.node.addr.same(&addr) {
         return;
     }
     if addr.is_name() && !c.globals.resolve_hostnames {

@@ -25,11 +25,26 @@ impl Sentinel {
     /// The masters that a link serves.
     fn touched_by(&self, link: LinkId) -> Touched {
         let Some(known) = self.c.links.get(&link) else { return Touched::Nothing };
-        let names = self.masters.values().filter(|m| match &known.owner {
-            Owner::Master(id) | Owner::Replica(id, _) => m.id == *id,
-            Owner::Peer => m.peers.values().any(|p| p.link == link),
-        });
-        Touched::These(names.map(|m| m.name.clone()).collect())
+        match &known.owner {
+            Owner::Master(id) | Owner::Replica(id, _) => self.touch(*id),
+            Owner::Peer => Touched::All,
+        }
+    }
+
+    fn touch(&self, master: MasterId) -> Touched {
+        Touched::These(self.c.names.get(&master).cloned().into_iter().collect())
+    }
+
+    /// The masters that the next reply on a link concerns. A peer's link serves all, and has replies for each of them.
+    fn touched_by_reply(&self, id: LinkId) -> Touched {
+        let link = self.c.link(id);
+        match link.pending.front() {
+            Some(Pending::Ask { master, .. } | Pending::Confirm { master, .. }) => {
+                self.touch(*master)
+            }
+            Some(Pending::Ignored) if link.owner == Owner::Peer => Touched::Nothing,
+            _ => self.touched_by(id),
+        }
     }
 
     pub(crate) fn connected(&mut self, conn: ConnId, local: IpAddr) -> Touched {
@@ -89,19 +104,20 @@ impl Sentinel {
         if !up {
             return Touched::Nothing;
         }
-        let mut touched = self.touched_by(id);
         let Some(values) = self.c.link_mut(id).on_received(now, purpose, bytes) else {
             let Core { links, io, .. } = &mut self.c;
             if let Some(link) = links.get_mut(&id) {
                 link.drop_broken(io, purpose);
             }
-            return touched;
+            return self.touched_by(id);
         };
+        let mut touched = Touched::Nothing;
         for value in values {
             // What a reply leads to may close the link that it came on.
             if self.c.io.conns.get(&conn).is_none_or(|(link, _)| *link != id) {
                 break;
             }
+            touched.join(self.touched_by_reply(id));
             match purpose {
                 LinkPurpose::Command => self.replied(id, &value),
                 LinkPurpose::PubSub => touched.join(self.heard(id, &value)),
@@ -206,7 +222,7 @@ impl Sentinel {
     }
 
     fn with_master(&mut self, id: MasterId, act: impl FnOnce(&mut Core, &mut Master)) {
-        if let Some(m) = self.masters.values_mut().find(|m| m.id == id) {
+        if let Some(m) = self.c.names.get(&id).and_then(|name| self.masters.get_mut(name)) {
             act(&mut self.c, m);
         }
     }
@@ -275,7 +291,7 @@ impl Sentinel {
 
     pub(crate) fn persisted(&mut self, token: PersistToken) -> Touched {
         for (id, config_epoch, addr) in self.c.persisted(token) {
-            if let Some(m) = self.masters.values_mut().find(|m| m.id == id)
+            if let Some(m) = self.c.names.get(&id).and_then(|name| self.masters.get_mut(name))
                 && m.durable != (config_epoch, addr.clone())
             {
                 m.durable = (config_epoch, addr);

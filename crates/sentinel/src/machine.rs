@@ -27,7 +27,6 @@ pub struct Sentinel {
     seen: MonoMs,
     promised: MonoMs,
     next_tick: MonoMs,
-    scripts_wake: Option<MonoMs>,
 }
 
 impl Sentinel {
@@ -51,7 +50,6 @@ impl Sentinel {
             seen: now.mono,
             promised: now.mono,
             next_tick: now.mono,
-            scripts_wake: None,
         };
         let id = format!("Sentinel ID is {}", sentinel.c.myid);
         sentinel.c.log(LogLevel::Warning, id);
@@ -148,6 +146,7 @@ impl Sentinel {
         }
         let extra = format!(" quorum {}", m.quorum);
         c.master_event(LogLevel::Warning, "+monitor", &m, &extra);
+        c.names.insert(id, m.name.clone());
         self.masters.insert(m.name.clone(), m);
     }
 
@@ -155,6 +154,7 @@ impl Sentinel {
     pub(crate) fn release_master(&mut self, mut m: Master) {
         self.release_instances(&mut m);
         self.c.release_link(m.node.link);
+        self.c.names.remove(&m.id);
     }
 
     /// Forgets the replicas and sentinels of `m`.
@@ -211,13 +211,7 @@ impl Sentinel {
 
     /// When to call [`Sentinel::handle_timeout`]. Any other call may change the answer.
     pub fn poll_timeout(&self) -> MonoMs {
-        let masters = self.masters.values().map(|m| m.deadline);
-        masters
-            .chain(self.scripts_wake)
-            .chain(self.c.disk_deadline())
-            .chain([self.next_tick])
-            .min()
-            .unwrap_or(self.next_tick)
+        self.promised
     }
 
     /// The next thing to be done outside, in order.
@@ -305,6 +299,9 @@ impl Sentinel {
         if late > AWAY_MS {
             self.c.last_late = mono;
         }
+        if late == 0 && !tilts {
+            return Some(gap);
+        }
         for m in self.masters.values_mut() {
             // Who was away for a good part of the time limit knows nothing about the others.
             if tilts || late > m.down_after / 2 {
@@ -332,19 +329,27 @@ impl Sentinel {
         }
         let all = std::mem::take(&mut self.c.touch_all) || *touched == Touched::All;
         let Sentinel { c, masters, .. } = self;
+        if let Touched::These(names) = touched {
+            for name in names {
+                masters.get_mut(name).into_iter().for_each(|m| m.deadline = now);
+            }
+        }
+        let mut next_sweep = MonoMs(u64::MAX);
         for m in masters.values_mut() {
-            if all || m.deadline <= now || touched.names(&m.name) {
+            if all || m.deadline <= now {
                 sweep(c, m, away);
                 if c.dead {
                     return;
                 }
             }
+            next_sweep = next_sweep.min(m.deadline);
         }
-        if now >= self.next_tick {
+        let ticks = now >= self.next_tick;
+        if ticks {
             // Redis's timer runs 10 to 19 times a second, at random, to keep sentinels apart.
             self.next_tick = now + 1000 / self.c.prng.between(10, 19);
         }
-        self.scripts_wake = scripts::run(&mut self.c);
+        let scripts_wake = scripts::run(&mut self.c);
         if self.c.wants_persist() {
             let text = self.config_text();
             let state = self
@@ -354,8 +359,12 @@ impl Sentinel {
                 .collect();
             self.c.emit_persist(text, state);
         }
-        self.invariants();
-        self.promised = self.poll_timeout();
+        // It looks at every master, and every master brings calls.
+        if ticks || self.masters.len() == 1 {
+            self.invariants();
+        }
+        let others = scripts_wake.into_iter().chain(self.c.disk_deadline());
+        self.promised = others.fold(next_sweep.min(self.next_tick), MonoMs::min);
     }
 
     /// The time without votes is over: no vote in any epoch that was heard of during it.
@@ -438,14 +447,6 @@ pub(crate) enum Touched {
 }
 
 impl Touched {
-    fn names(&self, name: &str) -> bool {
-        match self {
-            Touched::Nothing => false,
-            Touched::These(names) => names.contains(name),
-            Touched::All => true,
-        }
-    }
-
     pub(crate) fn join(&mut self, other: Touched) {
         match (&mut *self, other) {
             (_, Touched::Nothing) | (Touched::All, _) => {}

@@ -87,12 +87,14 @@ pub(crate) struct Node {
     pub held_back: bool,
     /// Since when another node than the one that was known as the master has its address.
     pub displaced_at: Option<MonoMs>,
-    /// Keys that its last INFO told.
+    /// Keys that its last INFO told; 0 when its master has long gone on without it.
     pub keys: u64,
     /// Another process than before, and not yet found to have what its replicas have.
     pub fresh_run: bool,
     /// Since when it is known to have come back with less than its replicas have.
     pub poor_since: Option<MonoMs>,
+    /// Its last INFO told that it takes no writes for that reason.
+    pub refuses_writes: bool,
     pub script_kill_sent: bool,
     pub reconf: Reconf,
     /// Its INFO told of a FAILOVER: `Some(true)` while one is under way, none if it knows of none.
@@ -144,6 +146,7 @@ impl Node {
             keys: 0,
             fresh_run: false,
             poor_since: None,
+            refuses_writes: false,
             script_kill_sent: false,
             reconf: Reconf::None,
             handing_over: None,
@@ -454,6 +457,12 @@ impl Master {
     pub fn majority(&self) -> u64 {
         let known = self.peers.len() as u64 + 1;
         known / 2 + 1
+    }
+
+    /// The replica at this address, or at the IP that its name stands for.
+    pub fn replica_like(&self, addr: &Addr) -> Option<ReplicaKey> {
+        self.replica_at(&addr.host, addr.port)
+            .or_else(|| self.replica_at(&addr.ip_text(), addr.port))
     }
 
     /// The replica with this address, by name or by IP.

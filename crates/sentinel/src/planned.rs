@@ -27,7 +27,7 @@ use crate::info::{Facts, Which};
 use crate::link::Pending;
 use crate::model::{Cause, Failover, Master, Node, Plan, ReplicaKey, Role, Term};
 use crate::timing::{CATCH_UP_MS, FAST_INFO_FOR_MS, HAND_OVER_INFO_MS, HAND_OVER_MS};
-use crate::{failover, select};
+use crate::{failover, select, vote};
 
 const REFUSED: &str = "-failover-abort-refused";
 
@@ -80,8 +80,7 @@ fn follows(m: &Master, node: &Node) -> bool {
 
 /// The replica's address as the master knows it: FAILOVER wants that one.
 fn known_to_master(m: &Master, node: &Node) -> Option<(String, u16)> {
-    let facts = Facts::parse(&String::from_utf8_lossy(&m.node.info_text));
-    facts.replicas.into_iter().find(|(host, port)| node.addr.is(host, *port))
+    Facts::of(&m.node).replicas.into_iter().find(|(host, port)| node.addr.is(host, *port))
 }
 
 /// The replicas have told how they stand: the order goes to the master.
@@ -119,7 +118,9 @@ fn catch_up_ms(m: &Master) -> u64 {
 fn unfit(c: &mut Core, m: &mut Master, term: Term, event: &str) {
     let choice = select::choose(c, m);
     match (term.cause, choice) {
-        (Cause::Planned(Plan::Anyhow), Some(key)) if term.failover_epoch >= c.current_epoch => {
+        (Cause::Planned(Plan::Anyhow), Some(key))
+            if term.failover_epoch >= vote::latest_epoch(c, m) =>
+        {
             c.log(
                 LogLevel::Warning,
                 format!("The master of '{}' cannot hand over: failing over without it", m.name),
@@ -172,7 +173,7 @@ pub(crate) fn step(c: &mut Core, m: &mut Master) {
     if c.io.due(term.since, catch_up_ms(m) + HAND_OVER_MS) {
         // Should it still be at it, it is the master again at once: nobody has announced another,
         // unless a later leader has. An error does no harm.
-        if term.failover_epoch >= c.current_epoch {
+        if term.failover_epoch >= vote::latest_epoch(c, m) {
             c.send(m.node.link, Pending::Ignored, &["FAILOVER", "ABORT"]);
         }
         become_idle_aborted(c, m, "-failover-abort-slave-timeout");

@@ -101,7 +101,7 @@ fn what_is_wrong(m: &Master, node: &Node) -> Option<Wrong> {
 }
 
 fn is_loading(node: &Node) -> bool {
-    Facts::parse(&String::from_utf8_lossy(&node.info_text)).keys.is_none()
+    Facts::of(node).keys.is_none()
 }
 
 /// True for another node than the replica that the master has under this address: it follows no
@@ -109,8 +109,7 @@ fn is_loading(node: &Node) -> bool {
 /// seen at its gateway, where any node may listen, even another group's master, which must keep its
 /// data.
 fn is_stranger(m: &Master, node: &Node) -> bool {
-    let facts = |node: &Node| Facts::parse(&String::from_utf8_lossy(&node.info_text));
-    let (master, its) = (facts(&m.node), facts(node));
+    let (master, its) = (Facts::of(&m.node), Facts::of(node));
     let connected = master.replicas.iter().any(|(host, port)| node.addr.is(host, *port));
     let tells = !master.histories.is_empty() && !its.histories.is_empty();
     connected && tells && !its.histories.iter().any(|one| master.histories.contains(one))

@@ -41,7 +41,7 @@ impl Sentinel {
             wanted.push(Wanted::new(&[name, yes_no(value)], false, value == default));
         }
         for m in self.masters.values() {
-            wanted_of(m, &mut wanted);
+            wanted_of(m, globals.resolve_hostnames, &mut wanted);
         }
         let epoch = self.c.current_epoch.to_string();
         wanted.push(Wanted::new(&["current-epoch", &epoch], false, false));
@@ -63,13 +63,17 @@ fn views_known(m: &Master) -> impl Iterator<Item = (&Addr, &ViewAddrs)> {
     nodes.chain(peers).filter(|(_, views)| !views.is_empty())
 }
 
-/// What the file should say about one master.
-fn wanted_of(m: &Master, wanted: &mut Vec<Wanted>) {
+/// What the file should say about one master. Without `names` a start refuses them, so it has IPs.
+fn wanted_of(m: &Master, names: bool, wanted: &mut Vec<Wanted>) {
     let defaults = MasterConf::new("", Addr::new("0.0.0.0", 0), 1, &Periods::default());
     let name = m.name.as_str();
     let addr = m.current_addr();
     let (port, quorum) = (addr.port.to_string(), m.quorum.to_string());
-    wanted.push(Wanted::new(&["monitor", name, &addr.host, &port, &quorum], true, false));
+    wanted.push(Wanted::new(
+        &["monitor", name, &addr.announced(names), &port, &quorum],
+        true,
+        false,
+    ));
     let mut number = |directive: &str, value: u64, default: u64| {
         let text = value.to_string();
         wanted.push(Wanted::new(&[directive, name, &text], true, value == default));
@@ -103,21 +107,29 @@ fn wanted_of(m: &Master, wanted: &mut Vec<Wanted>) {
         // While the promoted replica stands in the master's line, the old master stands in its.
         let addr = if node.addr.same(addr) { &m.node.addr } else { &node.addr };
         let port = addr.port.to_string();
-        wanted.push(Wanted::new(&["known-replica", name, &addr.host, &port], true, false));
+        wanted.push(Wanted::new(
+            &["known-replica", name, &addr.announced(names), &port],
+            true,
+            false,
+        ));
     }
     for (addr, views) in views_known(m) {
         let (port, views) = (addr.port.to_string(), views.to_string());
-        wanted.push(Wanted::new(&["known-view", name, &addr.host, &port, &views], true, false));
+        wanted.push(Wanted::new(
+            &["known-view", name, &addr.announced(names), &port, &views],
+            true,
+            false,
+        ));
     }
     for node in std::iter::once(&m.node).chain(m.replicas.values()) {
         if let Some(id) = &node.node_id {
-            let (host, port) = (&node.addr.host, node.addr.port.to_string());
+            let (host, port) = (&node.addr.announced(names), node.addr.port.to_string());
             wanted.push(Wanted::new(&["known-node-id", name, host, &port, id], true, false));
         }
     }
     for peer in m.peers.values() {
-        let port = peer.addr.port.to_string();
-        let mut args = vec!["known-sentinel", name, peer.addr.host.as_str(), &port];
+        let (host, port) = (peer.addr.announced(names), peer.addr.port.to_string());
+        let mut args = vec!["known-sentinel", name, &host, &port];
         args.extend(peer.runid.as_deref());
         wanted.push(Wanted::new(&args, true, false));
     }

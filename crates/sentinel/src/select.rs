@@ -4,14 +4,16 @@
 //! that are down, silent, stale, of priority 0, or too long without their master; of the rest wins
 //! the lowest priority number, then the highest offset, then the smallest run id. A replica that is
 //! a master already, promoted by a leader that died, goes before all others; an old master that
-//! came back and was not yet told to follow, after all others.
+//! came back and was not yet told to follow, or a replica that has never had the data, after all others.
 //! Source: redis 7.0 `sentinel.c:sentinelSelectSlave`.
 
 use std::cmp::Ordering;
 
 use crate::core::Core;
+use crate::info::Facts;
 use crate::link::Pending;
 use crate::model::{Master, Node, ReplicaKey, Role};
+use crate::planned;
 
 /// Asks all replicas that can be reached for their present state.
 pub(crate) fn ask_live(c: &mut Core, m: &mut Master) {
@@ -30,6 +32,7 @@ pub(crate) fn ask_live(c: &mut Core, m: &mut Master) {
 pub(crate) fn all_answered(c: &Core, m: &Master) -> bool {
     m.replicas.values().all(|node| {
         !node.live_asked
+            || node.s_down.is_some()
             || (node.live.is_some() && node.live_info)
             || !c.links[&node.link].cmd.is_up()
     })
@@ -53,16 +56,46 @@ pub(crate) fn choose_among(
         .map(|(key, _)| key.clone())
 }
 
-/// A replica that has become a master: the choice of a leader that did not come to its end.
-fn is_promoted(node: &Node) -> bool {
-    node.live.is_some_and(|live| live.role == Role::Master) && !node.may_be_old_master
+/// Where a node stands before priorities and offsets are compared; the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    /// A replica that has become a master: the choice of a leader that did not come to its end.
+    Promoted,
+    Replica,
+    /// An old master that has come back and still calls itself one, or a replica that was detached: its history has parted
+    /// from the others', so its offset says nothing beside theirs. (Not so the last master at another address.)
+    Parted,
+    /// It was started without data and has not reached a master since.
+    Blank,
 }
 
-/// An old master that has come back and still calls itself one: its history has parted from the
-/// others', so its offset says nothing beside theirs. (Not so the last master at another address.)
-fn is_old_master(m: &Master, node: &Node) -> bool {
+fn standing(m: &Master, node: &Node) -> Standing {
+    if node.live.is_none_or(|live| live.role == Role::Replica) {
+        let is_blank = node.keys == 0 && Facts::of(node).never_linked;
+        return if is_blank { Standing::Blank } else { Standing::Replica };
+    }
     let is_last = node.node_id.is_some() && node.node_id == m.node.node_id;
-    node.live.is_some_and(|live| live.role == Role::Master) && node.may_be_old_master && !is_last
+    match node.may_be_old_master {
+        true if is_last => Standing::Replica,
+        false if !was_detached(m, node) => Standing::Promoted,
+        _ => Standing::Parted,
+    }
+}
+
+/// True if a replica was made a master by hand, beside one that went on: no leader would have chosen it, or there was
+/// none, and others have more of the history that it has left.
+fn was_detached(m: &Master, node: &Node) -> bool {
+    if node.priority == 0 {
+        return !planned::left_behind(m);
+    }
+    let had_leader = m.failover.term().is_none_or(|term| term.failover_epoch > m.config_epoch + 1);
+    let facts = Facts::of(node);
+    let (Some(left), Some(at)) = (facts.histories.get(1), facts.second_offset) else {
+        return false;
+    };
+    let went_on =
+        |other: &Node| offset_of(other) >= at && Facts::of(other).histories.first() == Some(left);
+    !had_leader && m.replicas.values().any(went_on)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
@@ -74,8 +107,8 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     if now.since(link.last_ok) > c.periods.ping * 5 {
         return false;
     }
-    // A predecessor's choice is finished, whatever its priority.
-    if is_promoted(node) {
+    // A predecessor's choice is finished.
+    if standing(m, node) == Standing::Promoted {
         return true;
     }
     if node.priority == 0 {
@@ -91,7 +124,7 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
         return true;
     }
     let master_down_for = m.node.s_down.map_or(0, |since| now.since(since));
-    node.master_link_down_ms <= master_down_for + m.down_after * 10
+    node.master_link_down_ms <= master_down_for.saturating_add(m.down_after.saturating_mul(10))
 }
 
 /// The offset to compare by: the higher of what ROLE and INFO said. (A redis-server whose master
@@ -102,9 +135,8 @@ pub(crate) fn offset_of(node: &Node) -> i64 {
 
 /// `Less` means better.
 fn rank(m: &Master, a: &Node, b: &Node) -> Ordering {
-    is_promoted(b)
-        .cmp(&is_promoted(a))
-        .then(is_old_master(m, a).cmp(&is_old_master(m, b)))
+    standing(m, a)
+        .cmp(&standing(m, b))
         .then(a.priority.cmp(&b.priority))
         .then(offset_of(b).cmp(&offset_of(a)))
         .then_with(|| match (a.runid.is_empty(), b.runid.is_empty()) {

@@ -27,9 +27,6 @@ pub(crate) fn finish(c: &mut Core, m: &mut Master) {
 
 /// A peer names another master under a newer epoch: that is the master now.
 pub(crate) fn adopt_configuration(c: &mut Core, m: &mut Master, from: &str, to: Addr) {
-    if to.is_name() && to.ip.is_none() && !c.globals.resolve_hostnames {
-        return;
-    }
     if let Some(peer) = m.peers.get(from) {
         c.peer_event(LogLevel::Warning, "+config-update-from", m, peer, "");
     }
@@ -58,7 +55,7 @@ pub(crate) fn switch_to(c: &mut Core, m: &mut Master, to: Addr, told_by: Option<
     assert!(!m.node.addr.same(&to), "a switch changes the address");
     let now = c.now();
     let old_addr = m.node.addr.clone();
-    let new_node = match m.replica_at(&to.host, to.port).and_then(|key| m.replicas.remove(&key)) {
+    let new_node = match m.replica_like(&to).and_then(|key| m.replicas.remove(&key)) {
         Some(node) => {
             let Core { links, io, .. } = c;
             let link = links.get_mut(&node.link).expect("an instance's link exists");

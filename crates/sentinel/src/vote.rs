@@ -123,7 +123,7 @@ pub(crate) fn vote(c: &mut Core, m: &mut Master, req_epoch: u64, candidate: &str
     if req_epoch > c.current_epoch {
         c.adopt_epoch(req_epoch, m);
     }
-    if m.leader_epoch >= req_epoch || c.current_epoch > req_epoch {
+    if m.leader_epoch >= req_epoch || latest_epoch(c, m) > req_epoch {
         return;
     }
     cast(c, m, req_epoch, candidate);
@@ -228,4 +228,13 @@ pub(crate) fn start_delay(c: &mut Core, m: &Master) -> u64 {
     let step = rtt.min(1000) + RANK_STEP_MS + c.disk.latency.min(200);
     let rank = agreeing.iter().filter(|(key, _)| **key < c.myid).count() as u64;
     rank * step
+}
+
+/// The latest epoch in which somebody may lead for this master. All masters share one count of epochs; among several,
+/// only votes and configurations tell for which of them one was opened.
+pub(crate) fn latest_epoch(c: &Core, m: &Master) -> u64 {
+    if c.names.len() == 1 {
+        return c.current_epoch;
+    }
+    m.peers.values().map(|p| p.leader_epoch).fold(m.leader_epoch.max(m.config_epoch), u64::max)
 }

@@ -282,6 +282,13 @@ impl Sentinel {
                     pair[0]
                 ));
             }
+            if option == "resolve-hostnames"
+                && parse_yes_no(value) == Some(false)
+                && let Some(link) = self.c.links.values().find(|link| link.addr.ip.is_none())
+            {
+                let host = &link.addr.host;
+                return Err(format!("ERR The hostname '{host}' is in use and has no address yet"));
+            }
         }
         Ok(())
     }

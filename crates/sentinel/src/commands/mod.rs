@@ -54,6 +54,10 @@ fn arity_fits(arity: i32, words: usize) -> bool {
     if arity >= 0 { words == arity } else { words >= -arity }
 }
 
+fn is_setting(subcommand: &str) -> bool {
+    ["monitor", "set", "config"].iter().any(|name| subcommand.eq_ignore_ascii_case(name))
+}
+
 fn wrong_number(reply: &mut Reply, command: &str) -> CommandOutcome {
     reply.error(&format!("ERR wrong number of arguments for '{command}' command"));
     CommandOutcome::Done
@@ -69,6 +73,12 @@ impl Sentinel {
         };
         match name.as_str() {
             "sentinel" if args.len() < 2 => wrong_number(reply, "sentinel"),
+            "sentinel"
+                if is_setting(&args[1]) && argv.iter().any(|a| str::from_utf8(a).is_err()) =>
+            {
+                reply.error(&format!("ERR {}", crate::conf::NOT_UTF8));
+                CommandOutcome::Done
+            }
             "sentinel" => self.sentinel_command(&args, reply),
             "info" => {
                 let names: Vec<&[u8]> = argv[1..].to_vec();

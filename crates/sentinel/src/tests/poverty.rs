@@ -79,3 +79,18 @@ fn it_is_judged_when_it_has_loaded() {
     bench.serve(conn, &master_info('b', 0, 3, "loading:0\r\n"));
     assert!(found_poor(&bench));
 }
+
+#[test]
+fn a_replica_that_is_long_gone_does_not_count() {
+    let (mut bench, conn, replica) = restarted();
+    bench.input(Input::Closed { conn: replica, how: CloseReason::Fin });
+    for _ in 0..160 {
+        bench.serve(conn, &master_info('a', 600, 10, ""));
+        bench.pass(500);
+    }
+    bench.input(Input::Closed { conn, how: CloseReason::Fin });
+    bench.pass(60);
+    let conn = bench.connect(MASTER);
+    bench.serve(conn, &master_info('b', 0, 0, ""));
+    assert!(bench.has_logged("+reboot master mymaster 10.0.0.1 6379") && !found_poor(&bench));
+}
