@@ -309,6 +309,7 @@ def test_a_node_dies_between_the_gift_and_the_claim(cluster, victim):
         wait_whole(cluster.nodes)
         back = cluster.move(GIVEN, to=cluster.source)
         wait_over(cluster.source, back, "completed")
+        wait_until(lambda: keys_here(cluster.target, GIVEN) == 0, "the other one has heard of it")
 
 
 def succeeds(call):

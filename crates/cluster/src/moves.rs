@@ -560,15 +560,24 @@ impl Cluster {
         }
     }
 
-    fn tend_outgoing(&mut self) {
-        let now = self.now.mono;
-        let (me, count) = (self.me, self.moves.outgoing.len());
-        let mut moves = std::mem::take(&mut self.moves.outgoing);
-        moves.retain(|_, move_| {
+    /// Forgets moves from this node whose slots somebody has claimed, or that were held in vain.
+    pub(crate) fn end_outgoing(&mut self) {
+        let (now, count) = (self.now.mono, self.moves.outgoing.len());
+        let (me, owner) = (self.me, &self.owner);
+        self.moves.outgoing.retain(|_, move_| {
             let late = move_.given.is_none() && now.since(move_.since) > HOLD_MS;
-            // What the target has claimed is no more this node's.
-            !late && move_.slots.iter().any(|slot| self.owner_of(slot) == Some(me))
+            !late && move_.slots.iter().any(|slot| owner[usize::from(slot)] == me)
         });
+        if self.moves.outgoing.len() != count {
+            // What was given is in the file.
+            self.changed(false);
+        }
+    }
+
+    fn tend_outgoing(&mut self) {
+        self.end_outgoing();
+        let now = self.now.mono;
+        let mut moves = std::mem::take(&mut self.moves.outgoing);
         let (mut doubts, mut orphans) = (0, Vec::new());
         for (id, move_) in &mut moves {
             if move_.given.is_none() {
@@ -589,10 +598,6 @@ impl Cluster {
                 }
                 None => orphans.push(*id),
             }
-        }
-        if moves.len() != count {
-            // What was given is in the file.
-            self.changed(false);
         }
         self.view_version += u64::from(doubts > 0);
         self.moves.outgoing = moves;

@@ -107,6 +107,9 @@ impl Cluster {
     /// CLUSTER ADDSLOTS and ADDSLOTSRANGE.
     pub fn add_slots(&mut self, now: Now, slots: &[u16]) -> Result<(), Refused> {
         self.check_slots(slots, true)?;
+        if self.me().is_replica() {
+            return refuse("Please use ADDSLOTS only with masters.");
+        }
         self.begin(now);
         for slot in slots {
             self.importing.remove(slot);

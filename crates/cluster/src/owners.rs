@@ -122,6 +122,9 @@ impl Cluster {
         if any {
             self.changed(false);
         }
+        if !lost.is_empty() {
+            self.end_outgoing();
+        }
         let robbed = !lost.is_empty() && self.nodes.get(&my_side).is_some_and(|n| n.slots == 0);
         let whole = slots.len() == lost.len();
         let follows = robbed && (self.options.allow_replica_migration || whole);

@@ -360,6 +360,9 @@ impl Cluster {
             node.flags.clear(Flags::NOADDR);
             self.close_link(ix);
             self.changed(false);
+            if self.me().master == Some(ix) {
+                self.follow_master();
+            }
         }
     }
 

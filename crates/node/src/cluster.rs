@@ -418,8 +418,10 @@ impl Node {
             let mut more = true;
             while more {
                 let mut held = self.keyspace.hold(StripeMask::of(stripe));
-                if self.is_replica() || self.cluster.routes().is_some_and(|r| r.is_mine(slot)) {
-                    // The data are the new master's from now on, or the slot has come back.
+                if self.is_replica()
+                    || self.cluster.routes().is_some_and(|r| r.is_mine(slot) || r.moving(slot))
+                {
+                    // The data are the new master's from now on, or the slot is back, or on its way back key by key.
                     return;
                 }
                 let mut gone = Vec::new();

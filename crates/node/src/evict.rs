@@ -212,7 +212,7 @@ impl Node {
     fn evict_one(&self, config: &Config, victim: &Candidate, now: UnixMs) -> u64 {
         let stripe = self.keyspace.stripe_of(&victim.key);
         let Some(mut held) = self.hold_unless_busy(stripe) else { return 0 };
-        if self.paused(now, true) {
+        if self.paused(now, true) || self.is_copy(&victim.key) {
             // Since the look before; under the lock it stays so.
             return 0;
         }
@@ -266,6 +266,7 @@ impl Pool {
             let mut held = node.hold_unless_busy(stripe).ok_or(Outcome::Running)?;
             held.stripe(stripe).sample(volatile, samples, &mut self.rng, &mut self.drawn);
             drop(held);
+            self.drawn.retain(|candidate| !node.is_copy(&candidate.key));
             if random && !self.drawn.is_empty() {
                 let at = self.rng.below(self.drawn.len() as u64) as usize;
                 let chosen = self.drawn.swap_remove(at);

@@ -659,6 +659,7 @@ impl Node {
             if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {
                 self.persistence.flushes.fetch_add(1, Relaxed);
             }
+            self.spoil_imports();
             self.all_keys_changed(&mut own);
         }
         if !changes.modified.is_empty() {

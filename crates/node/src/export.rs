@@ -213,7 +213,7 @@ fn is_about(node: &Node, slots: &SlotSet, args: &Args<'_>) -> Result<bool, Strin
     if args.is(0, "select") {
         return Ok(true);
     }
-    let Some(command) = node.find_command(args) else { return Ok(false) };
+    let command = node.prepare_logged(0, args).command.ok_or("the log has an unknown command")?;
     if matches!(command.spec.name, "flushall" | "flushdb") {
         return Err("the source was emptied".into());
     }
@@ -232,7 +232,6 @@ pub struct Exports(Mutex<BTreeMap<NodeId, Arc<Export>>>);
 impl Node {
     /// Another node begins to copy these slots.
     pub(crate) fn begin_export(&self, id: NodeId, slots: SlotSet) {
-        self.keep_log();
         let state = State { last_read: self.host.now().mono(), ..State::default() };
         let export = Arc::new(Export { id, slots, state: Mutex::new(state) });
         if let Some(old) = lock(&self.exports.0).insert(id, Arc::clone(&export)) {
@@ -266,8 +265,8 @@ impl Node {
         }
     }
 
-    /// The log is to keep what is written from now on, also without any replica.
-    fn keep_log(&self) {
+    /// The log is to keep what is written from now on, also without any replica: for as long as it has a cursor.
+    pub fn keep_log(&self) -> Option<Cursor> {
         // Who writes looks at this under a stripe.
         let _held = self.keyspace.hold(self.keyspace.all());
         if !self.log.backlog_active()
@@ -275,5 +274,6 @@ impl Node {
         {
             self.log.create_backlog(id);
         }
+        self.log.cursor_at(self.log.offset())
     }
 }

@@ -28,9 +28,9 @@ impl ImportApplier {
         ImportApplier { session, decoder, buffer: Vec::new(), reply }
     }
 
-    /// Chooses the database of what follows.
-    pub fn select(&mut self, db: usize) {
-        self.session.select(db);
+    /// Chooses the database of what follows; fails if this node has no such one.
+    pub fn select(&mut self, node: &Node, db: u64) -> Result<(), String> {
+        select(node, &mut self.session, Some(db))
     }
 
     /// Takes bytes and runs every whole command among them.
@@ -51,11 +51,18 @@ impl ImportApplier {
                 Decoded::Request { consumed } => {
                     let args = self.decoder.args(&buffer[start..start + consumed]);
                     if args.is(0, "select") {
-                        let db = args.get(1).and_then(stdx::parse_u64).map(|db| db as usize);
-                        let db = db.filter(|db| *db < node.keyspace.databases());
-                        self.session.select(db.ok_or("the source has more databases")?);
+                        select(node, &mut self.session, args.get(1).and_then(stdx::parse_u64))?;
                     } else {
-                        let next = node.handle(worker, &mut self.session, &args, &mut self.reply);
+                        let (session, reply) = (&mut self.session, &mut self.reply);
+                        let prepared = node.prepare_logged(session.db, &args);
+                        let next = node.handle_prepared(
+                            worker,
+                            session,
+                            prepared,
+                            &args,
+                            reply,
+                            Some(&mut || {}),
+                        );
                         let failed = self.reply.bytes().first() == Some(&b'-');
                         if failed || next != Next::Continue {
                             let reply = String::from_utf8_lossy(self.reply.bytes());
@@ -84,6 +91,28 @@ impl ImportApplier {
             let (trash, tables) =
                 (std::mem::take(&mut worker.trash), std::mem::take(&mut worker.tables));
             node.host.free(trash, tables);
+        }
+    }
+}
+
+fn select(node: &Node, session: &mut Session, db: Option<u64>) -> Result<(), String> {
+    let db = db.filter(|db| *db < node.keyspace.databases() as u64);
+    session.select(db.ok_or("the source has more databases")? as usize);
+    Ok(())
+}
+
+impl Node {
+    /// Whether a key is of a slot that is being copied here. It neither expires nor is evicted: that is its master's affair.
+    pub fn is_copy(&self, key: &[u8]) -> bool {
+        self.cluster.is_on() && self.moves.is_importing(keyspace::key_hash_slot(key))
+    }
+
+    /// A database was emptied, whose stripes are held still: copies that lack keys must not replace their originals.
+    #[cold]
+    pub(crate) fn spoil_imports(&self) {
+        for open in self.moves.list(None).iter().filter(|one| one.import && one.ended.is_none()) {
+            self.moves.update(&open.id, |one| one.error = "the target was emptied".into());
+            self.call_cluster(|machine, now| machine.stop_import(now, &open.id));
         }
     }
 }

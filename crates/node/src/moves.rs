@@ -110,6 +110,8 @@ impl SlotMoves {
             (one.state, one.error) = match result {
                 Ok(()) => ("completed", String::new()),
                 Err(why) if one.cancelled => ("canceled", why.to_string()),
+                // The cause, of which the driver has seen only the effect.
+                Err(_) if !one.error.is_empty() => ("failed", std::mem::take(&mut one.error)),
                 Err(why) => ("failed", why.to_string()),
             };
         });

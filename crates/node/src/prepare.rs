@@ -89,6 +89,16 @@ impl Node {
         registry().find_sub(command, args.at(1)).filter(|sub| self.has_command(sub))
     }
 
+    /// A command of the log. What the server has written itself has its first name there, whatever `rename-command` says.
+    pub(crate) fn prepare_logged(&self, db: usize, args: &Args<'_>) -> Prepared {
+        let prepared = self.prepare(db, args, None);
+        let renamed = || {
+            let command = registry().find_renamed(args.get(0)?)?;
+            args.get(1).and_then(|sub| registry().find_sub(command, sub)).or(Some(command))
+        };
+        Prepared { command: prepared.command.or_else(renamed), ..prepared }
+    }
+
     /// What to say of a request whose command there is not.
     pub(crate) fn no_command(&self, args: &Args<'_>) -> CommandError {
         if registry().find(args.at(0)).is_none_or(|command| !self.has_command(command)) {

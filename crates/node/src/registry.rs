@@ -226,6 +226,14 @@ impl Registry {
         self.long.iter().find(is_it).map(|(_, entry)| *entry)
     }
 
+    /// Finds a command by the name that it had before it was renamed.
+    pub(crate) fn find_renamed(&self, name: &[u8]) -> Option<CommandRef> {
+        self.of_data_node
+            .iter()
+            .copied()
+            .find(|command| command.spec.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+
     /// Finds a subcommand of a container.
     pub fn find_sub(&self, container: CommandRef, name: &[u8]) -> Option<CommandRef> {
         // Their names are `container|name`.

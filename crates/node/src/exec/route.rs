@@ -214,6 +214,9 @@ impl Node {
         slot: &mut Option<u16>,
     ) -> Result<(), &'static str> {
         let Some(routes) = worker.routes.as_deref() else { return Ok(()) };
+        if routes.any_held() && empties(command) {
+            return Err(NOT_LOCAL);
+        }
         let about = About::of(None, command, args);
         let Some(first) = about.names.first().map(|name| key_hash_slot(name)) else {
             return Ok(());
@@ -239,6 +242,10 @@ impl Node {
     }
 }
 
+fn empties(command: CommandRef) -> bool {
+    matches!(command.spec.name, "flushall" | "flushdb")
+}
+
 #[cold]
 fn is_held(routes: &Routes, session: &Session, command: CommandRef, args: &Args<'_>) -> bool {
     let exec = command.spec.name == "exec";
@@ -248,7 +255,6 @@ fn is_held(routes: &Routes, session: &Session, command: CommandRef, args: &Args<
     }
     let queue = session.multi.as_ref().filter(|_| exec);
     // Whether it empties them depends on whose they are.
-    let empties = |command: CommandRef| matches!(command.spec.name, "flushall" | "flushdb");
     if empties(command) || queue.is_some_and(|queue| queue.queue.iter().any(|(c, _)| empties(*c))) {
         return !routes.down;
     }

@@ -65,7 +65,8 @@ fn bring(shared: &Arc<Shared>, wanted: &Wanted) -> Result<(), String> {
     let mut import = Import::new(Link::open(shared, wanted)?);
     let result = import.run();
     // Without it the source would notice the silence.
-    let _ = import.link.ask("END", &[]);
+    let failed = result.is_err().then(|| "FAILED".to_string());
+    let _ = import.link.ask("END", failed.as_slice());
     result
 }
 
@@ -200,7 +201,7 @@ impl<'a> Link<'a> {
     }
 }
 
-const NOT_THERE: &str = "the slots have another owner by now";
+const NOT_THERE: &str = "the slots have another owner by now, or the copy was emptied";
 
 impl<'a> Import<'a> {
     fn new(link: Link<'a>) -> Import<'a> {
@@ -284,7 +285,7 @@ impl<'a> Import<'a> {
         loop {
             let event = reader.next_event().map_err(|error| error.to_string())?;
             let (db, is_last) = match event {
-                Event::SelectDb(db) => (Some(db as usize), false),
+                Event::SelectDb(db) => (Some(db), false),
                 Event::Eof { .. } => (None, true),
                 Event::Key(record) => {
                     encode_record(&mut commands, record);
@@ -302,7 +303,7 @@ impl<'a> Import<'a> {
                 node.moves.update(&id, |one| one.keys += std::mem::take(&mut keys));
             }
             if let Some(db) = db {
-                applier.select(db);
+                applier.select(node, db)?;
             }
             if is_last {
                 return Ok(());

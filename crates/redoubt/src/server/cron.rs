@@ -11,7 +11,6 @@ use keyspace::{DbStripe, DueKeys, StripeMask};
 use node::{AofState, Node};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use stdx::key_hash_slot;
 use structures::Entry;
 
 /// Values and tables to be freed.
@@ -36,11 +35,6 @@ const EXPIRE_STEP: usize = 64;
 
 /// The same for fields of hashes.
 const EXPIRE_FIELDS_BUDGET: Duration = Duration::from_millis(3);
-
-/// Keys of slots that are being copied here stay: it is their master's clock that counts.
-fn is_copy(node: &Node, key: &[u8]) -> bool {
-    node.cluster.is_on() && node.moves.is_importing(key_hash_slot(key))
-}
 
 /// Runs until the process ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
@@ -113,7 +107,7 @@ fn expire(node: &Node) {
     if node.paused(now, true) {
         return;
     }
-    let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| is_copy(node, key));
+    let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| node.is_copy(key));
     let budget = expire_budget(node.settings.load().config.active_expire_effort);
     let (mut removed, mut found, mut is_late) = (Vec::new(), DueKeys::default(), false);
     for stripe in 0..node.keyspace.stripes() {
@@ -155,7 +149,7 @@ fn expire_fields(node: &Node, round: usize) {
     if node.paused(now, true) {
         return;
     }
-    let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| is_copy(node, key));
+    let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| node.is_copy(key));
     let stripes = node.keyspace.stripes();
     let mut removed = Vec::new();
     for stripe in (0..stripes).map(|offset| (round + offset) % stripes) {

@@ -77,6 +77,13 @@ pub(super) fn ranges_between(
             )));
         }
         slots.extend(from..=to);
+        if slots.len() > 2 * usize::from(cluster::SLOTS) {
+            // A short request could fill the memory.
+            slots.sort_unstable();
+            let twice =
+                slots.windows(2).find(|pair| pair[0] == pair[1]).map_or(from, |pair| pair[0]);
+            return Err(CommandError::owned(format!("ERR Slot {twice} specified multiple times")));
+        }
     }
     Ok(slots)
 }

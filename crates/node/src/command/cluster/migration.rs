@@ -204,7 +204,7 @@ fn show(reply: &mut Reply, one: &SlotMove) {
 }
 
 /// CLUSTER SYNCSLOTS COPY id target from to [from to ...] | READ id | HOLD id target from to [from to ...] |
-/// GIVE id | END id
+/// GIVE id | END id [FAILED]
 pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.in_exec {
         return Err(CommandError::new("ERR CLUSTER SYNCSLOTS is not for transactions"));
@@ -225,8 +225,9 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             machine.give_slots(now, &id).map(|config_epoch| config_epoch.to_string())
         });
     }
-    if args.len() == 4 && args.is(2, "end") {
-        return end(cx, &id);
+    let failed = args.len() == 5 && args.is(4, "failed");
+    if (args.len() == 4 || failed) && args.is(2, "end") {
+        return end(cx, &id, failed);
     }
     if args.len() < 7 {
         return Err(CommandError::SYNTAX);
@@ -276,11 +277,11 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
     Ok(After::Done)
 }
 
-fn end(cx: &mut NodeCtx<'_, '_>, id: &NodeId) -> Result {
+fn end(cx: &mut NodeCtx<'_, '_>, id: &NodeId, failed: bool) -> Result {
     let given = cx.node.moves.list(Some(id)).iter().any(|one| one.state == "given");
     cx.node.end_export(id, "the target has ended it");
     cx.node.call_cluster(|machine, now| machine.release_slots(now, id));
-    let result = if given { Ok(()) } else { Err("the target has ended it") };
+    let result = if given && !failed { Ok(()) } else { Err("the target has ended it") };
     cx.node.moves.end(id, cx.node.host.now().unix(), result);
     cx.reply.ok();
     Ok(After::Done)

@@ -63,7 +63,11 @@ pub fn run(node: &Node, export: &Export) {
         0 => u64::MAX,
         bytes => bytes,
     };
-    let mut started = |mark: SnapshotMark| export.begin(node.log.cursor_at(mark.offset), limit);
+    let mut kept = node.keep_log();
+    let mut started = |mark: SnapshotMark| {
+        export.begin(node.log.cursor_at(mark.offset), limit);
+        drop(kept.take());
+    };
     let result = write_rdb(node, sink, &how, &|| !export.is_wanted(), &mut started)
         .and_then(|(mut sink, ())| sink.flush());
     let result = result.map_err(|error| {
