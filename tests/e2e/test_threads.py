@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from harness import PRODUCT, encode, wait_until
+from harness import PRODUCT, encode, same_data, wait_until
 
 # Keeps the stripes of its keys for a second of CPU time.
 SPIN = "local begun = os.clock() while os.clock() < begun + 1 do end "
@@ -138,3 +138,22 @@ def test_a_read_that_has_waited_is_tracked(node):
         pass
     node.cmd("XADD", "s", 2, "a", "b")
     assert reader.read() == [b"invalidate", [b"s"]]
+
+
+@pytest.mark.redoubt_only
+def test_writers_on_several_threads_leave_one_order(world):
+    """Replica and file get writes whose order matters as they ran, also where they went by the lanes of the log."""
+    master = world.server("redoubt", "threads 4", "appendonly yes")
+    master.cmd("DEBUG", "ACTIVE-WORKERS", 4)
+    replica = world.server("redis", f"replicaof {master.ip} {master.port}")
+    replica.wait_link_up()
+    writers = [master.raw() for _ in range(8)]
+    requests = [b"".join(encode("APPEND", key % 7, name) for key in range(2000)) for name in range(8)]
+    for _ in range(10):
+        for writer, request in zip(writers, requests):
+            writer.send(request)
+        assert all(writer.read() > 0 for writer in writers for _ in range(2000))
+    same_data(master, replica)
+    digest = master.digest()
+    master.kill9()
+    assert master.start().digest() == digest

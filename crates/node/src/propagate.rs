@@ -232,7 +232,7 @@ impl Node {
             let args = command.expect("it runs alone, so who appends has it");
             if let Some(commands) = args.encoded() {
                 let part = Part { targets, ..Part::new(db as u32, commands, 1) };
-                let position = self.log.append(&AppendRecord::new(&[part]));
+                let position = self.append_part(worker.index, part);
                 return Some(Self::note_appended(worker, position));
             }
             record.push_args(Some(db), targets, args);
@@ -249,7 +249,7 @@ impl Node {
         };
         let position = match &record.parts[..] {
             // Nearly always.
-            [one] => self.log.append(&AppendRecord::new(&[part(one)])),
+            [one] => self.append_part(worker.index, part(one)),
             more => {
                 let parts: Vec<Part<'_>> = more.iter().map(part).collect();
                 self.log.append(&AppendRecord::new(&parts))
@@ -261,6 +261,16 @@ impl Node {
             record.bytes = Vec::new();
         }
         Some(Self::note_appended(worker, position))
+    }
+
+    #[inline]
+    fn append_part(&self, worker: usize, part: Part<'_>) -> Position {
+        match part {
+            Part { db: Some(db), count: 1, targets: Targets::ALL, commands } => {
+                self.log.append_command(worker, db, commands)
+            }
+            _ => self.log.append(&AppendRecord::new(&[part])),
+        }
     }
 
     fn note_appended(worker: &mut Worker, position: Position) -> Position {

@@ -122,7 +122,8 @@ impl FileLane {
         std::mem::take(&mut self.pieces)
     }
 
-    fn push(&mut self, bytes: &[u8]) {
+    #[inline]
+    pub(super) fn push(&mut self, bytes: &[u8]) {
         self.tell_messages();
         self.open.extend_from_slice(bytes);
         self.end += bytes.len() as u64;
@@ -143,6 +144,7 @@ impl FileLane {
         self.messages += bytes;
     }
 
+    #[inline]
     fn tell_messages(&mut self) {
         if self.messages > 0 {
             self.open.extend_from_slice(b"#-");

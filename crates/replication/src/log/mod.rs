@@ -10,7 +10,7 @@
 //! offset stands still; appending then costs one atomic load.
 //!
 //! Invariants:
-//! 1. `store.end()` is the stream offset; `end` mirrors it and is written under the lock only.
+//! 1. `ends` are `store.end()` and `file.end`, and what waits in [`lanes`]. Nothing does under [`Log::lock`].
 //! 2. Every registered cursor lies within `store.start() ..= store.end()`.
 //! 3. `wanted` has the bit of the stream exactly when a backlog exists and this node follows
 //!    nobody, and that of the file exactly while the file is open.
@@ -21,10 +21,11 @@
 
 mod cursor;
 mod file;
+mod lanes;
 mod record;
 mod store;
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use cursor::{Cursor, CursorLost, CursorWatch};
@@ -33,8 +34,10 @@ pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
 
 use crate::replid::{ReplId, ReplIds};
+use crossbeam_utils::CachePadded;
 use cursor::CursorSlot;
 use file::FileLane;
+use lanes::{LANES, Lane, Traffic};
 use store::{Block, Store};
 
 /// Smallest backlog; Redis raises smaller settings silently (`CONFIG_REPL_BACKLOG_MIN_SIZE`).
@@ -139,17 +142,25 @@ pub enum PartialRefusal {
 /// The log. Shared by all threads behind a reference.
 #[derive(Debug)]
 pub struct Log {
-    /// Mirror of `Inner::store.end()`.
-    end: AtomicU64,
-    /// Mirror of `Inner::file.end`.
-    file_end: AtomicU64,
+    /// Apart from what every command reads.
+    ends: CachePadded<Ends>,
+    lanes: Box<[CachePadded<Mutex<Lane>>; LANES]>,
+    /// A hint: some lane has a pass.
+    has_passes: AtomicBool,
     /// Who wants local effects written down; see invariant 3.
     wanted: AtomicU8,
     /// File position up to which everything is on disk.
     synced: AtomicU64,
     /// How often this node was promoted; see [`Log::tenure`].
     tenure: AtomicU64,
-    inner: Mutex<Inner>,
+    inner: CachePadded<Mutex<Inner>>,
+}
+
+/// The position of the last record; see invariant 1.
+#[derive(Debug, Default)]
+struct Ends {
+    stream: AtomicU64,
+    file: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -164,6 +175,7 @@ struct Inner {
     backlog_bytes: u64,
     ids: ReplIds,
     file: FileLane,
+    traffic: Traffic,
     /// The stream offset that belongs to `Log::synced`.
     synced_offset: u64,
 }
@@ -180,20 +192,33 @@ impl Log {
             backlog_bytes,
             ids: ReplIds::new(replid),
             file: FileLane::default(),
+            traffic: Traffic::default(),
             synced_offset: 0,
         };
         Log {
-            end: AtomicU64::new(0),
-            file_end: AtomicU64::new(0),
+            ends: CachePadded::default(),
+            lanes: Box::new(std::array::from_fn(|_| CachePadded::default())),
+            has_passes: AtomicBool::new(false),
             wanted: AtomicU8::new(0),
             synced: AtomicU64::new(0),
             tenure: AtomicU64::new(0),
-            inner: Mutex::new(inner),
+            inner: CachePadded::new(Mutex::new(inner)),
         }
     }
 
+    /// The log with all its records; no other comes until it is let go.
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("nothing panics while it holds the log")
+        let mut inner = self.inner.lock().expect("nothing panics while it holds the log");
+        self.take_passes(&mut inner);
+        inner
+    }
+
+    /// The log with all records up to now; further ones may come by their lanes. For those who append nothing, and change
+    /// neither who reads nor what is selected. They end with [`let_go`].
+    fn lock_to_read(&self) -> MutexGuard<'_, Inner> {
+        let mut inner = self.inner.lock().expect("nothing panics while it holds the log");
+        self.merge_lanes(&mut inner);
+        inner
     }
 
     /// Changes the log: keeps the mirrors right and frees blocks after the lock is gone.
@@ -201,8 +226,8 @@ impl Log {
         let mut inner = self.lock();
         let result = f(&mut inner);
         let garbage = inner.trim();
-        self.end.store(inner.store.end(), Ordering::Release);
-        self.file_end.store(inner.file.end, Ordering::Release);
+        self.ends.stream.store(inner.store.end(), Ordering::Release);
+        self.ends.file.store(inner.file.end, Ordering::Release);
         self.wanted.store(inner.wanted(), Ordering::Release);
         drop(inner);
         drop(garbage);
@@ -212,7 +237,7 @@ impl Log {
     /// The stream offset (`master_repl_offset`).
     #[inline]
     pub fn offset(&self) -> u64 {
-        self.end.load(Ordering::Acquire)
+        self.ends.stream.load(Ordering::Acquire)
     }
 
     /// The position of the last record.
@@ -224,7 +249,7 @@ impl Log {
     /// The file position of the last record.
     #[inline]
     pub fn file_position(&self) -> u64 {
-        self.file_end.load(Ordering::Acquire)
+        self.ends.file.load(Ordering::Acquire)
     }
 
     /// False when [`Log::append`] would drop its record, so that the caller can save the trouble of
@@ -257,9 +282,6 @@ impl Log {
     }
 
     fn append_wanted(&self, record: &AppendRecord<'_>) -> Position {
-        if let Some(part) = record.only_command() {
-            return self.append_command(part, record.tenure_epoch);
-        }
         let large = record.copy_large_parts();
         let mut inner = self.lock();
         let for_stream = inner.feeds_stream();
@@ -280,23 +302,6 @@ impl Log {
                 }
                 _ => inner.file.differs = true,
             }
-        }
-        self.finish_append(inner)
-    }
-
-    /// What nearly every record is: stream and file get the same bytes.
-    fn append_command(&self, part: &Part<'_>, tenure_epoch: u64) -> Position {
-        let mut inner = self.lock();
-        let for_stream = inner.feeds_stream();
-        if for_stream {
-            if inner.file.wanted {
-                inner.select_alike();
-            }
-            inner.put(part, None, tenure_epoch);
-        }
-        if inner.file.wanted {
-            inner.file.put(part, None);
-            inner.file.differs |= !for_stream;
         }
         self.finish_append(inner)
     }
@@ -378,14 +383,12 @@ impl Log {
         self.finish_append(inner)
     }
 
-    /// The common end of every append. Trimming looks at the cursors only when a block was sealed.
-    fn finish_append(&self, mut inner: MutexGuard<'_, Inner>) -> Position {
+    /// The common end of every append.
+    fn finish_append(&self, inner: MutexGuard<'_, Inner>) -> Position {
         let (end, file) = (inner.store.end(), inner.file.end);
-        let garbage = if inner.store.take_sealed_flag() { inner.trim() } else { Vec::new() };
-        self.end.store(end, Ordering::Release);
-        self.file_end.store(file, Ordering::Release);
-        drop(inner);
-        drop(garbage);
+        self.ends.stream.store(end, Ordering::Release);
+        self.ends.file.store(file, Ordering::Release);
+        let_go(inner);
         Position { stream: end, file }
     }
 
@@ -426,7 +429,7 @@ impl Log {
     pub fn take_file(&self, out: &mut FileBatch, mut spare: Vec<u8>, notes: bool) {
         out.pieces.clear();
         spare.clear();
-        let mut inner = self.lock();
+        let mut inner = self.lock_to_read();
         if notes || !inner.file.has_notes_only() {
             inner.file.take(out, spare);
         } else {
@@ -439,14 +442,16 @@ impl Log {
             offset: inner.store.end(),
             stream_db: inner.selected_db.unwrap_or(0),
         });
+        let_go(inner);
     }
 
     /// Everything before this file position is on disk, and with it every effect of the stream
     /// before `stream_offset`.
     pub fn note_synced(&self, position: u64, stream_offset: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.lock_to_read();
         inner.synced_offset = stream_offset;
         self.synced.store(position, Ordering::Release);
+        let_go(inner);
     }
 
     /// File position up to which everything is on disk.
@@ -495,11 +500,11 @@ impl Log {
         if from == self.offset() {
             return Ok(0);
         }
-        let inner = self.lock();
+        let inner = self.lock_to_read();
         // Looked at again: a reset happens under the lock.
         let from = cursor.position().ok_or(CursorLost)?;
         let bytes = inner.store.read(from, bytes_max, out);
-        drop(inner);
+        let_go(inner);
         cursor.handed_out(from + bytes as u64);
         Ok(bytes)
     }
@@ -522,16 +527,18 @@ impl Log {
 
     /// Numbers for INFO.
     pub fn stats(&self) -> LogStats {
-        let inner = self.lock();
+        let inner = self.lock_to_read();
         let (start, end) = (inner.store.start(), inner.store.end());
-        LogStats {
+        let stats = LogStats {
             active: inner.active,
             size: inner.backlog_bytes.max(BACKLOG_BYTES_MIN),
             first_byte_offset: if inner.active { start + 1 } else { 0 },
             histlen: end - start,
             offset: end,
             memory_bytes: inner.store.memory_bytes(),
-        }
+        };
+        let_go(inner);
+        stats
     }
 
     /// Whether a backlog exists.
@@ -704,6 +711,15 @@ impl Log {
     }
 }
 
+/// Unlocks the log, which may have grown. Trimming looks at the cursors only when a block was sealed.
+fn let_go(mut inner: MutexGuard<'_, Inner>) {
+    if inner.store.take_sealed_flag() {
+        let garbage = inner.trim();
+        drop(inner);
+        drop(garbage);
+    }
+}
+
 impl Inner {
     /// Whether local effects go on the replication stream.
     fn feeds_stream(&self) -> bool {
@@ -750,6 +766,21 @@ impl Inner {
         }
         if wrap {
             self.store.push(record::EXEC, epoch);
+        }
+    }
+
+    /// One small command, of which stream and file get the same bytes.
+    fn put_command(&mut self, part: &Part<'_>) {
+        let for_stream = self.feeds_stream();
+        if for_stream {
+            if self.file.wanted {
+                self.select_alike();
+            }
+            self.put(part, None, 0);
+        }
+        if self.file.wanted {
+            self.file.put(part, None);
+            self.file.differs |= !for_stream;
         }
     }
 

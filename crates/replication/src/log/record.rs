@@ -89,20 +89,6 @@ impl<'a> AppendRecord<'a> {
         AppendRecord { parts, origin: Origin::Local, tenure_epoch: 0 }
     }
 
-    /// The one small command for everybody that the record is, if it is one.
-    pub(super) fn only_command(&self) -> Option<&'a Part<'a>> {
-        match self.parts {
-            [part]
-                if part.count == 1
-                    && part.targets == Targets::ALL
-                    && part.commands.len() < LARGE =>
-            {
-                Some(part)
-            }
-            _ => None,
-        }
-    }
-
     /// True if the file gets the very commands that replicas get, but for messages: what is for
     /// replicas alone and needs no database.
     pub(super) fn differs_by_messages(&self) -> bool {
