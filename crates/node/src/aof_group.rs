@@ -68,6 +68,11 @@ impl SyncGroup {
         self.arrivals.load(SeqCst).wrapping_sub(self.taken.load(SeqCst))
     }
 
+    /// Whether a sync takes much longer than writers need to come back.
+    pub fn has_slow_disk(&self) -> bool {
+        self.sync_us.load(Relaxed) >= SLOW_US
+    }
+
     /// A sync begins, for all who have arrived. Returns how many they are.
     pub fn begin(&self) -> u32 {
         let awaited = self.awaited.swap(0, SeqCst);
@@ -87,7 +92,7 @@ impl SyncGroup {
         let sync_us = (before * 7 + took_us.min(before + 2 * SLOW_US).min(SYNC_MAX_US)) / 8;
         self.sync_us.store(sync_us, Relaxed);
         let writers = (self.writers.load(Relaxed) + (1 << (SCALE - 1))) >> SCALE;
-        let wanted = match sync_us >= SLOW_US {
+        let wanted = match self.has_slow_disk() {
             true if self.resting.load(Relaxed) > 0 => 0,
             // The mean may be a little high, and nobody else is going to come.
             true => writers.min(served.saturating_add(self.waiting())),

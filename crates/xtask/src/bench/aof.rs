@@ -18,11 +18,13 @@ const POLICIES: &[Policy] = &[
     (&[("appendonly", "yes"), ("appendfsync", "always")], "always", [0.7, 0.8]),
 ];
 
+/// Depths, and the requests of a round.
+const PIPELINES: [(usize, u64); 2] = [(1, 200_000), (16, 2_000_000)];
+
 /// The measurement.
 pub fn run(setting: &Setting) -> Result<Report> {
     let rounds = setting.rounds.unwrap_or(if setting.quick { 1 } else { 9 });
     let (keys, scale) = if setting.quick { (100_000, 10) } else { (1_000_000, 1) };
-    let pipelines = [(1, 200_000 / scale), (16, 2_000_000 / scale)];
     let mut report = Report::new(
         "aof",
         format!(
@@ -30,45 +32,50 @@ pub fn run(setting: &Setting) -> Result<Report> {
              same cores; medians of {rounds} interleaved rounds; shares are those of the rounds."
         ),
     );
-    let mut servers = Vec::new();
-    for (directives, ..) in POLICIES {
-        let quiet = [*directives, &[("auto-aof-rewrite-percentage", "0")]].concat();
-        servers
-            .push([Server::start(&setting.redis, &quiet)?, Server::start(&setting.ours, &quiet)?]);
-    }
-    for server in servers.iter().flatten() {
-        drive(server, Kind::Fill, keys, 16, keys)?;
-    }
-    for (pipeline_at, (pipeline, requests)) in pipelines.iter().enumerate() {
-        let mut rates = vec![[Vec::new(), Vec::new()]; servers.len()];
+    let start = |program, more: &[(&str, &str)]| -> Result<Vec<Server>> {
+        let filled = |(directives, ..): &Policy| {
+            let quiet = [*directives, more, &[("auto-aof-rewrite-percentage", "0")]].concat();
+            let server = Server::start(program, &quiet)?;
+            drive(&server, Kind::Fill, keys, 16, keys)?;
+            Ok(server)
+        };
+        POLICIES.iter().map(filled).collect()
+    };
+    // On two cores a second worker has only what the client leaves, which is also what the file's thread needs.
+    let one: &[(&str, &str)] = if setting.product { &[("threads", "1")] } else { &[] };
+    let servers =
+        [start(&setting.redis, &[])?, start(&setting.ours, &[])?, start(&setting.ours, one)?];
+    for (at, (pipeline, requests)) in PIPELINES.into_iter().enumerate() {
+        let mut rates = [(); 3].map(|()| vec![Vec::new(); POLICIES.len()]);
         for _ in 0..rounds {
             // What is compared runs close together.
-            for program in 0..2 {
-                for (pair, rates) in servers.iter().zip(&mut rates) {
-                    // What the last one has left for the disk is not this one's work.
-                    rustix::fs::sync();
-                    rates[program]
-                        .push(drive(&pair[program], Kind::Set, keys, *pipeline, *requests)?.0);
-                }
+            for (server, rates) in servers.iter().flatten().zip(rates.iter_mut().flatten()) {
+                // What the last one has left for the disk is not this one's work.
+                rustix::fs::sync();
+                rates.push(drive(server, Kind::Set, keys, pipeline, requests / scale)?.0);
             }
         }
-        let plain = &rates[0];
-        for ((_, name, least), rates) in POLICIES.iter().zip(&rates) {
-            let (redis, ours) = (median(&rates[0]), median(&rates[1]));
-            let what = format!("SET, pipeline {pipeline}, {name}");
-            let row = Row::new(what.clone(), "thousand/s", Some(redis / 1e3), ours / 1e3);
-            report.add(row);
-            if least[pipeline_at] < 1.0 {
-                let [redis, ours] = [0, 1].map(|at| median_ratio(&rates[at], &plain[at]));
-                let row = Row::new(format!("{what}: share of the rate"), "x", Some(redis), ours);
-                report.add(row.within(Bound::AtLeast(least[pipeline_at])));
-            }
-        }
+        add_rows(&mut report, at, "", [&rates[0], &rates[1]]);
+        add_rows(&mut report, at, ", `threads 1`", [&rates[0], &rates[2]]);
     }
     let slow = |program| on_slow_disk(program, keys, 30_000 / scale);
     let what = "SET, pipeline 1, always, each write to the file 5 ms longer";
     report.add(Row::new(what, "thousand/s", Some(slow(&setting.redis)?), slow(&setting.ours)?));
     Ok(report)
+}
+
+/// Rates and shares at one of [`PIPELINES`]. `rates`: redis-server's and ours, by policy and round.
+fn add_rows(report: &mut Report, pipeline_at: usize, remark: &str, rates: [&[Vec<f64>]; 2]) {
+    for (policy, (_, name, least)) in POLICIES.iter().enumerate() {
+        let [redis, ours] = rates.map(|rates| median(&rates[policy]));
+        let what = format!("SET, pipeline {}, {name}{remark}", PIPELINES[pipeline_at].0);
+        report.add(Row::new(what.clone(), "thousand/s", Some(redis / 1e3), ours / 1e3));
+        if policy > 0 {
+            let [redis, ours] = rates.map(|rates| median_ratio(&rates[policy], &rates[0]));
+            let row = Row::new(format!("{what}: share of the rate"), "x", Some(redis), ours);
+            report.add(row.within(Bound::AtLeast(least[pipeline_at])));
+        }
+    }
 }
 
 /// Thousand SETs a second on a disk as slow as one across a network: there all depends on how many share a sync.

@@ -53,20 +53,38 @@ impl Direct {
             plain.seek(SeekFrom::Start(from))?;
             plain.read_exact(&mut self.begun)?;
         }
+        let start = self.begin(to - from);
         let buffer = &mut self.buffer;
-        buffer.clear();
-        buffer.reserve_exact((to - from + BLOCK) as usize);
-        let start = buffer.as_ptr().addr().wrapping_neg() % BLOCK as usize;
-        buffer.resize(start, 0);
         buffer.extend_from_slice(&self.begun);
         batch.iter().for_each(|slice| buffer.extend_from_slice(slice));
         let end = from + (buffer.len() - start) as u64;
         self.begun.clear();
         self.begun.extend_from_slice(&buffer[buffer.len() - (end % BLOCK) as usize..]);
-        padding::between(end, to).for_each(|lines| buffer.extend_from_slice(lines));
-        self.file.seek(SeekFrom::Start(from))?;
-        self.file.write_all(&buffer[start..])?;
+        self.finish(start, from, to)?;
         self.ended = Some(end);
         Ok(())
+    }
+
+    /// Writes padding between two multiples of [`BLOCK`].
+    pub fn pad(&mut self, from: u64, to: u64) -> Result<()> {
+        let start = self.begin(to - from);
+        self.finish(start, from, to)
+    }
+
+    /// Readies the buffer for so many bytes; returns where in it they begin.
+    fn begin(&mut self, bytes: u64) -> usize {
+        self.buffer.clear();
+        self.buffer.reserve_exact((bytes + BLOCK) as usize);
+        let start = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK as usize;
+        self.buffer.resize(start, 0);
+        start
+    }
+
+    /// Writes what the buffer has from `start` on at offset `from`, and padding up to `to`.
+    fn finish(&mut self, start: usize, from: u64, to: u64) -> Result<()> {
+        let end = from + (self.buffer.len() - start) as u64;
+        padding::between(end, to).for_each(|lines| self.buffer.extend_from_slice(lines));
+        self.file.seek(SeekFrom::Start(from))?;
+        self.file.write_all(&self.buffer[start..])
     }
 }

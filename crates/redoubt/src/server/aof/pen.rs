@@ -134,6 +134,15 @@ impl Pen {
         }
     }
 
+    /// The disk has nothing to do until the next writers have come: room that they would soon have to wait for is made now.
+    pub fn use_pause(&mut self) {
+        // A sync that fails here must have been for nothing else.
+        let Some(part) = self.part.as_mut().filter(|_| self.unsynced.is_none()) else { return };
+        self.node.aof.busy_since.store(self.node.role.awake_at.load(Relaxed), Relaxed);
+        part.add_room();
+        self.node.aof.busy_since.store(0, Relaxed);
+    }
+
     /// Nothing waits that was taken from the log.
     pub fn is_idle(&self) -> bool {
         self.steps.is_empty()
@@ -464,10 +473,25 @@ impl Part {
     /// There was a batch of so many bytes: room for more like it is on disk when it is.
     fn look_ahead(&mut self, bytes: u64) {
         if room_to_add(self.end - self.len, bytes).is_some_and(|more| self.pad(more).is_err()) {
-            // A full disk: there is room for batches, or the next one says that there is none.
-            self.torn = true;
-            let _ = self.cut();
+            self.give_up_room();
         }
+    }
+
+    /// Adds to room that is running out, and syncs it.
+    fn add_room(&mut self) {
+        let is_due = (1..AHEAD.0).contains(&(self.end - self.len)) && !self.torn;
+        let Some(direct) = self.direct.as_mut().filter(|_| is_due) else { return };
+        let to = self.end + AHEAD.0;
+        match direct.pad(self.end, to).and_then(|()| self.file.sync_data()) {
+            Ok(()) => self.end = to,
+            Err(_) => self.give_up_room(),
+        }
+    }
+
+    /// A full disk: there is room for batches, or the next one says that there is none.
+    fn give_up_room(&mut self) {
+        self.torn = true;
+        let _ = self.cut();
     }
 
     /// Writes a batch of so many bytes into its room, past the page cache, and with it the room that is to be added.

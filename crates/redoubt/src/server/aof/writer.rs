@@ -197,7 +197,11 @@ impl Writer {
             } else if let Some(us) =
                 self.node.aof.group.end(served, began.elapsed().as_micros() as u64)
             {
-                self.sleep(Duration::from_micros(us), false);
+                let paused = Instant::now();
+                if !self.node.aof.group.has_slow_disk() {
+                    self.pen().use_pause();
+                }
+                self.sleep(Duration::from_micros(us).saturating_sub(paused.elapsed()), false);
             }
         }
     }
