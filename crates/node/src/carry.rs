@@ -28,8 +28,8 @@ impl Node {
     /// anybody watches them there, so they count as changed.
     pub fn answer_held(&self, session: &mut Session, args: &OwnedArgs) -> Option<Vec<u8>> {
         let args = args.as_args();
-        let multi = session.multi.as_mut()?;
-        let command = crate::registry().find(args.at(0))?;
+        let multi = session.multi.as_mut().filter(|_| session.reply_mode == ReplyMode::On)?;
+        let command = self.find_command(&args)?;
         if args.is(0, "exec") && session.watch.is_some() && !multi.aborted {
             end(self, session);
             let mut reply = Reply::new(session.protocol);
@@ -65,6 +65,7 @@ impl Node {
         } else {
             blocks = may_block(args);
         }
+        commands.iter_mut().for_each(|command| self.spell_out(command));
         if blocks || args.as_args().is(0, "exec") {
             commands.insert(0, OwnedArgs::from_parts(&[b"MULTI"]));
             commands.push(OwnedArgs::from_parts(&[b"EXEC"]));
@@ -77,19 +78,33 @@ impl Node {
         Some(Carried { ticket, commands, blocks })
     }
 
+    /// Makes EVAL of EVALSHA: scripts are not replicated.
+    fn spell_out(&self, command: &mut OwnedArgs) {
+        let args = command.as_args();
+        let sha = args.get(1).filter(|_| args.is(0, "evalsha"));
+        let Some(script) = sha.and_then(|sha| self.scripts.get(sha)) else { return };
+        let words: Vec<&[u8]> =
+            [b"EVAL", &script.body[..]].into_iter().chain(args.tail(2).iter()).collect();
+        *command = OwnedArgs::from_parts(&words);
+    }
+
     /// True if somebody with all rights may run this for the connection's user.
     fn may_carry(&self, session: &Session, args: &OwnedArgs) -> bool {
         let args = args.as_args();
-        let Some(command) = crate::registry().find(args.at(0)) else { return false };
+        let Some(command) = self.find_command(&args) else { return false };
         let flags = command.spec.flags;
         let blocks = flags.contains(Flags::BLOCKING);
         let fits = match blocks {
             // WAIT and its like are about what this connection has written.
             true => flags.contains(Flags::WRITE),
+            // Nobody would judge what it calls.
+            false if command.runs_script() => session.user.is_free(),
+            // The connection to the new master is everybody's.
+            false if command.spec.name == "select" => false,
             false => !flags.intersects(Flags::ADMIN.union(Flags::NOSCRIPT)),
         };
         // SORT judges by itself what its patterns may read.
-        let judged = session.user.is_free() || !(args.is(0, "sort") || args.is(0, "sort_ro"));
+        let judged = session.user.is_free() || !matches!(command.spec.name, "sort" | "sort_ro");
         fits && judged && self.may_run(&session.user, command, &args).is_ok()
     }
 }

@@ -22,6 +22,9 @@ use std::sync::atomic::Ordering;
 /// How long the new master may take to be reached, and then for each command.
 const CONNECT: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_millis(1500);
+/// How long carried writes may take to come back by replication, and how often that is looked at.
+const COME_BACK: Duration = Duration::from_millis(100);
+const LOOK: Duration = Duration::from_micros(100);
 /// Errors that speak of us or of that node, not of the client's command.
 const REFUSALS: [&[u8]; 5] = [b"-NOPERM", b"-NOAUTH", b"-READONLY", b"-LOADING", b"-MASTERDOWN"];
 
@@ -151,25 +154,27 @@ fn target(node: &Node) -> Option<(String, u16)> {
 fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
     let Some(mailbox) = shared.node.mailboxes.get(worker) else { return };
     let mut far = Far::connect(shared, host, port);
+    let mut answers = Vec::new();
     for job in jobs {
-        let answer = match &mut far {
-            Ok(far) => far.run(job),
-            Err(_) => Ok(None),
-        };
-        match answer {
-            Ok(Some(bytes)) => mailbox.send(Message::Unblock {
-                client: job.client,
-                ticket: job.carried.ticket,
-                bytes,
-                position: Position::START,
-                refused: false,
-            }),
-            Ok(None) => mailbox.send(Message::Close { client: job.client, flush: false }),
-            Err(error) => {
-                mailbox.send(Message::Close { client: job.client, flush: false });
-                far = Err(error);
-            }
+        let answer = far.as_mut().map_or(Ok(None), |far| far.run(job));
+        answers.push(answer.unwrap_or_else(|error| {
+            far = Err(error);
+            None
+        }));
+    }
+    // What these clients read next, they read here.
+    if let Some(offset) = far.ok().and_then(|mut far| far.offset()) {
+        let begun = Instant::now();
+        while shared.node.log.offset() < offset && begun.elapsed() < COME_BACK {
+            crate::os::thread::sleep(LOOK);
         }
+    }
+    for (job, answer) in jobs.iter().zip(answers) {
+        let (client, ticket, position) = (job.client, job.carried.ticket, Position::START);
+        mailbox.send(match answer {
+            Some(bytes) => Message::Unblock { client, ticket, bytes, position, refused: false },
+            None => Message::Close { client, flush: false },
+        });
     }
 }
 
@@ -221,6 +226,14 @@ impl Far {
             Some(b'-') | None => Err(Error::other("the new master has refused")),
             Some(_) => Ok(()),
         }
+    }
+
+    /// Where the new master's stream stands, if it tells.
+    fn offset(&mut self) -> Option<u64> {
+        self.send(b"ROLE\r\n").ok()?;
+        let mut parser = ReplyParser::new();
+        parser.feed(&self.answer().ok()?);
+        parser.next().ok()??.as_array()?.get(1)?.as_i64()?.try_into().ok()
     }
 
     /// The client's answer; none if its commands have not been run, or would have to wait.
