@@ -31,7 +31,8 @@ def trio(world, *lines):
     master.cmd("SET", "first", 1)
     plain, other = replica_of(world, master), replica_of(world, master, *lines)
     sentinel = watching(
-        world, f"sentinel monitor mymaster {master.ip} {master.port} 1", "sentinel down-after-milliseconds mymaster 3000")
+        world, f"sentinel monitor mymaster {master.ip} {master.port} 1", "sentinel down-after-milliseconds mymaster 3000",
+        "sentinel current-epoch 7")
     knows_replicas(sentinel, 2)
     return master, plain, other, sentinel
 

@@ -63,7 +63,7 @@ def test_a_target_with_too_few_databases(world):
 
 
 def test_renamed_commands(world):
-    source, target = pair(world, "rename-command SET PUT", "rename-command DEL DROP", set_by="PUT")
+    source, target = pair(world, "rename-command SET PUT", "rename-command UNLINK DROP", 'rename-command DEL ""', set_by="PUT")
     name = slow_move(source, target)
     source.cmd("GETDEL", KEYS[0])
     source.cmd("DROP", KEYS[1])

@@ -20,6 +20,7 @@ use config::{ClusterEndpointType, Config};
 use keyspace::{EventClass, StripeMask, key_hash_slot};
 use replication::ReplicaOfOutcome;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -51,6 +52,8 @@ pub struct ClusterSide {
     paused: AtomicU64,
     /// The last order to follow a master that was carried out.
     followed: AtomicU64,
+    /// Slots that have gone, and whose keys are being deleted.
+    pub(crate) emptying: Mutex<BTreeSet<u16>>,
     held: Mutex<Vec<Held>>,
     /// Connections that were closed because too much waited for them.
     pub links_exceeded: AtomicU64,
@@ -358,7 +361,11 @@ impl Node {
             }
         }
         if delete && !self.is_replica() {
-            slots.iter().for_each(|slot| self.delete_slot(*slot, between));
+            crate::lock(&self.cluster.emptying).extend(slots);
+            for slot in slots {
+                self.delete_slot(*slot, between);
+                crate::lock(&self.cluster.emptying).remove(slot);
+            }
         }
     }
 
@@ -418,10 +425,8 @@ impl Node {
             let mut more = true;
             while more {
                 let mut held = self.keyspace.hold(StripeMask::of(stripe));
-                if self.is_replica()
-                    || self.cluster.routes().is_some_and(|r| r.is_mine(slot) || r.moving(slot))
-                {
-                    // The data are the new master's from now on, or the slot is back, or on its way back key by key.
+                if self.is_replica() || self.cluster.routes().is_some_and(|r| r.is_mine(slot)) {
+                    // The data are the new master's from now on, or the slot has come back.
                     return;
                 }
                 let mut gone = Vec::new();

@@ -228,9 +228,10 @@ impl Registry {
 
     /// Finds a command by the name that it had before it was renamed.
     pub(crate) fn find_renamed(&self, name: &[u8]) -> Option<CommandRef> {
-        self.of_data_node
+        self.by_index
             .iter()
             .copied()
+            .filter(|command| command.is_of_data_node())
             .find(|command| command.spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 

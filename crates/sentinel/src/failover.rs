@@ -116,6 +116,7 @@ pub(crate) fn become_wait_start(c: &mut Core, m: &mut Master, cause: Cause) {
     m.following = None;
     m.confirmation = None;
     m.peers.values_mut().for_each(|p| p.asked_at = None);
+    m.voted_in_vain = m.leader_epoch > m.config_epoch;
     vote::cast(c, m, failover_epoch, &c.myid.clone());
     let token = c.persist();
     m.failover = Failover::WaitStart { term: Term { failover_epoch, cause, since: now }, token };
@@ -367,7 +368,8 @@ fn step_wait_start(c: &mut Core, m: &mut Master) {
 
 fn step_select_replica(c: &mut Core, m: &mut Master) {
     let Failover::SelectReplica { term } = m.failover else { return };
-    let patience = if term.cause.is_planned() { LIVE_OFFSET_WAIT_MS } else { LIVE_ANSWER_WAIT_MS };
+    let hands_over = term.cause.is_planned() && term.cause != Cause::Planned(Plan::Anyhow);
+    let patience = if hands_over { LIVE_OFFSET_WAIT_MS } else { LIVE_ANSWER_WAIT_MS };
     if !select::all_answered(c, m) && !c.io.due(term.since, patience) {
         return;
     }

@@ -11,7 +11,7 @@ use crate::core::Core;
 use crate::failover;
 use crate::link::{Owner, Pending};
 use crate::model::{Failover, Master, Node, ReplicaKey, Role};
-use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS, OUTLIVED_MS};
+use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS};
 
 /// How long a master that is new to us is asked for its replicas every second.
 const SETTLING_MS: u64 = 15_000;
@@ -296,22 +296,17 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
 fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
     let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
     if rebooted {
-        m.node.fresh_run = true;
+        (m.node.fresh_run, m.node.told_empty) = (true, false);
     } else if refused_writes && !facts.came_back_empty {
         // An operator has confirmed it.
         m.node.fresh_run = false;
-    }
-    for node in m.replicas.values_mut().filter(|_| !m.node.fresh_run) {
-        if node.s_down.is_some_and(|since| c.now().since(since) > OUTLIVED_MS) {
-            node.keys = 0;
-        }
     }
     let master = facts.role == Some(Role::Master);
     let (Some(keys), Some(offset)) = (facts.keys, facts.master_offset) else { return };
     let richer = |node: &&Node| node.keys > keys && node.repl_offset > offset;
     let lost = m.replicas.values().filter(richer).map(|node| node.repl_offset).max();
     let poor = m.node.fresh_run && master && lost.is_some();
-    if poor && (rebooted || m.node.poor_since.is_none()) {
+    if poor && !std::mem::replace(&mut m.node.told_empty, true) {
         m.node.poor_since = Some(c.now());
         node_event(c, m, &Which::Master, LogLevel::Warning, "+came-back-empty", "");
         // One of our kind takes no writes then; others answer an error.
@@ -319,7 +314,7 @@ fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
         let told = ["REPLCONF", "empty-master", &offset];
         c.send_all(m.node.link, &[(Pending::Ignored, &told), (Pending::Info, &["INFO"])]);
     } else if !poor {
-        m.node.poor_since = None;
+        (m.node.poor_since, m.node.told_empty) = (None, false);
         // What it has now is what its replicas have, or more: nothing is lost any more.
         m.node.fresh_run &= lost.is_some() || m.replicas.is_empty();
     }

@@ -90,6 +90,7 @@ impl Sentinel {
             durable: (conf.config_epoch, conf.addr),
             leader: None,
             leader_epoch: conf.leader_epoch,
+            voted_in_vain: false,
             failover: Failover::Idle,
             failover_start_time: None,
             failover_delay_logged: None,

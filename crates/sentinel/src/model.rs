@@ -87,12 +87,14 @@ pub(crate) struct Node {
     pub held_back: bool,
     /// Since when another node than the one that was known as the master has its address.
     pub displaced_at: Option<MonoMs>,
-    /// Keys that its last INFO told; 0 when its master has long gone on without it.
+    /// Keys that its last INFO told.
     pub keys: u64,
     /// Another process than before, and not yet found to have what its replicas have.
     pub fresh_run: bool,
     /// Since when it is known to have come back with less than its replicas have.
     pub poor_since: Option<MonoMs>,
+    /// This process was told so.
+    pub told_empty: bool,
     /// Its last INFO told that it takes no writes for that reason.
     pub refuses_writes: bool,
     pub script_kill_sent: bool,
@@ -146,6 +148,7 @@ impl Node {
             keys: 0,
             fresh_run: false,
             poor_since: None,
+            told_empty: false,
             refuses_writes: false,
             script_kill_sent: false,
             reconf: Reconf::None,
@@ -410,6 +413,8 @@ pub(crate) struct Master {
     /// Whom this sentinel voted for, and in which epoch.
     pub leader: Option<String>,
     pub leader_epoch: u64,
+    /// Before its own election it has voted in another one, which has brought no configuration.
+    pub voted_in_vain: bool,
     pub failover: Failover,
     /// No failover starts before this plus twice the failover time-out.
     pub failover_start_time: Option<MonoMs>,

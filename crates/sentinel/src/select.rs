@@ -13,7 +13,6 @@ use crate::core::Core;
 use crate::info::Facts;
 use crate::link::Pending;
 use crate::model::{Master, Node, ReplicaKey, Role};
-use crate::planned;
 
 /// Asks all replicas that can be reached for their present state.
 pub(crate) fn ask_live(c: &mut Core, m: &mut Master) {
@@ -82,20 +81,23 @@ fn standing(m: &Master, node: &Node) -> Standing {
     }
 }
 
-/// True if a replica was made a master by hand, beside one that went on: no leader would have chosen it, or there was
-/// none, and others have more of the history that it has left.
+/// True if a replica was made a master by hand, beside one that went on: no leader would have chosen it and nobody
+/// follows it; or there was no leader, and others have more of the history that it has left.
 fn was_detached(m: &Master, node: &Node) -> bool {
     if node.priority == 0 {
-        return !planned::left_behind(m);
+        let follows = |other: &Node| {
+            let host = other.master_host.as_deref().filter(|_| other.role == Role::Replica);
+            host.is_some_and(|host| node.addr.is(host, other.master_port))
+        };
+        return !follows(&m.node) && !m.replicas.values().any(follows);
     }
-    let had_leader = m.failover.term().is_none_or(|term| term.failover_epoch > m.config_epoch + 1);
     let facts = Facts::of(node);
     let (Some(left), Some(at)) = (facts.histories.get(1), facts.second_offset) else {
         return false;
     };
     let went_on =
         |other: &Node| offset_of(other) >= at && Facts::of(other).histories.first() == Some(left);
-    !had_leader && m.replicas.values().any(went_on)
+    !m.voted_in_vain && m.replicas.values().any(went_on)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {

@@ -7,7 +7,8 @@ pub const DESYNC_MS: u64 = 1000;
 pub const PENDING_MAX: usize = 100;
 /// A stateless sentinel does not vote for so long after its first contact with a peer.
 pub const STATELESS_MUTE_MS: u64 = 10_000;
-/// How long a planned switch waits for live offsets: whichever replica is chosen gets everything.
+/// How long a planned switch waits for live offsets, unless it may turn into a forced one:
+/// whichever replica is chosen gets everything.
 pub const LIVE_OFFSET_WAIT_MS: u64 = 50;
 /// How long a failover waits for them: the replica that answers last may be the only one with the last writes.
 pub const LIVE_ANSWER_WAIT_MS: u64 = 1000;
@@ -53,8 +54,6 @@ pub const HAND_OVER_INFO_MS: u64 = 10;
 /// So long a node that has taken the master's address may turn out to lack data. A replica that holds some keeps them for as
 /// long (`container/role.rs` in the program).
 pub const DISPLACED_MS: u64 = 30_000;
-/// A replica that is down for so long while its master goes on has no data that are worth waiting for.
-pub const OUTLIVED_MS: u64 = 30_000;
 /// Epochs above this are nonsense from a broken peer and are ignored.
 pub const EPOCH_MAX: u64 = 1 << 62;
 /// Default of `sentinel crash-grace`.

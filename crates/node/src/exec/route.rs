@@ -255,7 +255,7 @@ fn is_held(routes: &Routes, session: &Session, command: CommandRef, args: &Args<
     }
     let queue = session.multi.as_ref().filter(|_| exec);
     // Whether it empties them depends on whose they are.
-    if empties(command) || queue.is_some_and(|queue| queue.queue.iter().any(|(c, _)| empties(*c))) {
+    if empties(command) || queue.is_some_and(|queue| queue.queue.iter().any(|(c, _)| empties(c))) {
         return !routes.down;
     }
     let about = About::of(queue, command, args);

@@ -13,7 +13,7 @@ const MOVE: &str = "eeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee";
 /// What the thread of snapshots does, for a snapshot without keys.
 fn snapshot(kit: &Kit) -> Arc<Export> {
     let export = crate::lock(&kit.notes).exports.pop().expect("a snapshot was asked for");
-    export.begin(kit.node.log.cursor_at(kit.node.log.offset()), u64::MAX);
+    export.begin(kit.node.keep_log(), u64::MAX);
     export
 }
 

@@ -81,16 +81,14 @@ fn it_is_judged_when_it_has_loaded() {
 }
 
 #[test]
-fn a_replica_that_is_long_gone_does_not_count() {
-    let (mut bench, conn, replica) = restarted();
-    bench.input(Input::Closed { conn: replica, how: CloseReason::Fin });
-    for _ in 0..160 {
-        bench.serve(conn, &master_info('a', 600, 10, ""));
-        bench.pass(500);
-    }
-    bench.input(Input::Closed { conn, how: CloseReason::Fin });
-    bench.pass(60);
-    let conn = bench.connect(MASTER);
+fn it_is_told_again_after_another_start() {
+    let (mut bench, conn, _) = restarted();
     bench.serve(conn, &master_info('b', 0, 0, ""));
-    assert!(bench.has_logged("+reboot master mymaster 10.0.0.1 6379") && !found_poor(&bench));
+    bench.input(Input::Closed { conn, how: CloseReason::Fin });
+    bench.pass(300);
+    let conn = bench.connect(MASTER);
+    bench.serve(conn, &master_info('d', 0, 0, "loading:1\r\n"));
+    bench.pass(1010);
+    bench.serve(conn, &master_info('d', 0, 0, ""));
+    assert!(bench.sent(conn).iter().any(|words| *words == ["REPLCONF", "empty-master", "500"]));
 }

@@ -224,6 +224,13 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ));
         }
     };
+    if matches!(to, SetSlot::Importing(_)) && crate::lock(&cx.node.cluster.emptying).contains(&slot)
+    {
+        // The keys that come would go with the old ones.
+        return Err(CommandError::new(
+            "TRYAGAIN The former keys of this slot are still being deleted",
+        ));
+    }
     let keys = match to {
         SetSlot::Node(_) => cx.node.keys_in_slot(cx.keys, slot),
         _ => 0,
