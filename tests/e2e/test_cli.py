@@ -285,3 +285,7 @@ def test_commands_between_messages(world, protocol):
         terminal.wait('"still-here"')
     finally:
         terminal.close()
+
+
+def test_pipe_writes_nothing_after_a_refusal(same):
+    assert same("-n", "99", "--pipe", stdin=b"set z 1\n")[0] == 1

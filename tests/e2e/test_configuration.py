@@ -412,3 +412,26 @@ def test_the_process_title(world, kind, role):
         assert shown() == f"{node.port} of {name}"
         other = world.server(kind, "set-proc-title no")
         assert Path(f"/proc/{other.pid}/cmdline").read_bytes().split(b"\0")[1] == str(other.config_path).encode()
+
+
+def test_include_patterns_are_those_of_a_shell(world):
+    folder = world.dir / "parts" / "a"
+    folder.mkdir(parents=True)
+    (folder / "one.conf").write_text("maxclients 77\n")
+    (folder / ".old.conf").write_text("nonsense\n")
+    node = world.server(PRODUCT, f"include {world.dir}/parts/*/*.conf")
+    assert node.cmd("CONFIG", "GET", "maxclients")[1] == "77"
+
+
+@pytest.mark.redoubt_only
+def test_a_rewritten_file_can_be_read(world):
+    node = world.server(PRODUCT)
+    node.cmd("ACL", "SETUSER", "o'b", "~it's", '&a"b', "~grüße", "(~a +get)")
+    users = node.cmd("ACL", "LIST")
+    node.cmd("CONFIG", "REWRITE")
+    node.restart()
+    assert node.cmd("ACL", "LIST") == users
+    (world.dir / "users.conf").write_text("user app on\n")
+    node = world.server(PRODUCT, f"include {world.dir}/users.conf")
+    assert "would not start" in str(node.raw().command("CONFIG", "REWRITE"))
+    node.restart()

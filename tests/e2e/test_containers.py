@@ -689,3 +689,33 @@ def test_address_views_from_the_environment(world, containers):
     ).start()
     get = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "group")
     wait_until(lambda: sentinel.cmd(*get) == [b"127.0.0.1", b"36379"], "the sentinel knows the node's further address")
+
+
+# --- files that the server has rewritten
+
+
+def test_the_password_of_the_environment_goes_before_a_rewritten_file(world, containers):
+    (world.dir / "r.conf").write_text("save 60 1\n")
+    node = containers("node", ["r.conf"], REDOUBT_SAVE="900 1", REDOUBT_REQUIREPASS="").start()
+    for password in "old", "new":
+        assert node.cmd("CONFIG", "REWRITE") == b"OK"
+        node.stop()
+        node.environment["REDIS_PASSWORD"] = password
+        assert node.start().cmd("PING") == b"PONG"
+        assert "NOAUTH" in str(Raw("127.0.0.1", node.port).command("PING"))
+    assert "WRONGPASS" in node.cmd("AUTH", "old")
+    assert node.config("save") == "900 1"
+
+
+def test_a_password_that_is_no_text_is_not_dropped(containers):
+    assert "REDIS_PASSWORD: its value is not UTF-8" in containers("node", REDIS_PASSWORD=b"p\xe4ss").fails()
+
+
+def test_nodes_that_share_a_volume_and_a_file_find_their_data(world, containers):
+    (world.dir / "r.conf").write_text("appendonly yes\n")
+    nodes = [containers(name, ["r.conf"], REDOUBT_NODE_NAME=name).start() for name in "ab"]
+    for node in nodes:
+        node.cmd("SET", "name", node.name)
+        assert node.cmd("CONFIG", "REWRITE") == b"OK"
+        node.stop()
+    assert [node.start().cmd("GET", "name") for node in nodes] == [b"a", b"b"]

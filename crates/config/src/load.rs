@@ -161,6 +161,10 @@ pub struct Loaded {
     pub sentinel: Vec<SourceLine>,
     /// The last line of each directive that was given, by its name (not its alias).
     pub given: BTreeMap<&'static str, SourceLine>,
+    /// `requirepass` goes before what files say of the user `default`: a container's variable gives it.
+    pub password_wins: bool,
+    /// What `dir` was, if a container has taken a folder of its own in it.
+    pub shared_dir: Option<Text>,
     /// What was read otherwise than Redis would have done, for the log.
     pub warnings: Vec<String>,
 }

@@ -91,7 +91,17 @@ impl Rewrite {
     pub fn put_users(&mut self, users: &[Vec<u8>]) {
         self.mark_processed("user");
         for user in users {
-            self.put("user", user.clone(), true);
+            let mut line = Vec::new();
+            for word in user.split(|&b| b == b' ') {
+                let is_plain = |b: &u8| b.is_ascii_graphic() && !b"\"'".contains(b);
+                match !word.is_empty() && word.iter().all(is_plain) {
+                    true => line.extend_from_slice(word),
+                    false => crate::push_quoted(&mut line, word),
+                }
+                line.push(b' ');
+            }
+            line.pop();
+            self.put("user", line, true);
         }
     }
 

@@ -219,6 +219,21 @@ fn read_user_line(line: &SourceLine, config: &Config, catalog: &Catalog) -> Resu
 }
 
 impl Node {
+    /// After the users were loaded: files may give `default` other passwords than `requirepass` does, or none, as every file
+    /// does that was rewritten before it was set. Unless it `wins`, they count, as in Redis.
+    pub fn settle_password(&self, wins: bool) {
+        let (settings, user) = (self.settings.load(), self.access.default.rules());
+        let Some(password) = settings.config.requirepass.non_empty() else { return };
+        if !user.is_enabled() || (!user.needs_no_password() && user.admits(password)) {
+            return;
+        }
+        if wins {
+            return self.access.set_default_password(password);
+        }
+        let text = "WARNING: `requirepass` has no effect: the `user default` line or the `aclfile` goes before it. Set the password there.";
+        self.host.log(3, text);
+    }
+
     /// The commands that rules may name on this kind of node.
     pub fn catalog(&self) -> &'static Catalog {
         if self.sentinel.get().is_some() { &SENTINEL } else { &DATA_NODE }

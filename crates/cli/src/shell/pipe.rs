@@ -37,7 +37,11 @@ fn send_all(mut to: impl Write, magic: &[u8]) -> io::Result<()> {
             Ok(0) => break,
             Ok(count) => to.write_all(&buffer[..count])?,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+            Err(error) => {
+                // The reader would wait for ever.
+                eprintln!("Error reading from stdin: {error}");
+                std::process::exit(1);
+            }
         }
     }
     // The line end closes an inline command that input may have ended in.

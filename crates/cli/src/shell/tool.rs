@@ -35,15 +35,12 @@ impl Tool {
         self.link.peer()
     }
 
-    /// Connects. A refused AUTH or SELECT is said, and what follows may work all the same.
+    /// Connects. Fails if AUTH or SELECT is refused: what follows would run as another user, or in another database.
     pub fn connect(options: &Options) -> Result<Tool, Failure> {
-        Tool::connect_or(options, &|what, error| {
-            eprintln!("{what} failed: {error}");
-            Ok(())
-        })
+        Tool::connect_or(options, &|what, error| Err(Failure(format!("{what} failed: {error}"))))
     }
 
-    /// As [`Tool::connect`] where nothing works after a refusal.
+    /// As [`Tool::connect`] with the words of the tools for clusters.
     pub fn connect_surely(options: &Options) -> Result<Tool, Failure> {
         let (host, port) = (&options.host, options.port);
         Tool::connect_or(options, &|_, error| {

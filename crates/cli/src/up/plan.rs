@@ -385,9 +385,18 @@ impl Writer<'_> {
         conf.set("pidfile", &[&dir.join("pid").to_string_lossy()]);
         conf.set("logfile", &[""]);
         conf.set("daemonize", &["no"]);
-        if self.options.password.is_some() {
+        if let Some(new) =
+            password.filter(|new| conf.get("requirepass").is_none_or(|old| old != [*new]))
+        {
             // A rewritten file also holds the old password's hash.
-            conf.remove("user default");
+            conf.edit_words(|words| {
+                let is_default = words.get(..2).is_some_and(|first| first == ["user", "default"]);
+                if is_default {
+                    words.retain(|word| word != "nopass" && !word.starts_with(['#', '>']));
+                    words.push(format!(">{new}"));
+                }
+                is_default
+            });
         }
         if let Some(password) = password {
             conf.set("requirepass", &[password]);

@@ -26,6 +26,9 @@ const QUORUM: &str = "2";
 const DOWN_AFTER: &str = "60000";
 const FAILOVER_TIMEOUT: &str = "180000";
 
+/// Directives that an empty variable leaves as they are: nobody means to take a lock away by it.
+const GUARDS: [&str; 4] = ["requirepass", "masterauth", "masteruser", "aclfile"];
+
 /// Begins the line of a sentinel's file that tells which variables it has taken in.
 const APPLIED: &str = "# Digest of the variables that this file has taken in: ";
 
@@ -100,7 +103,11 @@ impl Environment {
         // it counts as one, as in REDOUBT_SAVE="".
         for name in empty.into_keys() {
             match target(&name) {
-                Some(target @ Target::Ordinary(row)) if row.takes_empty() => {
+                Some(target @ Target::Ordinary(row))
+                    if row.takes_empty()
+                        && !GUARDS.contains(&row.name)
+                        && !vars.contains_key(&format!("{name}_FILE")) =>
+                {
                     env.directives.push((name, target, String::new()));
                 }
                 _ => {}
@@ -138,6 +145,14 @@ impl Environment {
             || !self.unknown.is_empty()
             || self.directives.iter().any(|(_, target, _)| matches!(target, Target::Sentinel(..)));
         speaks_of_sentinel && self.get("REDIS_REPLICATION_MODE").is_none()
+    }
+
+    /// Whether a variable gives the password that clients of this kind of node need.
+    pub fn gives_password(&self, sentinel: bool) -> bool {
+        let is_it =
+            |target: &Target| matches!(target, Target::Ordinary(row) if row.name == "requirepass");
+        self.get(if sentinel { "REDIS_SENTINEL_PASSWORD" } else { "REDIS_PASSWORD" }).is_some()
+            || self.directives.iter().any(|(_, target, _)| is_it(target))
     }
 
     /// The node's name, if it was given one.
@@ -353,6 +368,11 @@ impl Environment {
     fn add_directives(&self, lines: &mut Lines, set: Option<&str>) -> Result<(), String> {
         for (variable, target, value) in &self.directives {
             match (target, set) {
+                // Lines of `save` add up.
+                (Target::Ordinary(row), _) if row.name == "save" && !value.is_empty() => {
+                    lines.add(variable, &["save", ""]);
+                    lines.add(variable, &["save", value]);
+                }
                 // Several words may come as one quoted word.
                 (Target::Ordinary(row), _) => lines.add(variable, &[row.name, value]),
                 (Target::Include, _) => lines.add(variable, &["include", value]),
@@ -507,6 +527,11 @@ fn secret(
         return Err(format!("{variable}={path}: the file has more than one line."));
     }
     Ok(text.to_string())
+}
+
+/// Whether a variable is meant for this program.
+pub fn is_ours(name: &str) -> bool {
+    is_known(name) || name.starts_with("REDOUBT_")
 }
 
 /// Whether the table has it, or the value of which it names the file.

@@ -8,7 +8,7 @@ use super::env::Environment;
 use super::words::{Plan, plan};
 use std::ffi::OsString;
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -101,7 +101,12 @@ fn target_of(
         (0, tls) => (tls, true),
         (port, _) => (port, false),
     };
-    let ips = config.bind.iter().filter_map(|word| word.trim_start_matches('-').parse().ok());
+    let addrs = config
+        .bind
+        .iter()
+        .filter(|word| !word.contains('*'))
+        .flat_map(|word| (word.trim_start_matches('-'), port).to_socket_addrs());
+    let ips = addrs.flatten().map(|addr| addr.ip());
     let ip = ips
         .filter(|ip: &IpAddr| !ip.is_unspecified())
         .max_by_key(|ip| (ip.is_loopback(), ip.is_ipv4()))

@@ -112,13 +112,20 @@ fn run_other(words: Vec<Vec<u8>>) -> ExitCode {
 
 /// The variables of this process.
 fn own_environment() -> Result<Environment, String> {
-    // What is not UTF-8 can't be one of ours.
+    for (name, _) in std::env::vars_os().filter(|(_, value)| value.to_str().is_none()) {
+        if name.to_str().is_some_and(env::is_ours) {
+            return Err(format!("{}: its value is not UTF-8.", name.display()));
+        }
+    }
     let vars = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     Environment::read(vars, &|path| {
         std::fs::read(path).map_err(|error| crate::io::sys::reason(&error))
     })
 }
+
+/// Variables that may hold a password or take commands away elsewhere.
+const OF_OTHER_IMAGES: [&str; 3] = ["REDIS_ARGS", "REDIS_EXTRA_FLAGS", "REDIS_DISABLE_COMMANDS"];
 
 /// Brings a loaded configuration into the shape that a container needs, and takes the data folder.
 /// `alone` is what the command and the environment say without the file, `file` the file's name in
@@ -140,8 +147,15 @@ pub fn settle(
     }
     // The health check reads from the command line what runs here.
     loaded.config.set_proc_title = false;
+    loaded.password_wins = environment.gives_password(sentinel);
     if sentinel {
         loaded.warnings.extend(environment.notes());
+    }
+    for name in OF_OTHER_IMAGES
+        .iter()
+        .filter(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
+    {
+        loaded.warnings.push(format!("The variable {name} means nothing here: put these settings into the container's command."));
     }
     let base = base_folder(&loaded.config);
     // A folder that is missing altogether can be made; that one is wrong shows below.
@@ -172,6 +186,9 @@ pub fn settle(
         // Once in a process, as the lock below.
         let _ = NODE_ID.set(claim.id);
         loaded.warnings.extend(role::recall(&mut loaded.config, &claim.dir));
+    }
+    if claim.dir != base {
+        loaded.shared_dir = Some(config::Text::from(base.into_os_string().into_vec()));
     }
     loaded.config.dir = config::Text::from(claim.dir.into_os_string().into_vec());
     if let Some(lock) = claim.lock {

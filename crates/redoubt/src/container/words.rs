@@ -40,7 +40,10 @@ pub fn plan(words: &[Vec<u8>], sentinel_by_environment: bool) -> Plan {
         b"redis-check-rdb" | b"check-rdb" => Plan::Own { name: "check-rdb", args },
         b"variables" => Plan::Own { name: "variables", args },
         b"healthcheck" => Plan::Own { name: "healthcheck", args },
-        b"redoubt" => plan(rest, sentinel_by_environment),
+        b"redoubt" => match plan(rest, sentinel_by_environment) {
+            Plan::Other(_) => Plan::Other(words.to_vec()),
+            plan => plan,
+        },
         _ if first.starts_with(b"-") || name.ends_with(b".conf") => {
             Plan::Node { sentinel: sentinel_by_environment, args: words.to_vec() }
         }

@@ -133,6 +133,7 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
     let brain = Arc::new(Brain::new(machine, Arc::clone(&node), Arc::clone(&driver_waker)));
     node.become_sentinel(Box::new(brain::Mode(Arc::clone(&brain))));
     node.load_users_at_start(&loaded.users)?;
+    node.settle_password(loaded.password_wins);
     brain.users_loaded();
     disk.spawn(secret::holds_secret, {
         let (news, waker) = (news_sender.clone(), Arc::clone(&driver_waker));

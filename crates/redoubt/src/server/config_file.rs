@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+const WILDCARDS: [char; 3] = ['*', '?', '['];
+
 /// Where the configuration came from.
 #[derive(Clone, Debug)]
 pub struct ConfigFile {
@@ -13,6 +15,8 @@ pub struct ConfigFile {
     pub path: Option<PathBuf>,
     /// The file's text as it was read, with what the environment adds.
     pub composed: Composed,
+    /// See [`Loaded::shared_dir`].
+    pub shared_dir: Option<config::Text>,
     /// True if there was nothing but defaults.
     default: bool,
 }
@@ -20,12 +24,35 @@ pub struct ConfigFile {
 impl ConfigFile {
     /// A configuration from this file, if any; `options` tells whether anything else was given.
     pub fn new(path: Option<PathBuf>, composed: Composed, options: bool) -> ConfigFile {
-        ConfigFile { default: path.is_none() && !options, path, composed }
+        ConfigFile { default: path.is_none() && !options, path, composed, shared_dir: None }
     }
 
     /// True if there was neither file nor options.
     pub fn is_default(&self) -> bool {
         self.default
+    }
+
+    /// What CONFIG REWRITE is to write of its text. Fails where a start would refuse that, and takes the `old` one.
+    pub fn fit_to_keep(&self, old: &[u8], text: &[u8]) -> Result<Vec<u8>, String> {
+        let mut text = text.to_vec();
+        if let Some(dir) = &self.shared_dir {
+            // Other nodes may start from this file, too.
+            let mut line = b"dir ".to_vec();
+            config::push_quoted(&mut line, dir);
+            let mut rewrite = config::Rewrite::new(&text);
+            rewrite.put("dir", line, true);
+            text = rewrite.finish();
+        }
+        let starts = |text| {
+            load(text, false)
+                .and_then(|loaded| node::check_user_lines(&loaded.users, &loaded.config))
+        };
+        match starts(&text) {
+            Err(LoadError::Line { reason, .. }) if starts(old).is_ok() => {
+                Err(format!("the server would not start from it: {reason}"))
+            }
+            _ => Ok(text),
+        }
     }
 
     /// The path as INFO shows it.
@@ -61,30 +88,31 @@ fn loader(sentinel: bool) -> Loader {
 fn include(pattern: &[u8], so_far: &Config) -> Included {
     let pattern = String::from_utf8_lossy(pattern).into_owned();
     let base = PathBuf::from(so_far.dir.to_str().into_owned());
-    let has_wildcard = pattern.contains(['*', '?', '[']);
-    let path = base.join(&pattern);
-    if !has_wildcard {
-        return read(&path).map(|bytes| vec![bytes]);
+    if !pattern.contains(WILDCARDS) {
+        return read(&base.join(&pattern)).map(|bytes| vec![bytes]);
     }
-    let folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
-    let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    let mut found: Vec<PathBuf> = std::fs::read_dir(&folder)
-        .map(|entries| {
-            entries
-                .filter_map(Result::ok)
-                .filter(|entry| {
-                    stdx::glob_match(
-                        name.as_bytes(),
-                        entry.file_name().to_string_lossy().as_bytes(),
-                        false,
-                    )
-                })
-                .map(|entry| entry.path())
-                .collect()
-        })
-        .unwrap_or_default();
+    let mut found = vec![Path::new(".").join(base)];
+    for part in Path::new(&pattern) {
+        found = found.iter().flat_map(|folder| matching(folder, &part.to_string_lossy())).collect();
+    }
     found.sort();
-    found.iter().map(|path| read(path)).collect()
+    found.iter().filter(|path| path.exists()).map(|path| read(path)).collect()
+}
+
+/// What one part of a pattern stands for in a folder. As in glob(3), only a dot matches a leading dot.
+fn matching(folder: &Path, part: &str) -> Vec<PathBuf> {
+    if !part.contains(WILDCARDS) {
+        return vec![folder.join(part)];
+    }
+    let fits = |name: &[u8]| {
+        (part.starts_with('.') || !name.starts_with(b"."))
+            && stdx::glob_match(part.as_bytes(), name, false)
+    };
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| fits(entry.file_name().as_encoded_bytes()))
+        .map(|entry| entry.path())
+        .collect()
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, LoadError> {
@@ -136,6 +164,7 @@ fn write_synced(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
 }
 
 fn in_place(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).open(path)?;
     let old = std::fs::read(path).unwrap_or_default();
     let copy = std::env::temp_dir().join(format!(
         "redoubt-{}-{}",
@@ -145,7 +174,6 @@ fn in_place(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     // Without a copy a crash in the next line would lose the file; with a read-only place for
     // copies we still have to try.
     let kept = write_synced(&copy, &old, mode & 0o600).is_ok();
-    let mut file = std::fs::OpenOptions::new().write(true).open(path)?;
     file.write_all(text)?;
     file.set_len(text.len() as u64)?;
     file.sync_all()?;

@@ -419,7 +419,8 @@ impl Host for ProcessHost {
         let secret = !config.requirepass.as_bytes().is_empty()
             || !config.masterauth.as_bytes().is_empty()
             || text.lines().any(|line| line.starts_with("user ") && line.contains(" #"));
-        config_file::replace(path, text.as_bytes(), secret).map_err(|error| error.to_string())
+        let text = self.0.file.fit_to_keep(self.read_config_file()?.as_bytes(), text.as_bytes())?;
+        config_file::replace(path, &text, secret).map_err(|error| error.to_string())
     }
 
     fn keep_role(&self, local: &str) {

@@ -55,9 +55,10 @@ pub fn run(loaded: Loaded, file: ConfigFile) -> ExitCode {
 }
 
 /// Everything up to the first request. Comes back only with an error.
-fn start(loaded: Loaded, file: ConfigFile) -> Result<(), String> {
+fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
     let started = Instant::now();
     note_directives(&loaded.config);
+    file.shared_dir = loaded.shared_dir;
     let users = loaded.users;
     let mut config = loaded.config;
     greet(&file);
@@ -143,6 +144,7 @@ fn start(loaded: Loaded, file: ConfigFile) -> Result<(), String> {
     crate::log::write(NOTICE, "Server initialized");
 
     node.load_users_at_start(&users)?;
+    node.settle_password(loaded.password_wins);
     server_spawn("snapshot", {
         let (shared, tools) = (Arc::clone(&shared), Arc::clone(&tools));
         move || snapshot::run(&shared, &snapshot_queue, &tools)
