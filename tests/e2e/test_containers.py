@@ -707,6 +707,13 @@ def test_the_password_of_the_environment_goes_before_a_rewritten_file(world, con
     assert node.config("save") == "900 1"
 
 
+def test_acl_load_keeps_the_password_of_the_environment(world, containers):
+    (world.dir / "users.acl").write_text("user app on\n")
+    node = containers("node", REDIS_PASSWORD="secret", REDOUBT_ACLFILE=str(world.dir / "users.acl")).start()
+    assert node.cmd("ACL", "LOAD") == b"OK"
+    assert "NOAUTH" in str(Raw("127.0.0.1", node.port).command("PING"))
+
+
 def test_a_password_that_is_no_text_is_not_dropped(containers):
     assert "REDIS_PASSWORD: its value is not UTF-8" in containers("node", REDIS_PASSWORD=b"p\xe4ss").fails()
 

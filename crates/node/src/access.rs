@@ -66,6 +66,8 @@ type Users = BTreeMap<Vec<u8>, Arc<UserCell>>;
 pub struct Access {
     users: Mutex<Users>,
     default: Arc<UserCell>,
+    /// See [`Node::settle_password`].
+    password_wins: AtomicBool,
     /// ACL LOG.
     pub(crate) log: Mutex<acl::Log>,
 }
@@ -75,7 +77,12 @@ impl Access {
     pub fn new(config: &Config) -> Access {
         let default = UserCell::new(b"default", User::everybody(&DATA_NODE));
         let users = BTreeMap::from([(b"default".to_vec(), Arc::clone(&default))]);
-        let access = Access { users: Mutex::new(users), default, log: Mutex::default() };
+        let access = Access {
+            users: Mutex::new(users),
+            default,
+            password_wins: AtomicBool::new(false),
+            log: Mutex::default(),
+        };
         if let Some(password) = config.requirepass.non_empty() {
             access.set_default_password(password);
         }
@@ -98,14 +105,7 @@ impl Access {
     pub fn set_default_password(&self, password: &[u8]) {
         let _one_at_a_time = lock(&self.users);
         let mut user = User::clone(&self.default.rules.load());
-        let rule = match password {
-            [] => b"nopass".to_vec(),
-            password => [b">", password].concat(),
-        };
-        for rule in [b"resetpass".as_slice(), &rule] {
-            let applied = user.apply(rule, &DATA_NODE);
-            debug_assert!(applied.is_ok());
-        }
+        set_password(&mut user, password);
         self.default.set(user);
     }
 
@@ -122,6 +122,17 @@ impl Access {
     /// A line for every user, as files and ACL LIST have them.
     pub fn lines(&self) -> Vec<Vec<u8>> {
         acl::show_users(self.all().iter().map(|(name, user)| (name.as_slice(), user.as_ref())))
+    }
+}
+
+fn set_password(user: &mut User, password: &[u8]) {
+    let rule = match password {
+        [] => b"nopass".to_vec(),
+        password => [b">", password].concat(),
+    };
+    for rule in [b"resetpass".as_slice(), &rule] {
+        let applied = user.apply(rule, &DATA_NODE);
+        debug_assert!(applied.is_ok());
     }
 }
 
@@ -219,18 +230,28 @@ fn read_user_line(line: &SourceLine, config: &Config, catalog: &Catalog) -> Resu
 }
 
 impl Node {
-    /// After the users were loaded: files may give `default` other passwords than `requirepass` does, or none, as every file
-    /// does that was rewritten before it was set. Unless it `wins`, they count, as in Redis.
+    /// The users of the start were loaded. `wins`: from now on `requirepass` goes before what files say of `default`.
     pub fn settle_password(&self, wins: bool) {
-        let (settings, user) = (self.settings.load(), self.access.default.rules());
+        self.access.password_wins.store(wins, Ordering::Relaxed);
+        let mut user = User::clone(&self.access.default.rules());
+        self.weigh_password(&mut user);
+        self.access.default.set(user);
+    }
+
+    /// Files may give `default` other passwords than `requirepass` does, or none, as every file does that was rewritten before
+    /// it was set. In Redis they count, without a word.
+    fn weigh_password(&self, user: &mut User) {
+        let settings = self.settings.load();
         let Some(password) = settings.config.requirepass.non_empty() else { return };
         if !user.is_enabled() || (!user.needs_no_password() && user.admits(password)) {
             return;
         }
-        if wins {
-            return self.access.set_default_password(password);
-        }
-        let text = "WARNING: `requirepass` has no effect: the `user default` line or the `aclfile` goes before it. Set the password there.";
+        let text = if self.access.password_wins.load(Ordering::Relaxed) {
+            set_password(user, password);
+            "The password of the environment replaces what the `user default` line or the `aclfile` says."
+        } else {
+            "WARNING: `requirepass` has no effect: the `user default` line or the `aclfile` goes before it. Set the password there."
+        };
         self.host.log(3, text);
     }
 
@@ -451,7 +472,10 @@ impl Node {
     fn replace_users(&self, mut new: BTreeMap<Vec<u8>, User>, own: u64) -> bool {
         let mut users = lock(&self.access.users);
         let default = new.remove(b"default".as_slice());
-        let default = default.unwrap_or_else(|| User::everybody(self.catalog()));
+        let mut default = default.unwrap_or_else(|| User::everybody(self.catalog()));
+        if self.access.password_wins.load(Ordering::Relaxed) {
+            self.weigh_password(&mut default);
+        }
         new.insert(b"default".to_vec(), default);
         let gone: Vec<Arc<UserCell>> = users
             .iter()

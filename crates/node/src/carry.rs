@@ -20,6 +20,8 @@ pub struct Carried {
     /// It is an EXEC around one command that would block. An answer is its only element; without one
     /// the client has to block again, at the new master.
     pub blocks: bool,
+    /// There is a script among them, which may take long.
+    pub has_script: bool,
 }
 
 impl Node {
@@ -75,16 +77,31 @@ impl Node {
         session.publish_state();
         session.info.blocked.store(true, Ordering::Relaxed);
         session.info.held.store(false, Ordering::Relaxed);
-        Some(Carried { ticket, commands, blocks })
+        let has_script = commands
+            .iter()
+            .filter_map(|args| self.find_command(&args.as_args()))
+            .any(|command| command.runs_script());
+        Some(Carried { ticket, commands, blocks, has_script })
+    }
+
+    /// Whether the login of replication may do everything, as far as this node's own users tell.
+    fn logs_in_freely(&self) -> bool {
+        let settings = self.settings.load();
+        let name = settings.config.masteruser.non_empty().unwrap_or(b"default");
+        self.access.find(name).is_some_and(|user| user.is_free())
     }
 
     /// Makes EVAL of EVALSHA: scripts are not replicated.
     fn spell_out(&self, command: &mut OwnedArgs) {
         let args = command.as_args();
-        let sha = args.get(1).filter(|_| args.is(0, "evalsha"));
-        let Some(script) = sha.and_then(|sha| self.scripts.get(sha)) else { return };
+        let name: &[u8] = match self.find_command(&args).map(|command| command.spec.name) {
+            Some("evalsha") => b"EVAL",
+            Some("evalsha_ro") => b"EVAL_RO",
+            _ => return,
+        };
+        let Some(script) = args.get(1).and_then(|sha| self.scripts.get(sha)) else { return };
         let words: Vec<&[u8]> =
-            [b"EVAL", &script.body[..]].into_iter().chain(args.tail(2).iter()).collect();
+            [name, &script.body[..]].into_iter().chain(args.tail(2).iter()).collect();
         *command = OwnedArgs::from_parts(&words);
     }
 
@@ -97,8 +114,8 @@ impl Node {
         let fits = match blocks {
             // WAIT and its like are about what this connection has written.
             true => flags.contains(Flags::WRITE),
-            // Nobody would judge what it calls.
-            false if command.runs_script() => session.user.is_free(),
+            // What it calls is judged there, by other rights, when a part of it has run.
+            false if command.runs_script() => session.user.is_free() && self.logs_in_freely(),
             // The connection to the new master is everybody's.
             false if command.spec.name == "select" => false,
             false => !flags.intersects(Flags::ADMIN.union(Flags::NOSCRIPT)),

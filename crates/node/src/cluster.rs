@@ -20,7 +20,7 @@ use config::{ClusterEndpointType, Config};
 use keyspace::{EventClass, StripeMask, key_hash_slot};
 use replication::ReplicaOfOutcome;
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -52,8 +52,8 @@ pub struct ClusterSide {
     paused: AtomicU64,
     /// The last order to follow a master that was carried out.
     followed: AtomicU64,
-    /// Slots that have gone, and whose keys are being deleted.
-    pub(crate) emptying: Mutex<BTreeSet<u16>>,
+    /// Slots that have gone, and whose keys are still to be deleted; in that order.
+    emptying: Mutex<VecDeque<Vec<u16>>>,
     held: Mutex<Vec<Held>>,
     /// Connections that were closed because too much waited for them.
     pub links_exceeded: AtomicU64,
@@ -241,7 +241,11 @@ impl Node {
 
     /// The machine's next wish. Only the driver asks, so that all are carried out in order.
     pub fn next_cluster_output(&self) -> Option<Output> {
-        self.cluster.lock().poll_output()
+        let output = self.cluster.lock().poll_output();
+        if let Some(Output::SlotsLost { slots, delete: true }) = &output {
+            crate::lock(&self.cluster.emptying).push_back(slots.clone());
+        }
+        output
     }
 
     /// What the machine has to know of the data.
@@ -361,12 +365,18 @@ impl Node {
             }
         }
         if delete && !self.is_replica() {
-            crate::lock(&self.cluster.emptying).extend(slots);
-            for slot in slots {
-                self.delete_slot(*slot, between);
-                crate::lock(&self.cluster.emptying).remove(slot);
-            }
+            slots.iter().for_each(|slot| self.delete_slot(*slot, between));
         }
+    }
+
+    /// The oldest [`Output::SlotsLost`] with `delete` has been carried out.
+    pub fn slots_emptied(&self) {
+        crate::lock(&self.cluster.emptying).pop_front();
+    }
+
+    /// Whether keys that come to this slot would be deleted with its former ones.
+    pub(crate) fn is_being_emptied(&self, slot: u16) -> bool {
+        crate::lock(&self.cluster.emptying).iter().any(|slots| slots.contains(&slot))
     }
 
     /// Ends the waits of those whose keys are served elsewhere by now.

@@ -81,15 +81,18 @@ fn standing(m: &Master, node: &Node) -> Standing {
     }
 }
 
-/// True if a replica was made a master by hand, beside one that went on: no leader would have chosen it and nobody
-/// follows it; or there was no leader, and others have more of the history that it has left.
+/// True if a replica was made a master by hand, beside one that went on: nobody follows it, and no leader
+/// would have chosen it; or there was no leader, and others have more of the history that it has left.
 fn was_detached(m: &Master, node: &Node) -> bool {
+    let follows = |other: &Node| {
+        let host = other.master_host.as_deref().filter(|_| other.role == Role::Replica);
+        host.is_some_and(|host| node.addr.is(host, other.master_port))
+    };
+    if follows(&m.node) || m.replicas.values().any(follows) {
+        return false;
+    }
     if node.priority == 0 {
-        let follows = |other: &Node| {
-            let host = other.master_host.as_deref().filter(|_| other.role == Role::Replica);
-            host.is_some_and(|host| node.addr.is(host, other.master_port))
-        };
-        return !follows(&m.node) && !m.replicas.values().any(follows);
+        return true;
     }
     let facts = Facts::of(node);
     let (Some(left), Some(at)) = (facts.histories.get(1), facts.second_offset) else {

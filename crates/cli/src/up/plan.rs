@@ -385,15 +385,19 @@ impl Writer<'_> {
         conf.set("pidfile", &[&dir.join("pid").to_string_lossy()]);
         conf.set("logfile", &[""]);
         conf.set("daemonize", &["no"]);
-        if let Some(new) =
-            password.filter(|new| conf.get("requirepass").is_none_or(|old| old != [*new]))
-        {
+        if let Some(new) = password.filter(|_| self.options.password.is_some()) {
             // A rewritten file also holds the old password's hash.
+            let is_other = conf.get("requirepass").is_none_or(|old| old != [new]);
+            let rule = format!(">{new}");
             conf.edit_words(|words| {
                 let is_default = words.get(..2).is_some_and(|first| first == ["user", "default"]);
                 if is_default {
-                    words.retain(|word| word != "nopass" && !word.starts_with(['#', '>']));
-                    words.push(format!(">{new}"));
+                    words.retain(|word| {
+                        word != "nopass"
+                            && *word != rule
+                            && !(is_other && word.starts_with(['#', '>']))
+                    });
+                    words.push(rule.clone());
                 }
                 is_default
             });

@@ -58,6 +58,9 @@ fn act(shared: &Arc<Shared>, tools: &Tools, output: Output) {
         Output::SlotsLost { slots, delete } => {
             let mut breaks = Breaks::new();
             node.slots_lost(&slots, delete, &mut || breaks.take(node));
+            if delete {
+                node.slots_emptied();
+            }
         }
         // Behind what is still to be deleted of these slots.
         Output::Import { id, slots, from, ip, port } => {

@@ -224,9 +224,7 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ));
         }
     };
-    if matches!(to, SetSlot::Importing(_)) && crate::lock(&cx.node.cluster.emptying).contains(&slot)
-    {
-        // The keys that come would go with the old ones.
+    if matches!(to, SetSlot::Importing(_)) && cx.node.is_being_emptied(slot) {
         return Err(CommandError::new(
             "TRYAGAIN The former keys of this slot are still being deleted",
         ));

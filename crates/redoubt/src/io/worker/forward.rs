@@ -25,6 +25,8 @@ const ANSWER: Duration = Duration::from_millis(1500);
 /// How long carried writes may take to come back by replication, and how often that is looked at.
 const COME_BACK: Duration = Duration::from_millis(100);
 const LOOK: Duration = Duration::from_micros(100);
+/// Clients that wait for that together, and so for each other. Nobody does with a script.
+const TOGETHER: usize = 16;
 /// Errors that speak of us or of that node, not of the client's command.
 const REFUSALS: [&[u8]; 5] = [b"-NOPERM", b"-NOAUTH", b"-READONLY", b"-LOADING", b"-MASTERDOWN"];
 
@@ -56,6 +58,7 @@ impl EventLoop {
         if jobs.is_empty() {
             return;
         }
+        jobs.sort_by_key(|job| job.carried.has_script);
         let worker = self.worker.index;
         let spawned = crate::os::thread::Builder::new().name("forward".into()).spawn({
             let shared = Arc::clone(&self.shared);
@@ -154,27 +157,24 @@ fn target(node: &Node) -> Option<(String, u16)> {
 fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
     let Some(mailbox) = shared.node.mailboxes.get(worker) else { return };
     let mut far = Far::connect(shared, host, port);
-    let mut answers = Vec::new();
-    for job in jobs {
-        let answer = far.as_mut().map_or(Ok(None), |far| far.run(job));
-        answers.push(answer.unwrap_or_else(|error| {
-            far = Err(error);
-            None
-        }));
-    }
-    // What these clients read next, they read here.
-    if let Some(offset) = far.ok().and_then(|mut far| far.offset()) {
-        let begun = Instant::now();
-        while shared.node.log.offset() < offset && begun.elapsed() < COME_BACK {
-            crate::os::thread::sleep(LOOK);
+    let alike = jobs.chunk_by(|_, next| !next.carried.has_script);
+    for jobs in alike.flat_map(|jobs| jobs.chunks(TOGETHER)) {
+        let mut answers = Vec::new();
+        for job in jobs {
+            let answer = far.as_mut().map_or(Ok(None), |far| far.run(job));
+            answers.push(answer.unwrap_or_else(|error| {
+                far = Err(error);
+                None
+            }));
         }
-    }
-    for (job, answer) in jobs.iter().zip(answers) {
-        let (client, ticket, position) = (job.client, job.carried.ticket, Position::START);
-        mailbox.send(match answer {
-            Some(bytes) => Message::Unblock { client, ticket, bytes, position, refused: false },
-            None => Message::Close { client, flush: false },
-        });
+        far = far.and_then(|mut far| far.wait_for_stream(&shared.node).map(|()| far));
+        for (job, answer) in jobs.iter().zip(answers) {
+            let (client, ticket, position) = (job.client, job.carried.ticket, Position::START);
+            mailbox.send(match answer {
+                Some(bytes) => Message::Unblock { client, ticket, bytes, position, refused: false },
+                None => Message::Close { client, flush: false },
+            });
+        }
     }
 }
 
@@ -185,6 +185,8 @@ struct Far {
     buffer: Vec<u8>,
     db: usize,
     protocol: Protocol,
+    /// What is left of [`COME_BACK`].
+    patience: Duration,
 }
 
 impl Far {
@@ -210,7 +212,14 @@ impl Far {
         tcp.set_nonblocking(false)?;
         tcp.set_read_timeout(Some(ANSWER))?;
         tcp.set_write_timeout(Some(ANSWER))?;
-        let mut far = Far { tcp, channel, buffer: Vec::new(), db: 0, protocol: Protocol::Resp2 };
+        let mut far = Far {
+            tcp,
+            channel,
+            buffer: Vec::new(),
+            db: 0,
+            protocol: Protocol::Resp2,
+            patience: COME_BACK,
+        };
         if let Some(words) = settings.config.login() {
             far.expect(&words)?;
         }
@@ -228,12 +237,19 @@ impl Far {
         }
     }
 
-    /// Where the new master's stream stands, if it tells.
-    fn offset(&mut self) -> Option<u64> {
-        self.send(b"ROLE\r\n").ok()?;
+    /// Until what was carried is back here, where its clients read next; at once if the new master does not tell its offset.
+    fn wait_for_stream(&mut self, node: &Node) -> std::io::Result<()> {
+        self.send(b"ROLE\r\n")?;
         let mut parser = ReplyParser::new();
-        parser.feed(&self.answer().ok()?);
-        parser.next().ok()??.as_array()?.get(1)?.as_i64()?.try_into().ok()
+        parser.feed(&self.answer()?);
+        let role = parser.next().ok().flatten();
+        let offset = role.and_then(|role| role.as_array()?.get(1)?.as_i64()).unwrap_or(0);
+        let begun = Instant::now();
+        while (node.log.offset() as i64) < offset && begun.elapsed() < self.patience {
+            crate::os::thread::sleep(LOOK);
+        }
+        self.patience = self.patience.saturating_sub(begun.elapsed());
+        Ok(())
     }
 
     /// The client's answer; none if its commands have not been run, or would have to wait.
