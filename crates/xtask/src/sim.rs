@@ -15,6 +15,8 @@ pub struct Options {
 /// Runs the simulator as it is measured: optimised.
 pub fn run(options: &Options) -> Result<()> {
     let mut command = run::cargo();
-    command.args(["run", "--release", "--locked", "--package", "sim", "--"]);
+    // Threads of simulated data nodes end by unwinding, which a release build does not have.
+    let profile = if options.words.iter().any(|word| word == "--data") { "dev" } else { "release" };
+    command.args(["run", "--profile", profile, "--locked", "--package", "sim", "--"]);
     run::must(command.args(&options.words))
 }

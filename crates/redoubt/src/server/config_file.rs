@@ -32,7 +32,7 @@ impl ConfigFile {
         self.default
     }
 
-    /// What CONFIG REWRITE is to write of its text. Fails where a start would refuse that, and takes the `old` one.
+    /// What CONFIG REWRITE is to write of its text. Fails if the server starts from the `old` file, and would not from this one.
     pub fn fit_to_keep(&self, old: &[u8], text: &[u8]) -> Result<Vec<u8>, String> {
         let mut text = text.to_vec();
         if let Some(dir) = &self.shared_dir {
