@@ -81,7 +81,10 @@ fn passwords_are_private_and_kept() {
     options.password = Some("other".into());
     let third = plan(&options);
     assert_eq!(conf(&third, "node-1").get("masterauth").unwrap(), ["other"]);
-    assert_eq!(conf(&third, "node-1").get("user default"), None);
+    assert_eq!(
+        conf(&third, "node-1").get("user default").unwrap(),
+        ["on", "~*", "&*", "+@all", ">other"]
+    );
 }
 
 #[test]

@@ -89,7 +89,7 @@ fn data_nodes() {
         (&[("REDIS_TLS_ENABLED", "no"), ("REDIS_TLS_CERT_FILE", "/c")], &[]),
         (
             &[("REDOUBT_MAXMEMORY_POLICY", "allkeys-lru"), ("REDOUBT_SAVE", "900 1 300 10")],
-            &["maxmemory-policy allkeys-lru", "save \"900 1 300 10\""],
+            &["maxmemory-policy allkeys-lru", "save \"\"", "save \"900 1 300 10\""],
         ),
         (&[("REDOUBT_SLAVEOF", "redis 6379")], &["replicaof \"redis 6379\""]),
         // What is for the sentinels of the same compose file.
