@@ -1,0 +1,169 @@
+//! Which history the log is of: how one begins, is taken over and ends, and who may go on from it.
+
+use std::sync::atomic::Ordering;
+
+use super::{Cursor, Log};
+use crate::replid::{ReplId, ReplIds};
+
+/// Why a partial resynchronization is impossible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartialRefusal {
+    /// The replica knows no history (`PSYNC ? -1`).
+    NoHistory,
+    /// Neither of our ids.
+    IdMismatch,
+    /// Our second id, but the replica went on where that history had ended.
+    BeyondSecondId {
+        /// The highest argument that would do.
+        limit: i64,
+    },
+    /// Those bytes are gone.
+    Trimmed,
+    /// More than there is.
+    BeyondEnd,
+}
+
+impl Log {
+    /// A first replica comes: a backlog starts here, and with it a history of its own, because what
+    /// was written before is in no log. Returns the new ids, or `None` if a backlog exists.
+    /// Source: redis 7.0 `replication.c:syncCommand`.
+    pub fn create_backlog(&self, new_replid: ReplId) -> Option<ReplIds> {
+        self.change(|inner| {
+            if inner.active {
+                return None;
+            }
+            inner.ids = ReplIds::new(new_replid);
+            inner.active = true;
+            inner.selected_db = None;
+            Some(inner.ids)
+        })
+    }
+
+    /// Frees the backlog after `repl-backlog-ttl` without replicas; the history ends, since writes
+    /// go on unrecorded. Source: redis 7.0 `replication.c:replicationCron`.
+    pub fn free_backlog(&self, new_replid: ReplId) {
+        self.change(|inner| {
+            assert!(!inner.following, "a replica never frees its backlog");
+            inner.ids = ReplIds::new(new_replid);
+            inner.active = false;
+            inner.reset(inner.store.end());
+        });
+    }
+
+    /// Replaces the id and forgets the second one (DEBUG CHANGE-REPL-ID).
+    pub fn change_replid(&self, new_replid: ReplId) {
+        self.change(|inner| inner.ids = ReplIds::new(new_replid));
+    }
+
+    /// This node becomes a replica: own effects stay out of the stream from here on. History and
+    /// backlog are kept; a partial resynchronization may continue them.
+    pub fn follow(&self) {
+        self.change(|inner| inner.following = true);
+    }
+
+    /// This node becomes a master again: a new history that continues the present one.
+    /// Source: redis 7.0 `replication.c:replicationUnsetMaster`, `shiftReplicationId`.
+    pub fn promote(&self, new_replid: ReplId) -> ReplIds {
+        self.change(|inner| {
+            assert!(inner.following, "only a replica is promoted");
+            inner.following = false;
+            self.tenure.fetch_add(1, Ordering::AcqRel);
+            inner.selected_db = None;
+            let offset = inner.store.end();
+            inner.ids.shift(new_replid, offset);
+            inner.ids
+        })
+    }
+
+    /// A replica has loaded its master's snapshot: the master's history from `offset` on, where the
+    /// stream has `stream_db` selected (RDB AUX `repl-stream-db`). All readers lose their place. Source: redis 7.0 `replication.c:replicationAttachToNewMaster`
+    /// and the end of `readSyncBulkPayload`.
+    pub fn adopt(&self, replid: ReplId, offset: u64, stream_db: u32) {
+        self.change(|inner| {
+            assert!(inner.following, "only a replica adopts a history");
+            inner.ids = ReplIds::new(replid);
+            inner.active = true;
+            inner.reset(offset);
+            inner.selected_db = Some(stream_db);
+        });
+    }
+
+    /// A replica begins to replace its data: nobody can go on from its history any more, not even
+    /// after a promotion in the middle of the load. The offset stays until [`Log::adopt`].
+    pub fn discard_history(&self) {
+        self.change(|inner| {
+            assert!(inner.following, "only a replica's data is replaced");
+            inner.active = false;
+            inner.reset(inner.store.end());
+        });
+    }
+
+    /// A partial resynchronization was accepted. `new_replid` is the master's id, if it told one;
+    /// a different one starts a new history that continues ours. Returns true in that case.
+    pub fn resume(&self, new_replid: Option<ReplId>) -> bool {
+        self.change(|inner| {
+            assert!(inner.following, "only a replica resumes");
+            inner.active = true;
+            let offset = inner.store.end();
+            match new_replid {
+                Some(id) if id != inner.ids.replid => {
+                    inner.ids.shift(id, offset);
+                    true
+                }
+                _ => false,
+            }
+        })
+    }
+
+    /// A master starts from a file that tells where its history had come: replicas of that history
+    /// may continue. `tail` are the last bytes of its stream, as far as the file has them: replicas
+    /// that lack no more than those may continue, too.
+    /// Source: redis 7.0 `server.c:loadDataFromDisk`.
+    pub fn restore_as_master(&self, replid: ReplId, offset: u64, tail: &[u8]) {
+        self.change(|inner| {
+            assert!(!inner.following && !inner.active, "restoring happens at start");
+            inner.ids.replid2 = replid;
+            inner.ids.second_repl_offset = i64::try_from(offset).map_or(-1, |o| o + 1);
+            inner.active = true;
+            inner.reset(offset - tail.len() as u64);
+            inner.store.push(tail, 0);
+        });
+    }
+
+    /// A replica starts from an RDB file that tells where its master's history had come, and the
+    /// database that its stream had selected there.
+    pub fn restore_as_replica(&self, replid: ReplId, offset: u64, stream_db: u32) {
+        self.change(|inner| {
+            inner.ids = ReplIds::new(replid);
+            inner.following = true;
+            inner.active = true;
+            inner.reset(offset);
+            inner.selected_db = Some(stream_db);
+        });
+    }
+
+    /// Decides on `PSYNC <id> <argument>`, where the argument is the first missing byte, 1-based.
+    /// Accepted: a cursor at that place, registered in the same instant.
+    /// Source: redis 7.0 `replication.c:masterTryPartialResync`.
+    pub fn try_partial(&self, id: &[u8], argument: i64) -> Result<Cursor, PartialRefusal> {
+        let mut inner = self.lock();
+        let ids = inner.ids;
+        if !ids.replid.matches(id) {
+            if id.first() == Some(&b'?') {
+                return Err(PartialRefusal::NoHistory);
+            }
+            if !ids.replid2.matches(id) {
+                return Err(PartialRefusal::IdMismatch);
+            }
+            if argument > ids.second_repl_offset {
+                return Err(PartialRefusal::BeyondSecondId { limit: ids.second_repl_offset });
+            }
+        }
+        let offset = argument.checked_sub(1).and_then(|o| u64::try_from(o).ok());
+        match offset {
+            Some(offset) if offset > inner.store.end() => Err(PartialRefusal::BeyondEnd),
+            Some(offset) => inner.cursor_at(offset).ok_or(PartialRefusal::Trimmed),
+            None => Err(PartialRefusal::Trimmed),
+        }
+    }
+}
