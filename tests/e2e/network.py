@@ -1,9 +1,15 @@
-"""Links that can be cut: a TCP relay, and network namespaces on bridges of our own."""
+"""Links that can be cut or spoilt: a TCP relay, and network namespaces on bridges of our own."""
 
+import contextlib
+import fcntl
+import heapq
+import itertools
 import os
 import random
+import select
 import shutil
 import socket
+import struct
 import subprocess
 import threading
 import time
@@ -86,6 +92,50 @@ class Proxy:
         self.cut()
 
 
+class BadCable:
+    """Two network devices, and a thread that carries packets between them late, out of order or not at all.
+
+    `tc netem` does the same, but not every kernel has it.
+    """
+
+    TUNSETIFF, IFF_TAP, IFF_NO_PI = 0x400454CA, 0x0002, 0x1000
+
+    def __init__(self, *names):
+        # A packet takes between so many seconds, and this share of them is lost.
+        self.delay, self.loss = (0.0, 0.0), 0.0
+        self.delayed = self.lost = 0
+        self.closed = False
+        self.ends = [os.open("/dev/net/tun", os.O_RDWR) for _ in names]
+        for end, name in zip(self.ends, names):
+            fcntl.ioctl(end, self.TUNSETIFF, struct.pack("16sH22x", name.encode(), self.IFF_TAP | self.IFF_NO_PI))
+        self.thread = threading.Thread(target=self._carry, daemon=True)
+        self.thread.start()
+
+    def _carry(self):
+        dice, numbers, under_way = random.Random(1), itertools.count(), []
+        other = dict(zip(self.ends, reversed(self.ends)))
+        while not self.closed:
+            wait = max(0.0, under_way[0][0] - time.monotonic()) if under_way else 0.1
+            for end in select.select(self.ends, [], [], wait)[0]:
+                packet, delay = os.read(end, 1 << 16), dice.uniform(*self.delay)
+                if dice.random() < self.loss:
+                    self.lost += 1
+                    continue
+                self.delayed += delay > 0
+                heapq.heappush(under_way, (time.monotonic() + delay, next(numbers), other[end], packet))
+            while under_way and under_way[0][0] <= time.monotonic():
+                *_, end, packet = heapq.heappop(under_way)
+                # A device that is down takes nothing.
+                with contextlib.suppress(OSError):
+                    os.write(end, packet)
+
+    def close(self):
+        self.closed = True
+        self.thread.join()
+        for end in self.ends:
+            os.close(end)
+
+
 class Host:
     """A network namespace with one address."""
 
@@ -94,11 +144,15 @@ class Host:
         self.namespace = f"{network.tag}h{number}"
         self.outer = f"{network.tag}v{number}"
         self.ip = f"{network.prefix}.{number + 10}"
+        self.cable = None
 
-    def create(self):
+    def create(self, bad_cable):
         inner = f"{self.outer}i"
         sh("ip", "netns", "add", self.namespace)
-        sh("ip", "link", "add", self.outer, "type", "veth", "peer", "name", inner)
+        if bad_cable:
+            self.cable = BadCable(self.outer, inner)
+        else:
+            sh("ip", "link", "add", self.outer, "type", "veth", "peer", "name", inner)
         sh("ip", "link", "set", inner, "netns", self.namespace)
         sh("ip", "-n", self.namespace, "addr", "add", f"{self.ip}/24", "dev", inner)
         sh("ip", "-n", self.namespace, "link", "set", inner, "up")
@@ -137,10 +191,10 @@ class Network:
             for bridge in self.bridges:
                 subprocess.run(["iptables", "-w", what, "FORWARD", "-i", bridge, "-o", bridge, "-j", "ACCEPT"], capture_output=True)
 
-    def host(self):
+    def host(self, bad_cable=False):
         host = Host(self, len(self.hosts))
         self.hosts.append(host)
-        host.create()
+        host.create(bad_cable)
         return host
 
     def partition(self, hosts):
@@ -154,6 +208,8 @@ class Network:
 
     def close(self):
         for host in self.hosts:
+            if host.cable:
+                host.cable.close()
             subprocess.run(["ip", "netns", "del", host.namespace], capture_output=True)
             subprocess.run(["ip", "link", "del", host.outer], capture_output=True)
         self._let_through("-D")

@@ -1,11 +1,10 @@
 """A chain over links with delay, loss and cuts, in network namespaces: no full sync where the backlog suffices, equal data at the end.
 
-CI gives it half a minute; REDOUBT_LINKS_SECONDS=120 is the long form.
+CI gives each chain twenty seconds; REDOUBT_LINKS_SECONDS=120 is the long form.
 """
 
 import os
 import random
-import subprocess
 import threading
 import time
 
@@ -15,32 +14,11 @@ import redis
 from harness import PRODUCT, same_data, wait_until
 from network import sh
 
-SECONDS = float(os.environ.get("REDOUBT_LINKS_SECONDS", "30"))
-
-
-def has_netem():
-    done = subprocess.run(["tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "0ms"], capture_output=True)
-    if done.returncode == 0:
-        subprocess.run(["tc", "qdisc", "del", "dev", "lo", "root"], capture_output=True)
-    return done.returncode == 0
-
-
-def spoil(host, rng):
-    """Delay and loss by netem where the kernel has it, else some packets are dropped by iptables, if that is there."""
-    inner = f"{host.outer}i"
-    if spoil.netem:
-        sh("ip", "netns", "exec", host.namespace, "tc", "qdisc", "replace", "dev", inner, "root", "netem",
-           "delay", f"{rng.randint(1, 20)}ms", f"{rng.randint(0, 10)}ms", "loss", f"{rng.choice([0, 1, 3])}%")
-        return
-    subprocess.run(["ip", "netns", "exec", host.namespace, "iptables", "-F", "INPUT"], capture_output=True)
-    subprocess.run(
-        ["ip", "netns", "exec", host.namespace, "iptables", "-A", "INPUT", "-i", inner, "-m", "statistic", "--mode", "random",
-         "--probability", f"{rng.choice([0.0, 0.01, 0.03])}", "-j", "DROP"], capture_output=True,
-    )
+SECONDS = float(os.environ.get("REDOUBT_LINKS_SECONDS", "20"))
 
 
 class Load:
-    """One client that writes from inside the master's own namespace, by the loopback."""
+    """One client that writes to the master, whose own cable is sound."""
 
     def __init__(self, node):
         self.stopping = threading.Event()
@@ -72,9 +50,9 @@ class Load:
 
 @pytest.mark.parametrize("kinds", [(PRODUCT, PRODUCT, "redis", PRODUCT), ("redis", PRODUCT, PRODUCT)], ids="-".join)
 def test_chain_over_flapping_links(world, kinds):
-    spoil.netem = has_netem()
     rng = random.Random(7)
-    hosts = [world.network.host() for _ in kinds]
+    hosts = [world.network.host(bad_cable=at > 0) for at in range(len(kinds))]
+    cables = [host.cable for host in hosts[1:]]
     lines = ["repl-backlog-size 64mb", "repl-timeout 3", "repl-ping-replica-period 1"]
     nodes = []
     for at, (kind, host) in enumerate(zip(kinds, hosts)):
@@ -86,28 +64,30 @@ def test_chain_over_flapping_links(world, kinds):
     syncs = [int(node.info("stats")["sync_full"]) for node in nodes]
     load = world.background(Load(nodes[0]))
     wait_until(lambda: load.written > 100, "the load runs")
-    until = time.monotonic() + SECONDS / 2
+    until = time.monotonic() + SECONDS
     cuts = 0
-    while time.monotonic() < until:
+    while time.monotonic() < until or cuts < 3:
+        for cable in cables:
+            least = rng.uniform(0.001, 0.020)
+            cable.delay, cable.loss = (least, least + rng.uniform(0, 0.010)), rng.choice([0.005, 0.01, 0.03])
         host = rng.choice(hosts[1:])
-        spoil(host, rng)
         if rng.random() < 0.5:
             cuts += 1
             sh("ip", "link", "set", host.outer, "down")
             # Sometimes shorter and sometimes longer than it takes to notice.
-            time.sleep(rng.choice([0.2, 1.0, 4.5]))
+            time.sleep([0.2, 6.0, 1.0][cuts % 3])
             sh("ip", "link", "set", host.outer, "up")
         time.sleep(rng.uniform(0.2, 1.5))
     load.close()
-    for host in hosts:
-        if spoil.netem:
-            subprocess.run(["ip", "netns", "exec", host.namespace, "tc", "qdisc", "del", "dev", f"{host.outer}i", "root"],
-                           capture_output=True)
-        else:
-            subprocess.run(["ip", "netns", "exec", host.namespace, "iptables", "-F", "INPUT"], capture_output=True)
-    assert cuts >= 2 and load.written > 200
+    for cable in cables:
+        cable.delay, cable.loss = (0, 0), 0
+        assert cable.lost > 0 and cable.delayed > 100
+    assert load.written > 200
     for node in nodes[1:]:
         node.wait_link_up(120)
     same_data(*nodes, timeout=120)
     wait_until(lambda: len({node.offset() for node in nodes}) == 1, "equal offsets", 60)
     assert [int(node.info("stats")["sync_full"]) for node in nodes] == syncs, "a full sync where the backlog sufficed"
+    continued = sum(int(node.info("stats")["sync_partial_ok"]) for node in nodes)
+    assert continued > 0, "no link was ever given up"
+    print(f"{cuts} cuts, {continued} partial syncs, {sum(cable.lost for cable in cables)} packets lost")
