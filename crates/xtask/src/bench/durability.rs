@@ -13,15 +13,18 @@ use crate::wire::{Client, encode};
 
 const VALUE_BYTES: u64 = 1024;
 /// Longest time that anything here may take.
-const PATIENCE: Duration = Duration::from_secs(600);
+pub const PATIENCE: Duration = Duration::from_secs(600);
 
 /// What runs while a client asks 2000 times a second.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Event {
+pub enum Event {
     /// Nothing: what the machine itself adds.
     Idle,
+    /// BGSAVE.
     Save,
+    /// BGREWRITEAOF.
     Rewrite,
+    /// A fresh replica joins.
     Sync,
 }
 
@@ -33,10 +36,12 @@ const EVENTS: &[(Event, &str)] = &[
 ];
 
 /// What came of one event.
-struct Seen {
+pub struct Seen {
     latencies: Latencies,
-    seconds: f64,
-    memory_percent: f64,
+    /// How long it took.
+    pub seconds: f64,
+    /// The most memory beyond that before it.
+    pub memory_percent: f64,
 }
 
 /// One server's figures.
@@ -92,6 +97,20 @@ pub fn run(setting: &Setting) -> Result<Report> {
 }
 
 fn add_event(report: &mut Report, event: Event, name: &str, redis: &mut Seen, ours: &mut Seen) {
+    add_latencies(report, event, name, redis, ours);
+    let (theirs, our) = (redis.memory_percent, ours.memory_percent);
+    let row = Row::new(format!("{name}: extra memory"), "%", Some(theirs), our);
+    report.add(if event == Event::Idle { row } else { row.within(Bound::AtMost(10.0)) });
+}
+
+/// Rows of the client's waits.
+pub fn add_latencies(
+    report: &mut Report,
+    event: Event,
+    name: &str,
+    redis: &mut Seen,
+    ours: &mut Seen,
+) {
     for (share, label) in [(0.5, "p50"), (0.99, "p99"), (0.999, "p99.9"), (1.0, "longest wait")] {
         let (theirs, our) = (redis.latencies.quantile(share), ours.latencies.quantile(share));
         let mut row = Row::new(format!("{name}: {label}"), "ms", Some(theirs), our);
@@ -100,9 +119,11 @@ fn add_event(report: &mut Report, event: Event, name: &str, redis: &mut Seen, ou
         }
         report.add(row);
     }
-    let (theirs, our) = (redis.memory_percent, ours.memory_percent);
-    let row = Row::new(format!("{name}: extra memory"), "%", Some(theirs), our);
-    report.add(if event == Event::Idle { row } else { row.within(Bound::AtMost(10.0)) });
+}
+
+/// The longest time for which a step of the last snapshot has held a lock, microseconds; Redis has none.
+pub fn longest_lock_us(client: &mut Client) -> Option<f64> {
+    client.info_field("persistence", "rdb_last_longest_lock_usec").ok()?.parse().ok()
 }
 
 fn measure(program: &Program, keys: u64) -> Result<Figures> {
@@ -119,10 +140,17 @@ fn measure(program: &Program, keys: u64) -> Result<Figures> {
     let (mut events, mut lock_us) = (Vec::new(), None);
     for (event, name) in EVENTS {
         println!("  {}: {name}", server.name);
-        events.push(under_probe(program, &server, &mut client, *event, keys)?);
-        if let Ok(us) = client.info_field("persistence", "rdb_last_longest_lock_usec") {
-            lock_us = Some(us.parse::<f64>()?.max(lock_us.unwrap_or(0.0)));
-        }
+        let value = "w".repeat(VALUE_BYTES as usize);
+        let request = move |rng: &mut Prng, out: &mut Vec<u8>| {
+            let key = format!("key:{}", rng.below(keys));
+            if rng.below(2) == 0 {
+                encode(&["SET", &key, &value], out);
+            } else {
+                encode(&["GET", &key], out);
+            }
+        };
+        events.push(under_probe(program, &server, &mut client, *event, request)?);
+        lock_us = longest_lock_us(&mut client).map(|us| us.max(lock_us.unwrap_or(0.0)));
     }
     let dir = client.expect_ok(&["CONFIG", "GET", "dir"])?;
     let dir = match &dir {
@@ -157,26 +185,18 @@ fn add_big_values(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Lets something happen while a client asks.
-fn under_probe(
+/// Lets something happen while a client sends what `request` appends.
+pub fn under_probe(
     program: &Program,
     server: &Server,
     client: &mut Client,
     event: Event,
-    keys: u64,
+    request: impl Fn(&mut Prng, &mut Vec<u8>) + Clone + Send + 'static,
 ) -> Result<Seen> {
     let resident = server.memory("VmRSS")?;
     let probe = Probe::start(server.port, 1, 2000.0, |number| {
-        let mut rng = Prng::new(number as u64 + 1);
-        let value = "w".repeat(VALUE_BYTES as usize);
-        move |out: &mut Vec<u8>| {
-            let key = format!("key:{}", rng.below(keys));
-            if rng.below(2) == 0 {
-                encode(&["SET", &key, &value], out);
-            } else {
-                encode(&["GET", &key], out);
-            }
-        }
+        let (mut rng, request) = (Prng::new(number as u64 + 1), request.clone());
+        move |out: &mut Vec<u8>| request(&mut rng, out)
     })?;
     std::thread::sleep(Duration::from_millis(500));
     let begun = Instant::now();

@@ -4,6 +4,7 @@
 //! project has promised stands beside its bound. Results go to `target/bench`.
 
 mod aof;
+mod big_values;
 mod cluster;
 mod commands;
 mod durability;
@@ -11,6 +12,7 @@ mod failover;
 mod growth;
 mod load;
 mod memory;
+mod neighbour;
 mod probe;
 mod report;
 mod stalls;
@@ -29,7 +31,7 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of throughput, commands, survey, memory, growth, stalls, sync, durability, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of throughput, commands, survey, memory, growth, stalls, sync, durability, big-values, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (throughput) or runs (failover).
     #[arg(long)]
@@ -71,6 +73,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("stalls", stalls::run),
     ("sync", sync::run),
     ("durability", durability::run),
+    ("big-values", big_values::run),
     ("aof", aof::run),
     ("failover", failover::run),
     ("cluster", cluster::run),

@@ -8,7 +8,7 @@ use super::report::{Bound, Report, Row, median, median_ratio};
 use crate::server::Server;
 
 const KINDS: &[Kind] = &[Kind::Set, Kind::Get, Kind::Incr, Kind::Lpush, Kind::Hset, Kind::Zadd];
-const CLIENTS: usize = 50;
+pub const CLIENTS: usize = 50;
 /// Parts of a round in which the servers take turns: a noisy second hits all of them.
 const TURNS: u64 = 4;
 
