@@ -28,13 +28,19 @@ pub struct OnFile {
     pub write: u64,
     /// Of the writes that it has seen.
     pub read: u64,
+    /// Of a push: `read` is not known before this ticket is back ([`Node::settle_ticket`]).
+    pub ticket: u64,
 }
 
 impl OnFile {
     /// Both.
     #[must_use]
     pub fn max(self, other: OnFile) -> OnFile {
-        OnFile { write: self.write.max(other.write), read: self.read.max(other.read) }
+        OnFile {
+            write: self.write.max(other.write),
+            read: self.read.max(other.read),
+            ticket: self.ticket.max(other.ticket),
+        }
     }
 }
 
@@ -61,6 +67,7 @@ pub struct Aof {
     pub parked: AtomicBool,
     /// Who waits for the next sync under `always`.
     pub group: SyncGroup,
+    pub(crate) tickets: crate::aof_push::Tickets,
     state: AtomicU8,
     /// Why writes are refused, in the words of the operating system.
     error: Mutex<Option<String>>,
@@ -106,6 +113,7 @@ impl Default for Aof {
             seen_offset: AtomicU64::new(0),
             parked: AtomicBool::new(false),
             group: SyncGroup::default(),
+            tickets: crate::aof_push::Tickets::default(),
             state: AtomicU8::new(0),
             error: Mutex::new(None),
             has_error: AtomicBool::new(false),
@@ -168,7 +176,9 @@ impl Aof {
     #[inline]
     pub fn is_open_to(&self, needs: OnFile) -> bool {
         let open_to = self.open_to.load(Ordering::SeqCst);
-        needs.write <= open_to && (needs.read <= open_to || self.has_error.load(Ordering::Acquire))
+        needs.write <= open_to
+            && needs.ticket == 0
+            && (needs.read <= open_to || self.has_error.load(Ordering::Acquire))
     }
 
     /// The position up to which replies may leave; `u64::MAX` without a gate.

@@ -125,6 +125,7 @@ impl Node {
                 self.process(worker, session, prepared, args, reply, serve)
             }),
         };
+        self.after_pushes(worker);
         if let Some(asked) = asked
             && next == Next::Continue
         {
@@ -167,6 +168,9 @@ impl Node {
         }
         // Messages are no replies: CLIENT REPLY does not silence them.
         if !session.pushes.is_empty() {
+            let needs = self.needs_of_push(worker);
+            worker.read_position = worker.read_position.max(needs.read);
+            worker.awaited_ticket = worker.awaited_ticket.max(needs.ticket);
             let pushes = std::mem::take(&mut session.pushes);
             let own: Vec<u8> = reply.since(mark).to_vec();
             reply.rewind(mark);
@@ -652,6 +656,9 @@ impl Node {
             return;
         }
         let mut changes = std::mem::take(&mut keys.changes);
+        if !changes.events.is_empty() || changes.flushed || !changes.modified.is_empty() {
+            self.before_push(worker);
+        }
         if !changes.events.is_empty() {
             self.publish_events(worker.settings.notify, &changes.events, own.id, own.after);
         }

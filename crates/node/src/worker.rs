@@ -93,6 +93,10 @@ pub struct Worker {
     pub(crate) gate_position: u64,
     /// File position of the writes that those replies show.
     pub(crate) read_position: u64,
+    /// The ticket that the pushes among those replies wait for.
+    pub(crate) awaited_ticket: u64,
+    /// The ticket of the request that runs, once it has told others something.
+    pub(crate) ticket: Option<u64>,
     /// Replies to reads wait, too (`appendfsync always`).
     pub gates_reads: bool,
     /// Writes of the master's stream, for the append-only file.
@@ -139,6 +143,8 @@ impl Worker {
             targets: Targets::ALL,
             gate_position: 0,
             read_position: 0,
+            awaited_ticket: 0,
+            ticket: None,
             gates_reads,
             applied: crate::apply::Applied::default(),
             evaluator: None,
@@ -170,12 +176,13 @@ impl Worker {
     pub fn begin_turn(&mut self) {
         self.gate_position = 0;
         self.read_position = 0;
+        self.awaited_ticket = 0;
     }
 
     /// What was written to the reply depends on the file, so that it may have to wait.
     #[inline]
     pub fn depends_on_file(&self) -> bool {
-        self.gate_position | self.read_position != 0
+        self.gate_position | self.read_position | self.awaited_ticket != 0
     }
 
     /// What the reply depends on.
@@ -183,6 +190,7 @@ impl Worker {
         crate::OnFile {
             write: std::mem::take(&mut self.gate_position),
             read: std::mem::take(&mut self.read_position),
+            ticket: std::mem::take(&mut self.awaited_ticket),
         }
     }
 

@@ -47,6 +47,7 @@ mod io {
     pub mod addr;
     pub mod balance;
     pub mod conn;
+    pub mod gated;
     pub mod gather;
     pub mod replica;
     pub mod stream;

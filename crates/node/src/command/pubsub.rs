@@ -256,6 +256,9 @@ pub const SPUBLISH: Command<NodeFn> = Command::new(
 fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
+    if cx.in_exec {
+        cx.node.before_push(cx.worker);
+    }
     let receivers =
         cx.node.pubsub.publish(cx.node, shard, channel, message, own, &mut cx.session.after);
     cx.reply.count(receivers);

@@ -71,7 +71,7 @@ fn replies_wait_for_what_they_show() {
     assert!(wrote.write > 0 && !kit.node.aof.is_open_to(wrote));
     kit.line("get a");
     let read = kit.worker.take_dependence();
-    assert_eq!(read, OnFile { write: 0, read: wrote.write });
+    assert_eq!(read, OnFile { read: wrote.write, ..OnFile::default() });
     assert!(!kit.node.aof.is_open_to(read));
     kit.line("ping");
     assert_eq!(kit.worker.take_dependence(), OnFile::default());
@@ -89,6 +89,31 @@ fn replies_wait_for_what_they_show() {
     assert!(kit.messages().iter().any(|message| matches!(message, Message::OpenGate)));
 }
 
+/// Another worker's command has told of a change, and has not appended it yet.
+#[test]
+fn a_push_waits_for_a_record_that_is_still_to_come() {
+    let mut kit = kit();
+    let mut other = crate::Worker::new(&kit.node, 0, 1);
+    assert!(kit.node.aof.is_open_to(kit.node.needs_of_push(&kit.worker)));
+    kit.node.before_push(&mut other);
+    let mut needs = kit.node.needs_of_push(&kit.worker);
+    // Later tickets that are back change nothing.
+    kit.line("config set notify-keyspace-events KA");
+    kit.line("set a 1");
+    synced(&kit);
+    kit.node.aof.wait(0);
+    kit.node.settle_ticket(&mut needs);
+    assert!(!kit.node.aof.is_open_to(needs));
+    kit.messages();
+    kit.node.log.append_command(0, 0, b"*1\r\n$7\r\nflushdb\r\n");
+    kit.node.after_pushes(&mut other);
+    assert!(kit.messages().iter().any(|message| matches!(message, Message::OpenGate)));
+    kit.node.settle_ticket(&mut needs);
+    assert!(!kit.node.aof.is_open_to(needs));
+    synced(&kit);
+    assert!(kit.node.aof.is_open_to(needs));
+}
+
 #[test]
 fn a_full_disk_refuses_writers_and_lets_readers_go_on() {
     let mut kit = kit();
@@ -104,7 +129,7 @@ fn a_full_disk_refuses_writers_and_lets_readers_go_on() {
         ("eval \"return redis.pcall('set', 'b', '1')\" 0", refused),
     ]);
     assert!(!kit.node.aof.is_open_to(wrote), "the writer's own reply still waits");
-    assert!(kit.node.aof.is_open_to(OnFile { write: 0, read: wrote.write }));
+    assert!(kit.node.aof.is_open_to(OnFile { read: wrote.write, ..OnFile::default() }));
     assert!(kit.node.aof.set_error(None));
     kit.check(&[("set b 1", "+OK"), ("ping", "+PONG")]);
 }

@@ -1,5 +1,6 @@
 //! One connection: its socket, its session, and the bytes that are on their way in or out.
 
+use super::gated::Gated;
 use super::replica::ReplicaFeed;
 use super::stream::Stream;
 use node::{ClientKind, Node, OnFile, Session};
@@ -27,7 +28,7 @@ pub struct Conn {
     pub output: Vec<u8>,
     /// Where in `output` sending goes on.
     pub output_start: usize,
-    /// Replies that wait until the append-only file is on disk, and what comes behind them.
+    /// Replies and pushes that wait until the append-only file is on disk, and what comes behind them.
     pub gated: Option<Box<Gated>>,
     /// A request that has to wait for the end of CLIENT PAUSE.
     pub held: Option<OwnedArgs>,
@@ -77,14 +78,6 @@ pub enum Script {
     Runs,
 }
 
-/// Replies at the gate.
-pub struct Gated {
-    /// What must be on disk.
-    pub needs: OnFile,
-    /// What is sent then.
-    pub bytes: Vec<u8>,
-}
-
 /// What a write left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flush {
@@ -130,7 +123,7 @@ impl Conn {
 
     /// Bytes that wait to be sent.
     pub fn pending_output(&self) -> usize {
-        let gated = self.gated.as_ref().map_or(0, |gated| gated.bytes.len());
+        let gated = self.gated.as_ref().map_or(0, |gated| gated.len());
         self.output.len() - self.output_start + self.stream.unsent() + gated
     }
 
@@ -158,10 +151,7 @@ impl Conn {
 
     /// What is sent from here on waits until this is on disk.
     pub fn hold_replies(&mut self, needs: OnFile) {
-        match &mut self.gated {
-            Some(gated) => gated.needs = gated.needs.max(needs),
-            None => self.gated = Some(Box::new(Gated { needs, bytes: Vec::new() })),
-        }
+        self.gated.get_or_insert_with(|| Gated::new(needs)).add_reply(needs, &[]);
     }
 
     /// True while no request may be run.
@@ -169,7 +159,7 @@ impl Conn {
         self.closing
             || self.session.waiting.is_some()
             || self.held.is_some()
-            || self.gated.is_some()
+            || self.gated.as_ref().is_some_and(|gated| gated.has_replies)
             || !matches!(self.script, Script::None)
     }
 
@@ -235,7 +225,7 @@ impl Conn {
     /// Sends `bytes` behind what waits already; what does not go out at once is kept.
     pub fn send(&mut self, bytes: &[u8]) -> Flush {
         if let Some(gated) = &mut self.gated {
-            gated.bytes.extend_from_slice(bytes);
+            gated.add_reply(OnFile::default(), bytes);
             return Flush::Pending;
         }
         if self.output_start < self.output.len() {

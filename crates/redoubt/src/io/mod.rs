@@ -10,6 +10,7 @@ pub mod balance;
 pub mod conn;
 pub mod courier;
 pub mod disk;
+pub mod gated;
 pub mod gateway;
 pub mod gather;
 pub mod links;

@@ -1,6 +1,7 @@
-//! Replies that wait until what they depend on is in the append-only file.
+//! Replies and pushes that wait until what they depend on is in the append-only file.
 
 use super::*;
+use crate::io::gated::Gated;
 
 /// Under `always` a turn of the loop answers this part of those who wait, or [`SLICE_MIN`] of them. The first ones are back
 /// before the last ones are answered: reading them in between lets the next sync begin while there is still work beside it.
@@ -29,6 +30,26 @@ impl EventLoop {
         }
     }
 
+    /// Keeps a push at the gate if it has to wait, or something before it does. False if it may leave.
+    pub(super) fn hold_push(&mut self, at: usize, bytes: &[u8]) -> bool {
+        let (node, conn) = (&self.shared.node, &mut self.conns[at]);
+        let needs = node.needs_of_push(&self.worker);
+        // What a replica is told about its sync shows no data.
+        if conn.session.is_replica || (conn.gated.is_none() && node.aof.is_open_to(needs)) {
+            return false;
+        }
+        let gated = conn.gated.get_or_insert_with(|| {
+            self.gated.push(at);
+            Gated::new(needs)
+        });
+        gated.add_push(needs, bytes);
+        bump(&self.worker.stats.net_output, bytes.len() as u64);
+        if conn.pending_output() > QUEUE_BYTES {
+            self.flush_and_judge(at);
+        }
+        true
+    }
+
     /// Writes what the replies that wait depend on, where workers do that, and sends them.
     pub(super) fn settle_gate(&mut self) {
         if !self.gated.is_empty() {
@@ -45,21 +66,29 @@ impl EventLoop {
         let most =
             if in_slices { (self.gated.len() / SLICE_PART).max(SLICE_MIN) } else { usize::MAX };
         let EventLoop { gated, conns, shared, .. } = self;
-        let due: Vec<usize> =
-            gated.extract_if(.., |at| may_go(&shared.node, conns.get(*at))).take(most).collect();
+        let due: Vec<usize> = gated
+            .extract_if(.., |at| may_go(&shared.node, conns.get_mut(*at)))
+            .take(most)
+            .collect();
         for at in due {
             let Some(conn) = self.conns.get_mut(at) else { continue };
-            let Some(gated) = conn.gated.take() else { continue };
+            let Some(mut gated) = conn.gated.take() else { continue };
+            let is_open_to = |needs: &mut OnFile| is_open_to(&self.shared.node, needs);
             // The gate may have closed again, when an error of the file has ended.
-            if !self.shared.node.aof.is_open_to(gated.needs) {
+            if !is_open_to(&mut gated.needs) {
                 conn.gated = Some(gated);
                 self.gated.push(at);
                 continue;
             }
             conn.visit.left_us = self.idle_us;
-            if conn.send(&gated.bytes) == Flush::Broken
-                || (conn.closing && conn.pending_output() == 0)
-            {
+            conn.was_served |= !gated.has_replies;
+            let (bytes, rest) = gated.open(is_open_to);
+            let sent = conn.send(&bytes);
+            if rest.is_some() {
+                conn.gated = rest;
+                self.gated.push(at);
+            }
+            if sent == Flush::Broken || (conn.closing && conn.pending_output() == 0) {
                 self.close(at);
                 continue;
             }
@@ -96,11 +125,17 @@ impl EventLoop {
         self.shared.node.aof.wait(self.worker.index);
         // Who had the file may have let it go before it could know.
         self.shared.node.write_file();
-        self.gate_open = self.gated.iter().any(|at| may_go(&self.shared.node, self.conns.get(*at)));
+        self.gate_open =
+            self.gated.iter().any(|at| may_go(&self.shared.node, self.conns.get_mut(*at)));
     }
 }
 
 /// True if a connection need not be in the list of those who wait any more.
-fn may_go(node: &Node, conn: Option<&Conn>) -> bool {
-    conn.and_then(|conn| conn.gated.as_ref()).is_none_or(|gated| node.aof.is_open_to(gated.needs))
+fn may_go(node: &Node, conn: Option<&mut Conn>) -> bool {
+    conn.and_then(|conn| conn.gated.as_mut()).is_none_or(|gated| is_open_to(node, &mut gated.needs))
+}
+
+fn is_open_to(node: &Node, needs: &mut OnFile) -> bool {
+    node.settle_ticket(needs);
+    node.aof.is_open_to(*needs)
 }

@@ -166,7 +166,9 @@ impl EventLoop {
         if conn.closing || silent {
             return;
         }
-        self.queue(at, bytes);
+        if !self.hold_push(at, bytes) {
+            self.queue(at, bytes);
+        }
         if let Some(conn) = self.conns.get_mut(at)
             && conn.account(&self.shared.node)
         {
@@ -193,7 +195,7 @@ impl EventLoop {
         let shows_data = self.worker.gates_reads
             && conn.session.waiting.as_ref().is_some_and(|waiting| waiting.is_for_keys());
         self.shared.node.end_waiting(&mut self.worker, &mut conn.session, bytes, refused);
-        let mut needs = OnFile { write: 0, read: 0 };
+        let mut needs = OnFile::default();
         if position > Position::START {
             conn.session.last_write = position;
             needs.write = position.file_position();
@@ -201,8 +203,10 @@ impl EventLoop {
             needs.read = self.shared.node.log.file_position();
         }
         if !self.shared.node.aof.is_open_to(needs) {
+            if conn.gated.is_none() {
+                self.gated.push(at);
+            }
             conn.hold_replies(needs);
-            self.gated.push(at);
         }
         bump(&self.worker.stats.net_output, sent.len() as u64);
         if conn.send(sent) == Flush::Broken {

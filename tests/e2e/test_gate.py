@@ -1,0 +1,92 @@
+"""Under `appendfsync always` nobody hears of a write that a crash could still undo: not by a push either."""
+
+import threading
+
+import pytest
+
+from harness import PRODUCT, encode, wait_until
+from test_meetings import crash
+
+ALWAYS = ["appendonly yes", "appendfsync always", "threads 4"]
+WRITE, TELL = encode("SET", "k", "new"), encode("PUBLISH", "news", "k")
+# Between the message and the write, so that the listener's thread has the message long before the log has anything.
+SCRIPT = "redis.call('PUBLISH', 'news', 'k') for i = 1, 2e7 do end redis.call('SET', KEYS[1], 'new')"
+
+# What the listener says first, and what the writer sends.
+SCENES = {
+    "pipeline": (["SUBSCRIBE news"], WRITE + TELL),
+    "transaction": (["SUBSCRIBE news"], encode("MULTI") + TELL + WRITE + encode("EXEC")),
+    "script": (["SUBSCRIBE news"], encode("EVAL", SCRIPT, 1, "k")),
+    "event": (["CONFIG SET notify-keyspace-events KA", "PSUBSCRIBE __keyspace*"], WRITE),
+    "invalidation": (["HELLO 3", "CLIENT TRACKING on", "GET k"], WRITE),
+    "broadcast": (["HELLO 3", "CLIENT TRACKING on BCAST"], WRITE),
+}
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("scene", SCENES)
+def test_what_was_pushed_is_on_disk(world, scene):
+    lines, requests = SCENES[scene]
+    node = world.server(PRODUCT, *ALWAYS)
+    node.cmd("SET", "k", "old")
+    listener, writer = node.raw(), node.raw()
+    for line in lines:
+        listener.command(*line.split())
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 700_000)
+    writer.send(requests)
+    assert listener.read()[0] in (b"message", b"pmessage", b"invalidate")
+    crash(node)
+    assert node.cmd("GET", "k") == "new"
+
+
+@pytest.mark.redoubt_only
+def test_pushes_without_end_starve_nobody_and_keep_their_order(world):
+    """Whenever a sync ends, the newest message needs the next one."""
+    node = world.server(PRODUCT, *ALWAYS)
+    listener, stop = node.raw(), threading.Event()
+    listener.command("SUBSCRIBE", "news")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 5000)
+
+    def write(name):
+        connection, count = node.raw(), 0
+        while not stop.is_set():
+            count += 1
+            connection.send(encode("SET", name, count) + encode("PUBLISH", "news", f"{name}:{count}"))
+            connection.read(), connection.read()
+
+    writers = [threading.Thread(target=write, args=(f"w{n}",), daemon=True) for n in range(6)]
+    for writer in writers:
+        writer.start()
+    last = {}
+
+    def hear_until(word):
+        while (heard := listener.read())[0] != word:
+            name, count = heard[2].split(b":")
+            assert int(count) == last.get(name, 0) + 1
+            last[name] = int(count)
+
+    try:
+        while len(last) < len(writers) or min(last.values()) < 50:
+            listener.send(encode("PING"))
+            hear_until(b"pong")
+        listener.send(encode("UNSUBSCRIBE") + encode("ECHO", "over"))
+        hear_until(b"unsubscribe")
+        assert listener.read() == b"over"
+        assert listener.command("ECHO", "nothing came behind it") == b"nothing came behind it"
+    finally:
+        stop.set()
+        for writer in writers:
+            writer.join()
+
+
+@pytest.mark.redoubt_only
+def test_pushes_at_the_gate_count_for_the_output_limit(world):
+    node = world.server(PRODUCT, *ALWAYS, "client-output-buffer-limit pubsub 1mb 0 0")
+    listener, publisher = node.raw(), node.raw()
+    listener.command("SUBSCRIBE", "news")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 60_000_000)
+    node.raw().send(encode("MULTI") + WRITE + TELL + encode("EXEC"))
+    wait_until(lambda: node.info("persistence")["aof_buffer_length"] != "0", "the disk hangs")
+    publisher.send(encode("MULTI") + encode("PUBLISH", "news", "x" * 100_000) * 30 + encode("EXEC"))
+    assert listener.read_all() == b""
+    node.kill9()
