@@ -159,3 +159,17 @@ def test_what_is_watched_and_waited_for(world):
                 pipe.execute()
         else:
             assert pipe.execute() == [True]
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+@pytest.mark.parametrize("lazy", ["yes", "no"])
+def test_old_data_are_freed_before_the_load_or_beside_it(world, kind, lazy):
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 0", name="master")
+    master.cmd("SET", "new", 1)
+    replica = world.server(kind, f"replica-lazy-flush {lazy}", name="replica")
+    replica.cmd("DEBUG", "POPULATE", 1000)
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.wait_link_up()
+    wait_until(lambda: replica.info("memory")["lazyfree_pending_objects"] == "0", "all is freed")
+    assert replica.info("memory")["lazyfreed_objects"] == ("1000" if lazy == "yes" else "0")
+    assert replica.cmd("KEYS", "*") == ["new"]

@@ -482,7 +482,7 @@ directives! {
         masterauth: Text = "masterauth", UNSET, "", Runtime, SECRET, "Password for the master.";
         replica_serve_stale_data: bool = "replica-serve-stale-data" | "slave-serve-stale-data", BOOL, "yes", Runtime, 0, "Answer reads without a link to the master.";
         replica_read_only: bool = "replica-read-only" | "slave-read-only", BOOL, "yes", Runtime, 0, "Replicas refuse writes.";
-        replica_lazy_flush: bool = "replica-lazy-flush" | "slave-lazy-flush", BOOL, "no", Runtime, NO_EFFECT, "Free old data in the background before a full sync.";
+        replica_lazy_flush: bool = "replica-lazy-flush" | "slave-lazy-flush", BOOL, "no", Runtime, 0, "Free old data beside the load of a full sync, not before it: sooner in sync, for more memory.";
         replica_ignore_maxmemory: bool = "replica-ignore-maxmemory" | "slave-ignore-maxmemory", BOOL, "yes", Runtime, 0, "Replicas don't evict.";
         replica_ignore_disk_write_errors: bool = "replica-ignore-disk-write-errors", BOOL, "no", Runtime, NO_EFFECT, "Replicas go on when they can't write to disk: here they always do, see `replica-aof-memory-max`.";
         replica_aof_memory_max: u64 = "replica-aof-memory-max", memory(0, LONG), "256mb", Runtime, 0, "Memory for what a replica's append-only file can't take; above it that file is given up, and a rewrite makes a new one when the disk works; 0 = no limit (Redoubt's own).";

@@ -4,7 +4,7 @@ mod crew;
 
 use super::breaks::delay_load;
 use crew::{Found, Store, store_beside};
-use keyspace::{ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, StripeMask};
+use keyspace::{DbStripe, ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, StripeMask};
 use node::Node;
 use persistence::rdb::DecodeOptions;
 use persistence::rdb::{Event, Loaded, RdbReader, ReadOptions};
@@ -245,6 +245,11 @@ fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
 
 /// Empties all databases; the tables are freed elsewhere.
 pub fn flush_all(node: &Node) {
+    node.host.free(Vec::new(), take_all(node));
+}
+
+/// Empties all databases, and returns their tables.
+pub fn take_all(node: &Node) -> Vec<DbStripe> {
     let options = KeyOptions {
         now: node.host.now().unix(),
         expire: ExpireRule::Ignore,
@@ -256,6 +261,5 @@ pub fn flush_all(node: &Node) {
     let (_, tables) = keys.flush(None);
     node.flush_functions();
     node.data_set_emptied();
-    drop(keys);
-    node.host.free(Vec::new(), tables);
+    tables
 }

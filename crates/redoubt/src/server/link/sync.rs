@@ -453,8 +453,13 @@ fn replace_data(
     node: &Node,
     load: impl FnOnce(&Node) -> Result<LoadReport, String>,
 ) -> Result<LoadedData, String> {
-    load::flush_all(node);
+    let old = load::take_all(node);
     node.end_all_waits();
+    match node.settings.load().config.replica_lazy_flush {
+        true => node.host.free(Vec::new(), old),
+        // First, so that old and new data are never in memory together. Clients are answered meanwhile.
+        false => drop(old),
+    }
     let report = load(node);
     if report.is_err() {
         load::flush_all(node);
