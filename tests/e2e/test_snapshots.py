@@ -8,6 +8,7 @@ import time
 import pytest
 
 from harness import PRODUCT, same_data, wait_until
+from test_aof import folder, manifest, parts, wait_rewritten
 
 FIELDS, MEMBERS = 5_000, 5_000
 
@@ -122,6 +123,33 @@ def test_the_file_is_the_state_at_the_cut(world):
     node.kill9()
     node.start()
     assert node.digest() == now
+
+
+@pytest.mark.redoubt_only
+def test_a_base_of_commands_is_the_state_at_the_cut(world):
+    lines = ["appendonly yes", "aof-use-rdb-preamble no", "auto-aof-rewrite-percentage 0"]
+    node = world.server(PRODUCT, *lines, "rdb-key-save-delay 20000")
+    client = node.client()
+    fill_big(client)
+    for name in ("hash", "set", "zset"):
+        client.expire(name, 100_000)
+    digest = node.digest()
+    node.cmd("BGREWRITEAOF")
+    wait_until(lambda: "current_cow_spilled" in node.info("persistence"), "the pass has begun")
+    for name in ("hash", "set", "zset"):
+        client.persist(name)
+    # A write copies out what it changes, not the value.
+    assert int(node.info("persistence")["current_cow_size"]) < 10_000
+    with Changes(node):
+        node.cmd("CONFIG", "SET", "rdb-key-save-delay", "5000")
+        wait_rewritten(node, 1)
+    for kind in (PRODUCT, "redis"):
+        reader = world.server(kind, *lines, name=f"read-by-{kind}", start=False)
+        folder(reader).mkdir()
+        shutil.copy(parts(node, "base")[-1], folder(reader))
+        (folder(reader) / "appendonly.aof.manifest").write_text(manifest(node).splitlines(keepends=True)[0])
+        reader.start()
+        assert reader.digest() == digest
 
 
 @pytest.mark.redoubt_only

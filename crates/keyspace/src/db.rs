@@ -98,7 +98,7 @@ impl DbStripe {
             && !table.reached(hash)
             && !entry.mark()
         {
-            stripe.before_change(table.db_at_start, entry);
+            stripe.before_change(table.db_at_start, hash, entry);
         }
         Some(entry)
     }
@@ -226,7 +226,7 @@ impl DbStripe {
             // A collection is handed over by pointer, below.
             settled = entry.is_str();
             if settled {
-                stripe.before_change(table.db_at_start, entry);
+                stripe.before_change(table.db_at_start, hash, entry);
             }
         }
         let mut stored = if entry.is_str() {

@@ -11,9 +11,10 @@
 //!
 //! How an old state is handed over, so that neither a write nor a step of the pass does work that
 //! grows with the value:
-//! - Small entries are encoded.
+//! - Small entries are encoded, as a [`Draft`]: nothing is compressed under a lock.
 //! - Big sets, hashes and sorted sets get a *watch* (`structures::Entry::begin_parts`), which copies
-//!   out what changes, and which the pass works off in parts when their turn comes. They bear no mark.
+//!   out what changes, and which the pass works off in parts. One that a writer has opened is next in its
+//!   stripe, wherever it lies: the sooner it is written, the less is copied out.
 //! - Long strings, big lists and streams share their pages and nodes with the copy that is handed over.
 //! - What goes for good (DEL, expiry, eviction, overwriting) is handed over by pointer, watch and all;
 //!   the command sees a stub in its place.
@@ -25,111 +26,109 @@
 //! writers hand nothing of them over.
 //!
 //! Invariant: outside a pass no entry bears the mark, and no watch is open; within one only entries not
-//! reached yet bear the mark, and what they have of a watch came with a value from elsewhere.
+//! reached yet bear the mark, and every watch in the keyspace is in its stripe's queue.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use stdx::key_hash_slot;
+use stdx::{Draft, Relieve, key_hash_slot};
 use structures::hash::hash_bytes;
-use structures::{Entry, Part, PartsHead};
+use structures::{Entry, PartsFrame, PartsHead, SomeParts};
 
-/// Writes one entry of a database in the form that the snapshot's sink wants.
-pub type EncodeEntry = fn(&mut Vec<u8>, &Entry);
-
-/// Writes big collections in parts, whose bytes together are those of the whole entry.
-#[derive(Clone, Copy)]
-pub struct PartsEncoder {
-    /// What stands before the elements; returns the number that times of fields are counted from.
-    pub head: fn(&mut Vec<u8>, &Entry) -> Option<i64>,
-    /// One element, with that number.
-    pub part: fn(&mut Vec<u8>, Part<'_>, Option<i64>),
-}
-
-/// How entries are written.
+/// How entries are written, in the form that the snapshot's sink wants.
 #[derive(Clone, Copy)]
 pub struct PassEncoder {
-    /// Whole ones.
-    pub entry: EncodeEntry,
-    /// Big ones in parts; without this they are written whole, at one go.
-    pub parts: Option<PartsEncoder>,
+    /// A whole one.
+    pub entry: fn(&mut Draft, Relieve<'_>, &Entry) -> io::Result<()>,
+    /// What surrounds the elements of a big set, hash or sorted set.
+    pub frame: fn(&Entry) -> PartsFrame,
+    /// Some of these elements.
+    pub parts: fn(&mut Draft, &PartsFrame, SomeParts<'_>),
 }
 
 /// Slots of a cluster: bit `n % 8` of byte `n / 8` stands for slot `n`.
 pub type SlotBits = Arc<[u8; 2048]>;
 
-/// Bytes of a part of a value that [`PassEncoder::drain`] writes at one go.
-const DRAIN_BYTES: usize = 64 * 1024;
-
 /// What a step is charged for a key or element beside its bytes: fetching it from memory takes as long as encoding so many.
 /// Steps count what they read, not what they write: that may be compressed to a hundredth.
 const VISIT_BYTES: usize = 96;
 
+/// Keys by which the size of a flushed table is told, and the most bytes that one of them counts for.
+const DETACHED_SAMPLES: usize = 16;
+const SAMPLE_MAX: usize = 256 << 10;
+
 impl PassEncoder {
-    /// Writes an entry that was handed over by pointer; `put` gets its bytes piece by piece. If
+    /// Writes an entry that was handed over by pointer; `put` gets it piece by piece. If
     /// it was in the midst of being written, `put` gets the rest.
-    pub fn drain<E>(
+    pub fn drain(
         &self,
         entry: &mut Entry,
-        put: &mut dyn FnMut(&[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let mut bytes = Vec::new();
-        let Some(parts) = self.parts else {
-            (self.entry)(&mut bytes, entry);
-            return put(&bytes);
-        };
+        put: &mut dyn FnMut(Draft) -> io::Result<()>,
+    ) -> io::Result<()> {
         if entry.parts_head().is_none() {
             if !entry.goes_in_parts() {
-                (self.entry)(&mut bytes, entry);
-                return put(&bytes);
+                return self.in_pieces(entry, put);
             }
-            open_watch(&parts, entry, (0, 0), &Arc::default());
+            self.open_watch(entry, (0, 0), &Arc::default());
         }
         loop {
-            let mut left = DRAIN_BYTES;
-            let done = part_step(&parts, entry, &mut left, &mut bytes);
-            put(&bytes)?;
-            bytes.clear();
+            let (mut draft, mut left) = (Draft::default(), Draft::FULL);
+            let done = self.part_step(entry, &mut left, &mut draft);
+            put(draft)?;
             if done {
                 return Ok(());
             }
         }
     }
-}
 
-fn open_watch(
-    parts: &PartsEncoder,
-    entry: &mut Entry,
-    (id, db): (u64, usize),
-    held: &Arc<AtomicU64>,
-) {
-    let mut bytes = Vec::new();
-    let base = (parts.head)(&mut bytes, entry);
-    let held = Arc::clone(held);
-    entry.begin_parts(PartsHead { id, db, begun: false, bytes, base, held });
-}
+    /// Writes an entry without a watch; `put` gets it piece by piece, some of them empty.
+    pub fn in_pieces(
+        &self,
+        entry: &Entry,
+        put: &mut dyn FnMut(Draft) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut draft = Draft::default();
+        (self.entry)(&mut draft, &mut |draft| put(std::mem::take(draft)), entry)?;
+        put(draft)
+    }
 
-/// Writes the next part of a watched value, with its head if that was not written yet. Its cost is taken
-/// off `left`. True if that was all.
-fn part_step(parts: &PartsEncoder, entry: &mut Entry, left: &mut usize, out: &mut Vec<u8>) -> bool {
-    let mut base = None;
-    if let Some(head) = entry.parts_head() {
-        base = head.base;
-        head.begun = true;
-        out.append(&mut head.bytes);
+    /// Appends a small entry.
+    #[inline]
+    fn append(&self, out: &mut Draft, entry: &Entry) {
+        out.add_whole(|out, relieve| (self.entry)(out, relieve, entry));
     }
-    let budget = *left;
-    let done = entry.parts_step(budget, &mut |part| {
-        (parts.part)(out, part, base);
-        let cost = VISIT_BYTES + part.bytes();
-        *left = left.saturating_sub(cost);
-        cost
-    });
-    if !done {
-        // Also if it went for empty buckets.
-        *left = 0;
+
+    fn open_watch(&self, entry: &mut Entry, (id, db): (u64, usize), held: &Arc<AtomicU64>) {
+        let (frame, held) = (Arc::new((self.frame)(entry)), Arc::clone(held));
+        entry.begin_parts(PartsHead { id, db, begun: false, frame, held });
     }
-    done
+
+    /// Writes the next part of a watched value, with what stands before the first and behind the last. Its cost is taken
+    /// off `left`. True if that was all.
+    fn part_step(&self, entry: &mut Entry, left: &mut usize, out: &mut Draft) -> bool {
+        let Some(head) = entry.parts_head() else { return true };
+        let frame = Arc::clone(&head.frame);
+        if !std::mem::replace(&mut head.begun, true) {
+            out.bytes.extend_from_slice(&frame.before);
+        }
+        let (budget, mut done) = (*left, false);
+        (self.parts)(out, &frame, &mut |encode| {
+            done = entry.parts_step(budget, &mut |part| {
+                encode(part);
+                let cost = VISIT_BYTES + part.bytes();
+                *left = left.saturating_sub(cost);
+                cost
+            });
+        });
+        if done {
+            out.bytes.extend_from_slice(&frame.behind);
+        } else {
+            // Also if it went for empty buckets.
+            *left = 0;
+        }
+        done
+    }
 }
 
 /// Bytes held for the snapshot, counted as long as this lives.
@@ -145,9 +144,11 @@ impl HeldBytes {
         self.all.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// How many.
-    pub fn bytes(&self) -> u64 {
-        self.own
+    /// They are so many now.
+    pub fn set(&mut self, bytes: u64) {
+        // Wraps around where they have become fewer.
+        self.all.fetch_add(bytes.wrapping_sub(self.own), Ordering::Relaxed);
+        self.own = bytes;
     }
 }
 
@@ -164,7 +165,7 @@ pub enum Handed {
         /// The database.
         db: usize,
         /// The entries.
-        bytes: Vec<u8>,
+        draft: Draft,
         /// Counts them while they wait.
         held: HeldBytes,
     },
@@ -177,12 +178,21 @@ pub enum Handed {
         /// Counts it while it waits.
         held: HeldBytes,
     },
+    /// A copy of an entry that shares its pages or nodes with the original, for [`PassEncoder::in_pieces`].
+    Copy {
+        /// The database.
+        db: usize,
+        /// The copy.
+        entry: Entry,
+        /// None at first. Who has it counts from time to time what the original has let go of.
+        held: HeldBytes,
+    },
     /// The next bytes of an entry that is written in parts: nothing else may come between them.
     Part {
         /// The database.
         db: usize,
         /// The bytes.
-        bytes: Vec<u8>,
+        draft: Draft,
         /// The entry is complete.
         last: bool,
     },
@@ -227,7 +237,7 @@ pub(crate) enum Fate {
     Dropped,
 }
 
-/// A watched value that the pass has met and not finished. One of which a part is written comes first.
+/// A watched value that is not finished. One of which a part is written comes first.
 pub(crate) struct Open {
     id: u64,
     /// The table in which it lies, by its number at the start.
@@ -301,17 +311,19 @@ impl Common {
 pub struct StripePass {
     /// Which one.
     stripe: usize,
-    pub(crate) encoder: PassEncoder,
+    encoder: PassEncoder,
     /// Only the keys of these slots are wanted.
     slots: Option<SlotBits>,
     /// What writers handed over.
     aside: Vec<Handed>,
     /// The rest of the value that is being written, if it left its place.
     rest: Option<Handed>,
-    /// Watched values of buckets that the pass has been in, in the order in which they are written.
+    /// Watched values, in the order in which they are written.
     pub(crate) open: VecDeque<Open>,
     /// Tables that FLUSHALL or FLUSHDB took out of the keyspace while the pass needed them.
     pub(crate) detached: Vec<crate::db::DbStripe>,
+    /// Counts them, by an estimate.
+    detached_held: HeldBytes,
     /// Keys handed out so far, by either way.
     pub(crate) keys: u64,
     common: Arc<Common>,
@@ -336,6 +348,7 @@ impl StripePass {
             rest: None,
             open: VecDeque::new(),
             detached: Vec::new(),
+            detached_held: HeldBytes { all: Arc::clone(&common.held), own: 0 },
             keys: 0,
             common: Arc::clone(common),
             unwanted: false,
@@ -355,18 +368,24 @@ impl StripePass {
         held
     }
 
-    /// Encodes the state of `entry` before it changes.
-    fn encode(&mut self, db_at_start: usize, entry: &Entry) {
-        let reuse = matches!(self.aside.last(), Some(Handed::Records { db, bytes, .. })
-            if *db == db_at_start && bytes.len() < 64 * 1024);
+    fn copy_of(&self, db: usize, entry: &Entry) -> Handed {
+        Handed::Copy { db, entry: entry.clone(), held: self.counted(0) }
+    }
+
+    /// Puts the state of an entry without a watch aside, before it changes.
+    fn keep(&mut self, db_at_start: usize, entry: &Entry) {
+        if entry.copies_share() {
+            return self.aside.push(self.copy_of(db_at_start, entry));
+        }
+        let reuse = matches!(self.aside.last(), Some(Handed::Records { db, draft, .. })
+            if *db == db_at_start && draft.bytes.len() < Draft::FULL);
         if !reuse {
             let held = self.counted(0);
-            self.aside.push(Handed::Records { db: db_at_start, bytes: Vec::new(), held });
+            self.aside.push(Handed::Records { db: db_at_start, draft: Draft::default(), held });
         }
-        if let Some(Handed::Records { bytes, held, .. }) = self.aside.last_mut() {
-            let before = bytes.len();
-            (self.encoder.entry)(bytes, entry);
-            held.add((bytes.len() - before) as u64);
+        if let Some(Handed::Records { draft, held, .. }) = self.aside.last_mut() {
+            self.encoder.append(draft, entry);
+            held.set(draft.memory() as u64);
         }
     }
 
@@ -375,31 +394,29 @@ impl StripePass {
         if entry.parts_head().is_some() {
             return true;
         }
-        let Some(parts) = self.encoder.parts else { return false };
         if !entry.goes_in_parts() {
             return false;
         }
         let id = self.common.opened.fetch_add(1, Ordering::Relaxed);
         self.common.watches.fetch_add(1, Ordering::Relaxed);
         self.keys += 1;
-        open_watch(&parts, entry, (id, db), &self.common.held);
+        self.encoder.open_watch(entry, (id, db), &self.common.held);
         true
     }
 
     /// An entry that the pass has not reached, without the mark, is about to change.
     #[inline(never)]
-    pub(crate) fn before_change(&mut self, db_at_start: usize, entry: &mut Entry) {
-        if self.unwanted || !self.wants(entry.key()) || self.watch(db_at_start, entry) {
+    pub(crate) fn before_change(&mut self, db_at_start: usize, hash: u64, entry: &mut Entry) {
+        if self.unwanted || !self.wants(entry.key()) {
             return;
         }
-        if entry.copies_share() {
-            let (copy, held) = (entry.clone(), self.counted(0));
-            self.aside.push(Handed::Value { db: db_at_start, entry: copy, held });
+        if self.watch(db_at_start, entry) {
+            self.adopt(db_at_start, hash, entry);
         } else {
-            self.encode(db_at_start, entry);
+            self.keep(db_at_start, entry);
+            self.keys += 1;
         }
         entry.set_mark(true);
-        self.keys += 1;
     }
 
     /// An entry has left its table, which was numbered `db_at_start`; `settled`: the snapshot has it, or
@@ -445,15 +462,12 @@ impl StripePass {
         if fate == Fate::Dropped && entry.is_bulky() {
             let handed = self.by_pointer(db_at_start, entry);
             self.aside.push(handed);
-        } else if entry.copies_share() {
-            let (copy, held) = (entry.clone(), self.counted(0));
-            self.aside.push(Handed::Value { db: db_at_start, entry: copy, held });
         } else {
-            self.encode(db_at_start, entry);
+            self.keep(db_at_start, entry);
         }
     }
 
-    /// A value has come to this stripe, perhaps with a watch.
+    /// A value has come to this stripe, or got a watch: if it has one, it joins the queue.
     pub(crate) fn adopt(&mut self, table: usize, hash: u64, entry: &mut Entry) {
         let Some((id, begun)) = entry.parts_head().map(|head| (head.id, head.begun)) else {
             return;
@@ -478,16 +492,32 @@ impl StripePass {
 
     /// Writes all that is left of a watched value: it goes where this stripe does not find it.
     fn finish(&self, db: usize, entry: &mut Entry, begun: bool) -> Handed {
-        let mut bytes = Vec::new();
-        if let Some(parts) = self.encoder.parts {
-            let mut left = usize::MAX;
-            while !part_step(&parts, entry, &mut left, &mut bytes) {}
-        }
+        let (mut draft, mut left) = (Draft::default(), usize::MAX);
+        while !self.encoder.part_step(entry, &mut left, &mut draft) {}
         if begun {
-            return Handed::Part { db, bytes, last: true };
+            return Handed::Part { db, draft, last: true };
         }
-        let held = self.counted(bytes.len() as u64);
-        Handed::Records { db, bytes, held }
+        let held = self.counted(draft.memory() as u64);
+        Handed::Records { db, draft, held }
+    }
+
+    /// Keeps a table that was flushed before the pass was through with it.
+    pub(crate) fn detach(&mut self, old: crate::db::DbStripe) {
+        // One huge value among the few must not stand for all keys.
+        let some = old
+            .table
+            .iter()
+            .take(DETACHED_SAMPLES)
+            .map(|entry| entry.mem_estimate().min(SAMPLE_MAX));
+        let mean = some.sum::<usize>() / old.len().clamp(1, DETACHED_SAMPLES);
+        self.detached_held.add((mean * old.len() + old.table.mem_usage()) as u64);
+        self.detached.push(old);
+    }
+
+    /// Hands these tables out: the pass is through with them.
+    pub(crate) fn take_detached(&mut self, out: &mut Vec<Handed>) {
+        self.detached_held.set(0);
+        out.extend(self.detached.drain(..).map(|table| Handed::Emptied(Box::new(table))));
     }
 
     /// Hands out what writers left here.
@@ -509,14 +539,13 @@ impl StripePass {
         }
         self.keys += 1;
         if entry.copies_share() {
-            let (entry, held) = (entry.clone(), self.counted(0));
-            out.values.push(Handed::Value { db: db_at_start, entry, held });
+            out.values.push(self.copy_of(db_at_start, entry));
         } else {
-            (self.encoder.entry)(&mut out.bytes, entry);
+            self.encoder.append(&mut out.draft, entry);
         }
     }
 
-    /// Writes watched values that the pass has met, in a step of about `left`, which is what remains of
+    /// Writes watched values, in a step of about `left`, which is what remains of
     /// it afterwards.
     pub(crate) fn write_open(
         &mut self,
@@ -528,7 +557,6 @@ impl StripePass {
             self.common.write_in(NOWHERE);
             out.push(rest);
         }
-        let Some(parts) = self.encoder.parts else { return };
         while *left > 0
             && let Some(open) = self.open.pop_front()
         {
@@ -552,9 +580,9 @@ impl StripePass {
                 self.common.close(entry);
                 continue;
             }
-            let mut bytes = Vec::new();
-            let last = part_step(&parts, entry, left, &mut bytes);
-            out.push(Handed::Part { db, bytes, last });
+            let mut draft = Draft::default();
+            let last = self.encoder.part_step(entry, left, &mut draft);
+            out.push(Handed::Part { db, draft, last });
             if last {
                 self.common.watches.fetch_sub(1, Ordering::Relaxed);
                 self.common.write_in(NOWHERE);
@@ -635,7 +663,7 @@ fn stubbed(entry: &mut Entry) -> Entry {
 #[derive(Default)]
 pub(crate) struct Met {
     /// Small entries.
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) draft: Draft,
     /// Others.
     pub(crate) values: Vec<Handed>,
 }
@@ -644,9 +672,9 @@ impl Met {
     /// Hands out what was gathered.
     pub(crate) fn flush(&mut self, db: usize, out: &mut Vec<Handed>) {
         out.append(&mut self.values);
-        if !self.bytes.is_empty() {
-            let bytes = std::mem::take(&mut self.bytes);
-            out.push(Handed::Records { db, bytes, held: HeldBytes::default() });
+        if !self.draft.bytes.is_empty() {
+            let draft = std::mem::take(&mut self.draft);
+            out.push(Handed::Records { db, draft, held: HeldBytes::default() });
         }
     }
 }
@@ -664,4 +692,4 @@ pub enum PassProgress {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -11,9 +11,7 @@ mod watch;
 
 use crate::db::DbStripe;
 use crate::slots::SlotIndex;
-use crate::snapshot::{
-    Common, EncodeEntry, Handed, PassEncoder, PassProgress, SlotBits, StripePass, TablePass,
-};
+use crate::snapshot::{Common, Handed, PassEncoder, PassProgress, SlotBits, StripePass, TablePass};
 use crossbeam_utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
@@ -245,7 +243,7 @@ impl StripeData {
                 if at.cursor.is_some()
                     || pass.open.iter().any(|open| open.table == at.db_at_start) =>
             {
-                pass.detached.push(old);
+                pass.detach(old);
                 DbStripe::default()
             }
             _ => old,
@@ -286,8 +284,7 @@ impl StripeData {
         if left == 0 || !pass.open.is_empty() {
             return PassProgress::More;
         }
-        let emptied = pass.detached.drain(..);
-        out.extend(emptied.map(|table| Handed::Emptied(Box::new(table))));
+        pass.take_detached(out);
         PassProgress::Done
     }
 
@@ -314,6 +311,11 @@ impl StripeData {
         if let Some(pass) = &mut self.pass {
             pass.take_aside(out);
         }
+    }
+
+    /// Values wait here that the pass writes in parts. What changes in them is copied out until it has.
+    pub fn has_parts(&self) -> bool {
+        self.pass.as_ref().is_some_and(StripePass::has_parts)
     }
 
     /// Nobody wants the snapshot any more: nothing is kept for it from now on. It has to be walked to its
@@ -606,25 +608,14 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::begin_pass_in_parts`], with an encoder for whole entries alone: big values are
-    /// encoded at one go.
-    pub fn begin_pass(&self, encode: EncodeEntry, at_start: impl FnOnce()) -> bool {
-        self.begin_pass_in_parts(PassEncoder { entry: encode, parts: None }, at_start)
-    }
-
     /// Bytes held in memory for the running snapshot alone: old states that wait, roughly.
     pub fn snapshot_held(&self) -> u64 {
         self.pass.held.load(Ordering::Relaxed)
     }
 
-    /// Starts a snapshot under all locks; `at_start` runs while they are held (it reads the log's
-    /// position). False if one is running.
-    pub fn begin_pass_in_parts(&self, encoder: PassEncoder, at_start: impl FnOnce()) -> bool {
-        self.begin_pass_of(None, encoder, at_start)
-    }
-
-    /// As [`Keyspace::begin_pass_in_parts`], for the keys of these cluster slots alone.
-    pub fn begin_pass_of(
+    /// Starts a snapshot under all locks, of all keys or of those in these cluster slots. `at_start` runs while
+    /// they are held (it reads the log's position). False if one is running.
+    pub fn begin_pass(
         &self,
         slots: Option<&SlotBits>,
         encoder: PassEncoder,

@@ -133,12 +133,17 @@ impl Node {
         self.make_room(config, self.host.now().unix());
     }
 
+    /// Bytes in use for a running snapshot alone.
+    pub(crate) fn snapshot_memory(&self) -> u64 {
+        self.keyspace.snapshot_held() + self.persistence.pass_buffered.load(Relaxed)
+    }
+
     /// Bytes in use above `maxmemory`. What is held for replicas beyond the backlog, and for a running
     /// snapshot, does not count: evicting keys would not give it back, but make it more.
     fn excess(&self, max: u64) -> u64 {
         let stats = self.log.stats();
         let beyond_backlog = stats.memory_bytes.saturating_sub(stats.size);
-        let not_data = beyond_backlog.saturating_add(self.keyspace.snapshot_held());
+        let not_data = beyond_backlog.saturating_add(self.snapshot_memory());
         self.host.used_memory().saturating_sub(not_data).saturating_sub(max)
     }
 

@@ -90,7 +90,9 @@ pub struct Persistence {
     pub pass_total: AtomicU64,
     /// Bytes that it has written.
     pub pass_bytes: AtomicU64,
-    /// Bytes of old states that it has put into a file, for want of memory.
+    /// Bytes on their way from it to replicas or to the disk.
+    pub pass_buffered: AtomicU64,
+    /// Bytes that it has put into a file, for want of memory.
     pub pass_spilled: AtomicU64,
     /// When it began, microseconds of the monotonic clock.
     pub pass_started_us: AtomicU64,
@@ -265,6 +267,7 @@ impl Node {
                 pass_keys: AtomicU64::new(0),
                 pass_total: AtomicU64::new(0),
                 pass_bytes: AtomicU64::new(0),
+                pass_buffered: AtomicU64::new(0),
                 pass_spilled: AtomicU64::new(0),
                 pass_started_us: AtomicU64::new(0),
                 last_cow_bytes: AtomicU64::new(0),

@@ -4,19 +4,23 @@
 //! Nothing here reads a clock or the operating system's random source; both come in from outside,
 //! so that everything built on top can be replayed from a seed.
 
+mod draft;
 mod glob;
 mod num;
 mod prng;
+mod size;
 mod slot;
 mod time;
 mod views;
 
+pub use draft::{Draft, Relieve};
 pub use glob::glob_match;
 pub use num::{
     I64_MAX_LEN, format_f64, format_f64_fixed17, leading_i64, parse_f64, parse_i64, parse_u64,
     push_i64, push_u64,
 };
 pub use prng::Prng;
+pub use size::class_size;
 pub use slot::key_hash_slot;
 pub use time::{MonoMs, UnixMs};
 pub use views::{CANONICAL_VIEW, ViewAddrs, is_view_name, parse_host_port, show_host_port};

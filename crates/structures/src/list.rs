@@ -312,6 +312,20 @@ impl List {
         }
     }
 
+    /// About [`List::mem_usage`], told by a few nodes.
+    pub(crate) fn mem_estimate(&self) -> usize {
+        match &self.0 {
+            Repr::Packed(pack) => pack.mem_usage(),
+            Repr::Quick(quick) => crate::size::sum_of_row(&quick.nodes, Node::mem_usage),
+        }
+    }
+
+    /// Bytes of the nodes that no copy has.
+    pub(crate) fn unshared_bytes(&self) -> usize {
+        let Repr::Quick(quick) = &self.0 else { return self.mem_usage() };
+        quick.nodes.iter().filter(|node| !node.is_shared()).map(Node::mem_usage).sum()
+    }
+
     /// Node `n` of the list, or its only listpack.
     fn node(&self, n: usize) -> Option<NodeIter<'_>> {
         match &self.0 {

@@ -15,7 +15,8 @@ pub const PAGE_SIZE: usize = 64 * 1024;
 /// Pages in a group.
 const GROUP: usize = 64;
 
-type Page = Arc<[u8; PAGE_SIZE]>;
+/// The counts lie apart from the bytes: together they would take the allocator's next size, 80 KiB.
+type Page = Arc<Box<[u8; PAGE_SIZE]>>;
 
 /// Pages that follow each other; absent ones are zeros.
 #[derive(Clone)]
@@ -36,15 +37,20 @@ static ZEROS: [u8; PAGE_SIZE] = [0; PAGE_SIZE];
 
 /// A page with a copy of `bytes`. Goes through a vector, so that the page never stands on the stack.
 fn page_of(bytes: &[u8; PAGE_SIZE]) -> Page {
-    let page: Arc<[u8]> = Arc::from(bytes.as_slice());
-    page.try_into().expect("the length is that of a page")
+    let page: Box<[u8]> = Box::from(bytes.as_slice());
+    Arc::new(page.try_into().expect("the length is that of a page"))
+}
+
+/// What a page reads as.
+fn bytes_of(page: Option<&Page>) -> &[u8; PAGE_SIZE] {
+    page.map_or(&ZEROS, |page| page)
 }
 
 /// The page, to be changed; a shared one is copied.
 fn unshared(page: &mut Option<Page>) -> &mut [u8; PAGE_SIZE] {
     let alone = page.as_mut().is_some_and(|page| Arc::get_mut(page).is_some());
     if !alone {
-        *page = Some(page_of(page.as_deref().unwrap_or(&ZEROS)));
+        *page = Some(page_of(bytes_of(page.as_ref())));
     }
     page.as_mut().and_then(Arc::get_mut).expect("nobody else has the page")
 }
@@ -84,7 +90,7 @@ impl PagedStr {
     /// What page `n` reads as.
     fn page(&self, n: usize) -> &[u8; PAGE_SIZE] {
         let group = self.groups[n / GROUP].as_ref();
-        group.and_then(|group| group.0[n % GROUP].as_deref()).unwrap_or(&ZEROS)
+        bytes_of(group.and_then(|group| group.0[n % GROUP].as_ref()))
     }
 
     /// The group of page `n`, to be changed; a shared one is copied.
@@ -167,6 +173,13 @@ impl PagedStr {
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.len.div_ceil(PAGE_SIZE))
             .map(|n| &self.page(n)[..(self.len - n * PAGE_SIZE).min(PAGE_SIZE)])
+    }
+
+    /// Bytes of the pages that no copy has.
+    pub(crate) fn unshared_bytes(&self) -> usize {
+        let groups = self.groups.iter().flatten().filter(|group| Arc::strong_count(group) == 1);
+        let pages = groups.flat_map(|group| group.0.iter().flatten());
+        pages.filter(|page| Arc::strong_count(page) == 1).count() * PAGE_SIZE
     }
 
     /// Bytes requested from the allocator; shared pages count in full.

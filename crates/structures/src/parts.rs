@@ -53,6 +53,22 @@ impl Part<'_> {
     }
 }
 
+/// Calls its argument with some elements, one after the other.
+pub type SomeParts<'a> = &'a mut dyn FnMut(&mut dyn FnMut(Part<'_>));
+
+/// What an encoder needs of a value's state when the watch began, beside the elements.
+#[derive(Debug, Default)]
+pub struct PartsFrame {
+    /// What stands before the elements.
+    pub before: Vec<u8>,
+    /// What stands behind them.
+    pub behind: Vec<u8>,
+    /// The key, for forms that name it again and again.
+    pub key: Box<[u8]>,
+    /// The number that times of fields are counted from.
+    pub base: Option<i64>,
+}
+
 /// What whoever opens a watch wants to find again when the value's turn comes.
 #[derive(Debug)]
 pub struct PartsHead {
@@ -62,10 +78,8 @@ pub struct PartsHead {
     pub db: usize,
     /// Some of it was handed out.
     pub begun: bool,
-    /// What stands before the elements, with the value's state when the watch began.
-    pub bytes: Vec<u8>,
-    /// The number that times of fields are counted from.
-    pub base: Option<i64>,
+    /// What surrounds the elements.
+    pub frame: Arc<PartsFrame>,
     /// Counts the bytes that are held for snapshots.
     pub held: Arc<AtomicU64>,
 }

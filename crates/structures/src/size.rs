@@ -1,20 +1,6 @@
-//! The allocator's size classes, so that requests name the size that they get anyway.
-//!
-//! jemalloc (with a quantum of 8 bytes) serves 8, 16, ... 64 and from there four classes per
-//! doubling: 80, 96, 112, 128, 160, ... A buffer that always asks for a whole class needs no
-//! capacity field (its class follows from its length) and grows within the class for nothing.
-//! Other allocators lose nothing by it.
+//! The allocator's small size classes by number, and sizes told by samples.
 
-/// The smallest size class that holds `n` bytes.
-#[inline]
-pub const fn class_size(n: usize) -> usize {
-    if n <= 64 {
-        return if n == 0 { 8 } else { (n + 7) & !7 };
-    }
-    let group = usize::BITS - 1 - (n - 1).leading_zeros();
-    let step = 1usize << (group - 2);
-    (n + step - 1) & !(step - 1)
-}
+pub use stdx::class_size;
 
 /// Number of classes that have an index: 8 to 2048 bytes.
 pub(crate) const CLASS_COUNT: usize = 28;
@@ -39,6 +25,20 @@ pub(crate) const fn class_index(n: usize) -> usize {
     }
     let group = (usize::BITS - 1 - (n - 1).leading_zeros()) as usize;
     8 + (group - 6) * 4 + ((n - 1 - (1 << group)) >> (group - 2))
+}
+
+/// Elements that an estimate of a size looks at.
+pub(crate) const SAMPLES: usize = 8;
+
+/// About the sum of `count` sizes, of which these are some.
+pub(crate) fn sum_by_samples(count: usize, some: impl Iterator<Item = usize>) -> usize {
+    let (seen, sum) = some.fold((0, 0), |(seen, sum), bytes| (seen + 1, sum + bytes));
+    if seen == count { sum } else { (sum / seen.max(1)).saturating_mul(count) }
+}
+
+/// The same for things in a row, by some of them that are spread over it.
+pub(crate) fn sum_of_row<T>(row: &std::collections::VecDeque<T>, bytes: fn(&T) -> usize) -> usize {
+    sum_by_samples(row.len(), row.iter().step_by((row.len() / SAMPLES).max(1)).map(bytes))
 }
 
 #[cfg(test)]

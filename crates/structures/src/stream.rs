@@ -449,6 +449,17 @@ impl Stream {
         let groups: usize = self.groups().map(|(name, g)| group::named(name) + g.mem_usage()).sum();
         class_size(size_of::<Inner>()) + self.0.nodes.capacity() * ENTRY + nodes + groups
     }
+
+    /// About the bytes of its nodes, told by a few of them.
+    pub(crate) fn mem_estimate(&self) -> usize {
+        crate::size::sum_of_row(&self.0.nodes, |(_, node)| node.0.mem_usage())
+    }
+
+    /// Bytes of the nodes that no copy has.
+    pub(crate) fn unshared_bytes(&self) -> usize {
+        let packs = self.0.nodes.iter().map(|(_, node)| &node.0);
+        packs.filter(|pack| Arc::strong_count(pack) == 1).map(|pack| pack.mem_usage()).sum()
+    }
 }
 
 #[cfg(test)]

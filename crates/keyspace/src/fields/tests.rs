@@ -133,9 +133,9 @@ fn who_asks_for_a_field_removes_it_once_it_is_due() {
     assert_eq!((timed(&space), space.stats().expired_fields), (0, 3));
 }
 
-/// While a snapshot is on its way to a big hash, the cycle leaves it alone; small ones go on.
+/// Fields go in time also from a big hash that a snapshot has not reached.
 #[test]
-fn a_big_hash_waits_for_the_snapshot() {
+fn a_snapshot_keeps_no_field_from_expiring() {
     let space = Keyspace::new(1, 1, StripeBy::Hash);
     let mut k = keys(&space, 1000, ExpireRule::Remove);
     let names: Vec<String> = (0..2000).map(|n| format!("f{n}")).collect();
@@ -143,21 +143,15 @@ fn a_big_hash_waits_for_the_snapshot() {
     set(&mut k, b"big", &fields);
     set(&mut k, b"small", &fields[..5]);
     drop(k);
-    assert!(space.begin_pass(|out, entry| out.extend_from_slice(entry.key()), || {}));
+    let encoder = crate::snapshot::tests::at_one_go!(|_: &mut Vec<u8>, _| {});
+    assert!(space.begin_pass(None, encoder, || {}));
     assert!(space.pass_has_timed_fields());
-    let removed = cycle(&space, 5000, 100);
-    assert_eq!(removed.len(), 5);
-    assert_eq!(
-        (timed(&space), space.hold(StripeMask::of(0)).stripe(0).has_due_fields(5200)),
-        (1, false)
-    );
+    assert_eq!((cycle(&space, 5000, 100).len(), timed(&space)), (2005, 0));
     let (mut out, mut keys_done) = (Vec::new(), 0);
     while space.hold(StripeMask::of(0)).stripe(0).pass_step(1000, &mut out, &mut keys_done)
         == crate::PassProgress::More
     {}
     assert_eq!((keys_done, space.end_pass()), (2, crate::PassProgress::Done));
-    assert_eq!(cycle(&space, 6000, 100).len(), 2000);
-    assert_eq!(timed(&space), 0);
 }
 
 /// The cycle finds exactly what a map says is due, however much it may do at once.

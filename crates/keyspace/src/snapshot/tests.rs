@@ -3,13 +3,14 @@
 use super::*;
 use crate::{ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, SetTtl, StripeBy, StripeMask};
 use std::collections::BTreeMap;
+use std::io::Write;
 use stdx::{Prng, UnixMs};
-use structures::{Limits, Value, ValueRef};
+use structures::{Limits, Part, Value, ValueRef};
 
 /// Of each key: its head, and its elements in order of their bytes.
 type Picture = BTreeMap<(usize, Vec<u8>), (String, Vec<Vec<u8>>)>;
 
-fn head(out: &mut Vec<u8>, entry: &Entry) -> Option<i64> {
+fn head(out: &mut Vec<u8>, entry: &Entry) {
     let len = match entry.value() {
         ValueRef::Set(set) => set.len(),
         ValueRef::Hash(hash) => hash.len(),
@@ -19,10 +20,9 @@ fn head(out: &mut Vec<u8>, entry: &Entry) -> Option<i64> {
     let key = String::from_utf8_lossy(entry.key()).into_owned();
     let line = format!("K {key} {:?} {} {len}\n", entry.stamp(), entry.type_name());
     out.extend_from_slice(line.as_bytes());
-    Some(len as i64)
 }
 
-fn part(out: &mut Vec<u8>, part: Part<'_>, _base: Option<i64>) {
+fn part(out: &mut Vec<u8>, part: Part<'_>) {
     let line = match part {
         Part::Member(member) => format!("E {member:?}\n"),
         Part::Field { field, value, time } => format!("E {field:?} {value:?} {time:?}\n"),
@@ -45,18 +45,18 @@ fn whole(out: &mut Vec<u8>, entry: &Entry) {
             }
         }
         ValueRef::Set(set) => {
-            set.iter().for_each(|m| m.with(|member| part(out, Part::Member(member), None)));
+            set.iter().for_each(|m| m.with(|member| part(out, Part::Member(member))));
         }
         ValueRef::Hash(hash) => {
             let mut fields = hash.iter();
             while let Some((field, value, time)) = fields.next_timed() {
                 let (field, value) = (field.to_vec(), value.to_vec());
-                part(out, Part::Field { field: &field, value: &value, time }, None);
+                part(out, Part::Field { field: &field, value: &value, time });
             }
         }
         ValueRef::Zset(zset) => {
             for (member, score) in zset.iter() {
-                member.with(|member| part(out, Part::Scored { member, score }, None));
+                member.with(|member| part(out, Part::Scored { member, score }));
             }
         }
         ValueRef::Stream(stream) => {
@@ -65,7 +65,53 @@ fn whole(out: &mut Vec<u8>, entry: &Entry) {
     }
 }
 
-const ENCODER: PassEncoder = PassEncoder { entry: whole, parts: Some(PartsEncoder { head, part }) };
+const ENCODER: PassEncoder = PassEncoder {
+    entry: |out, _, entry| {
+        whole(&mut out.bytes, entry);
+        Ok(())
+    },
+    frame: |entry| {
+        let mut frame = PartsFrame::default();
+        head(&mut frame.before, entry);
+        frame
+    },
+    parts: |out, _, parts| parts(&mut |one| part(&mut out.bytes, one)),
+};
+
+/// An encoder for tests that do not care about parts: `$whole` writes an entry at one go.
+macro_rules! at_one_go {
+    ($whole:expr) => {
+        $crate::PassEncoder {
+            entry: |out, _, entry| {
+                $whole(&mut out.bytes, entry);
+                Ok(())
+            },
+            frame: |entry| {
+                let mut frame = structures::PartsFrame::default();
+                $whole(&mut frame.before, entry);
+                frame
+            },
+            parts: |_, _, parts| parts(&mut |_| {}),
+        }
+    };
+}
+pub(crate) use at_one_go;
+
+/// The database and the bytes of what a pass has handed out.
+pub(crate) fn bytes_of(encoder: &PassEncoder, handed: Handed) -> (usize, Vec<u8>) {
+    match handed {
+        Handed::Records { db, draft, .. } | Handed::Part { db, draft, .. } => (db, draft.bytes),
+        Handed::Value { db, mut entry, .. }
+        | Handed::Copy { db, mut entry, .. }
+        | Handed::Rest { db, mut entry } => {
+            let mut bytes = Vec::new();
+            let mut put = |draft: Draft| bytes.write_all(&draft.bytes);
+            encoder.drain(&mut entry, &mut put).unwrap();
+            (db, bytes)
+        }
+        Handed::Emptied(_) => (0, Vec::new()),
+    }
+}
 
 /// Puts pieces together as a sink does, and insists on their order.
 #[derive(Default)]
@@ -79,39 +125,26 @@ impl Sink {
     fn add(&mut self, out: &mut Vec<Handed>) {
         for handed in out.drain(..) {
             match handed {
-                Handed::Part { db, bytes, last } => {
+                Handed::Part { db, last, .. } => {
                     assert!(self.in_value.is_none_or(|open| open == db));
-                    self.texts.entry(db).or_default().extend_from_slice(&bytes);
                     self.in_value = (!last).then_some(db);
+                    self.write(handed);
                 }
-                Handed::Rest { db, mut entry } => {
+                Handed::Rest { db, .. } => {
                     assert_eq!(self.in_value.take(), Some(db));
-                    self.drain(db, &mut entry);
+                    self.write(handed);
                 }
-                Handed::Emptied(_) => {}
                 whole => self.waiting.push(whole),
             }
         }
         if self.in_value.is_none() {
-            for handed in std::mem::take(&mut self.waiting) {
-                match handed {
-                    Handed::Records { db, bytes, .. } => {
-                        self.texts.entry(db).or_default().extend_from_slice(&bytes);
-                    }
-                    Handed::Value { db, mut entry, .. } => self.drain(db, &mut entry),
-                    _ => unreachable!(),
-                }
-            }
+            std::mem::take(&mut self.waiting).into_iter().for_each(|handed| self.write(handed));
         }
     }
 
-    fn drain(&mut self, db: usize, entry: &mut Entry) {
-        let text = self.texts.entry(db).or_default();
-        let done = ENCODER.drain(entry, &mut |bytes| {
-            text.extend_from_slice(bytes);
-            Ok::<(), ()>(())
-        });
-        assert_eq!(done, Ok(()));
+    fn write(&mut self, handed: Handed) {
+        let (db, bytes) = bytes_of(&ENCODER, handed);
+        self.texts.entry(db).or_default().extend_from_slice(&bytes);
     }
 
     fn picture(&self) -> Picture {
@@ -302,7 +335,7 @@ fn one_pass(space: &Keyspace, prng: &mut Prng, now: &mut i64, wanted: bool) {
             slots[slot / 8] & (1 << (slot % 8)) != 0
         });
     }
-    assert!(space.begin_pass_of(slots.as_ref(), ENCODER, || ()));
+    assert!(space.begin_pass(slots.as_ref(), ENCODER, || ()));
     let (mut sink, mut out, mut count) = (Sink::default(), Vec::new(), 0);
     // What a helper has, which comes later.
     let mut ahead = Vec::new();
@@ -388,14 +421,18 @@ fn a_step_is_bounded_by_what_it_reads() {
         k.set_or_new(b"set").unwrap().add(text.as_bytes(), &Limits::default());
     }
     drop(k);
-    let parts = Some(PartsEncoder { head: |_, _| None, part: |out, _, _| out.push(0) });
-    assert!(space.begin_pass_in_parts(PassEncoder { entry: |out, _| out.push(0), parts }, || ()));
+    let encoder = PassEncoder {
+        entry: |out, _, _| out.bytes.write_all(b"e"),
+        frame: |_| PartsFrame::default(),
+        parts: |out, _, parts| parts(&mut |_| out.bytes.push(0)),
+    };
+    assert!(space.begin_pass(None, encoder, || ()));
     let (mut held, mut all, mut progress) = (space.hold(space.all()), 0, PassProgress::More);
     while progress == PassProgress::More {
         let mut out = Vec::new();
         progress = held.stripe(0).pass_step(32_000, &mut out, &mut 0);
         let encoded = out.iter().map(|handed| match handed {
-            Handed::Records { bytes, .. } | Handed::Part { bytes, .. } => bytes.len(),
+            Handed::Records { draft, .. } | Handed::Part { draft, .. } => draft.bytes.len(),
             _ => 0,
         });
         let encoded: usize = encoded.sum();
@@ -415,7 +452,7 @@ fn a_renamed_value_is_finished_where_it_went() {
     }
     drop(k);
     let expected = picture(&space);
-    assert!(space.begin_pass_in_parts(ENCODER, || ()));
+    assert!(space.begin_pass(None, ENCODER, || ()));
     let (mut sink, mut out, mut count, mut at, mut moves) = (Sink::default(), Vec::new(), 0, 0, 0);
     loop {
         // Also while it is being written.
@@ -432,7 +469,7 @@ fn a_renamed_value_is_finished_where_it_went() {
         let progress = held.stripe(stripe).pass_step(3000, &mut out, &mut count);
         drop(held);
         assert!(out.iter().all(|handed| match handed {
-            Handed::Part { bytes, .. } => bytes.len() < 4000,
+            Handed::Part { draft, .. } => draft.bytes.len() < 4000,
             _ => false,
         }));
         sink.add(&mut out);
@@ -460,7 +497,7 @@ fn what_is_held_is_counted() {
     }
     drop(k);
     let size = space.hold(space.all()).stripe(0).dbs[0].table.iter().next().unwrap().mem_usage();
-    assert!(space.begin_pass_in_parts(ENCODER, || ()));
+    assert!(space.begin_pass(None, ENCODER, || ()));
     let mut k = keys(&space, 0, 0);
     k.set_or_new(b"set").unwrap().remove(b"m17");
     assert!((1..500).contains(&space.snapshot_held()), "one element");
@@ -478,4 +515,42 @@ fn what_is_held_is_counted() {
     sink.add(&mut out);
     assert_eq!(sink.picture()[&(0, b"set".to_vec())].1.len(), 5000);
     no_trace(&space);
+}
+
+/// Nothing more is copied out of it from then on, however long the pass takes to come there.
+#[test]
+fn a_value_that_a_writer_changes_is_written_next() {
+    let space = Keyspace::new(2, 1, StripeBy::Hash);
+    let mut k = keys(&space, 0, 0);
+    (0..5000).for_each(|n| k.set_string(format!("k{n}").as_bytes(), b"small", SetTtl::Clear));
+    k.db = 1;
+    for n in 0..500 {
+        k.set_or_new(b"set").unwrap().add(format!("m{n}").as_bytes(), &Limits::default());
+    }
+    drop(k);
+    assert!(space.begin_pass(None, ENCODER, || ()));
+    keys(&space, 1, 0).set_or_new(b"set").unwrap().remove(b"m17");
+    let (mut held, mut out, mut count) = (space.hold(space.all()), Vec::new(), 0);
+    assert!(held.stripe(0).has_parts());
+    while held.stripe(0).has_parts() {
+        held.stripe(0).pass_step(1000, &mut out, &mut count);
+    }
+    drop(held);
+    assert!(count < 50, "{count} keys");
+    keys(&space, 1, 0).set_or_new(b"set").unwrap().remove(b"m18");
+    assert_eq!(space.snapshot_held(), 0);
+}
+
+#[test]
+fn flushed_tables_are_counted_until_they_are_written() {
+    let space = Keyspace::new(1, 1, StripeBy::Hash);
+    let mut k = keys(&space, 0, 0);
+    (0..1000).for_each(|n| k.set_string(format!("k{n}").as_bytes(), &[b'v'; 1000], SetTtl::Clear));
+    drop(k);
+    assert!(space.begin_pass(None, ENCODER, || ()));
+    keys(&space, 0, 0).flush(None);
+    assert!((1_000_000..1_200_000).contains(&space.snapshot_held()), "{}", space.snapshot_held());
+    let mut held = space.hold(space.all());
+    while held.stripe(0).pass_step(9000, &mut Vec::new(), &mut 0) == PassProgress::More {}
+    assert_eq!(space.snapshot_held(), 0);
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::access::MemoryPolicy;
+use crate::snapshot::tests::{at_one_go, bytes_of};
 use crate::{ExpireRule, KeyOptions, Keyspace, PassProgress, SetTtl, StripeBy, StripeMask};
 use std::collections::BTreeMap;
 use stdx::{Prng, UnixMs};
@@ -39,6 +40,8 @@ fn describe(out: &mut Vec<u8>, entry: &Entry) {
     let line = format!("{key} {} {:?} {elements:?}\n", entry.encoding_name(), entry.stamp());
     out.extend_from_slice(line.as_bytes());
 }
+
+const ENCODER: crate::PassEncoder = at_one_go!(describe);
 
 type Picture = BTreeMap<usize, Vec<String>>;
 
@@ -143,16 +146,8 @@ fn steps(space: &Keyspace, found: &mut Picture, steps: usize) -> bool {
         for _ in 0..steps {
             let (mut out, mut keys) = (Vec::new(), 0);
             let progress = held.stripe(stripe).pass_step(200, &mut out, &mut keys);
-            for handed in &out {
-                match handed {
-                    crate::Handed::Records { db, bytes, .. } => add_lines(found, *db, bytes),
-                    crate::Handed::Value { db, entry, .. } => {
-                        let mut bytes = Vec::new();
-                        describe(&mut bytes, entry);
-                        add_lines(found, *db, &bytes);
-                    }
-                    _ => {}
-                }
+            for (db, bytes) in out.into_iter().map(|handed| bytes_of(&ENCODER, handed)) {
+                add_lines(found, db, &bytes);
             }
             if progress == PassProgress::Done {
                 break;
@@ -175,7 +170,7 @@ fn taking_back_leaves_no_trace() {
         for round in 0..600 {
             if at_start.is_none() && prng.below(20) == 0 {
                 at_start = Some(picture(&space));
-                assert!(space.begin_pass(describe, || ()));
+                assert!(space.begin_pass(None, ENCODER, || ()));
             }
             if at_start.is_some() && steps(&space, &mut found, 1 + round % 2) {
                 let seen = sorted(std::mem::take(&mut found));

@@ -15,5 +15,5 @@ pub mod seal;
 pub use history::{History, stream_command, stream_messages};
 pub use manifest::{FileInfo, Manifest, ManifestError};
 pub use reader::{AofError, AofErrorKind, AofEvent, AofReader};
-pub use rewrite::encode_commands;
+pub use rewrite::{commands_frame, draft_commands, draft_commands_of_parts, encode_commands};
 pub use seal::Seal;

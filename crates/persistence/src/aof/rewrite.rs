@@ -4,67 +4,86 @@
 //! Source: redis 7.0 `aof.c:rewriteAppendOnlyFileRio` and the functions of the types (behaviour).
 
 use resp::{encode_command, push_array_len, push_bulk};
-use structures::{Elem, Hash, Stream, StreamGroup, StreamId, ValueRef};
+use std::io;
+use stdx::{Draft, Relieve};
+use structures::{
+    Elem, Part, PartsFrame, SomeParts, StrRef, Stream, StreamGroup, StreamId, ValueRef,
+};
 
 /// Elements in one command. Source: redis 7.0 `server.h:AOF_REWRITE_ITEMS_PER_CMD`.
 const ITEMS: usize = 64;
 
 /// Appends the commands that make one key. `expire_at` is absolute, in milliseconds.
 pub fn encode_commands(out: &mut Vec<u8>, key: &[u8], value: ValueRef<'_>, expire_at: Option<i64>) {
-    match value {
-        ValueRef::Str(text) => {
-            push_array_len(out, 3);
-            push_bulk(out, b"SET");
-            push_bulk(out, key);
-            text.with(|bytes| push_bulk(out, bytes));
-        }
-        ValueRef::List(list) => {
-            let mut left = list.len();
-            batches(out, b"RPUSH", key, &mut left, 1, list.iter(), push_elem);
-        }
-        ValueRef::Set(set) => {
-            let mut left = set.len();
-            batches(out, b"SADD", key, &mut left, 1, set.iter(), push_elem);
-        }
-        ValueRef::Hash(hash) => {
-            let mut left = hash.len();
-            batches(out, b"HMSET", key, &mut left, 2, hash.iter(), |out, (field, value)| {
-                push_elem(out, field);
-                push_elem(out, value);
-            });
-            field_times(out, key, hash);
-        }
-        ValueRef::Zset(zset) => {
-            let mut left = zset.len();
-            batches(out, b"ZADD", key, &mut left, 2, zset.iter(), |out, (member, score)| {
-                let mut text = Vec::with_capacity(24);
-                stdx::format_f64(&mut text, score);
-                push_bulk(out, &text);
-                push_elem(out, member);
-            });
-        }
-        ValueRef::Stream(stream) => stream_commands(out, key, stream),
-    }
-    if let Some(at) = expire_at {
-        encode_command(out, &[&b"PEXPIREAT"[..], key, at.to_string().as_bytes()]);
-    }
+    let mut draft = Draft::from(std::mem::take(out));
+    draft.add_whole(|draft, relieve| draft_commands(draft, relieve, key, value, expire_at));
+    *out = draft.bytes;
 }
 
-/// Source: redis 7.4 `aof.c:rewriteHashObject` (one command for each field).
-fn field_times(out: &mut Vec<u8>, key: &[u8], hash: &Hash) {
-    if !hash.has_times() {
-        return;
+/// As [`encode_commands`], for a value of any size.
+pub fn draft_commands(
+    out: &mut Draft,
+    relieve: Relieve<'_>,
+    key: &[u8],
+    value: ValueRef<'_>,
+    expire_at: Option<i64>,
+) -> io::Result<()> {
+    let mut batch = Batch::new(key);
+    match value {
+        ValueRef::Str(text) => set_command(out, relieve, key, text)?,
+        ValueRef::List(list) => {
+            for element in list.iter() {
+                push_elem(batch.begin_element(&mut out.bytes, b"RPUSH", 1), element);
+                out.relieve_if_full(relieve)?;
+            }
+        }
+        ValueRef::Set(set) => {
+            for member in set.iter() {
+                member.with(|member| batch.add(&mut out.bytes, Part::Member(member)));
+                out.relieve_if_full(relieve)?;
+            }
+        }
+        ValueRef::Hash(hash) => {
+            let mut fields = hash.iter();
+            while let Some((field, value, time)) = fields.next_timed() {
+                field.with(|field| {
+                    value.with(|value| {
+                        batch.add(&mut out.bytes, Part::Field { field, value, time })
+                    });
+                });
+                out.relieve_if_full(relieve)?;
+            }
+        }
+        ValueRef::Zset(zset) => {
+            for (member, score) in zset.iter() {
+                member.with(|member| batch.add(&mut out.bytes, Part::Scored { member, score }));
+                out.relieve_if_full(relieve)?;
+            }
+        }
+        ValueRef::Stream(stream) => stream_commands(out, relieve, key, stream)?,
     }
-    let mut fields = hash.iter();
-    while let Some((field, _, time)) = fields.next_timed() {
-        let Some(time) = time else { continue };
-        push_array_len(out, 6);
-        push_bulk(out, b"HPEXPIREAT");
-        push_bulk(out, key);
-        push_bulk(out, time.to_string().as_bytes());
-        push_bulk(out, b"FIELDS");
-        push_bulk(out, b"1");
-        push_elem(out, field);
+    batch.end(&mut out.bytes);
+    push_expiry(&mut out.bytes, key, expire_at);
+    Ok(())
+}
+
+/// What surrounds the commands that [`draft_commands_of_parts`] makes of a big set, hash or sorted set.
+pub fn commands_frame(key: &[u8], expire_at: Option<i64>) -> PartsFrame {
+    let mut frame = PartsFrame { key: key.into(), ..PartsFrame::default() };
+    push_expiry(&mut frame.behind, key, expire_at);
+    frame
+}
+
+/// Appends whole commands that add these elements.
+pub fn draft_commands_of_parts(out: &mut Draft, frame: &PartsFrame, parts: SomeParts<'_>) {
+    let mut batch = Batch::new(&frame.key);
+    parts(&mut |part| batch.add(&mut out.bytes, part));
+    batch.end(&mut out.bytes);
+}
+
+fn push_expiry(out: &mut Vec<u8>, key: &[u8], expire_at: Option<i64>) {
+    if let Some(at) = expire_at {
+        encode_command(out, &[&b"PEXPIREAT"[..], key, at.to_string().as_bytes()]);
     }
 }
 
@@ -72,34 +91,107 @@ fn push_elem(out: &mut Vec<u8>, elem: Elem<'_>) {
     elem.with(|bytes| push_bulk(out, bytes));
 }
 
-fn batches<T>(
-    out: &mut Vec<u8>,
-    name: &[u8],
+fn set_command(
+    out: &mut Draft,
+    relieve: Relieve<'_>,
     key: &[u8],
-    left: &mut usize,
-    width: usize,
-    items: impl Iterator<Item = T>,
-    push: impl Fn(&mut Vec<u8>, T),
-) {
-    let mut room = 0;
-    for item in items.take(*left) {
-        if room == 0 {
-            room = (*left).min(ITEMS);
-            push_array_len(out, 2 + room * width);
-            push_bulk(out, name);
-            push_bulk(out, key);
-        }
-        push(out, item);
-        room -= 1;
-        *left -= 1;
+    text: StrRef<'_>,
+) -> io::Result<()> {
+    push_array_len(&mut out.bytes, 3);
+    push_bulk(&mut out.bytes, b"SET");
+    push_bulk(&mut out.bytes, key);
+    let StrRef::Paged(pages) = text else {
+        text.with(|bytes| push_bulk(&mut out.bytes, bytes));
+        return Ok(());
+    };
+    out.bytes.extend_from_slice(format!("${}\r\n", pages.len()).as_bytes());
+    for page in pages.pieces() {
+        out.bytes.extend_from_slice(page);
+        out.relieve_if_full(relieve)?;
     }
-    debug_assert_eq!(*left, 0, "a collection has as many elements as it says");
+    out.bytes.extend_from_slice(b"\r\n");
+    Ok(())
 }
 
-fn stream_commands(out: &mut Vec<u8>, key: &[u8], stream: &Stream) {
+/// The elements of one command, which begins with their number.
+struct Batch<'a> {
+    key: &'a [u8],
+    name: &'static [u8],
+    elements: usize,
+    words: usize,
+    encoded: Vec<u8>,
+    /// Commands that give its fields their times.
+    times: Vec<u8>,
+    score: Vec<u8>,
+}
+
+impl Batch<'_> {
+    fn new(key: &[u8]) -> Batch<'_> {
+        let (encoded, times, score) = Default::default();
+        Batch { key, name: b"", elements: 0, words: 0, encoded, times, score }
+    }
+
+    /// An element of so many words is next; returns where they go. A command that has enough goes to `out`.
+    fn begin_element(
+        &mut self,
+        out: &mut Vec<u8>,
+        name: &'static [u8],
+        words: usize,
+    ) -> &mut Vec<u8> {
+        if self.elements == ITEMS || self.encoded.len() >= Draft::FULL {
+            self.end(out);
+        }
+        self.name = name;
+        self.elements += 1;
+        self.words += words;
+        &mut self.encoded
+    }
+
+    fn add(&mut self, out: &mut Vec<u8>, part: Part<'_>) {
+        match part {
+            Part::Member(member) => push_bulk(self.begin_element(out, b"SADD", 1), member),
+            Part::Scored { member, score } => {
+                self.begin_element(out, b"ZADD", 2);
+                self.score.clear();
+                stdx::format_f64(&mut self.score, score);
+                push_bulk(&mut self.encoded, &self.score);
+                push_bulk(&mut self.encoded, member);
+            }
+            Part::Field { field, value, time } => {
+                let words = self.begin_element(out, b"HMSET", 2);
+                push_bulk(words, field);
+                push_bulk(words, value);
+                // Source: redis 7.4 `aof.c:rewriteHashObject` (one command for each field).
+                if let Some(time) = time.map(|time| time.to_string()) {
+                    let words = [b"HPEXPIREAT", self.key, time.as_bytes(), b"FIELDS", b"1", field];
+                    encode_command(&mut self.times, &words);
+                }
+            }
+        }
+    }
+
+    fn end(&mut self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.elements) == 0 {
+            return;
+        }
+        push_array_len(out, 2 + std::mem::take(&mut self.words));
+        push_bulk(out, self.name);
+        push_bulk(out, self.key);
+        out.append(&mut self.encoded);
+        out.append(&mut self.times);
+    }
+}
+
+fn stream_commands(
+    draft: &mut Draft,
+    relieve: Relieve<'_>,
+    key: &[u8],
+    stream: &Stream,
+) -> io::Result<()> {
     let meta = stream.meta();
     for entry in stream.iter() {
         let fields: Vec<(Elem<'_>, Elem<'_>)> = entry.iter().collect();
+        let out = &mut draft.bytes;
         push_array_len(out, 3 + 2 * fields.len());
         push_bulk(out, b"XADD");
         push_bulk(out, key);
@@ -108,7 +200,9 @@ fn stream_commands(out: &mut Vec<u8>, key: &[u8], stream: &Stream) {
             push_elem(out, field);
             push_elem(out, value);
         }
+        draft.relieve_if_full(relieve)?;
     }
+    let out = &mut draft.bytes;
     if meta.len == 0 {
         // An entry that goes at once; the ID must not be 0-0.
         let zero = meta.last_id == StreamId::ZERO;
@@ -127,14 +221,18 @@ fn stream_commands(out: &mut Vec<u8>, key: &[u8], stream: &Stream) {
             &meta.max_deleted_id.to_vec(),
         ],
     );
-    for (name, group) in stream.groups() {
-        group_commands(out, key, name, group);
-    }
+    stream.groups().try_for_each(|(name, group)| group_commands(draft, relieve, key, name, group))
 }
 
-fn group_commands(out: &mut Vec<u8>, key: &[u8], name: &[u8], group: &StreamGroup) {
+fn group_commands(
+    out: &mut Draft,
+    relieve: Relieve<'_>,
+    key: &[u8],
+    name: &[u8],
+    group: &StreamGroup,
+) -> io::Result<()> {
     encode_command(
-        out,
+        &mut out.bytes,
         &[
             &b"XGROUP"[..],
             b"CREATE",
@@ -146,11 +244,14 @@ fn group_commands(out: &mut Vec<u8>, key: &[u8], name: &[u8], group: &StreamGrou
         ],
     );
     for consumer in group.consumers() {
-        encode_command(out, &[&b"XGROUP"[..], b"CREATECONSUMER", key, name, consumer.name()]);
+        encode_command(
+            &mut out.bytes,
+            &[&b"XGROUP"[..], b"CREATECONSUMER", key, name, consumer.name()],
+        );
         for id in consumer.pending(StreamId::ZERO, StreamId::MAX) {
             let Some(pending) = group.pending(id) else { continue };
             encode_command(
-                out,
+                &mut out.bytes,
                 &[
                     &b"XCLAIM"[..],
                     key,
@@ -166,6 +267,8 @@ fn group_commands(out: &mut Vec<u8>, key: &[u8], name: &[u8], group: &StreamGrou
                     b"FORCE",
                 ],
             );
+            out.relieve_if_full(relieve)?;
         }
     }
+    Ok(())
 }

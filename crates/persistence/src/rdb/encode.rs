@@ -1,9 +1,9 @@
 //! Lengths, strings, values and key records as RDB bytes.
 //!
-//! One encoder serves two kinds of callers through [`Sink`]: snapshot pre-images and `DUMP` want
-//! the bytes of one key in a vector, apart from any stream; a pass over the keyspace wants to
-//! write a collection of any size without holding its encoding in memory. The second kind is
-//! asked to take bytes away after every element.
+//! One encoder serves three kinds of callers through [`Sink`]: `DUMP` wants the bytes of one key in a
+//! vector; a stream wants a collection of any size without holding its encoding in memory, and is
+//! asked to take bytes away after every element; a snapshot wants that, too, and leaves compression
+//! for later ([`super::draft`]).
 //!
 //! Forms: what is packed in memory is written packed, the rest element by element. Version 10, the
 //! default, has no packed set, so that one is written element by element too; everything written
@@ -15,7 +15,9 @@
 
 use std::convert::Infallible;
 
-use structures::{Elem, Hash, List, ListNode, Part, Set, SetRepr, StrRef, ValueRef, Zset};
+use structures::{
+    Elem, Hash, List, ListNode, PagedStr, Part, PartsFrame, Set, SetRepr, StrRef, ValueRef, Zset,
+};
 
 use super::codes::*;
 use super::stream_value::{put_stream, stream_type};
@@ -51,14 +53,26 @@ pub enum Access {
 /// Where encoded bytes go.
 pub(crate) trait Sink {
     type Error;
+    /// Compressed bytes of a long string that are kept until it is known how many they are.
+    const KEPT_MAX: usize = 1 << 20;
     /// The place to append to.
     fn bytes(&mut self) -> &mut Vec<u8>;
     /// Called between elements: may take the bytes away.
     fn relieve(&mut self) -> Result<(), Self::Error>;
+    /// Called between pieces of long work that makes no bytes.
+    fn pause(&mut self) -> Result<(), Self::Error> {
+        Ok(())
+    }
+    /// Appends a string that may be long.
+    #[inline]
+    fn string(&mut self, text: &[u8], compress: bool) {
+        push_string(self.bytes(), text, compress);
+    }
 }
 
 impl Sink for Vec<u8> {
     type Error = Infallible;
+    const KEPT_MAX: usize = usize::MAX;
     #[inline]
     fn bytes(&mut self) -> &mut Vec<u8> {
         self
@@ -87,45 +101,45 @@ pub fn encode_key_record(
     }
 }
 
-/// Appends what stands before the elements in the record of a big set, hash or sorted set, which
-/// [`encode_part`] goes on with: together the bytes that [`encode_key_record`] makes. Returns the number
-/// that times of fields are counted from.
-pub fn encode_head(
-    out: &mut Vec<u8>,
+/// What stands before the elements in the record of a big set, hash or sorted set, which
+/// [`super::draft_parts`] goes on with: together the bytes that [`encode_key_record`] makes.
+pub fn encode_frame(
     key: &[u8],
     value: ValueRef<'_>,
     expire_at: Option<i64>,
     access: Access,
     options: &EncodeOptions,
-) -> Option<i64> {
-    push_key(out, key, value, expire_at, access, options);
+) -> PartsFrame {
+    let mut before = Vec::new();
+    push_key(&mut before, key, value, expire_at, access, options);
     let (len, base) = match value {
         ValueRef::Set(set) => (set.len(), None),
         ValueRef::Zset(zset) => (zset.len(), None),
-        ValueRef::Hash(hash) if hash.has_times() => (hash.len(), Some(push_first_time(out, hash))),
-        ValueRef::Hash(hash) => (hash.len(), None),
+        ValueRef::Hash(hash) => {
+            (hash.len(), hash.has_times().then(|| push_first_time(&mut before, hash)))
+        }
         ValueRef::Str(_) | ValueRef::List(_) | ValueRef::Stream(_) => {
             unreachable!("no value of elements in any order")
         }
     };
-    push_length(out, len as u64);
-    base
+    push_length(&mut before, len as u64);
+    PartsFrame { before, base, ..PartsFrame::default() }
 }
 
-/// Appends one element of a record that [`encode_head`] began.
-pub fn encode_part(out: &mut Vec<u8>, part: Part<'_>, base: Option<i64>, compress: bool) {
+/// Appends one element of a record that [`encode_frame`] began.
+pub(super) fn push_part(out: &mut impl Sink, part: Part<'_>, base: Option<i64>, compress: bool) {
     match part {
-        Part::Member(member) => push_string(out, member, compress),
+        Part::Member(member) => out.string(member, compress),
         Part::Scored { member, score } => {
-            push_string(out, member, compress);
-            out.extend_from_slice(&score.to_le_bytes());
+            out.string(member, compress);
+            out.bytes().extend_from_slice(&score.to_le_bytes());
         }
         Part::Field { field, value, time } => {
             if let Some(first) = base {
-                push_time(out, time, first);
+                push_time(out.bytes(), time, first);
             }
-            push_string(out, field, compress);
-            push_string(out, value, compress);
+            out.string(field, compress);
+            out.string(value, compress);
         }
     }
 }
@@ -147,19 +161,20 @@ pub(crate) fn put_key_record<S: Sink>(
     access: Access,
     options: &EncodeOptions,
 ) -> Result<(), S::Error> {
-    push_key(out.bytes(), key, value, expire_at, access, options);
+    push_key(out, key, value, expire_at, access, options);
     put_value(out, value, options)
 }
 
 /// What stands before a value: expiry, access data, type and key.
 fn push_key(
-    bytes: &mut Vec<u8>,
+    out: &mut impl Sink,
     key: &[u8],
     value: ValueRef<'_>,
     expire_at: Option<i64>,
     access: Access,
     options: &EncodeOptions,
 ) {
+    let bytes = out.bytes();
     if let Some(at) = expire_at {
         bytes.push(OP_EXPIRETIME_MS);
         bytes.extend_from_slice(&at.to_le_bytes());
@@ -173,7 +188,7 @@ fn push_key(
         Access::Freq(counter) => bytes.extend_from_slice(&[OP_FREQ, counter]),
     }
     bytes.push(type_code(value, options));
-    push_string(bytes, key, options.compress);
+    out.string(key, options.compress);
 }
 
 /// The number of the type under which `value` is written.
@@ -229,22 +244,44 @@ fn put_value<S: Sink>(
 fn put_str<S: Sink>(out: &mut S, text: StrRef<'_>, compress: bool) -> Result<(), S::Error> {
     match text {
         StrRef::Int(value) => push_int(out.bytes(), value),
-        StrRef::Bytes(bytes) => push_string(out.bytes(), bytes, compress),
-        StrRef::Paged(pages) => {
-            let len = pages.len();
-            if compress && push_compressed(out.bytes(), len, |f| pages.read(0, len, f)) {
-                return Ok(());
+        StrRef::Bytes(bytes) => out.string(bytes, compress),
+        StrRef::Paged(pages) => return put_pages(out, pages, compress),
+    }
+    out.relieve()
+}
+
+/// The length of a compressed string stands before it. So pages that do not fit [`Sink::KEPT_MAX`] are compressed twice.
+fn put_pages<S: Sink>(out: &mut S, pages: &PagedStr, compress: bool) -> Result<(), S::Error> {
+    let (mut kept, mut kept_pages, mut packed) = (Vec::new(), 0, 0);
+    if compress {
+        for page in pages.pieces() {
+            let before = kept.len();
+            lzf::compress(page, &mut kept, usize::MAX);
+            packed += kept.len() - before;
+            if before < S::KEPT_MAX {
+                kept_pages += 1;
+            } else {
+                kept.truncate(before);
             }
-            push_length(out.bytes(), len as u64);
-            let mut result = Ok(());
-            pages.read(0, len, &mut |piece| {
-                if result.is_ok() {
-                    out.bytes().extend_from_slice(piece);
-                    result = out.relieve();
-                }
-            });
-            return result;
+            out.pause()?;
         }
+    }
+    let compress = compress && packed + SAVED_MIN <= pages.len();
+    if compress {
+        push_lzf_head(out.bytes(), packed, pages.len());
+        out.bytes().append(&mut kept);
+    } else {
+        push_length(out.bytes(), pages.len() as u64);
+    }
+    drop(kept);
+    for page in pages.pieces().skip(if compress { kept_pages } else { 0 }) {
+        if compress {
+            lzf::compress(page, out.bytes(), usize::MAX);
+            out.pause()?;
+        } else {
+            out.bytes().extend_from_slice(page);
+        }
+        out.relieve()?;
     }
     out.relieve()
 }
@@ -257,7 +294,7 @@ fn put_list<S: Sink>(out: &mut S, list: &List, compress: bool) -> Result<(), S::
             ListNode::Packed(bytes) => (NODE_PACKED, bytes),
         };
         push_length(out.bytes(), container);
-        push_string(out.bytes(), bytes, compress);
+        out.string(bytes, compress);
         out.relieve()?;
     }
     Ok(())
@@ -265,14 +302,14 @@ fn put_list<S: Sink>(out: &mut S, list: &List, compress: bool) -> Result<(), S::
 
 fn put_set<S: Sink>(out: &mut S, set: &Set, options: &EncodeOptions) -> Result<(), S::Error> {
     match set.repr() {
-        SetRepr::Intset(ints) => push_string(out.bytes(), ints.as_bytes(), options.compress),
+        SetRepr::Intset(ints) => out.string(ints.as_bytes(), options.compress),
         SetRepr::Listpack(pack) if options.version >= VERSION_SET_LISTPACK => {
-            push_string(out.bytes(), pack.as_bytes(), options.compress);
+            out.string(pack.as_bytes(), options.compress);
         }
         _ => {
             push_length(out.bytes(), set.len() as u64);
             for member in set.iter() {
-                push_elem(out.bytes(), member, options.compress);
+                push_elem(out, member, options.compress);
                 out.relieve()?;
             }
         }
@@ -285,17 +322,17 @@ fn put_hash<S: Sink>(out: &mut S, hash: &Hash, compress: bool) -> Result<(), S::
         return put_timed_hash(out, hash, compress);
     }
     if let Some(pack) = hash.as_listpack() {
-        push_string(out.bytes(), pack.as_bytes(), compress);
+        out.string(pack.as_bytes(), compress);
         return out.relieve();
     }
     if let Some(pack) = hash.to_plain_listpack() {
-        push_string(out.bytes(), pack.as_bytes(), compress);
+        out.string(pack.as_bytes(), compress);
         return out.relieve();
     }
     push_length(out.bytes(), hash.len() as u64);
     for (field, value) in hash.iter() {
-        push_elem(out.bytes(), field, compress);
-        push_elem(out.bytes(), value, compress);
+        push_elem(out, field, compress);
+        push_elem(out, value, compress);
         out.relieve()?;
     }
     Ok(())
@@ -306,15 +343,15 @@ fn put_hash<S: Sink>(out: &mut S, hash: &Hash, compress: bool) -> Result<(), S::
 fn put_timed_hash<S: Sink>(out: &mut S, hash: &Hash, compress: bool) -> Result<(), S::Error> {
     let first = push_first_time(out.bytes(), hash);
     if let Some(pack) = hash.as_timed_listpack() {
-        push_string(out.bytes(), pack.as_bytes(), compress);
+        out.string(pack.as_bytes(), compress);
         return out.relieve();
     }
     push_length(out.bytes(), hash.len() as u64);
     let mut fields = hash.iter();
     while let Some((field, value, time)) = fields.next_timed() {
         push_time(out.bytes(), time, first);
-        push_elem(out.bytes(), field, compress);
-        push_elem(out.bytes(), value, compress);
+        push_elem(out, field, compress);
+        push_elem(out, value, compress);
         out.relieve()?;
     }
     Ok(())
@@ -336,12 +373,12 @@ fn push_time(out: &mut Vec<u8>, time: Option<i64>, first: i64) {
 /// the left one.
 fn put_zset<S: Sink>(out: &mut S, zset: &Zset, compress: bool) -> Result<(), S::Error> {
     if let Some(pack) = zset.as_listpack() {
-        push_string(out.bytes(), pack.as_bytes(), compress);
+        out.string(pack.as_bytes(), compress);
         return out.relieve();
     }
     push_length(out.bytes(), zset.len() as u64);
     for (member, score) in zset.iter().rev() {
-        push_elem(out.bytes(), member, compress);
+        push_elem(out, member, compress);
         out.bytes().extend_from_slice(&score.to_le_bytes());
         out.relieve()?;
     }
@@ -365,7 +402,7 @@ pub(crate) fn push_length(out: &mut Vec<u8>, n: u64) {
 }
 
 /// Bytes that [`push_length`] takes.
-fn length_size(n: u64) -> usize {
+pub(super) fn length_size(n: u64) -> usize {
     match n {
         0..=0x3f => 1,
         0x40..=0x3fff => 2,
@@ -375,10 +412,10 @@ fn length_size(n: u64) -> usize {
 }
 
 #[inline]
-fn push_elem(out: &mut Vec<u8>, elem: Elem<'_>, compress: bool) {
+fn push_elem(out: &mut impl Sink, elem: Elem<'_>, compress: bool) {
     match elem {
-        Elem::Bytes(bytes) => push_string(out, bytes, compress),
-        Elem::Int(value) => push_int(out, value),
+        Elem::Bytes(bytes) => out.string(bytes, compress),
+        Elem::Int(value) => push_int(out.bytes(), value),
     }
 }
 
@@ -403,7 +440,9 @@ pub(crate) fn push_int(out: &mut Vec<u8>, value: i64) {
 /// Strings up to this length may be integers of 32 bits.
 const INT_TEXT_MAX: usize = 11;
 /// Strings up to this length are not compressed.
-const PLAIN_MAX: usize = 20;
+pub(super) const PLAIN_MAX: usize = 20;
+/// Bytes that compression has to save.
+const SAVED_MIN: usize = 4;
 
 /// Appends a string: as an integer, compressed or as it is.
 #[inline]
@@ -416,45 +455,35 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &[u8], compress: bool) {
         {
             return push_int(out, value);
         }
-    } else if compress
-        && text.len() > PLAIN_MAX
-        && push_compressed(out, text.len(), |piece| piece(text))
-    {
+    } else if compress && text.len() > PLAIN_MAX && push_compressed(out, text) {
         return;
     }
     push_length(out, text.len() as u64);
     out.extend_from_slice(text);
 }
 
-/// Appends a compressed string of `len` bytes that `pieces` hands to its argument in order.
-/// Leaves `out` as it was and returns false unless that saves at least four bytes.
-fn push_compressed(
-    out: &mut Vec<u8>,
-    len: usize,
-    pieces: impl FnOnce(&mut dyn FnMut(&[u8])),
-) -> bool {
-    let start = out.len();
-    let Some(max) = len.checked_sub(4) else { return false };
+fn push_lzf_head(out: &mut Vec<u8>, packed: usize, len: usize) {
+    out.push(0xc0 | ENC_LZF);
+    push_length(out, packed as u64);
+    push_length(out, len as u64);
+}
+
+/// Appends a compressed string. Leaves `out` as it was and returns false unless that saves enough.
+fn push_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
+    let (start, max) = (out.len(), text.len() - SAVED_MIN);
     // Room for the longest length that can come; the data moves up if it takes less.
-    let packed_at = start + 1 + length_size(max as u64) + length_size(len as u64);
-    out.resize(packed_at, 0);
-    let mut fits = true;
-    pieces(&mut |piece| {
-        fits = fits && lzf::compress(piece, out, (packed_at + max).saturating_sub(out.len()));
-    });
-    if !fits {
+    push_lzf_head(out, max, text.len());
+    let packed_at = out.len();
+    if !lzf::compress(text, out, max) {
         out.truncate(start);
         return false;
     }
-    let packed = out.len() - packed_at;
-    let mut head = Vec::with_capacity(19);
-    head.push(0xc0 | ENC_LZF);
-    push_length(&mut head, packed as u64);
-    push_length(&mut head, len as u64);
-    out[start..start + head.len()].copy_from_slice(&head);
-    if start + head.len() < packed_at {
-        out.drain(start + head.len()..packed_at);
-    }
+    let end = out.len();
+    push_lzf_head(out, end - packed_at, text.len());
+    let head_end = start + (out.len() - end);
+    out.copy_within(end.., start);
+    out.truncate(end);
+    out.drain(head_end..packed_at);
     true
 }
 

@@ -4,6 +4,7 @@
 
 mod codes;
 mod decode;
+mod draft;
 mod encode;
 mod error;
 mod reader;
@@ -18,7 +19,8 @@ pub use codes::{
     type_name,
 };
 pub use decode::{DecodeOptions, Loaded};
-pub use encode::{Access, EncodeOptions, encode_head, encode_key_record, encode_part, version_for};
+pub use draft::{compress_draft, draft_key_record, draft_parts, room_to_compress};
+pub use encode::{Access, EncodeOptions, encode_frame, encode_key_record, version_for};
 pub use error::{RdbError, RdbErrorKind};
 pub use reader::{Event, KeyRecord, RdbReader, ReadOptions};
 pub use stream::{RdbStream, RdbSummary};

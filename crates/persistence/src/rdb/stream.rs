@@ -56,6 +56,11 @@ impl<W: Write> RdbStream<W> {
         &self.options
     }
 
+    /// Where the bytes go.
+    pub fn output(&mut self) -> &mut W {
+        &mut self.output
+    }
+
     /// Bytes produced so far, the buffered ones included.
     pub fn len(&self) -> u64 {
         self.written + self.buf.len() as u64

@@ -40,7 +40,7 @@ pub(super) fn put_stream<S: Sink>(
     push_length(out.bytes(), nodes.len() as u64);
     for (key, pack) in nodes {
         push_string(out.bytes(), &key.to_be_bytes(), options.compress);
-        push_string(out.bytes(), pack.as_bytes(), options.compress);
+        out.string(pack.as_bytes(), options.compress);
         out.relieve()?;
     }
     let meta = stream.meta();

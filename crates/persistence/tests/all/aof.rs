@@ -1,7 +1,10 @@
 //! Parts of the append-only file: read as they were written, and damaged in every way.
 
-use persistence::aof::{AofError, AofErrorKind, AofEvent, AofReader, Seal, encode_commands, seal};
-use structures::{Hash, Limits, List, Stream, StreamGroup, StreamId, ValueRef, Zset};
+use persistence::aof::{
+    AofError, AofErrorKind, AofEvent, AofReader, Seal, commands_frame, draft_commands_of_parts,
+    encode_commands, seal,
+};
+use structures::{Hash, Limits, List, Part, Stream, StreamGroup, StreamId, ValueRef, Zset};
 
 fn command(words: &[&str]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -187,4 +190,22 @@ fn values_become_commands() {
     assert_eq!(commands[0], ["XADD", "k", "MAXLEN", "0", "0-1", "x", "y"]);
     assert_eq!(commands[1], ["XSETID", "k", "0-0", "ENTRIESADDED", "0", "MAXDELETEDID", "0-0"]);
     assert_eq!(commands[2], ["XGROUP", "CREATE", "k", "g", "0-0", "ENTRIESREAD", "-1"]);
+}
+
+#[test]
+fn parts_become_whole_commands() {
+    let (frame, mut draft) = (commands_frame(b"k", Some(1234)), stdx::Draft::default());
+    draft_commands_of_parts(&mut draft, &frame, &mut |_| {});
+    assert!(frame.before.is_empty() && draft.bytes.is_empty());
+    draft_commands_of_parts(&mut draft, &frame, &mut |add| {
+        (0..65).for_each(|n| {
+            add(Part::Field { field: b"f", value: b"v", time: (n == 3).then_some(99) })
+        });
+    });
+    let (commands, end) = read(&[draft.bytes, frame.behind].concat());
+    end.unwrap();
+    assert_eq!(commands[0].len(), 2 + 2 * 64);
+    assert_eq!(commands[1], ["HPEXPIREAT", "k", "99", "FIELDS", "1", "f"]);
+    assert_eq!(commands[2], ["HMSET", "k", "f", "v"]);
+    assert_eq!(commands[3..], [["PEXPIREAT", "k", "1234"]]);
 }

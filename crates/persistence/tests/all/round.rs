@@ -4,11 +4,11 @@
 use std::io::{self, Write};
 
 use persistence::rdb::{
-    Access, EncodeOptions, RdbErrorKind, RdbStream, ReadOptions, encode_head, encode_key_record,
-    encode_part,
+    Access, EncodeOptions, RdbErrorKind, RdbStream, ReadOptions, compress_draft, draft_key_record,
+    draft_parts, encode_frame, encode_key_record, room_to_compress,
 };
-use stdx::Prng;
-use structures::{Limits, PagedStr, StrRef, Value, ValueRef};
+use stdx::{Draft, Prng};
+use structures::{Limits, PagedStr, Part, PartsHead, StrRef, Value, ValueRef};
 
 use crate::model::{LoadedKey, Model, as_ref, every_form, random, read, read_in_steps};
 
@@ -302,22 +302,22 @@ fn values_in_parts() {
         let expire_at = prng.chance(50).then_some(77_000);
         let (mut whole, mut bytes) = (Vec::new(), Vec::new());
         encode_key_record(&mut whole, b"key", entry.value(), expire_at, Access::None, &options);
-        let base =
-            encode_head(&mut bytes, b"key", entry.value(), expire_at, Access::None, &options);
-        let head = structures::PartsHead {
-            id: 1,
-            db: 0,
-            begun: false,
-            bytes: Vec::new(),
-            base,
-            held: std::sync::Arc::default(),
-        };
-        entry.begin_parts(head);
-        while !entry.parts_step(500, &mut |part| {
-            let before = bytes.len();
-            encode_part(&mut bytes, part, base, compress);
-            bytes.len() - before
-        }) {
+        let frame = encode_frame(b"key", entry.value(), expire_at, Access::None, &options);
+        let mut draft = Draft::from(frame.before.clone());
+        let (held, unused) = Default::default();
+        entry.begin_parts(PartsHead { id: 1, db: 0, begun: false, frame: unused, held });
+        loop {
+            let mut done = false;
+            let mut step = |encode: &mut dyn FnMut(Part<'_>)| {
+                done = entry.parts_step(500, &mut |part| {
+                    encode(part);
+                    part.bytes()
+                });
+            };
+            draft_parts(&mut draft, &frame, &mut step, compress);
+            if done {
+                break compress_draft(&mut bytes, &draft);
+            }
             let name = format!("new{}", prng.below(50));
             if let Some(set) = entry.set_mut() {
                 set.add(name.as_bytes(), &tiny());
@@ -351,4 +351,52 @@ fn values_in_parts() {
         assert!(bytes == whole, "round {round}");
     }
     assert!(seen.iter().all(|&count| count > 100), "{seen:?}");
+}
+
+/// What a snapshot makes of a value piece by piece, and the longest of the pieces.
+fn drafted(value: ValueRef<'_>, options: &EncodeOptions) -> (Vec<u8>, usize) {
+    let (mut bytes, mut longest, mut draft) = (Vec::new(), 0, Draft::default());
+    let mut relieve = |draft: &mut Draft| {
+        let draft = std::mem::take(draft);
+        longest = longest.max(draft.bytes.len());
+        let mut room = Vec::with_capacity(room_to_compress(&draft));
+        let capacity = room.capacity();
+        compress_draft(&mut room, &draft);
+        assert_eq!(room.capacity(), capacity);
+        bytes.write_all(&room)
+    };
+    draft_key_record(&mut draft, &mut relieve, b"key", value, None, Access::None, options).unwrap();
+    relieve(&mut draft).unwrap();
+    (bytes, longest)
+}
+
+#[test]
+fn compressing_later_gives_the_same_bytes() {
+    let mut prng = Prng::new(12);
+    for round in 0..400 {
+        let limits = if prng.chance(50) { tiny() } else { Limits::default() };
+        let value = random(&mut prng, 900).build(&limits);
+        let options = EncodeOptions { version: 10, compress: prng.chance(80) };
+        let mut whole = Vec::new();
+        encode_key_record(&mut whole, b"key", as_ref(&value), None, Access::None, &options);
+        assert!(drafted(as_ref(&value), &options).0 == whole, "round {round}");
+    }
+}
+
+/// Noise, text that compresses to a little, and text of which more is left than is kept until its length is known.
+#[test]
+fn a_long_string_is_never_in_memory_twice() {
+    let mut prng = Prng::new(13);
+    for (noise_of_64, compresses) in [(64, false), (1, true), (32, true)] {
+        let mut byte = |at: usize| if at % 64 < noise_of_64 { prng.next_u64() as u8 } else { 0 };
+        let text: Vec<u8> = (0..20_000_001).map(&mut byte).collect();
+        let (pages, options) = (PagedStr::from_bytes(&text), EncodeOptions::default());
+        let (bytes, longest) = drafted(ValueRef::Str(StrRef::Paged(&pages)), &options);
+        assert_eq!(bytes.len() < text.len(), compresses);
+        assert!(longest < 2 << 20, "{longest}");
+        let mut file = RdbStream::new(Vec::new(), options, true);
+        file.select_db(0).unwrap();
+        file.records(&bytes).unwrap();
+        assert!(read(&file.finish().unwrap().0).unwrap().keys[0].value == Model::Str(text));
+    }
 }

@@ -1,7 +1,7 @@
 //! What a replica's connection is being sent: a snapshot, then the log as it grows.
 
 use super::conn::{Conn, Flush};
-use crate::os::time::{Duration, Instant};
+use crate::os::time::Duration;
 use node::{Node, Transfer};
 use replication::{Chunk, ConnId, Cursor, JobId, MasterInput};
 use std::collections::VecDeque;
@@ -26,44 +26,33 @@ struct QueueState {
 
 /// Bytes that may wait for one replica before the snapshot waits for it.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
-/// How often the snapshot does other work while it waits for a replica.
-const IDLE: Duration = Duration::from_millis(20);
 
 impl SnapshotQueue {
     fn lock(&self) -> std::sync::MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds bytes; waits while the replica is slow, at most for `patience`. False if the reader is
-    /// gone or too slow, or if `idle`, which is called from time to time meanwhile, says so.
-    pub fn push(
-        &self,
-        chunk: &Arc<Vec<u8>>,
-        patience: &dyn Fn() -> Duration,
-        idle: &mut dyn FnMut() -> bool,
-    ) -> bool {
-        let begun = Instant::now();
+    /// Whether more may be added, after waiting so long for that. So it may when the reader is gone.
+    pub fn has_room(&self, wait: Duration) -> bool {
+        let is_full = |state: &mut QueueState| state.bytes > QUEUE_BYTES_MAX && !state.closed;
         let mut state = self.lock();
-        loop {
-            let left = patience().saturating_sub(begun.elapsed());
-            let (now, waited) = self
-                .room
-                .wait_timeout_while(state, left.min(IDLE), |s| {
-                    s.bytes > QUEUE_BYTES_MAX && !s.closed
-                })
-                .unwrap_or_else(PoisonError::into_inner);
-            state = now;
-            if state.closed {
-                return false;
-            }
-            if !waited.timed_out() {
-                break;
-            }
-            drop(state);
-            if left.is_zero() || !idle() {
-                return false;
-            }
-            state = self.lock();
+        if !wait.is_zero() {
+            let waited = self.room.wait_timeout_while(state, wait, is_full);
+            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        }
+        !is_full(&mut state)
+    }
+
+    /// Bytes that wait.
+    pub fn bytes(&self) -> usize {
+        self.lock().bytes
+    }
+
+    /// Adds bytes. False if the reader is gone.
+    pub fn push(&self, chunk: &Arc<Vec<u8>>) -> bool {
+        let mut state = self.lock();
+        if state.closed {
+            return false;
         }
         state.bytes += chunk.len();
         state.chunks.push_back(Arc::clone(chunk));

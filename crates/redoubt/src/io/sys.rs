@@ -207,6 +207,14 @@ pub fn ask_for_slices_of(us: u64) {
     }
 }
 
+/// The calling thread gets a core only while no other wants it (`SCHED_IDLE`). Without privileges there is no way back.
+pub fn take_lowest_priority() {
+    // SAFETY: `sched_param` is plain data; all zeroes is what this policy asks for.
+    let none: libc::sched_param = unsafe { std::mem::zeroed() };
+    // SAFETY: the pointer is to a live local that the call reads. A failure leaves the thread as it was.
+    unsafe { libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_IDLE, &raw const none) };
+}
+
 /// Sleeps of the calling thread last as long as they are to; by default they may take 50 us more.
 pub fn ask_for_exact_timers() {
     const SLACK_NS: libc::c_ulong = 1000;

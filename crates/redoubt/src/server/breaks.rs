@@ -33,8 +33,8 @@ pub fn delay_load(node: &Node, count: u64) -> bool {
     true
 }
 
-/// What one thread remembers of them. A thread of lower priority would do harm instead: workers wait for
-/// stripes that it holds while it waits for a core.
+/// What one thread remembers of them. They are for threads that take stripes, where a lower priority would do
+/// harm: workers wait for a stripe that is held by who waits for a core.
 pub struct Breaks {
     fresh: Instant,
     last_served: u64,

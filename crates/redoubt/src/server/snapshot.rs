@@ -7,28 +7,32 @@
 use super::aof::{AofControl, AofTask, Files, NewBase, tail};
 use super::cores::{self, Work};
 use super::host::Tools;
-use crate::io::replica::SnapshotQueue;
 use crate::io::worker::Shared;
-use crate::log::{NOTICE, VERBOSE, WARNING};
+use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
 use crate::os::mpsc::{Receiver, Sender};
-use crate::os::time::{Duration, Instant};
-use keyspace::{PassEncoder, SlotBits};
+use crate::os::time::Instant;
+use keyspace::SlotBits;
 use node::{AofState, Export, Node};
 use persistence::aof::History;
 use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
-use replication::{ConnId, JobId, MasterInput, RdbFilter, SnapshotMark, Transport};
+use replication::{ConnId, JobId, RdbFilter, SnapshotMark, Transport};
+use sink::{Outlet, PassSink};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
-use structures::Entry;
-use walk::{PassSink, abandon, walk};
+use walk::{abandon, walk};
 
+mod aside;
+mod compress;
 mod crew;
 mod encoder;
 mod export;
+mod replicas;
+mod sink;
+mod spill;
 mod walk;
 
 /// What the snapshot thread is asked to do.
@@ -101,7 +105,7 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
             }
             Job::Slots(export) => export::run(&shared.node, &export),
             Job::Replicas { job, transport, filter, conns } => {
-                for_replicas(shared, job, transport, filter, &conns, aborted);
+                replicas::run(shared, job, transport, filter, &conns, aborted);
                 shared.node.persistence.replica_snapshots.fetch_sub(1, Relaxed);
             }
         }
@@ -197,7 +201,7 @@ pub fn sync_folder_of(path: &Path) -> io::Result<()> {
 fn write_file(node: &Node, path: &Path, is_void: &dyn Fn() -> bool) -> io::Result<()> {
     let step = node.settings.load().config.rdb_save_incremental_fsync;
     let file = SyncedFile::create(path, step)?;
-    let (file, ()) = write_rdb(node, file, &RdbOf::default(), is_void, &mut |_| {})?;
+    let file = write_rdb(node, file, &RdbOf::default(), is_void, &mut |_| {})?;
     file.file.sync_all()
 }
 
@@ -258,7 +262,7 @@ pub fn write_base(
     let file = SyncedFile::create(path, step)?;
     let file = if rdb {
         let how = RdbOf { aof_base: true, ..RdbOf::default() };
-        write_rdb_from(node, file, &how, give_up, at_start, &mut |_| {})?.0
+        write_rdb_from(node, file, &how, give_up, at_start, &mut |_| {})?
     } else {
         write_commands(node, file, give_up, at_start)?
     };
@@ -273,9 +277,7 @@ fn write_commands(
     at_start: &mut dyn FnMut(),
 ) -> io::Result<SyncedFile> {
     let mut functions = Vec::new();
-    // A command names its key, and times come last: big values are not written in parts.
-    let encoder = PassEncoder { entry: encode_as_commands, parts: None };
-    let begun = node.keyspace.begin_pass_in_parts(encoder, || {
+    let begun = node.keyspace.begin_pass(None, encoder::COMMANDS, || {
         at_start();
         functions = node.function_sources();
     });
@@ -291,7 +293,7 @@ fn write_commands(
             resp::encode_command(&mut command, &[&b"FUNCTION"[..], b"LOAD", source]);
             sink.output.write_all(&command)?;
         }
-        walk(node, &mut sink, encoder, false, give_up)
+        walk(node, &mut sink, encoder::COMMANDS, give_up)
     })();
     if result.is_err() {
         abandon(node);
@@ -300,30 +302,24 @@ fn write_commands(
     sink.output.into_inner().map_err(io::IntoInnerError::into_error)
 }
 
-fn encode_as_commands(out: &mut Vec<u8>, entry: &Entry) {
-    persistence::aof::encode_commands(out, entry.key(), entry.value(), entry.stamp());
-}
-
 struct CommandSink {
     output: io::BufWriter<SyncedFile>,
     db: Option<u64>,
 }
 
 impl PassSink for CommandSink {
-    fn database(&mut self, db: u64) -> io::Result<()> {
+    fn entries(&mut self, db: u64, bytes: &[u8]) -> io::Result<()> {
         if self.db != Some(db) {
             self.db = Some(db);
             let mut command = Vec::new();
             resp::encode_command(&mut command, &["SELECT", &db.to_string()]);
             self.output.write_all(&command)?;
         }
-        Ok(())
-    }
-    fn entries(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.output.write_all(bytes)
     }
-    fn done(&mut self) -> io::Result<()> {
-        self.output.flush()
+
+    fn outlet(&mut self) -> &mut dyn Outlet {
+        self.output.get_mut()
     }
 }
 
@@ -343,6 +339,8 @@ impl SyncedFile {
         Ok(SyncedFile { file: File::create(path)?, step, unsynced: 0 })
     }
 }
+
+impl Outlet for SyncedFile {}
 
 impl Write for SyncedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -372,32 +370,32 @@ struct RdbOf {
 }
 
 /// One pass over the keyspace, as an RDB on `output`. `started` gets the log's mark at once.
-fn write_rdb<W: Write>(
+fn write_rdb<W: Outlet>(
     node: &Node,
     output: W,
     how: &RdbOf,
     give_up: &dyn Fn() -> bool,
     started: &mut dyn FnMut(SnapshotMark),
-) -> io::Result<(W, ())> {
+) -> io::Result<W> {
     write_rdb_from(node, output, how, give_up, &mut || {}, started)
 }
 
 /// As [`write_rdb`]; `at_cut` is called under all stripes, where the pass begins.
-fn write_rdb_from<W: Write>(
+fn write_rdb_from<W: Outlet>(
     node: &Node,
     output: W,
     how: &RdbOf,
     give_up: &dyn Fn() -> bool,
     at_cut: &mut dyn FnMut(),
     started: &mut dyn FnMut(SnapshotMark),
-) -> io::Result<(W, ())> {
+) -> io::Result<W> {
     let &RdbOf { for_replicas, filter, ref slots, .. } = how;
     let settings = node.settings.load_full();
     let compress = settings.config.rdbcompression;
     let encoder = encoder::for_rdb(&settings.config);
     let mut mark = None;
     let mut functions = Vec::new();
-    let begun = node.keyspace.begin_pass_of(slots.as_ref(), encoder, || {
+    let begun = node.keyspace.begin_pass(slots.as_ref(), encoder, || {
         mark = Some(node.log.mark_snapshot(for_replicas));
         node.persistence.passes.fetch_add(1, Release);
         at_cut();
@@ -424,14 +422,14 @@ fn write_rdb_from<W: Write>(
         for source in &functions {
             stream.function(source)?;
         }
-        walk(node, &mut stream, encoder, filter.exclude_data, give_up)
+        if filter.exclude_data { Ok(()) } else { walk(node, &mut stream, encoder, give_up) }
     })();
-    if result.is_err() {
+    if result.is_err() || filter.exclude_data {
         // The pass has to be walked to its end in any case: marks must not stay behind.
         abandon(node);
     }
     result?;
-    stream.finish().map(|(output, _)| (output, ()))
+    stream.finish().map(|(output, _)| output)
 }
 
 fn write_aux<W: Write>(
@@ -483,203 +481,4 @@ fn stream_before(node: &Node, offset: u64) -> Option<Vec<u8>> {
         left -= bytes;
     }
     Some(tail)
-}
-
-// ---- for replicas --------------------------------------------------------------------------
-
-/// Bytes gathered before they are given to the replicas' queues.
-const CHUNK_BYTES: usize = 128 * 1024;
-
-/// Gives the same bytes to several replicas. A replica that takes none for too long is dropped.
-struct FanOut<'a> {
-    node: &'a Node,
-    queues: Vec<(ConnId, Arc<SnapshotQueue>)>,
-    buffer: Vec<u8>,
-    /// A pass waits while a replica takes nothing.
-    holds_pass: bool,
-}
-
-impl FanOut<'_> {
-    fn give(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            return Ok(());
-        }
-        let chunk = Arc::new(std::mem::take(&mut self.buffer));
-        let node = self.node;
-        // Asked again while it waits: `repl-timeout` may change.
-        let patience =
-            || Duration::from_secs(u64::from(node.settings.load().config.repl_timeout.max(1)));
-        let mut idle = || !self.holds_pass || walk::while_waiting(node);
-        self.queues.retain(|(conn, queue)| {
-            let begun = Instant::now();
-            let taken = queue.push(&chunk, &patience, &mut idle);
-            if !taken && begun.elapsed() >= patience() {
-                drop_silent(node, *conn);
-            }
-            taken
-        });
-        for (conn, _) in &self.queues {
-            wake_owner(self.node, *conn);
-        }
-        if self.queues.is_empty() {
-            return Err(io::Error::other("the last replica is gone"));
-        }
-        Ok(())
-    }
-
-    fn end(&mut self) -> io::Result<()> {
-        self.give()?;
-        for (conn, queue) in &self.queues {
-            queue.end();
-            wake_owner(self.node, *conn);
-        }
-        Ok(())
-    }
-}
-
-/// Without the rest of the data the connection is of no use.
-fn drop_silent(node: &Node, conn: ConnId) {
-    let Some(client) = node.clients.get(conn.0) else { return };
-    let text = format!("Disconnecting timedout replica (full sync): {}", client.addr);
-    crate::log::write(WARNING, &text);
-    node.kill_client(&client);
-}
-
-fn wake_owner(node: &Node, conn: ConnId) {
-    if let Some(client) = node.clients.get(conn.0) {
-        node.mailboxes[client.worker()].send(node::Message::PumpReplicas);
-    }
-}
-
-impl Write for FanOut<'_> {
-    /// Takes a piece of a big value: what is waited for is the next piece to go out, not all of it.
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(CHUNK_BYTES);
-        self.buffer.extend_from_slice(&bytes[..taken]);
-        if self.buffer.len() >= CHUNK_BYTES {
-            self.give()?;
-        }
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.give()
-    }
-}
-
-fn for_replicas(
-    shared: &Arc<Shared>,
-    job: JobId,
-    transport: Transport,
-    filter: RdbFilter,
-    conns: &[ConnId],
-    aborted: &Aborted,
-) {
-    let node = &*shared.node;
-    if let Some((key, why)) = refusal(node, filter, conns) {
-        crate::log::write(WARNING, &format!("Full sync with replica {why}"));
-        let why = format!("Can't SYNC while fields of key '{key}' have expiry times");
-        let refused = MasterInput::SnapshotRefused { job, why: &why };
-        node.master_input(node.host.now().mono(), refused, None);
-        return;
-    }
-    let queues: Vec<_> =
-        conns.iter().map(|conn| (*conn, shared.queues.open(job, conn.0))).collect();
-    let give_up = || aborted.has(job);
-    let now = || node.host.now().mono();
-    let mut started = |mark: SnapshotMark| {
-        node.master_input(now(), MasterInput::SnapshotStarted { job, mark }, None);
-    };
-    let begun = Instant::now();
-    let result = match transport {
-        Transport::Diskless => {
-            let fan_out = FanOut { node, queues, buffer: Vec::new(), holds_pass: true };
-            let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
-            write_rdb(node, fan_out, &how, &give_up, &mut started)
-                .and_then(|(mut fan_out, ())| fan_out.end())
-                .map(|()| 0)
-        }
-        Transport::Disk => by_file(shared, job, filter, queues, &give_up, &mut started),
-    };
-    match result {
-        Ok(length) => {
-            crate::log::write(
-                VERBOSE,
-                &format!("Snapshot for replicas made in {:.3} s", begun.elapsed().as_secs_f64()),
-            );
-            if transport == Transport::Diskless {
-                node.master_input(
-                    now(),
-                    MasterInput::SnapshotEnded { job, length: Some(length) },
-                    None,
-                );
-            }
-        }
-        Err(error) => fail_replicas(shared, job, &error),
-    }
-}
-
-fn fail_replicas(shared: &Shared, job: JobId, error: &io::Error) {
-    crate::log::write(WARNING, &format!("Snapshot for replicas failed: {error}"));
-    shared.queues.drop_job(job);
-    let now = shared.node.host.now().mono();
-    shared.node.master_input(now, MasterInput::SnapshotEnded { job, length: None }, None);
-}
-
-/// Why these replicas can't get the data set: no form that they read holds some key. The key, and
-/// what goes to the log.
-fn refusal(node: &Node, filter: RdbFilter, conns: &[ConnId]) -> Option<(String, String)> {
-    if !filter.no_field_times || filter.exclude_data {
-        return None;
-    }
-    let (db, key) = node.keyspace.key_with_timed_fields()?;
-    // A name may be as long as any string.
-    let key = key[..key.len().min(128)].escape_ascii().to_string();
-    let peers: Vec<String> = conns
-        .iter()
-        .filter_map(|conn| node.clients.get(conn.0))
-        .map(|client| client.addr.clone())
-        .collect();
-    let why = format!(
-        "{} refused: fields of key '{key}' in DB {db} have expiry times, which need RDB version \
-         {VERSION_FIELD_TIMES}, and it did not announce that it reads that (REPLCONF capa {})",
-        peers.join(", "),
-        replication::RDB_CAPA,
-    );
-    Some((key, why))
-}
-
-/// The form with a length: a whole file first, which a thread of its own then sends, at the replicas' pace.
-fn by_file(
-    shared: &Arc<Shared>,
-    job: JobId,
-    filter: RdbFilter,
-    queues: Vec<(ConnId, Arc<SnapshotQueue>)>,
-    give_up: &dyn Fn() -> bool,
-    started: &mut dyn FnMut(SnapshotMark),
-) -> io::Result<u64> {
-    let node = &*shared.node;
-    let temp = PathBuf::from(format!("temp-repl-{}.rdb", std::process::id()));
-    let made = File::create(&temp)
-        .and_then(|file| {
-            let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
-            write_rdb(node, file, &how, give_up, started)
-        })
-        .and_then(|_| File::open(&temp));
-    let _ = crate::os::fs::remove_file(&temp);
-    let file = made?;
-    let length = file.metadata()?.len();
-    let now = node.host.now().mono();
-    node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
-    let shared = Arc::clone(shared);
-    let send = move || {
-        let mut fan_out =
-            FanOut { node: &shared.node, queues, buffer: Vec::new(), holds_pass: false };
-        let sent = io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, file), &mut fan_out);
-        if let Err(error) = sent.and_then(|_| fan_out.end()) {
-            fail_replicas(&shared, job, &error);
-        }
-    };
-    super::server_spawn("send-rdb", send).map_err(io::Error::other)?;
-    Ok(length)
 }

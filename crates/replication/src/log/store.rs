@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::Arc;
+use stdx::class_size;
 
 /// Capacity of an ordinary block.
 const BLOCK_BYTES_MAX: u64 = 64 * 1024;
@@ -68,7 +69,7 @@ pub(super) struct Store {
     block_bytes: usize,
     /// An emptied block, kept so that a full backlog needs no allocation.
     spare: Option<Vec<u8>>,
-    /// Capacity of all sealed blocks.
+    /// Capacity of all sealed blocks, as the allocator counts it: up to a quarter more than was asked for.
     sealed_capacity: u64,
     sealed_flag: bool,
 }
@@ -159,7 +160,7 @@ impl Store {
     fn seal_bytes(&mut self, bytes: Arc<Vec<u8>>) {
         debug_assert!(self.open.is_empty());
         self.sealed_flag = true;
-        self.sealed_capacity += bytes.capacity() as u64;
+        self.sealed_capacity += class_size(bytes.capacity()) as u64;
         let start = self.open_start;
         self.open_start += bytes.len() as u64;
         self.sealed.push_back(Block { start, tenure_epoch: self.open_epoch, bytes });
@@ -170,7 +171,7 @@ impl Store {
         let mut garbage = Vec::new();
         while self.sealed.front().is_some_and(|b| b.end() <= offset) {
             let Some(block) = self.sealed.pop_front() else { break };
-            self.sealed_capacity -= block.bytes.capacity() as u64;
+            self.sealed_capacity -= class_size(block.bytes.capacity()) as u64;
             if self.spare.is_some() || block.bytes.capacity() != self.block_bytes {
                 garbage.push(block);
                 continue;

@@ -22,6 +22,9 @@ pub fn ask_for_slices_of(_us: u64) {}
 pub fn ask_for_exact_timers() {}
 
 /// Nothing to be done here.
+pub fn take_lowest_priority() {}
+
+/// Nothing to be done here.
 pub fn large_signal_stack() {}
 
 /// Nothing to be done here.

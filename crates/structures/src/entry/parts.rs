@@ -3,14 +3,13 @@
 use super::*;
 use crate::items::{Field, ScoredMember, SetMember};
 use crate::parts::{Part, PartsHead};
+use crate::size::{SAMPLES, sum_by_samples};
 use crate::table::Table;
 
 /// Collections with this many elements are handed out in parts.
 const PARTS_MIN: usize = 64;
 /// So are smaller ones with this many bytes.
 const PARTS_BYTES: usize = 16 * 1024;
-/// Elements that an estimate of a size looks at.
-const SAMPLES: usize = 8;
 
 fn is_big<E: TableEntry>(table: &Table<E>) -> bool {
     table.len() >= PARTS_MIN
@@ -18,10 +17,8 @@ fn is_big<E: TableEntry>(table: &Table<E>) -> bool {
 }
 
 fn estimate<E: TableEntry>(table: &Table<E>) -> usize {
-    let some: usize = table.iter().take(SAMPLES).map(TableEntry::copied_bytes).sum();
-    let all =
-        if table.len() <= SAMPLES { some } else { (some / SAMPLES).saturating_mul(table.len()) };
-    table.mem_usage().saturating_add(all)
+    let some = table.iter().take(SAMPLES).map(TableEntry::copied_bytes);
+    table.mem_usage().saturating_add(sum_by_samples(table.len(), some))
 }
 
 /// For snapshots.
@@ -69,13 +66,23 @@ impl Entry {
             ValueRef::Set(set) => set.table().map(estimate::<SetMember>),
             ValueRef::Hash(hash) => hash.table().map(estimate::<Field>),
             ValueRef::Zset(zset) => zset.big().map(|big| estimate::<ScoredMember>(big.table())),
-            // Nodes are of about 8 KiB and 4 KiB.
-            ValueRef::List(list) if list.encoding() == "quicklist" => Some(list.len() * 16),
-            ValueRef::Stream(stream) => Some(stream.nodes().len() * 4096),
+            ValueRef::List(list) => Some(list.mem_estimate()),
+            ValueRef::Stream(stream) => Some(stream.mem_estimate()),
             ValueRef::Str(StrRef::Paged(text)) => Some(text.len()),
-            ValueRef::Str(_) | ValueRef::List(_) => None,
+            ValueRef::Str(_) => None,
         };
         held.map_or_else(|| self.mem_usage(), |held| self.allocated().saturating_add(held))
+    }
+
+    /// Of a copy that shared its memory ([`Entry::copies_share`]): the bytes of the pages and nodes that nobody else has
+    /// any more. It looks at each of them.
+    pub fn unshared_bytes(&self) -> usize {
+        match self.value() {
+            ValueRef::Str(StrRef::Paged(text)) => text.unshared_bytes(),
+            ValueRef::List(list) => list.unshared_bytes(),
+            ValueRef::Stream(stream) => stream.unshared_bytes(),
+            _ => self.mem_usage(),
+        }
     }
 
     /// Opens a watch on the value: its present state is to be handed out in parts. Only where

@@ -118,6 +118,15 @@ impl Node {
         }
     }
 
+    /// A copy of the list has it, too.
+    pub(super) fn is_shared(&self) -> bool {
+        match &self.body {
+            Body::Own(_) => false,
+            Body::Shared(pack) => Arc::strong_count(pack) > 1,
+            Body::Plain(text) => Arc::strong_count(text) > 1,
+        }
+    }
+
     #[cfg(test)]
     pub(super) fn is_own(&self) -> bool {
         matches!(self.body, Body::Own(_))

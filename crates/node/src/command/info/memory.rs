@@ -138,7 +138,7 @@ pub(super) fn section(w: &mut Writer<'_, '_, '_>) {
     w.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(facts.rss, facts.used_memory)));
     w.field("mem_fragmentation_bytes", difference(facts.rss, facts.used_memory));
     let log_bytes = w.cx.node.log.stats().memory_bytes;
-    let snapshot = w.cx.node.keyspace.snapshot_held();
+    let snapshot = w.cx.node.snapshot_memory();
     let pending = w.cx.node.stats.lazyfree_pending.load(Relaxed).max(0) as u64;
     w.fields(&[
         ("mem_not_counted_for_evict", log_bytes - report.backlog.min(log_bytes) + snapshot),

@@ -50,14 +50,22 @@ pub struct Crew<'a> {
     room: Condvar,
 }
 
-/// Runs `write` with as many hands as there are cores to spare; they are gone when this returns.
-pub fn beside<R>(node: &Node, step_bytes: usize, write: impl FnOnce(&Crew<'_>) -> R) -> R {
-    let cores = available_parallelism().map_or(1, usize::from);
+/// How many threads may help a snapshot with one kind of work.
+pub fn spare_cores() -> usize {
+    (available_parallelism().map_or(1, usize::from) - 1).min(HANDS_MAX)
+}
+
+/// Runs `write` with so many hands; they are gone when this returns.
+pub fn beside<R>(
+    node: &Node,
+    hands: usize,
+    step_bytes: usize,
+    write: impl FnOnce(&Crew<'_>) -> R,
+) -> R {
     let stripes = 0..node.keyspace.stripes();
     let state = State { stripes, waiting: VecDeque::new(), at_work: 0, ended: false };
     let (news, room) = (Condvar::new(), Condvar::new());
     let crew = Crew { node, step_bytes, state: Mutex::new(state), news, room };
-    let hands = (cores - 1).min(HANDS_MAX);
     if hands == 0 {
         return write(&crew);
     }

@@ -1,11 +1,12 @@
-//! Entries as records of an RDB, in the way that the configuration asks for.
+//! Entries as records of an RDB, in the way that the configuration asks for, or as commands.
 //!
 //! Writers call these functions too, under a stripe's lock and without any settings at hand: so there is one for each way.
 
 use crate::os::time::{SystemTime, UNIX_EPOCH};
 use config::{Config, MaxmemoryPolicy};
-use keyspace::{MemoryPolicy, PartsEncoder, PassEncoder};
-use persistence::rdb::{Access, EncodeOptions, encode_head, encode_key_record, encode_part};
+use keyspace::{MemoryPolicy, PassEncoder};
+use persistence::aof::{commands_frame, draft_commands, draft_commands_of_parts};
+use persistence::rdb::{Access, EncodeOptions, draft_key_record, draft_parts, encode_frame};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use stdx::UnixMs;
 use structures::Entry;
@@ -17,6 +18,15 @@ const FREQUENCY: u8 = 2;
 
 /// `lfu-decay-time` when the pass began.
 static DECAY_MINUTES: AtomicU32 = AtomicU32::new(0);
+
+/// For the base of an append-only file without an RDB.
+pub const COMMANDS: PassEncoder = PassEncoder {
+    entry: |out, relieve, entry| {
+        draft_commands(out, relieve, entry.key(), entry.value(), entry.stamp())
+    },
+    frame: |entry| commands_frame(entry.key(), entry.stamp()),
+    parts: draft_commands_of_parts,
+};
 
 /// For a pass that begins now: by `rdbcompression` and `maxmemory-policy`.
 pub fn for_rdb(config: &Config) -> PassEncoder {
@@ -34,17 +44,23 @@ pub fn for_rdb(config: &Config) -> PassEncoder {
 
 fn encoder<const COMPRESS: bool, const USE: u8>() -> PassEncoder {
     PassEncoder {
-        entry: |out, entry| {
+        entry: |out, relieve, entry| {
             let (used, options) = (access(entry, USE), options(COMPRESS));
-            encode_key_record(out, entry.key(), entry.value(), entry.stamp(), used, &options);
+            draft_key_record(
+                out,
+                relieve,
+                entry.key(),
+                entry.value(),
+                entry.stamp(),
+                used,
+                &options,
+            )
         },
-        parts: Some(PartsEncoder {
-            head: |out, entry| {
-                let (used, options) = (access(entry, USE), options(COMPRESS));
-                encode_head(out, entry.key(), entry.value(), entry.stamp(), used, &options)
-            },
-            part: |out, part, base| encode_part(out, part, base, COMPRESS),
-        }),
+        frame: |entry| {
+            let (used, options) = (access(entry, USE), options(COMPRESS));
+            encode_frame(entry.key(), entry.value(), entry.stamp(), used, &options)
+        },
+        parts: |out, frame, parts| draft_parts(out, frame, parts, COMPRESS),
     }
 }
 

@@ -1,37 +1,39 @@
 //! A snapshot of some slots, for a node that copies them (`node::Export`).
 
-use super::{RdbOf, walk, write_rdb};
+use super::sink::{CHUNK_BYTES, Outlet};
+use super::{RdbOf, write_rdb};
 use crate::log::WARNING;
 use crate::os::thread::sleep;
-use crate::os::time::Duration;
+use crate::os::time::{Duration, Instant};
 use node::{Export, Node};
 use replication::{RdbFilter, SnapshotMark};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-/// Bytes gathered before they can be taken.
-const CHUNK_BYTES: usize = 128 * 1024;
 /// Between two looks whether there is room again.
 const LOOK: Duration = Duration::from_millis(1);
 
 struct Sink<'a> {
-    node: &'a Node,
     export: &'a Export,
     buffer: Vec<u8>,
 }
 
 impl Sink<'_> {
     fn give(&mut self) -> io::Result<()> {
-        while self.export.is_full() {
-            if !walk::while_waiting(self.node) {
-                return Err(io::Error::other("what the snapshot needs can't be kept"));
-            }
-            sleep(LOOK);
-        }
         match self.export.push(std::mem::take(&mut self.buffer)) {
             true => Ok(()),
             false => Err(io::Error::other("nobody wants this snapshot any more")),
         }
+    }
+}
+
+impl Outlet for Sink<'_> {
+    fn has_room(&mut self, wait: Duration) -> io::Result<bool> {
+        let begun = Instant::now();
+        while self.export.is_full() && begun.elapsed() < wait {
+            sleep(LOOK);
+        }
+        Ok(!self.export.is_full())
     }
 }
 
@@ -57,7 +59,7 @@ pub fn run(node: &Node, export: &Export) {
     let filter = RdbFilter { exclude_functions: true, ..RdbFilter::default() };
     let slots = Some(Arc::new(*export.slots.bytes()));
     let how = RdbOf { for_replicas: true, aof_base: false, filter, slots };
-    let sink = Sink { node, export, buffer: Vec::new() };
+    let sink = Sink { export, buffer: Vec::new() };
     // As much of the log as for a replica.
     let limit = match node.settings.load().config.client_output_buffer_limit.replica.hard_bytes {
         0 => u64::MAX,
@@ -69,7 +71,7 @@ pub fn run(node: &Node, export: &Export) {
         drop(kept.take());
     };
     let result = write_rdb(node, sink, &how, &|| !export.is_wanted(), &mut started)
-        .and_then(|(mut sink, ())| sink.flush());
+        .and_then(|mut sink| sink.flush());
     let result = result.map_err(|error| {
         crate::log::write(WARNING, &format!("Snapshot of slots for another node failed: {error}"));
         error.to_string()

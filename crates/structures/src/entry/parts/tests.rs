@@ -118,8 +118,7 @@ fn check(prng: &mut Prng, kind: u64, held: &Arc<AtomicU64>) {
         id: 7,
         db: 0,
         begun: false,
-        bytes: b"head".to_vec(),
-        base: None,
+        frame: Arc::default(),
         held: Arc::clone(held),
     });
     // Some are emptied, some grow, some are left alone.
@@ -180,8 +179,7 @@ fn a_copy_is_not_watched_and_a_dropped_watch_gives_its_bytes_back() {
             id: 1,
             db: 0,
             begun: false,
-            bytes: Vec::new(),
-            base: None,
+            frame: Arc::default(),
             held: Arc::clone(&held),
         });
         (0..1000).for_each(|_| mutate(&mut entry, &mut prng, 500));

@@ -1,0 +1,119 @@
+//! Old states that wait for their place in the snapshot, and the account of all memory that it holds.
+//!
+//! They wait while a value is written in parts, and while a slow replica holds the sink up. Beyond
+//! `snapshot-memory-max` they wait in a file. If that cannot be written the snapshot is given up: writers never wait for it.
+
+use super::compress::compressed;
+use super::spill::Spill;
+use crate::os::time::Instant;
+use keyspace::{Handed, HeldBytes, PassEncoder, StripeMask};
+use node::Node;
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use stdx::Draft;
+use structures::Entry;
+
+/// Counting what copies hold looks at each of their nodes; it rests so many times as long as it took.
+const COUNT_REST: u32 = 10;
+
+/// What waits.
+pub struct Aside<'a> {
+    node: &'a Node,
+    encoder: PassEncoder,
+    waiting: VecDeque<Handed>,
+    /// What waits beyond the limit.
+    pub spill: Spill<'a>,
+    /// The copy of a list, stream or long string that is being written.
+    pub in_work: Option<(Rc<Entry>, HeldBytes)>,
+    /// Stripes in which the last sweep has found values that are written in parts.
+    pub with_parts: Vec<usize>,
+    /// The most bytes that were held.
+    pub held_max: u64,
+    next_count: Instant,
+}
+
+impl<'a> Aside<'a> {
+    /// For a pass that has just begun.
+    pub fn new(node: &'a Node, encoder: PassEncoder) -> Aside<'a> {
+        Aside {
+            node,
+            encoder,
+            waiting: VecDeque::new(),
+            spill: Spill::new(&node.persistence.pass_spilled),
+            in_work: None,
+            with_parts: Vec::new(),
+            held_max: 0,
+            next_count: Instant::now(),
+        }
+    }
+
+    /// It is a whole key, or several, and waits.
+    pub fn add(&mut self, handed: Handed) {
+        self.waiting.push_back(handed);
+    }
+
+    /// The next that waits in memory.
+    pub fn take(&mut self) -> Option<Handed> {
+        self.waiting.pop_front()
+    }
+
+    /// More is held than `snapshot-memory-max`.
+    pub fn is_over_limit(&self) -> bool {
+        let max = self.node.settings.load().config.snapshot_memory_max;
+        max > 0 && self.node.keyspace.snapshot_held() > max
+    }
+
+    /// Takes away what writers left in all stripes, and keeps within the limit as far as that is up to what waits.
+    pub fn sweep(&mut self) -> io::Result<()> {
+        let mut out = Vec::new();
+        self.with_parts.clear();
+        for stripe in 0..self.node.keyspace.stripes() {
+            let mut held = self.node.keyspace.hold(StripeMask::of(stripe));
+            held.stripe(stripe).take_pre_images(&mut out);
+            if held.stripe(stripe).has_parts() {
+                self.with_parts.push(stripe);
+            }
+        }
+        self.waiting.extend(out);
+        self.count_copies();
+        self.held_max = self.held_max.max(self.node.keyspace.snapshot_held());
+        if !self.is_over_limit() {
+            return Ok(());
+        }
+        self.spill_waiting().map_err(|error| {
+            io::Error::other(format!("what the snapshot needs can't be kept: {error}"))
+        })
+    }
+
+    /// What the originals have changed or dropped since is there for the snapshot alone.
+    fn count_copies(&mut self) {
+        let begun = Instant::now();
+        if begun < self.next_count {
+            return;
+        }
+        let waiting = self.waiting.iter_mut().filter_map(|handed| match handed {
+            Handed::Copy { entry, held, .. } => Some((&*entry, held)),
+            _ => None,
+        });
+        let in_work = self.in_work.iter_mut().map(|(entry, held)| (&**entry, held));
+        waiting.chain(in_work).for_each(|(entry, held)| held.set(entry.unshared_bytes() as u64));
+        self.next_count = begun + begun.elapsed() * COUNT_REST;
+    }
+
+    fn spill_waiting(&mut self) -> io::Result<()> {
+        while let Some(handed) = self.waiting.pop_front() {
+            let mut put = |db: usize, draft: Draft| self.spill.push(db as u64, &compressed(draft));
+            match handed {
+                Handed::Records { db, draft, .. } => put(db, draft)?,
+                Handed::Value { db, mut entry, .. } | Handed::Copy { db, mut entry, .. } => {
+                    self.encoder.drain(&mut entry, &mut |draft| put(db, draft))?;
+                }
+                Handed::Part { .. } | Handed::Rest { .. } | Handed::Emptied(_) => {
+                    unreachable!("only whole keys wait")
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! Snapshots for replicas: into their queues while they are made, or by way of a file.
+
+use super::sink::{CHUNK_BYTES, GLANCE, Outlet};
+use super::{Aborted, RdbOf, write_rdb};
+use crate::io::replica::SnapshotQueue;
+use crate::io::worker::Shared;
+use crate::log::{VERBOSE, WARNING};
+use crate::os::fs::File;
+use crate::os::time::{Duration, Instant};
+use node::Node;
+use persistence::rdb::VERSION_FIELD_TIMES;
+use replication::{ConnId, JobId, MasterInput, RdbFilter, SnapshotMark, Transport};
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// One replica that gets a snapshot.
+struct Reader {
+    conn: ConnId,
+    queue: Arc<SnapshotQueue>,
+    /// Since when its queue is full.
+    stuck_since: Option<Instant>,
+}
+
+/// Gives the same bytes to several replicas. A replica that takes none for `repl-timeout` is dropped.
+struct FanOut<'a> {
+    node: &'a Node,
+    readers: Vec<Reader>,
+    buffer: Vec<u8>,
+}
+
+impl FanOut<'_> {
+    fn give(&mut self) -> io::Result<()> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        // It is counted by its length.
+        self.buffer.shrink_to_fit();
+        let chunk = Arc::new(std::mem::take(&mut self.buffer));
+        self.readers.retain(|reader| reader.queue.push(&chunk));
+        self.readers.iter().for_each(|reader| wake_owner(self.node, reader.conn));
+        self.is_wanted()
+    }
+
+    fn is_wanted(&self) -> io::Result<()> {
+        match self.readers.is_empty() {
+            true => Err(io::Error::other("the last replica is gone")),
+            false => Ok(()),
+        }
+    }
+
+    /// Drops the replicas whose queue is full since a moment that `is_late`.
+    fn drop_stuck(&mut self, is_late: impl Fn(Instant) -> bool, why: &str) -> io::Result<()> {
+        for reader in self.readers.extract_if(.., |reader| reader.stuck_since.is_some_and(&is_late))
+        {
+            drop_replica(self.node, reader.conn, why);
+        }
+        self.is_wanted()
+    }
+
+    /// Sends a whole file, at the replicas' pace.
+    fn send_file(&mut self, mut file: File) -> io::Result<()> {
+        while io::copy(&mut (&mut file).take(CHUNK_BYTES as u64), self)? > 0 {
+            while !self.has_room(GLANCE)? {}
+        }
+        self.end()
+    }
+
+    fn end(&mut self) -> io::Result<()> {
+        self.give()?;
+        for reader in &self.readers {
+            reader.queue.end();
+            wake_owner(self.node, reader.conn);
+        }
+        Ok(())
+    }
+}
+
+impl Outlet for FanOut<'_> {
+    fn has_room(&mut self, mut wait: Duration) -> io::Result<bool> {
+        for reader in &mut self.readers {
+            if reader.queue.has_room(wait) {
+                reader.stuck_since = None;
+            } else {
+                reader.stuck_since.get_or_insert_with(Instant::now);
+                wait = Duration::ZERO;
+            }
+        }
+        let secs = self.node.settings.load().config.repl_timeout.max(1);
+        self.drop_stuck(|since| since.elapsed().as_secs() >= secs.into(), "timedout")?;
+        Ok(self.readers.iter().all(|reader| reader.stuck_since.is_none()))
+    }
+
+    /// The queues share their chunks.
+    fn waiting_bytes(&self) -> usize {
+        self.readers.iter().map(|reader| reader.queue.bytes()).max().unwrap_or(0)
+    }
+
+    fn drop_slowest(&mut self) -> io::Result<()> {
+        let longest = self.readers.iter().filter_map(|reader| reader.stuck_since).min();
+        self.drop_stuck(|since| Some(since) == longest, "slow")
+    }
+}
+
+impl Write for FanOut<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= CHUNK_BYTES {
+            self.give()?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.give()
+    }
+}
+
+/// Without the rest of the data the connection is of no use.
+fn drop_replica(node: &Node, conn: ConnId, why: &str) {
+    let Some(client) = node.clients.get(conn.0) else { return };
+    let text = format!("Disconnecting {why} replica (full sync): {}", client.addr);
+    crate::log::write(WARNING, &text);
+    node.kill_client(&client);
+}
+
+fn wake_owner(node: &Node, conn: ConnId) {
+    if let Some(client) = node.clients.get(conn.0) {
+        node.mailboxes[client.worker()].send(node::Message::PumpReplicas);
+    }
+}
+
+/// Makes one for these replicas.
+pub fn run(
+    shared: &Arc<Shared>,
+    job: JobId,
+    transport: Transport,
+    filter: RdbFilter,
+    conns: &[ConnId],
+    aborted: &Aborted,
+) {
+    let node = &*shared.node;
+    if let Some((key, why)) = refusal(node, filter, conns) {
+        crate::log::write(WARNING, &format!("Full sync with replica {why}"));
+        let why = format!("Can't SYNC while fields of key '{key}' have expiry times");
+        let refused = MasterInput::SnapshotRefused { job, why: &why };
+        node.master_input(node.host.now().mono(), refused, None);
+        return;
+    }
+    let reader =
+        |&conn: &ConnId| Reader { conn, queue: shared.queues.open(job, conn.0), stuck_since: None };
+    let readers = conns.iter().map(reader).collect();
+    let give_up = || aborted.has(job);
+    let now = || node.host.now().mono();
+    let mut started = |mark: SnapshotMark| {
+        node.master_input(now(), MasterInput::SnapshotStarted { job, mark }, None);
+    };
+    let begun = Instant::now();
+    let result = match transport {
+        Transport::Diskless => {
+            let fan_out = FanOut { node, readers, buffer: Vec::new() };
+            let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
+            write_rdb(node, fan_out, &how, &give_up, &mut started)
+                .and_then(|mut fan_out| fan_out.end())
+                .map(|()| 0)
+        }
+        Transport::Disk => by_file(shared, job, filter, readers, &give_up, &mut started),
+    };
+    match result {
+        Ok(length) => {
+            crate::log::write(
+                VERBOSE,
+                &format!("Snapshot for replicas made in {:.3} s", begun.elapsed().as_secs_f64()),
+            );
+            if transport == Transport::Diskless {
+                node.master_input(
+                    now(),
+                    MasterInput::SnapshotEnded { job, length: Some(length) },
+                    None,
+                );
+            }
+        }
+        Err(error) => fail_replicas(shared, job, &error),
+    }
+}
+
+fn fail_replicas(shared: &Shared, job: JobId, error: &io::Error) {
+    crate::log::write(WARNING, &format!("Snapshot for replicas failed: {error}"));
+    shared.queues.drop_job(job);
+    let now = shared.node.host.now().mono();
+    shared.node.master_input(now, MasterInput::SnapshotEnded { job, length: None }, None);
+}
+
+/// Why these replicas can't get the data set: no form that they read holds some key. The key, and
+/// what goes to the log.
+fn refusal(node: &Node, filter: RdbFilter, conns: &[ConnId]) -> Option<(String, String)> {
+    if !filter.no_field_times || filter.exclude_data {
+        return None;
+    }
+    let (db, key) = node.keyspace.key_with_timed_fields()?;
+    // A name may be as long as any string.
+    let key = key[..key.len().min(128)].escape_ascii().to_string();
+    let peers: Vec<String> = conns
+        .iter()
+        .filter_map(|conn| node.clients.get(conn.0))
+        .map(|client| client.addr.clone())
+        .collect();
+    let why = format!(
+        "{} refused: fields of key '{key}' in DB {db} have expiry times, which need RDB version \
+         {VERSION_FIELD_TIMES}, and it did not announce that it reads that (REPLCONF capa {})",
+        peers.join(", "),
+        replication::RDB_CAPA,
+    );
+    Some((key, why))
+}
+
+/// The form with a length: a whole file first, which a thread of its own then sends, at the replicas' pace.
+fn by_file(
+    shared: &Arc<Shared>,
+    job: JobId,
+    filter: RdbFilter,
+    readers: Vec<Reader>,
+    give_up: &dyn Fn() -> bool,
+    started: &mut dyn FnMut(SnapshotMark),
+) -> io::Result<u64> {
+    let node = &*shared.node;
+    let temp = PathBuf::from(format!("temp-repl-{}.rdb", std::process::id()));
+    let made = File::create(&temp)
+        .and_then(|file| {
+            let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
+            write_rdb(node, file, &how, give_up, started)
+        })
+        .and_then(|_| File::open(&temp));
+    let _ = crate::os::fs::remove_file(&temp);
+    let file = made?;
+    let length = file.metadata()?.len();
+    let now = node.host.now().mono();
+    node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
+    let shared = Arc::clone(shared);
+    let send = move || {
+        let mut fan_out = FanOut { node: &shared.node, readers, buffer: Vec::new() };
+        if let Err(error) = fan_out.send_file(file) {
+            fail_replicas(&shared, job, &error);
+        }
+    };
+    crate::server::server_spawn("send-rdb", send).map_err(io::Error::other)?;
+    Ok(length)
+}

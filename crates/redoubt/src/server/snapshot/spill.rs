@@ -1,0 +1,100 @@
+//! Bytes of a snapshot that wait in a file, because memory is at `snapshot-memory-max`.
+//!
+//! The file lies in the working directory, and has no name any more once it is open.
+
+use crate::log::NOTICE;
+use crate::os::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// A queue of pieces, each with its database.
+pub struct Spill<'a> {
+    /// Database and length, then the bytes; made when the first piece comes.
+    file: Option<File>,
+    /// What waits lies between these offsets.
+    start: u64,
+    end: u64,
+    /// Counts the bytes of all pieces.
+    total: &'a AtomicU64,
+}
+
+const HEAD: usize = 16;
+
+fn create() -> io::Result<File> {
+    let path = format!("temp-snapshot-{}.spill", std::process::id());
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+    crate::os::fs::remove_file(&path)?;
+    crate::log::write(
+        NOTICE,
+        "What a snapshot still needs is above snapshot-memory-max: it goes to a file",
+    );
+    Ok(file)
+}
+
+impl<'a> Spill<'a> {
+    /// An empty one.
+    pub fn new(total: &'a AtomicU64) -> Spill<'a> {
+        Spill { file: None, start: 0, end: 0, total }
+    }
+
+    /// Nothing waits.
+    pub fn is_empty(&self) -> bool {
+        self.start == self.end
+    }
+
+    /// Puts a piece behind the others. After an error they are still there, and this one is not.
+    pub fn push(&mut self, db: u64, bytes: &[u8]) -> io::Result<()> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(create()?),
+        };
+        file.seek(SeekFrom::Start(self.end))?;
+        file.write_all([db, bytes.len() as u64].map(u64::to_le_bytes).as_flattened())?;
+        file.write_all(bytes)?;
+        self.end += (HEAD + bytes.len()) as u64;
+        self.total.fetch_add(bytes.len() as u64, Relaxed);
+        Ok(())
+    }
+
+    /// Takes the oldest piece.
+    pub fn pop(&mut self) -> io::Result<Option<(u64, Vec<u8>)>> {
+        let Some(file) = self.file.as_mut().filter(|_| self.start < self.end) else {
+            return Ok(None);
+        };
+        file.seek(SeekFrom::Start(self.start))?;
+        let mut head = [[0; HEAD / 2]; 2];
+        file.read_exact(head.as_flattened_mut())?;
+        let [db, len] = head.map(u64::from_le_bytes);
+        let mut bytes = vec![0; len as usize];
+        file.read_exact(&mut bytes)?;
+        self.start += HEAD as u64 + len;
+        if self.start == self.end {
+            // Its room is used again.
+            (self.start, self.end) = (0, 0);
+        }
+        Ok(Some((db, bytes)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::VecDeque;
+
+    #[test]
+    fn a_spill_gives_back_what_it_got() {
+        let total = AtomicU64::new(0);
+        let (mut spill, mut model) = (Spill::new(&total), VecDeque::new());
+        let mut prng = stdx::Prng::new(1);
+        for n in 0..2000 {
+            if prng.chance(50) {
+                let piece = (prng.below(3), vec![n as u8; prng.below(9000) as usize]);
+                spill.push(piece.0, &piece.1).unwrap();
+                model.push_back(piece);
+            } else {
+                assert!(spill.pop().unwrap() == model.pop_front());
+            }
+            assert_eq!(spill.is_empty(), model.is_empty());
+        }
+    }
+}

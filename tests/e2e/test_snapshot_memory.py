@@ -1,0 +1,149 @@
+"""What a snapshot holds in memory: bounded behind a replica that takes nothing, and no reason to evict."""
+
+import os
+import random
+import re
+from pathlib import Path
+
+import pytest
+
+from harness import PRODUCT, same_data, wait_until
+from test_aof import persistence
+from test_meetings import wait_persistence
+
+pytestmark = pytest.mark.redoubt_only
+
+MIB = 1 << 20
+# Of each big value, MiB: more than queues and sockets take.
+SIZE = 48
+NOISE = random.Random(1).randbytes(MIB)
+
+
+def write(client, kind, new):
+    """Makes a value, or changes all of it and leaves its size; a MiB for each step of the generator."""
+    noise = NOISE[::-1] if new else NOISE
+    pieces = [noise[at:at + 4096] for at in range(0, MIB, 4096)]
+    for mib in range(SIZE):
+        if kind == "string":
+            client.setrange("big", mib * MIB, noise)
+        elif kind == "hash":
+            client.hset("big", mapping={f"{mib}:{n}": piece for n, piece in enumerate(pieces)})
+        elif kind == "list":
+            client.rpush("big", *pieces)
+            client.ltrim("big", -SIZE * len(pieces), -1)
+        else:
+            with client.pipeline(transaction=False) as pipe:
+                for piece in pieces:
+                    pipe.xadd("big", {"f": piece}, maxlen=SIZE * len(pieces), approximate=False)
+                pipe.execute()
+        yield
+
+
+def master_with(world, kind, *lines):
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 0", "repl-timeout 600", *lines, name="master")
+    list(write(master.client(), kind, new=False))
+    return master
+
+
+def stuck_replica(world, master):
+    """A replica whose link carries nothing any more once the snapshot has begun; and that link."""
+    link = world.proxy(master.port)
+    link.slow_after = MIB
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {link.port}", "repl-timeout 600", name="stuck")
+    wait_until(lambda: link.slow_after < 0, "the snapshot is under way")
+    link.hold.clear()
+    return replica, link
+
+
+def let_go(link):
+    link.slow_after = None
+    link.hold.set()
+
+
+def held(node):
+    return int(persistence(node)["current_cow_size"])
+
+
+KINDS = pytest.mark.parametrize("kind", ["string", "hash", "list", "stream"])
+
+
+@KINDS
+def test_at_its_limit_a_snapshot_goes_on_in_a_file(world, kind):
+    master = master_with(world, kind, "snapshot-memory-max 4mb")
+    before = int(master.info("memory")["used_memory"])
+    replica, link = stuck_replica(world, master)
+    assert persistence(master)["current_cow_spilled"] == "0", "it waits as long as that costs nothing"
+    list(write(master.client(), kind, new=True))
+    wait_until(lambda: int(persistence(master)["current_cow_spilled"]) > 0 and held(master) <= 4 * MIB, "it is in the file")
+
+    def data():
+        memory = master.info("memory")
+        return int(memory["used_memory"]) - int(memory["mem_total_replication_buffers"])
+
+    wait_until(lambda: data() < before + SIZE * MIB / 3, "the old value is gone from memory")
+    let_go(link)
+    replica.wait_link_up(90)
+    same_data(master, replica, timeout=90)
+    assert master.info("stats")["sync_full"] == "1" and not list(master.dir.glob("temp-*"))
+
+
+@pytest.mark.parametrize("kind", ["string", "list"])
+def test_what_a_copy_keeps_feeds_no_eviction(world, kind):
+    master = master_with(world, kind, "maxmemory-policy allkeys-lru")
+    master.cmd("CONFIG", "SET", "maxmemory", int(master.info("memory")["used_memory"]) + SIZE * MIB // 4)
+    stuck_replica(world, master)
+    for written, _ in enumerate(write(master.client(), kind, new=True)):
+        wait_until(lambda: held(master) >= written * MIB, "what the value has let go of is counted")
+    assert master.info("stats")["evicted_keys"] == "0"
+
+
+def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world):
+    master = master_with(world, "string", "snapshot-memory-max 4mb", "repl-diskless-sync-max-replicas 2")
+    master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", "600")
+    # A folder in its place: that stops root, too.
+    (master.dir / f"temp-snapshot-{master.pid}.spill").mkdir()
+    quick = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="quick")
+    stuck_replica(world, master)
+    sent = None
+
+    def stands_still():
+        nonlocal sent
+        before, sent = sent, master.info("stats")["total_net_repl_output_bytes"]
+        return before == sent
+
+    wait_until(stands_still, "the quick replica has all there is", every=0.5)
+    list(write(master.client(), "string", new=True))
+    master.wait_log("Disconnecting slow replica")
+    quick.wait_link_up(90)
+    same_data(master, quick, timeout=90)
+    assert quick.log().count("Full resync") == 1
+
+
+@KINDS
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+def test_a_big_value_is_never_in_memory_twice(world, kind, preamble):
+    node = master_with(world, kind, f"aof-use-rdb-preamble {preamble}")
+    status = Path(f"/proc/{node.pid}/status")
+    # Memory that was freed would be used again without showing. Then the peak begins anew.
+    node.cmd("MEMORY", "PURGE")
+    Path(f"/proc/{node.pid}/clear_refs").write_text("5")
+    before = node.rss()
+    node.cmd("BGREWRITEAOF")
+    wait_persistence(node, aof_rewrites=1, aof_rewrite_in_progress=0, aof_last_bgrewrite_status="ok")
+    peak = int(re.search(r"VmHWM:\s+(\d+)", status.read_text()).group(1)) * 1024
+    assert peak - before < SIZE * MIB / 2
+
+
+def test_helpers_compress_at_the_lowest_priority(world):
+    if len(os.sched_getaffinity(0)) < 2:
+        pytest.skip("with one core there are no helpers")
+    master = master_with(world, "string")
+    _, link = stuck_replica(world, master)
+
+    def policies():
+        tasks = Path(f"/proc/{master.pid}/task").iterdir()
+        return {os.sched_getscheduler(int(task.name)) for task in tasks if (task / "comm").read_text() == "compress\n"}
+
+    wait_until(lambda: policies() == {os.SCHED_IDLE}, "they run")
+    let_go(link)
+    wait_until(lambda: not policies(), "they end with the snapshot")
