@@ -6,6 +6,7 @@ import pytest
 import redis
 
 from harness import PRODUCT, same_data, wait_until
+from test_cluster import build, members, node_id, wait_whole
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -22,10 +23,12 @@ def pair(world, *lines, master="redis", replica_kind=PRODUCT):
 
 
 def quick_restart(node):
-    """Back within 200 ms, and empty."""
+    """Back at once, and empty: some 50 ms, which `-s` shows. The time-outs here are such that nobody notices if it takes longer."""
+    began = time.monotonic()
     node.kill9()
     (node.dir / "dump.rdb").unlink(missing_ok=True)
     node.start()
+    print(f"{node.name} is back after {(time.monotonic() - began) * 1000:.0f} ms")
     return node
 
 
@@ -95,6 +98,33 @@ def test_with_real_sentinels(world):
     master.client().set("new", 1)
     replica.wait_link_up(60)
     same_data(master, replica)
+
+
+@pytest.mark.parametrize("others", [PRODUCT, "redis"])
+def test_in_a_cluster_a_replica_takes_over(world, others):
+    """The master is back before anybody takes it for failed, with its slots and without its keys."""
+    lines = ["cluster-node-timeout 20000"]
+    ours = members(world, *[PRODUCT] * 3, lines=[*lines, "cluster-crash-grace 0", "repl-diskless-sync-delay 600"])
+    master, replicas, voters = ours[0], ours[1:], members(world, others, others, lines=lines)
+    master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", "0")
+    build([master] + voters, replicas[:1])
+    replicas[1].cmd("CLUSTER", "MEET", master.ip, master.port, master.cmd("CONFIG", "GET", "cluster-port")[1])
+    wait_until(lambda: replicas[1].cmd("CLUSTER", "REPLICATE", node_id(master)) == "OK", "it may follow")
+    replicas[1].wait_replica_of(master)
+    wait_whole(ours + voters)
+    for number in range(100):
+        master.cmd("SET", f"{{b}}:{number}", number)
+    same_data(*ours)
+    for replica in replicas:
+        replica.cmd("CONFIG", "SET", "repl-diskless-sync-delay", "0")
+    quick_restart(master)
+    new = wait_until(lambda: next((node for node in replicas if node.role_name() == "master"), None), "a replica takes over")
+    assert "came back empty, with another history; the 100 keys here are kept" in new.log()
+    wait_whole(ours + voters)
+    master.wait_replica_of(new)
+    wait_until(lambda: new.cmd("SET", "{b}:new", 1) == "OK", "it takes writes")
+    same_data(*ours)
+    assert master.cmd("DBSIZE") == 101
 
 
 def test_a_replica_that_restarts_too(world):

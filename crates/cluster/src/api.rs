@@ -205,6 +205,8 @@ pub struct Facts {
     /// For a replica: it holds a data set that once was its master's. Without it there is nothing
     /// to offer in an election.
     pub has_data: bool,
+    /// For a replica: its master came back without its data, which are kept here.
+    pub master_is_empty: bool,
     /// The last [`Output::Follow`] that was carried out when these facts were gathered, by its number.
     pub followed: u64,
     /// The pause of [`Output::PauseWrites`] that is in force: `repl_offset` stands still since.

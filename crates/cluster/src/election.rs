@@ -73,7 +73,14 @@ impl Cluster {
         if self.ordered() {
             return true;
         }
-        if !master.failed() || self.me().flags.has(Flags::NOFAILOVER) || !self.has_copy() {
+        if self.me().flags.has(Flags::NOFAILOVER) || !self.has_copy() {
+            return false;
+        }
+        if self.facts.master_is_empty {
+            // Data of any age are more than it has.
+            return true;
+        }
+        if !master.failed() {
             return false;
         }
         let age = self.facts.data_age_ms.saturating_sub(self.options.node_timeout);
@@ -160,7 +167,9 @@ impl Cluster {
         let Some(master) = self.me().master else { return false };
         let failed_at = self.node(master).fail_time;
         // It may be back, and others serve under it again: then nobody is told that it has failed.
-        if self.node(master).pong_received.is_some_and(|at| at > failed_at) {
+        if !self.node(master).failed()
+            || self.node(master).pong_received.is_some_and(|at| at > failed_at)
+        {
             return false;
         }
         let (offset, id) = (self.told_offset(), self.me().id);
@@ -206,7 +215,8 @@ impl Cluster {
         let epoch = self.current_epoch;
         self.log(LogLevel::Warning, format!("Starting a failover election for epoch {epoch}."));
         self.election = Election::Asked { at, epoch, voters: BTreeSet::new() };
-        let bytes = self.auth_request(epoch, self.ordered());
+        // An empty master answers, so nobody takes it for failed.
+        let bytes = self.auth_request(epoch, self.ordered() || self.facts.master_is_empty);
         self.changed(true);
         for conn in self.links() {
             self.promise(Promise::Bytes { conn, bytes: bytes.clone() });

@@ -500,7 +500,7 @@ directives! {
         repl_diskless_sync: bool = "repl-diskless-sync", BOOL, "yes", Runtime, 0, "Full syncs are sent while they are made, without a file.";
         repl_diskless_sync_delay: u32 = "repl-diskless-sync-delay", int(0, INT), "5", Runtime, 0, "Seconds that a full sync waits for more replicas.";
         repl_diskless_sync_max_replicas: u32 = "repl-diskless-sync-max-replicas", int(0, INT), "0", Runtime, 0, "So many waiting replicas end the delay; 0 = no such number.";
-        empty_master_guard: EmptyMasterGuard = "empty-master-guard", CHOICE, "auto", Runtime, 0, "Keep the data of a replica whose master comes back empty; auto = where a Sentinel watches (Redoubt's own).";
+        empty_master_guard: EmptyMasterGuard = "empty-master-guard", CHOICE, "auto", Runtime, 0, "Keep the data of a replica whose master comes back empty; auto = where a Sentinel watches, and in a cluster (Redoubt's own).";
         repl_diskless_load: ReplDisklessLoad = "repl-diskless-load", CHOICE, "disabled", Runtime, 0, "Load a full sync straight from the link.";
     }
     "Encodings" {

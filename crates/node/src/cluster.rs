@@ -255,11 +255,13 @@ impl Node {
         let repl_offset = self.log.offset();
         // Before the state of the link that it is about.
         let followed = self.cluster.followed.load(Ordering::Acquire);
-        let age = self.repl.link().copy_age_ms(self.host.now().mono());
+        let link = self.repl.link();
+        let age = link.copy_age_ms(self.host.now().mono());
         Facts {
             repl_offset,
             data_age_ms: age.unwrap_or(u64::MAX),
             has_data: age.is_some(),
+            master_is_empty: link.has_refused_empty(),
             followed,
             paused: (paused != 0).then_some(paused),
         }

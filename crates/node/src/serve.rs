@@ -137,6 +137,8 @@ pub fn master_options(config: &config::Config) -> MasterOptions {
         diskless_sync: config.repl_diskless_sync,
         diskless_sync_delay_ms: u64::from(config.repl_diskless_sync_delay) * 1000,
         diskless_sync_max_replicas: config.repl_diskless_sync_max_replicas as usize,
+        syncs_at_once_when_blank: config.cluster_enabled
+            && config.empty_master_guard != config::EmptyMasterGuard::No,
         ping_period_ms: u64::from(config.repl_ping_replica_period) * 1000,
         timeout_ms: u64::from(config.repl_timeout) * 1000,
         backlog_ttl_ms: config.repl_backlog_ttl * 1000,

@@ -130,6 +130,21 @@ fn an_election_from_the_failure_to_the_news() {
     assert_eq!((news.master, news.config_epoch, news.slots.ranges()), (None, 4, vec![(0, 5000)]));
 }
 
+#[test]
+fn a_master_that_came_back_empty_is_replaced_although_it_answers() {
+    let mut bench = Bench::new(REPLICA);
+    let facts = Facts { repl_offset: 9, has_data: true, followed: 1, ..Facts::default() };
+    bench.machine.set_facts(facts);
+    bench.run_ms(200);
+    bench.connect_all();
+    bench.machine.set_facts(Facts { master_is_empty: true, data_age_ms: u64::MAX, ..facts });
+    bench.run_ms(1100);
+    let mut sent = bench.sent.iter().map(|(_, message)| message);
+    assert!(!sent.clone().any(|message| matches!(message.body, Body::Fail(_))));
+    let request = sent.find(|message| message.body == Body::AuthRequest).expect("it asks");
+    assert_ne!(request.header.message_flags & crate::bus::FORCE_ACK, 0);
+}
+
 /// The node replicates 2 now, and has the data of 1 still.
 #[test]
 fn another_masters_data_are_worth_no_vote() {

@@ -66,6 +66,9 @@ pub struct MasterOptions {
     pub diskless_sync_delay_ms: u64,
     /// `repl-diskless-sync-max-replicas`; 0 = wait the whole delay.
     pub diskless_sync_max_replicas: usize,
+    /// A node without any history does not delay the sync of a replica that has one. So in a cluster, where that
+    /// replica has to find its master empty before a client writes to it.
+    pub syncs_at_once_when_blank: bool,
     /// `repl-ping-replica-period`
     pub ping_period_ms: u64,
     /// `repl-timeout`
@@ -84,6 +87,7 @@ impl Default for MasterOptions {
             diskless_sync: true,
             diskless_sync_delay_ms: 5_000,
             diskless_sync_max_replicas: 0,
+            syncs_at_once_when_blank: false,
             ping_period_ms: 10_000,
             timeout_ms: 60_000,
             backlog_ttl_ms: 3_600_000,

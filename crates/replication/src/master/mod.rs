@@ -118,6 +118,8 @@ struct Conn {
     filter: RdbFilter,
     /// Came by SYNC: gets no `+FULLRESYNC` line and sends no ACKs.
     pre_psync: bool,
+    /// See [`MasterOptions::syncs_at_once_when_blank`].
+    is_urgent: bool,
     state: State,
     /// Since when the diskless transfer cannot write.
     blocked_since: Option<MonoMs>,
@@ -143,6 +145,7 @@ impl Conn {
             rdb_only: false,
             filter: RdbFilter::default(),
             pre_psync: false,
+            is_urgent: false,
             state: State::Handshake,
             blocked_since: None,
             over_soft_since: None,

@@ -55,6 +55,10 @@ impl MasterSide {
             if self.psync(now, id, &name, args.at(1), argument) {
                 return;
             }
+            let is_blank = self.options.syncs_at_once_when_blank && self.log.offset() == 0;
+            if let Some(conn) = self.find(id) {
+                conn.is_urgent = is_blank && argument > 1;
+            }
         } else if let Some(conn) = self.find(id) {
             conn.pre_psync = true;
         }
@@ -274,8 +278,9 @@ impl MasterSide {
         let (_, oldest) = self.waiting().min_by_key(|(_, since)| *since)?;
         let max = self.options.diskless_sync_max_replicas;
         let crowd = max > 0 && self.waiting().count() >= max;
+        let at_once = crowd || self.waiting().any(|(conn, _)| conn.is_urgent);
         match self.transport_for_waiting() {
-            Transport::Diskless if !crowd => Some(oldest + self.options.diskless_sync_delay_ms),
+            Transport::Diskless if !at_once => Some(oldest + self.options.diskless_sync_delay_ms),
             _ => Some(oldest),
         }
     }

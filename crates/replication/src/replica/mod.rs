@@ -253,6 +253,11 @@ impl ReplicaLink {
         ReplicaOfOutcome::Started
     }
 
+    /// The master came back empty, and the data here were kept.
+    pub fn has_refused_empty(&self) -> bool {
+        self.empty_refused > 0
+    }
+
     /// The data here are not those of the master that is followed since now: nothing to take its place with,
     /// until it has sent its own.
     pub fn disown_data(&mut self) {

@@ -265,7 +265,8 @@ impl ReplicaLink {
             self.warning(format!(
                 "The master {address} came back empty, with another history; the {own_keys} keys \
                  here are kept. Promote a replica (REPLICAOF NO ONE), or say REPLICAOF again to \
-                 obey it."
+                 obey it. In a cluster a replica takes over by itself, unless cluster-replica-no-failover \
+                 leaves that to CLUSTER FAILOVER FORCE."
             ));
         }
         self.outputs.push_back(ReplicaOutput::Close { link: self.link });

@@ -202,6 +202,7 @@ impl LinkDriver {
         let guard = match node.settings.load().config.empty_master_guard {
             config::EmptyMasterGuard::Yes => Guard::On,
             config::EmptyMasterGuard::No => Guard::Off,
+            config::EmptyMasterGuard::Auto if node.cluster.is_on() => Guard::On,
             config::EmptyMasterGuard::Auto => match node.role.sentinel_seen.load(Ordering::Relaxed)
             {
                 true => Guard::On,
