@@ -56,6 +56,14 @@ def wait_rewritten(node, at_least):
     assert persistence(node)["aof_last_bgrewrite_status"] == "ok", node.log()[-2000:]
 
 
+def refused_start(node):
+    """The lines of its log."""
+    node.start(wait=False)
+    assert node.process.wait(30) == 1
+    node.process = None
+    return node.log().strip().split("\n")
+
+
 def check_aof(path, *flags, answer="", kind=PRODUCT):
     words = program(kind, "check-aof") if kind == "redis" else [str(Path(os.environ["REDOUBT_BIN"])), "check-aof"]
     done = subprocess.run(words + list(flags) + [str(path)], input=answer, capture_output=True, text=True, timeout=60)
@@ -355,7 +363,7 @@ def test_kill_9_under_load(world, policy):
     node = world.server(PRODUCT, "appendonly yes", f"appendfsync {policy}", "auto-aof-rewrite-min-size 200kb",
                         "auto-aof-rewrite-percentage 50")
     rng = random.Random(7)
-    for round_ in range(KILLS if policy == "always" else max(2, KILLS // 5)):
+    for round_ in range(KILLS):
         node.cmd("FLUSHALL")
         writers = [Writer(node, number, pipeline) for number, pipeline in enumerate([1, 1, 1, 4, 16, 50])]
         for writer in writers:
@@ -391,27 +399,26 @@ def test_torn_tails_are_cut_and_told(world):
     node.kill9()
     incr = parts(node, "incr")[-1]
     whole = data_of(incr)
-    for lost in (1, 7, 40):
-        incr.write_bytes(whole[:-lost] if lost < len(whole) else b"")
+    last = whole.rindex(b"*3\r\n")
+    # Where the last command ends, and the lines behind it.
+    ends = [last + len(encode("SET", "k19", "v" * 10))]
+    ends += [at + 1 for at in range(ends[0], len(whole)) if whole[at:at + 1] == b"\n"]
+    for size in range(last + 1, len(whole)):
+        incr.write_bytes(whole[:size])
         mark = node.log_mark()
         node.start()
-        keys = node.cmd("DBSIZE")
-        assert 18 <= keys <= 20
-        assert incr.stat().st_size <= len(whole) + 200
+        kept = max(end for end in [last] + ends if end <= size)
+        assert node.cmd("DBSIZE") == (19 if kept == last else 20)
         said = node.log_since(mark)
-        # The end of a checksum's line is no command: only a cut command is a loss.
-        assert "Truncating the AOF" in said or "have no checksum" in said
-        if keys < 20:
-            assert "Lost: appendonly.aof.1.incr.aof: the last" in said
+        if kept == size:
+            assert f"The last {size - last} bytes of {incr.name} have no checksum" in said
+        elif whole[kept:size] != b"#":  # That is padding.
+            assert f"Lost: {incr.name}: the last {size - kept} of its {size} bytes" in said
         node.kill9()
-        incr.write_bytes(whole)
     # Without leave it does not start.
     node.args = ["--aof-load-truncated", "no"]
     incr.write_bytes(whole[:-40])
-    node.start(wait=False)
-    assert node.process.wait(30) == 1
-    node.process = None
-    assert "Unexpected end of file reading the append only file" in node.log().strip().split("\n")[-1]
+    assert "Unexpected end of file reading the append only file" in refused_start(node)[-1]
 
 
 PADDING = (b"#" * 63 + b"\n") * 1024
@@ -469,20 +476,21 @@ def test_every_flipped_bit_is_found(world):
     incr = parts(node, "incr")[-1]
     whole = data_of(incr)
     rng = random.Random(3)
-    for at in rng.sample(range(len(whole)), 40):
+    for at in rng.sample(range(len(whole) - 1), 40):
         broken = bytearray(whole)
         broken[at] ^= 1 << rng.randrange(8)
         incr.write_bytes(broken)
         code, said = check_aof(incr)
         assert code == 1, f"byte {at} of {len(whole)}: {said}"
+        # The server cuts nothing off unasked, and tells the same loss.
+        lost = re.search(r"diff=(\d+)", said).group(1)
+        assert f"that loses the last {lost} of its {len(whole)} bytes" in refused_start(node)[-2]
+        assert incr.read_bytes() == broken
     at = whole.index(b"value:3")
     broken = bytearray(whole)
     broken[at + 6] ^= 1
     incr.write_bytes(broken)
-    node.start(wait=False)
-    assert node.process.wait(30) == 1
-    node.process = None
-    lines = node.log().strip().split("\n")
+    lines = refused_start(node)
     assert "Bad file format reading the append only file" in lines[-1]
     assert "wrong checksum of the bytes from offset" in lines[-2] and "expected" in lines[-2] and "found" in lines[-2]
     code, said = check_aof(incr, "--fix", answer="y\n")
@@ -490,6 +498,33 @@ def test_every_flipped_bit_is_found(world):
     node.start()
     # Everything before the damage is there.
     assert node.cmd("GET", "key:2") == "value:2" and node.cmd("GET", "key:3") is None
+
+
+@pytest.mark.redoubt_only
+def test_a_length_that_reaches_beyond_the_end_is_no_torn_tail(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    for n in range(5):
+        node.cmd("SET", f"key:{n}", "v" * 1000)
+    node.kill9()
+    incr = parts(node, "incr")[-1]
+    broken = incr.read_bytes().replace(b"$1000", b"$9000", 1)
+    incr.write_bytes(broken)
+    assert "expected an argument that ends before its checksum, found one of 9000 bytes" in refused_start(node)[-2]
+    assert incr.read_bytes() == broken
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+def test_a_flipped_bit_in_the_base_is_found(world, preamble):
+    node = world.server(PRODUCT, "appendonly yes", f"aof-use-rdb-preamble {preamble}")
+    node.cmd("SET", "key", "value")
+    rewrite(node)
+    node.kill9()
+    base = parts(node, "base")[-1]
+    assert check_aof(folder(node) / "appendonly.aof.manifest", kind="redis")[0] == 0
+    base.write_bytes(base.read_bytes().replace(b"value", b"walue"))
+    assert {"yes": "CRC error", "no": "wrong checksum"}[preamble] in refused_start(node)[-2]
+    assert check_aof(folder(node) / "appendonly.aof.manifest")[0] == 1
 
 
 def test_a_rewrite_that_cannot_begin_is_refused(world):
@@ -766,22 +801,27 @@ def test_truncation_to_a_moment(world):
     assert node.client().keys() == ["early"]
 
 
-def test_loading_is_told(world):
-    """While a big file is loaded clients are told so, and INFO shows how far it is."""
-    node = world.server(PRODUCT, "appendonly yes", "aof-use-rdb-preamble no")
-    pipe = node.client().pipeline(transaction=False)
-    for block in range(60):
-        for n in range(2500):
-            pipe.set(f"key:{block}:{n}", "x" * 20)
+@pytest.mark.parametrize("file", ["commands", "base", "dump.rdb"])
+def test_loading_is_told(world, file):
+    """While a file is loaded clients are told so, and INFO shows how far it is."""
+    often = "loading-process-events-interval-bytes 1024"
+    node = world.server(PRODUCT, f"appendonly {'no' if file == 'dump.rdb' else 'yes'}", often)
+    with node.client().pipeline(transaction=False) as pipe:
+        for n in range(30_000):
+            pipe.set(f"key:{n}", "x" * 20)
         pipe.execute()
+    if file == "base":
+        rewrite(node)
+    node.cmd("SAVE")
     assert node.stop() == 0
+    node.args = ["--key-load-delay", "2000"]
     node.start(wait=False)
-    wait_until(lambda: node.raw(timeout=2).command("PING") is not None, "it listens")
-    seen = persistence(node)
+    wait_until(lambda: persistence(node)["loading"] == "1", "it loads")
+    assert node.raw().command("GET", "key:0") == "LOADING Redis is loading the dataset in memory"
+    assert int(persistence(node)["loading_total_bytes"]) > 300_000
+    node.cmd("CONFIG", "SET", "key-load-delay", "0")
     wait_until(lambda: persistence(node)["loading"] == "0", "it is loaded")
-    assert node.cmd("DBSIZE") == 150_000
-    if seen["loading"] == "1":
-        assert int(seen["loading_total_bytes"]) > 1_000_000
+    assert node.cmd("DBSIZE") == 30_000
 
 
 @pytest.fixture

@@ -199,8 +199,53 @@ impl<R: Read> AofReader<R> {
             }
             Err(error) => {
                 self.failed = true;
-                Err(error)
+                Err(self.unless_sealed(error))
             }
+        }
+    }
+
+    /// A length that was damaged may reach beyond the end, as that of a torn tail does. But then the seal of the command lies
+    /// in what it takes for its argument, and what follows must not be cut off unasked.
+    fn unless_sealed(&self, error: AofError) -> AofError {
+        let AofErrorKind::Truncated { at, wanted: wanted @ 1.., .. } = error.kind else {
+            return error;
+        };
+        let rest = &self.buf[self.start..];
+        let own_seal = memchr::memmem::find_iter(rest, PREFIX).find(|&from| {
+            let line = &rest[from..rest.len().min(from + LINE_MAX)];
+            let seal = memchr::memchr(b'\n', line).and_then(|end| Seal::parse(&line[..=end]));
+            seal.is_some_and(|seal| seal.length == self.offset + from as u64 - self.sealed_to)
+        });
+        let Some(end) = own_seal.map(|from| self.offset + from as u64) else { return error };
+        let found = format!("one of {} bytes, and that checksum at offset {end}", wanted - 2);
+        let expected = "an argument that ends before its checksum";
+        AofError { offset: at, kind: AofErrorKind::Malformed { expected, found } }
+    }
+
+    /// Reads on to the next seal; an error if that does not fit. So a command that makes no sense is told from one that
+    /// was damaged.
+    pub fn check_batch(&mut self) -> Result<(), AofError> {
+        let sealed_to = self.sealed_to;
+        while self.sealed_to == sealed_to {
+            match self.next_event() {
+                Err(error) if matches!(error.kind, AofErrorKind::Checksum { .. }) => {
+                    return Err(error);
+                }
+                Ok(AofEvent::Eof) | Err(_) => break,
+                Ok(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// After this error: everything before this place is sound, as far as anything tells.
+    pub fn sound_to(&self, error: &AofError) -> u64 {
+        let is_line = error.offset == self.offset && self.buf.get(self.start) == Some(&b'#');
+        match error.kind {
+            AofErrorKind::Checksum { .. } | AofErrorKind::Malformed { .. } if is_line => {
+                self.sealed_to
+            }
+            _ => self.offset,
         }
     }
 

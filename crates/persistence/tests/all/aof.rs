@@ -77,15 +77,27 @@ fn behind_a_seal_only_known_lines_may_follow() {
 
 #[test]
 fn every_flipped_bit_is_found() {
-    let bytes = example();
-    for at in 0..bytes.len() {
-        for bit in 0..8 {
-            let mut broken = bytes.clone();
-            broken[at] ^= 1 << bit;
-            let (_, end) = read(&broken);
-            assert!(end.is_err(), "byte {at}, bit {bit}");
+    // Lengths of which one digit more makes them reach beyond the end.
+    let long = "v".repeat(100);
+    for bytes in [example(), part(&[&[&["SET", "a", &long]], &[&["SET", "b", &long]]])] {
+        for at in 0..bytes.len() {
+            for bit in 0..8 {
+                let mut broken = bytes.clone();
+                broken[at] ^= 1 << bit;
+                let error = read(&broken).1.expect_err("it is found");
+                // What looks torn is cut off unasked. The end of the last line is no loss.
+                assert_eq!(error.is_truncated(), at == bytes.len() - 1, "byte {at}, bit {bit}");
+            }
         }
     }
+}
+
+/// It holds the seals of another file.
+#[test]
+fn a_torn_value_with_seals_in_it_is_just_torn() {
+    let inner = String::from_utf8(example()).unwrap();
+    let bytes = part(&[&[&["SET", "a", "1"]], &[&["SET", "backup", &inner]]]);
+    assert!(read(&bytes[..bytes.len() - 40]).1.unwrap_err().is_truncated());
 }
 
 #[test]

@@ -268,11 +268,7 @@ fn commands<R: Read>(
             }
             Err(error) => {
                 report(&error, start, name);
-                if let AofErrorKind::Checksum { from, .. } = error.kind {
-                    progress.ok_up_to = progress.ok_up_to.min(from);
-                } else if is_damaged_seal(&error, start) {
-                    progress.ok_up_to = progress.ok_up_to.min(reader.sealed_to());
-                }
+                progress.ok_up_to = progress.ok_up_to.min(reader.sound_to(&error));
                 return Ok(None);
             }
         }
@@ -297,11 +293,6 @@ fn command(args: &Args<'_>, start: u64, name: &str, progress: &mut Progress) -> 
     }
     progress.multi = (progress.multi || is_multi) && !is_exec;
     true
-}
-
-/// A line that should have been a seal or a time stamp.
-fn is_damaged_seal(error: &AofError, start: u64) -> bool {
-    matches!(&error.kind, AofErrorKind::Malformed { found, .. } if error.offset == start && found.starts_with("'#"))
 }
 
 fn report(error: &AofError, start: u64, name: &str) {

@@ -14,7 +14,8 @@ use crate::os::mpsc::{Receiver, Sender};
 use crate::os::time::Instant;
 use keyspace::SlotBits;
 use node::{AofState, Export, Node};
-use persistence::aof::History;
+use persistence::aof::{History, Seal};
+use persistence::crc64::Crc64;
 use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
 use replication::{ConnId, JobId, RdbFilter, SnapshotMark, Transport};
 use sink::{Outlet, PassSink};
@@ -282,16 +283,14 @@ fn write_commands(
         functions = node.function_sources();
     });
     assert!(begun, "one thread makes all passes");
-    let mut sink = CommandSink { output: io::BufWriter::new(file), db: None };
+    let mut sink =
+        CommandSink { output: io::BufWriter::new(file), db: None, crc: Crc64::new(), length: 0 };
     let result = (|| {
         if node.settings.load().config.aof_timestamp_enabled {
-            sink.output
-                .write_all(format!("#TS:{}\r\n", node.host.now().unix().secs()).as_bytes())?;
+            sink.put(format!("#TS:{}\r\n", node.host.now().unix().secs()).as_bytes())?;
         }
         for source in &functions {
-            let mut command = Vec::new();
-            resp::encode_command(&mut command, &[&b"FUNCTION"[..], b"LOAD", source]);
-            sink.output.write_all(&command)?;
+            sink.put_command(&[b"FUNCTION", b"LOAD", source])?;
         }
         walk(node, &mut sink, encoder::COMMANDS, give_up)
     })();
@@ -299,23 +298,47 @@ fn write_commands(
         abandon(node);
     }
     result?;
-    sink.output.into_inner().map_err(io::IntoInnerError::into_error)
+    sink.seal()
 }
 
 struct CommandSink {
     output: io::BufWriter<SyncedFile>,
     db: Option<u64>,
+    /// Of all bytes so far, and how many they are.
+    crc: Crc64,
+    length: u64,
+}
+
+impl CommandSink {
+    fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.crc.update(bytes);
+        self.length += bytes.len() as u64;
+        self.output.write_all(bytes)
+    }
+
+    fn put_command(&mut self, words: &[&[u8]]) -> io::Result<()> {
+        let mut command = Vec::new();
+        resp::encode_command(&mut command, words);
+        self.put(&command)
+    }
+
+    /// Ends the file with one checksum of all of it, as an RDB has.
+    fn seal(mut self) -> io::Result<SyncedFile> {
+        if self.length > 0 {
+            let mut line = Vec::new();
+            Seal { length: self.length, checksum: self.crc.value() }.push_to(&mut line);
+            self.output.write_all(&line)?;
+        }
+        self.output.into_inner().map_err(io::IntoInnerError::into_error)
+    }
 }
 
 impl PassSink for CommandSink {
     fn entries(&mut self, db: u64, bytes: &[u8]) -> io::Result<()> {
-        if self.db != Some(db) {
-            self.db = Some(db);
-            let mut command = Vec::new();
-            resp::encode_command(&mut command, &["SELECT", &db.to_string()]);
-            self.output.write_all(&command)?;
+        if self.db.replace(db) != Some(db) {
+            self.put_command(&[b"SELECT", db.to_string().as_bytes()])?;
         }
-        self.output.write_all(bytes)
+        self.put(bytes)
     }
 
     fn outlet(&mut self) -> &mut dyn Outlet {

@@ -108,8 +108,9 @@ impl Part<'_> {
             let end = self.end_of_data(&mut file).map_err(open)?;
             file.rewind().map_err(open)?;
             let file = BufReader::with_capacity(1 << 20, file.take(end));
-            return self.commands(worker, tail, AofReader::new(file));
+            return self.commands(worker, tail, AofReader::new(file), end);
         }
+        let size = file.metadata().map_err(open)?.len();
         let file = BufReader::with_capacity(1 << 20, file);
         crate::log::write(NOTICE, "Reading RDB base file on AOF loading...");
         let how = LoadHow {
@@ -132,7 +133,7 @@ impl Part<'_> {
             Some(value) => tail.begin(value),
             None => tail.clear(),
         }
-        self.commands(worker, tail, AofReader::behind(file, ahead, offset))
+        self.commands(worker, tail, AofReader::behind(file, ahead, offset), size)
     }
 
     /// Where the commands end and padding begins. A last batch that the power left with holes is cut off: under
@@ -161,6 +162,7 @@ impl Part<'_> {
         worker: &mut Worker,
         tail: &mut Tail,
         mut reader: AofReader<R>,
+        size: u64,
     ) -> Result<u64, String> {
         let node = self.node;
         let mut applier = FileApplier::new(node, worker.index);
@@ -177,11 +179,14 @@ impl Part<'_> {
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
                     if !applier.run(node, worker, &args) {
-                        return Err(format!(
-                            "Unknown command '{}' reading the append only file {}",
-                            String::from_utf8_lossy(args.at(0)),
-                            self.name()
-                        ));
+                        let name = String::from_utf8_lossy(args.at(0)).into_owned();
+                        return Err(match reader.check_batch() {
+                            Err(error) => self.damaged(&reader, &error, multi, size),
+                            Ok(()) => format!(
+                                "Unknown command '{name}' reading the append only file {}",
+                                self.name()
+                            ),
+                        });
                     }
                     multi = match (multi, applier.in_multi()) {
                         (_, false) => None,
@@ -204,7 +209,7 @@ impl Part<'_> {
                     let end = reader.offset();
                     return self.cut(multi, end, error.offset, Some(&error));
                 }
-                Err(error) => return Err(self.damaged(&error)),
+                Err(error) => return Err(self.damaged(&reader, &error, multi, size)),
             }
         }
         if reader.has_seals() && reader.unsealed() > 0 {
@@ -220,11 +225,21 @@ impl Part<'_> {
         Ok(reader.offset())
     }
 
-    fn damaged(&self, error: &AofError) -> String {
+    /// `multi`: the transaction in progress; `size`: bytes of the part.
+    fn damaged<R: Read>(
+        &self,
+        reader: &AofReader<R>,
+        error: &AofError,
+        multi: Option<(u64, u64)>,
+        size: u64,
+    ) -> String {
+        let sound = reader.sound_to(error).min(multi.map_or(u64::MAX, |(at, _)| at));
+        let lost = size.saturating_sub(sound);
+        let later = if self.is_last { "" } else { ", and the files behind it" };
         crate::log::write(
             WARNING,
             &format!(
-                "The append only file {} is damaged: {error}. Restore a good copy, or let redis-check-aof cut off everything from the damage on.",
+                "The append only file {} is damaged: {error}. Restore a good copy, or cut off everything from the damage on: that loses the last {lost} of its {size} bytes{later}.",
                 self.name()
             ),
         );
