@@ -214,3 +214,18 @@ def test_cluster(world):
     assert re.search(r"^ready: a cluster", up.on_dir("up", "--detach").stdout, re.M)
     assert up.node("node-1")["follows"] == heir
     assert up.tool("cli", "-c", "-p", other, "get", "greeting").stdout.strip() == "hello"
+
+
+def test_a_save_shows_how_far_and_how_fast_it_is(world):
+    """In `status`, and after ten seconds in the log."""
+    up = Up(world)
+    up.up("--replicas", 1)
+    client = redis.Redis(port=int(up.node("node-1")["address"].rsplit(":", 1)[1]))
+    client.mset({f"key:{n}": os.urandom(40_000) for n in range(1000)})
+    client.config_set("rdb-key-save-delay", 100_000)
+    client.bgsave()
+    wait_until(lambda: re.search(r"node-1 .* save \d+% \d+ MiB/s", up.on_dir("status", check=False).stdout), "status shows it")
+    line = r"Snapshot: \d+\.\d% of the keys, [1-9]\d* MiB, (?!0\.0)\d+\.\d MiB/s"
+    wait_until(lambda: any(re.search(line, log.read_text()) for log in up.dir.glob("node-1/*.log")), "the log tells it", 100, 0.2)
+    assert up.node("node-1")["save_rate"] > 0
+    client.config_set("rdb-key-save-delay", 0)

@@ -445,6 +445,7 @@ impl Model {
         NodeStatus {
             member: self.member_status(member),
             percent: facts.and_then(|facts| facts.percent),
+            save_rate: facts.and_then(|facts| facts.save_rate),
             role: facts
                 .map(|facts| if facts.role == "master" { "master" } else { "replica" }.into()),
             follows: replica.and_then(|f| f.follows.as_ref()).map(|a| self.address_name(a)),

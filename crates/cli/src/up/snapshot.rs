@@ -106,6 +106,8 @@ pub struct NodeStatus {
     /// How far the save, rewrite or full sync is that it makes, or its loading, in percent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u8>,
+    /// Bytes a second that such a save writes.
+    pub save_rate: Option<u64>,
     /// `master` or `replica`, as the node says itself.
     pub role: Option<String>,
     /// Name, or address, of the node that it follows.
@@ -237,7 +239,12 @@ impl NodeStatus {
     /// How its process is; in the place of that, how far it is with what it saves or loads.
     pub fn process_text(&self) -> String {
         match (self.member.state, self.percent) {
-            (MemberState::Running, Some(percent)) => format!("save {percent}%"),
+            (MemberState::Running, Some(percent)) => match self.save_rate {
+                Some(rate) => {
+                    format!("save {percent}% {:.0} MiB/s", rate as f64 / f64::from(1 << 20))
+                }
+                None => format!("save {percent}%"),
+            },
             (MemberState::Loading, Some(percent)) => format!("load {percent}%"),
             (state, _) => state.word().into(),
         }

@@ -266,10 +266,13 @@ fn state_cell(state: MemberState, text: String) -> Cell<'static> {
 fn paint_nodes(frame: &mut Frame<'_>, area: Rect, snapshot: &Snapshot, selected: Option<usize>) {
     use Constraint::{Fill, Length, Min};
     let wide = area.width >= WIDE;
+    // Where there is no room for it, the rate of a save is cut off.
+    let longest =
+        snapshot.nodes.iter().map(|node| node.process_text().len()).max().filter(|_| wide);
     let mut columns = vec![
         ("NODE", Length(8)),
         ("PORT", Length(5)),
-        ("PROCESS", Length(8)),
+        ("PROCESS", Length(longest.unwrap_or(0).max(8) as u16)),
         ("ROLE", Length(7)),
         ("LINK", Length(if wide { 20 } else { 17 })),
     ];

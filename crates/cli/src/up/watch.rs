@@ -30,6 +30,8 @@ pub struct NodeFacts {
     pub loading: bool,
     /// How far a save, a rewrite or a full sync of a replica is that it makes; or its loading.
     pub percent: Option<u8>,
+    /// Bytes a second that such a save writes.
+    pub save_rate: Option<u64>,
     /// `master` or `slave`
     pub role: String,
     /// Whom it follows.
@@ -236,7 +238,10 @@ fn ask_node(link: &mut Link, cluster: bool) -> io::Result<NodeFacts> {
     let mut facts = node_facts(info.as_str().unwrap_or_default());
     facts.loading = loading;
     let info = link.call(&["INFO", "persistence"])?;
-    facts.percent = percent(info.as_str().unwrap_or_default());
+    let info = info.as_str().unwrap_or_default();
+    facts.percent = percent(info);
+    facts.save_rate =
+        info_fields(info).get("current_save_bytes_per_sec").and_then(|rate| rate.parse().ok());
     if cluster && !loading {
         let info = link.call(&["CLUSTER", "INFO"])?;
         let nodes = link.call(&["CLUSTER", "NODES"])?;
@@ -277,6 +282,7 @@ fn node_facts(info: &str) -> NodeFacts {
     NodeFacts {
         loading: false,
         percent: None,
+        save_rate: None,
         follows: field("master_host")
             .map(str::to_owned)
             .zip(number("master_port").and_then(|port| u16::try_from(port).ok())),

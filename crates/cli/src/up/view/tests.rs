@@ -23,6 +23,7 @@ fn snapshot() -> Snapshot {
     let node = |name: &str, port, master: bool| NodeStatus {
         member: member(name, port, MemberState::Running),
         percent: master.then_some(42),
+        save_rate: master.then_some(310 << 20),
         role: Some(if master { "master" } else { "replica" }.into()),
         follows: (!master).then(|| "node-1".into()),
         link: (!master).then(|| "up".into()),
