@@ -90,3 +90,13 @@ def test_pushes_at_the_gate_count_for_the_output_limit(world):
     publisher.send(encode("MULTI") + encode("PUBLISH", "news", "x" * 100_000) * 30 + encode("EXEC"))
     assert listener.read_all() == b""
     node.kill9()
+
+
+@pytest.mark.redoubt_only
+def test_a_script_that_is_late_holds_no_push_up(world):
+    node = world.server(PRODUCT, *ALWAYS, "busy-reply-threshold 100")
+    listener = node.raw(proto=3)
+    listener.command("SUBSCRIBE", "news")
+    node.raw().send(encode("EVAL", "redis.call('PUBLISH', 'news', 'k') while true do end", 0))
+    assert listener.read() == [b"message", b"news", b"k"]
+    node.kill9()

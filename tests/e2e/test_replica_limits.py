@@ -1,8 +1,12 @@
 """What a slow replica may cost, backlogs that end, RDBs for tools, expiry down a chain, full syncs for many at once."""
 
+import ctypes
+import os
+import socket
 import subprocess
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -10,12 +14,15 @@ from harness import PRODUCT, program, same_data, wait_until
 
 PAIRS = [("redis", PRODUCT), (PRODUCT, "redis"), (PRODUCT, PRODUCT)]
 both_ways = pytest.mark.parametrize("kinds", PAIRS, ids="-".join)
+ONE_THREAD = [] if PRODUCT == "redis" else ["threads 1"]
+# The number of this system call is the same on all processors.
+PIDFD_GETFD = 438
 
 
-def silent_replica(master):
+def silent_replica(master, port=1):
     """A connection that has got its data set, acknowledges it, and reads nothing any more."""
     connection = master.raw(timeout=30)
-    assert connection.command("REPLCONF", "listening-port", "1", "capa", "psync2") == b"OK"
+    assert connection.command("REPLCONF", "listening-port", port, "capa", "psync2") == b"OK"
     connection.send(b"*3\r\n$5\r\nPSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n")
     line = connection.read()
     assert line.startswith(b"FULLRESYNC"), line
@@ -24,7 +31,7 @@ def silent_replica(master):
 
 
 def test_a_silent_replica_is_dropped_at_its_limit(world):
-    """Its memory is bounded even by a burst between two looks, and other clients do not notice."""
+    """Its memory is bounded even by a burst between two looks."""
     master = world.server(PRODUCT, "client-output-buffer-limit replica 8mb 0 0", "repl-backlog-size 1mb", name="master")
     master.client().set("k", 1)
     silent = silent_replica(master)
@@ -164,3 +171,52 @@ def test_a_fast_writer_lets_a_replica_come_up(world, diskless):
     assert int(master.info("stats")["sync_full"]) == 1
     assert "of the stream came beside the data" in replica.log()
     same_data(master, replica)
+
+
+def test_slow_replicas_share_one_log_and_hold_no_client_up(world):
+    """All clients are on the thread that has the replicas."""
+    master = world.server(PRODUCT, "client-output-buffer-limit replica 0 0 0", "repl-timeout 600", *ONE_THREAD)
+    silent = [silent_replica(master, port) for port in range(1, 5)]
+    wait_until(lambda: master.cmd("INFO", "replication").count("state=online") == len(silent), "all are online")
+    before, client = int(master.info("memory")["used_memory"]), master.client()
+    for _ in range(6000):
+        client.set("key", b"x" * 10_000)
+    assert master.info("replication")["connected_slaves"] == str(len(silent))
+    # Their sockets have taken some of the 60 MB.
+    assert 40e6 < int(master.info("memory")["used_memory"]) - before < 80e6
+    for connection in silent:
+        connection.close()
+    wait_until(lambda: int(master.info("memory")["used_memory"]) - before < 5e6, "it is given back")
+
+
+def without_delay(node, port):
+    """TCP_NODELAY of the node's connection with this port."""
+    process = os.pidfd_open(node.pid)
+    try:
+        for number in Path(f"/proc/{node.pid}/fd").iterdir():
+            copy = ctypes.CDLL(None).syscall(PIDFD_GETFD, process, int(number.name), 0)
+            if copy < 0:
+                continue
+            try:
+                with socket.fromfd(copy, socket.AF_INET, socket.SOCK_STREAM) as end:
+                    if end.getpeername()[1:] == (port,):
+                        return bool(end.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
+            except OSError:
+                pass  # No socket, or one without a peer.
+            finally:
+                os.close(copy)
+    finally:
+        os.close(process)
+    pytest.skip("no look at the sockets of another process is allowed here")
+
+
+@both_ways
+@pytest.mark.parametrize("disabled", ["yes", "no"])
+def test_the_stream_may_be_sent_with_delay(world, kinds, disabled):
+    master = world.server(kinds[0], f"repl-disable-tcp-nodelay {disabled}", name="master")
+    replica = world.server(kinds[1], f"replicaof 127.0.0.1 {master.port}", name="replica")
+    replica.wait_link_up()
+    master.cmd("SET", "k", 1)
+    same_data(master, replica)
+    link, = wait_until(lambda: len(links := master.client().client_list("replica")) == 1 and links, "one link is left")
+    assert without_delay(master, int(link["addr"].rsplit(":", 1)[1])) == (disabled == "no")

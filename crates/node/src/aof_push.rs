@@ -1,9 +1,11 @@
-//! What is pushed to a connection (messages, keyspace events, invalidations, MONITOR's lines) passes the gate, too.
+//! What is pushed to a connection (messages, keyspace events, invalidations) passes the gate, too.
 //!
 //! Under `appendfsync always` nobody hears of a write that a crash could still undo. So a push waits for everything
 //! that was on the log when it came to its connection. But a command tells of its changes before they are on the log: a
 //! transaction or script long before. Such a command draws a *ticket* first and gives it back behind its record; a push waits
 //! for the tickets that were out, and then for the log.
+//!
+//! A script that runs past `busy-reply-threshold` holds no ticket: as in Redis, what it has told goes out meanwhile.
 //!
 //! Rejected: a position in each message. Its sender does not know it yet.
 //!
@@ -50,7 +52,7 @@ impl Node {
         }
     }
 
-    /// A request is over: all that it did is on the log.
+    /// A request is over, and all that it did is on the log; or it is a script that nobody waits for any longer.
     #[inline]
     pub(crate) fn after_pushes(&self, worker: &mut Worker) {
         if let Some(ticket) = worker.ticket.take() {
@@ -71,6 +73,13 @@ impl Node {
         let mut needs = OnFile { write: 0, read: self.log.file_position(), ticket };
         self.settle_ticket(&mut needs);
         needs
+    }
+
+    /// The replies of the worker's present connection wait as a push does that comes now.
+    pub(crate) fn wait_as_push(&self, worker: &mut Worker) {
+        let needs = self.needs_of_push(worker);
+        worker.read_position = worker.read_position.max(needs.read);
+        worker.awaited_ticket = worker.awaited_ticket.max(needs.ticket);
     }
 
     /// Once its ticket is back, `needs` names the position instead. If it is not, the workers that

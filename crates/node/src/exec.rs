@@ -168,9 +168,7 @@ impl Node {
         }
         // Messages are no replies: CLIENT REPLY does not silence them.
         if !session.pushes.is_empty() {
-            let needs = self.needs_of_push(worker);
-            worker.read_position = worker.read_position.max(needs.read);
-            worker.awaited_ticket = worker.awaited_ticket.max(needs.ticket);
+            self.wait_as_push(worker);
             let pushes = std::mem::take(&mut session.pushes);
             let own: Vec<u8> = reply.since(mark).to_vec();
             reply.rewind(mark);

@@ -262,6 +262,10 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let receivers =
         cx.node.pubsub.publish(cx.node, shard, channel, message, own, &mut cx.session.after);
     cx.reply.count(receivers);
+    if receivers > 0 {
+        // Or a slow disk would let messages pile up until their listeners are dropped.
+        cx.node.wait_as_push(cx.worker);
+    }
     if cx.node.cluster.is_on() {
         // Replicas hear of it as every other node does.
         cx.node.call_cluster(|machine, now| machine.publish(now, shard, channel, message));

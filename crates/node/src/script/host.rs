@@ -188,6 +188,9 @@ impl Host for ScriptHost<'_, '_> {
         if self.over {
             return false;
         }
+        if self.running.is_late.load(Ordering::Relaxed) {
+            self.node.after_pushes(self.worker);
+        }
         look_at_clock(self.node, self.running, self.called, self.threshold_us, self.serve)
     }
 

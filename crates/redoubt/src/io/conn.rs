@@ -127,12 +127,16 @@ impl Conn {
         self.output.len() - self.output_start + self.stream.unsent() + gated
     }
 
+    fn output_memory(&self) -> usize {
+        self.output.capacity() + self.gated.as_ref().map_or(0, |gated| gated.push_bytes())
+    }
+
     /// Takes note of the connection's memory if it has moved to another size class. True if all
     /// connections together may be too large now.
     #[inline]
     pub fn account(&mut self, node: &Node) -> bool {
         let held = self.session.held_bytes + self.argv_bytes;
-        let class = node::size_class(self.input.capacity() + self.output.capacity() + held);
+        let class = node::size_class(self.input.capacity() + self.output_memory() + held);
         class != self.class && self.account_anew(node, class)
     }
 
@@ -145,7 +149,7 @@ impl Conn {
     /// Takes note of the connection's memory as it is. True as [`Conn::account`].
     pub fn account_now(&self, node: &Node) -> bool {
         let [input, output, argv] =
-            [self.input.capacity(), self.output.capacity(), self.argv_bytes].map(|n| n as u64);
+            [self.input.capacity(), self.output_memory(), self.argv_bytes].map(|n| n as u64);
         node.account_client(&self.session.info, input, output, argv)
     }
 
@@ -154,12 +158,17 @@ impl Conn {
         self.gated.get_or_insert_with(|| Gated::new(needs)).add_reply(needs, &[]);
     }
 
+    /// True while replies wait for the append-only file, and not only pushes.
+    pub fn has_gated_replies(&self) -> bool {
+        self.gated.as_ref().is_some_and(|gated| gated.has_replies)
+    }
+
     /// True while no request may be run.
     pub fn is_stopped(&self) -> bool {
         self.closing
             || self.session.waiting.is_some()
             || self.held.is_some()
-            || self.gated.as_ref().is_some_and(|gated| gated.has_replies)
+            || self.has_gated_replies()
             || !matches!(self.script, Script::None)
     }
 

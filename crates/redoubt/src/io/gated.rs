@@ -31,6 +31,11 @@ impl Gated {
         self.bytes.len() + self.later_bytes
     }
 
+    /// Bytes of the pushes that no reply leaves with: they may become many.
+    pub fn push_bytes(&self) -> usize {
+        if self.has_replies { self.later_bytes } else { self.len() }
+    }
+
     /// Adds a reply. All before it leaves with it.
     pub fn add_reply(&mut self, needs: OnFile, bytes: &[u8]) {
         while let Some((needs, push)) = self.later.pop_front() {

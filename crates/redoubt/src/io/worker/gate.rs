@@ -22,8 +22,10 @@ impl EventLoop {
         if !self.shared.node.aof.is_open_to(needs)
             && let Some(conn) = self.conns.get_mut(at)
         {
-            if conn.gated.is_none() {
+            if !conn.has_gated_replies() {
                 self.shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
+            }
+            if conn.gated.is_none() {
                 self.gated.push(at);
             }
             conn.hold_replies(needs);
@@ -80,8 +82,10 @@ impl EventLoop {
                 self.gated.push(at);
                 continue;
             }
-            conn.visit.left_us = self.idle_us;
-            conn.was_served |= !gated.has_replies;
+            match gated.has_replies {
+                true => conn.visit.left_us = self.idle_us,
+                false => conn.was_served = true,
+            }
             let (bytes, rest) = gated.open(is_open_to);
             let sent = conn.send(&bytes);
             if rest.is_some() {

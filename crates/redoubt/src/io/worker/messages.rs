@@ -133,14 +133,14 @@ impl EventLoop {
         for (client, task) in tasks {
             let Some(&at) = self.by_client.get(&client) else { continue };
             let conn = &mut self.conns[at];
+            if node.settings.load().config.repl_disable_tcp_nodelay
+                && let Stream::Tcp(tcp) = &conn.stream
+            {
+                // Without it the connection works as well.
+                let _ = tcp.set_nodelay(false);
+            }
             let fine = match task {
                 ReplicaTask::Transfer(transfer) => {
-                    if node.settings.load().config.repl_disable_tcp_nodelay
-                        && let Stream::Tcp(tcp) = &conn.stream
-                    {
-                        // Without it the connection works as well.
-                        let _ = tcp.set_nodelay(false);
-                    }
                     replica::start_transfer(conn, &self.shared.queues, transfer)
                 }
                 ReplicaTask::Stream(cursor) => {

@@ -253,7 +253,7 @@ impl EventLoop {
             return (bytes.len(), false);
         }
         worker.begin_turn();
-        let was_gated = conn.gated.is_some();
+        let (was_gated, had_replies) = (conn.gated.is_some(), conn.has_gated_replies());
         conn.input_start = 0;
         conn.argv_bytes = 0;
         conn.in_round = false;
@@ -272,8 +272,10 @@ impl EventLoop {
             bump(&worker.stats.writes, 1);
             alive = send(&shared.node, worker, conn, &reply);
         }
-        if conn.gated.is_some() && !was_gated {
+        if conn.has_gated_replies() && !had_replies {
             shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
+        }
+        if conn.gated.is_some() && !was_gated {
             gated.push(at);
         }
         conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
