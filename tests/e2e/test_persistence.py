@@ -1,13 +1,15 @@
 """RDB files: saved, loaded at start, exchanged with real Redis, and the ends of a server's life."""
 
 import os
+import re
 import shutil
 import signal
+import subprocess
 
 import pytest
 import redis
 
-from harness import PRODUCT, fill_with_everything, wait_until
+from harness import PRODUCT, fill_with_everything, redoubt_binary, wait_until
 
 BOTH = pytest.mark.parametrize("kinds", [(PRODUCT, "redis"), ("redis", PRODUCT), (PRODUCT, PRODUCT)], ids="-".join)
 
@@ -46,28 +48,35 @@ def test_restart_keeps_what_was_saved(world, kind):
 
 @pytest.mark.parametrize("kind", [PRODUCT])
 def test_bgsave_under_writes_is_one_moment(world, kind):
-    """What is saved is one state: a counter and its mirror, always changed together, must agree in the file."""
+    """What is saved is the state at the cut, also while other cores help, and keys all over it change."""
     node = world.server(kind)
     client = node.client()
     node.cmd("DEBUG", "POPULATE", 300000, "fill", 50)
-    pipe = client.pipeline(transaction=True)
+    before, rounds = node.digest(), 0
     client.bgsave()
-    rounds = 0
     while node.info("persistence")["rdb_bgsave_in_progress"] == "1" or rounds < 20:
-        for at in range(50):
-            pipe.incr(f"fill:{at * 5000}:counter")
-            pipe.incr(f"mirror:{at * 5000}")
-        pipe.incr("left")
-        pipe.incr("right")
-        pipe.execute()
+        with client.pipeline(transaction=True) as pipe:
+            for at in range(rounds, 300000, 6000):
+                pipe.append(f"fill:{at}", "more").delete(f"fill:{at + 3000}").incr(f"new:{at}")
+            pipe.execute()
         rounds += 1
+    assert int(node.info("persistence")["rdb_last_cow_size"]) > 0, "nothing was written meanwhile"
     node.kill9()
     node.start()
-    after = node.client()
-    assert after.get("left") == after.get("right")
-    for at in range(50):
-        assert after.get(f"fill:{at * 5000}:counter") == after.get(f"mirror:{at * 5000}")
-    assert after.dbsize() >= 300000
+    assert node.digest() == before
+
+
+@pytest.mark.parametrize("kinds", [(PRODUCT, "redis"), ("redis", PRODUCT)], ids="-".join)
+def test_a_file_without_checksum_and_compression(world, kinds):
+    writer = world.server(kinds[0], "rdbchecksum no", "rdbcompression no", name="writer")
+    writer.cmd("SET", "key", "a" * 1000)
+    writer.cmd("SAVE")
+    file = (writer.dir / "dump.rdb").read_bytes()
+    assert b"a" * 1000 in file and file.endswith(b"\xff" + bytes(8))
+    reader = world.server(kinds[1], name="reader", start=False)
+    (reader.dir / "dump.rdb").write_bytes(file)
+    reader.start()
+    assert reader.digest() == writer.digest()
 
 
 @pytest.mark.parametrize("kind", [PRODUCT])
@@ -124,8 +133,11 @@ def test_spoiled_file_is_refused(world, kind, spoil):
     assert node.process.wait(30) != 0
     node.process = None
     log = node.log_since(mark)
-    wanted = {"version": "RDB format version 99"}.get(spoil)
-    assert wanted is None or wanted in log
+    wanted = {"version": "RDB format version 99", "flip": "checksum|expected"}.get(spoil, "expected")
+    assert re.search(wanted, log) and "Restore a good copy" in log, log
+    offset = re.search(r"at offset (\d+)", log).group(1)
+    checked = subprocess.run([redoubt_binary(), "check-rdb", path], capture_output=True, text=True)
+    assert checked.returncode == 1 and f"--- RDB ERROR DETECTED ---\n[offset {offset}]" in checked.stdout, checked.stdout
     assert "Ready to accept connections" not in log
 
 

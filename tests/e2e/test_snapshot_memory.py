@@ -26,6 +26,8 @@ def write(client, kind, new):
     for mib in range(SIZE):
         if kind == "string":
             client.setrange("big", mib * MIB, noise)
+        elif kind == "keys":
+            client.mset({f"{mib}:{n}": piece for n, piece in enumerate(pieces)})
         elif kind == "hash":
             client.hset("big", mapping={f"{mib}:{n}": piece for n, piece in enumerate(pieces)})
         elif kind == "list":
@@ -97,8 +99,9 @@ def test_what_a_copy_keeps_feeds_no_eviction(world, kind):
     assert master.info("stats")["evicted_keys"] == "0"
 
 
-def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world):
-    master = master_with(world, "string", "snapshot-memory-max 4mb", "repl-diskless-sync-max-replicas 2")
+@pytest.mark.parametrize("kind", ["string", "keys"])
+def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world, kind):
+    master = master_with(world, kind, "snapshot-memory-max 4mb", "repl-diskless-sync-max-replicas 2")
     master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", "600")
     # A folder in its place: that stops root, too.
     (master.dir / f"temp-snapshot-{master.pid}.spill").mkdir()
@@ -112,7 +115,7 @@ def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world):
         return before == sent
 
     wait_until(stands_still, "the quick replica has all there is", every=0.5)
-    list(write(master.client(), "string", new=True))
+    list(write(master.client(), kind, new=True))
     master.wait_log("Disconnecting slow replica")
     quick.wait_link_up(90)
     same_data(master, quick, timeout=90)

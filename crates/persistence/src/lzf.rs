@@ -74,15 +74,15 @@ fn compress_with<P: Position, const SLOTS: usize>(
     let shift = 32 - SLOTS.trailing_zeros();
     let limit = out.len().saturating_add(max);
     let (mut at, mut literals_from) = (0, 0);
-    while at + COPY_MIN <= input.len() {
-        let word = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
-        let slot = &mut table[(word.wrapping_mul(0x9e37_79b1) >> shift) as usize];
+    // Three bytes in one load; so no copy begins in the last three.
+    let three = |at: usize| Some(u32::from_le_bytes(*input.get(at..)?.first_chunk()?) << 8);
+    while let Some(word) = three(at) {
+        let slot = &mut table[((word >> 8).wrapping_mul(0x9e37_79b1) >> shift) as usize];
         let candidate = slot.load();
         *slot = P::store(at);
         let distance = at.wrapping_sub(candidate);
-        if distance.wrapping_sub(1) >= DISTANCE_MAX
-            || input[candidate..candidate + COPY_MIN] != input[at..at + COPY_MIN]
-        {
+        // The bytes first: in noise they always differ, while the distance is anybody's guess.
+        if three(candidate) != Some(word) || distance.wrapping_sub(1) >= DISTANCE_MAX {
             at += 1;
             continue;
         }

@@ -50,7 +50,7 @@ fn some_seeds() {
     for seed in 1..=3 {
         let outcome = chaos::run(seed);
         assert_eq!(outcome.violations, Vec::<String>::new(), "seed {seed}");
-        assert!(outcome.writes > 100, "seed {seed}: {outcome:?}");
+        assert!(outcome.writes > 100 && outcome.compared > 0, "seed {seed}: {outcome:?}");
     }
 }
 

@@ -41,7 +41,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
         "big-values",
         format!(
             "A sorted set and a list of {} elements, a hash of {} fields, a string of {} MiB; one client changes them in turn, \
-             2000 times a second, each request timed from when it was due. Memory is the resident set and what a saving child copies.",
+             2000 times a second, each request timed from when it was due. Memory is the resident set.",
             sizes.elements,
             sizes.fields,
             sizes.bytes >> 20
@@ -56,7 +56,8 @@ pub fn run(setting: &Setting) -> Result<Report> {
             continue;
         }
         let memory = format!("{name}: extra memory");
-        report.add(Row::new(memory, "%", Some(redis.memory_percent), ours.memory_percent));
+        // A child tells of its memory only between keys, and knows nothing of its buffers.
+        report.add(Row::new(memory, "%", None, ours.memory_percent));
         report.add(Row::new(format!("{name}: time"), "s", Some(redis.seconds), ours.seconds));
         if let Some(us) = lock_us {
             let row = Row::new(format!("{name}: longest time under a lock"), "ms", None, us / 1e3);

@@ -223,7 +223,10 @@ pub fn under_probe(
             }
             _ => begun.elapsed() > Duration::from_secs(5),
         };
-        let copied: u64 = client.info_field("persistence", "current_cow_size")?.parse()?;
+        // Without a child it is part of the resident set.
+        let forks = client.info_field("stats", "total_forks")? != "0";
+        let copied: u64 =
+            if forks { client.info_field("persistence", "current_cow_size")?.parse()? } else { 0 };
         peak = peak.max(server.memory("VmRSS")? + copied);
         if done {
             break;

@@ -1,11 +1,12 @@
 //! Old states that wait for their place in the snapshot, and the account of all memory that it holds.
 //!
 //! They wait while a value is written in parts, and while a slow replica holds the sink up. Beyond
-//! `snapshot-memory-max` they wait in a file. If that cannot be written the snapshot is given up: writers never wait for it.
+//! `snapshot-memory-max` they wait in a file. If that cannot be written, slow replicas are dropped
+//! ([`super::sink`]); if that does not help, the snapshot is given up. Writers never wait for it.
 
 use super::compress::compressed;
 use super::spill::Spill;
-use crate::os::time::Instant;
+use crate::os::time::{Duration, Instant};
 use keyspace::{Handed, HeldBytes, PassEncoder, StripeMask};
 use node::Node;
 use std::collections::VecDeque;
@@ -16,6 +17,9 @@ use structures::Entry;
 
 /// Counting what copies hold looks at each of their nodes; it rests so many times as long as it took.
 const COUNT_REST: u32 = 10;
+
+/// For so long a snapshot stays above its limit when no file takes what waits.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What waits.
 pub struct Aside<'a> {
@@ -31,6 +35,8 @@ pub struct Aside<'a> {
     /// The most bytes that were held.
     pub held_max: u64,
     next_count: Instant,
+    /// Since when the file has not taken what is beyond the limit.
+    failing_since: Option<Instant>,
 }
 
 impl<'a> Aside<'a> {
@@ -45,6 +51,7 @@ impl<'a> Aside<'a> {
             with_parts: Vec::new(),
             held_max: 0,
             next_count: Instant::now(),
+            failing_since: None,
         }
     }
 
@@ -78,12 +85,17 @@ impl<'a> Aside<'a> {
         self.waiting.extend(out);
         self.count_copies();
         self.held_max = self.held_max.max(self.node.keyspace.snapshot_held());
-        if !self.is_over_limit() {
+        let spilled = if self.is_over_limit() { self.spill_waiting() } else { Ok(()) };
+        let Err(Failed { error, is_lost }) = spilled else {
+            self.failing_since = None;
             return Ok(());
+        };
+        if is_lost || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+            return Err(io::Error::other(format!(
+                "what the snapshot needs can't be kept: {error}"
+            )));
         }
-        self.spill_waiting().map_err(|error| {
-            io::Error::other(format!("what the snapshot needs can't be kept: {error}"))
-        })
+        Ok(())
     }
 
     /// What the originals have changed or dropped since is there for the snapshot alone.
@@ -101,19 +113,40 @@ impl<'a> Aside<'a> {
         self.next_count = begun + begun.elapsed() * COUNT_REST;
     }
 
-    fn spill_waiting(&mut self) -> io::Result<()> {
-        while let Some(handed) = self.waiting.pop_front() {
-            let mut put = |db: usize, draft: Draft| self.spill.push(db as u64, &compressed(draft));
-            match handed {
-                Handed::Records { db, draft, .. } => put(db, draft)?,
-                Handed::Value { db, mut entry, .. } | Handed::Copy { db, mut entry, .. } => {
-                    self.encoder.drain(&mut entry, &mut |draft| put(db, draft))?;
+    /// What the file does not take goes on waiting in memory.
+    fn spill_waiting(&mut self) -> Result<(), Failed> {
+        while let Some(handed) = self.waiting.front_mut() {
+            let (before, mut is_lost) = (self.spill.end(), false);
+            let mut put = |db: usize, draft: &Draft| self.spill.push(db as u64, &compressed(draft));
+            let result = match handed {
+                Handed::Records { db, draft, .. } => put(*db, draft),
+                Handed::Value { db, entry, .. } | Handed::Copy { db, entry, .. } => {
+                    match entry.parts_head() {
+                        None => self.encoder.in_pieces(entry, &mut |draft| put(*db, &draft)),
+                        // A watch hands its elements out once: so it is asked only if the file takes something.
+                        Some(_) => put(*db, &Draft::default()).and_then(|()| {
+                            is_lost = true;
+                            self.encoder.drain(entry, &mut |draft| put(*db, &draft))
+                        }),
+                    }
                 }
                 Handed::Part { .. } | Handed::Rest { .. } | Handed::Emptied(_) => {
                     unreachable!("only whole keys wait")
                 }
+            };
+            if let Err(error) = result {
+                self.spill.take_back(before);
+                return Err(Failed { error, is_lost });
             }
+            self.waiting.pop_front();
         }
         Ok(())
     }
+}
+
+/// Why what waits is not in the file.
+struct Failed {
+    error: io::Error,
+    /// Some of it is not in memory either.
+    is_lost: bool,
 }

@@ -19,8 +19,8 @@ const WINDOW_BYTES: usize = 512 << 10;
 const OFFERS_MAX: usize = 256;
 
 /// A draft's final bytes.
-pub fn compressed(draft: Draft) -> Vec<u8> {
-    if draft.texts.is_empty() { draft.bytes } else { compress_into(Vec::new(), &draft) }
+pub fn compressed(draft: &Draft) -> Vec<u8> {
+    compress_into(Vec::new(), draft)
 }
 
 fn compress_into(mut room: Vec<u8>, draft: &Draft) -> Vec<u8> {
@@ -159,7 +159,7 @@ mod tests {
                 compressor.push(n as u64, draft(n * 37));
                 while let Some(piece) = compressor.pop(n == 999) {
                     assert_eq!(piece.db, next as u64);
-                    assert!(piece.bytes() == compressed(draft(next * 37)));
+                    assert!(piece.bytes() == compressed(&draft(next * 37)));
                     next += 1;
                 }
                 assert!(compressor.bytes <= helpers * WINDOW_BYTES);
@@ -174,6 +174,6 @@ mod tests {
         compressor.push(0, draft(500));
         compressor.window[0].claimed.store(true, Relaxed);
         let piece = compressor.pop(false).unwrap();
-        assert!(piece.bytes() == compressed(draft(500)) && piece.bytes().len() < 100);
+        assert!(piece.bytes() == compressed(&draft(500)) && piece.bytes().len() < 100);
     }
 }

@@ -56,6 +56,16 @@ impl<'a> Spill<'a> {
         Ok(())
     }
 
+    /// Where the next piece goes.
+    pub fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// Forgets the pieces since [`Spill::end`] said this; none was taken meanwhile.
+    pub fn take_back(&mut self, end: u64) {
+        self.end = end;
+    }
+
     /// Takes the oldest piece.
     pub fn pop(&mut self) -> io::Result<Option<(u64, Vec<u8>)>> {
         let Some(file) = self.file.as_mut().filter(|_| self.start < self.end) else {
