@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use stdx::Prng;
 
 use super::Setting;
-use super::probe::{Latencies, Probe};
+use super::probe::{Latencies, Probe, Sleeper};
 use super::report::{Bound, Report, Row};
 use crate::server::{Program, Server};
 use crate::wire::{Client, encode};
@@ -38,6 +38,8 @@ const EVENTS: &[(Event, &str)] = &[
 /// What came of one event.
 pub struct Seen {
     latencies: Latencies,
+    /// The longest time for which the machine has kept a thread waiting that has nothing to do with the server.
+    pause_ms: f64,
     /// How long it took.
     pub seconds: f64,
     /// The most memory beyond that before it.
@@ -119,6 +121,8 @@ pub fn add_latencies(
         }
         report.add(row);
     }
+    let what = format!("{name}: longest pause of a thread that only sleeps");
+    report.add(Row::new(what, "ms", Some(redis.pause_ms), ours.pause_ms));
 }
 
 /// The longest time for which a step of the last snapshot has held a lock, microseconds; Redis has none.
@@ -198,6 +202,7 @@ pub fn under_probe(
         let (mut rng, request) = (Prng::new(number as u64 + 1), request.clone());
         move |out: &mut Vec<u8>| request(&mut rng, out)
     })?;
+    let sleeper = Sleeper::start();
     std::thread::sleep(Duration::from_millis(500));
     let begun = Instant::now();
     let mut follower = match event {
@@ -246,5 +251,5 @@ pub fn under_probe(
     // Too short an event has no p99.9.
     std::thread::sleep(Duration::from_millis(500));
     let memory_percent = 100.0 * peak.saturating_sub(resident) as f64 / resident as f64;
-    Ok(Seen { latencies: probe.stop()?, seconds, memory_percent })
+    Ok(Seen { latencies: probe.stop()?, pause_ms: sleeper.stop()?, seconds, memory_percent })
 }

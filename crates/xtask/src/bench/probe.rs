@@ -3,8 +3,8 @@
 //! A probe that waits for a slow reply sends the next ones late, but their clocks have been running: a stall of 50 ms is
 //! seen by every request that was due in it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -93,4 +93,36 @@ fn probe(
         due += step;
     }
     Ok(found)
+}
+
+/// A thread that sleeps a millisecond again and again. A virtual machine stands still now and then, all its cores at once,
+/// most of all while much memory is touched: such a pause shows here, too, and is no server's doing.
+pub struct Sleeper {
+    stop: mpsc::Sender<()>,
+    thread: std::thread::JoinHandle<Duration>,
+}
+
+impl Sleeper {
+    /// Starts it.
+    pub fn start() -> Sleeper {
+        const NAP: Duration = Duration::from_millis(1);
+        let (stop, stopped) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            let (mut longest, mut begun) = (NAP, Instant::now());
+            while stopped.recv_timeout(NAP) == Err(mpsc::RecvTimeoutError::Timeout) {
+                let woken = Instant::now();
+                (longest, begun) = (longest.max(woken - begun), woken);
+            }
+            longest - NAP
+        });
+        Sleeper { stop, thread }
+    }
+
+    /// The most milliseconds that it woke up late.
+    pub fn stop(self) -> Result<f64> {
+        drop(self.stop);
+        let longest =
+            self.thread.join().map_err(|_| anyhow::anyhow!("the sleeper has panicked"))?;
+        Ok(longest.as_secs_f64() * 1e3)
+    }
 }
