@@ -1,6 +1,6 @@
 //! A snapshot of some slots, for a node that copies them (`node::Export`).
 
-use super::sink::{CHUNK_BYTES, Outlet};
+use super::sink::Outlet;
 use super::{RdbOf, write_rdb};
 use crate::log::WARNING;
 use crate::os::thread::sleep;
@@ -15,16 +15,6 @@ const LOOK: Duration = Duration::from_millis(1);
 
 struct Sink<'a> {
     export: &'a Export,
-    buffer: Vec<u8>,
-}
-
-impl Sink<'_> {
-    fn give(&mut self) -> io::Result<()> {
-        match self.export.push(std::mem::take(&mut self.buffer)) {
-            true => Ok(()),
-            false => Err(io::Error::other("nobody wants this snapshot any more")),
-        }
-    }
 }
 
 impl Outlet for Sink<'_> {
@@ -39,15 +29,14 @@ impl Outlet for Sink<'_> {
 
 impl Write for Sink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= CHUNK_BYTES {
-            self.give()?;
+        match self.export.push(bytes.to_vec()) {
+            true => Ok(bytes.len()),
+            false => Err(io::Error::other("nobody wants this snapshot any more")),
         }
-        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.give()
+        Ok(())
     }
 }
 
@@ -59,7 +48,7 @@ pub fn run(node: &Node, export: &Export) {
     let filter = RdbFilter { exclude_functions: true, ..RdbFilter::default() };
     let slots = Some(Arc::new(*export.slots.bytes()));
     let how = RdbOf { for_replicas: true, aof_base: false, filter, slots };
-    let sink = Sink { export, buffer: Vec::new() };
+    let sink = Sink { export };
     // As much of the log as for a replica.
     let limit = match node.settings.load().config.client_output_buffer_limit.replica.hard_bytes {
         0 => u64::MAX,
@@ -70,8 +59,7 @@ pub fn run(node: &Node, export: &Export) {
         export.begin(node.log.cursor_at(mark.offset), limit);
         drop(kept.take());
     };
-    let result = write_rdb(node, sink, &how, &|| !export.is_wanted(), &mut started)
-        .and_then(|mut sink| sink.flush());
+    let result = write_rdb(node, sink, &how, &|| !export.is_wanted(), &mut started).map(drop);
     let result = result.map_err(|error| {
         crate::log::write(WARNING, &format!("Snapshot of slots for another node failed: {error}"));
         error.to_string()

@@ -26,17 +26,11 @@ struct Reader {
 struct FanOut<'a> {
     node: &'a Node,
     readers: Vec<Reader>,
-    buffer: Vec<u8>,
 }
 
 impl FanOut<'_> {
-    fn give(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            return Ok(());
-        }
-        // It is counted by its length.
-        self.buffer.shrink_to_fit();
-        let chunk = Arc::new(std::mem::take(&mut self.buffer));
+    fn give(&mut self, chunk: Vec<u8>) -> io::Result<()> {
+        let chunk = Arc::new(chunk);
         self.readers.retain(|reader| reader.queue.push(&chunk));
         self.readers.iter().for_each(|reader| wake_owner(self.node, reader.conn));
         self.is_wanted()
@@ -60,19 +54,22 @@ impl FanOut<'_> {
 
     /// Sends a whole file, at the replicas' pace.
     fn send_file(&mut self, mut file: File) -> io::Result<()> {
-        while io::copy(&mut (&mut file).take(CHUNK_BYTES as u64), self)? > 0 {
+        loop {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            if (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? == 0 {
+                self.end();
+                return Ok(());
+            }
+            self.give(chunk)?;
             while !self.has_room(GLANCE)? {}
         }
-        self.end()
     }
 
-    fn end(&mut self) -> io::Result<()> {
-        self.give()?;
+    fn end(&self) {
         for reader in &self.readers {
             reader.queue.end();
             wake_owner(self.node, reader.conn);
         }
-        Ok(())
     }
 }
 
@@ -102,17 +99,14 @@ impl Outlet for FanOut<'_> {
     }
 }
 
+/// An `RdbStream` writes large pieces.
 impl Write for FanOut<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= CHUNK_BYTES {
-            self.give()?;
-        }
-        Ok(bytes.len())
+        self.give(bytes.to_vec()).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.give()
+        Ok(())
     }
 }
 
@@ -158,10 +152,10 @@ pub fn run(
     let begun = Instant::now();
     let result = match transport {
         Transport::Diskless => {
-            let fan_out = FanOut { node, readers, buffer: Vec::new() };
+            let fan_out = FanOut { node, readers };
             let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
             write_rdb(node, fan_out, &how, &give_up, &mut started)
-                .and_then(|mut fan_out| fan_out.end())
+                .map(|fan_out| fan_out.end())
                 .map(|()| 0)
         }
         Transport::Disk => by_file(shared, job, filter, readers, &give_up, &mut started),
@@ -238,7 +232,7 @@ fn by_file(
     node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
     let shared = Arc::clone(shared);
     let send = move || {
-        let mut fan_out = FanOut { node: &shared.node, readers, buffer: Vec::new() };
+        let mut fan_out = FanOut { node: &shared.node, readers };
         if let Err(error) = fan_out.send_file(file) {
             fail_replicas(&shared, job, &error);
         }
