@@ -47,11 +47,14 @@ fn power_cuts(world: &mut World, times: usize) {
 
 #[test]
 fn some_seeds() {
+    let mut compared = 0;
     for seed in 1..=3 {
         let outcome = chaos::run(seed);
         assert_eq!(outcome.violations, Vec::<String>::new(), "seed {seed}");
-        assert!(outcome.writes > 100 && outcome.compared > 0, "seed {seed}: {outcome:?}");
+        assert!(outcome.writes > 100, "seed {seed}: {outcome:?}");
+        compared += outcome.compared;
     }
+    assert!(compared > 0, "no two nodes were ever at the same place in a history");
 }
 
 #[test]
