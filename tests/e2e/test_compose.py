@@ -3,6 +3,7 @@
 Each service is `redoubt container` in a network namespace; a container that is made anew may get another one's address.
 """
 
+import contextlib
 import shutil
 import signal
 import time
@@ -160,8 +161,10 @@ def writable_for(node, seconds):
     """How long a node takes writes, from now on, as far as one sees within so many seconds."""
     begin, last = time.monotonic(), 0.0
     while time.monotonic() - begin < seconds:
-        if node.cmd("SET", "lost", "?") == b"OK":
-            last = time.monotonic() - begin
+        # The sentinel that makes it a replica also closes its clients' connections.
+        with contextlib.suppress(ConnectionResetError):
+            if node.cmd("SET", "lost", "?") == b"OK":
+                last = time.monotonic() - begin
         time.sleep(0.02)
     return last
 

@@ -430,6 +430,20 @@ def test_many_replicas_at_once(world):
     assert len(master.cmd("ROLE")[2]) == 5
 
 
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_replica_joins_the_file_that_is_being_made(world, kind):
+    master = world.server(PRODUCT, "repl-diskless-sync no", "rdb-key-save-delay 100000")
+    master.cmd("DEBUG", "POPULATE", 1000)
+    first = replica_of(world, kind, master.port)
+    first.wait_log("Full resync from master")
+    second = replica_of(world, kind, master.port)
+    master.wait_log("Waiting for end of BGSAVE for SYNC")
+    master.cmd("SET", "meanwhile", 1)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    same_data(master, first, second)
+    assert master.info("stats")["sync_full"] == "2"
+
+
 def test_blocked_clients_on_a_new_replica(world):
     """Who waits in a blocking command when its node becomes a replica is told so."""
     master, node = world.server(PRODUCT), world.server(PRODUCT)

@@ -221,6 +221,8 @@ struct Job {
     filter: RdbFilter,
     /// Position, once it has started.
     offset: Option<u64>,
+    /// Nobody may join it any more.
+    is_closed: bool,
 }
 
 /// See the head of this file.

@@ -236,7 +236,8 @@ impl MasterSide {
 
     /// Joins the running disk snapshot, if another replica still holds its place in the log.
     fn attach_to_job(&mut self, id: ConnId) -> bool {
-        let Some(Job { id: job, filter, offset: Some(offset), .. }) = self.job else {
+        let Some(Job { id: job, filter, offset: Some(offset), is_closed: false, .. }) = self.job
+        else {
             return false;
         };
         let Some(conn) = self.conns.iter().find(|c| c.id == id) else { return false };
@@ -310,7 +311,7 @@ impl MasterSide {
             }
         }
         assert!(!conns.is_empty(), "a snapshot is made for somebody");
-        self.job = Some(Job { id: job, transport, filter, offset: None });
+        self.job = Some(Job { id: job, transport, filter, offset: None, is_closed: false });
         self.notice(format!(
             "Starting BGSAVE for SYNC with target: {}",
             match transport {
@@ -347,10 +348,21 @@ impl MasterSide {
         self.limit_readers();
     }
 
+    /// The file of a snapshot is whole: who gets it. Others may have joined since it began; nobody does from now on.
+    pub fn close_job(&mut self, id: JobId) -> Vec<ConnId> {
+        if let Some(job) = self.job.as_mut().filter(|job| job.id == id) {
+            job.is_closed = true;
+        }
+        self.members_of(id)
+    }
+
+    fn members_of(&self, job: JobId) -> Vec<ConnId> {
+        self.conns.iter().filter(|conn| conn.job() == Some(job)).map(|conn| conn.id).collect()
+    }
+
     pub(super) fn snapshot_ended(&mut self, now: MonoMs, id: JobId, length: Option<u64>) {
         let Some(job) = self.job.take_if(|j| j.id == id) else { return };
-        let members: Vec<ConnId> =
-            self.conns.iter().filter(|c| c.job() == Some(id)).map(|c| c.id).collect();
+        let members = self.members_of(id);
         match length {
             None => self.snapshot_failed(now, &job, &members),
             Some(length) if job.transport == Transport::Disk => {
@@ -376,8 +388,7 @@ impl MasterSide {
         if self.job.take_if(|j| j.id == id).is_none() {
             return;
         }
-        let members: Vec<ConnId> =
-            self.conns.iter().filter(|c| c.job() == Some(id)).map(|c| c.id).collect();
+        let members = self.members_of(id);
         for member in members {
             self.reply_error(member, format!("NOMASTERLINK {why}").as_bytes());
             self.close(now, member);

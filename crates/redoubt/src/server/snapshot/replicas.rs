@@ -141,9 +141,6 @@ pub fn run(
         node.master_input(node.host.now().mono(), refused, None);
         return;
     }
-    let reader =
-        |&conn: &ConnId| Reader { conn, queue: shared.queues.open(job, conn.0), stuck_since: None };
-    let readers = conns.iter().map(reader).collect();
     let give_up = || aborted.has(job);
     let now = || node.host.now().mono();
     let mut started = |mark: SnapshotMark| {
@@ -152,13 +149,13 @@ pub fn run(
     let begun = Instant::now();
     let result = match transport {
         Transport::Diskless => {
-            let fan_out = FanOut { node, readers };
+            let fan_out = FanOut { node, readers: open_queues(shared, job, conns) };
             let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
             write_rdb(node, fan_out, &how, &give_up, &mut started)
                 .map(|fan_out| fan_out.end())
                 .map(|()| 0)
         }
-        Transport::Disk => by_file(shared, job, filter, readers, &give_up, &mut started),
+        Transport::Disk => by_file(shared, job, filter, &give_up, &mut started),
     };
     match result {
         Ok(length) => {
@@ -176,6 +173,18 @@ pub fn run(
         }
         Err(error) => fail_replicas(shared, job, &error),
     }
+}
+
+fn open_queues(shared: &Shared, job: JobId, conns: &[ConnId]) -> Vec<Reader> {
+    let open = |&conn: &ConnId| {
+        let queue = shared.queues.open(job, conn.0);
+        if shared.node.clients.get(conn.0).is_none() {
+            // It has gone before it had a queue that could be closed.
+            shared.queues.drop_conn(conn.0);
+        }
+        Reader { conn, queue, stuck_since: None }
+    };
+    conns.iter().map(open).collect()
 }
 
 fn fail_replicas(shared: &Shared, job: JobId, error: &io::Error) {
@@ -213,7 +222,6 @@ fn by_file(
     shared: &Arc<Shared>,
     job: JobId,
     filter: RdbFilter,
-    readers: Vec<Reader>,
     give_up: &dyn Fn() -> bool,
     started: &mut dyn FnMut(SnapshotMark),
 ) -> io::Result<u64> {
@@ -228,6 +236,8 @@ fn by_file(
     let _ = crate::os::fs::remove_file(&temp);
     let file = made?;
     let length = file.metadata()?.len();
+    let conns = node.repl.master().close_job(job);
+    let readers = open_queues(shared, job, &conns);
     let now = node.host.now().mono();
     node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
     let shared = Arc::clone(shared);
