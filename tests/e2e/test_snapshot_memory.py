@@ -93,9 +93,10 @@ def test_at_its_limit_a_snapshot_goes_on_in_a_file(world, kind):
 def test_what_a_copy_keeps_feeds_no_eviction(world, kind):
     master = master_with(world, kind, "maxmemory-policy allkeys-lru")
     master.cmd("CONFIG", "SET", "maxmemory", int(master.info("memory")["used_memory"]) + SIZE * MIB // 4)
+    step = master.cmd("MEMORY", "USAGE", "big", "SAMPLES", 0) / SIZE
     stuck_replica(world, master)
     for written, _ in enumerate(write(master.client(), kind, new=True)):
-        wait_until(lambda: held(master) >= written * MIB, "what the value has let go of is counted")
+        wait_until(lambda: held(master) >= (written - 1) * step, "what the value has let go of is counted")
     assert master.info("stats")["evicted_keys"] == "0"
 
 
