@@ -337,11 +337,21 @@ def test_threads_keep_to_their_cpus(world):
 
 
 def test_huge_pages_are_left_to_those_who_want_them(world):
-    def enabled(*lines):
-        status = Path(f"/proc/{world.server(PRODUCT, *lines).pid}/status").read_text()
-        return re.search(r"THP_enabled:\s(\d)", status)[1]
+    """Only the buffer of the append-only file asks for one."""
+    modes = Path("/sys/kernel/mm/transparent_hugepage/enabled")
+    if not modes.exists() or "[never]" in modes.read_text():
+        pytest.skip("this kernel gives no huge pages")
 
-    assert (enabled(), enabled("disable-thp no")) == ("0", "1")
+    def eligible(*lines):
+        """For each mapping that may get some: whether it has asked."""
+        mappings = Path(f"/proc/{world.server(PRODUCT, *lines).pid}/smaps").read_text()
+        return ["hg" in flags.split() for flags in re.findall(r"THPeligible:\s+1\n(?:.*\n)*?VmFlags:(.*)", mappings)]
+
+    assert eligible() == []
+    if "[always]" in modes.read_text():
+        assert eligible("disable-thp no")
+    else:
+        assert eligible("appendonly yes") == [True]
 
 
 @pytest.mark.parametrize("kind", ["redis", PRODUCT])

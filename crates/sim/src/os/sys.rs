@@ -12,6 +12,25 @@ pub fn open_direct(path: &std::path::Path) -> std::io::Result<super::fs::File> {
     super::fs::OpenOptions::new().write(true).open(path)
 }
 
+/// Any memory does.
+pub struct DiskBuffer(Vec<u8>);
+
+impl DiskBuffer {
+    /// As in the real one.
+    pub const BYTES: usize = 2 << 20;
+
+    /// Never fails.
+    pub fn new() -> std::io::Result<DiskBuffer> {
+        Ok(DiskBuffer(Vec::new()))
+    }
+
+    /// All of it.
+    pub fn bytes(&mut self) -> &mut [u8] {
+        self.0.resize(Self::BYTES, 0);
+        &mut self.0
+    }
+}
+
 /// Nothing to be done here.
 pub fn uncache(_: &super::fs::File, _bytes: u64) {}
 

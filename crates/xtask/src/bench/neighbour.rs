@@ -12,12 +12,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use memmap2::{Advice, MmapMut};
 
 use super::load::{Kind, Load, Requests};
 use crate::server::{Server, scratch_dir};
 
 /// Direct writes are made of such blocks.
 const BLOCK: usize = 4096;
+/// The size of a huge page.
+const HUGE_PAGE: usize = 2 << 20;
 /// The most bytes of one write.
 const WRITE_MAX: usize = 1 << 20;
 /// Bytes of the file that is written round and round.
@@ -38,7 +41,8 @@ pub enum Way {
 pub struct Neighbour {
     dir: PathBuf,
     ring: File,
-    buffer: Vec<u8>,
+    /// One huge page, as the server has it.
+    buffer: MmapMut,
 }
 
 impl Neighbour {
@@ -51,12 +55,16 @@ impl Neighbour {
         let direct = rustix::fs::OFlags::DIRECT.bits().cast_signed();
         let ring = OpenOptions::new().write(true).custom_flags(direct).open(&path);
         let ring = ring.or_else(|_| OpenOptions::new().write(true).open(&path))?;
-        Ok(Neighbour { dir, ring, buffer: vec![b'x'; WRITE_MAX + BLOCK] })
+        let mut buffer = MmapMut::map_anon(2 * HUGE_PAGE)?;
+        // Small pages do, too.
+        let _ = buffer.advise(Advice::HugePage);
+        buffer.fill(b'x');
+        Ok(Neighbour { dir, ring, buffer })
     }
 
     /// So many bytes, at an address that suits direct writes.
     fn bytes(&self, count: usize) -> &[u8] {
-        let start = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK;
+        let start = self.buffer.as_ptr().addr().wrapping_neg() % HUGE_PAGE;
         &self.buffer[start..start + count.min(WRITE_MAX)]
     }
 

@@ -5,7 +5,7 @@
 //! the end of the last batch once more, the batch, and padding. The disk gets the same bytes either way, and is
 //! synced afterwards either way.
 
-use crate::io::sys;
+use crate::io::sys::{self, DiskBuffer};
 use crate::os::fs::File;
 use persistence::aof::padding;
 use std::io::{IoSlice, Read, Result, Seek, SeekFrom, Write};
@@ -13,13 +13,13 @@ use std::path::Path;
 
 /// What addresses, offsets and lengths are multiples of; it suits disks with sectors of 512 and 4096 bytes.
 pub const BLOCK: u64 = 4096;
-/// The most bytes of one write; a buffer of up to this size is kept.
-pub const BYTES_MAX: u64 = 2 << 20;
+/// The most bytes of a batch and the padding behind it; a block is left for the end of the last one.
+pub const BYTES_MAX: u64 = DiskBuffer::BYTES as u64 - BLOCK;
 
 /// A second way into the file that grows.
 pub struct Direct {
     file: File,
-    buffer: Vec<u8>,
+    buffer: DiskBuffer,
     /// What the file has of the block in which the last batch ended.
     begun: Vec<u8>,
     /// Where that was, unless the file was cut since.
@@ -29,8 +29,8 @@ pub struct Direct {
 impl Direct {
     /// `None` on a file system that does not have such writes.
     pub fn open(path: &Path) -> Option<Direct> {
-        let file = sys::open_direct(path).ok()?;
-        Some(Direct { file, buffer: Vec::new(), begun: Vec::new(), ended: None })
+        let (file, buffer) = (sys::open_direct(path).ok()?, DiskBuffer::new().ok()?);
+        Some(Direct { file, buffer, begun: Vec::new(), ended: None })
     }
 
     /// The file has changed by the other way.
@@ -53,38 +53,29 @@ impl Direct {
             plain.seek(SeekFrom::Start(from))?;
             plain.read_exact(&mut self.begun)?;
         }
-        let start = self.begin(to - from);
-        let buffer = &mut self.buffer;
-        buffer.extend_from_slice(&self.begun);
-        batch.iter().for_each(|slice| buffer.extend_from_slice(slice));
-        let end = from + (buffer.len() - start) as u64;
+        let mut room = self.buffer.bytes();
+        room.write_all(&self.begun)?;
+        batch.iter().try_for_each(|slice| room.write_all(slice))?;
+        let filled = DiskBuffer::BYTES - room.len();
         self.begun.clear();
-        self.begun.extend_from_slice(&buffer[buffer.len() - (end % BLOCK) as usize..]);
-        self.finish(start, from, to)?;
-        self.ended = Some(end);
+        self.begun
+            .extend_from_slice(&self.buffer.bytes()[filled - filled % BLOCK as usize..filled]);
+        self.finish(filled, from, to)?;
+        self.ended = Some(from + filled as u64);
         Ok(())
     }
 
     /// Writes padding between two multiples of [`BLOCK`].
     pub fn pad(&mut self, from: u64, to: u64) -> Result<()> {
-        let start = self.begin(to - from);
-        self.finish(start, from, to)
+        self.finish(0, from, to)
     }
 
-    /// Readies the buffer for so many bytes; returns where in it they begin.
-    fn begin(&mut self, bytes: u64) -> usize {
-        self.buffer.clear();
-        self.buffer.reserve_exact((bytes + BLOCK) as usize);
-        let start = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK as usize;
-        self.buffer.resize(start, 0);
-        start
-    }
-
-    /// Writes what the buffer has from `start` on at offset `from`, and padding up to `to`.
-    fn finish(&mut self, start: usize, from: u64, to: u64) -> Result<()> {
-        let end = from + (self.buffer.len() - start) as u64;
-        padding::between(end, to).for_each(|lines| self.buffer.extend_from_slice(lines));
+    /// Writes the first so many bytes of the buffer at offset `from`, and padding up to `to`.
+    fn finish(&mut self, filled: usize, from: u64, to: u64) -> Result<()> {
+        let mut room = &mut self.buffer.bytes()[filled..];
+        padding::between(from + filled as u64, to).try_for_each(|lines| room.write_all(lines))?;
+        let filled = DiskBuffer::BYTES - room.len();
         self.file.seek(SeekFrom::Start(from))?;
-        self.file.write_all(&self.buffer[start..])
+        self.file.write_all(&self.buffer.bytes()[..filled])
     }
 }
