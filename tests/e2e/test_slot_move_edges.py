@@ -79,6 +79,15 @@ def test_a_move_waits_for_a_save(world):
     wait_over(target, move(target), "completed")
 
 
+def test_no_worker_waits_for_a_move(world):
+    """It may be the one that the target reads from."""
+    source, target = pair(world)
+    name = slow_move(source, target)
+    assert "already in progress" in text(source.raw().command("SAVE"))
+    wait_over(target, name, "completed")
+    assert source.cmd("SAVE") == "OK"
+
+
 def test_slots_can_go_back_at_once(world):
     source, target = pair(world)
     for _ in range(4):

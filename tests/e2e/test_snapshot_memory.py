@@ -66,6 +66,23 @@ def held(node):
     return int(persistence(node)["current_cow_size"])
 
 
+def data_memory(node):
+    memory = node.info("memory")
+    return int(memory["used_memory"]) - int(memory["mem_total_replication_buffers"])
+
+
+def stands_still(master):
+    """A check for `wait_until`: replicas were sent nothing since the last one."""
+    sent = None
+
+    def check():
+        nonlocal sent
+        before, sent = sent, master.info("stats")["total_net_repl_output_bytes"]
+        return before == sent
+
+    return check
+
+
 KINDS = pytest.mark.parametrize("kind", ["string", "hash", "list", "stream"])
 
 
@@ -77,12 +94,7 @@ def test_at_its_limit_a_snapshot_goes_on_in_a_file(world, kind):
     assert persistence(master)["current_cow_spilled"] == "0", "it waits as long as that costs nothing"
     list(write(master.client(), kind, new=True))
     wait_until(lambda: int(persistence(master)["current_cow_spilled"]) > 0 and held(master) <= 4 * MIB, "it is in the file")
-
-    def data():
-        memory = master.info("memory")
-        return int(memory["used_memory"]) - int(memory["mem_total_replication_buffers"])
-
-    wait_until(lambda: data() < before + SIZE * MIB / 3, "the old value is gone from memory")
+    wait_until(lambda: data_memory(master) < before + SIZE * MIB / 3, "the old value is gone from memory")
     let_go(link)
     replica.wait_link_up(90)
     same_data(master, replica, timeout=90)
@@ -100,6 +112,41 @@ def test_what_a_copy_keeps_feeds_no_eviction(world, kind):
     assert master.info("stats")["evicted_keys"] == "0"
 
 
+def test_a_value_that_goes_while_it_is_written_is_counted(world):
+    master = master_with(world, "hash")
+    stuck_replica(world, master)
+    master.cmd("DEL", "big")
+    wait_until(lambda: held(master) > SIZE * MIB / 2, "what is left of it is no data")
+
+
+def many_strings(world, count, size, *lines):
+    """A master with so many strings that can't be compressed, and the memory that it used without them."""
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 0", "repl-timeout 600", *lines, name="master")
+    empty, client = data_memory(master), master.client()
+    for n in range(count):
+        client.set(n, (NOISE * (size // MIB + 1))[:size])
+    return master, empty
+
+
+def test_copies_of_many_values_keep_the_limit(world):
+    master, empty = many_strings(world, 64, 2 * MIB, "snapshot-memory-max 4mb")
+    replica, link = stuck_replica(world, master)
+    wait_until(stands_still(master), "all have done what they can", every=0.5)
+    master.cmd("DEL", *range(64))
+    wait_until(lambda: data_memory(master) < empty + 24 * MIB, "the old values are gone from memory")
+    let_go(link)
+    replica.wait_link_up(90)
+    same_data(master, replica, timeout=90)
+
+
+def test_helpers_do_not_run_far_ahead(world):
+    master, _ = many_strings(world, 400, 500_000)
+    before = data_memory(master)
+    stuck_replica(world, master)
+    wait_until(stands_still(master), "all have done what they can", every=0.5)
+    assert data_memory(master) - before < 24 * MIB
+
+
 @pytest.mark.parametrize("kind", ["string", "keys"])
 def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world, kind):
     master = master_with(world, kind, "snapshot-memory-max 4mb", "repl-diskless-sync-max-replicas 2")
@@ -108,14 +155,7 @@ def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world, 
     (master.dir / f"temp-snapshot-{master.pid}.spill").mkdir()
     quick = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="quick")
     stuck_replica(world, master)
-    sent = None
-
-    def stands_still():
-        nonlocal sent
-        before, sent = sent, master.info("stats")["total_net_repl_output_bytes"]
-        return before == sent
-
-    wait_until(stands_still, "the quick replica has all there is", every=0.5)
+    wait_until(stands_still(master), "the quick replica has all there is", every=0.5)
     list(write(master.client(), kind, new=True))
     master.wait_log("Disconnecting slow replica")
     quick.wait_link_up(90)

@@ -202,6 +202,8 @@ pub enum Handed {
         db: usize,
         /// The entry.
         entry: Entry,
+        /// Counts it until it is written.
+        held: HeldBytes,
     },
     /// A table that nobody needs any more, to be freed where nobody waits for it.
     Emptied(Box<crate::DbStripe>),
@@ -445,7 +447,10 @@ impl StripePass {
             self.common.watches.fetch_sub(1, Ordering::Relaxed);
             let handed = match (fate, begun) {
                 (Fate::Dropped, false) => self.by_pointer(db, entry),
-                (Fate::Dropped, true) => Handed::Rest { db, entry: stubbed(entry) },
+                (Fate::Dropped, true) => {
+                    let held = self.counted(entry.mem_estimate() as u64);
+                    Handed::Rest { db, entry: stubbed(entry), held }
+                }
                 (_, begun) => self.finish(db, entry, begun),
             };
             if begun {
@@ -523,6 +528,13 @@ impl StripePass {
     /// Hands out what writers left here.
     pub(crate) fn take_aside(&mut self, out: &mut Vec<Handed>) {
         out.append(&mut self.aside);
+    }
+
+    /// Takes the copies in `out` back, to be handed out with what writers leave. True if there was one.
+    pub(crate) fn keep_copies(&mut self, out: &mut Vec<Handed>) -> bool {
+        let before = out.len();
+        self.aside.extend(out.extract_if(.., |handed| matches!(handed, Handed::Copy { .. })));
+        out.len() < before
     }
 
     /// The pass has come to an entry.

@@ -289,7 +289,7 @@ impl StripeData {
     }
 
     /// A step for who helps the pass on another core: as [`StripeData::pass_step`], without values that are
-    /// written in parts, and without what writers have left. Both wait here for the pass itself, which has an
+    /// written in parts or copied, and without what writers have left. They wait here for the pass itself, which has an
     /// eye on the memory. False if such a value was met, or the stripe is done.
     pub fn pass_ahead(
         &mut self,
@@ -303,7 +303,7 @@ impl StripeData {
         let tables = dbs.len() + pass.detached.len();
         let met_one = (0..tables).any(|table| pass.walk_table(dbs, table, &mut left, out));
         *keys = pass.keys;
-        !met_one && left == 0
+        !pass.keep_copies(out) && !met_one && left == 0
     }
 
     /// Hands out what writers left for the snapshot here.

@@ -64,7 +64,7 @@ pub struct Persistence {
     pub last_bgsave_ok: AtomicBool,
     /// A background save runs.
     pub bgsave_running: AtomicBool,
-    /// Snapshots for replicas that run, or wait for their turn.
+    /// Snapshots for replicas, or for nodes that copy slots, that run or wait for their turn.
     pub replica_snapshots: AtomicU64,
     /// All snapshots in progress are given up: what comes next can't wait for a slow replica.
     pub given_up: AtomicBool,

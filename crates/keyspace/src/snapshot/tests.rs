@@ -103,7 +103,7 @@ pub(crate) fn bytes_of(encoder: &PassEncoder, handed: Handed) -> (usize, Vec<u8>
         Handed::Records { db, draft, .. } | Handed::Part { db, draft, .. } => (db, draft.bytes),
         Handed::Value { db, mut entry, .. }
         | Handed::Copy { db, mut entry, .. }
-        | Handed::Rest { db, mut entry } => {
+        | Handed::Rest { db, mut entry, .. } => {
             let mut bytes = Vec::new();
             let mut put = |draft: Draft| bytes.write_all(&draft.bytes);
             encoder.drain(&mut entry, &mut put).unwrap();

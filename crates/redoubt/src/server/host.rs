@@ -590,6 +590,7 @@ impl Host for ProcessHost {
     }
 
     fn export_slots(&self, export: Arc<Export>) {
+        self.0.shared().node.persistence.replica_snapshots.fetch_add(1, Ordering::Relaxed);
         self.0.snapshot(Job::Slots(export));
     }
 

@@ -104,7 +104,10 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
                     let _ = answer.send(Ok(()));
                 }
             }
-            Job::Slots(export) => export::run(&shared.node, &export),
+            Job::Slots(export) => {
+                export::run(&shared.node, &export);
+                shared.node.persistence.replica_snapshots.fetch_sub(1, Relaxed);
+            }
             Job::Replicas { job, transport, filter, conns } => {
                 replicas::run(shared, job, transport, filter, &conns, aborted);
                 shared.node.persistence.replica_snapshots.fetch_sub(1, Relaxed);

@@ -21,6 +21,9 @@ const COUNT_REST: u32 = 10;
 /// For so long a snapshot stays above its limit when no file takes what waits.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// Time between two tries of a file that fails: each may encode and write much before it does.
+const RETRY: Duration = Duration::from_secs(1);
+
 /// What waits.
 pub struct Aside<'a> {
     node: &'a Node,
@@ -37,6 +40,7 @@ pub struct Aside<'a> {
     next_count: Instant,
     /// Since when the file has not taken what is beyond the limit.
     failing_since: Option<Instant>,
+    next_try: Instant,
 }
 
 impl<'a> Aside<'a> {
@@ -52,6 +56,7 @@ impl<'a> Aside<'a> {
             held_max: 0,
             next_count: Instant::now(),
             failing_since: None,
+            next_try: Instant::now(),
         }
     }
 
@@ -85,11 +90,16 @@ impl<'a> Aside<'a> {
         self.waiting.extend(out);
         self.count_copies();
         self.held_max = self.held_max.max(self.node.keyspace.snapshot_held());
-        let spilled = if self.is_over_limit() { self.spill_waiting() } else { Ok(()) };
+        let spilled = match self.is_over_limit() {
+            true if Instant::now() < self.next_try => return Ok(()),
+            true => self.spill_waiting(),
+            false => Ok(()),
+        };
         let Err(Failed { error, is_lost }) = spilled else {
             self.failing_since = None;
             return Ok(());
         };
+        self.next_try = Instant::now() + RETRY;
         if is_lost || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
             return Err(io::Error::other(format!(
                 "what the snapshot needs can't be kept: {error}"

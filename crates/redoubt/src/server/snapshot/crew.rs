@@ -16,6 +16,8 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 const HANDS_MAX: usize = 3;
 /// Batches that may wait, of one step each.
 const WAITING_MAX: usize = 64;
+/// The same in bytes: a step with long strings makes far more than it was asked for.
+const WAITING_BYTES_MAX: usize = 2 << 20;
 /// How long the snapshot's thread waits for a batch before it looks around.
 const GLANCE: Duration = Duration::from_millis(5);
 
@@ -27,6 +29,16 @@ pub struct Batch {
     pub keys: u64,
     /// What.
     pub out: Vec<Handed>,
+}
+
+impl Batch {
+    fn bytes(&self) -> usize {
+        let bytes = |handed: &Handed| match handed {
+            Handed::Records { draft, .. } => draft.bytes.len(),
+            _ => 0,
+        };
+        self.out.iter().map(bytes).sum()
+    }
 }
 
 struct State {
@@ -143,7 +155,10 @@ impl Crew<'_> {
 
     /// Gives it to the snapshot's thread; waits while too much waits there. False if nobody wants it.
     fn pass_on(&self, batch: Batch) -> bool {
-        let full = |state: &mut State| state.waiting.len() >= WAITING_MAX && !state.ended;
+        let full = |state: &mut State| {
+            let bytes: usize = state.waiting.iter().map(Batch::bytes).sum();
+            (state.waiting.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX) && !state.ended
+        };
         let state = self.room.wait_while(self.lock(), full);
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
         if state.ended {

@@ -49,8 +49,9 @@ impl<'a> Spill<'a> {
             none => none.insert(create()?),
         };
         file.seek(SeekFrom::Start(self.end))?;
-        file.write_all([db, bytes.len() as u64].map(u64::to_le_bytes).as_flattened())?;
-        file.write_all(bytes)?;
+        let head = [db, bytes.len() as u64].map(u64::to_le_bytes);
+        let written = file.write_all(head.as_flattened()).and_then(|()| file.write_all(bytes));
+        written.inspect_err(|_| self.take_back(self.end))?;
         self.end += (HEAD + bytes.len()) as u64;
         self.total.fetch_add(bytes.len() as u64, Relaxed);
         Ok(())
@@ -64,6 +65,10 @@ impl<'a> Spill<'a> {
     /// Forgets the pieces since [`Spill::end`] said this; none was taken meanwhile.
     pub fn take_back(&mut self, end: u64) {
         self.end = end;
+        // The disk may be full, and the append-only file needs it, too. Bytes that stay are written over.
+        if let Some(file) = &self.file {
+            let _ = file.set_len(end);
+        }
     }
 
     /// Takes the oldest piece.
@@ -79,8 +84,8 @@ impl<'a> Spill<'a> {
         file.read_exact(&mut bytes)?;
         self.start += HEAD as u64 + len;
         if self.start == self.end {
-            // Its room is used again.
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.take_back(0);
         }
         Ok(Some((db, bytes)))
     }
@@ -105,6 +110,11 @@ mod tests {
                 assert!(spill.pop().unwrap() == model.pop_front());
             }
             assert_eq!(spill.is_empty(), model.is_empty());
+            let end = spill.end();
+            spill.push(0, b"taken back").unwrap();
+            spill.take_back(end);
+            let on_disk = spill.file.as_ref().unwrap().metadata().unwrap().len();
+            assert_eq!(on_disk, if model.is_empty() { 0 } else { end });
         }
     }
 }

@@ -156,6 +156,10 @@ impl Walk<'_> {
         }
         self.longest = self.longest.max(since.elapsed());
         held.hand_on();
+        // Writing any of them may take long: big ones wait where they are counted, and can go to a file.
+        let is_big =
+            |handed: &mut Handed| matches!(handed, Handed::Copy { .. } | Handed::Value { .. });
+        out.extract_if(.., is_big).for_each(|handed| self.aside.add(handed));
         for handed in out.drain(..) {
             self.take(handed)?;
         }
@@ -174,9 +178,9 @@ impl Walk<'_> {
                 self.in_value = !last;
                 self.put(db as u64, draft)
             }
-            Handed::Rest { db, entry } => {
+            Handed::Rest { db, entry, held } => {
                 self.in_value = false;
-                self.drain(db, entry)
+                self.drain(db, entry, held)
             }
             // Freed here, where nobody waits for it.
             Handed::Emptied(table) => {
@@ -188,7 +192,7 @@ impl Walk<'_> {
                 Ok(())
             }
             Handed::Records { db, draft, .. } => self.put(db as u64, draft),
-            Handed::Value { db, entry, .. } => self.drain(db, entry),
+            Handed::Value { db, entry, held } => self.drain(db, entry, held),
             Handed::Copy { db, entry, held } => self.write_copy(db, entry, held),
         }
     }
@@ -204,7 +208,8 @@ impl Walk<'_> {
         }
     }
 
-    fn drain(&mut self, db: usize, mut entry: Entry) -> io::Result<()> {
+    /// The entry is counted until it is written.
+    fn drain(&mut self, db: usize, mut entry: Entry, _held: HeldBytes) -> io::Result<()> {
         let encoder = self.encoder;
         encoder.drain(&mut entry, &mut |draft| self.put_and_breathe(db as u64, draft))
     }
