@@ -4,6 +4,7 @@ import pytest
 
 from harness import PRODUCT, fill_with_everything, same_data, wait_until
 from test_aof import data_of, parts, persistence, rewrite
+from test_meetings import wait_persistence
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -125,6 +126,27 @@ def test_a_killed_replica_goes_on_by_partial_sync(world):
     assert syncs(master) == (1, 1), replica.log()[-3000:]
     same_data(master, replica)
     assert replica.client(db=3).get("a") == "3"
+
+
+def test_an_old_file_is_not_told_the_place_of_new_data(world):
+    """A slow disk has the old file in hand until the data of another master are loaded; a crash leaves that file."""
+    first, second = (world.server(PRODUCT, QUIET, name=name) for name in ("first", "second"))
+    second.cmd("DEBUG", "POPULATE", 2000)
+    replica = world.server(PRODUCT, "appendonly yes", "appendfsync always", f"replicaof 127.0.0.1 {first.port}", name="replica")
+    replica.wait_link_up()
+    wait_persistence(replica, aof_rewrites=1, aof_rewrite_in_progress=0)
+    replica.cmd("CONFIG", "SET", "rdb-key-save-delay", 100_000)
+    replica.cmd("DEBUG", "AOF-FLUSH-SLEEP", 1_000_000)
+    first.cmd("SET", "of the first", 1)
+    settle_offsets(first, replica)
+    mark = replica.log_mark()
+    replica.cmd("REPLICAOF", "127.0.0.1", second.port)
+    replica.wait_log("Background append only file rewriting started", since=mark)
+    replica.kill9()
+    replica.write_config(["appendonly yes", "enable-debug-command yes", f"replicaof 127.0.0.1 {second.port}"])
+    replica.start()
+    replica.wait_link_up()
+    same_data(second, replica)
 
 
 @pytest.mark.parametrize("kind", [PRODUCT, "redis"])

@@ -2,6 +2,7 @@
 
 import re
 import time
+from pathlib import Path
 
 import pytest
 import redis
@@ -53,6 +54,26 @@ def test_waits_for_the_replica(world, kind):
     assert replica.cmd("GET", "last words") == "1" and replica.cmd("EXISTS", "held") == 0
     for connection in (asked, writes):
         assert connection.read_all() == b""
+
+
+@pytest.mark.redoubt_only
+def test_waits_for_what_a_script_writes_meanwhile(world):
+    master, replica = pair(world, PRODUCT, "shutdown-timeout 100", "repl-ping-replica-period 3600", "busy-reply-threshold 60000")
+    wait_until(lambda: f"offset={master.offset()}," in master.info("replication")["slave0"], "the replica lacks nothing")
+    replica.pause()
+
+    def ticks():
+        return int(Path(f"/proc/{master.pid}/stat").read_text().split()[13])
+
+    before = ticks()
+    asked = say(master, "EVAL", "for _ = 1, 2e8 do end return redis.call('SET', KEYS[1], 1)", "1", "last words")
+    wait_until(lambda: ticks() > before + 5, "the script runs")
+    master.send_signal(2)
+    assert asked.read() == b"OK"
+    master.wait_log("Waiting for replicas before shutting down.")
+    replica.resume()
+    assert gone(master) == 0
+    assert replica.cmd("GET", "last words") == "1"
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -7,7 +7,7 @@
 //! Source: redis 7.0 `server.c:prepareForShutdown`, `finishShutdown`, `abortShutdown`.
 
 use crate::block::{EndWait, WaitFor};
-use crate::{Node, Now, PauseFor, ShutdownHow, lock};
+use crate::{Node, PauseFor, ShutdownHow, lock};
 use replication::{Laggards, MasterInput};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -116,21 +116,23 @@ impl Node {
         self.repl.master().laggards(now)
     }
 
-    /// Holds writes back, so that the log's end stands still. Replicas are asked to acknowledge it only
-    /// if somebody waits for that: the question lengthens the log. Called without locks. With a script that
-    /// takes too long nothing stands still: then it is not waited for.
-    pub fn hold_writes_for_shutdown(&self, now: Now, ask: bool) {
-        let Some(_held) =
-            self.keyspace.hold_unless(self.keyspace.all(), &|| self.scripts.is_busy())
-        else {
-            return;
-        };
-        if ask {
+    /// Holds writes back, so that the log's end stands still. True if replicas lack some of it then and
+    /// `may_wait`; only then they are asked to acknowledge it, for the question lengthens the log. Called
+    /// without locks. With a script that takes too long nothing stands still: it is not waited for.
+    pub fn hold_writes_for_shutdown(&self, may_wait: bool) -> bool {
+        let held = self.keyspace.hold_unless(self.keyspace.all(), &|| self.scripts.is_busy());
+        let now = self.host.now();
+        let waits = may_wait && !self.replicas_have_all(now.mono());
+        if held.is_none() {
+            return waits;
+        }
+        if waits {
             self.master_input(now.mono(), MasterInput::RequestAcks, None);
         }
         self.repl.master().hold_pings(true);
         self.pause(PauseFor::Shutdown, now.unix(), i64::MAX, true);
         self.wake_streams(usize::MAX);
+        waits
     }
 
     /// Notes until when a shutdown waits.

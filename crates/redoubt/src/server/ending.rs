@@ -92,17 +92,14 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
             return;
         }
     }
-    if !how.now && patience > 0 && !node.replicas_have_all(mono()) {
+    // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
+    if node.hold_writes_for_shutdown(!how.now && patience > 0) {
         let until = mono() + patience;
         node.shutdown_waits_until(until);
-        node.hold_writes_for_shutdown(node.host.now(), true);
         crate::log::write(NOTICE, "Waiting for replicas before shutting down.");
         while node.shutdown.is_wanted(number) && mono() < until && !node.replicas_have_all(mono()) {
             node.shutdown.wait(LOOK);
         }
-    } else {
-        // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
-        node.hold_writes_for_shutdown(node.host.now(), false);
     }
     if !node.shutdown.is_wanted(number) {
         return;

@@ -282,23 +282,7 @@ impl LinkDriver {
             ReplicaOutput::RdbBytes { link, bytes } => self.rdb_bytes(node, link, bytes),
             ReplicaOutput::Inspect { .. } => self.inspect_rdb(node),
             ReplicaOutput::RdbEnd { .. } => self.load_rdb(node),
-            ReplicaOutput::StreamBegin { link, .. } => {
-                let _ = link;
-                let (host, port) = node
-                    .repl
-                    .link()
-                    .master()
-                    .map_or((String::new(), 0), |(h, p)| (h.to_string(), p));
-                let now = self.worker.now.mono().0;
-                let index = self.worker.index;
-                self.applier = Some(StreamApplier::new(
-                    node,
-                    format!("{host}:{port}"),
-                    now,
-                    index,
-                    self.selected_db,
-                ));
-            }
+            ReplicaOutput::StreamBegin { link, .. } => self.begin_stream(node, link),
             ReplicaOutput::Stream { bytes, .. } => self.apply(node, &bytes),
             ReplicaOutput::DropReplicas => {
                 node.master_input(self.worker.now.mono(), MasterInput::DropReplicas, None);
@@ -441,6 +425,18 @@ impl LinkDriver {
 
     /// Applies what has come, as far as no pause holds it back. What waits is read all the same, as in Redis: so the master
     /// sees a live link, and nothing piles up there.
+    /// Nothing is applied of a link that REPLICAOF has ended meanwhile.
+    fn begin_stream(&mut self, node: &Node, link: LinkId) {
+        // Held while the applier notes the tenure, by which it learns of a later promotion.
+        let present = node.repl.link();
+        let Some((host, port)) = present.master().filter(|_| present.link() == link) else {
+            return;
+        };
+        let (master, now) = (format!("{host}:{port}"), self.worker.now.mono().0);
+        self.applier =
+            Some(StreamApplier::new(node, master, now, self.worker.index, self.selected_db));
+    }
+
     fn apply(&mut self, node: &Node, bytes: &[u8]) {
         let Some(applier) = &mut self.applier else { return };
         if let Err(error) = applier.feed(node, &mut self.worker, bytes) {

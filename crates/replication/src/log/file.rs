@@ -75,9 +75,19 @@ pub struct FileBatch {
     /// Since the last batch the file has got exactly the bytes that the stream has got (with `#+` and
     /// its words for a keepalive, `#-` and a number for so many bytes of messages).
     pub verbatim: bool,
-    /// How many of `pieces` still belong into the present file: behind them a new one begins,
-    /// as [`super::Log::cut_file`] said; and the file position there.
-    pub cut: Option<(usize, u64)>,
+    /// Where a new file begins.
+    pub cut: Option<FileCut>,
+}
+
+/// The place at which [`super::Log::cut_file`] was called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileCut {
+    /// How many pieces of the batch still belong into the present file.
+    pub pieces_before: usize,
+    /// File position there.
+    pub end: u64,
+    /// Stream offset there.
+    pub stream_offset: u64,
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +101,7 @@ pub(super) struct FileLane {
     pending: usize,
     /// What the file has selected; `None` makes the next record select.
     selected_db: Option<u32>,
-    cut: Option<(usize, u64)>,
+    cut: Option<FileCut>,
     /// That cut stands where something was dropped.
     restarted: bool,
     /// Something differed from the stream since the last batch.
@@ -160,23 +170,24 @@ impl FileLane {
     }
 
     /// A new file begins here. It knows of no database. Returns what is not wanted any more.
-    pub(super) fn cut(&mut self) -> Vec<FilePiece> {
+    pub(super) fn cut(&mut self, stream_offset: u64) -> Vec<FilePiece> {
         if self.restarted {
             // What came since would otherwise go into the old file, behind the gap.
-            return self.start_over();
+            return self.start_over(stream_offset);
         }
         self.tell_messages();
         self.seal();
-        self.cut = Some((self.pieces.len(), self.end));
+        self.cut = Some(FileCut { pieces_before: self.pieces.len(), end: self.end, stream_offset });
         self.selected_db = None;
         Vec::new()
     }
 
     /// What waits is dropped, and a new file begins here.
-    pub(super) fn start_over(&mut self) -> Vec<FilePiece> {
+    pub(super) fn start_over(&mut self, stream_offset: u64) -> Vec<FilePiece> {
         self.open = Vec::new();
         (self.pending, self.messages, self.differs) = (0, 0, true);
-        (self.cut, self.restarted) = (Some((0, self.end)), true);
+        self.cut = Some(FileCut { pieces_before: 0, end: self.end, stream_offset });
+        self.restarted = true;
         self.selected_db = None;
         std::mem::take(&mut self.pieces)
     }

@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use cursor::{Cursor, CursorLost, CursorWatch};
-pub use file::{AppliedPart, FileBatch, FilePiece, HistoryMark};
+pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
 pub use history::PartialRefusal;
 pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
@@ -397,14 +397,14 @@ impl Log {
 
     /// A new file begins at this position. Take all stripe locks.
     pub fn cut_file(&self) {
-        let garbage = self.change(|inner| inner.file.cut());
+        let garbage = self.change(|inner| inner.file.cut(inner.store.end()));
         drop(garbage);
     }
 
     /// The file does not keep up: what waits for it is dropped, and a new file begins here. The present one
     /// ends before what was dropped; only a rewrite makes the new one whole.
     pub fn restart_file(&self) {
-        let garbage = self.change(|inner| inner.file.start_over());
+        let garbage = self.change(|inner| inner.file.start_over(inner.store.end()));
         drop(garbage);
     }
 

@@ -72,7 +72,10 @@ impl MasterSide {
             conn.capa_rdb12 |= value.eq_ignore_ascii_case(RDB_CAPA.as_bytes());
             conn.capa_beside |= value.eq_ignore_ascii_case(BESIDE.as_bytes());
         } else if is(BESIDE) {
-            conn.beside = Some(ConnId(integer(value)? as u64));
+            // By it a stream that ends finds the connection with its data.
+            if !conn.is_replica() {
+                conn.beside = Some(ConnId(integer(value)? as u64));
+            }
         } else if is("rdb-only") {
             conn.rdb_only = flag(value)?;
         } else if is("rdb-filter-only") {

@@ -77,6 +77,17 @@ fn what_does_not_fit_is_refused() {
 }
 
 #[test]
+fn a_stream_stays_with_its_data() {
+    let mut m = syncing();
+    m.say(2, &["REPLCONF", "stream-beside", "1"]);
+    let replid = m.log.ids().replid.to_string();
+    m.say(2, &["PSYNC", &replid, "1"]);
+    m.say(2, &["REPLCONF", "stream-beside", "0"]);
+    m.input(MasterInput::Closed { conn: ConnId(2) });
+    assert_eq!(m.side.replica_count(), 1);
+}
+
+#[test]
 fn a_lost_stream_leaves_the_data() {
     let mut m = syncing();
     m.say(2, &["REPLCONF", "stream-beside", "1"]);

@@ -1,8 +1,8 @@
 //! The log's rules one by one.
 
 use replication::{
-    AppendRecord, AppliedPart, CursorLost, FileBatch, Log, Origin, Part, PartialRefusal, Position,
-    ReplIds, Targets,
+    AppendRecord, AppliedPart, CursorLost, FileBatch, FileCut, Log, Origin, Part, PartialRefusal,
+    Position, ReplIds, Targets,
 };
 
 use crate::harness::{command, drain, id};
@@ -411,13 +411,19 @@ fn transactions_and_large_parts_in_the_file() {
 #[test]
 fn a_cut_begins_a_new_file_that_selects_anew() {
     let log = Log::new(id('a'), 1 << 20);
+    log.create_backlog(id('b'));
     log.open_file();
     set(&log, 0, "a");
+    let (end, stream_offset) = (log.file_position(), log.offset());
     log.cut_file();
     set(&log, 0, "b");
     let mut batch = FileBatch::default();
     log.take_file(&mut batch, Vec::new(), true);
-    assert_eq!(batch.cut, Some((1, concat(&[&["SELECT", "0"], &["SET", "a", "1"]]).len() as u64)));
+    assert_eq!(batch.cut, Some(FileCut { pieces_before: 1, end, stream_offset }));
+    assert!(
+        batch.stream_offset > stream_offset,
+        "a sync of the old file does not speak for the new one"
+    );
     let one = |key: &str| concat(&[&["SELECT", "0"], &["SET", key, "1"]]);
     let found: Vec<Vec<u8>> = batch.pieces.iter().map(|piece| piece.to_vec()).collect();
     assert_eq!(found, [one("a"), one("b")]);
@@ -441,7 +447,7 @@ fn what_a_file_cannot_take_is_dropped_and_a_new_one_begins() {
     log.cut_file();
     set(&log, 2, "new");
     log.take_file(&mut batch, Vec::new(), true);
-    assert!(matches!(batch.cut, Some((0, _))) && !batch.verbatim);
+    assert!(matches!(batch.cut, Some(FileCut { pieces_before: 0, .. })) && !batch.verbatim);
     let bytes: Vec<u8> = batch.pieces.iter().flat_map(|piece| piece.to_vec()).collect();
     assert_eq!(bytes, concat(&[&["SELECT", "2"], &["SET", "new", "1"]]));
 }

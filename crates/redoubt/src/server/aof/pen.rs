@@ -20,7 +20,7 @@ use config::AppendFsync;
 use node::{AofState, Node};
 use persistence::aof::{History, Seal, padding, seal};
 use persistence::crc64::Crc64;
-use replication::{FileBatch, FilePiece, HistoryMark};
+use replication::{FileBatch, FileCut, FilePiece, HistoryMark};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -180,6 +180,8 @@ impl Pen {
         let bare = self.node.file_lag() == 0;
         self.node.log.take_file(&mut batch, spare, notes);
         let FileBatch { mut pieces, end, stream_offset, history, verbatim, cut } = batch;
+        // A full sync turns the file off and does not wait for this pen: the history may be that of other data by now.
+        let history = history.filter(|_| self.node.aof.state() != AofState::Off);
         self.differs |= !verbatim;
         if bare && !pieces.is_empty() {
             self.told_bare = Some(Instant::now());
@@ -188,8 +190,8 @@ impl Pen {
         self.node.aof.buffered.store(bytes as u64, Relaxed);
         let seen = history.map_or_else(|| self.node.log.offset(), |history| history.offset);
         self.node.aof.seen_offset.store(seen, Relaxed);
-        if let Some((at, end)) = cut {
-            let rest = pieces.split_off(at.min(pieces.len()));
+        if let Some(FileCut { pieces_before, end, stream_offset }) = cut {
+            let rest = pieces.split_off(pieces_before.min(pieces.len()));
             if !pieces.is_empty() {
                 let run = Run { pieces, end, stream_offset, history: None, verbatim: false };
                 self.steps.push_back(Step::Run(run));

@@ -111,7 +111,9 @@ impl LinkDriver {
             Some(beside) => {
                 self.note_load_begins(node, length.unwrap_or(0), beside && same_history);
                 if !beside {
-                    self.give_up_own_data(node, link);
+                    if !self.give_up_own_data(node, link) {
+                        return self.note_load_ended(node);
+                    }
                     say("Flushing old data");
                 }
                 say("Loading DB in memory");
@@ -222,7 +224,10 @@ impl LinkDriver {
                 let total = file.metadata().map_or(0, |meta| meta.len());
                 drop(file);
                 self.note_load_begins(node, total, false);
-                self.give_up_own_data(node, link);
+                if !self.give_up_own_data(node, link) {
+                    let _ = crate::os::fs::remove_file(path);
+                    return self.note_load_ended(node);
+                }
                 say("Flushing old data");
                 say("Loading DB in memory");
                 self.spawn_load(link, move |node| load_file(node, path));
@@ -302,15 +307,21 @@ impl LinkDriver {
         Ok(())
     }
 
-    /// From here on the node's own data are no master's any more.
-    fn give_up_own_data(&mut self, node: &Node, link: LinkId) {
-        node.repl.link().handle_input(self.worker.now.mono(), ReplicaInput::LoadStarted { link });
+    /// From here on the node's own data are no master's any more. False if they are kept: REPLICAOF has ended the link.
+    fn give_up_own_data(&mut self, node: &Node, link: LinkId) -> bool {
+        let mut present = node.repl.link();
+        if present.link() != link {
+            return false;
+        }
+        present.handle_input(self.worker.now.mono(), ReplicaInput::LoadStarted { link });
+        drop(present);
         node.persistence.replacements.fetch_add(1, Ordering::SeqCst);
         if node.aof.state() != AofState::Off {
             // What is replaced needs no file; the new data gets one when it is there.
             self.tools.stop_aof();
             self.loaders.stopped_aof = true;
         }
+        true
     }
 
     fn note_load_begins(&mut self, node: &Node, total: u64, serving: bool) {
