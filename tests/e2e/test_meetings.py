@@ -1,6 +1,7 @@
 """Where saves, rewrites, full syncs, pauses and scripts meet."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -174,3 +175,121 @@ def test_a_reader_that_has_waited_sees_only_what_is_on_disk(world):
     assert reader.read()
     crash(node)
     assert node.cmd("XLEN", "x") == 1
+
+
+@pytest.mark.parametrize("how", ["RELOAD", "LOADAOF"])
+@pytest.mark.parametrize("where", ["master", "replica"])
+def test_a_reload_loses_no_write_that_comes_meanwhile(world, where, how):
+    master = world.server(PRODUCT, "threads 2", "appendonly yes", name="master")
+    master.cmd("DEBUG", "ACTIVE-WORKERS", 2)
+    master.client().mset({n: n for n in range(20_000)})
+    replica = world.server(PRODUCT, "appendonly yes", f"replicaof 127.0.0.1 {master.port}", name="replica")
+    replica.wait_link_up()
+    wait_persistence(replica, aof_rewrites=1, aof_rewrite_in_progress=0)
+    # Each worker has some of them.
+    writers = [master.raw() for _ in range(4)]
+    reloader = {"master": master, "replica": replica}[where].raw()
+    with ThreadPoolExecutor(5) as pool:
+        reloads = pool.submit(lambda: [reloader.command("DEBUG", how) for _ in range(5)])
+
+        def count(writer):
+            acknowledged = 0
+            while not reloads.done():
+                acknowledged += isinstance(writer.command("INCR", "n"), int)
+            return acknowledged
+
+        acknowledged = sum(pool.map(count, writers))
+    assert reloads.result() == [b"OK"] * 5
+    assert master.cmd("GET", "n") == str(acknowledged)
+    same_data(master, replica)
+
+
+def test_a_reload_beside_scripts_ends(world):
+    node = world.server(PRODUCT, "threads 2")
+    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
+    reloader, *others = (node.raw() for _ in range(4))
+    with ThreadPoolExecutor(3) as pool:
+        runs = [pool.submit(lambda c: [c.command("EVAL", "for _ = 1, 1e6 do end", 0) for _ in range(50)], c) for c in others]
+        while not all(run.done() for run in runs):
+            assert reloader.command("DEBUG", "RELOAD") in (b"OK", "ERR DEBUG RELOAD is not possible while a script runs")
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_what_a_replica_does_not_know_stays_out_of_its_file(world, in_transaction):
+    master = world.server("redis", "rename-command APPEND ADD", name="master")
+    replica = world.server(PRODUCT, "appendonly yes", f"replicaof 127.0.0.1 {master.port}", name="replica")
+    replica.wait_link_up()
+    wait_persistence(replica, aof_rewrites=1, aof_rewrite_in_progress=0)
+    with master.client().pipeline(transaction=in_transaction) as pipe:
+        pipe.incr("before").execute_command("ADD", "a", "b").incr("behind").execute()
+    master.cmd("SET", "last", 1)
+    wait_until(lambda: replica.cmd("EXISTS", "last"), "the replica has applied it")
+    digest = replica.digest()
+    replica.restart()
+    assert replica.digest() == digest and "Full resync" not in replica.log().rsplit("oO0OoO0OoO0Oo", 1)[1]
+
+
+def test_a_file_loads_with_a_name_that_clients_do_not_have(world):
+    node = world.server(PRODUCT, "appendonly yes", 'rename-command DEL ""')
+    node.cmd("SET", "a", 1, "PX", 1)
+    wait_until(lambda: node.cmd("DBSIZE") == 0, "it has expired")
+    node.restart()
+
+
+def test_a_write_before_replicaof_in_one_transaction_counts(world):
+    master, replica = pair(world)
+    master.cmd("CONFIG", "SET", "repl-ping-replica-period", 3600)
+    same_data(master, replica)
+    replica.cmd("REPLICAOF", "NO", "ONE")
+    with master.client().pipeline(transaction=True) as pipe:
+        pipe.set("only here", 1).execute_command("REPLICAOF", "127.0.0.1", replica.port).execute()
+    master.wait_link_up()
+    same_data(replica, master)
+
+
+@pytest.mark.parametrize("database_of_key", [0, 20])
+def test_a_replica_with_too_few_databases_says_so_and_offers_nothing(world, database_of_key):
+    """With the key in database 0 only the stream stands in one that it lacks."""
+    top = world.server(PRODUCT, "databases 32", name="top")
+    middle = world.server(PRODUCT, "databases 32", f"replicaof 127.0.0.1 {top.port}", name="middle")
+    middle.wait_link_up()
+    top.client(db=database_of_key).set("a", 1)
+    top.client(db=20).pipeline(transaction=False).set("b", 1).delete("b").execute()
+    same_data(top, middle)
+    first, replica = pair(world)
+    first.cmd("SET", "a", 1)
+    same_data(first, replica)
+    replica.cmd("REPLICAOF", "127.0.0.1", middle.port)
+    replica.wait_log("database 20, but `databases` is 16")
+    assert replica.info("replication")["slave_repl_offset"] == "0"
+
+
+def test_a_rewrite_from_before_is_not_the_first_base(world):
+    """It has not cut the log, and an earlier process has left the file that would follow it."""
+    node = world.server(PRODUCT, "rdb-key-save-delay 10000", "appendfsync always")
+    node.cmd("DEBUG", "POPULATE", 100)
+    (node.dir / "appendonlydir").mkdir()
+    (node.dir / "appendonlydir" / "temp-appendonly.aof.incr").write_bytes(b"*2\r\n$4\r\nINCR\r\n$5\r\nstale\r\n")
+    node.cmd("BGREWRITEAOF")
+    wait_until(lambda: int(node.info("persistence")["current_save_keys_processed"]) > 0, "it is under way")
+    node.cmd("CONFIG", "SET", "appendonly", "yes")
+    node.cmd("SET", "between", 1)
+    node.wait_log("Background AOF rewrite finished successfully")
+    node.write_config(["appendonly yes"])
+    crash(node)
+    assert node.cmd("MGET", "between", "stale") == ["1", None]
+
+
+def test_a_shutdown_that_waits_for_the_first_base_leaves_its_rewrite_alone(world):
+    node = world.server(PRODUCT, "rdb-key-save-delay 100000")
+    node.cmd("DEBUG", "POPULATE", 2000)
+    node.cmd("CONFIG", "SET", "appendonly", "yes")
+    assert node.raw().command("SHUTDOWN") == "ERR Errors trying to SHUTDOWN. Check logs."
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    wait_persistence(node, aof_rewrites=1, aof_rewrite_in_progress=0, aof_last_bgrewrite_status="ok")
+
+
+def test_the_folder_stays_while_the_file_is_on(world):
+    node = world.server(PRODUCT, "enable-protected-configs yes", "appendonly yes")
+    assert "turn it off first" in node.raw().command("CONFIG", "SET", "dir", str(world.dir))
+    assert node.cmd("CONFIG", "SET", "dir", str(node.dir)) == "OK"

@@ -28,6 +28,17 @@ def say(node, *words):
     return connection
 
 
+def run_long_script(node):
+    """Returns its connection once it runs. It takes a second or more, and then writes."""
+    def ticks():
+        return int(Path(f"/proc/{node.pid}/stat").read_text().split()[13])
+
+    before = ticks()
+    asked = say(node, "EVAL", "for _ = 1, 2e8 do end return redis.call('SET', KEYS[1], 1)", "1", "last words")
+    wait_until(lambda: ticks() > before + 5, "the script runs")
+    return asked
+
+
 def gone(node):
     wait_until(lambda: not node.alive(), f"{node.name} has ended")
     code = node.process.wait()
@@ -61,19 +72,29 @@ def test_waits_for_what_a_script_writes_meanwhile(world):
     master, replica = pair(world, PRODUCT, "shutdown-timeout 100", "repl-ping-replica-period 3600", "busy-reply-threshold 60000")
     wait_until(lambda: f"offset={master.offset()}," in master.info("replication")["slave0"], "the replica lacks nothing")
     replica.pause()
-
-    def ticks():
-        return int(Path(f"/proc/{master.pid}/stat").read_text().split()[13])
-
-    before = ticks()
-    asked = say(master, "EVAL", "for _ = 1, 2e8 do end return redis.call('SET', KEYS[1], 1)", "1", "last words")
-    wait_until(lambda: ticks() > before + 5, "the script runs")
+    asked = run_long_script(master)
     master.send_signal(2)
     assert asked.read() == b"OK"
     master.wait_log("Waiting for replicas before shutting down.")
     replica.resume()
     assert gone(master) == 0
     assert replica.cmd("GET", "last words") == "1"
+
+
+@pytest.mark.redoubt_only
+def test_an_abort_while_a_script_is_waited_for_leaves_no_pause(world):
+    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 60000")
+    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
+    others = [node.raw(), node.raw()]
+    asked = run_long_script(node)
+    node.send_signal(2)
+    node.wait_log("User requested shutdown")
+    # One of them is not served by the script's worker.
+    for other in others:
+        other.send(b"SHUTDOWN ABORT\r\n")
+    assert b"OK" in [other.read() for other in others] and asked.read() == b"OK"
+    time.sleep(0.2)
+    assert node.cmd("SET", "a", 1)
 
 
 @pytest.mark.parametrize("kind", KINDS)

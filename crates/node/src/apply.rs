@@ -134,7 +134,7 @@ impl StreamApplier {
         self.start = 0;
         self.buffer.extend_from_slice(bytes);
         self.session.info.last_active.store(worker.now.mono().0, Relaxed);
-        worker.tenure = self.tenure;
+        (worker.tenure, worker.applies_file) = (self.tenure, false);
         // The master's commands are not judged: no limit but memory.
         let limits = Limits { bulk_max: u64::MAX, authenticated: true };
         loop {
@@ -195,6 +195,12 @@ impl StreamApplier {
         }
         let next = node.handle(worker, &mut self.session, &args, &mut self.reply);
         if !matches!(next, Next::Held | Next::Close) {
+            let reply = self.reply.bytes();
+            let is_unknown = || reply.starts_with(b"-") && node.find_command(&args).is_none();
+            if reply.starts_with(b"-EXECABORT") || is_unknown() {
+                // Nothing of it has run, and a file with it would not load.
+                worker.applied.clear();
+            }
             check_reply(&mut self.reply, node, Stray::Master, &args);
         }
         next
@@ -232,12 +238,14 @@ impl FileApplier {
 
     /// Runs one command. False if there is no such command.
     pub fn run(&mut self, node: &Node, worker: &mut Worker, args: &Args<'_>) -> bool {
-        if node.find_command(args).is_none() {
+        let prepared = node.prepare_logged(self.session.db, args);
+        if prepared.command.is_none() {
             return false;
         }
         // No master's link comes in between.
-        worker.tenure = node.log.tenure();
-        node.handle(worker, &mut self.session, args, &mut self.reply);
+        (worker.tenure, worker.applies_file) = (node.log.tenure(), true);
+        let (session, reply) = (&mut self.session, &mut self.reply);
+        node.handle_prepared(worker, session, prepared, args, reply, Some(&mut || {}));
         check_reply(&mut self.reply, node, Stray::File, args);
         // What waits for elements gets none while a file is loaded.
         worker.ready.clear();

@@ -23,9 +23,11 @@ pub enum PauseFor {
     Failover,
     /// This process has stood still, and another node may be the master.
     Doubt,
+    /// DEBUG RELOAD and DEBUG LOADAOF.
+    Reload,
 }
 
-const PURPOSES: usize = 4;
+const PURPOSES: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
 struct Pause {
@@ -62,7 +64,7 @@ impl Pauses {
     #[cold]
     fn hold_stream(&self, now: UnixMs, write: bool) -> bool {
         let causes = lock(&self.causes);
-        [PauseFor::Client, PauseFor::Shutdown].into_iter().any(|purpose| {
+        [PauseFor::Client, PauseFor::Shutdown, PauseFor::Reload].into_iter().any(|purpose| {
             causes[purpose as usize]
                 .is_some_and(|pause| now.0 < if write { pause.until } else { pause.all_until })
         })

@@ -76,9 +76,8 @@ impl Shutdown {
         drop(self.changed.wait_timeout(state, time).unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Takes the last step: while what this returns is alive, nobody can abort. `None` if somebody
-    /// has.
-    pub fn last_step(&self, number: u64) -> Option<impl Drop + use<'_>> {
+    /// While what this returns is alive, nobody can abort. `None` if somebody has.
+    pub fn unless_aborted(&self, number: u64) -> Option<impl Drop + use<'_>> {
         let state = lock(&self.state);
         let wanted = state.present.as_ref().is_some_and(|p| p.number == number);
         wanted.then_some(NoReturn { _state: state })
@@ -119,8 +118,10 @@ impl Node {
     /// Holds writes back, so that the log's end stands still. True if replicas lack some of it then and
     /// `may_wait`; only then they are asked to acknowledge it, for the question lengthens the log. Called
     /// without locks. With a script that takes too long nothing stands still: it is not waited for.
-    pub fn hold_writes_for_shutdown(&self, may_wait: bool) -> bool {
+    pub fn hold_writes_for_shutdown(&self, number: u64, may_wait: bool) -> bool {
         let held = self.keyspace.hold_unless(self.keyspace.all(), &|| self.scripts.is_busy());
+        // An abort that came while the stripes were waited for has ended no pause.
+        let Some(_no_abort) = self.shutdown.unless_aborted(number) else { return false };
         let now = self.host.now();
         let waits = may_wait && !self.replicas_have_all(now.mono());
         if held.is_none() {

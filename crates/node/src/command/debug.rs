@@ -8,7 +8,7 @@ mod cluster;
 mod keys;
 mod protocol;
 
-use crate::{After, Node, NodeCtx, NodeFn, lock};
+use crate::{After, Node, NodeCtx, NodeFn, PauseFor, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use config::Rewrite;
 use keyspace::{ExpireRule, Keys, StripeMask};
@@ -238,11 +238,29 @@ fn reload(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ));
         }
     }
-    if cx.in_exec {
-        // The file is written and read by others, who need the stripes that EXEC holds.
-        return Err(CommandError::new("ERR DEBUG RELOAD is not possible inside a transaction"));
+    with_writes_held(cx, "RELOAD", |node| node.host.reload(save, flush))
+}
+
+/// Replaces the data by a file's. What other workers or the master's stream wrote meanwhile would be lost here, and
+/// stay with the replicas.
+fn with_writes_held(
+    cx: &mut NodeCtx<'_, '_>,
+    name: &str,
+    replace: impl FnOnce(&Node) -> std::result::Result<(), String>,
+) -> Result {
+    // The file is written and read by others, who need the stripes.
+    if cx.keys.held().mask() != StripeMask::default() {
+        let when = if cx.in_exec { "inside a transaction" } else { "while a script runs" };
+        return Err(CommandError::owned(format!("ERR DEBUG {name} is not possible {when}")));
     }
-    cx.node.host.reload(save, flush).map_err(CommandError::owned)?;
+    let node = cx.node;
+    let held = node.keyspace.hold_unless(node.keyspace.all(), &|| node.scripts.is_busy());
+    let held = held.ok_or_else(|| node.scripts.busy_error())?;
+    node.pause(PauseFor::Reload, cx.worker.now.unix(), i64::MAX, true);
+    drop(held);
+    let result = replace(node);
+    node.unpause(PauseFor::Reload);
+    result.map_err(CommandError::owned)?;
     ok(cx)
 }
 
@@ -339,11 +357,7 @@ fn crash(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn load_aof(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
-    if cx.in_exec {
-        return Err(CommandError::new("ERR DEBUG LOADAOF is not possible inside a transaction"));
-    }
-    cx.node.host.load_aof().map_err(CommandError::owned)?;
-    ok(cx)
+    with_writes_held(cx, "LOADAOF", |node| node.host.load_aof())
 }
 
 fn no_restart(_: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {

@@ -60,6 +60,10 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     cx.node.failover.announced();
     cx.node.repl.wake_driver();
     let host = String::from_utf8_lossy(args.at(1)).into_owned();
+    // What a transaction has written so far counts for the offset that is offered to the master.
+    if let Some(position) = cx.node.append_record(cx.worker, None) {
+        cx.session.last_write = position;
+    }
     match cx.node.become_replica(now, &host, port, &who, false) {
         ReplicaOfOutcome::Started => {
             cx.node.end_waits_for_role(cx.keys);

@@ -168,8 +168,7 @@ impl Node {
     #[inline]
     pub(super) fn pause_holds(&self, worker: &Worker, flags: Flags) -> bool {
         let may_replicate = flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
-        self.stream_paused(worker.now.unix(), may_replicate)
-            && !self.persistence.loading.load(Relaxed)
+        self.stream_paused(worker.now.unix(), may_replicate) && !worker.applies_file
     }
 
     /// The flags by which a request is judged: a transaction by what was queued, scripts by what they say.

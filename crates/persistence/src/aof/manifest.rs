@@ -173,9 +173,11 @@ impl Manifest {
         info
     }
 
-    /// What the next incremental file is to be called.
+    /// What the next incremental file is to be called: not as one of the history, which is going to be removed.
     pub fn next_incr(&self, filename: &[u8]) -> FileInfo {
-        named(filename, self.incr_seq.saturating_add(1), ".incr.aof")
+        let old = self.history.iter().filter(|info| info.name.ends_with(b".incr.aof"));
+        let last = old.map(|info| info.seq).fold(self.incr_seq, i64::max);
+        named(filename, last.saturating_add(1), ".incr.aof")
     }
 
     /// Another incremental file, which grows from now on.
@@ -220,6 +222,12 @@ mod tests {
         assert_eq!(manifest.history.len(), 2);
         let text = manifest.to_bytes();
         assert_eq!(Manifest::parse(&text).unwrap(), manifest);
+    }
+
+    #[test]
+    fn no_name_of_the_history_is_given_again() {
+        let text = b"file x.7.base.rdb seq 7 type b\nfile x.6.base.rdb seq 6 type h\nfile x.1.incr.aof seq 1 type h\n";
+        assert_eq!(Manifest::parse(text).unwrap().next_incr(b"x").name, b"x.2.incr.aof");
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         }
     }
     // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
-    if node.hold_writes_for_shutdown(!how.now && patience > 0) {
+    if node.hold_writes_for_shutdown(number, !how.now && patience > 0) {
         let until = mono() + patience;
         node.shutdown_waits_until(until);
         crate::log::write(NOTICE, "Waiting for replicas before shutting down.");
@@ -110,8 +110,10 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     let is_kept = handed_over || (in_time && (config.appendonly || follows));
     let save_until = is_kept.then(|| begun + WHOLE_MS);
     // Snapshots in progress end here, also where nothing is saved: they must leave no half files, and the append-only
-    // file has to hear what became of its rewrite before it is closed.
-    tools.last_save(false, Some(GIVING_UP));
+    // file has to hear what became of its rewrite before it is closed. Not so the rewrite for which the end is refused.
+    if !tools.awaits_first_aof(how) {
+        tools.last_save(false, Some(GIVING_UP));
+    }
     if tools.finish_aof(how).is_err() || !save(tools, &config, how, save_until) {
         crate::log::write(
             WARNING,
@@ -120,7 +122,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         node.cancel_shutdown();
         return;
     }
-    let Some(_no_return) = node.shutdown.last_step(number) else { return };
+    let Some(_no_return) = node.shutdown.unless_aborted(number) else { return };
     let text = |text: &config::Text| {
         text.non_empty().map(|path| PathBuf::from(String::from_utf8_lossy(path).into_owned()))
     };

@@ -164,7 +164,7 @@ impl Tools {
         aof.rewrites.fetch_add(1, Ordering::Relaxed);
         aof.rewrite_started.store(node.host.now().unix().secs(), Ordering::Relaxed);
         crate::log::write(NOTICE, "Background append only file rewriting started");
-        self.snapshot(Job::Rewrite);
+        self.snapshot(Job::Rewrite(self.aof.next_generation()));
     }
 
     /// `appendonly yes` at run time. The first base is written in the background.
@@ -174,6 +174,8 @@ impl Tools {
             crate::log::write(WARNING, &why);
             "Unable to turn on AOF. Check server logs.".to_string()
         })?;
+        // A rewrite that runs has not cut the log: nothing could follow its base.
+        self.aof.next_generation();
         node.set_aof_state(AofState::WaitRewrite);
         let busy = node.persistence.is_saving() || node.aof.rewriting.load(Ordering::Relaxed);
         if busy {
@@ -206,15 +208,21 @@ impl Tools {
         }
     }
 
-    /// Brings the append-only file to disk before the end.
-    pub fn finish_aof(&self, how: ShutdownHow) -> Result<(), String> {
+    /// Whether the process must not end, since its append-only file has no base yet.
+    pub fn awaits_first_aof(&self, how: ShutdownHow) -> bool {
         let node = &self.shared().node;
         // A script that takes too long holds up the first file, too: only NOSAVE gets here then, and is the last way to
         // end the process in order.
-        let is_hopeless = node.scripts.is_busy();
+        node.aof.state() == AofState::WaitRewrite && !how.force && !node.scripts.is_busy()
+    }
+
+    /// Brings the append-only file to disk before the end.
+    pub fn finish_aof(&self, how: ShutdownHow) -> Result<(), String> {
+        let node = &self.shared().node;
+        let awaits = self.awaits_first_aof(how);
         match node.aof.state() {
             AofState::Off => return Ok(()),
-            AofState::WaitRewrite if !how.force && !is_hopeless => {
+            AofState::WaitRewrite if awaits => {
                 crate::log::write(WARNING, "Writing initial AOF, can't exit");
                 return Err("ERR Errors trying to SHUTDOWN. Check logs.".into());
             }
@@ -472,6 +480,13 @@ impl Host for ProcessHost {
                     })?;
                 }
                 "loglevel" => crate::log::set_level(level_number(new.loglevel)),
+                // The next manifest would name parts that stay in the old folder.
+                "dir" if old.appendonly && new.dir != old.dir => {
+                    return Err(
+                        "the append-only file is on: turn it off first, and on again afterwards"
+                            .into(),
+                    );
+                }
                 "dir" => std::env::set_current_dir(new.dir.to_str().as_ref())
                     .map_err(|error| sys::reason(&error))?,
                 "maxclients" => {

@@ -423,8 +423,6 @@ impl LinkDriver {
         self.applier.as_ref().is_some_and(StreamApplier::is_held)
     }
 
-    /// Applies what has come, as far as no pause holds it back. What waits is read all the same, as in Redis: so the master
-    /// sees a live link, and nothing piles up there.
     /// Nothing is applied of a link that REPLICAOF has ended meanwhile.
     fn begin_stream(&mut self, node: &Node, link: LinkId) {
         // Held while the applier notes the tenure, by which it learns of a later promotion.
@@ -437,6 +435,8 @@ impl LinkDriver {
             Some(StreamApplier::new(node, master, now, self.worker.index, self.selected_db));
     }
 
+    /// Applies what has come, as far as no pause holds it back. What waits is read all the same, as in Redis: so the master
+    /// sees a live link, and nothing piles up there.
     fn apply(&mut self, node: &Node, bytes: &[u8]) {
         let Some(applier) = &mut self.applier else { return };
         if let Err(error) = applier.feed(node, &mut self.worker, bytes) {

@@ -36,6 +36,16 @@ pub struct LoadReport {
     pub functions: Vec<Vec<u8>>,
 }
 
+impl LoadReport {
+    /// The database in which the replication stream goes on; an error if this node does not have it.
+    pub fn selected_db(&self, node: &Node) -> Result<u32, String> {
+        let (db, databases) = (self.stream_db.unwrap_or(0).max(0), node.keyspace.databases());
+        u32::try_from(db).ok().filter(|db| (*db as usize) < databases).ok_or_else(|| {
+            format!("the master writes in database {db}, but `databases` is {databases}: raise it")
+        })
+    }
+}
+
 /// What becomes of keys whose time has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {

@@ -295,7 +295,8 @@ impl Startup {
 /// replicas of the history have got: as with an RDB, a master begins a history of its own there, so
 /// that only those who hold no more than the file can go on without a full synchronization.
 fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option<Restored> {
-    let Place { history, tail } = place?;
+    let Place { history, tail } =
+        place.filter(|place| (place.history.db as usize) < node.keyspace.databases())?;
     let replid = ReplId::parse(&history.id)?;
     let restored = Restored { replid, offset: history.offset, stream_db: history.db };
     crate::log::write(
@@ -433,7 +434,7 @@ fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
     // A master's history goes on from where the file ends, and the removals of expired keys are the
     // first that happens in it.
     let restore = |report: &LoadReport| {
-        if let Some(restored) = restored_of(report) {
+        if let Some(restored) = restored_of(node, report) {
             node.log.restore_as_master(restored.replid, restored.offset, &[]);
         }
     };
@@ -456,15 +457,15 @@ fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
         NOTICE,
         &format!("DB loaded from disk: {:.3} seconds", started.elapsed().as_secs_f64()),
     );
-    Ok(restored_of(&report))
+    Ok(restored_of(node, &report))
 }
 
 /// The place in a history that a file tells.
-fn restored_of(report: &LoadReport) -> Option<Restored> {
+fn restored_of(node: &Node, report: &LoadReport) -> Option<Restored> {
     let replid = ReplId::parse(report.repl_id.as_ref()?.as_bytes())?;
     // Above that the offsets of the stream would leave what INFO and ACK can say.
     let offset = report.repl_offset.filter(|&offset| offset <= i64::MAX as u64 / 2)?;
-    let stream_db = report.stream_db.and_then(|db| u32::try_from(db).ok()).unwrap_or(0);
+    let stream_db = report.selected_db(node).ok()?;
     Some(Restored { replid, offset, stream_db })
 }
 

@@ -17,7 +17,7 @@ use node::{AofState, Export, Node};
 use persistence::aof::{History, Seal};
 use persistence::crc64::Crc64;
 use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
-use replication::{ConnId, JobId, RdbFilter, SnapshotMark, Transport};
+use replication::{ConnId, HistoryMark, JobId, RdbFilter, SnapshotMark, Transport};
 use sink::{Outlet, PassSink};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -42,8 +42,8 @@ pub enum Job {
     Background,
     /// FLUSHALL: a file without what is gone. No save that somebody asks for is refused meanwhile.
     Emptied,
-    /// A new base for the append-only file.
-    Rewrite,
+    /// A new base for the append-only file, with the rewrite's generation: it may be called off while it waits.
+    Rewrite(u64),
     /// SAVE, DEBUG RELOAD: the answer is sent when it is done.
     Wait(Sender<Result<(), String>>),
     /// The process ends: what ran before it was given up, and has left no files. With true the data set
@@ -83,10 +83,10 @@ impl Aborted {
 pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
     let aborted = &tools.aborted;
     for job in jobs {
-        let work = if matches!(job, Job::Rewrite) { Work::Rewrite } else { Work::Save };
+        let work = if matches!(job, Job::Rewrite(_)) { Work::Rewrite } else { Work::Save };
         cores::keep_to(&shared.node.settings.load().config, work);
         match job {
-            Job::Rewrite => rewrite(&shared.node, &tools.aof),
+            Job::Rewrite(generation) => rewrite(&shared.node, &tools.aof, generation),
             Job::Background => {
                 background(&shared.node);
             }
@@ -212,8 +212,7 @@ fn write_file(node: &Node, path: &Path, is_void: &dyn Fn() -> bool) -> io::Resul
 // ---- the append-only file --------------------------------------------------------------------
 
 /// A new base file for the append-only file, from the moment at which the log is cut.
-fn rewrite(node: &Node, control: &AofControl) {
-    let generation = control.next_generation();
+fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     control.asked.store(false, Relaxed);
     let rdb = node.settings.load().config.aof_use_rdb_preamble;
     let temp = Files::new(&node.settings.load().config).temp_base();
@@ -441,10 +440,14 @@ fn write_rdb_from<W: Outlet>(
     let options = EncodeOptions { version, compress };
     let mut stream = RdbStream::new(output, options, settings.config.rdbchecksum);
     let mark = mark.expect("the mark is taken when the pass begins");
-    let (ids, offset, stream_db) = (mark.ids, mark.offset, mark.stream_db);
+    let history = (mark.has_backlog || for_replicas).then(|| HistoryMark {
+        replid: mark.ids.replid,
+        offset: mark.offset,
+        stream_db: mark.stream_db.unwrap_or(0),
+    });
     started(mark);
     let result = (|| {
-        write_aux(node, &mut stream, ids, offset, stream_db, how)?;
+        write_aux(node, &mut stream, history, how.aof_base)?;
         for source in &functions {
             stream.function(source)?;
         }
@@ -458,34 +461,33 @@ fn write_rdb_from<W: Outlet>(
     stream.finish().map(|(output, _)| output)
 }
 
+/// Without a backlog there is no `history` that could be gone on with.
 fn write_aux<W: Write>(
     node: &Node,
     stream: &mut RdbStream<W>,
-    ids: replication::ReplIds,
-    offset: u64,
-    stream_db: Option<u32>,
-    how: &RdbOf,
+    history: Option<HistoryMark>,
+    aof_base: bool,
 ) -> io::Result<()> {
-    let for_replicas = how.for_replicas;
     let now = node.host.now();
     stream.aux(b"redis-ver", node::command::REDIS_VERSION.as_bytes())?;
     stream.aux_int(b"redis-bits", 64)?;
     stream.aux_int(b"ctime", now.unix().secs())?;
     stream.aux_int(b"used-mem", node.host.used_memory() as i64)?;
-    // Without a backlog there is no history that could be gone on with.
-    // A base is loaded together with what was written after it, so its offset would be too low.
-    if for_replicas || (!how.aof_base && node.log.backlog_active()) {
-        stream.aux_int(b"repl-stream-db", stream_db.map_or(0, i64::from))?;
-        stream.aux(b"repl-id", ids.replid.to_string().as_bytes())?;
-        stream.aux_int(b"repl-offset", offset as i64)?;
+    match history {
+        None => {}
+        // A base is loaded together with what was written after it, so its offset would be too low for Redis's fields.
+        Some(HistoryMark { replid, offset, stream_db: db }) if aof_base => {
+            let tail = stream_before(node, offset).unwrap_or_default();
+            let history = History { id: *replid.as_bytes(), offset, db, verbatim: true };
+            stream.aux(tail::AUX, &tail::aux_value(&history, &tail))?;
+        }
+        Some(HistoryMark { replid, offset, stream_db }) => {
+            stream.aux_int(b"repl-stream-db", stream_db.into())?;
+            stream.aux(b"repl-id", replid.to_string().as_bytes())?;
+            stream.aux_int(b"repl-offset", offset as i64)?;
+        }
     }
-    if how.aof_base && node.log.backlog_active() {
-        let (id, db) = (*ids.replid.as_bytes(), stream_db.unwrap_or(0));
-        let tail = stream_before(node, offset).unwrap_or_default();
-        let history = History { id, offset, db, verbatim: true };
-        stream.aux(tail::AUX, &tail::aux_value(&history, &tail))?;
-    }
-    stream.aux_int(b"aof-base", i64::from(how.aof_base))
+    stream.aux_int(b"aof-base", i64::from(aof_base))
 }
 
 /// The most of the replication stream that a base file takes along.

@@ -118,6 +118,8 @@ pub struct SnapshotMark {
     /// The database that the stream has selected there, `None` if the next record selects anew.
     /// RDB AUX `repl-stream-db` tells it, 0 for `None`.
     pub stream_db: Option<u32>,
+    /// There was a backlog. Without one the data are no history's: a full synchronization may just have replaced them.
+    pub has_backlog: bool,
     /// Keeps the bytes after `offset` until replicas have cursors of their own. `None` without a
     /// backlog, and for a snapshot that no replica gets.
     _guard: Option<Cursor>,
@@ -548,7 +550,13 @@ impl Log {
         }
         let offset = inner.store.end();
         let guard = if for_replicas { inner.cursor_at(offset) } else { None };
-        SnapshotMark { offset, ids: inner.ids, stream_db: inner.selected_db, _guard: guard }
+        SnapshotMark {
+            offset,
+            ids: inner.ids,
+            stream_db: inner.selected_db,
+            has_backlog: inner.active,
+            _guard: guard,
+        }
     }
 }
 

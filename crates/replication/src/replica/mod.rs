@@ -515,7 +515,8 @@ impl ReplicaLink {
             _ => None,
         };
         let down = || self.down_since.map_or(-1, |since| (now.since(since) / 1000) as i64);
-        let applied_offset = self.log.offset();
+        // Sentinels choose by it, and a load that failed has left nothing.
+        let applied_offset = if self.can_continue { self.log.offset() } else { 0 };
         Some(LinkStatus {
             host: master.host.clone(),
             port: master.port,

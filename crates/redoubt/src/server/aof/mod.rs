@@ -143,7 +143,7 @@ impl AofControl {
         !lock(&self.tasks).is_empty()
     }
 
-    /// The number of a rewrite that begins now.
+    /// The number of a rewrite that is asked for now. Earlier ones are called off.
     pub fn next_generation(&self) -> u64 {
         self.generation.fetch_add(1, Ordering::AcqRel) + 1
     }

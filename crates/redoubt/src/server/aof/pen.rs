@@ -462,13 +462,16 @@ impl Part {
         self.file.sync_data().map_err(|error| Failed { error, in_sync: true })
     }
 
-    /// Sealed bytes begin here. On its own, and on disk with the room before the first batch is written: by the last
-    /// seal that is whole a start finds a torn one.
+    /// Readies it for batches that go into room. Where sealed bytes begin is said on its own, and is on disk with the room
+    /// before the first batch is written: by the last seal that is whole a start finds a torn one. It is said again where
+    /// padding can't begin.
     fn begin_seals(&mut self) -> std::io::Result<()> {
-        self.cut()?;
-        self.file.write_all(seal::BEGIN)?;
-        self.len += seal::BEGIN.len() as u64;
-        (self.end, self.sealed) = (self.len, true);
+        while !self.sealed || padding::needs_filler(self.len) {
+            self.cut()?;
+            self.file.write_all(seal::BEGIN)?;
+            self.len += seal::BEGIN.len() as u64;
+            (self.end, self.sealed) = (self.len, true);
+        }
         Ok(())
     }
 
@@ -559,7 +562,7 @@ fn write_run(part: &mut Part, run: &Run, stamp: Option<&[u8]>, ahead: bool) -> R
     if run.pieces.is_empty() && run.history.is_none() {
         return Ok(0);
     }
-    if ahead && !part.sealed {
+    if ahead {
         part.begin_seals()?;
     }
     let mut head = Vec::with_capacity(64);
@@ -630,4 +633,23 @@ fn take_back(part: &mut Part) -> std::io::Result<()> {
             ),
         );
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn room_without_a_batch_is_found_whatever_came_before() {
+        let path = std::path::PathBuf::from(format!("temp-room-{}.aof", std::process::id()));
+        for (before, sealed) in (0..64).flat_map(|before| [(before, false), (before, true)]) {
+            let mut part = open_part(&path, true).unwrap();
+            crate::os::fs::remove_file(&path).unwrap();
+            part.file.write_all(&vec![b'x'; before]).unwrap();
+            (part.len, part.sealed) = (before as u64, sealed);
+            part.begin_seals().unwrap();
+            part.pad(BLOCK).unwrap();
+            assert_eq!(padding::data_len(&mut part.file).unwrap(), part.len, "behind {before}");
+        }
+    }
 }

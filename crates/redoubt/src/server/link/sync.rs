@@ -397,9 +397,8 @@ impl LinkDriver {
 
     fn finish_load(&mut self, node: &Node, link: LinkId, result: Result<LoadReport, String>) {
         self.incoming = None;
-        let (ok, stream_db) = match result {
-            Ok(report) => {
-                let db = report.stream_db.and_then(|db| u32::try_from(db).ok()).unwrap_or(0);
+        let (ok, stream_db) = match result.and_then(|report| report.selected_db(node)) {
+            Ok(db) => {
                 self.selected_db = db as usize;
                 (true, db)
             }
