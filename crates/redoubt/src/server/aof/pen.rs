@@ -646,7 +646,7 @@ mod tests {
             let mut part = open_part(&path, true).unwrap();
             crate::os::fs::remove_file(&path).unwrap();
             part.file.write_all(&vec![b'x'; before]).unwrap();
-            (part.len, part.sealed) = (before as u64, sealed);
+            (part.len, part.end, part.sealed) = (before as u64, before as u64, sealed);
             part.begin_seals().unwrap();
             part.pad(BLOCK).unwrap();
             assert_eq!(padding::data_len(&mut part.file).unwrap(), part.len, "behind {before}");
