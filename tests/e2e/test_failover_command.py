@@ -201,3 +201,14 @@ def test_words_of_refusal(world, kind):
             slave.cmd(*words)
         assert str(refusal.value) == f"ERR {expected}", words
     assert late.role_name() == "master"
+
+
+@pytest.mark.redoubt_only
+def test_a_target_that_refuses_the_password_ends_it_at_once(world):
+    master, replica = pair(world, (PRODUCT, PRODUCT), "repl-timeout 3600")
+    master.cmd("CONFIG", "SET", "masterauth", "the replica has none")
+    assert master.cmd("FAILOVER")
+    master.wait_log("Unable to AUTH to MASTER")
+    wait_until(lambda: state(master) == "no-failover", "it is given up")
+    assert master.cmd("SET", "a", 1)
+    same_data(master, replica)

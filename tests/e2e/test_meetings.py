@@ -293,3 +293,41 @@ def test_the_folder_stays_while_the_file_is_on(world):
     node = world.server(PRODUCT, "enable-protected-configs yes", "appendonly yes")
     assert "turn it off first" in node.raw().command("CONFIG", "SET", "dir", str(world.dir))
     assert node.cmd("CONFIG", "SET", "dir", str(node.dir)) == "OK"
+
+
+def test_sort_stores_the_same_when_it_is_run_again(world):
+    master, replica = pair(world)
+    master.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    master.cmd("RPUSH", "l", "a")
+    master.cmd("HSET", "h_a", "f", "v", "stays", 1)
+    master.cmd("HPEXPIRE", "h_a", 1, "FIELDS", 1, "f")
+    time.sleep(0.02)
+    master.cmd("SORT", "l", "BY", "nosort", "GET", "h_*->f", "STORE", "d")
+    assert master.cmd("LRANGE", "d", 0, -1) == [""]
+    same_data(master, replica)
+
+
+def test_the_file_of_a_writable_replica_has_what_its_clients_did(world):
+    master, replica = pair(world, "replica-read-only no", "appendonly yes")
+    wait_persistence(replica, aof_rewrites=1, aof_rewrite_in_progress=0)
+    # Over keys that are there, and not seen any more.
+    with replica.client().pipeline(transaction=True) as pipe:
+        pipe.set("c", 5, pxat=1).incr("c").set("l", 5, pxat=1).rpush("l", "a").execute()
+    waiter = replica.raw()
+    waiter.send(encode("BLPOP", "q", 0))
+    wait_until(lambda: replica.info("clients")["blocked_clients"] == "1", "it waits")
+    master.cmd("RPUSH", "q", "x", "y")
+    assert waiter.read() == [b"q", b"x"]
+    replica.restart()
+    assert [replica.cmd("GET", "c"), replica.cmd("LRANGE", "l", 0, -1), replica.cmd("LRANGE", "q", 0, -1)] == ["1", ["a"], ["y"]]
+
+
+def test_a_file_that_is_loaded_serves_nobody_who_waits(world):
+    node = world.server(PRODUCT, "appendonly yes")
+    node.cmd("RPUSH", "l", "a", "b")
+    node.cmd("RENAME", "l", "m")
+    waiter = node.raw()
+    waiter.send(encode("BLPOP", "l", 0))
+    wait_until(lambda: node.info("clients")["blocked_clients"] == "1", "it waits")
+    node.cmd("DEBUG", "LOADAOF")
+    assert node.cmd("LRANGE", "m", 0, -1) == ["a", "b"]

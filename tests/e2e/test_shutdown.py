@@ -97,6 +97,32 @@ def test_an_abort_while_a_script_is_waited_for_leaves_no_pause(world):
     assert node.cmd("SET", "a", 1)
 
 
+@pytest.mark.redoubt_only
+def test_nothing_is_acknowledged_behind_a_save_that_waited_for_a_script(world):
+    node = world.server(PRODUCT, "save 3600 1", "busy-reply-threshold 10", "rdb-key-save-delay 10000")
+    node.cmd("DEBUG", "POPULATE", 100)
+    writer, asked = node.raw(), run_long_script(node)
+    node.send_signal(2)
+    assert asked.read() == b"OK"
+    writer.send(b"SET behind 1\r\n")
+    answer = writer.read_all()
+    assert gone(node) == 0
+    node.start()
+    assert node.cmd("EXISTS", "last words") == 1 and (answer == b"" or node.cmd("EXISTS", "behind"))
+
+
+@pytest.mark.redoubt_only
+def test_an_aborted_shutdown_does_not_end_the_next_one(world):
+    node = world.server(PRODUCT, "rdb-key-save-delay 100000")
+    node.cmd("DEBUG", "POPULATE", 2000)
+    first = say(node, "SHUTDOWN", "SAVE")
+    wait_until(lambda: int(node.info("persistence")["current_save_keys_processed"]) > 0, "it saves")
+    node.cmd("SHUTDOWN", "ABORT")
+    assert "Errors trying to SHUTDOWN" in first.read()
+    second = say(node, "SHUTDOWN", "NOSAVE")
+    assert second.read_all() == b"" and gone(node) == 0
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_abort(world, kind):
     master, replica = pair(world, kind, "shutdown-timeout 100")

@@ -33,6 +33,7 @@ def fill_big(client):
         pipe.copy(name, f"{name}:renamed")
         pipe.copy(name, f"{name}:over")
         pipe.copy(name, f"{name}:expired")
+    pipe.copy("set", "set:popped")
     pipe.execute()
 
 
@@ -51,6 +52,7 @@ class Changes:
         self.count += 1
 
     def rare(self):
+        self.once("SPOP", "set:popped", FIELDS - 10)
         for name in ("hash", "set", "zset"):
             self.once("DEL", f"{name}:dropped")
             self.once("RENAME", f"{name}:renamed", f"{name}:moved")

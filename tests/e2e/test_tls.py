@@ -549,6 +549,21 @@ def test_replication(world, certs, kinds):
     wait_until(lambda: master.client().get("turned") == "1", "the other direction works")
 
 
+@pytest.mark.redoubt_only
+def test_a_frozen_replica_is_let_go(world, certs):
+    """Though bytes for it wait inside TLS."""
+    master = tls_server(world, certs, PRODUCT, "tls-replication yes", "client-output-buffer-limit replica 0 0 0")
+    replica = tls_server(world, certs, PRODUCT, "tls-replication yes", f"replicaof 127.0.0.1 {master.tls_port}")
+    replica.wait_link_up()
+    same_data(master, replica)
+    replica.pause()
+    for _ in range(32):
+        master.client().set("a", b"x" * (1 << 20))
+    master.cmd("CONFIG", "SET", "repl-timeout", 1)
+    master.wait_log("Disconnecting timedout replica")
+    wait_until(lambda: "flags=S" not in master.cmd("CLIENT", "LIST"), "its connection is closed")
+
+
 def test_certificates_of_version_1(world, tmp_path):
     """Both ends show one and believe the other's."""
     plain = make_plain(tmp_path)

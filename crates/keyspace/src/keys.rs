@@ -404,12 +404,21 @@ impl<'a> Keys<'a> {
         if !in_time || matches!(stored, Stored::New) {
             self.notify(EventClass::NEW, "new", key);
         }
+        if !in_time && !matches!(stored, Stored::New) {
+            self.note_hidden_gone(key);
+        }
         if let Stored::Instead(old) = stored {
             self.discard(old);
         }
         if let SetTtl::At(at) = ttl {
             self.note_time(key, at);
         }
+    }
+
+    /// A key that was only hidden has made room for a new one. Who runs the command again sees hidden keys.
+    #[cold]
+    fn note_hidden_gone(&mut self, key: &[u8]) {
+        self.changes.implied.push(Change::Expired { db: self.db, key: Box::from(key) });
     }
 
     /// Keys of a replica that its own clients have made are its own to remove.
@@ -453,11 +462,13 @@ impl<'a> Keys<'a> {
         let key: Option<Box<[u8]>> =
             (options.notify & EventClass::NEW.0 != 0).then(|| Box::from(entry.key()));
         let hash = hash_bytes(entry.key());
-        let StripeData { dbs, pass, .. } = self.held.of_key(hash, entry.key());
         if options.expire == ExpireRule::Hide {
-            // A key that is only hidden makes room.
-            dbs[db].remove(hash, entry.key(), pass);
+            let StripeData { dbs, pass, .. } = self.held.of_key(hash, entry.key());
+            if dbs[db].remove(hash, entry.key(), pass).is_some() {
+                self.note_hidden_gone(entry.key());
+            }
         }
+        let StripeData { dbs, pass, .. } = self.held.of_key(hash, entry.key());
         let table = dbs[db].pass;
         let entry = dbs[db].insert(hash, entry);
         if let (Some(pass), Some(table)) = (pass, table) {

@@ -247,8 +247,6 @@ impl FileApplier {
         let (session, reply) = (&mut self.session, &mut self.reply);
         node.handle_prepared(worker, session, prepared, args, reply, Some(&mut || {}));
         check_reply(&mut self.reply, node, Stray::File, args);
-        // What waits for elements gets none while a file is loaded.
-        worker.ready.clear();
         self.session.waiting = None;
         true
     }

@@ -518,12 +518,11 @@ impl Node {
 
     /// Serves those who wait for the keys in `worker.ready`, oldest first, as long as there is
     /// something for them. Runs under the locks of the push; what they take is appended behind it.
-    pub(crate) fn serve_blocked(
-        &self,
-        worker: &mut Worker,
-        keys: &mut Keys<'_>,
-        from_master: bool,
-    ) {
+    pub(crate) fn serve_blocked(&self, worker: &mut Worker, keys: &mut Keys<'_>) {
+        if worker.applies_file {
+            // What a file tells has been served before.
+            return worker.ready.clear();
+        }
         let own_db = keys.db;
         // The transaction that has brought something may have taken long.
         keys.options.now = worker.now.unix();
@@ -552,7 +551,7 @@ impl Node {
                     continue;
                 }
                 let mut reply = Reply::new(blocked.protocol);
-                let served = self.run_served(worker, keys, &blocked, &mut reply, from_master);
+                let served = self.run_served(worker, keys, &blocked, &mut reply);
                 if served == Served::Not {
                     blocked.unclaim();
                     // It may have found a key whose time had come.

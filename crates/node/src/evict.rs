@@ -182,7 +182,7 @@ impl Node {
             .map(|budget| self.host.mono_us() + budget);
         let (mut freed, mut count) = (0, 0u32);
         let outcome = loop {
-            if self.paused(now, true) {
+            if self.must_not_evict(config, now) {
                 break Outcome::Enough;
             }
             let victim = match pool.next(self, config, policy, now) {
@@ -213,11 +213,16 @@ impl Node {
         outcome
     }
 
+    /// A pause, or the role of replica, may begin while keys are evicted.
+    fn must_not_evict(&self, config: &Config, now: UnixMs) -> bool {
+        self.paused(now, true) || (self.is_replica() && config.replica_ignore_maxmemory)
+    }
+
     /// Removes one key if it is still there; returns the bytes that this frees, about.
     fn evict_one(&self, config: &Config, victim: &Candidate, now: UnixMs) -> u64 {
         let stripe = self.keyspace.stripe_of(&victim.key);
         let Some(mut held) = self.hold_unless_busy(stripe) else { return 0 };
-        if self.paused(now, true) || self.is_copy(&victim.key) {
+        if self.must_not_evict(config, now) || self.is_copy(&victim.key) {
             // Since the look before; under the lock it stays so.
             return 0;
         }

@@ -473,7 +473,7 @@ impl Node {
         };
         self.append_effects(worker, session, Some(args), from_master);
         if !worker.ready.is_empty() {
-            self.serve_blocked(worker, keys, from_master);
+            self.serve_blocked(worker, keys);
         }
         if worker.gates_reads {
             self.note_gate(worker, keys, gate_before, command.spec.flags);

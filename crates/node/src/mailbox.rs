@@ -71,6 +71,13 @@ pub enum Message {
         /// The channel.
         channel: Vec<u8>,
     },
+    /// A replica is to be sent something else from here on.
+    Feed {
+        /// Its connection.
+        client: u64,
+        /// What.
+        task: crate::ReplicaTask,
+    },
     /// A replica's connection has something to read from the log, or its transfer has.
     PumpReplicas,
     /// What has become of the keys that a MIGRATE of this worker has sent.

@@ -58,8 +58,6 @@ pub struct Repl {
     watermarks: OnceLock<Arc<Watermarks>>,
     host: OnceLock<Box<dyn ReplicationHost>>,
     link: OnceLock<Mutex<ReplicaLink>>,
-    /// Tasks for workers: (connection, task), taken by [`Repl::take_tasks`].
-    tasks: Mutex<Vec<(u64, ReplicaTask)>>,
     /// Owners of streaming replicas, a bit for each worker.
     streaming: AtomicU64,
 }
@@ -99,18 +97,6 @@ impl Repl {
     /// How many replicas have acknowledged a position.
     pub fn acked_count(&self, position: u64) -> usize {
         self.watermarks.get().map_or(0, |marks| marks.count_acked(position))
-    }
-
-    /// The tasks for these connections' owner.
-    pub fn take_tasks(&self, mine: impl Fn(u64) -> bool) -> Vec<(u64, ReplicaTask)> {
-        let mut tasks = lock(&self.tasks);
-        if tasks.is_empty() {
-            return Vec::new();
-        }
-        let (taken, left): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut *tasks).into_iter().partition(|(conn, _)| mine(*conn));
-        *tasks = left;
-        taken
     }
 
     /// A worker has replicas that follow the log, or none any more.
@@ -246,9 +232,9 @@ impl Node {
         close_own
     }
 
+    /// By the way that the bytes before it have gone: the head of a snapshot must not overtake `+FULLRESYNC`.
     fn give_task(&self, conn: ConnId, task: ReplicaTask) {
-        lock(&self.repl.tasks).push((conn.0, task));
-        self.send_to(conn, |_| Message::PumpReplicas);
+        self.send_to(conn, |client| Message::Feed { client, task });
     }
 
     fn send_to(&self, conn: ConnId, message: impl FnOnce(u64) -> Message) {

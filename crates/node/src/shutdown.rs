@@ -89,8 +89,11 @@ impl Shutdown {
         }
     }
 
-    fn end(&self) -> bool {
-        let ended = lock(&self.state).present.take().is_some();
+    /// Ends this one, or whichever is in progress.
+    fn end(&self, number: Option<u64>) -> bool {
+        let is_meant =
+            |present: &mut Progress| number.is_none_or(|number| number == present.number);
+        let ended = lock(&self.state).present.take_if(is_meant).is_some();
         self.changed.notify_all();
         ended
     }
@@ -117,16 +120,13 @@ impl Node {
 
     /// Holds writes back, so that the log's end stands still. True if replicas lack some of it then and
     /// `may_wait`; only then they are asked to acknowledge it, for the question lengthens the log. Called
-    /// without locks. With a script that takes too long nothing stands still: it is not waited for.
+    /// without locks. A script that takes too long is not waited for, and may write on; nobody else does.
     pub fn hold_writes_for_shutdown(&self, number: u64, may_wait: bool) -> bool {
-        let held = self.keyspace.hold_unless(self.keyspace.all(), &|| self.scripts.is_busy());
+        let _held = self.keyspace.hold_unless(self.keyspace.all(), &|| self.scripts.is_busy());
         // An abort that came while the stripes were waited for has ended no pause.
         let Some(_no_abort) = self.shutdown.unless_aborted(number) else { return false };
         let now = self.host.now();
         let waits = may_wait && !self.replicas_have_all(now.mono());
-        if held.is_none() {
-            return waits;
-        }
         if waits {
             self.master_input(now.mono(), MasterInput::RequestAcks, None);
         }
@@ -141,9 +141,14 @@ impl Node {
         self.shutdown.wait_until(until);
     }
 
-    /// Ends a shutdown that failed: who asked for it is told, writes go on.
-    pub fn cancel_shutdown(&self) -> bool {
-        if !self.shutdown.end() {
+    /// Ends a shutdown that failed: who asked for it is told, writes go on. Nothing if it was aborted: another
+    /// one may have begun since.
+    pub fn cancel_shutdown(&self, number: u64) {
+        self.end_shutdown(Some(number));
+    }
+
+    fn end_shutdown(&self, number: Option<u64>) -> bool {
+        if !self.shutdown.end(number) {
             return false;
         }
         self.repl.master().hold_pings(false);
@@ -158,7 +163,7 @@ impl Node {
 
     /// SHUTDOWN ABORT. False if there is nothing to abort.
     pub fn abort_shutdown(&self) -> bool {
-        let aborted = self.cancel_shutdown();
+        let aborted = self.end_shutdown(None);
         if aborted {
             self.host.log(2, "Shutdown manually aborted.");
         }

@@ -253,6 +253,11 @@ impl Set {
         }
     }
 
+    /// A snapshot is handing out its members: it must be changed, not replaced ([`crate::Entry::begin_parts`]).
+    pub fn is_watched(&mut self) -> bool {
+        self.table_mut().is_some_and(|table| table.watch_head().is_some())
+    }
+
     /// As [`Set::table`].
     pub(crate) fn table_mut(&mut self) -> Option<&mut Table<SetMember>> {
         match &mut self.0 {

@@ -18,7 +18,6 @@ impl Node {
         keys: &mut Keys<'_>,
         blocked: &Blocked,
         reply: &mut Reply,
-        from_master: bool,
     ) -> Served {
         let WaitFor::Keys { command, args, is_tracked, .. } = &blocked.what else {
             return Served::Not;
@@ -46,12 +45,12 @@ impl Node {
         let own = Own { id: blocked.client, after: &mut after };
         match result {
             Ok(Effect::Block(block)) => {
-                self.settle(worker, own, keys, &args, &Effect::of(block.done), from_master, false);
+                self.settle(worker, own, keys, &args, &Effect::of(block.done), false, false);
                 return Served::Not;
             }
-            Ok(effect) => self.settle(worker, own, keys, &args, &effect, from_master, false),
+            Ok(effect) => self.settle(worker, own, keys, &args, &effect, false, false),
             Err(error) => {
-                self.settle(worker, own, keys, &args, &Effect::None, from_master, false);
+                self.settle(worker, own, keys, &args, &Effect::None, false, false);
                 reply.rewind(Reply::default().mark());
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());

@@ -142,7 +142,7 @@ impl Node {
         }
         self.append_effects(worker, session, None, from_master);
         if !worker.ready.is_empty() {
-            self.serve_blocked(worker, &mut keys, from_master);
+            self.serve_blocked(worker, &mut keys);
         }
         if worker.gates_reads {
             self.note_gate(worker, &mut keys, gate_before, Flags::empty());

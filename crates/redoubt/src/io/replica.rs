@@ -137,6 +137,11 @@ impl ReplicaFeed {
         self.step = Step::Log { cursor, chunks: Vec::new() };
     }
 
+    /// True if it has nothing to send.
+    pub fn is_idle(&self) -> bool {
+        matches!(self.step, Step::Idle)
+    }
+
     /// True while it follows the log.
     pub fn is_streaming(&self) -> bool {
         matches!(self.step, Step::Log { .. })

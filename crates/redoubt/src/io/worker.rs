@@ -543,7 +543,6 @@ impl EventLoop {
             self.resume();
         }
         if self.conns.iter().any(|(_, conn)| conn.feed.is_some()) {
-            self.take_replica_tasks();
             self.pump_all();
         }
     }

@@ -54,7 +54,7 @@ fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: By) {
     let spawned = super::server_spawn("shutdown", move || end(&thread, number, how, by));
     if let Err(why) = spawned {
         crate::log::write(WARNING, &why);
-        node.cancel_shutdown();
+        node.cancel_shutdown(number);
     }
 }
 
@@ -119,7 +119,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
             WARNING,
             "Errors trying to shut down the server. Check the logs for more information.",
         );
-        node.cancel_shutdown();
+        node.cancel_shutdown(number);
         return;
     }
     let Some(_no_return) = node.shutdown.unless_aborted(number) else { return };

@@ -118,7 +118,8 @@ fn run_with_sentinels(node: &Node, number: u64, until: MonoMs) -> bool {
         asked.push(channel);
         await_end(node, number, until);
     }
-    node.is_replica()
+    // It is the target's replica already while it asks that one to take over.
+    node.is_replica() && (!node.failover.in_progress() || node.failover.is_lingering())
 }
 
 /// The channels of the sentinels that can be asked.

@@ -40,14 +40,17 @@ impl Log {
     }
 
     /// Frees the backlog after `repl-backlog-ttl` without replicas; the history ends, since writes
-    /// go on unrecorded. Source: redis 7.0 `replication.c:replicationCron`.
-    pub fn free_backlog(&self, new_replid: ReplId) {
+    /// go on unrecorded. False if this node has just become a replica, which keeps it. Source: redis 7.0 `replication.c:replicationCron`.
+    pub fn free_backlog(&self, new_replid: ReplId) -> bool {
         self.change(|inner| {
-            assert!(!inner.following, "a replica never frees its backlog");
+            if inner.following {
+                return false;
+            }
             inner.ids = ReplIds::new(new_replid);
             inner.active = false;
             inner.reset(inner.store.end());
-        });
+            true
+        })
     }
 
     /// Replaces the id and forgets the second one (DEBUG CHANGE-REPL-ID).

@@ -28,7 +28,9 @@ impl MasterSide {
         }
         if self.backlog_free_due().is_some_and(|due| due <= now) {
             let fresh = self.fresh_id();
-            self.log.free_backlog(fresh);
+            if !self.log.free_backlog(fresh) {
+                return;
+            }
             self.notice(format!(
                 "Replication backlog freed after {} seconds without connected replicas.",
                 self.options.backlog_ttl_ms / 1000

@@ -138,7 +138,9 @@ impl MasterSide {
         let request = &self.failover.request;
         if self.failover.until.is_some_and(|until| until <= now) {
             return match &request.target {
-                Some(target) if request.force => switch(target.clone(), true),
+                Some(target) if request.force && u16::try_from(target.1).is_ok() => {
+                    switch(target.clone(), true)
+                }
                 _ => FailoverStep::TimedOut,
             };
         }

@@ -286,9 +286,8 @@ impl MasterSide {
     pub fn set_options(&mut self, now: MonoMs, options: MasterOptions) {
         self.options = options;
         self.limit_readers();
-        if self.next_ping.is_some() {
-            self.next_ping = Some(now + self.options.ping_period_ms.max(1));
-        }
+        // Never later: any CONFIG SET comes here.
+        self.next_ping = self.next_ping.map(|at| at.min(now + self.options.ping_period_ms.max(1)));
         self.start_due_snapshot(now);
     }
 

@@ -103,7 +103,8 @@ impl ReplicaLink {
             Expected::Psync => return self.psync_answered(now, line, &shown),
             Expected::Auth if is_error => {
                 self.warning(format!("Unable to AUTH to MASTER: {shown}"));
-                return self.handshake_failed(now);
+                self.handshake_failed(now);
+                return self.handover_stuck(now);
             }
             Expected::ListeningPort if is_error => self.notice(format!(
                 "(Non critical) Master does not understand REPLCONF listening-port: {shown}"
@@ -152,7 +153,8 @@ impl ReplicaLink {
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
         if !fine.iter().any(|start| line.starts_with(start)) {
             self.warning(format!("Error reply to PING from master: '{shown}'"));
-            return self.handshake_failed(now);
+            self.handshake_failed(now);
+            return self.handover_stuck(now);
         }
         self.notice("Master replied to PING, replication can continue...");
         self.own_ip = None;

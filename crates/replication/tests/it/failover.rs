@@ -100,6 +100,16 @@ fn time_ends_it_or_forces_it() {
 }
 
 #[test]
+fn force_ends_in_time_where_no_port_leads() {
+    let mut m = master();
+    let _cursor = m.full_sync(1);
+    m.say(1, &["REPLCONF", "listening-port", "70000"]);
+    let request = FailoverRequest { force: true, timeout_ms: Some(500), ..to("10.0.0.1", 70_000) };
+    m.side.failover_request(m.now, request).unwrap();
+    assert_eq!(m.side.failover_step(m.now + 500), FailoverStep::TimedOut);
+}
+
+#[test]
 fn refusals() {
     let mut m = master();
     let ask = |m: &mut Master, request| m.side.failover_request(m.now, request).unwrap_err();

@@ -414,6 +414,8 @@ fn pings_go_out_and_silent_replicas_go() {
     drain(&m.log, &mut cursor);
     m.pass(9_999);
     assert_eq!(drain(&m.log, &mut cursor), b"");
+    // CONFIG SET does not put it off.
+    m.side.set_options(m.now, options());
     m.pass(1);
     assert_eq!(drain(&m.log, &mut cursor), b"*1\r\n$4\r\nping\r\n");
     assert!(m.info().contains("lag=10\r\n"));
@@ -510,6 +512,7 @@ fn a_replica_keeps_its_backlog_and_sends_no_pings() {
     m.input(MasterInput::Closed { conn: ConnId(1) });
     m.pass(100_000);
     assert!(m.log.backlog_active());
+    assert!(!m.log.free_backlog(id('e')), "nor if the machine has not heard of the role yet");
 }
 
 #[test]

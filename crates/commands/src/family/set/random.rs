@@ -80,7 +80,7 @@ fn take_random(
     f: &mut dyn FnMut(&[u8]),
 ) {
     let left = set.len() - count;
-    if left.saturating_mul(5) <= count {
+    if left.saturating_mul(5) <= count && !set.is_watched() {
         // Few stay: they are put into a new set, which may be stored smaller than the old one.
         let first_kind = if matches!(set.repr(), SetRepr::Intset(_)) { b"0" } else { b"-" };
         let mut rest = Set::with_hint(first_kind, 1, limits);

@@ -47,6 +47,10 @@ impl<'a> Pattern<'a> {
             Pattern::Key { before, after, field } => (before, after, field),
         };
         let key = [before, element, after].concat();
+        if let Some(field) = field {
+            // SORT goes on the log as it is: who runs it again must not find the field.
+            keys.expire_fields(&key, [*field]);
+        }
         let now = keys.fields_now();
         match (keys.value(&key)?, field) {
             (ValueRef::Str(text), None) => Some(text.to_vec()),

@@ -42,7 +42,9 @@ impl EventLoop {
                     if let Some(&at) = self.by_client.get(&client) {
                         let conn = &mut self.conns[at];
                         conn.closing = true;
-                        if !flush || conn.pending_output() == 0 {
+                        // A replica that is dropped gets nothing more, though TLS may hold bytes for it.
+                        let is_fed = conn.feed.as_ref().is_some_and(|feed| !feed.is_idle());
+                        if !flush || is_fed || conn.pending_output() == 0 {
                             self.close(at);
                         }
                     } else {
@@ -80,6 +82,13 @@ impl EventLoop {
                         self.send_on(client, Message::LeaveShard { client, channel });
                     }
                 }
+                Message::Feed { client, task } => match self.by_client.get(&client) {
+                    Some(&at) => {
+                        self.begin_feed(at, task);
+                        pump = true;
+                    }
+                    None => self.send_on(client, Message::Feed { client, task }),
+                },
                 Message::PumpReplicas => pump = true,
                 Message::Retry { client, args } => {
                     if let Some(&at) = self.by_client.get(&client) {
@@ -100,7 +109,6 @@ impl EventLoop {
             );
         }
         if pump {
-            self.take_replica_tasks();
             self.pump_all();
         }
     }
@@ -126,37 +134,25 @@ impl EventLoop {
         Some(all)
     }
 
-    pub(super) fn take_replica_tasks(&mut self) {
-        let node = self.node();
-        let tasks = node.repl.take_tasks(|client| self.by_client.contains_key(&client));
-        let any = !tasks.is_empty();
-        for (client, task) in tasks {
-            let Some(&at) = self.by_client.get(&client) else { continue };
-            let conn = &mut self.conns[at];
-            if node.settings.load().config.repl_disable_tcp_nodelay
-                && let Stream::Tcp(tcp) = &conn.stream
-            {
-                // Without it the connection works as well.
-                let _ = tcp.set_nodelay(false);
+    fn begin_feed(&mut self, at: usize, task: ReplicaTask) {
+        let conn = &mut self.conns[at];
+        if self.shared.node.settings.load().config.repl_disable_tcp_nodelay
+            && let Stream::Tcp(tcp) = &conn.stream
+        {
+            // Without it the connection works as well.
+            let _ = tcp.set_nodelay(false);
+        }
+        match task {
+            ReplicaTask::Transfer(transfer) => {
+                if !replica::start_transfer(conn, &self.shared.queues, transfer) {
+                    self.close(at);
+                }
             }
-            let fine = match task {
-                ReplicaTask::Transfer(transfer) => {
-                    replica::start_transfer(conn, &self.shared.queues, transfer)
-                }
-                ReplicaTask::Stream(cursor) => {
-                    conn.feed
-                        .get_or_insert_with(|| Box::new(ReplicaFeed::new()))
-                        .start_stream(cursor);
-                    true
-                }
-            };
-            if !fine {
-                self.close(at);
+            ReplicaTask::Stream(cursor) => {
+                conn.feed.get_or_insert_with(|| Box::new(ReplicaFeed::new())).start_stream(cursor);
             }
         }
-        if any {
-            self.publish_streaming();
-        }
+        self.publish_streaming();
     }
 
     fn push(&mut self, at: usize, bytes: &[u8]) {

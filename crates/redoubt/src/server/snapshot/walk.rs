@@ -26,6 +26,9 @@ const STEPS_PER_SWEEP: usize = 64;
 /// Between two lines of the log about how far it is.
 const REPORT: Duration = Duration::from_secs(10);
 
+/// An error of ours: see [`PassProgress::Lost`].
+const LOST: &str = "a value was lost while it was written";
+
 struct Walk<'a> {
     node: &'a Node,
     encoder: PassEncoder,
@@ -102,6 +105,10 @@ impl Walk<'_> {
             while self.step(stripe, &mut keys)? == PassProgress::More {
                 self.take_from(crew, &mut keys)?;
             }
+            // Its rest never comes, and until then nothing would be taken from the crew.
+            if self.in_value {
+                return Err(io::Error::other(LOST));
+            }
         }
         while crew.wait() {
             self.take_from(crew, &mut keys)?;
@@ -115,9 +122,7 @@ impl Walk<'_> {
             match self.node.keyspace.end_pass() {
                 PassProgress::More => {}
                 PassProgress::Done => return Ok(()),
-                PassProgress::Lost => {
-                    return Err(io::Error::other("a value was lost while it was written"));
-                }
+                PassProgress::Lost => return Err(io::Error::other(LOST)),
             }
         }
     }
