@@ -126,3 +126,27 @@ def test_times_of_fields_survive(world, preamble):
     node.kill9()
     node.start()
     assert times() == before and node.digest() == digest
+
+
+def written(world, *commands):
+    """A stopped server, and its last part."""
+    node = world.server(PRODUCT, "appendonly yes", "aof-timestamp-enabled yes")
+    for command in commands:
+        node.cmd(*command.split())
+    node.stop()
+    return node, parts(node, "incr")[-1]
+
+
+def test_a_time_before_all_cuts_nothing(world):
+    node, part = written(world, "SET a 1")
+    before = part.read_bytes()
+    code, said = check_aof(folder(node) / "appendonly.aof.manifest", "--truncate-to-timestamp", "1000")
+    assert code == 1 and "has nothing before timestamp" in said and part.read_bytes() == before
+
+
+def test_fix_keeps_no_command_that_has_lost_arguments(world):
+    node, part = written(world, "SET first 1", "MSET a 1 b 2 c 3")
+    part.write_bytes(part.read_bytes().replace(b"*7\r\n", b"*5\r\n"))
+    assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
+    node.start()
+    assert node.cmd("KEYS", "*") == ["first"]

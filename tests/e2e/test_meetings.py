@@ -1,11 +1,13 @@
 """Where saves, rewrites, full syncs, pauses and scripts meet."""
 
+import contextlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from harness import PRODUCT, encode, same_data, wait_until
+from test_aof import parts, refused_start
 
 
 def pair(world, *lines):
@@ -331,3 +333,40 @@ def test_a_file_that_is_loaded_serves_nobody_who_waits(world):
     wait_until(lambda: node.info("clients")["blocked_clients"] == "1", "it waits")
     node.cmd("DEBUG", "LOADAOF")
     assert node.cmd("LRANGE", "m", 0, -1) == ["a", "b"]
+
+
+def test_a_replica_says_that_it_is_one_while_it_loads(world):
+    master, replica = pair(world, "key-load-delay 1000")
+    master.client().mset({n: n for n in range(3000)})
+    same_data(master, replica)
+    replica.cmd("SAVE")
+    replica.kill9()
+    replica.start(wait=False)
+
+    def answer():
+        with contextlib.suppress(OSError):
+            return replica.raw().command("INFO")
+
+    said = wait_until(answer, "it answers")
+    assert b"\nloading:1" in said and b"role:slave" in said
+    replica.wait_ready()
+    replica.wait_link_up()
+    assert master.info("stats")["sync_full"] == "1"
+
+
+def test_a_file_with_more_databases_is_refused(world):
+    node = world.server(PRODUCT, "appendonly yes", "databases 32")
+    node.client(db=20).set("a", 1)
+    node.stop()
+    node.write_config(["appendonly yes"])
+    assert "database 20, but `databases` is 16" in refused_start(node)[-1]
+
+
+def test_what_redis_wrote_behind_padding_is_no_torn_batch(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("SET", "ours", 1)
+    node.kill9()
+    with parts(node, "incr")[-1].open("ab") as part:
+        part.write(encode("SET", "theirs", 1) + b"*3\r\n$3\r\nSET\r\n$6\r\nuser#")
+    node.start()
+    assert node.cmd("MGET", "ours", "theirs") == ["1", "1"]

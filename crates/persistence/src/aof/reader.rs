@@ -110,6 +110,8 @@ pub struct AofReader<R> {
     handed: usize,
     /// Offset of `buf[start]` in the part.
     offset: u64,
+    /// Offset of the item before that.
+    before: u64,
     ranges: Vec<(u32, u32)>,
     /// Of the bytes since `sealed_to`.
     crc: Crc64,
@@ -136,6 +138,7 @@ impl<R: Read> AofReader<R> {
             start: 0,
             handed: 0,
             offset,
+            before: offset,
             ranges: Vec::new(),
             crc: Crc64::new(),
             sealed_to: offset,
@@ -240,10 +243,14 @@ impl<R: Read> AofReader<R> {
 
     /// After this error: everything before this place is sound, as far as anything tells.
     pub fn sound_to(&self, error: &AofError) -> u64 {
-        let is_line = error.offset == self.offset && self.buf.get(self.start) == Some(&b'#');
-        match error.kind {
-            AofErrorKind::Checksum { .. } | AofErrorKind::Malformed { .. } if is_line => {
+        let first = self.buf.get(self.start).filter(|_| error.offset == self.offset);
+        match (&error.kind, first) {
+            (AofErrorKind::Checksum { .. } | AofErrorKind::Malformed { .. }, Some(b'#')) => {
                 self.sealed_to
+            }
+            // An argument that is left over: the command before it has got too low a count.
+            (AofErrorKind::Malformed { .. }, Some(b'$')) if self.sealed => {
+                self.before.max(self.sealed_to)
             }
             _ => self.offset,
         }
@@ -251,6 +258,7 @@ impl<R: Read> AofReader<R> {
 
     /// The item handed out last is done with.
     fn pass(&mut self) {
+        self.before = self.offset;
         self.start += self.handed;
         self.offset += self.handed as u64;
         self.handed = 0;

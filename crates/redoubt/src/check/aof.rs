@@ -242,20 +242,26 @@ fn commands<R: Read>(
     reader: &mut AofReader<R>,
     progress: &mut Progress,
 ) -> Result<Option<Outcome>, Stop> {
+    // So far there were only lines of our own, which Redis's files do not begin with.
+    let mut is_blank = reader.offset() == 0;
     loop {
         let start = reader.offset();
         match reader.next_event() {
             Ok(AofEvent::Command(args)) => {
+                is_blank = false;
                 if !command(&args, start, name, progress) {
                     return Ok(None);
                 }
             }
             Ok(AofEvent::Annotation(line)) => {
+                let stamp = time_of(line);
                 if let Mode::Until(time) = mode
-                    && time_of(line).is_some_and(|stamp| stamp > time)
+                    && stamp.is_some_and(|stamp| stamp > time)
                 {
-                    return cut_at_time(path, name, start, time, is_last).map(Some);
+                    let at = if is_blank && reader.has_seals() { 0 } else { start };
+                    return cut_at_time(path, name, at, time, is_last).map(Some);
                 }
+                is_blank &= stamp.is_none();
             }
             Ok(AofEvent::Eof) => {
                 if progress.multi {

@@ -159,6 +159,7 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
     ending::spawn_signals(&tools)?;
     // First of all: until it is over, the cluster changes no role.
     node.persistence.loading.store(true, Ordering::Release);
+    follow_configured_master(&node, &config);
     if let Some(bus) = bus {
         bus.spawn(&shared, &tools)?;
     }
@@ -249,10 +250,8 @@ impl Startup {
         node.stats.unexpected_errors.store(errors, Ordering::Relaxed);
         node.persistence.dirty_at_save.store(node.dirty(), Ordering::Relaxed);
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
-        {
-            // A role changes under all stripe locks.
-            let _all = node.keyspace.hold(node.keyspace.all());
-            follow_configured_master(&node, config, restored);
+        if let Some(restored) = restored.filter(|_| config.replicaof.is_some()) {
+            restore_replica(&node, &restored);
         }
         let mut writer =
             aof::Writer::new(Arc::clone(&node), Arc::clone(&self.tools), files, manifest);
@@ -469,25 +468,24 @@ fn restored_of(node: &Node, report: &LoadReport) -> Option<Restored> {
     Some(Restored { replid, offset, stream_db })
 }
 
-/// A node that is configured as a replica starts as one; a master whose file tells its history
-/// lets its replicas continue.
-fn follow_configured_master(node: &Node, config: &Config, restored: Option<Restored>) {
-    let now = node.host.now().mono();
-    // A master took its history up before the first key was loaded.
+/// A node that is configured as a replica is one from the start: sentinels take a `role:master` of a node that loads for
+/// the promotion that they have asked for.
+fn follow_configured_master(node: &Node, config: &Config) {
     let Some(master) = &config.replicaof else { return };
-    let history = restored.is_some();
-    if let Some(restored) = restored {
-        node.log.restore_as_replica(restored.replid, restored.offset, restored.stream_db);
-    }
+    let now = node.host.now().mono();
     node.role.is_replica.store(true, Ordering::Release);
+    node.repl.link().start(now, &master.host, master.port);
+    node.repl.master().set_upstream(now, replication::Upstream::Down);
+}
+
+/// A replica goes on from where its file ends. (A master has taken its history up while it loaded.)
+fn restore_replica(node: &Node, restored: &Restored) {
+    node.log.restore_as_replica(restored.replid, restored.offset, restored.stream_db);
     let mut link = node.repl.link();
-    link.start(now, &master.host, master.port, history);
-    if history && crate::container::role::has_moved() {
+    link.note_restored();
+    if crate::container::role::has_moved() {
         link.keep_data();
     }
-    drop(link);
-    node.repl.master().set_upstream(now, replication::Upstream::Down);
-    crate::log::set_role(b'S');
 }
 
 fn announce_ready(config: &Config) {

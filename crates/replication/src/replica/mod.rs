@@ -196,16 +196,18 @@ impl ReplicaLink {
         self.options = options;
     }
 
-    /// `replicaof host port` in the configuration, at start. `history` is true if the log was
-    /// restored with `restore_as_replica`.
-    pub fn start(&mut self, now: MonoMs, host: &str, port: u16, history: bool) {
+    /// `replicaof host port` in the configuration, at start.
+    pub fn start(&mut self, now: MonoMs, host: &str, port: u16) {
         assert!(self.master.is_none(), "the configuration is read once");
         self.log.follow();
-        self.can_continue = history;
-        self.holds_copy = history;
-        self.read_offset = self.log.offset();
         self.master = Some(Master { host: host.to_owned(), port });
         self.state = State::Connect { at: now, how: How::First };
+    }
+
+    /// The data are loaded, and the log was restored with `restore_as_replica`: its history is offered to the master.
+    pub fn note_restored(&mut self) {
+        (self.can_continue, self.holds_copy) = (true, true);
+        self.read_offset = self.log.offset();
     }
 
     /// The data here may be newer than those of the configured master, which was not the master when they were

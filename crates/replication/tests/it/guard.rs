@@ -111,7 +111,8 @@ fn a_deliberate_replicaof_is_obeyed() {
 fn comes_with_data() -> Replica {
     let mut r = Replica::new(ReplicaOptions::default());
     r.log.restore_as_replica(id('b'), 100, 0);
-    r.link.start(r.now, "10.0.0.1", 6379, true);
+    r.link.start(r.now, "10.0.0.1", 6379);
+    r.link.note_restored();
     r.link.keep_data();
     r.pass(10);
     r.connected();

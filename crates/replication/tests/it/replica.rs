@@ -95,7 +95,7 @@ fn the_handshake_is_that_of_a_real_replica() {
 #[test]
 fn a_start_without_history_offers_none() {
     let mut r = Replica::new(ReplicaOptions::default());
-    r.link.start(r.now, "m", 1, false);
+    r.link.start(r.now, "m", 1);
     assert_eq!(r.pass(0).len(), 1, "it connects at once");
     assert_eq!(r.up_to_psync(), text(&command(&["PSYNC", "?", "-1"])));
     let lines = r.take_lines();
@@ -108,7 +108,8 @@ fn a_start_without_history_offers_none() {
 fn a_start_with_history_offers_it() {
     let mut r = Replica::new(ReplicaOptions::default());
     r.log.restore_as_replica(id('b'), 4071, 0);
-    r.link.start(r.now, "m", 1, true);
+    r.link.start(r.now, "m", 1);
+    r.link.note_restored();
     r.pass(0);
     assert_eq!(r.up_to_psync(), text(&command(&["PSYNC", id('b').as_str(), "4072"])));
     r.hear(b"+CONTINUE\r\n");

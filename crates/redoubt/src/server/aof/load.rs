@@ -141,7 +141,8 @@ impl Part<'_> {
     fn end_of_data(&self, file: &mut File) -> std::io::Result<u64> {
         let (whole, end) = (file.metadata()?.len(), padding::data_len(file)?);
         let may_cut = self.node.settings.load().config.aof_load_truncated;
-        if !self.is_last || end == whole || !may_cut {
+        // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
+        if !self.is_last || whole - end < super::pen::BEHIND / 2 || !may_cut {
             return Ok(end);
         }
         let Some(from) = padding::torn_batch(file, end)? else { return Ok(end) };
@@ -178,14 +179,10 @@ impl Part<'_> {
             count += 1;
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
-                    if !applier.run(node, worker, &args) {
-                        let name = String::from_utf8_lossy(args.at(0)).into_owned();
+                    if let Err(why) = self.apply(&mut applier, worker, &args) {
                         return Err(match reader.check_batch() {
                             Err(error) => self.damaged(&reader, &error, multi, size),
-                            Ok(()) => format!(
-                                "Unknown command '{name}' reading the append only file {}",
-                                self.name()
-                            ),
+                            Ok(()) => why,
                         });
                     }
                     multi = match (multi, applier.in_multi()) {
@@ -223,6 +220,29 @@ impl Part<'_> {
             );
         }
         Ok(reader.offset())
+    }
+
+    /// Runs a command, or says why this server can't.
+    fn apply(
+        &self,
+        applier: &mut FileApplier,
+        worker: &mut Worker,
+        args: &resp::Args<'_>,
+    ) -> Result<(), String> {
+        let databases = self.node.keyspace.databases() as u64;
+        let selects = args.get(1).filter(|_| args.is(0, "select")).and_then(stdx::parse_u64);
+        // Redis goes on, and writes into the database that was selected before.
+        if let Some(db) = selects.filter(|db| *db >= databases) {
+            return Err(format!(
+                "{} writes in database {db}, but `databases` is {databases}: raise it",
+                self.name()
+            ));
+        }
+        if applier.run(self.node, worker, args) {
+            return Ok(());
+        }
+        let name = String::from_utf8_lossy(args.at(0));
+        Err(format!("Unknown command '{name}' reading the append only file {}", self.name()))
     }
 
     /// `multi`: the transaction in progress; `size`: bytes of the part.

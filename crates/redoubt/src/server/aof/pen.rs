@@ -37,7 +37,7 @@ const AHEAD: (u64, u64) = (256 << 10, 1 << 20);
 /// Room below so many batches is added to.
 const BATCHES_LEFT: u64 = 2;
 /// Bytes of padding behind each batch, at least: by these a start knows that it may have holes.
-const BEHIND: u64 = 1024;
+pub const BEHIND: u64 = 1024;
 
 /// The file that grows.
 pub struct Part {

@@ -114,8 +114,9 @@ impl Tail {
     /// Where the file ends, if it tells that.
     pub fn into_place(mut self) -> Option<Place> {
         let history = self.last.filter(|_| !self.behind)?;
-        // Without a last word about them they are not the stream's.
-        self.bytes.truncate(self.bytes.len().saturating_sub(self.open));
+        // Without a last word about them they are not the stream's. Of so many not all were kept.
+        let open = if self.open > self.most { usize::MAX } else { self.open };
+        self.bytes.truncate(self.bytes.len().saturating_sub(open));
         let surplus = self.bytes.len().saturating_sub(self.most);
         self.bytes.drain(..surplus);
         Some(Place { history, tail: self.bytes })
@@ -188,6 +189,15 @@ mod tests {
             let kept = if follows { 1000 } else { 0 };
             assert_eq!(tail.into_place().unwrap().tail, vec![b'\n'; kept]);
         }
+    }
+
+    #[test]
+    fn messages_behind_the_last_word_shift_nothing() {
+        let mut tail = Tail::new(1000);
+        let history = History { id: [b'a'; 40], offset: 10_000, db: 0, verbatim: true };
+        tail.begin(&aux_value(&history, &SET.repeat(20)));
+        tail.line(b"#-1010\r\n");
+        assert!(SET.repeat(20).ends_with(&tail.into_place().unwrap().tail));
     }
 
     #[test]
