@@ -594,6 +594,8 @@ def test_full_disk(world, policy):
         ballast = disk / "ballast"
         ballast.write_bytes(b"x" * 500_000)
         acked, refused = [], None
+        node.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        node.cmd("SET", "expires", 1, "PX", 1)
         connection = node.raw(timeout=2)
         for n in range(2000):
             try:
@@ -615,6 +617,7 @@ def test_full_disk(world, policy):
         assert refused.startswith("MISCONF Errors writing to the AOF file: No space left on device"), refused
         assert other.command("PING").startswith("MISCONF")
         assert other.command("GET", f"k{acked[0]}") == b"v" * 2000
+        assert other.command("GET", "expires") is None and other.command("PUBLISH", "a", "b") == 0
         assert persistence(node)["aof_last_write_status"] == "err"
         ballast.unlink()
         wait_until(lambda: persistence(node)["aof_last_write_status"] == "ok", "it recovers by itself")

@@ -1,6 +1,8 @@
 """Under `appendfsync always` nobody hears of a write that a crash could still undo: not by a push either."""
 
+import socket
 import threading
+import time
 
 import pytest
 
@@ -100,3 +102,27 @@ def test_a_script_that_is_late_holds_no_push_up(world):
     node.raw().send(encode("EVAL", "redis.call('PUBLISH', 'news', 'k') while true do end", 0))
     assert listener.read() == [b"message", b"news", b"k"]
     node.kill9()
+
+
+@pytest.mark.redoubt_only
+def test_the_reply_behind_silenced_writes_waits_for_them(world):
+    node = world.server(PRODUCT, *ALWAYS)
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 700_000)
+    writer = node.raw()
+    writer.send(encode("CLIENT", "REPLY", "OFF") + WRITE)
+    wait_until(lambda: "cmd=set" in node.cmd("CLIENT", "LIST"), "it has run")
+    assert writer.command("CLIENT", "REPLY", "ON") == b"OK"
+    crash(node)
+    assert node.cmd("GET", "k") == "new"
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_who_has_said_all_is_answered(world, kind):
+    node = world.server(kind, "appendonly yes", "appendfsync always")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 300_000)
+    with socket.create_connection(("127.0.0.1", node.port), timeout=30) as writer:
+        writer.sendall(WRITE)
+        time.sleep(0.1)
+        writer.sendall(encode("INCR", "n"))
+        writer.shutdown(socket.SHUT_WR)
+        assert writer.makefile("rb").read() == b"+OK\r\n:1\r\n"

@@ -370,3 +370,38 @@ def test_what_redis_wrote_behind_padding_is_no_torn_batch(world):
         part.write(encode("SET", "theirs", 1) + b"*3\r\n$3\r\nSET\r\n$6\r\nuser#")
     node.start()
     assert node.cmd("MGET", "ours", "theirs") == ["1", "1"]
+
+
+def test_a_received_file_that_has_no_place_is_removed(world):
+    master, replica = world.server(PRODUCT), world.server(PRODUCT)
+    (replica.dir / "dump.rdb").mkdir()
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.wait_log("Is a directory")
+    wait_until(lambda: replica.raw().command("REPLICAOF", "NO", "ONE") == b"OK", "it tries no more")
+    wait_until(lambda: not list(replica.dir.glob("temp-*")), "nothing is left")
+
+
+def test_a_full_sync_does_not_call_a_shutdown_off(world):
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 600")
+    replica = world.server(PRODUCT, "rdb-key-save-delay 100000")
+    replica.cmd("DEBUG", "POPULATE", 2000)
+    replica.cmd("CONFIG", "SET", "save", "3600 1")
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.send_signal(2)
+    replica.wait_log("Saving the final RDB snapshot")
+    master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    replica.wait_log("bye bye")
+
+
+def test_what_came_beside_the_data_outlives_the_master(world):
+    master = world.server(PRODUCT)
+    master.cmd("DEBUG", "POPULATE", 3000)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 5000)
+    replica = world.server(PRODUCT, "key-load-delay 1000", f"replicaof 127.0.0.1 {master.port}")
+    master.wait_log("The stream of a replica goes out beside its data")
+    master.cmd("SET", "meanwhile", 1)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    replica.wait_log("Loading DB in memory")
+    master.kill9()
+    replica.wait_log("Finished with success")
+    wait_until(lambda: replica.cmd("GET", "meanwhile") == "1", "it is applied")

@@ -478,6 +478,11 @@ impl Node {
         if worker.gates_reads {
             self.note_gate(worker, keys, gate_before, command.spec.flags);
         }
+        if command.spec.flags.intersects(Flags::READONLY | Flags::PUBSUB) {
+            // A message, or a key that has expired on the way, is no write of the client's: a disk that fails does not keep it.
+            let seen = std::mem::replace(&mut worker.gate_position, gate_before);
+            worker.read_position = worker.read_position.max(seen);
+        }
         drop(held);
         self.do_later();
         if command.spec.name == "flushall" && !failed && judged {

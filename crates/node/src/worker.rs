@@ -188,6 +188,12 @@ impl Worker {
         self.gate_position | self.read_position | self.awaited_ticket != 0
     }
 
+    /// The connection has put a write of its own into the file's part of the log.
+    #[inline]
+    pub fn has_written(&self) -> bool {
+        self.gate_position != 0
+    }
+
     /// What the reply depends on.
     pub fn take_dependence(&mut self) -> crate::OnFile {
         crate::OnFile {

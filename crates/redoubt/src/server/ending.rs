@@ -186,7 +186,8 @@ fn report_replicas(tools: &Tools) {
 fn save(tools: &Tools, config: &Config, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let wanted = how.save.unwrap_or(!config.save.is_empty());
     // What is half loaded must not replace the file that it comes from.
-    if !wanted || tools.shared().node.persistence.loading.load(Ordering::Acquire) {
+    let is_replaced = super::snapshot::watch_for_full_sync(&tools.shared().node);
+    if !wanted || is_replaced() {
         return true;
     }
     crate::log::write(NOTICE, "Saving the final RDB snapshot before exiting.");
@@ -204,6 +205,7 @@ fn save(tools: &Tools, config: &Config, how: ShutdownHow, until: Option<MonoMs>)
     };
     match saved {
         Ok(()) => true,
+        Err(_) if is_replaced() => true,
         // With a limit of time everything is kept elsewhere: a failed file is no reason to stay.
         Err(_) if how.force || until.is_some() => {
             crate::log::write(WARNING, "Error trying to save the DB. Exit anyway.");

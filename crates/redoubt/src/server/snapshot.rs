@@ -159,7 +159,7 @@ pub fn save_to_file(node: &Node) -> Result<(), String> {
 }
 
 /// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
-fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
+pub fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
     let state = &node.persistence;
     let (before, was_loading) = (state.replacements.load(SeqCst), state.loading.load(SeqCst));
     move || was_loading || state.replacements.load(SeqCst) != before
@@ -171,18 +171,17 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool) -> Result<(), String> {
     let folder = crate::os::folder();
     let path = folder.join(settings.config.dbfilename.to_str().as_ref());
     let temp = folder.join(temp_file());
-    let dirty_before = node.dirty();
-    let result = write_file(node, &temp, is_void).and_then(|()| {
+    let result = write_file(node, &temp, is_void).and_then(|dirty| {
         if is_void() {
             return Err(io::Error::other("its data are gone"));
         }
         crate::os::fs::rename(&temp, &path)?;
-        sync_folder_of(&path)
+        sync_folder_of(&path).map(|()| dirty)
     });
     match result {
-        Ok(()) => {
+        Ok(dirty) => {
             let state = &node.persistence;
-            state.dirty_at_save.store(dirty_before, Relaxed);
+            state.dirty_at_save.store(dirty, Relaxed);
             state.last_save.store(node.host.now().unix().secs(), Relaxed);
             state.saves.fetch_add(1, Relaxed);
             state.last_bgsave_ok.store(true, Relaxed);
@@ -202,11 +201,14 @@ pub fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn write_file(node: &Node, path: &Path, is_void: &dyn Fn() -> bool) -> io::Result<()> {
+/// Returns the count of changes that the file has. It is read at the cut: a script that is taken back lowers it.
+fn write_file(node: &Node, path: &Path, is_void: &dyn Fn() -> bool) -> io::Result<u64> {
     let step = node.settings.load().config.rdb_save_incremental_fsync;
     let file = SyncedFile::create(path, step)?;
-    let file = write_rdb(node, file, &RdbOf::default(), is_void, &mut |_| {})?;
-    file.file.sync_all()
+    let (how, mut dirty) = (RdbOf::default(), 0);
+    let file =
+        write_rdb_from(node, file, &how, is_void, &mut || dirty = node.dirty(), &mut |_| {})?;
+    file.file.sync_all().map(|()| dirty)
 }
 
 // ---- the append-only file --------------------------------------------------------------------

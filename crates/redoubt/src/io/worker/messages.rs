@@ -250,7 +250,7 @@ impl EventLoop {
             }
             Next::Close => conn.closing = true,
         }
-        if !reply.is_empty() {
+        if !reply.is_empty() || self.worker.has_written() {
             self.hold_if_gated(at);
         }
         let Some(conn) = self.conns.get_mut(at) else { return };

@@ -218,6 +218,13 @@ impl EventLoop {
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) if error.kind() == ErrorKind::Interrupted => self.again.push(at),
+            // The end is found again when what came before it has been run and answered. Who waits for elements gets none.
+            Ok(_)
+                if self.conns[at].has_gated_replies()
+                    && self.conns[at].session.waiting.is_none() =>
+            {
+                self.conns[at].more_to_read = true;
+            }
             Ok(_) => self.close(at),
             Err(error) => {
                 super::secure::say_read_failed(&self.conns[at], &error);
@@ -268,8 +275,9 @@ impl EventLoop {
         if matches!(conn.script, Script::Due(_)) {
             scripts_due.push(at);
         }
-        if alive && !reply.is_empty() {
-            bump(&worker.stats.writes, 1);
+        // Behind writes that CLIENT REPLY has silenced the next reply waits.
+        if alive && (!reply.is_empty() || worker.has_written()) {
+            bump(&worker.stats.writes, u64::from(!reply.is_empty()));
             alive = send(&shared.node, worker, conn, &reply);
         }
         if conn.has_gated_replies() && !had_replies {

@@ -291,16 +291,14 @@ impl Writer {
         if self.policy() != AppendFsync::No
             && self.last_sync.elapsed() >= SYNC_PERIOD
             && !may_not_sync(&self.node)
+            && self.sync().is_ok()
         {
-            match self.sync() {
-                Ok(()) => self.pen().clear_error(),
-                Err(error) => self.pen().note_error("syncing", &error),
-            }
+            self.pen().clear_error();
         }
         wrote
     }
 
-    /// Syncs what was written; workers go on writing meanwhile. A failure leaves it in doubt.
+    /// Syncs what was written; workers go on writing meanwhile. A failure leaves it in doubt, and writes are refused.
     fn sync(&mut self) -> std::io::Result<()> {
         let Some((file, upto)) = self.pen().to_sync() else { return Ok(()) };
         self.last_sync = Instant::now();
@@ -310,7 +308,11 @@ impl Writer {
         let result = file.sync_data();
         self.node.aof.syncing.store(false, Relaxed);
         self.tools.aof.end_sync(&self.node);
-        result.inspect_err(|_| self.pen().doubt())?;
+        result.inspect_err(|error| {
+            let mut pen = self.pen();
+            pen.doubt();
+            pen.note_error("syncing", error);
+        })?;
         self.pen().note_synced(upto);
         // Nobody reads it. Its pages serve the next writes, and a container's memory does not fill up with them.
         sys::uncache(&file, len - len % CACHED_MAX);

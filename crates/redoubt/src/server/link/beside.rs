@@ -176,9 +176,14 @@ impl LinkDriver {
                 Err(error) if error.kind() == ErrorKind::Interrupted => None,
                 Err(error) => Some(tls::error_text(&error)),
             };
-            if let Some(why) = end {
-                give_up(&why);
-                return self.drop_beside();
+            match end {
+                // What has come is applied; behind it the link finds the end again.
+                Some(_) if beside.streams => beside.connection.readable = false,
+                Some(why) => {
+                    give_up(&why);
+                    return self.drop_beside();
+                }
+                None => {}
             }
         }
     }

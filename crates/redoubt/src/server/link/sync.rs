@@ -482,9 +482,12 @@ fn replace_data(
 fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
     let config = node.settings.load_full().config.clone();
     let path = PathBuf::from(config.dbfilename.to_str().into_owned());
-    File::open(&temp).and_then(|file| file.sync_all()).map_err(|error| error.to_string())?;
-    crate::os::fs::rename(&temp, &path)
-        .map_err(|error| format!("renaming the received RDB to {}: {error}", path.display()))?;
+    let synced = File::open(&temp).and_then(|file| file.sync_all());
+    if let Err(error) = synced.and_then(|()| crate::os::fs::rename(&temp, &path)) {
+        // Every try brings another one.
+        let _ = crate::os::fs::remove_file(&temp);
+        return Err(format!("putting the received RDB in place as {}: {error}", path.display()));
+    }
     let loaded = replace_data(node, |node| {
         let file = File::open(&path).map_err(|error| error.to_string())?;
         load::load(node, BufReader::with_capacity(1 << 20, file), LoadHow::FROM_MASTER)
