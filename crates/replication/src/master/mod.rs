@@ -284,10 +284,12 @@ impl MasterSide {
 
     /// CONFIG SET changed something.
     pub fn set_options(&mut self, now: MonoMs, options: MasterOptions) {
+        // Any CONFIG SET comes here: only another period moves the keepalive.
+        if options.ping_period_ms != self.options.ping_period_ms {
+            self.next_ping = self.next_ping.map(|_| now + options.ping_period_ms.max(1));
+        }
         self.options = options;
         self.limit_readers();
-        // Never later: any CONFIG SET comes here.
-        self.next_ping = self.next_ping.map(|at| at.min(now + self.options.ping_period_ms.max(1)));
         self.start_due_snapshot(now);
     }
 

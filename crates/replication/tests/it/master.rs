@@ -408,6 +408,15 @@ fn nobody_left_ends_the_snapshot() {
 }
 
 #[test]
+fn a_longer_period_holds_at_once() {
+    let mut m = Master::new(options());
+    let mut cursor = m.full_sync(1);
+    m.side.set_options(m.now, MasterOptions { ping_period_ms: 3_600_000, ..options() });
+    m.pass(20_000);
+    assert_eq!(drain(&m.log, &mut cursor), b"");
+}
+
+#[test]
 fn pings_go_out_and_silent_replicas_go() {
     let mut m = Master::new(options());
     let mut cursor = m.full_sync(1);
