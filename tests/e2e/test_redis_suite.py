@@ -110,10 +110,12 @@ def test_unit(world, unit):
 
 
 @pytest.mark.skipif(not FULL, reason="takes many minutes: cargo xtask e2e suite-full")
-@pytest.mark.parametrize("program", ["sentinel", "cluster"])
-def test_instances(world, program):
+@pytest.mark.parametrize(("program", "reboots"), [("sentinel", False), ("sentinel", True), ("cluster", False)])
+def test_instances(world, program, reboots):
     """The suites that start a handful of servers and end some of them. After a failure they go on with the next file."""
     files = sorted(path.stem for path in (sources() / "tests" / program / "tests").glob("*.tcl"))
+    # Its master hands over on SIGTERM and comes back as a replica, which is still loading when the next file would begin.
+    files = [name for name in files if (name == "12-master-reboot") == reboots]
     hanging = [name for name in files if any(why.startswith("hangs: ") for why in known(f"{program}/{name}").values())]
     chosen = [word for name in files if name not in hanging for word in ("--single", name)]
     text = run(world, f"runtest-{program}", "--dont-clean", *chosen, timeout=3600)
