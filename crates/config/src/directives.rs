@@ -402,7 +402,7 @@ directives! {
         shutdown_on_sigterm: ShutdownFlags = "shutdown-on-sigterm", Kind::Words("default, or some of save, nosave, now, force"), "default", Runtime, 0, "How SIGTERM ends the server.";
         oom_score_adj: OomScoreAdj = "oom-score-adj", CHOICE, "no", Runtime, 0, "Whether to set the kernel's out-of-memory score.";
         oom_score_adj_values: [i32; 3] = "oom-score-adj-values", Kind::Words("three numbers from -2000 to 2000: master, replica, background child"), "0 200 800", Runtime, 0, "Out-of-memory scores; there are no children.";
-        disable_thp: bool = "disable-thp", BOOL, "yes", AtStart, 0, "Turn transparent huge pages off for this process.";
+        disable_thp: bool = "disable-thp", BOOL, "yes", AtStart, 0, "Turn transparent huge pages off for this process, but for the one that the append-only file is written from.";
         server_cpulist: Text = "server_cpulist" | "server-cpulist", UNSET, "", AtStart, 0, "CPUs of the threads that serve clients and replicate, as in `0,2-3,8-15:2`; without `threads` there is one for each.";
         bio_cpulist: Text = "bio_cpulist" | "bio-cpulist", UNSET, "", AtStart, 0, "CPUs of the threads that write the append-only file and free memory.";
         aof_rewrite_cpulist: Text = "aof_rewrite_cpulist" | "aof-rewrite-cpulist", UNSET, "", AtStart, 0, "CPUs of a rewrite of the append-only file.";

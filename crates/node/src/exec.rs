@@ -479,7 +479,8 @@ impl Node {
             self.note_gate(worker, keys, gate_before, command.spec.flags);
         }
         if command.spec.flags.intersects(Flags::READONLY | Flags::PUBSUB) {
-            // A message, or a key that has expired on the way, is no write of the client's: a disk that fails does not keep it.
+            // A message, or the removal of a key that has expired, is no write of the client's. Its reply waits as a
+            // read's does, so not while the disk fails (`Aof::is_open_to`).
             let seen = std::mem::replace(&mut worker.gate_position, gate_before);
             worker.read_position = worker.read_position.max(seen);
         }

@@ -74,7 +74,7 @@ impl Pauses {
 impl Node {
     /// Holds commands back until a Unix time in ms. A pause for the same purpose that is in force
     /// stays at least as long and as strict. After a pause of everything one of writes goes on as such: Redis
-    /// would not take it before. All stripe locks are held.
+    /// would not take it before. All stripe locks are held, except by a shutdown that has met a busy script.
     pub fn pause(&self, purpose: PauseFor, now: UnixMs, until: i64, writes_only: bool) {
         let mut causes = lock(&self.pauses.causes);
         for cause in causes.iter_mut() {

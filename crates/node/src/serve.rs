@@ -232,7 +232,7 @@ impl Node {
         close_own
     }
 
-    /// By the way that the bytes before it have gone: the head of a snapshot must not overtake `+FULLRESYNC`.
+    /// Through the mailbox, as the bytes before it: the head of a snapshot must not overtake `+FULLRESYNC`.
     fn give_task(&self, conn: ConnId, task: ReplicaTask) {
         self.send_to(conn, |client| Message::Feed { client, task });
     }

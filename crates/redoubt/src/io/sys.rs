@@ -23,7 +23,7 @@ impl DiskBuffer {
     /// It takes no memory before it is written to.
     pub fn new() -> std::io::Result<DiskBuffer> {
         let map = memmap2::MmapMut::map_anon(2 * Self::BYTES)?;
-        // Small pages do, too.
+        // Where the advice is not taken, small pages work too, only slower.
         let _ = map.advise(memmap2::Advice::HugePage);
         Ok(DiskBuffer(map))
     }

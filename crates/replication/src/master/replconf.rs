@@ -72,7 +72,7 @@ impl MasterSide {
             conn.capa_rdb12 |= value.eq_ignore_ascii_case(RDB_CAPA.as_bytes());
             conn.capa_beside |= value.eq_ignore_ascii_case(BESIDE.as_bytes());
         } else if is(BESIDE) {
-            // By it a stream that ends finds the connection with its data.
+            // Fixed once attached: when the stream ends, this names the connection that has its data.
             if !conn.is_replica() {
                 conn.beside = Some(ConnId(integer(value)? as u64));
             }

@@ -56,7 +56,7 @@ impl Neighbour {
         let ring = OpenOptions::new().write(true).custom_flags(direct).open(&path);
         let ring = ring.or_else(|_| OpenOptions::new().write(true).open(&path))?;
         let mut buffer = MmapMut::map_anon(2 * HUGE_PAGE)?;
-        // Small pages do, too.
+        // Where the advice is not taken, small pages work too, only slower.
         let _ = buffer.advise(Advice::HugePage);
         buffer.fill(b'x');
         Ok(Neighbour { dir, ring, buffer })

@@ -81,7 +81,8 @@ fn take_random(
 ) {
     let left = set.len() - count;
     if left.saturating_mul(5) <= count && !set.is_watched() {
-        // Few stay: they are put into a new set, which may be stored smaller than the old one.
+        // Few stay: they are put into a new set, which may be stored smaller than the old one. Not while a
+        // snapshot reads the old one: its watch would go with it.
         let first_kind = if matches!(set.repr(), SetRepr::Intset(_)) { b"0" } else { b"-" };
         let mut rest = Set::with_hint(first_kind, 1, limits);
         let mut stays = Picker::new(set.len(), left);

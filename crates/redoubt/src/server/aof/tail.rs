@@ -114,9 +114,12 @@ impl Tail {
     /// Where the file ends, if it tells that.
     pub fn into_place(mut self) -> Option<Place> {
         let history = self.last.filter(|_| !self.behind)?;
-        // Without a last word about them they are not the stream's. Of so many not all were kept.
-        let open = if self.open > self.most { usize::MAX } else { self.open };
-        self.bytes.truncate(self.bytes.len().saturating_sub(open));
+        if self.open > self.most {
+            // Not all of the open bytes were kept, so where they begin is not known.
+            self.bytes.clear();
+        }
+        // Without a last word about them they are not the stream's.
+        self.bytes.truncate(self.bytes.len().saturating_sub(self.open));
         let surplus = self.bytes.len().saturating_sub(self.most);
         self.bytes.drain(..surplus);
         Some(Place { history, tail: self.bytes })

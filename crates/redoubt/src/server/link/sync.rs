@@ -296,6 +296,7 @@ impl LinkDriver {
             discard(node, tables);
             return restored;
         }
+        // It cannot refuse: the link was checked under all stripes.
         self.give_up_own_data(node, link);
         say("Swapping active DB with loaded DB");
         let old = held.put_tables(tables);
