@@ -32,6 +32,10 @@ def quick_restart(node):
     return node
 
 
+def wait_told(master):
+    wait_until(lambda: master.info("replication").get("master_came_back_empty") == "1", "the master knows")
+
+
 @pytest.mark.parametrize("kinds", [(PRODUCT,) * 3, ("redis", PRODUCT, PRODUCT)], ids="-".join)
 def test_with_redoubt_sentinels(world, kinds):
     """They see that it has lost its data, and fail over to a replica that has not."""
@@ -41,10 +45,7 @@ def test_with_redoubt_sentinels(world, kinds):
     for number in range(100):
         client.set(f"k:{number}", number)
     same_data(*group.data)
-    time.sleep(2.5)  # every node has heard the sentinels, and told its offset
-    for sentinel in group.sentinels:
-        sentinel.cmd("SENTINEL", "CKQUORUM", "mymaster")
-    wait_keys_known(group)
+    time.sleep(2.5)  # every node has heard the sentinels
     began = time.monotonic()
     quick_restart(old)
     master = group.wait_new_master(old)
@@ -58,19 +59,36 @@ def test_with_redoubt_sentinels(world, kinds):
     assert took < 15, took
 
 
-def wait_keys_known(group):
-    """The sentinels' last INFO of every replica is younger than the last write."""
-    def known():
-        for sentinel in group.sentinels:
-            replicas = sentinel.cmd("SENTINEL", "REPLICAS", "mymaster")
-            for fields in replicas:
-                values = dict(zip(fields[::2], fields[1::2]))
-                node = next(n for n in group.data if n.port == int(values["port"]))
-                if int(values["slave-repl-offset"]) < known.mark[node.port]:
-                    return False
-        return True
-    known.mark = {node.port: node.offset() for node in group.data}
-    wait_until(known, "sentinels know the replicas' offsets", 60)
+def watched_group(world, *lines):
+    """Only what the sentinels find out about the data can start a failover here."""
+    group = world.group([PRODUCT] * 3, [PRODUCT] * 3, down_after=20000, sentinel_lines=("sentinel crash-grace mymaster 20000",), data_lines=lines)
+    group.data[0].cmd("MSET", *range(200))
+    same_data(*group.data)
+    return group
+
+
+def test_sentinels_ask_the_replicas_anew_and_one_write_does_not_fool_them(world):
+    """They have last seen the replicas empty, and the master has a key before any replica is back."""
+    group = watched_group(world)
+    old = group.data[0]
+    old.write_config(old.config_text().splitlines() + ["repl-diskless-sync-delay 600"])
+    quick_restart(old).raw().command("SET", "new", 1)
+    assert group.wait_new_master(old).cmd("DBSIZE") == 100
+
+
+def test_a_replica_that_is_empty_too_does_not_wipe_one_that_may_not_be_promoted(world):
+    group = watched_group(world)
+    old, backup, blank = group.data
+    backup.cmd("CONFIG", "SET", "replica-priority", 0)
+    wait_until(lambda: (backup.dir / "redoubt-watched").exists(), "it has heard a sentinel")
+    old.write_config(old.config_text().splitlines() + ["repl-diskless-sync-delay 600"])
+    blank.kill9()
+    quick_restart(old)
+    (blank.dir / "dump.rdb").unlink()
+    blank.start()
+    ends = ("-failover-abort-no-good-slave", "+switch-master")
+    outcome = wait_until(lambda: [name for s in group.sentinels for name in s.event_names() if name in ends], "a failover is tried")
+    assert outcome[0] == ends[0] and backup.cmd("DBSIZE") == 100
 
 
 def test_with_real_sentinels(world):
@@ -87,7 +105,7 @@ def test_with_real_sentinels(world):
     assert replica.cmd("DBSIZE") == 100
     assert int(replica.info("replication")["master_empty_refused"]) >= 1
     # The master of our kind was told, and takes no writes that would be lost.
-    wait_until(lambda: master.info("replication").get("master_came_back_empty") == "1", "the master knows")
+    wait_told(master)
     with pytest.raises(redis.ReadOnlyError, match="came back empty"):
         master.client().set("k", 1)
     assert master.client().get("k") is None
@@ -138,6 +156,11 @@ def test_a_replica_that_restarts_too(world):
     replica.start()
     replica.wait_log("came back empty, with another history; the 100 keys here are kept")
     assert replica.cmd("DBSIZE") == 100
+    # Nor if the Sentinel stays away.
+    wait_until(lambda: (replica.dir / "redoubt-watched").exists(), "it has heard the Sentinel")
+    sentinel.kill9()
+    mark = replica.log_mark()
+    replica.restart().wait_log("the 100 keys here are kept", since=mark)
 
 
 @pytest.mark.parametrize("guard", ["auto", "no"])
@@ -157,10 +180,25 @@ def test_without_sentinels_but_told_to(world, master_kind):
     quick_restart(master)
     replica.wait_log("came back empty, with another history; the 100 keys here are kept")
     assert replica.cmd("DBSIZE") == 100 and replica.role_name() == "slave"
+    if master_kind == PRODUCT:
+        wait_told(master)
     assert replica.cmd("REPLICAOF", "127.0.0.1", master.port) == "OK"
     replica.wait_link_up(60)
     wait_until(lambda: replica.cmd("DBSIZE") == 0, "the replica obeys")
     assert "master_empty_refused" not in replica.info("replication")
+
+
+def test_a_master_with_an_empty_file_is_told_until_it_is_confirmed(world):
+    """A former replica has the RDB of its first sync."""
+    master, replica = pair(world, "empty-master-guard yes", master=PRODUCT)
+    master.cmd("FLUSHALL")
+    master.cmd("SAVE")
+    master.cmd("SET", "k", 1)
+    same_data(master, replica)
+    wait_told(master.restart())
+    master.cmd("REPLICAOF", "NO", "ONE")
+    assert master.cmd("REPLCONF", "empty-master", 1 << 30) == "OK"
+    assert master.cmd("SET", "new", 1) == "OK"
 
 
 def test_promotion_after_a_refusal(world):

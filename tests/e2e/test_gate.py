@@ -1,5 +1,6 @@
 """Under `appendfsync always` nobody hears of a write that a crash could still undo: not by a push either."""
 
+import resource
 import socket
 import threading
 import time
@@ -7,7 +8,7 @@ import time
 import pytest
 
 from harness import PRODUCT, encode, wait_until
-from test_meetings import crash
+from test_meetings import crash, library
 
 ALWAYS = ["appendonly yes", "appendfsync always", "threads 4"]
 WRITE, TELL = encode("SET", "k", "new"), encode("PUBLISH", "news", "k")
@@ -126,3 +127,59 @@ def test_who_has_said_all_is_answered(world, kind):
         writer.sendall(encode("INCR", "n"))
         writer.shutdown(socket.SHUT_WR)
         assert writer.makefile("rb").read() == b"+OK\r\n:1\r\n"
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_silenced_writes_outlive_a_reset_connection(world, kind):
+    node = world.server(kind, "appendonly yes", "appendfsync always")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 300_000)
+    writer = node.raw()
+    writer.send(encode("PING") + encode("CLIENT", "REPLY", "OFF"))
+    for key in "abc":
+        time.sleep(0.02)
+        writer.send(encode("SET", key, 1))
+    # With the PONG unread that is a reset.
+    writer.close()
+    wait_until(lambda: node.cmd("DBSIZE") == 3, "all were carried out")
+
+
+def refuse_to_grow(node):
+    """From here on nothing can be written to the file. Returns the connection whose write has found that out."""
+    resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (10, resource.RLIM_INFINITY))
+    writer = node.raw()
+    writer.send(WRITE)
+    wait_until(lambda: node.info("persistence")["aof_last_write_status"] == "err", "the file fails")
+    return writer
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("policy", ["always", "everysec"])
+def test_transactions_and_scripts_that_only_read_go_on_while_the_disk_fails(world, policy):
+    node = world.server(PRODUCT, "appendonly yes", f"appendfsync {policy}")
+    node.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    for key in "ab":
+        node.cmd("SET", key, 1, "PX", 1)
+    refuse_to_grow(node)
+    assert node.client().pipeline().get("a").publish("news", 1).execute() == [None, 0]
+    assert node.cmd("EVAL", "redis.call('get', KEYS[1]) return redis.call('publish', 'news', 1)", 1, "b") == 0
+
+
+@pytest.mark.redoubt_only
+def test_who_gives_up_at_a_disk_that_fails_is_let_go(world):
+    node = world.server(PRODUCT, *ALWAYS)
+    refuse_to_grow(node).close()
+    wait_until(lambda: "cmd=set" not in node.cmd("CLIENT", "LIST"), "its connection is gone")
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("word", ["LIST", "DUMP"])
+def test_a_library_that_was_shown_is_on_disk(world, word):
+    node = world.server(PRODUCT, *ALWAYS)
+    reader = node.raw()
+    nothing = reader.command("FUNCTION", word)
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 700_000)
+    writer = node.raw()
+    writer.send(encode("FUNCTION", "LOAD", library("a", "f")))
+    wait_until(lambda: reader.command("FUNCTION", word) != nothing, "it is shown")
+    crash(node)
+    assert node.cmd("FCALL_RO", "f", 0) == "a"

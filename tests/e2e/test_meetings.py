@@ -1,10 +1,12 @@
 """Where saves, rewrites, full syncs, pauses and scripts meet."""
 
 import contextlib
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import redis
 
 from harness import PRODUCT, encode, same_data, wait_until
 from test_aof import parts, refused_start
@@ -58,6 +60,12 @@ def test_a_full_sync_that_fails_leaves_the_file_alone(world, promoted):
         node.cmd("SET", "new", 1)
     crash(node)
     assert node.cmd("KEYS", "*") == ["new" if promoted else "old"]
+
+
+def library(name, function):
+    """Its one function answers with the library's name."""
+    what = f"function_name='{function}', callback=function() return '{name}' end, flags={{'no-writes'}}"
+    return f"#!lua name={name}\nredis.register_function{{{what}}}"
 
 
 def slowly_saving(world):
@@ -238,13 +246,17 @@ def test_a_file_loads_with_a_name_that_clients_do_not_have(world):
     node.restart()
 
 
-def test_a_write_before_replicaof_in_one_transaction_counts(world):
+@pytest.mark.parametrize("before", [True, pytest.param(False, marks=pytest.mark.redoubt_only)])
+def test_a_write_and_replicaof_in_one_transaction_leave_no_difference(world, before):
     master, replica = pair(world)
     master.cmd("CONFIG", "SET", "repl-ping-replica-period", 3600)
     same_data(master, replica)
     replica.cmd("REPLICAOF", "NO", "ONE")
+    commands = [("SET", "only here", 1), ("REPLICAOF", "127.0.0.1", replica.port)]
     with master.client().pipeline(transaction=True) as pipe:
-        pipe.set("only here", 1).execute_command("REPLICAOF", "127.0.0.1", replica.port).execute()
+        for command in commands if before else reversed(commands):
+            pipe.execute_command(*command)
+        assert isinstance(pipe.execute(raise_on_error=False)[1], redis.ReadOnlyError) != before
     master.wait_link_up()
     same_data(replica, master)
 
@@ -405,3 +417,131 @@ def test_what_came_beside_the_data_outlives_the_master(world):
     master.kill9()
     replica.wait_log("Finished with success")
     wait_until(lambda: replica.cmd("GET", "meanwhile") == "1", "it is applied")
+
+
+def test_a_refused_config_set_leaves_the_folder_alone(world):
+    node = world.server(PRODUCT, "enable-protected-configs yes")
+    assert "maxclients" in node.raw().command("CONFIG", "SET", "dir", str(world.dir), "appendonly", "yes", "maxclients", 4_000_000_000)
+    assert os.readlink(f"/proc/{node.pid}/cwd") == str(node.dir)
+
+
+@pytest.mark.redoubt_only
+def test_room_that_bitfield_has_made_in_vain_is_made_everywhere(world):
+    master, replica = pair(world)
+    assert master.cmd("BITFIELD", "b", "OVERFLOW", "FAIL", "SET", "u2", 100, 9) == [None]
+    assert master.cmd("STRLEN", "b") == 13
+    same_data(master, replica)
+
+
+@pytest.mark.redoubt_only
+def test_counting_changes_no_replica(world):
+    master, replica = pair(world)
+    master.cmd("PFADD", "p", "a", "b")
+    same_data(master, replica)
+    assert replica.cmd("PFCOUNT", "p") == 2
+    assert replica.digest() == master.digest()
+
+
+@pytest.mark.redoubt_only
+def test_what_has_expired_at_a_reload_goes_everywhere(world):
+    master, replica = pair(world)
+    master.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    master.cmd("SET", "k", "text", "PX", 100)
+    time.sleep(0.15)
+    master.cmd("DEBUG", "RELOAD")
+    master.cmd("INCR", "k")
+    wait_until(lambda: replica.cmd("GET", "k") == "1", "the replica has the new key")
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("word", ["RELOAD", "LOADAOF"])
+def test_one_load_at_a_time(world, word):
+    node = world.server(PRODUCT, "appendonly yes", "key-load-delay 10000")
+    node.cmd("DEBUG", "POPULATE", 200)
+    node.cmd("BGREWRITEAOF")
+    wait_persistence(node, aof_rewrite_in_progress=0)
+    node.kill9()
+    node.start(wait=False)
+    wait_persistence(node, loading=1)
+    assert node.raw().command("DEBUG", word).startswith("LOADING")
+    node.wait_ready()
+    assert node.cmd("DBSIZE") == 200
+
+
+def test_a_full_sync_waits_for_a_reload(world):
+    master, replica = pair(world)
+    master.cmd("EVAL", "for i = 1, 100 do redis.call('set', i, i) end", 0)
+    same_data(master, replica)
+    replica.cmd("CONFIG", "SET", "key-load-delay", 20_000)
+    reloader = replica.raw()
+    reloader.send(encode("DEBUG", "RELOAD"))
+    time.sleep(0.2)
+    master.cmd("DEBUG", "CHANGE-REPL-ID")
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    master.cmd("DEL", *range(50, 101))
+    assert reloader.read() == b"OK"
+    same_data(master, replica)
+    assert "Failed" not in replica.log()
+
+
+def test_who_reads_beside_reloads_sees_all_or_is_told_to_wait(world):
+    node = world.server(PRODUCT, *["threads 4"] * (PRODUCT == "redoubt"))
+    for number in range(50):
+        node.cmd("FUNCTION", "LOAD", library(f"l{number}", f"f{number}"))
+    node.cmd("SET", "k", 1)
+    until = time.monotonic() + 3
+
+    def read(_):
+        client = node.client()
+        while time.monotonic() < until:
+            with contextlib.suppress(redis.BusyLoadingError, redis.exceptions.ExecAbortError):
+                pipe = client.pipeline().eval_ro("for i = 1, 200000 do end", 0).fcall_ro("f49", 0).get("k")
+                assert pipe.execute() == [None, "l49", "1"]
+
+    with ThreadPoolExecutor() as pool:
+        readers = pool.map(read, range(4))
+        while time.monotonic() < until:
+            node.raw().command("DEBUG", "RELOAD")
+        list(readers)
+    assert [node.cmd("FCALL_RO", f"f{number}", 0) for number in range(50)] == [f"l{number}" for number in range(50)]
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_functions_may_change_libraries_in_a_restore_and_have_one_name_each(world, kind):
+    source, node = world.server(kind), world.server(kind)
+    for server, functions in ((source, "fg"), (node, "gf")):
+        for name, function in zip("ab", functions):
+            server.cmd("FUNCTION", "LOAD", library(name, function))
+    assert node.cmd("FUNCTION", "RESTORE", source.raw().command("FUNCTION", "DUMP"), "REPLACE") == "OK"
+    assert node.cmd("FCALL_RO", "f", 0) == "a"
+    assert node.raw().command("FUNCTION", "LOAD", library("c", "F")) == "ERR Function F already exists"
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_a_writable_replica_needs_no_replicas_for_a_script(world, kind):
+    node = world.server(kind, "replicaof 127.0.0.1 1", "replica-read-only no", "min-replicas-to-write 2")
+    assert node.cmd("EVAL", "return redis.call('set', 'k', 1)", 0) == "OK"
+
+
+def test_a_stop_during_a_transfer_leaves_no_file(world):
+    master = world.server("redis", "rdb-key-save-delay 1000", "rdbcompression no")
+    master.cmd("DEBUG", "POPULATE", 100_000, "k", 1000)
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    wait_until(lambda: list(replica.dir.glob("temp-*")), "the transfer has begun")
+    assert replica.stop() == 0
+    assert PRODUCT == "redis" or not list(replica.dir.glob("temp-*"))
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_odd_values_in_a_file_of_redis(world, kind):
+    """A negative zero in a big sorted set; an entry with a lower ID than its node."""
+    source = world.server("redis")
+    source.client().zadd("z", {**{str(n): -n for n in range(1, 200)}, "zero": "-0"})
+    for line in ("XADD s 10-0 a b", "XADD s 11-0 a b", "XDEL s 11-0", "XTRIM s MINID 11", "XSETID s 5-0", "XADD s 6-0 c d", "XADD s 12-0 a b", "SAVE"):
+        source.cmd(*line.split())
+    node = world.server(kind, start=False)
+    (source.dir / "dump.rdb").rename(node.dir / "dump.rdb")
+    node.start()
+    assert node.cmd("ZSCORE", "z", "zero") == "-0"
+    assert node.cmd("XRANGE", "s", "-", "+") == [["6-0", ["c", "d"]], ["12-0", ["a", "b"]]]
+    assert node.digest() == source.digest()

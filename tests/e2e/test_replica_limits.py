@@ -220,3 +220,19 @@ def test_the_stream_may_be_sent_with_delay(world, kinds, disabled):
     same_data(master, replica)
     link, = wait_until(lambda: len(links := master.client().client_list("replica")) == 1 and links, "one link is left")
     assert without_delay(master, int(link["addr"].rsplit(":", 1)[1])) == (disabled == "no")
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("megabytes", [6, 40])
+def test_a_replica_that_takes_no_more_of_its_data_is_dropped(world, megabytes):
+    """Also when the rest has room in its queue, and the snapshot is over."""
+    master = world.server(PRODUCT, "repl-timeout 1")
+    master.cmd("SET", "k", os.urandom(megabytes << 20))
+    with socket.socket() as replica:
+        replica.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        replica.connect((master.ip, master.port))
+        replica.sendall(b"REPLCONF capa eof\r\nPING\r\n")
+        time.sleep(0.1)
+        replica.sendall(b"PSYNC ? -1\r\n")
+        master.wait_log(r"Disconnecting timedout replica \(full sync\)")
+        wait_until(lambda: master.info("replication")["connected_slaves"] == "0", "it is gone")

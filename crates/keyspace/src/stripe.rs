@@ -679,6 +679,11 @@ impl Keyspace {
         })
     }
 
+    /// Keys of all databases. No stripe may be held.
+    pub fn key_count(&self) -> usize {
+        (0..self.databases()).map(|db| self.db_size(db).0).sum()
+    }
+
     /// The counters of all stripes.
     pub fn stats(&self) -> KeyspaceStats {
         let mut all = KeyspaceStats::default();

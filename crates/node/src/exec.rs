@@ -11,7 +11,7 @@ mod transaction;
 
 pub(crate) use self::account::{Timing, is_slow};
 use self::admit::Admission;
-pub(crate) use self::admit::command_allowed;
+pub(crate) use self::admit::{LOADING, command_allowed};
 pub(crate) use self::long_sort::HalfSorted;
 pub(crate) use self::route::NOT_LOCAL;
 use crate::prepare::Prepared;
@@ -478,12 +478,7 @@ impl Node {
         if worker.gates_reads {
             self.note_gate(worker, keys, gate_before, command.spec.flags);
         }
-        if command.spec.flags.intersects(Flags::READONLY | Flags::PUBSUB) {
-            // A message, or the removal of a key that has expired, is no write of the client's. Its reply waits as a
-            // read's does, so not while the disk fails (`Aof::is_open_to`).
-            let seen = std::mem::replace(&mut worker.gate_position, gate_before);
-            worker.read_position = worker.read_position.max(seen);
-        }
+        worker.end_request(gate_before);
         drop(held);
         self.do_later();
         if command.spec.name == "flushall" && !failed && judged {
@@ -530,6 +525,7 @@ impl Node {
         in_exec: bool,
         serve: &mut dyn FnMut(),
     ) -> Result<Outcome, CommandError> {
+        worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
         let (result, outcome) = match command.run {
             Run::Data(run) => {
                 // CLIENT NO-TOUCH does not take TOUCH its meaning.

@@ -42,6 +42,8 @@ pub struct Role {
     pub awake_at: AtomicU64,
     /// A Sentinel, or a replica that keeps its data, has told that this master came back empty.
     pub came_back_empty: AtomicBool,
+    /// An operator has said that it is the master all the same: it need not be told again.
+    pub is_confirmed: AtomicBool,
     /// The connection of a replica that holds data which this master lacks; 0: none. Writes are refused until
     /// somebody has decided, or it is gone.
     pub outdone_by: AtomicU64,
@@ -56,6 +58,8 @@ pub struct Persistence {
     pub load_patience: AtomicU64,
     /// One is being loaded beside the node's own, which is served meanwhile.
     pub async_loading: AtomicBool,
+    /// Held during DEBUG RELOAD and DEBUG LOADAOF, and to begin the load of a full sync: one load at a time.
+    pub load_turn: Mutex<()>,
     /// Changes at the last successful save: INFO shows the difference.
     pub dirty_at_save: AtomicU64,
     /// Unix seconds of the last successful save.
@@ -250,6 +254,7 @@ impl Node {
                 loading: AtomicBool::new(false),
                 load_patience: AtomicU64::new(0),
                 async_loading: AtomicBool::new(false),
+                load_turn: Mutex::new(()),
                 dirty_at_save: AtomicU64::new(0),
                 last_save: AtomicI64::new(started),
                 last_bgsave_ok: AtomicBool::new(true),

@@ -89,13 +89,12 @@ impl Shutdown {
         }
     }
 
-    /// Ends this one, or whichever is in progress.
-    fn end(&self, number: Option<u64>) -> bool {
-        let is_meant =
-            |present: &mut Progress| number.is_none_or(|number| number == present.number);
-        let ended = lock(&self.state).present.take_if(is_meant).is_some();
+    /// Ends this one, or whichever is in progress. No other one begins while what this returns is alive.
+    fn end(&self, number: Option<u64>) -> Option<MutexGuard<'_, State>> {
+        let mut state = lock(&self.state);
+        state.present.take_if(|present| number.is_none_or(|number| number == present.number))?;
         self.changed.notify_all();
-        ended
+        Some(state)
     }
 }
 
@@ -148,9 +147,8 @@ impl Node {
     }
 
     fn end_shutdown(&self, number: Option<u64>) -> bool {
-        if !self.shutdown.end(number) {
-            return false;
-        }
+        // The pause and the waiters that end here must not be those of the next one.
+        let Some(_none_begins) = self.shutdown.end(number) else { return false };
         self.repl.master().hold_pings(false);
         for blocked in self.blocking.all() {
             if matches!(blocked.what, WaitFor::Shutdown) {

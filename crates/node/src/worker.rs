@@ -93,6 +93,8 @@ pub struct Worker {
     pub(crate) targets: Targets,
     /// File position that the replies of the present connection depend on.
     pub(crate) gate_position: u64,
+    /// A command that may write has run, by itself or within a transaction or script.
+    pub(crate) ran_write: bool,
     /// File position of the writes that those replies show.
     pub(crate) read_position: u64,
     /// The ticket that the pushes among those replies wait for.
@@ -145,6 +147,7 @@ impl Worker {
             record: crate::propagate::Record::default(),
             targets: Targets::ALL,
             gate_position: 0,
+            ran_write: false,
             read_position: 0,
             awaited_ticket: 0,
             ticket: None,
@@ -192,6 +195,16 @@ impl Worker {
     #[inline]
     pub fn has_written(&self) -> bool {
         self.gate_position != 0
+    }
+
+    /// A request is done; `before` is what its connection had written until then. A message, or the removal of a key that
+    /// has expired, is no write of the client's. Its reply waits as a read's does, so not while the disk fails (`Aof::is_open_to`).
+    #[inline]
+    pub(crate) fn end_request(&mut self, before: u64) {
+        if !std::mem::take(&mut self.ran_write) {
+            let seen = std::mem::replace(&mut self.gate_position, before);
+            self.read_position = self.read_position.max(seen);
+        }
     }
 
     /// What the reply depends on.

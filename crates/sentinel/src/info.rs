@@ -188,6 +188,7 @@ pub(crate) fn ask_due(c: &mut Core, m: &mut Master) {
             || node.master_link_down_ms != 0
             || node.role == Role::Master
             || node.held_back
+            || (m.node.fresh_run && !node.keys_are_new)
         {
             c.periods.info.min(1000)
         } else {
@@ -265,7 +266,9 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     let Some(node) = which.node_mut(m) else { return };
     note_replica_facts(node, &facts, now);
     node.handing_over = facts.handing_over;
-    node.keys = facts.keys.unwrap_or(node.keys);
+    if let Some(keys) = facts.keys {
+        (node.keys, node.keys_offset, node.keys_are_new) = (keys, node.repl_offset, true);
+    }
     if let Some(views) = &facts.views
         && node.views != *views
     {
@@ -274,6 +277,9 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     }
     if *which == Which::Master {
         judge_poverty(c, m, &facts, rebooted);
+    } else if m.node.fresh_run && m.node.poor_since.is_none() {
+        // What a master said before its replica spoke may be less for that reason alone.
+        m.node.info_conn = None;
     }
     if let Some(role) = facts.role {
         note_role(c, m, which, role);
@@ -297,14 +303,18 @@ fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
     let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
     if rebooted {
         (m.node.fresh_run, m.node.told_empty) = (true, false);
+        // What is known of them may be ten seconds old: they are asked at once.
+        m.replicas
+            .values_mut()
+            .for_each(|node| (node.keys_are_new, node.info_conn) = (false, None));
     } else if refused_writes && !facts.came_back_empty {
         // An operator has confirmed it.
         m.node.fresh_run = false;
     }
     let master = facts.role == Some(Role::Master);
     let (Some(keys), Some(offset)) = (facts.keys, facts.master_offset) else { return };
-    let richer = |node: &&Node| node.keys > keys && node.repl_offset > offset;
-    let lost = m.replicas.values().filter(richer).map(|node| node.repl_offset).max();
+    let richer = |node: &&Node| node.keys > keys && node.keys_offset > offset;
+    let lost = m.replicas.values().filter(richer).map(|node| node.keys_offset).max();
     let poor = m.node.fresh_run && master && lost.is_some();
     if poor && !std::mem::replace(&mut m.node.told_empty, true) {
         m.node.poor_since = Some(c.now());
@@ -316,7 +326,9 @@ fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
     } else if !poor {
         (m.node.poor_since, m.node.told_empty) = (None, false);
         // What it has now is what its replicas have, or more: nothing is lost any more.
-        m.node.fresh_run &= lost.is_some() || m.replicas.is_empty();
+        let is_awaited = |node: &Node| !node.keys_are_new && node.s_down.is_none();
+        m.node.fresh_run &=
+            lost.is_some() || m.replicas.is_empty() || m.replicas.values().any(is_awaited);
     }
 }
 

@@ -87,8 +87,12 @@ pub(crate) struct Node {
     pub held_back: bool,
     /// Since when another node than the one that was known as the master has its address.
     pub displaced_at: Option<MonoMs>,
-    /// Keys that its last INFO told.
+    /// Keys that its last INFO told, unless it was loading then.
     pub keys: u64,
+    /// Its offset as a replica at that time.
+    pub keys_offset: i64,
+    /// That INFO is younger than the master's process.
+    pub keys_are_new: bool,
     /// Another process than before, and not yet found to have what its replicas have.
     pub fresh_run: bool,
     /// Since when it is known to have come back with less than its replicas have.
@@ -146,6 +150,8 @@ impl Node {
             held_back: false,
             displaced_at: None,
             keys: 0,
+            keys_offset: 0,
+            keys_are_new: false,
             fresh_run: false,
             poor_since: None,
             told_empty: false,

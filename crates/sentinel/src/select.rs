@@ -116,7 +116,11 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     if standing(m, node) == Standing::Promoted {
         return true;
     }
-    if node.priority == 0 {
+    // It would wipe a replica that has the data and can't be promoted itself.
+    let has_data = |other: &Node| other.keys > 0 && other.s_down.is_none();
+    if node.priority == 0
+        || (standing(m, node) == Standing::Blank && m.replicas.values().any(has_data))
+    {
         return false;
     }
     let info_age_max =

@@ -575,9 +575,19 @@ impl Listpack {
 
 /// Whether two of the elements 0, `step`, 2 * `step`, ... have the same text.
 pub(crate) fn has_duplicates(pack: &Listpack, step: usize) -> bool {
-    let mut texts: Vec<Vec<u8>> = pack.iter().step_by(step).map(Elem::to_vec).collect();
-    texts.sort_unstable();
-    texts.windows(2).any(|pair| pair[0] == pair[1])
+    // Many equal ones are compressed to nearly nothing: they are found before all are copied.
+    let mut texts: Vec<Vec<u8>> = Vec::new();
+    let repeats = |texts: &mut Vec<Vec<u8>>| {
+        texts.sort_unstable();
+        texts.windows(2).any(|pair| pair[0] == pair[1])
+    };
+    for elem in pack.iter().step_by(step) {
+        texts.push(elem.to_vec());
+        if texts.len() >= 4096 && texts.len().is_power_of_two() && repeats(&mut texts) {
+            return true;
+        }
+    }
+    repeats(&mut texts)
 }
 
 /// Offset of the entry before `at` in valid listpack bytes.

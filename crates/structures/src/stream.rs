@@ -411,13 +411,16 @@ impl Stream {
         let checked = Node::check(&pack, key)?;
         let inner = &mut *self.0;
         // Redis's XTRIM MINID can leave a node of nothing but deleted entries.
-        let Some(last) = checked.last else { return Ok(()) };
+        let (Some(first), Some(last)) = (checked.first, checked.last) else { return Ok(()) };
+        let node = Node(Arc::new(pack));
+        let anew = checked.is_below_key.then(|| node.anew(key, first)).flatten();
+        let (key, node) = anew.map_or((key, node), |anew| (first, anew));
         if key <= inner.last_id && !inner.nodes.is_empty() {
             return corrupt(0, "nodes with ascending IDs");
         }
         inner.last_id = last;
         inner.len = inner.len.saturating_add(checked.alive);
-        inner.nodes.push_back((key, Node(Arc::new(pack))));
+        inner.nodes.push_back((key, node));
         Ok(())
     }
 

@@ -14,6 +14,7 @@ mod paths;
 mod run;
 mod server;
 mod sim;
+mod storm;
 mod tidy;
 mod wire;
 
@@ -44,6 +45,8 @@ enum Task {
     Bench(bench::Options),
     /// Compares replies with redis-server over random commands.
     Diff(diff::Options),
+    /// Saves, rewrites, syncs, crashes and failovers at random under load: nothing may be lost, differ or hang.
+    Storm(storm::Options),
     /// Runs the end-to-end tests; `e2e docker`: the image and the examples with a Docker engine.
     E2e(e2e::Options),
 }
@@ -74,6 +77,7 @@ fn main() -> ExitCode {
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Diff(options) => diff::run(&options).map(drop),
+        Task::Storm(options) => storm::run(&options),
         Task::E2e(options) if options.is_docker() => docker::run().and_then(closing_docker),
         Task::E2e(options) if options.is_dockerfile() => {
             docker::run_dockerfile().and_then(closing_docker)

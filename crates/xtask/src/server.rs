@@ -77,26 +77,34 @@ impl Server {
     pub fn start(program: &Program, directives: &[(&str, &str)]) -> Result<Server> {
         let dir = scratch_dir("server")?;
         let port = free_port()?;
-        let log = File::create(dir.join("log"))?;
-        let mut command = Command::new(&program.words[0]);
-        command.args(&program.words[1..]);
-        for (name, value) in
-            [("port", port.to_string().as_str()), ("bind", "127.0.0.1"), ("save", "")]
-                .iter()
-                .chain(directives)
-        {
-            command.arg(format!("--{name}")).arg(value);
-        }
-        let child = command
-            .current_dir(&dir)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("cannot start {:?}", program.words))?;
+        let child = spawn(program, &dir, port, directives)?;
         let mut server = Server { name: program.name.clone(), port, child, dir };
         server.wait_until_ready(Duration::from_secs(30))?;
         Ok(server)
+    }
+
+    /// Kills it unless it has ended, and starts `program` with the same port and folder. Does not wait for it.
+    pub fn restart(&mut self, program: &Program, directives: &[(&str, &str)]) -> Result<()> {
+        self.kill();
+        self.child = spawn(program, &self.dir, self.port, directives)?;
+        Ok(())
+    }
+
+    /// SIGKILL, and waits for its end.
+    pub fn kill(&mut self) {
+        // Both fail only when it is gone already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
+    /// The folder of its files, and of its `log`.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     fn wait_until_ready(&mut self, limit: Duration) -> Result<()> {
@@ -176,13 +184,28 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if let Some(pid) = Pid::from_raw(self.child.id() as i32) {
-            // A stopped process does not die of SIGTERM; SIGKILL always works. Both fail only when it is gone already.
-            let _ = kill_process(pid, Signal::KILL);
-        }
-        let _ = self.child.wait();
+        self.kill();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
+}
+
+fn spawn(program: &Program, dir: &Path, port: u16, directives: &[(&str, &str)]) -> Result<Child> {
+    let log = File::options().create(true).append(true).open(dir.join("log"))?;
+    let mut command = Command::new(&program.words[0]);
+    command.args(&program.words[1..]);
+    let port = port.to_string();
+    for (name, value) in
+        [("port", &*port), ("bind", "127.0.0.1"), ("save", "")].iter().chain(directives)
+    {
+        command.arg(format!("--{name}")).arg(value);
+    }
+    command
+        .current_dir(dir)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()
+        .with_context(|| format!("cannot start {:?}", program.words))
 }
 
 /// A TCP port on 127.0.0.1 that nobody listens on, below the range that outgoing connections use.

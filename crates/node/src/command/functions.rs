@@ -77,7 +77,7 @@ fn changed(cx: &mut NodeCtx<'_, '_>) {
 
 const DUMP: Command<NodeFn> = Command::new(
     CommandSpec::new("function|dump", 2, Group::Scripting)
-        .flags(Flags::NOSCRIPT)
+        .flags(Flags::NOSCRIPT.union(Flags::ALL_STRIPES))
         .since("7.0.0")
         .doc("O(N) where N is the number of functions", "Returns all libraries as a payload."),
     |cx, _| {
@@ -169,7 +169,7 @@ const KILL: Command<NodeFn> = Command::new(
 
 const LIST: Command<NodeFn> = Command::new(
     CommandSpec::new("function|list", -2, Group::Scripting)
-        .flags(Flags::NOSCRIPT)
+        .flags(Flags::NOSCRIPT.union(Flags::ALL_STRIPES))
         .since("7.0.0")
         .doc("O(N) where N is the number of functions", "Lists libraries and their functions.")
         .tips(&["nondeterministic_output_order"]),

@@ -46,8 +46,10 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     if args.is(1, "no") && args.is(2, "one") {
         cx.node.failover.announced();
-        cx.node.role.came_back_empty.store(false, Ordering::Release);
-        cx.node.role.outdone_by.store(0, Ordering::Release);
+        let role = &cx.node.role;
+        role.is_confirmed.fetch_or(role.came_back_empty.load(Ordering::Acquire), Ordering::AcqRel);
+        role.came_back_empty.store(false, Ordering::Release);
+        role.outdone_by.store(0, Ordering::Release);
         cx.node.become_master(now, &who);
         cx.reply.ok();
         return Ok(After::Done);
@@ -109,10 +111,12 @@ fn told_empty(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let offset = stdx::parse_u64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
     let node = cx.node;
     let guard = cx.worker.settings.config.empty_master_guard;
-    // With a second id it is no stranger to its replicas: it goes on with what they know.
-    let stranger = node.log.ids().replid2 == replication::ReplId::NONE;
+    // With a second id it is no stranger to its replicas: it goes on with what they know. Not so if that is from an empty file.
+    let stranger = node.log.ids().replid2 == replication::ReplId::NONE
+        || (!cx.in_exec && node.keyspace.key_count() == 0);
     let believed = guard != config::EmptyMasterGuard::No
         && !node.is_replica()
+        && !node.role.is_confirmed.load(Ordering::Acquire)
         && stranger
         && node.log.offset() < offset;
     if believed && !node.role.came_back_empty.swap(true, Ordering::AcqRel) {

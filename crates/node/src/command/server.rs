@@ -227,6 +227,11 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         .config
         .prepare_set(&words, rules)
         .map_err(|error| CommandError::owned(error.to_string()))?;
+    // The next manifest would name parts that stay in the old folder.
+    if old.config.appendonly && prepared.config.dir != old.config.dir {
+        let why = "the append-only file is on: turn it off first, and on again afterwards";
+        return Err(CommandError::owned(SetError::not_applied("dir", why).to_string()));
+    }
     for change in &prepared.changes {
         let name = change.directive.name;
         if let Err(reason) = node.host.config_changed(&old.config, &prepared.config, &[name]) {

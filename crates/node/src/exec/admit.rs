@@ -5,7 +5,7 @@ use crate::{Node, Session, Worker, lock};
 use acl::{Context, Denied};
 use commands::{CommandError, Flags};
 use resp::Args;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
 
 impl Node {
     /// May this command run now? In the order in which Redis asks.
@@ -87,7 +87,7 @@ impl Node {
                 // Whether this node stays a replica is told in a moment.
                 return Admission::Held;
             }
-            return Admission::refuse("READONLY You can't write against a read only replica.");
+            return Admission::refuse(READ_ONLY);
         }
         if session.subscriptions() > 0
             && session.protocol == resp::Protocol::Resp2
@@ -131,7 +131,7 @@ impl Node {
         if refused_while_loading
             || (flags.contains(Flags::NO_ASYNC_LOADING) && state.async_loading.load(Relaxed))
         {
-            return Admission::refuse("LOADING Redis is loading the dataset in memory");
+            return Admission::refuse(LOADING);
         }
         if self.scripts.is_busy() && !flags.contains(Flags::ALLOW_BUSY) {
             return Admission::Refuse(self.scripts.busy_error());
@@ -251,6 +251,13 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Option<CommandError> {
+        // Behind a REPLICAOF of the same transaction. Redis carries it out, and its replica differs from the master for good.
+        if command.spec.flags.contains(Flags::WRITE)
+            && self.is_replica()
+            && worker.settings.config.replica_read_only
+        {
+            return Some(CommandError::new(READ_ONLY));
+        }
         let denied = self.may_run(&session.user, command, args).err()?;
         let (info, user) = (&session.info, &session.user);
         self.note_denied(worker.now, info, user, Context::Multi, denied, command, args);
@@ -267,9 +274,16 @@ impl Node {
         )))
     }
 
+    /// The data are about to be replaced. A command that was admitted, and gets its stripes when they are gone, is judged again.
+    pub fn begin_loading(&self) {
+        self.persistence.loading.store(true, Release);
+        self.role.era.fetch_add(1, AcqRel);
+    }
+
     /// Why writes are refused at this moment, if they are.
     pub(crate) fn refuse_writes(&self, config: &config::Config) -> Option<CommandError> {
-        self.refuse_for_disk(config).or_else(|| self.refuse_for_replicas(config))
+        let for_replicas = || self.refuse_for_replicas(config).filter(|_| !self.is_replica());
+        self.refuse_for_disk(config).or_else(for_replicas)
     }
 
     /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`.
@@ -338,6 +352,9 @@ fn shows_cluster(command: &str) -> bool {
         Some("help" | "info" | "links" | "myid" | "myshardid" | "nodes" | "shards" | "slots")
     )
 }
+
+pub(crate) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
 /// Sentinels judge by the answer to PING. A redis-server whose disk hangs gives none; here only writes
 /// wait, so a sentinel has to be told.

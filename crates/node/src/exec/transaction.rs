@@ -147,6 +147,7 @@ impl Node {
         if worker.gates_reads {
             self.note_gate(worker, &mut keys, gate_before, Flags::empty());
         }
+        worker.end_request(gate_before);
         drop(keys);
         worker.killed.drain(..).for_each(|client| self.kill_client(&client));
         self.do_later();

@@ -318,9 +318,10 @@ impl Functions {
         let Some(engine) = &mut self.engine else { return Err(b"ERR no interpreter".to_vec()) };
         let library = engine.load_library(source, go_on, log)?;
         let taken = library.functions.keys().find(|function| {
-            self.libraries
-                .values()
-                .any(|other| other.name != name && other.functions.contains_key(*function))
+            let others = self.libraries.values().filter(|other| other.name != name);
+            others
+                .flat_map(|other| other.functions.keys())
+                .any(|other| other.eq_ignore_ascii_case(function))
         });
         if let Some(function) = taken {
             return Err(format!("ERR Function {function} already exists").into_bytes());
@@ -370,15 +371,18 @@ impl Functions {
         if policy == RestorePolicy::Flush {
             self.libraries.clear();
         }
-        let old: Vec<String> = self.libraries.keys().cloned().collect();
-        let mut added: Vec<String> = Vec::new();
+        if policy == RestorePolicy::Replace {
+            // All at once: a function may have moved from one to another.
+            for source in sources {
+                self.libraries.remove(&scripting::header::library(source)?.0);
+            }
+        }
         for source in sources {
             let (name, _) = scripting::header::library(source)?;
-            if added.contains(&name) || (old.contains(&name) && policy != RestorePolicy::Replace) {
-                let text = format!("ERR Library {name} already exists");
-                return Err(text.into_bytes());
+            if self.libraries.contains_key(&name) {
+                return Err(format!("ERR Library {name} already exists").into_bytes());
             }
-            added.push(self.load(random, source, true, go_on, log)?);
+            self.load(random, source, false, go_on, log)?;
         }
         Ok(())
     }

@@ -206,30 +206,23 @@ impl<R: Read> Decoder<'_, R> {
     }
 
     fn list_ziplist(&mut self) -> Result<Option<Value>, RdbError> {
-        let (at, bytes) = self.packed()?;
-        let mut list = List::new();
-        ziplist::for_each(&bytes, |element| {
-            element.with(|text| list.push_back(text, self.limits()));
-            Ok(())
-        })
-        .map_err(|error| packed_error(at, error))?;
-        Ok(finish_list(list))
+        self.list_of_ziplists(1)
     }
 
     fn list_quicklist(&mut self) -> Result<Option<Value>, RdbError> {
         let count = self.src.length()?;
+        self.list_of_ziplists(count)
+    }
+
+    fn list_of_ziplists(&mut self, count: u64) -> Result<Option<Value>, RdbError> {
         let mut list = List::new();
         for _ in 0..count {
             let (at, bytes) = self.packed()?;
-            let mut pack = Listpack::new();
             ziplist::for_each(&bytes, |element| {
-                element.with(|text| pack.push_back(text));
+                element.with(|text| list.push_back(text, self.limits()));
                 Ok(())
             })
             .map_err(|error| packed_error(at, error))?;
-            if !pack.is_empty() {
-                list.push_node(ListNodeOwned::Packed(pack), self.limits());
-            }
         }
         Ok(finish_list(list))
     }
@@ -240,7 +233,13 @@ impl<R: Read> Decoder<'_, R> {
         for _ in 0..count {
             let at = self.src.offset();
             let node = match self.src.length()? {
-                NODE_PLAIN => ListNodeOwned::Plain(self.packed()?.1),
+                NODE_PLAIN => match self.packed()?.1 {
+                    // Redis would not load it from our files.
+                    bytes if bytes.is_empty() => {
+                        return Err(RdbError::malformed(at, "a node", "an empty one"));
+                    }
+                    bytes => ListNodeOwned::Plain(bytes),
+                },
                 NODE_PACKED => {
                     let (_, pack) = self.listpack()?;
                     if pack.is_empty() {
@@ -375,7 +374,8 @@ impl<R: Read> Decoder<'_, R> {
             let at = self.src.offset();
             let time = i64::from_le_bytes(self.src.array()?);
             if time != -1 {
-                let time = field_time(at, u64::try_from(time).ok())?;
+                // Valkey has times beyond the year 10889, where those of Redis end.
+                let time = field_time(at, u64::try_from(time.min(FIELD_TIME_MAX)).ok())?;
                 hash.set_time(&self.scratch.second, Some(time));
             }
         }
@@ -398,6 +398,8 @@ impl<R: Read> Decoder<'_, R> {
     fn zset_plain(&mut self) -> Result<Option<Value>, RdbError> {
         let count = self.src.length()?;
         let mut zset = Zset::new();
+        // In the big form from the start, as in Redis: a listpack loses the sign of a zero.
+        zset.reserve(usize::MAX, 0, self.limits());
         for _ in 0..count {
             self.scratch.second.clear();
             self.src.string_into(&mut self.scratch.second)?;
@@ -414,6 +416,7 @@ impl<R: Read> Decoder<'_, R> {
                 return Err(self.duplicate());
             }
         }
+        zset.compact(self.limits());
         Ok(finish_zset(zset))
     }
 

@@ -179,6 +179,7 @@ fn edges() -> Vec<(Vec<u8>, &'static str)> {
         (pack(11, b"\x02\0\0\0\0\0\0\0".to_vec()), BAD),
         (pack(11, b"\x02\0\0\0\x02\0\0\0\x01\0\x05\0".to_vec()), OK),
         (sealed(b"\x12\0", 10), BAD),
+        (sealed(b"\x12\x01\x01\0", 10), BAD),
         (sealed(b"\x12\x01\x03\x01a", 10), BAD),
         (sealed(b"\x12\x02\x01\x01a\x01\x01b", 10), OK),
         (

@@ -308,11 +308,13 @@ fn files_of_valkey_9() {
         b"\xfa\x0avalkey-ver\x059.0.0\xfe\x02\xfb\x02\0".to_vec(),
         record(0, "a", b"\x01x"),
         record(20, "s", &string(&listpack(&["b"]))),
+        // A field that lives longer than one of Redis can.
+        record(22, "h", &[&b"\x01\x01f\x01v"[..], &(1i64 << 53).to_le_bytes()].concat()),
     ];
     let content = read(&valkey_file(80, &records.concat())).unwrap();
     assert_eq!(content.aux("valkey-ver"), Some(&b"9.0.0"[..]));
     assert_eq!(content.key("a").value, Model::Str(b"x".to_vec()));
-    assert_eq!(content.key("s").db, 2);
+    assert_eq!((content.key("s").db, content.key("h").db), (2, 2));
     let moving = [&b"\xf3"[..], &string(&[b'a'; 40]), b"\x01\x00\x05"].concat();
     let error = read(&valkey_file(80, &moving)).unwrap_err().to_string();
     assert!(error.contains("no slots on their way"), "{error}");

@@ -42,6 +42,8 @@ pub struct Conn {
     pub in_round: bool,
     /// The socket may have more to read although no event will come.
     pub more_to_read: bool,
+    /// The client has ended it while replies waited at the gate.
+    pub was_ended: bool,
     /// It is in the worker's list of those with something to send.
     pub unsent: bool,
     /// The ticket of a command that was carried to the new master.
@@ -107,6 +109,7 @@ impl Conn {
             closing: false,
             in_round: false,
             more_to_read: false,
+            was_ended: false,
             unsent: false,
             forwarded: None,
             leaving: false,

@@ -5,6 +5,7 @@ use crate::os::time::Duration;
 use node::{Node, Transfer};
 use replication::{Chunk, ConnId, Cursor, JobId, MasterInput};
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use stdx::MonoMs;
 
@@ -90,6 +91,8 @@ impl SnapshotQueue {
 /// What a replica's connection is being sent.
 pub struct ReplicaFeed {
     step: Step,
+    /// Since when the replica takes nothing of its snapshot.
+    stuck_since: Option<MonoMs>,
 }
 
 enum Step {
@@ -124,7 +127,7 @@ pub enum Pumped {
 impl ReplicaFeed {
     /// A feed without anything to send.
     pub fn new() -> ReplicaFeed {
-        ReplicaFeed { step: Step::Idle }
+        ReplicaFeed { step: Step::Idle, stuck_since: None }
     }
 
     /// Sends a snapshot: its header goes out with the connection's replies.
@@ -140,6 +143,15 @@ impl ReplicaFeed {
     /// True if it has nothing to send.
     pub fn is_idle(&self) -> bool {
         matches!(self.step, Step::Idle)
+    }
+
+    /// Whether bytes of a snapshot wait for the socket. A slow snapshot is not the replica's fault.
+    fn has_data_to_send(&self, conn: &Conn) -> bool {
+        match self.step {
+            Step::Log { .. } => false,
+            Step::Snapshot { current: Some(_), .. } => true,
+            Step::Snapshot { .. } | Step::Idle => conn.pending_output() > 0,
+        }
     }
 
     /// True while it follows the log.
@@ -208,8 +220,19 @@ pub fn start_transfer(conn: &mut Conn, queues: &SnapshotQueues, transfer: Transf
 /// Sends what a replica has still to get, as far as its socket takes it and its turn allows.
 pub fn pump(node: &Node, conn: &mut Conn, now: MonoMs, sent_total: &mut u64) -> Pumped {
     let Some(mut feed) = conn.feed.take() else { return Pumped::Waits };
+    let before = *sent_total;
     let result = pump_feed(node, conn, &mut feed, now, sent_total);
+    let is_stuck = *sent_total == before && feed.has_data_to_send(conn);
+    feed.stuck_since = is_stuck.then(|| feed.stuck_since.unwrap_or(now));
+    let stuck_ms = feed.stuck_since.map(|since| now.since(since));
     conn.feed = Some(feed);
+    conn.session.info.omem.store(conn.pending_output() as u64, Relaxed);
+    if stuck_ms.is_some_and(|ms| ms > u64::from(node.settings.load().config.repl_timeout) * 1000) {
+        let text =
+            format!("Disconnecting timedout replica (full sync): {}", conn.session.info.addr);
+        crate::log::write(crate::log::WARNING, &text);
+        return Pumped::Broken;
+    }
     result
 }
 

@@ -480,6 +480,7 @@ impl EventLoop {
         let pumped = replica::pump(&node, conn, now, &mut sent);
         bump(&self.worker.stats.repl_output, sent);
         match pumped {
+            Pumped::Waits if conn.closing && conn.pending_output() == 0 => self.close(at),
             Pumped::Waits => {}
             Pumped::More => self.pump_again = true,
             Pumped::Broken => self.close(at),
@@ -511,6 +512,9 @@ impl EventLoop {
         let mut close = Vec::new();
         let mut resume = false;
         let forget_peaks = self.next_housekeeping / PEAK_MS != now.mono().0 / PEAK_MS;
+        // Clients that give up and come again would use up `maxclients`.
+        let aof = &self.shared.node.aof;
+        let gate_is_stuck = aof.error().is_some() || aof.hangs.load(Ordering::Relaxed);
         for (at, conn) in &mut self.conns {
             let info = &conn.session.info;
             if forget_peaks {
@@ -518,6 +522,7 @@ impl EventLoop {
             }
             conn.account_now(&self.shared.node);
             if info.killed.load(Ordering::Relaxed)
+                || (conn.was_ended && gate_is_stuck)
                 || conn.over_limit(&self.shared.node, &settings.config, now.mono().0)
             {
                 close.push(at);

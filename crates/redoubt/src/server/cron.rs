@@ -41,7 +41,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
     let mut round = 0u64;
     let mut limit = RewriteLimit::default();
-    let mut rated_as_replica = None;
+    let (mut rated_as_replica, mut watched) = (None, None);
     loop {
         crate::os::thread::sleep(ROUND);
         round += 1;
@@ -76,6 +76,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             save_points(node, tools);
             rewrites(node, tools, &mut limit);
             node.log.trim();
+            super::watched::note(node, &mut watched);
             tools.note_peak();
         }
         if round.is_multiple_of(40) {

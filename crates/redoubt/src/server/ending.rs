@@ -131,10 +131,22 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         let _ = crate::os::fs::remove_file(path);
     }
     let begun = Instant::now();
-    while node.repl.master().unsent_bytes() > 0 && begun.elapsed() < LAST_BYTES {
+    // TLS holds bytes that the log counts as sent.
+    let replicas: Vec<_> = node
+        .clients
+        .all()
+        .into_iter()
+        .filter(|client| client.replica.load(Ordering::Relaxed))
+        .collect();
+    let is_unsent = || {
+        node.repl.master().unsent_bytes() > 0
+            || replicas.iter().any(|client| client.omem.load(Ordering::Relaxed) > 0)
+    };
+    while is_unsent() && begun.elapsed() < LAST_BYTES {
         crate::os::thread::sleep(Duration::from_millis(1));
     }
-    if let Some(path) = text(&config.unixsocket) {
+    let received = tools.received.lock().ok().and_then(|mut path| path.take());
+    for path in [text(&config.unixsocket), received].into_iter().flatten() {
         let _ = crate::os::fs::remove_file(path);
     }
     tools.shared().listening.end();
@@ -220,10 +232,11 @@ fn save(tools: &Tools, config: &Config, how: ShutdownHow, until: Option<MonoMs>)
 
 /// SIGTERM and SIGINT end the server in an orderly way; a second SIGINT ends it at once.
 pub fn spawn_signals(tools: &Arc<Tools>) -> Result<(), String> {
-    use crate::os::signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGPIPE, SIGTERM};
-    let mut signals =
-        crate::os::signal_hook::iterator::Signals::new([SIGTERM, SIGINT, SIGHUP, SIGPIPE, SIGALRM])
-            .map_err(|error| format!("signals: {error}"))?;
+    use crate::os::signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGPIPE, SIGTERM, SIGXFSZ};
+    // The last one would end the process where a file outgrows `ulimit -f`: that is a full disk like any other.
+    let caught = [SIGTERM, SIGINT, SIGHUP, SIGPIPE, SIGALRM, SIGXFSZ];
+    let mut signals = crate::os::signal_hook::iterator::Signals::new(caught)
+        .map_err(|error| format!("signals: {error}"))?;
     let tools = Arc::clone(tools);
     super::server_spawn("signals", move || {
         for signal in signals.forever() {

@@ -57,6 +57,8 @@ pub struct Tools {
     shared: OnceLock<Arc<Shared>>,
     /// Snapshots that nobody wants any more.
     pub aborted: Aborted,
+    /// The temporary file of the last full sync; it may still be there.
+    pub(super) received: Mutex<Option<PathBuf>>,
     /// Ways to the thread of the append-only file.
     pub aof: AofControl,
     /// Who is ended first when memory runs out.
@@ -88,6 +90,7 @@ impl Tools {
             wall_ahead_us: AtomicI64::new(0),
             shared: OnceLock::new(),
             aborted: Aborted::default(),
+            received: Mutex::new(None),
             aof: AofControl::default(),
             oom_score: OomScore::default(),
             peak: AtomicU64::new(0),
@@ -309,7 +312,7 @@ impl Host for ProcessHost {
         if node.aof.state() == AofState::On {
             self.0.aof.sync_and_wait().map_err(|why| format!("ERR {why}"))?;
         }
-        node.persistence.loading.store(true, Ordering::Release);
+        node.begin_loading();
         load::flush_all(node);
         // The counters of the link's worker are borrowed; it has nothing to do while this runs.
         let mut worker = Worker::new(node, node.mailboxes.len(), node.host.mono_us());
@@ -372,7 +375,7 @@ impl Host for ProcessHost {
         if save {
             self.0.save_and_wait()?;
         }
-        node.persistence.loading.store(true, Ordering::Release);
+        node.begin_loading();
         // The old data go when the file has told what it is: what is no RDB costs nothing.
         let begun = Cell::new(false);
         let begin = |_: &LoadReport| {
@@ -480,13 +483,6 @@ impl Host for ProcessHost {
                     })?;
                 }
                 "loglevel" => crate::log::set_level(level_number(new.loglevel)),
-                // The next manifest would name parts that stay in the old folder.
-                "dir" if old.appendonly && new.dir != old.dir => {
-                    return Err(
-                        "the append-only file is on: turn it off first, and on again afterwards"
-                            .into(),
-                    );
-                }
                 "dir" => std::env::set_current_dir(new.dir.to_str().as_ref())
                     .map_err(|error| sys::reason(&error))?,
                 "maxclients" => {

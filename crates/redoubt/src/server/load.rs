@@ -51,17 +51,15 @@ impl LoadReport {
 pub enum Expired {
     /// They stay: a replica keeps them until its master says so.
     Keep,
-    /// They are left out.
-    Drop,
     /// They are left out, and their removal is written to the log: replicas that go on from where
     /// the file ends still have them.
     DropAndTell,
 }
 
 impl Expired {
-    /// For DEBUG RELOAD.
+    /// For DEBUG RELOAD. Redis tells nobody there: its replicas and its append-only file keep such keys.
     pub fn on_reload(node: &Node) -> Expired {
-        if node.is_replica() { Expired::Keep } else { Expired::Drop }
+        if node.is_replica() { Expired::Keep } else { Expired::DropAndTell }
     }
 }
 
@@ -148,7 +146,8 @@ fn read<R: Read>(
             Event::Aux { name, value } => note_aux(&mut report, name, value),
             Event::SelectDb(index) => {
                 db = usize::try_from(index).ok().filter(|db| *db < node.keyspace.databases()).ok_or_else(|| {
-                    format!("the file has keys in database {index}, but `databases` is {}: raise it", node.keyspace.databases())
+                    let (at, databases) = (reader.offset(), node.keyspace.databases());
+                    format!("the file has keys in database {index}, but `databases` is {databases}: raise it (offset {at})")
                 })?;
             }
             Event::ResizeDb { .. } | Event::SlotInfo { .. } => {}
@@ -156,11 +155,10 @@ fn read<R: Read>(
                 report.functions.push(source.to_vec());
             }
             Event::Function(source) => {
+                let _no_function_runs = node.keyspace.hold(node.keyspace.all());
                 node.load_functions(source, how.replace, false).map_err(|text| {
-                    format!(
-                        "Failed creating the functions library: {}",
-                        String::from_utf8_lossy(&text)
-                    )
+                    let (text, at) = (String::from_utf8_lossy(&text), reader.offset());
+                    format!("Failed creating the functions library: {text} (before offset {at})")
                 })?;
             }
             Event::EmptyKey { key, .. } => {
@@ -174,10 +172,8 @@ fn read<R: Read>(
             }
             Event::Key(record) => {
                 let late = record.expire_at.is_some_and(|at| at <= key_options.now.0);
-                if late && how.expired != Expired::Keep {
-                    if how.expired == Expired::DropAndTell {
-                        node.log_expired_at_load(db, record.key);
-                    }
+                if late && how.expired == Expired::DropAndTell {
+                    node.log_expired_at_load(db, record.key);
                     report.expired += 1;
                     continue;
                 }

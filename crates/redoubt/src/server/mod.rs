@@ -13,6 +13,7 @@ pub mod load;
 mod oom;
 mod snapshot;
 pub mod title;
+mod watched;
 
 use crate::bus::Bus;
 use crate::io::listen;

@@ -165,13 +165,6 @@ pub enum MasterInput<'a> {
         /// What they are told.
         why: &'a str,
     },
-    /// A transfer could not write anything for now (`true`) or got on again (`false`).
-    TransferBlocked {
-        /// Whose.
-        conn: ConnId,
-        /// See above.
-        blocked: bool,
-    },
     /// All bytes of a transfer, the closing mark included, were given to the socket.
     TransferDone {
         /// Whose.

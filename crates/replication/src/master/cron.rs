@@ -83,29 +83,21 @@ impl MasterSide {
         }
     }
 
-    /// Drops replicas that said nothing, or took nothing, for `repl-timeout`.
+    /// Drops replicas that said nothing for `repl-timeout`. One that takes nothing of its snapshot is dropped by who sends it.
     fn drop_silent(&mut self, now: MonoMs) {
         let limit = self.options.timeout_ms;
         let mut dropped = Vec::new();
         for conn in &self.conns {
-            match conn.state {
-                // A peer that came by SYNC sends no ACKs.
-                State::Online(_) if !conn.pre_psync => {
-                    let age = self.watermarks.of(conn.id, now).map_or(0, |(_, age_ms)| age_ms);
-                    if age > limit {
-                        dropped.push((conn.id, conn.name(), "streaming sync"));
-                    }
-                }
-                State::InJob { transport: Transport::Diskless, .. }
-                    if conn.blocked_since.is_some_and(|since| now.since(since) > limit) =>
-                {
-                    dropped.push((conn.id, conn.name(), "full sync"));
-                }
-                _ => {}
+            // A peer that came by SYNC sends no ACKs.
+            if matches!(conn.state, State::Online(_))
+                && !conn.pre_psync
+                && self.watermarks.of(conn.id, now).is_some_and(|(_, age_ms)| age_ms > limit)
+            {
+                dropped.push((conn.id, conn.name()));
             }
         }
-        for (id, name, what) in dropped {
-            self.warning(format!("Disconnecting timedout replica ({what}): {name}"));
+        for (id, name) in dropped {
+            self.warning(format!("Disconnecting timedout replica (streaming sync): {name}"));
             self.close(now, id);
         }
     }

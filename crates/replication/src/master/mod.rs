@@ -121,8 +121,6 @@ struct Conn {
     /// See [`MasterOptions::syncs_at_once_when_blank`].
     is_urgent: bool,
     state: State,
-    /// Since when the diskless transfer cannot write.
-    blocked_since: Option<MonoMs>,
     /// Since when it is above the soft output limit.
     over_soft_since: Option<MonoMs>,
 }
@@ -147,7 +145,6 @@ impl Conn {
             pre_psync: false,
             is_urgent: false,
             state: State::Handshake,
-            blocked_since: None,
             over_soft_since: None,
         }
     }
@@ -315,12 +312,6 @@ impl MasterSide {
             MasterInput::SnapshotStarted { job, mark } => self.snapshot_started(job, &mark),
             MasterInput::SnapshotEnded { job, length } => self.snapshot_ended(now, job, length),
             MasterInput::SnapshotRefused { job, why } => self.snapshot_refused(now, job, why),
-            MasterInput::TransferBlocked { conn, blocked } => {
-                if let Some(conn) = self.find(conn) {
-                    let since = conn.blocked_since.unwrap_or(now);
-                    conn.blocked_since = blocked.then_some(since);
-                }
-            }
             MasterInput::TransferDone { conn } => self.transfer_done(now, conn),
             MasterInput::Closed { conn } => self.remove(now, conn),
             MasterInput::RequestAcks => {

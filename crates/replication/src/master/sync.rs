@@ -431,7 +431,6 @@ impl MasterSide {
             State::SendBulk { cursor, .. } => (None, cursor.take()),
             _ => return,
         };
-        conn.blocked_since = None;
         if let Some(job) = diskless {
             // All of it was sent, so the snapshot has ended, though its own word may come later.
             self.snapshot_ended(now, job, Some(0));

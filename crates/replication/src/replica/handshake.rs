@@ -151,7 +151,9 @@ impl ReplicaLink {
     fn ping_answered(&mut self, now: MonoMs, line: &[u8], shown: &str) {
         // A master that wants a password first is alive, too.
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
-        if !fine.iter().any(|start| line.starts_with(start)) {
+        // So is one that came back empty and was told so, for who is to obey it.
+        let is_obeyed = self.deliberate && line.starts_with(b"-READONLY");
+        if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
             self.warning(format!("Error reply to PING from master: '{shown}'"));
             self.handshake_failed(now);
             return self.handover_stuck(now);

@@ -448,19 +448,12 @@ fn pings_go_out_and_silent_replicas_go() {
 }
 
 #[test]
-fn a_transfer_that_stands_still_is_ended() {
+fn a_replica_waits_for_a_slow_snapshot() {
     let mut m = Master::new(options());
     let (job, _, _) = snapshot_asked(&m.handshake(1, "?", "-1")).unwrap();
     m.start_snapshot(job);
     m.pass(100_000);
     assert_eq!(m.side.replica_count(), 1, "a slow snapshot is not the replica's fault");
-    m.input(MasterInput::TransferBlocked { conn: ConnId(1), blocked: true });
-    m.pass(59_000);
-    m.input(MasterInput::TransferBlocked { conn: ConnId(1), blocked: false });
-    m.input(MasterInput::TransferBlocked { conn: ConnId(1), blocked: true });
-    assert!(closed(&m.pass(60_000)).is_empty());
-    assert_eq!(closed(&m.pass(2_000)), [1]);
-    assert!(m.take_lines().iter().any(|l| l.contains("timedout replica (full sync)")));
 }
 
 #[test]

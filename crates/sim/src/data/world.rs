@@ -552,7 +552,7 @@ impl World {
     /// Keys of a node.
     pub fn keys(&self, proc: ProcId) -> Option<usize> {
         let node = self.node(proc)?;
-        Some((0..node.keyspace.databases()).map(|db| node.keyspace.db_size(db).0).sum())
+        Some(node.keyspace.key_count())
     }
 
     /// Clients and noise ask nothing more, but look at their keys once more.

@@ -65,6 +65,7 @@ pub mod signal_hook {
         pub const SIGPIPE: i32 = 13;
         /// Shows stack traces in Redis.
         pub const SIGALRM: i32 = 14;
+        pub const SIGXFSZ: i32 = 25;
         /// As the system's.
         pub const SIGTERM: i32 = 15;
     }

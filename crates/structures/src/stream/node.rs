@@ -92,10 +92,13 @@ impl Reader<'_> {
     }
 }
 
-/// The last living entry, and how many there are.
+/// The first and the last living entry, and how many there are.
 pub(super) struct Checked {
+    pub(super) first: Option<StreamId>,
     pub(super) last: Option<StreamId>,
     pub(super) alive: u64,
+    /// Some entry has a lower ID than the node: see [`Node::anew`].
+    pub(super) is_below_key: bool,
 }
 
 impl Node {
@@ -121,7 +124,7 @@ impl Node {
         if reader.int("the master entry's end")? != 0 {
             return corrupt(reader.at, "the master entry's end");
         }
-        let mut checked = Checked { last: None, alive: 0 };
+        let mut checked = Checked { first: None, last: None, alive: 0, is_below_key: false };
         let (mut seen, mut marked) = (0u64, 0u64);
         while reader.at < pack.end() {
             let at = reader.at;
@@ -129,12 +132,13 @@ impl Node {
             let ms = reader.int("milliseconds")? as u64;
             let seq = reader.int("a sequence number")? as u64;
             let id = StreamId::new(key.ms.wrapping_add(ms), key.seq.wrapping_add(seq));
-            if id < key || Some(id) <= checked.last {
+            if id == StreamId::ZERO || Some(id) <= checked.last {
                 return corrupt(at, "ascending IDs");
             }
             if flags & DELETED == 0 {
-                checked.last = Some(id);
+                (checked.first, checked.last) = (checked.first.or(Some(id)), Some(id));
             }
+            checked.is_below_key |= id < key;
             let elements = if flags & SAME_FIELDS != 0 {
                 reader.skip(fields, "a value")?;
                 fields.checked_add(3)
@@ -155,6 +159,25 @@ impl Node {
         }
         checked.alive = count;
         Ok(checked)
+    }
+
+    /// The living entries of a checked node under `key`, in one under `first`, the ID of the first of them. After an XSETID
+    /// that goes back Redis 7.0 appends lower IDs to a node whose entries are all deleted.
+    pub(super) fn anew(&self, key: StreamId, first: StreamId) -> Option<Node> {
+        let (master, mut node) = (self.master(), None);
+        let mut at = master.entries_at;
+        while at < self.0.end() {
+            let raw = self.entry(key, &master, at);
+            at = raw.next;
+            if !raw.deleted {
+                let fields = StreamEntry::new(self, &master, &raw).iter();
+                let texts: Vec<_> =
+                    fields.flat_map(|(name, value)| [name.to_vec(), value.to_vec()]).collect();
+                let pairs: Vec<_> = texts.iter().map(Vec::as_slice).collect();
+                node.get_or_insert_with(|| Node::new(&pairs)).push(first, raw.id, &pairs);
+            }
+        }
+        node
     }
 
     fn int_at(&self, at: usize) -> (i64, usize) {

@@ -10,13 +10,13 @@ mod cluster;
 mod compare;
 mod data;
 mod exceptions;
-mod grammar;
+pub mod grammar;
 mod procedures;
 mod scripts;
 mod session;
 mod shrink;
-mod tokens;
-mod versions;
+pub mod tokens;
+pub mod versions;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};

@@ -212,16 +212,20 @@ fn bitfield(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, read_only: bool) -> CommandR
         return Err(ONLY_GET);
     }
     let mut reply = Reply::new(ctx.reply.protocol());
-    let changes = with_room(ctx, key, last_bit, |entry, grown| {
+    let (changes, grown) = with_room(ctx, key, last_bit, |entry, grown| {
         let mut changes = 0;
         for operation in &operations {
             changes += u64::from(run(operation, entry, grown, &mut reply));
         }
-        changes
+        (changes, grown)
     })?;
     if changes > 0 {
         ctx.keys.modified(EventClass::STRING, "setbit", key);
         ctx.keys.dirty(changes - 1);
+    } else if grown {
+        // Every write has overflowed, but room was made for it. Redis tells nobody, so its replicas and its file lack that.
+        ctx.keys.signal(key);
+        ctx.keys.dirty(1);
     }
     ctx.reply.array(operations.len());
     ctx.reply.buffer_mut().extend_from_slice(reply.bytes());

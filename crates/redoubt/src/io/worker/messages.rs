@@ -137,7 +137,7 @@ impl EventLoop {
     fn begin_feed(&mut self, at: usize, task: ReplicaTask) {
         let conn = &mut self.conns[at];
         if self.shared.node.settings.load().config.repl_disable_tcp_nodelay
-            && let Stream::Tcp(tcp) = &conn.stream
+            && let Some(tcp) = conn.stream.tcp()
         {
             // Without it the connection works as well.
             let _ = tcp.set_nodelay(false);

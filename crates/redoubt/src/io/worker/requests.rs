@@ -218,20 +218,30 @@ impl EventLoop {
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) if error.kind() == ErrorKind::Interrupted => self.again.push(at),
-            // The end is found again when what came before it has been run and answered. Who waits for elements gets none.
-            Ok(_)
-                if self.conns[at].has_gated_replies()
-                    && self.conns[at].session.waiting.is_none() =>
+            Ok(_) => self.close_behind_gate(at),
+            Err(error)
+                if error.kind() == ErrorKind::ConnectionReset
+                    && self.conns[at].has_gated_replies() =>
             {
-                self.conns[at].more_to_read = true;
+                self.close_behind_gate(at);
             }
-            Ok(_) => self.close(at),
             Err(error) => {
                 super::secure::say_read_failed(&self.conns[at], &error);
                 self.close(at);
             }
         }
         None
+    }
+
+    /// The client has ended a connection. While its replies wait at the gate that is put off: the end is found again when
+    /// what came before it has been run and answered. Who waits for elements gets none.
+    fn close_behind_gate(&mut self, at: usize) {
+        let conn = &mut self.conns[at];
+        if conn.has_gated_replies() && conn.session.waiting.is_none() {
+            (conn.more_to_read, conn.was_ended) = (true, true);
+        } else {
+            self.close(at);
+        }
     }
 
     /// After the requests of a read: the connection ends, or may have more to be read.

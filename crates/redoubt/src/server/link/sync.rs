@@ -16,14 +16,15 @@ use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
 use crate::os::mpsc::{Receiver, channel};
 use crate::server::load::{self, LoadHow, LoadReport};
+use crate::server::watched::is_watched;
 use config::ReplDisklessLoad;
 use keyspace::DbStripe;
 use node::{AofState, Node, RestorePolicy};
 use replication::{Guard, LinkId, ReplicaInput};
 use std::io::{BufReader, Write};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 /// Seconds after a start by which a Sentinel that watches this node has spoken on it: it connects again within a
 /// second, and speaks every two.
@@ -98,7 +99,7 @@ impl LinkDriver {
             // It may have to wait for long, and the node has to answer meanwhile.
             _ if kept => None,
             ReplDisklessLoad::Swapdb => Some(true),
-            ReplDisklessLoad::OnEmptyDb if own_keys(node) == 0 => Some(false),
+            ReplDisklessLoad::OnEmptyDb if node.keyspace.key_count() == 0 => Some(false),
             _ => None,
         };
         let to = if beside.is_some() { "to parser" } else { "to disk" };
@@ -136,6 +137,7 @@ impl LinkDriver {
             node.host.now().unix().secs(),
             std::process::id()
         ));
+        *self.tools.received.lock().unwrap_or_else(PoisonError::into_inner) = Some(path.clone());
         match File::create(&path) {
             Ok(file) => self.incoming = Some(Incoming::File { link, file, path }),
             Err(error) => {
@@ -199,18 +201,14 @@ impl LinkDriver {
 
     fn tell_inspected(&mut self, node: &Node, incoming_empty: bool) {
         let Some(link) = self.incoming.as_ref().map(Incoming::link) else { return };
-        let own_keys = own_keys(node);
+        let own_keys = node.keyspace.key_count() as u64;
         let young = node.host.now().unix().secs() - node.started < SENTINELS_SPEAK;
         let guard = match node.settings.load().config.empty_master_guard {
             config::EmptyMasterGuard::Yes => Guard::On,
             config::EmptyMasterGuard::No => Guard::Off,
-            config::EmptyMasterGuard::Auto if node.cluster.is_on() => Guard::On,
-            config::EmptyMasterGuard::Auto => match node.role.sentinel_seen.load(Ordering::Relaxed)
-            {
-                true => Guard::On,
-                false if young => Guard::Unknown,
-                false => Guard::Off,
-            },
+            config::EmptyMasterGuard::Auto if node.cluster.is_on() || is_watched(node) => Guard::On,
+            config::EmptyMasterGuard::Auto if young => Guard::Unknown,
+            config::EmptyMasterGuard::Auto => Guard::Off,
         };
         let now = self.worker.now.mono();
         let input = ReplicaInput::Inspected { link, incoming_empty, own_keys, guard };
@@ -327,13 +325,17 @@ impl LinkDriver {
 
     fn note_load_begins(&mut self, node: &Node, total: u64, serving: bool) {
         let state = &node.persistence;
+        let _turn = state.load_turn.lock().unwrap_or_else(PoisonError::into_inner);
         state.load_total.store(total, Ordering::Relaxed);
         state.load_done.store(0, Ordering::Relaxed);
         state.load_started.store(self.worker.now.unix().secs(), Ordering::Relaxed);
         let patience = self.worker.now.mono().0 + LOAD_PATIENCE_MS;
         state.load_patience.store(patience, Ordering::Relaxed);
         state.async_loading.store(serving, Ordering::Release);
-        state.loading.store(!serving, Ordering::Release);
+        match serving {
+            true => state.loading.store(false, Ordering::Release),
+            false => node.begin_loading(),
+        }
     }
 
     /// Unless another one runs, or waits to be taken over.
@@ -434,10 +436,6 @@ impl LinkDriver {
             node.set_file_gate();
         }
     }
-}
-
-fn own_keys(node: &Node) -> u64 {
-    (0..node.keyspace.databases()).map(|db| node.keyspace.db_size(db).0 as u64).sum()
 }
 
 fn discard(node: &Node, tables: Vec<DbStripe>) {

@@ -22,7 +22,7 @@ struct Reader {
     stuck_since: Option<Instant>,
 }
 
-/// Gives the same bytes to several replicas. A replica that takes none for `repl-timeout` is dropped.
+/// Gives the same bytes to several replicas.
 struct FanOut<'a> {
     node: &'a Node,
     readers: Vec<Reader>,
@@ -41,15 +41,6 @@ impl FanOut<'_> {
             true => Err(io::Error::other("the last replica is gone")),
             false => Ok(()),
         }
-    }
-
-    /// Drops the replicas whose queue is full since a moment that `is_late`.
-    fn drop_stuck(&mut self, is_late: impl Fn(Instant) -> bool, why: &str) -> io::Result<()> {
-        for reader in self.readers.extract_if(.., |reader| reader.stuck_since.is_some_and(&is_late))
-        {
-            drop_replica(self.node, reader.conn, why);
-        }
-        self.is_wanted()
     }
 
     /// Sends a whole file, at the replicas' pace.
@@ -83,8 +74,6 @@ impl Outlet for FanOut<'_> {
                 wait = Duration::ZERO;
             }
         }
-        let secs = self.node.settings.load().config.repl_timeout.max(1);
-        self.drop_stuck(|since| since.elapsed().as_secs() >= secs.into(), "timedout")?;
         Ok(self.readers.iter().all(|reader| reader.stuck_since.is_none()))
     }
 
@@ -95,7 +84,11 @@ impl Outlet for FanOut<'_> {
 
     fn drop_slowest(&mut self) -> io::Result<()> {
         let longest = self.readers.iter().filter_map(|reader| reader.stuck_since).min();
-        self.drop_stuck(|since| Some(since) == longest, "slow")
+        let is_slowest = |reader: &mut Reader| longest.is_some() && reader.stuck_since == longest;
+        self.readers
+            .extract_if(.., is_slowest)
+            .for_each(|reader| drop_replica(self.node, reader.conn));
+        self.is_wanted()
     }
 }
 
@@ -111,9 +104,9 @@ impl Write for FanOut<'_> {
 }
 
 /// Without the rest of the data the connection is of no use.
-fn drop_replica(node: &Node, conn: ConnId, why: &str) {
+fn drop_replica(node: &Node, conn: ConnId) {
     let Some(client) = node.clients.get(conn.0) else { return };
-    let text = format!("Disconnecting {why} replica (full sync): {}", client.addr);
+    let text = format!("Disconnecting slow replica (full sync): {}", client.addr);
     crate::log::write(WARNING, &text);
     node.kill_client(&client);
 }

@@ -62,7 +62,7 @@ pub fn walk(
     state.pass_bytes.store(0, Relaxed);
     state.pass_spilled.store(0, Relaxed);
     state.pass_started_us.store(node.host.now().mono_us, Relaxed);
-    let total: usize = (0..node.keyspace.databases()).map(|db| node.keyspace.db_size(db).0).sum();
+    let total = node.keyspace.key_count();
     state.pass_total.store(total as u64, Relaxed);
     state.pass_running.store(true, Relaxed);
     let go_on = || match give_up() || state.given_up.load(Relaxed) {

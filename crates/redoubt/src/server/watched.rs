@@ -1,0 +1,26 @@
+//! Whether a Sentinel watches this node, remembered over a restart: `empty-master-guard auto` goes by it, and after
+//! a reboot of the machine the master may be back, empty, long before the first Sentinel.
+
+use crate::os::fs;
+use node::Node;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// An empty file in the data folder.
+const FILE: &str = "redoubt-watched";
+/// Seconds after a start without any Sentinel, after which it is taken that there are none any more.
+const FORGOTTEN_SECS: i64 = 3600;
+
+/// Whether one has spoken on this node, also before this process began.
+pub fn is_watched(node: &Node) -> bool {
+    node.role.sentinel_seen.load(Relaxed) || fs::exists(FILE).unwrap_or(false)
+}
+
+/// Keeps the file up to date. `noted`: what it was made to say last.
+pub fn note(node: &Node, noted: &mut Option<bool>) {
+    let is_seen = node.role.sentinel_seen.load(Relaxed);
+    let is_known = is_seen || node.host.now().unix().secs() - node.started > FORGOTTEN_SECS;
+    if is_known && noted.replace(is_seen) != Some(is_seen) {
+        // A folder that takes no files has no data to be guarded after a restart.
+        let _ = if is_seen { fs::File::create(FILE).map(drop) } else { fs::remove_file(FILE) };
+    }
+}
