@@ -201,6 +201,15 @@ def test_a_master_with_an_empty_file_is_told_until_it_is_confirmed(world):
     assert master.cmd("SET", "new", 1) == "OK"
 
 
+def test_a_promoted_master_without_keys_is_not_one_that_came_back_empty(world):
+    master, replica = pair(world, "empty-master-guard yes")
+    master.cmd("FLUSHALL")
+    same_data(master, replica)
+    replica.cmd("REPLICAOF", "NO", "ONE")
+    replica.cmd("REPLCONF", "empty-master", 1 << 30)
+    assert replica.cmd("SET", "new", 1) == "OK"
+
+
 def test_promotion_after_a_refusal(world):
     master, replica = pair(world, "empty-master-guard yes", master=PRODUCT)
     quick_restart(master)

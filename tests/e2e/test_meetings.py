@@ -545,3 +545,24 @@ def test_odd_values_in_a_file_of_redis(world, kind):
     assert node.cmd("ZSCORE", "z", "zero") == "-0"
     assert node.cmd("XRANGE", "s", "-", "+") == [["6-0", ["c", "d"]], ["12-0", ["a", "b"]]]
     assert node.digest() == source.digest()
+
+
+@pytest.mark.redoubt_only
+def test_a_reload_does_not_wait_for_a_sync_that_waits_for_it(world):
+    master = world.server(PRODUCT, "threads 1")
+    master.cmd("SET", "k", os.urandom(40 << 20))
+    replica = master.raw()
+    replica.command("REPLCONF", "capa", "eof")
+    assert replica.command("PSYNC", "?", -1).startswith(b"FULLRESYNC")
+    assert master.raw().command("DEBUG", "RELOAD") == "ERR Background save already in progress"
+
+
+@pytest.mark.redoubt_only
+def test_a_sync_that_is_due_in_the_midst_of_a_reload_has_all(world):
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 1", "key-load-delay 15000")
+    master.cmd("DEBUG", "POPULATE", 200)
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    master.wait_log("Delay next BGSAVE")
+    master.cmd("DEBUG", "RELOAD")
+    replica.wait_link_up()
+    assert replica.cmd("DBSIZE") == 200

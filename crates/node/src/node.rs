@@ -19,7 +19,7 @@ use config::{Config, MaxmemoryPolicy, NotifyFlags};
 use keyspace::{EventClass, Keyspace, MemoryPolicy};
 use replication::Log;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use stdx::UnixMs;
 use structures::Limits;
 
@@ -42,6 +42,8 @@ pub struct Role {
     pub awake_at: AtomicU64,
     /// A Sentinel, or a replica that keeps its data, has told that this master came back empty.
     pub came_back_empty: AtomicBool,
+    /// It has been a master since its start, and had no key then.
+    pub started_empty: AtomicBool,
     /// An operator has said that it is the master all the same: it need not be told again.
     pub is_confirmed: AtomicBool,
     /// The connection of a replica that holds data which this master lacks; 0: none. Writes are refused until
@@ -60,6 +62,8 @@ pub struct Persistence {
     pub async_loading: AtomicBool,
     /// Held during DEBUG RELOAD and DEBUG LOADAOF, and to begin the load of a full sync: one load at a time.
     pub load_turn: Mutex<()>,
+    /// Locked for writing while one of these two commands has the data apart: see [`Persistence::outside_reload`].
+    pub reload: RwLock<()>,
     /// Changes at the last successful save: INFO shows the difference.
     pub dirty_at_save: AtomicU64,
     /// Unix seconds of the last successful save.
@@ -70,6 +74,8 @@ pub struct Persistence {
     pub bgsave_running: AtomicBool,
     /// Snapshots for replicas, or for nodes that copy slots, that run or wait for their turn.
     pub replica_snapshots: AtomicU64,
+    /// Moves on while one of them waits for a reader.
+    pub reader_waits: AtomicU64,
     /// All snapshots in progress are given up: what comes next can't wait for a slow replica.
     pub given_up: AtomicBool,
     /// FLUSHALL has come so often: a file with what was there before must not outlive it.
@@ -122,6 +128,12 @@ impl Persistence {
     pub fn is_saving(&self) -> bool {
         self.bgsave_running.load(Ordering::Relaxed)
             || self.replica_snapshots.load(Ordering::Relaxed) > 0
+    }
+
+    /// Does what must not happen in the midst of a reload: to begin a pass, or to remove parts of the append-only file.
+    pub fn outside_reload<R>(&self, what: impl FnOnce() -> R) -> R {
+        let _whole = self.reload.read().unwrap_or_else(PoisonError::into_inner);
+        what()
     }
 }
 
@@ -255,11 +267,13 @@ impl Node {
                 load_patience: AtomicU64::new(0),
                 async_loading: AtomicBool::new(false),
                 load_turn: Mutex::new(()),
+                reload: RwLock::new(()),
                 dirty_at_save: AtomicU64::new(0),
                 last_save: AtomicI64::new(started),
                 last_bgsave_ok: AtomicBool::new(true),
                 bgsave_running: AtomicBool::new(false),
                 replica_snapshots: AtomicU64::new(0),
+                reader_waits: AtomicU64::new(0),
                 given_up: AtomicBool::new(false),
                 flushes: AtomicU64::new(0),
                 flushes_saved: AtomicU64::new(0),

@@ -413,8 +413,8 @@ impl Stream {
         // Redis's XTRIM MINID can leave a node of nothing but deleted entries.
         let (Some(first), Some(last)) = (checked.first, checked.last) else { return Ok(()) };
         let node = Node(Arc::new(pack));
-        let anew = checked.is_below_key.then(|| node.anew(key, first)).flatten();
-        let (key, node) = anew.map_or((key, node), |anew| (first, anew));
+        let (key, node) =
+            if checked.is_below_key { (first, node.anew(key, first)) } else { (key, node) };
         if key <= inner.last_id && !inner.nodes.is_empty() {
             return corrupt(0, "nodes with ascending IDs");
         }

@@ -113,7 +113,7 @@ fn told_empty(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let guard = cx.worker.settings.config.empty_master_guard;
     // With a second id it is no stranger to its replicas: it goes on with what they know. Not so if that is from an empty file.
     let stranger = node.log.ids().replid2 == replication::ReplId::NONE
-        || (!cx.in_exec && node.keyspace.key_count() == 0);
+        || node.role.started_empty.load(Ordering::Acquire);
     let believed = guard != config::EmptyMasterGuard::No
         && !node.is_replica()
         && !node.role.is_confirmed.load(Ordering::Acquire)

@@ -116,17 +116,23 @@ impl Tools {
         let _ = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner).send(job);
     }
 
+    /// Saves while the calling worker waits. That gives up where the save waits for the worker in turn: to hear SCRIPT KILL, or
+    /// to send an earlier snapshot to its reader.
     pub(super) fn save_and_wait(&self) -> Result<(), String> {
+        let node = &self.shared().node;
         let (answer, done) = channel();
+        let reader_waits = node.persistence.reader_waits.load(Ordering::Relaxed);
         self.snapshot(Job::Wait(answer));
-        // The save waits for a script that takes long, and the caller may be the worker that has to hear SCRIPT KILL.
-        while !self.shared().node.scripts.is_busy() {
+        while !node.scripts.is_busy() {
             match done.recv_timeout(Duration::from_millis(100)) {
                 Err(RecvTimeoutError::Timeout) => {}
                 saved => return saved.unwrap_or_else(|_| Err(NO_SNAPSHOTS.into())),
             }
+            if node.persistence.reader_waits.load(Ordering::Relaxed) != reader_waits {
+                return Err(SAVING.into());
+            }
         }
-        Err(self.shared().node.scripts.busy_error().text().into())
+        Err(node.scripts.busy_error().text().into())
     }
 
     /// For the end of the process: gives up all snapshots, so that no slow replica holds it up, and saves the data
@@ -280,7 +286,8 @@ impl Host for ProcessHost {
     }
 
     fn save(&self) -> Result<(), String> {
-        self.0.save_and_wait().map_err(|_| "ERR".to_string())
+        // Why a file could not be written is for the log alone, as in Redis.
+        self.0.save_and_wait().map_err(|why| if why == SAVING { why } else { "ERR".into() })
     }
 
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
@@ -312,6 +319,7 @@ impl Host for ProcessHost {
         if node.aof.state() == AofState::On {
             self.0.aof.sync_and_wait().map_err(|why| format!("ERR {why}"))?;
         }
+        let _apart = node.persistence.reload.write().unwrap_or_else(PoisonError::into_inner);
         node.begin_loading();
         load::flush_all(node);
         // The counters of the link's worker are borrowed; it has nothing to do while this runs.
@@ -375,6 +383,7 @@ impl Host for ProcessHost {
         if save {
             self.0.save_and_wait()?;
         }
+        let _apart = node.persistence.reload.write().unwrap_or_else(PoisonError::into_inner);
         node.begin_loading();
         // The old data go when the file has told what it is: what is no RDB costs nothing.
         let begun = Cell::new(false);

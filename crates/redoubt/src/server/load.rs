@@ -171,6 +171,9 @@ fn read<R: Read>(
                 }
             }
             Event::Key(record) => {
+                if how.replace {
+                    make_room(node, db, key_options, record.key);
+                }
                 let late = record.expire_at.is_some_and(|at| at <= key_options.now.0);
                 if late && how.expired == Expired::DropAndTell {
                     node.log_expired_at_load(db, record.key);
@@ -188,9 +191,6 @@ fn read<R: Read>(
                         Found::Built(Entry::new(record.key, value, record.expire_at))
                     }
                 };
-                if how.replace {
-                    make_room(node, db, key_options, record.key);
-                }
                 store.add(db, found, access)?;
                 report.keys += 1;
                 if delay_load(node, report.keys) {

@@ -284,6 +284,8 @@ impl Startup {
             );
             move || driver.run()
         })?;
+        let is_empty_master = !node.is_replica() && node.keyspace.key_count() == 0;
+        node.role.started_empty.store(is_empty_master, Ordering::Release);
         node.persistence.loading.store(false, Ordering::Release);
         crate::container::role::doubt_later(&node);
         announce_ready(config);

@@ -12,13 +12,14 @@ use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
 use crate::os::mpsc::{Receiver, Sender};
 use crate::os::time::Instant;
-use keyspace::SlotBits;
+use keyspace::{PassEncoder, SlotBits};
 use node::{AofState, Export, Node};
 use persistence::aof::{History, Seal};
 use persistence::crc64::Crc64;
 use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
 use replication::{ConnId, HistoryMark, JobId, RdbFilter, SnapshotMark, Transport};
 use sink::{Outlet, PassSink};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -218,19 +219,21 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     control.asked.store(false, Relaxed);
     let rdb = node.settings.load().config.aof_use_rdb_preamble;
     let temp = Files::new(&node.settings.load().config).temp_base();
+    let is_half_loaded = Cell::new(false);
     let mut cut = || {
-        // Turned off in between: nothing is recorded any more, and the base stands for itself.
-        if node.aof.state() != AofState::Off {
-            if !node.log.wants_file() {
-                node.log.open_file();
-            }
-            node.log.cut_file();
+        if node.aof.state() == AofState::Off {
+            // Nothing is recorded, and the base stands for itself. No full sync calls it off.
+            return is_half_loaded.set(node.persistence.loading.load(SeqCst));
         }
+        if !node.log.wants_file() {
+            node.log.open_file();
+        }
+        node.log.cut_file();
     };
     // It has no other answer.
     let _ = control.ask(AofTask::Prepare);
     let begun = Instant::now();
-    let give_up = || !control.is_current(generation);
+    let give_up = || !control.is_current(generation) || is_half_loaded.get();
     let result = Files::new(&node.settings.load().config)
         .make_dir()
         .map_err(io::Error::other)
@@ -282,11 +285,10 @@ fn write_commands(
     at_start: &mut dyn FnMut(),
 ) -> io::Result<SyncedFile> {
     let mut functions = Vec::new();
-    let begun = node.keyspace.begin_pass(None, encoder::COMMANDS, || {
+    begin_pass(node, None, encoder::COMMANDS, || {
         at_start();
         functions = node.function_sources();
     });
-    assert!(begun, "one thread makes all passes");
     let mut sink =
         CommandSink { output: io::BufWriter::new(file), db: None, crc: Crc64::new(), length: 0 };
     let result = (|| {
@@ -303,6 +305,13 @@ fn write_commands(
     }
     result?;
     sink.seal()
+}
+
+/// `at_cut` is called under all stripes.
+fn begin_pass(node: &Node, slots: Option<&SlotBits>, encoder: PassEncoder, at_cut: impl FnOnce()) {
+    let begun =
+        node.persistence.outside_reload(|| node.keyspace.begin_pass(slots, encoder, at_cut));
+    assert!(begun, "one thread makes all passes");
 }
 
 struct CommandSink {
@@ -422,7 +431,7 @@ fn write_rdb_from<W: Outlet>(
     let encoder = encoder::for_rdb(&settings.config);
     let mut mark = None;
     let mut functions = Vec::new();
-    let begun = node.keyspace.begin_pass(slots.as_ref(), encoder, || {
+    begin_pass(node, slots.as_ref(), encoder, || {
         mark = Some(node.log.mark_snapshot(for_replicas));
         node.persistence.passes.fetch_add(1, Release);
         at_cut();
@@ -430,7 +439,6 @@ fn write_rdb_from<W: Outlet>(
             functions = node.function_sources();
         }
     });
-    assert!(begun, "one thread makes all passes");
     let timed = node.keyspace.pass_has_timed_fields();
     if timed && filter.no_field_times && !filter.exclude_data {
         // One came since `refusal` looked.

@@ -92,6 +92,9 @@ impl Reader<'_> {
     }
 }
 
+/// The biggest node that is made anew.
+const ANEW_BYTES_MAX: usize = 256 << 20;
+
 /// The first and the last living entry, and how many there are.
 pub(super) struct Checked {
     pub(super) first: Option<StreamId>,
@@ -157,27 +160,40 @@ impl Node {
         if deleted != marked || seen - marked != count {
             return corrupt(HEADER, "the true numbers of entries");
         }
+        // Its IDs may take more room in a new node, which has to fit a listpack.
+        if checked.is_below_key && pack.end() > ANEW_BYTES_MAX {
+            return corrupt(HEADER, "ascending IDs");
+        }
         checked.alive = count;
         Ok(checked)
     }
 
     /// The living entries of a checked node under `key`, in one under `first`, the ID of the first of them. After an XSETID
     /// that goes back Redis 7.0 appends lower IDs to a node whose entries are all deleted.
-    pub(super) fn anew(&self, key: StreamId, first: StreamId) -> Option<Node> {
-        let (master, mut node) = (self.master(), None);
+    pub(super) fn anew(&self, key: StreamId, first: StreamId) -> Node {
+        let (master, mut pack) = (self.master(), Listpack::new());
+        let copy = |pack: &mut Listpack, mut at: usize, end: usize| {
+            while at < end {
+                let (elem, next) = self.0.decode_at(at);
+                pack.push_elem(elem);
+                at = next;
+            }
+        };
+        pack.push_elem(Elem::Int(master.count as i64));
+        pack.push_elem(Elem::Int(0));
+        copy(&mut pack, self.skip(HEADER, 2), master.entries_at);
         let mut at = master.entries_at;
         while at < self.0.end() {
             let raw = self.entry(key, &master, at);
-            at = raw.next;
             if !raw.deleted {
-                let fields = StreamEntry::new(self, &master, &raw).iter();
-                let texts: Vec<_> =
-                    fields.flat_map(|(name, value)| [name.to_vec(), value.to_vec()]).collect();
-                let pairs: Vec<_> = texts.iter().map(Vec::as_slice).collect();
-                node.get_or_insert_with(|| Node::new(&pairs)).push(first, raw.id, &pairs);
+                pack.push_elem(Elem::Int(self.int_at(at).0));
+                pack.push_elem(Elem::Int(raw.id.ms.wrapping_sub(first.ms) as i64));
+                pack.push_elem(Elem::Int(raw.id.seq.wrapping_sub(first.seq) as i64));
+                copy(&mut pack, self.skip(at, 3), raw.next);
             }
+            at = raw.next;
         }
-        node
+        Node(Arc::new(pack))
     }
 
     fn int_at(&self, at: usize) -> (i64, usize) {

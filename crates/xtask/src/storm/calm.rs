@@ -40,7 +40,7 @@ pub fn check(group: &mut Group, writers: &Writers) -> Result<()> {
     }
     for node in 0..3 {
         ensure!(group.shows(node, WELL)?, "a save, rewrite or write of node {node} has failed");
-        if group.rng.chance(40) && group.has_whole_file(node)? {
+        if group.rng.chance(40) && !group.is_redis[node] && group.has_whole_file(node)? {
             check_file(group, node).with_context(|| format!("the file of node {node}"))?;
         }
     }
@@ -72,7 +72,12 @@ fn check_ledger(master: &mut Client, acknowledged: &[u64]) -> Result<()> {
         ensure!(there.insert(number), "write {number} was carried out twice");
     }
     let lost: Vec<_> = acknowledged.iter().filter(|number| !there.contains(number)).collect();
-    ensure!(lost.is_empty(), "acknowledged and lost: {lost:?}");
+    ensure!(
+        lost.is_empty(),
+        "{} writes were acknowledged and are lost, the first: {}",
+        lost.len(),
+        lost[0]
+    );
     Ok(())
 }
 
@@ -157,15 +162,14 @@ fn facts(client: &mut Client, key: &[u8]) -> Result<Vec<Value>> {
         b"list" => facts.extend(each(&ask("LRANGE", "0 -1")?).cloned()),
         b"set" => facts.extend(in_order(&ask("SMEMBERS", "")?, 1)),
         b"hash" => {
-            facts.push(ask("HPEXPIRETIME", "FIELDS 6 f0 f1 f2 f3 f4 f5")?);
+            let times = ask("HPEXPIRETIME", "FIELDS 6 f0 f1 f2 f3 f4 f5")?;
+            facts.extend(each(&times).filter(|time| **time > Value::Int(0)).cloned());
             facts.extend(in_order(&ask("HGETALL", "")?, 2));
         }
-        // As in Redis, a set that becomes a listpack when it is loaded loses the sign of a zero.
         b"zset" => {
-            facts.extend(each(&ask("ZRANGE", "0 -1 WITHSCORES")?).map(|text| match text.bytes() {
-                Some(b"-0") => Value::Bulk(b"0".to_vec()),
-                _ => text.clone(),
-            }))
+            let members = ask("ZRANGE", "0 -1 WITHSCORES")?;
+            let pairs = members.elements().unwrap_or_default().chunks_exact(2);
+            facts.extend(pairs.flat_map(|pair| [pair[0].clone(), score(&pair[1])]));
         }
         b"stream" => {
             let stream = ask("XINFO STREAM", "FULL COUNT 0")?;
@@ -179,6 +183,15 @@ fn facts(client: &mut Client, key: &[u8]) -> Result<Vec<Value>> {
         _ => {}
     }
     Ok(facts)
+}
+
+/// Redis 7.0 writes more digits. And a set that becomes a listpack when it is loaded loses the sign of a zero, there as here.
+fn score(text: &Value) -> Value {
+    let number = escape(text.bytes().unwrap_or_default()).parse::<f64>();
+    number.map_or_else(
+        |_| text.clone(),
+        |number| Value::Double((number + 0.0).to_string().into_bytes()),
+    )
 }
 
 /// The elements, sorted in groups of so many.

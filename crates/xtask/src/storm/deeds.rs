@@ -66,11 +66,18 @@ fn command(group: &mut Group, _: &Writers) -> Result<()> {
 fn change_setting(group: &mut Group, _: &Writers) -> Result<()> {
     let (node, (name, values)) = (any_node(group), group.pick(SETTINGS));
     let value = group.pick(values);
+    if !group.knows(node, name) {
+        return Ok(());
+    }
     group.insist(node, &["CONFIG", "SET", name, value])
 }
 
 fn reload(group: &mut Group, _: &Writers) -> Result<()> {
     let node = any_node(group);
+    if group.is_redis[node] {
+        // It would drop expired keys without a word to its replicas.
+        return Ok(());
+    }
     // A replica's file may be given up at any moment, for a full sync.
     let of_file = group.rng.chance(50) && node == group.leader() && group.has_whole_file(node)?;
     group.say(node, &["DEBUG", if of_file { "LOADAOF" } else { "RELOAD" }]).map(drop)
@@ -124,6 +131,10 @@ fn evict(group: &mut Group, _: &Writers) -> Result<()> {
 fn fill_disk(group: &mut Group, _: &Writers) -> Result<()> {
     let node = any_node(group);
     let (bytes, ms) = (group.pick(&[100, 100_000, 2_000_000]), group.pick(&[20, 200, 700]));
+    if group.is_redis[node] {
+        // It would end.
+        return Ok(());
+    }
     // A start that can't make its files is refused, rightly.
     group.wait_loaded(node)?;
     group.note(node, &format!("files of {bytes} bytes at most, for {ms} ms"));
@@ -149,7 +160,8 @@ fn crash_replica(group: &mut Group, _: &Writers) -> Result<()> {
 
 fn crash_master(group: &mut Group, _: &Writers) -> Result<()> {
     let master = group.leader();
-    if group.has_whole_file(master)? {
+    // Redis puts writing off while a sync runs.
+    if !group.is_redis[master] && group.has_whole_file(master)? {
         group.note(master, "killed");
         group.restart(master, true)?;
     }
@@ -158,6 +170,10 @@ fn crash_master(group: &mut Group, _: &Writers) -> Result<()> {
 
 fn shut_down(group: &mut Group, _: &Writers) -> Result<()> {
     let node = any_node(group);
+    if node == group.leader() {
+        // Who loads does not save.
+        group.wait_loaded(node)?;
+    }
     let with_file = group.has_whole_file(node)? && group.rng.chance(70);
     let mut words =
         vec!["SHUTDOWN", if with_file { group.pick(&["SAVE", "NOSAVE"]) } else { "SAVE" }];

@@ -55,17 +55,28 @@ pub struct Group {
     pub follows: [Option<usize>; 3],
     /// Nodes whose disk was full in this round, each with the thread that frees it.
     pub full_disks: Vec<(usize, JoinHandle<()>)>,
-    program: Program,
+    /// Some nodes are redis-server.
+    pub is_mixed: bool,
+    /// Which, at present.
+    pub is_redis: [bool; 3],
     diary: Vec<String>,
 }
 
 impl Group {
     /// The first one is master.
-    pub fn start(program: &Program, rng: Prng) -> Result<Group> {
-        let nodes = (0..3).map(|_| Server::start(program, &[])).collect::<Result<_>>()?;
-        let (program, follows) = (program.clone(), [None, Some(0), Some(0)]);
-        let mut group =
-            Group { rng, nodes, follows, full_disks: Vec::new(), program, diary: Vec::new() };
+    pub fn start(rng: Prng, is_mixed: bool) -> Result<Group> {
+        let nodes =
+            (0..3).map(|_| Server::start(&Program::redoubt()?, &[])).collect::<Result<_>>()?;
+        let (follows, is_redis) = ([None, Some(0), Some(0)], [false; 3]);
+        let mut group = Group {
+            rng,
+            nodes,
+            follows,
+            full_disks: Vec::new(),
+            is_mixed,
+            is_redis,
+            diary: Vec::new(),
+        };
         for node in 0..3 {
             let with_file = group.rng.chance(70);
             group.restart(node, with_file)?;
@@ -110,10 +121,18 @@ impl Group {
         let master =
             self.follows[node].map(|master| format!("127.0.0.1 {}", self.nodes[master].port));
         drawn.extend(master.iter().map(|master| ("replicaof", master.as_str())));
+        self.is_redis[node] = self.is_mixed && self.rng.chance(33);
+        drawn.retain(|(name, _)| self.knows(node, name));
+        let program = if self.is_redis[node] { Program::redis()? } else { Program::redoubt()? };
         let said: Vec<_> = drawn.iter().map(|(name, value)| format!("{name} {value}")).collect();
-        self.note(node, &format!("starts: {}", said.join(", ")));
-        self.nodes[node].restart(&self.program, &[ALWAYS, &drawn].concat())?;
+        self.note(node, &format!("starts as {}: {}", program.name, said.join(", ")));
+        self.nodes[node].restart(&program, &[ALWAYS, &drawn].concat())?;
         self.wait_until("it listens", |group| Ok(group.client(node).is_ok()))
+    }
+
+    /// Whether it has this directive.
+    pub fn knows(&self, node: usize, directive: &str) -> bool {
+        !self.is_redis[node] || !["threads", "snapshot-memory-max"].contains(&directive)
     }
 
     /// A new connection.
@@ -153,7 +172,9 @@ impl Group {
 
     /// Whether its append-only file has all that it has answered.
     pub fn has_whole_file(&self, node: usize) -> Result<bool> {
-        self.shows(node, &["loading:0", "aof_enabled:1", "aof_pending_rewrite:0"])
+        // Redis does not tell whether a rewrite is for the first base.
+        let has_base = if self.is_redis[node] { "aof_rewrite_in_progress:0" } else { "loading:0" };
+        self.shows(node, &["loading:0", "aof_enabled:1", "aof_pending_rewrite:0", has_base])
     }
 
     /// Makes it a replica of `master`.

@@ -16,7 +16,6 @@ use stdx::Prng;
 
 use self::group::Group;
 use self::writers::Writers;
-use crate::server::Program;
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -27,6 +26,9 @@ pub struct Options {
     /// No new seed is begun after so many seconds.
     #[arg(long, default_value_t = 300)]
     pub seconds: u64,
+    /// At every third start it is redis-server that takes a node's place and its files.
+    #[arg(long)]
+    pub mixed: bool,
 }
 
 /// Rounds with the same three servers.
@@ -38,9 +40,9 @@ const DEEDS_MAX: u64 = 8;
 pub fn run(options: &Options) -> Result<()> {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
     let first = options.seed.unwrap_or(clock.as_millis() as u64 % 1_000_000_000);
-    let (program, started) = (Program::redoubt()?, Instant::now());
+    let started = Instant::now();
     for seed in first.. {
-        let mut group = Group::start(&program, Prng::new(seed))?;
+        let mut group = Group::start(Prng::new(seed), options.mixed)?;
         if let Err(error) = storm(&mut group, seed) {
             group.leave_traces();
             return Err(error).context(format!("storm, seed {seed}"));
@@ -53,7 +55,7 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 fn storm(group: &mut Group, seed: u64) -> Result<()> {
-    let writers = Writers::start(seed, group.master().port)?;
+    let writers = Writers::start(seed, group.master().port, group.is_mixed)?;
     let mut done = 0;
     for _ in 0..ROUNDS {
         writers.go_on();

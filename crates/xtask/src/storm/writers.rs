@@ -36,6 +36,8 @@ const NOT_SAID: &[&str] = &[
     "UNSUBSCRIBE",
 ];
 
+/// By these redis-server's own replicas come to differ from it (docs/compatibility.md).
+const NOT_WITH_REDIS: &[&str] = &["FAIL|", "PFCOUNT"];
 /// Some 50 ms between two writes.
 const SLOW_SCRIPT: [&str; 4] = [
     "EVAL",
@@ -62,12 +64,16 @@ struct Shared {
 }
 
 impl Writers {
-    /// They rest until [`Writers::go_on`].
-    pub fn start(seed: u64, port: u16) -> Result<Writers> {
+    /// They rest until [`Writers::go_on`]. `is_mixed`: they say only what redis-server knows.
+    pub fn start(seed: u64, port: u16, is_mixed: bool) -> Result<Writers> {
         let shared =
             Arc::new(Shared { port: port.into(), resting: true.into(), ..Shared::default() });
         let read = |file| std::fs::read_to_string(paths::root().join("tests").join(file));
-        let text = Version(8, 0).select(&read("diff-grammar.txt")?)? + &read("storm-grammar.txt")?;
+        let text = read("diff-grammar.txt")? + &read("storm-grammar.txt")?;
+        let text = if is_mixed { Version(7, 0) } else { Version(8, 0) }.select(&text)?;
+        let is_said =
+            |line: &&str| !is_mixed || !NOT_WITH_REDIS.iter().any(|word| line.contains(word));
+        let text = text.lines().filter(is_said).collect::<Vec<_>>().join("\n");
         let now = std::time::UNIX_EPOCH.elapsed()?.as_secs() as i64;
         for writer in 0..RANDOM {
             let (shared, grammar) = (Arc::clone(&shared), Grammar::parse(&text)?);

@@ -464,7 +464,7 @@ impl Writer {
         if self.node.settings.load().config.aof_disable_auto_gc {
             return Ok(());
         }
-        self.files.remove_history(&mut self.manifest)
+        self.node.persistence.outside_reload(|| self.files.remove_history(&mut self.manifest))
     }
 
     fn rewrite_failed(&mut self, why: &str) {

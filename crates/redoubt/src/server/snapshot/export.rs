@@ -9,11 +9,13 @@ use node::{Export, Node};
 use replication::{RdbFilter, SnapshotMark};
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Between two looks whether there is room again.
 const LOOK: Duration = Duration::from_millis(1);
 
 struct Sink<'a> {
+    node: &'a Node,
     export: &'a Export,
 }
 
@@ -21,6 +23,7 @@ impl Outlet for Sink<'_> {
     fn has_room(&mut self, wait: Duration) -> io::Result<bool> {
         let begun = Instant::now();
         while self.export.is_full() && begun.elapsed() < wait {
+            self.node.persistence.reader_waits.fetch_add(1, Relaxed);
             sleep(LOOK);
         }
         Ok(!self.export.is_full())
@@ -48,7 +51,7 @@ pub fn run(node: &Node, export: &Export) {
     let filter = RdbFilter { exclude_functions: true, ..RdbFilter::default() };
     let slots = Some(Arc::new(*export.slots.bytes()));
     let how = RdbOf { for_replicas: true, aof_base: false, filter, slots };
-    let sink = Sink { export };
+    let sink = Sink { node, export };
     // As much of the log as for a replica.
     let limit = match node.settings.load().config.client_output_buffer_limit.replica.hard_bytes {
         0 => u64::MAX,

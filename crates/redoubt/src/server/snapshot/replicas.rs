@@ -13,6 +13,7 @@ use replication::{ConnId, JobId, MasterInput, RdbFilter, SnapshotMark, Transport
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// One replica that gets a snapshot.
 struct Reader {
@@ -26,6 +27,8 @@ struct Reader {
 struct FanOut<'a> {
     node: &'a Node,
     readers: Vec<Reader>,
+    /// It runs on the snapshot thread: other jobs wait while it does.
+    is_in_pass: bool,
 }
 
 impl FanOut<'_> {
@@ -71,6 +74,7 @@ impl Outlet for FanOut<'_> {
                 reader.stuck_since = None;
             } else {
                 reader.stuck_since.get_or_insert_with(Instant::now);
+                self.node.persistence.reader_waits.fetch_add(self.is_in_pass.into(), Relaxed);
                 wait = Duration::ZERO;
             }
         }
@@ -142,7 +146,8 @@ pub fn run(
     let begun = Instant::now();
     let result = match transport {
         Transport::Diskless => {
-            let fan_out = FanOut { node, readers: open_queues(shared, job, conns) };
+            let fan_out =
+                FanOut { node, readers: open_queues(shared, job, conns), is_in_pass: true };
             let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
             write_rdb(node, fan_out, &how, &give_up, &mut started)
                 .map(|fan_out| fan_out.end())
@@ -235,7 +240,7 @@ fn by_file(
     node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
     let shared = Arc::clone(shared);
     let send = move || {
-        let mut fan_out = FanOut { node: &shared.node, readers };
+        let mut fan_out = FanOut { node: &shared.node, readers, is_in_pass: false };
         if let Err(error) = fan_out.send_file(file) {
             fail_replicas(&shared, job, &error);
         }
