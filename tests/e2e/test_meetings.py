@@ -566,3 +566,51 @@ def test_a_sync_that_is_due_in_the_midst_of_a_reload_has_all(world):
     master.cmd("DEBUG", "RELOAD")
     replica.wait_link_up()
     assert replica.cmd("DBSIZE") == 200
+
+
+def test_a_transaction_that_promotes_removes_what_has_expired(world):
+    master, middle = pair(world)
+    last = world.server(PRODUCT, f"replicaof 127.0.0.1 {middle.port}")
+    master.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    master.cmd("SADD", "old", "a")
+    same_data(master, middle, last)
+    master.cmd("PEXPIRE", "old", 100)
+    time.sleep(0.3)
+    pipe = middle.client().pipeline().execute_command("REPLICAOF", "NO", "ONE")
+    pipe.eval("redis.call('sadd', 'new', 'b') redis.call('sunionstore', 'both', 'old', 'new')", 0).execute()
+    wait_until(lambda: last.cmd("SMEMBERS", "both") == ["b"], "its replica has the same")
+
+
+@pytest.mark.redoubt_only
+def test_names_among_mixed_scores_and_idle_consumers_are_the_same_everywhere(world):
+    master, replica = pair(world, "zset-max-listpack-entries 0")
+    master.cmd("ZADD", "z", *"1 m 2 a 3 z 4 b 5 y 6 c 7 n".split())
+    lines = ["ZRANGESTORE d z [b [n BYLEX", "ZRANGESTORE e z [n [b BYLEX REV LIMIT 1 2", "ZREMRANGEBYLEX z [b [n", "XGROUP CREATE s g $ MKSTREAM",
+             "XREADGROUP GROUP g reads STREAMS s >", "XAUTOCLAIM s g scans 0 0", "XCLAIM s g claims 0 1-1", "SET last 1"]
+    for line in lines:
+        master.cmd(*line.split())
+    same_data(master, replica)
+    assert [consumer[1] for consumer in replica.cmd("XINFO", "CONSUMERS", "s", "g")] == ["claims", "reads", "scans"]
+    assert master.cmd("EVAL", "return redis.call('sort_ro', KEYS[1], 'alpha')", 1, "d")
+
+
+@pytest.mark.redoubt_only
+def test_a_file_that_cannot_begin_after_a_full_sync_is_tried_again(world):
+    master, replica = pair(world, "appendonly yes")
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0)
+    folder = replica.dir / "appendonlydir"
+    folder.rename(replica.dir / "away")
+    folder.touch()
+    master.cmd("DEBUG", "CHANGE-REPL-ID")
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    wait_persistence(replica, aof_last_bgrewrite_status="err", aof_pending_rewrite=1)
+    folder.unlink()
+    replica.raw().command("BGREWRITEAOF")
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0)
+
+
+@pytest.mark.redoubt_only
+def test_an_old_file_that_cannot_be_looked_at_is_not_passed_over(world):
+    node = world.server(PRODUCT, "appendonly yes", start=False)
+    (node.dir / "appendonly.aof").symlink_to("appendonly.aof")
+    assert "Can't look at appendonly.aof" in refused_start(node)[-1]

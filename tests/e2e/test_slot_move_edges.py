@@ -1,11 +1,12 @@
 """Slots that move in one piece, and what meets them on their way: flushes, eviction, renamed commands, other snapshots."""
 
+import resource
 import time
 
 import pytest
 
 from harness import text, wait_until
-from test_cluster import build, key_slot, member
+from test_cluster import build, key_slot, member, node_id
 from test_slot_moves import status, value_of, wait_over
 
 pytestmark = pytest.mark.redoubt_only
@@ -117,3 +118,43 @@ def test_senseless_orders_of_slots(world):
     master.pause()
     replica.cmd("CLUSTER", "DELSLOTS", 9000)
     assert "only with masters" in text(replica.raw().command("CLUSTER", "ADDSLOTS", 9000))
+
+
+@pytest.mark.parametrize("trouble", ["no base yet", "full disk"])
+def test_a_target_without_a_sound_file_gets_no_slots(world, trouble):
+    source, target = pair(world)
+    if trouble == "no base yet":
+        target.cmd("SET", "{a}own", 1)
+        target.cmd("CONFIG", "SET", "rdb-key-save-delay", 60_000_000)
+    target.cmd("CONFIG", "SET", "appendonly", "yes")
+    if trouble == "full disk":
+        wait_until(lambda: target.info("persistence")["aof_rewrite_in_progress"] == "0", "it has a base")
+        # Room for nodes.conf.
+        target.cmd("SET", "{a}own", "x" * 100_000)
+        resource.prlimit(target.pid, resource.RLIMIT_FSIZE, (100_000, resource.RLIM_INFINITY))
+    fails(source, target, move(target), "of this node")
+
+
+def test_a_slot_that_was_said_to_migrate_does_so_after_a_crash(world):
+    source, target = pair(world)
+    connection, name = source.raw(), node_id(target)
+    for slot in (SLOT + 1, SLOT):
+        assert connection.command("CLUSTER", "SETSLOT", slot, "MIGRATING", name) == b"OK"
+    source.kill9()
+    assert f"[{SLOT}->-{name}]" in (source.dir / "nodes.conf").read_text()
+
+
+def test_a_replica_that_restarts_with_its_former_masters_keys_deposes_nobody(world):
+    full, empty, third, replica = (member(world, "redoubt") for _ in range(4))
+    build([full, empty, third], [replica])
+    for key in KEYS:
+        full.cmd("SET", key, 1)
+    wait_until(lambda: replica.cmd("DBSIZE") == len(KEYS), "it has the keys")
+    replica.cmd("SAVE")
+    empty.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 600)
+    replica.cmd("CLUSTER", "REPLICATE", node_id(empty))
+    replica.kill9()
+    empty.cmd("CLIENT", "KILL", "TYPE", "replica")
+    empty.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    replica.start().wait_replica_of(empty)
+    assert replica.cmd("DBSIZE") == empty.cmd("DBSIZE") == 0

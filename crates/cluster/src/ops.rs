@@ -209,7 +209,8 @@ impl Cluster {
                 self.importing.remove(&slot);
             }
         }
-        self.changed(false);
+        // Keys leave as soon as this is answered, and a restart must know where to.
+        self.changed(true);
         self.finish();
         Ok(())
     }

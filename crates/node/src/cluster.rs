@@ -428,6 +428,18 @@ impl Node {
         keys.with_stripe(stripe, count)
     }
 
+    /// Whether this replica has keys, but none in its master's slots: it was given another master, and has not got
+    /// that one's data yet. No stripe may be held.
+    pub fn has_only_foreign_keys(&self) -> bool {
+        let Some(routes) = self.cluster.routes().filter(|_| self.keyspace.key_count() > 0) else {
+            return false;
+        };
+        let mut keys = self.all_keys();
+        let mut slots = (0..cluster::SLOTS)
+            .filter(|slot| routes.place(*slot).is_some_and(|place| place.my_master));
+        slots.all(|slot| self.keys_in_slot(&mut keys, slot) == 0)
+    }
+
     /// Deletes a slot's keys, some at a time.
     fn delete_slot(&self, slot: u16, between: &mut dyn FnMut()) {
         const AT_ONCE: usize = 64;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 
 use crate::run::{self, Counts, cargo};
-use crate::{diff, docker, e2e, newer, paths, tidy};
+use crate::{diff, docker, e2e, newer, paths, storm, tidy};
 
 /// Seeds of the differential test within `cargo xtask test`, and the commands of each.
 const DIFF_SEEDS: std::ops::RangeInclusive<u64> = 1..=5;
@@ -74,7 +74,7 @@ pub fn check() -> Result<()> {
     tally.finish()
 }
 
-/// `cargo xtask test`: check, the end-to-end tests, and half a million compared commands.
+/// `cargo xtask test`: check, the end-to-end tests, one storm, and half a million compared commands.
 pub fn test() -> Result<()> {
     let mut tally = Tally::default();
     run_check(&mut tally);
@@ -92,6 +92,7 @@ pub fn test() -> Result<()> {
         })
     });
     tally.remarks = remarks;
+    tally.part("storm", || storm::run(&storm::Options { seed: Some(1), seconds: 0, mixed: false }));
     for seed in DIFF_SEEDS {
         tally.part(&format!("differential test, seed {seed}"), || {
             diff::run(&diff::Options::seeded("redis-server", seed, DIFF_COMMANDS, None)).map(drop)

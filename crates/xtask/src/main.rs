@@ -33,7 +33,7 @@ struct Arguments {
 enum Task {
     /// Format, tidiness, clippy, unit tests, a minute of the simulator.
     Check,
-    /// Check, the end-to-end tests and the differential test: what CI runs.
+    /// Check, the end-to-end tests, a storm and the differential test: what CI runs.
     Test,
     /// What no compiler checks about the files themselves.
     Tidy,

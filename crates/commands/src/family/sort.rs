@@ -279,6 +279,7 @@ fn load(
             let members = zset.range_by_rank(first, count, backwards);
             let members = members.map(|(member, _)| member).collect();
             if zset.encoding() == "listpack"
+                && ctx.keys.keep(key)
                 && let Some(zset) = ctx.keys.zset_mut(key)?
             {
                 // As in Redis, a sorted set is unpacked for it and stays so.

@@ -97,6 +97,11 @@ fn group_id_effect(key: &[u8], name: &[u8], group: &StreamGroup) -> OwnedArgs {
     ])
 }
 
+/// What tells a replica of a new consumer, also if that gets nothing.
+fn consumer_effect(key: &[u8], group: &[u8], consumer: &[u8]) -> OwnedArgs {
+    OwnedArgs::from_parts(&[&b"XGROUP"[..], b"CREATECONSUMER", key, group, consumer])
+}
+
 pub use read::no_group_to_read;
 
 #[cfg(test)]

@@ -95,12 +95,16 @@ impl Node {
         }
         reply.array(multi.queue.len());
         let gate_before = worker.gate_position;
-        let mut next = Next::Continue;
+        let (mut next, mut is_replica) = (Next::Continue, self.is_replica());
         for (command, args) in &multi.queue {
             let args = args.as_args();
             let mark = reply.mark();
             let start_us = worker.now.mono_us;
             keys.db = session.db;
+            if std::mem::replace(&mut is_replica, self.is_replica()) != is_replica {
+                // Behind a REPLICAOF: only a master removes what has expired, and it has to.
+                keys.options.expire = self.key_options(worker, session, from_master).expire;
+            }
             if !from_master && let Some(error) = self.refuse_queued(worker, session, command, &args)
             {
                 self.stats.count_error(error.text());

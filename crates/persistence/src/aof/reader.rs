@@ -67,6 +67,11 @@ impl AofError {
     pub fn is_truncated(&self) -> bool {
         matches!(self.kind, AofErrorKind::Truncated { .. })
     }
+
+    /// True if it could not be read, which says nothing of what is in it.
+    pub fn is_of_input(&self) -> bool {
+        matches!(self.kind, AofErrorKind::Io(_))
+    }
 }
 
 impl fmt::Display for AofError {

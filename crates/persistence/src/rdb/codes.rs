@@ -24,9 +24,13 @@ pub(crate) const MAGIC: &[u8; 5] = b"REDIS";
 /// How files of [`VERSION_VALKEY`] begin; three digits follow.
 pub(crate) const MAGIC_VALKEY: &[u8; 6] = b"VALKEY";
 
-/// Whether a file that begins like this is an RDB.
-pub fn begins_rdb(start: &[u8; 5]) -> bool {
-    start == MAGIC || MAGIC_VALKEY.starts_with(start)
+/// Whether a file is an RDB, by its first five bytes, which are read.
+pub fn begins_rdb(file: &mut impl std::io::Read) -> std::io::Result<bool> {
+    let mut start = [0; 5];
+    match file.read_exact(&mut start) {
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(false),
+        read => read.map(|()| &start == MAGIC || MAGIC_VALKEY.starts_with(&start)),
+    }
 }
 
 pub(crate) const OP_SLOT_IMPORT: u8 = 243;

@@ -82,9 +82,10 @@ fn empty(node: &Node, tools: &Tools) {
     if has_file {
         tools.stop_aof();
     }
+    // First: until then the master's stream brings keys.
+    node.lead_in_cluster();
     load::flush_all(node);
     node.end_all_waits();
-    node.lead_in_cluster();
     node.forget_history();
     if has_file {
         tools.restart_aof();

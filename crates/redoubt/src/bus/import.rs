@@ -10,8 +10,7 @@ use crate::os::thread::{Builder, sleep};
 use crate::os::time::{Duration, Instant};
 use crate::server::breaks::Breaks;
 use cluster::{Cluster, ImportState, NodeId, Now, SlotSet};
-use config::AppendFsync;
-use node::{ImportApplier, Node, Worker};
+use node::{AofState, ImportApplier, Node, Worker};
 use persistence::aof::encode_commands;
 use persistence::rdb::{DecodeOptions, Event, KeyRecord, Loaded, RdbReader, ReadOptions};
 use resp::{Value, encode_command};
@@ -220,6 +219,7 @@ impl<'a> Import<'a> {
         self.copy_snapshot()?;
         self.link.say("streaming");
         while self.take_log(true)?.lag > LAG_BYTES {}
+        self.check_file()?;
         self.wait_for_agreement()?;
         self.link.say("handover");
         let (last, begun) = self.hold(&particulars)?;
@@ -336,17 +336,27 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The replicas have what this node has, and with `appendfsync always` the disk.
+    /// The source is going to delete its keys: where there is to be an append-only file, it has to hold them.
+    fn check_file(&self) -> Result<(), String> {
+        let node = self.link.node();
+        let is_in_order = node.aof.state() == AofState::On && node.aof.error().is_none();
+        match is_in_order || !node.settings.load().config.appendonly {
+            true => Ok(()),
+            false => {
+                Err("the append-only file of this node can't be written, or has no base yet".into())
+            }
+        }
+    }
+
+    /// The replicas have what this node has, and the append-only file as far as a reply would need that.
     fn wait_for_replicas(&mut self) -> Result<(), String> {
         let node = self.link.node();
         let (offset, file) = (node.log.offset(), node.log.file_position());
         node.log.append_getack();
         node.wake_streams(usize::MAX);
-        let config = &node.settings.load_full().config;
         let synced = || {
-            !config.appendonly
-                || config.appendfsync != AppendFsync::Always
-                || node.log.synced_position() >= file
+            node.host.write_file();
+            self.check_file().is_ok() && node.aof.open_to() >= file
         };
         let begun = Instant::now();
         loop {
@@ -356,7 +366,7 @@ impl<'a> Import<'a> {
             }
             if begun.elapsed() > REPLICAS {
                 // One that is slow is no reason, if another one could take this node's place.
-                let why = "the replicas of this node are too slow";
+                let why = "the replicas or the disk of this node are too slow";
                 return if have > 0 && synced() { Ok(()) } else { Err(why.into()) };
             }
             sleep(LOOK / 4);

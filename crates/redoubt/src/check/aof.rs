@@ -103,14 +103,10 @@ fn multi_part(mode: Mode, path: &Path) -> Result<(), Stop> {
         let name = String::from_utf8_lossy(&info.name).into_owned();
         let is_base = index == 0 && manifest.base.is_some();
         if is_base {
-            let mut magic = [0; 5];
-            let rdb = File::open(&file)
-                .map_err(|error| {
+            let rdb =
+                File::open(&file).and_then(|mut file| begins_rdb(&mut file)).map_err(|error| {
                     format!("Cannot open file {}: {}, aborting...", file.display(), reason(&error))
-                })?
-                .read_exact(&mut magic)
-                .is_ok()
-                && begins_rdb(&magic);
+                })?;
             let format = if rdb { "RDB" } else { "RESP" };
             println!("Start to check BASE AOF ({format} format).");
         }
@@ -158,8 +154,7 @@ fn check(mode: Mode, path: &Path, name: &str, is_last: bool) -> Result<Outcome, 
     if meta.len() == 0 {
         return Ok(Outcome::Empty);
     }
-    let mut magic = [0; 5];
-    let is_rdb = file.read_exact(&mut magic).is_ok() && begins_rdb(&magic);
+    let is_rdb = begins_rdb(&mut file).map_err(cannot_open)?;
     let size =
         if is_rdb { meta.len() } else { padding::data_len(&mut file).map_err(cannot_open)? };
     file.rewind().map_err(cannot_open)?;
@@ -271,6 +266,9 @@ fn commands<R: Read>(
                     );
                 }
                 return Ok(None);
+            }
+            Err(error) if error.is_of_input() => {
+                return Err(format!("Cannot read {name}: {error}. Nothing was changed."));
             }
             Err(error) => {
                 report(&error, start, name);

@@ -178,11 +178,16 @@ impl Tools {
 
     /// `appendonly yes` at run time. The first base is written in the background.
     fn start_aof(&self) -> Result<(), String> {
-        let node = &self.shared().node;
         self.aof.ask(AofTask::Start).map_err(|why| {
             crate::log::write(WARNING, &why);
             "Unable to turn on AOF. Check server logs.".to_string()
         })?;
+        self.await_first_base();
+        Ok(())
+    }
+
+    fn await_first_base(&self) {
+        let node = &self.shared().node;
         // A rewrite that runs has not cut the log: nothing could follow its base.
         self.aof.next_generation();
         node.set_aof_state(AofState::WaitRewrite);
@@ -196,7 +201,6 @@ impl Tools {
         } else {
             self.start_rewrite();
         }
-        Ok(())
     }
 
     /// `appendonly no`, or a full synchronization that replaces everything.
@@ -209,12 +213,9 @@ impl Tools {
 
     /// After a full synchronization: a file of the new data, begun by a rewrite.
     pub fn restart_aof(&self) {
-        if let Err(why) = self.start_aof() {
-            crate::log::write(
-                WARNING,
-                &format!("Failed enabling the AOF after successful master synchronization! {why}"),
-            );
-        }
+        // The old file is closed when this returns. If the folder can't be made, the rewrite says so, and is tried again.
+        let _ = self.aof.ask(AofTask::Start);
+        self.await_first_base();
     }
 
     /// Whether the process must not end, since its append-only file has no base yet.

@@ -251,7 +251,10 @@ impl Startup {
         node.stats.unexpected_errors.store(errors, Ordering::Relaxed);
         node.persistence.dirty_at_save.store(node.dirty(), Ordering::Relaxed);
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
-        if let Some(restored) = restored.filter(|_| config.replicaof.is_some()) {
+        // With another master's history it would take its own master for one that came back empty, or take its place.
+        if let Some(restored) =
+            restored.filter(|_| config.replicaof.is_some() && !node.has_only_foreign_keys())
+        {
             restore_replica(&node, &restored);
         }
         let mut writer =

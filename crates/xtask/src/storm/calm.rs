@@ -205,6 +205,7 @@ fn in_order(list: &Value, together: usize) -> Vec<Value> {
 /// pending entries whose `ids` are still in the stream.
 fn facts_of_group(group: &Value, ids: &BTreeSet<&Value>) -> Value {
     let mut facts = vec![field(group, "name"), field(group, "last-delivered-id")];
+    facts.extend(each(&field(group, "consumers")).map(|consumer| field(consumer, "name")));
     let pending = field(group, "pending");
     let is_there = |entry: &&Value| each(entry).next().is_some_and(|id| ids.contains(id));
     facts.extend(each(&pending).filter(is_there).flat_map(|entry| each(entry).take(2).cloned()));

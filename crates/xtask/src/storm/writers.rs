@@ -37,7 +37,7 @@ const NOT_SAID: &[&str] = &[
 ];
 
 /// By these redis-server's own replicas come to differ from it (docs/compatibility.md).
-const NOT_WITH_REDIS: &[&str] = &["FAIL|", "PFCOUNT"];
+const NOT_WITH_REDIS: &[&str] = &["FAIL|", "PFCOUNT", "$z $lmin"];
 /// Some 50 ms between two writes.
 const SLOW_SCRIPT: [&str; 4] = [
     "EVAL",

@@ -184,13 +184,17 @@ fn check_group(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> Result<(), CommandErro
 
 fn finish(
     ctx: &mut Ctx<'_, '_>,
-    key: &[u8],
+    args: &Args<'_>,
     made: bool,
     changes: u64,
-    effects: Vec<OwnedArgs>,
+    mut effects: Vec<OwnedArgs>,
 ) -> CommandResult {
     if made {
-        ctx.keys.notify(EventClass::STREAM, "xgroup-createconsumer", key);
+        ctx.keys.notify(EventClass::STREAM, "xgroup-createconsumer", args.at(1));
+    }
+    // An XCLAIM makes it, too.
+    if made && !effects.iter().any(|effect| effect.as_args().is(0, "xclaim")) {
+        effects.push(super::consumer_effect(args.at(1), args.at(2), args.at(3)));
     }
     ctx.keys.dirty(changes + u64::from(made));
     Ok(if effects.is_empty() { Effect::None } else { Effect::Replace(effects) })
@@ -250,7 +254,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
     }
     let Claimer { effects, changes, .. } = claimer;
-    finish(ctx, args.at(1), made, changes, effects)
+    finish(ctx, args, made, changes, effects)
 }
 
 /// Source: redis 7.2 `t_stream.c:xautoclaimCommand`.
@@ -318,5 +322,5 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     reply.buffer_mut().extend_from_slice(&claimed);
     reply.array(deleted.len());
     deleted.into_iter().for_each(|id| put_id(reply, id));
-    finish(ctx, args.at(1), made, changes, effects)
+    finish(ctx, args, made, changes, effects)
 }

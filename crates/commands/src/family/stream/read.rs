@@ -310,14 +310,10 @@ fn read_group(
     } else {
         put_stream_head(reply, key);
     }
-    if known.is_none() && request.noack {
-        effects.push(OwnedArgs::from_parts(&[
-            &b"XGROUP"[..],
-            b"CREATECONSUMER",
-            key,
-            group,
-            consumer,
-        ]));
+    // An XCLAIM makes it, too.
+    let is_claimed = done && after == StreamId::MAX && !request.noack;
+    if known.is_none() && !is_claimed {
+        effects.push(super::consumer_effect(key, group, consumer));
     }
     if done && after == StreamId::MAX {
         deliver(reply, stream, request, key, group, no, now, effects);
@@ -359,9 +355,9 @@ fn deliver(
     let Some(group) = stream.group_mut(name) else { return };
     for (id, countable, fresh) in &given {
         group.entries_read = if group.entries_read != UNKNOWN_READ && *countable {
-            group.entries_read.wrapping_add(1)
+            group.entries_read.checked_add(1).unwrap_or(UNKNOWN_READ)
         } else {
-            fresh.map_or(UNKNOWN_READ, |count| count as i64)
+            fresh.and_then(|count| i64::try_from(count).ok()).unwrap_or(UNKNOWN_READ)
         };
         group.last_id = *id;
         if !request.noack {

@@ -1,7 +1,10 @@
 //! How the ends of ranges of scores and names are written.
 
 use crate::CommandError;
+use crate::Effect;
+use resp::OwnedArgs;
 use stdx::parse_f64;
+use structures::Zset;
 use structures::{LexBound, LexRange, ScoreRange};
 
 /// A range of scores, `min` and `max` each with `(` before them if they are excluded.
@@ -57,6 +60,21 @@ fn lex_bound(text: &[u8]) -> Option<LexBound> {
         [b'(', rest @ ..] => Some(LexBound::Excl(rest.to_vec())),
         _ => None,
     }
+}
+
+/// Among different scores a range of names is whatever the search comes upon, which depends on how the set is laid out. A
+/// command that has changed something by such a range tells replicas the ranks.
+pub(super) fn has_mixed_scores(zset: &Zset) -> bool {
+    let end = |rev| zset.range_by_rank(0, zset.len().min(1), rev).next().map(|(_, score)| score);
+    end(false) != end(true)
+}
+
+/// A command of these words, the first and last of `len` ranks from `start` on, and the options.
+pub(super) fn by_ranks(words: &[&[u8]], (start, len): (usize, usize), options: &[&[u8]]) -> Effect {
+    let (first, last) = if len == 0 { (1, 0) } else { (start, start + len - 1) };
+    let (first, last) = (first.to_string(), last.to_string());
+    let ranks = [first.as_bytes(), last.as_bytes()];
+    Effect::Replace(vec![OwnedArgs::from_parts(&[words, &ranks, options].concat())])
 }
 
 #[cfg(test)]

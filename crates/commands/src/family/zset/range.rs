@@ -1,7 +1,7 @@
 //! ZRANGE and all that it replaced: ranges by rank, score or name, in both directions, returned or
 //! stored.
 
-use super::bounds::{lex_range, score_range};
+use super::bounds::{by_ranks, has_mixed_scores, lex_range, score_range};
 use super::{member_item, members_head};
 use crate::args::int;
 use crate::family::collections::{store, window};
@@ -171,11 +171,14 @@ impl Query {
 
     /// The members.
     fn run<'z>(&self, zset: &'z Zset) -> ZsetIter<'z> {
+        let (start, len) = self.ranks(zset);
+        zset.range_by_rank(start, len, self.rev)
+    }
+
+    /// The first one's rank in the query's direction, and how many they are.
+    fn ranks(&self, zset: &Zset) -> (usize, usize) {
         let (start, len) = match &self.bounds {
-            Bounds::Rank(start, end) => {
-                let (start, len) = window(zset.len(), *start, *end).unwrap_or((0, 0));
-                return zset.range_by_rank(start, len, self.rev);
-            }
+            Bounds::Rank(start, end) => return window(zset.len(), *start, *end).unwrap_or((0, 0)),
             Bounds::Score(range) => zset.score_window(range),
             Bounds::Lex(range) => zset.lex_window(range),
         };
@@ -184,7 +187,7 @@ impl Query {
         let most = usize::try_from(self.limit).unwrap_or(usize::MAX);
         let taken = most.min(len - skipped);
         let start = if self.rev { zset.len() - start - len } else { start };
-        zset.range_by_rank(start + skipped, taken, self.rev)
+        (start + skipped, taken)
     }
 }
 
@@ -209,12 +212,22 @@ fn show(
 
 fn zrangestore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let query = Query::parse(args, 3, None, None, true)?;
-    let result = match ctx.keys.zset(args.at(2))? {
-        Some(zset) => copy(query.run(zset), &ctx.env.limits),
-        None => Zset::new(),
-    };
-    let len = result.len();
-    store(ctx, args.at(1), Value::Zset(Box::new(result)), len, EventClass::ZSET, "zrangestore")
+    let source = ctx.keys.zset(args.at(2))?;
+    let result = source.map_or_else(Zset::new, |zset| copy(query.run(zset), &ctx.env.limits));
+    let is_vague = |zset: &&Zset| matches!(query.bounds, Bounds::Lex(_)) && has_mixed_scores(zset);
+    let (ranks, len) = (source.filter(is_vague).map(|zset| query.ranks(zset)), result.len());
+    let effect = store(
+        ctx,
+        args.at(1),
+        Value::Zset(Box::new(result)),
+        len,
+        EventClass::ZSET,
+        "zrangestore",
+    )?;
+    let options: &[&[u8]] = if query.rev { &[b"REV"] } else { &[] };
+    Ok(ranks.map_or(effect, |ranks| {
+        by_ranks(&[b"ZRANGESTORE", args.at(1), args.at(2)], ranks, options)
+    }))
 }
 
 fn copy(members: ZsetIter<'_>, limits: &Limits) -> Zset {

@@ -1,6 +1,6 @@
 //! Commands that remove members of a sorted set by name or by range.
 
-use super::bounds::{lex_range, score_range};
+use super::bounds::{by_ranks, has_mixed_scores, lex_range, score_range};
 use crate::args::int;
 use crate::family::collections::window;
 use crate::family::common::*;
@@ -61,7 +61,13 @@ pub const ZREMRANGEBYLEX: Command<DataFn> = Command::new(
         .doc("O(m*log(n)) for m members removed", "Removes the members within a range of names."),
     |ctx, args| {
         let range = lex_range(args.at(2), args.at(3))?;
-        remove(ctx, args, "zremrangebylex", |zset| zset.remove_by_lex(&range))
+        let mut ranks = None;
+        let effect = remove(ctx, args, "zremrangebylex", |zset| {
+            ranks =
+                has_mixed_scores(zset).then(|| zset.lex_window(&range)).filter(|(_, len)| *len > 0);
+            zset.remove_by_lex(&range)
+        })?;
+        Ok(ranks.map_or(effect, |ranks| by_ranks(&[b"ZREMRANGEBYRANK", args.at(1)], ranks, &[])))
     },
 );
 

@@ -126,10 +126,15 @@ impl Files {
 
     /// Puts a manifest in force: beside the old one, synced, renamed, the folder synced.
     pub fn write_manifest(&self, manifest: &Manifest) -> std::io::Result<()> {
+        self.put_manifest(manifest)?;
+        self.sync_dir()
+    }
+
+    /// The same without the last step: it is in force if this succeeds, and only then.
+    pub fn put_manifest(&self, manifest: &Manifest) -> std::io::Result<()> {
         let temp = self.temp(".manifest");
         write_synced(&temp, manifest)?;
-        crate::os::fs::rename(&temp, self.manifest())?;
-        self.sync_dir()
+        crate::os::fs::rename(&temp, self.manifest())
     }
 
     /// Lays the next manifest beside the one in force, all of it on disk.

@@ -101,8 +101,7 @@ impl Part<'_> {
             )
         };
         let mut file = File::open(&path).map_err(open)?;
-        let mut magic = [0; 5];
-        let is_rdb = file.read_exact(&mut magic).is_ok() && begins_rdb(&magic);
+        let is_rdb = begins_rdb(&mut file).map_err(open)?;
         file.rewind().map_err(open)?;
         if !is_rdb {
             let end = self.end_of_data(&mut file).map_err(open)?;
@@ -205,6 +204,9 @@ impl Part<'_> {
                 Err(error) if error.is_truncated() => {
                     let end = reader.offset();
                     return self.cut(multi, end, error.offset, Some(&error));
+                }
+                Err(error) if error.is_of_input() => {
+                    return Err(format!("Error reading {}: {error}", self.name()));
                 }
                 Err(error) => return Err(self.damaged(&reader, &error, multi, size)),
             }
@@ -331,16 +333,20 @@ fn free(node: &Node, worker: &mut Worker) {
 /// Source: redis 7.0 `aof.c:aofUpgradePrepare`.
 pub fn upgrade(files: &Files, manifest: &mut Manifest) -> Result<(), String> {
     let old = std::path::PathBuf::from(String::from_utf8_lossy(&files.filename).into_owned());
-    if !crate::os::fs::metadata(&old).is_ok_and(|m| m.is_file()) {
+    // A file that can't be looked at must not pass for none: the server would start empty, and stay so.
+    let look = |path: &std::path::Path| match crate::os::fs::metadata(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        found => found
+            .map(Some)
+            .map_err(|error| format!("Can't look at {}: {}", path.display(), sys::reason(&error))),
+    };
+    if !look(&old)?.is_some_and(|m| m.is_file()) {
         return Ok(());
     }
     let half_done = manifest.incrs.is_empty()
         && manifest.base.as_ref().is_some_and(|base| base.name == files.filename)
-        && !crate::os::fs::exists(files.part(&files.filename)).unwrap_or(false);
-    if crate::os::fs::metadata(&files.dir).is_ok_and(|m| m.is_dir())
-        && !manifest.is_empty()
-        && !half_done
-    {
+        && look(&files.part(&files.filename))?.is_none();
+    if look(&files.dir)?.is_some_and(|m| m.is_dir()) && !manifest.is_empty() && !half_done {
         return Ok(());
     }
     files.make_dir()?;

@@ -156,9 +156,7 @@ impl Writer {
                     .map_err(|error| fail("write the manifest of", &error))?;
             }
         }
-        if let Err(error) = self.collect_garbage() {
-            crate::log::write(WARNING, &format!("Removing old append-only files: {error}"));
-        }
+        self.collect_garbage();
         let size = self.files.size(&self.manifest)?;
         self.node.aof.current_size.store(size, Relaxed);
         self.node.aof.base_size.store(size, Relaxed);
@@ -439,12 +437,15 @@ impl Writer {
         }
         let info = manifest.replace_base(&self.files.filename, base.rdb, keep);
         rename(&base.temp, &self.files.part(&info.name), "base")?;
-        self.files.write_manifest(&manifest)?;
+        self.files.put_manifest(&manifest)?;
+        // Whatever fails now: the next rewrite must not take the names that are in force.
         self.manifest = manifest;
+        self.files.sync_dir()?;
         if state == AofState::WaitRewrite {
             self.turn_on(base.generation);
         }
-        self.collect_garbage()
+        self.collect_garbage();
+        Ok(())
     }
 
     /// The file holds everything from here on: replies wait for it, and what was answered before that is written, and on
@@ -460,11 +461,15 @@ impl Writer {
         let _ = self.sync();
     }
 
-    fn collect_garbage(&mut self) -> std::io::Result<()> {
+    /// What stays is tried again after the next rewrite.
+    fn collect_garbage(&mut self) {
         if self.node.settings.load().config.aof_disable_auto_gc {
-            return Ok(());
+            return;
         }
-        self.node.persistence.outside_reload(|| self.files.remove_history(&mut self.manifest))
+        let remove = || self.files.remove_history(&mut self.manifest);
+        if let Err(error) = self.node.persistence.outside_reload(remove) {
+            crate::log::write(WARNING, &format!("Removing old append-only files: {error}"));
+        }
     }
 
     fn rewrite_failed(&mut self, why: &str) {

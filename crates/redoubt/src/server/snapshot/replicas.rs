@@ -242,7 +242,14 @@ fn by_file(
     let send = move || {
         let mut fan_out = FanOut { node: &shared.node, readers, is_in_pass: false };
         if let Err(error) = fan_out.send_file(file) {
-            fail_replicas(&shared, job, &error);
+            crate::log::write(
+                WARNING,
+                &format!("Sending the snapshot to replicas failed: {error}"),
+            );
+            let node = &shared.node;
+            let clients =
+                fan_out.readers.iter().filter_map(|reader| node.clients.get(reader.conn.0));
+            clients.for_each(|client| node.kill_client(&client));
         }
     };
     crate::server::server_spawn("send-rdb", send).map_err(io::Error::other)?;
