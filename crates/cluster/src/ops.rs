@@ -209,8 +209,8 @@ impl Cluster {
                 self.importing.remove(&slot);
             }
         }
-        // Keys leave as soon as this is answered, and a restart must know where to.
-        self.changed(true);
+        // Keys leave as soon as these are answered, and a restart must know where to.
+        self.changed(matches!(to, SetSlot::Migrating(_) | SetSlot::Importing(_)));
         self.finish();
         Ok(())
     }

@@ -204,9 +204,9 @@ fn a_transaction_is_sent_away_as_a_whole() {
 #[test]
 fn a_slot_that_leaves_is_served_as_long_as_its_keys_are_here() {
     let mut kit = kit(TWO);
+    kit.check(&[("set bar 1", "+OK")]);
+    order(&mut kit, &format!("cluster setslot 5061 migrating {THEM}"), "+OK\r\n");
     kit.check(&[
-        ("set bar 1", "+OK"),
-        (&format!("cluster setslot 5061 migrating {THEM}"), "+OK"),
         ("get bar", "$1 1"),
         ("get {bar}2", ASK),
         ("set {bar}2 x", ASK),
@@ -232,8 +232,8 @@ fn a_slot_that_leaves_is_served_as_long_as_its_keys_are_here() {
 #[test]
 fn a_slot_that_arrives_is_served_to_those_who_were_sent() {
     let mut kit = kit(TWO);
+    order(&mut kit, &format!("cluster setslot 12182 importing {THEM}"), "+OK\r\n");
     kit.check(&[
-        (&format!("cluster setslot 12182 importing {THEM}"), "+OK"),
         ("set foo 1", MOVED),
         ("asking", "+OK"),
         ("set foo 1", "+OK"),

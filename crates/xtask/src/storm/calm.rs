@@ -135,7 +135,7 @@ fn contents(group: &Group, node: usize) -> Result<Contents> {
         client.expect_ok(&["SELECT", &db.to_string()])?;
         let keys = client.expect_ok(&["KEYS", "*"])?;
         for key in keys.elements().unwrap_or_default().iter().filter_map(Value::bytes) {
-            contents.insert((db, key.to_vec()), facts(&mut client, key)?);
+            contents.insert((db, key.to_vec()), facts(&mut client, key, group.is_mixed)?);
         }
     }
     let libraries = client.expect_ok(&["FUNCTION", "LIST", "WITHCODE"])?;
@@ -146,7 +146,7 @@ fn contents(group: &Group, node: usize) -> Result<Contents> {
     Ok(contents)
 }
 
-fn facts(client: &mut Client, key: &[u8]) -> Result<Vec<Value>> {
+fn facts(client: &mut Client, key: &[u8], is_mixed: bool) -> Result<Vec<Value>> {
     let mut ask = |before: &str, behind: &str| {
         let [before, behind] =
             [before, behind].map(|words| words.split_whitespace().map(str::as_bytes));
@@ -177,7 +177,15 @@ fn facts(client: &mut Client, key: &[u8]) -> Result<Vec<Value>> {
             facts.extend(names.map(|name| field(&stream, name)));
             let entries = field(&stream, "entries");
             let ids = each(&entries).filter_map(|entry| each(entry).next()).collect();
-            facts.extend(each(&field(&stream, "groups")).map(|group| facts_of_group(group, &ids)));
+            for group in each(&field(&stream, "groups")) {
+                facts.push(facts_of_group(group, &ids));
+                // Redis does not tell its replicas of one that has only read its history.
+                if !is_mixed {
+                    facts.extend(
+                        each(&field(group, "consumers")).map(|consumer| field(consumer, "name")),
+                    );
+                }
+            }
             facts.extend(each(&entries).cloned());
         }
         _ => {}
@@ -205,7 +213,6 @@ fn in_order(list: &Value, together: usize) -> Vec<Value> {
 /// pending entries whose `ids` are still in the stream.
 fn facts_of_group(group: &Value, ids: &BTreeSet<&Value>) -> Value {
     let mut facts = vec![field(group, "name"), field(group, "last-delivered-id")];
-    facts.extend(each(&field(group, "consumers")).map(|consumer| field(consumer, "name")));
     let pending = field(group, "pending");
     let is_there = |entry: &&Value| each(entry).next().is_some_and(|id| ids.contains(id));
     facts.extend(each(&pending).filter(is_there).flat_map(|entry| each(entry).take(2).cloned()));

@@ -191,9 +191,7 @@ fn finish(
 ) -> CommandResult {
     if made {
         ctx.keys.notify(EventClass::STREAM, "xgroup-createconsumer", args.at(1));
-    }
-    // An XCLAIM makes it, too.
-    if made && !effects.iter().any(|effect| effect.as_args().is(0, "xclaim")) {
+        // Redis 7.0 does not make it for an XCLAIM that only drops a deleted entry.
         effects.push(super::consumer_effect(args.at(1), args.at(2), args.at(3)));
     }
     ctx.keys.dirty(changes + u64::from(made));

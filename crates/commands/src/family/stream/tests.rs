@@ -201,7 +201,7 @@ fn groups_give_each_entry_once() {
             "XREADGROUP GROUP g d NOACK STREAMS k >",
             "XGROUP CREATECONSUMER k g d; XGROUP SETID k g 2-0 ENTRIESREAD 3",
         ),
-        ("XREADGROUP GROUP g e STREAMS k >", ""),
+        ("XREADGROUP GROUP g e STREAMS k >", "XGROUP CREATECONSUMER k g e"),
         ("XACK k g 1-1 7-7", "XACK k g 1-1 7-7"),
         ("XACK k g 1-1", ""),
     ]);
@@ -246,7 +246,7 @@ fn claims_change_owners() {
         (
             "XAUTOCLAIM k g f 60 0",
             "XCLAIM k g c 0 1-2 TIME 1700000000000 RETRYCOUNT 1 FORCE JUSTID LASTID 5-0; \
-             XCLAIM k g f 0 2-0 TIME 1700000000100 RETRYCOUNT 2 FORCE JUSTID LASTID 5-0",
+             XCLAIM k g f 0 2-0 TIME 1700000000100 RETRYCOUNT 2 FORCE JUSTID LASTID 5-0; XGROUP CREATECONSUMER k g f",
         ),
     ]);
     kit.check(&[
