@@ -19,7 +19,7 @@ use config::{Config, MaxmemoryPolicy, NotifyFlags};
 use keyspace::{EventClass, Keyspace, MemoryPolicy};
 use replication::Log;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use stdx::UnixMs;
 use structures::Limits;
 
@@ -62,7 +62,8 @@ pub struct Persistence {
     pub async_loading: AtomicBool,
     /// Held during DEBUG RELOAD and DEBUG LOADAOF, and to begin the load of a full sync: one load at a time.
     pub load_turn: Mutex<()>,
-    /// Locked for writing while one of these two commands has the data apart: see [`Persistence::outside_reload`].
+    /// Locked for writing while one of these two commands has the data apart: no pass may begin then, and no part of the
+    /// append-only file be removed.
     pub reload: RwLock<()>,
     /// Changes at the last successful save: INFO shows the difference.
     pub dirty_at_save: AtomicU64,
@@ -128,12 +129,6 @@ impl Persistence {
     pub fn is_saving(&self) -> bool {
         self.bgsave_running.load(Ordering::Relaxed)
             || self.replica_snapshots.load(Ordering::Relaxed) > 0
-    }
-
-    /// Does what must not happen in the midst of a reload: to begin a pass, or to remove parts of the append-only file.
-    pub fn outside_reload<R>(&self, what: impl FnOnce() -> R) -> R {
-        let _whole = self.reload.read().unwrap_or_else(PoisonError::into_inner);
-        what()
     }
 }
 

@@ -82,10 +82,12 @@ fn empty(node: &Node, tools: &Tools) {
     if has_file {
         tools.stop_aof();
     }
-    // First: until then the master's stream brings keys.
-    node.lead_in_cluster();
-    load::flush_all(node);
+    // At one go: the master's stream brings keys until it is a master, and clients do from then on.
+    let tables =
+        load::take_all_after(node, || node.become_master(node.host.now().mono(), "cluster"));
+    node.host.free(Vec::new(), tables);
     node.end_all_waits();
+    node.lead_in_cluster();
     node.forget_history();
     if has_file {
         tools.restart_aof();

@@ -256,6 +256,11 @@ pub fn flush_all(node: &Node) {
 
 /// Empties all databases, and returns their tables.
 pub fn take_all(node: &Node) -> Vec<DbStripe> {
+    take_all_after(node, || {})
+}
+
+/// The same; `first` is called under the same hold of all stripes.
+pub fn take_all_after(node: &Node, first: impl FnOnce()) -> Vec<DbStripe> {
     let options = KeyOptions {
         now: node.host.now().unix(),
         expire: ExpireRule::Ignore,
@@ -264,6 +269,7 @@ pub fn take_all(node: &Node) -> Vec<DbStripe> {
         policy: MemoryPolicy::Lru,
     };
     let mut keys = Keys::new(node.keyspace.hold(node.keyspace.all()), 0, options);
+    first();
     let (_, tables) = keys.flush(None);
     node.flush_functions();
     node.data_set_emptied();

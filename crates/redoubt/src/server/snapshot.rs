@@ -19,7 +19,6 @@ use persistence::crc64::Crc64;
 use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
 use replication::{ConnId, HistoryMark, JobId, RdbFilter, SnapshotMark, Transport};
 use sink::{Outlet, PassSink};
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -219,11 +218,13 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     control.asked.store(false, Relaxed);
     let rdb = node.settings.load().config.aof_use_rdb_preamble;
     let temp = Files::new(&node.settings.load().config).temp_base();
-    let is_half_loaded = Cell::new(false);
     let mut cut = || {
         if node.aof.state() == AofState::Off {
-            // Nothing is recorded, and the base stands for itself. No full sync calls it off.
-            return is_half_loaded.set(node.persistence.loading.load(SeqCst));
+            // Nothing is recorded, and the base stands for itself. So no full sync has called it off, either.
+            if node.persistence.loading.load(SeqCst) {
+                control.next_generation();
+            }
+            return;
         }
         if !node.log.wants_file() {
             node.log.open_file();
@@ -233,7 +234,7 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     // It has no other answer.
     let _ = control.ask(AofTask::Prepare);
     let begun = Instant::now();
-    let give_up = || !control.is_current(generation) || is_half_loaded.get();
+    let give_up = || !control.is_current(generation);
     let result = Files::new(&node.settings.load().config)
         .make_dir()
         .map_err(io::Error::other)
@@ -309,8 +310,8 @@ fn write_commands(
 
 /// `at_cut` is called under all stripes.
 fn begin_pass(node: &Node, slots: Option<&SlotBits>, encoder: PassEncoder, at_cut: impl FnOnce()) {
-    let begun =
-        node.persistence.outside_reload(|| node.keyspace.begin_pass(slots, encoder, at_cut));
+    let _no_reload = node.persistence.reload.read().unwrap_or_else(PoisonError::into_inner);
+    let begun = node.keyspace.begin_pass(slots, encoder, at_cut);
     assert!(begun, "one thread makes all passes");
 }
 

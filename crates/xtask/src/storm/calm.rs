@@ -30,6 +30,7 @@ pub fn check(group: &mut Group, writers: &Writers) -> Result<()> {
         let _ = freeing.join();
         save_anew(group, node)?;
     }
+    group.insist(master, &["SET", "takes writes", "yes"])?;
     std::thread::sleep(SHORT_LIVES);
     check_ledger(&mut group.client(master)?, &writers.acknowledged())?;
     // Reading lets the master remove what has expired.
@@ -51,10 +52,12 @@ pub fn check(group: &mut Group, writers: &Writers) -> Result<()> {
 fn save_anew(group: &mut Group, node: usize) -> Result<()> {
     for (command, well) in [("BGSAVE", WELL[0]), ("BGREWRITEAOF", WELL[1])] {
         group.wait_until(well, |group| {
+            // One that has met the limit may not have said so yet.
+            if !group.shows(node, &["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0"])? {
+                return Ok(false);
+            }
             let is_well = group.shows(node, &[well])?;
-            if !is_well
-                && group.shows(node, &["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0"])?
-            {
+            if !is_well {
                 group.client(node)?.call(&[command])?;
             }
             Ok(is_well)

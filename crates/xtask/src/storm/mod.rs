@@ -11,7 +11,7 @@ mod writers;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use stdx::Prng;
 
 use self::group::Group;
@@ -70,8 +70,9 @@ fn storm(group: &mut Group, seed: u64) -> Result<()> {
         calm::check(group, &writers)?;
     }
     let (commands, acknowledged) = writers.counts();
+    ensure!(commands > 0 && acknowledged > 0, "nothing was written");
     println!(
-        "storm: seed {seed}: {done} deeds, {commands} commands, {acknowledged} numbered writes: all in order"
+        "storm: seed {seed}: {done} deeds, {commands} commands, {acknowledged} numbers acknowledged: all in order"
     );
     Ok(())
 }

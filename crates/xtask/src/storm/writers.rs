@@ -59,6 +59,8 @@ struct Shared {
     commands: AtomicU64,
     /// The last number that was sent.
     number: AtomicU64,
+    /// How many were acknowledged, also those that may be lost since.
+    answered: AtomicU64,
     /// Those that must be in the ledger. It is locked while one is under way.
     acknowledged: Mutex<Vec<u64>>,
 }
@@ -121,9 +123,9 @@ impl Writers {
         self.0.acknowledged()
     }
 
-    /// Random commands that were answered, and numbers that were sent.
+    /// Random commands that were answered, and numbers that were acknowledged.
     pub fn counts(&self) -> (u64, u64) {
-        (self.0.commands.load(SeqCst), self.0.number.load(SeqCst))
+        (self.0.commands.load(SeqCst), self.0.answered.load(SeqCst))
     }
 }
 
@@ -189,6 +191,7 @@ impl Shared {
         let number = self.number.fetch_add(1, SeqCst) + 1;
         if let Value::Int(_) = client.call(&["RPUSH", LEDGER.1, &number.to_string()])? {
             acknowledged.push(number);
+            self.answered.fetch_add(1, SeqCst);
         }
         Ok(())
     }

@@ -216,14 +216,9 @@ fn zrangestore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let result = source.map_or_else(Zset::new, |zset| copy(query.run(zset), &ctx.env.limits));
     let is_vague = |zset: &&Zset| matches!(query.bounds, Bounds::Lex(_)) && has_mixed_scores(zset);
     let (ranks, len) = (source.filter(is_vague).map(|zset| query.ranks(zset)), result.len());
-    let effect = store(
-        ctx,
-        args.at(1),
-        Value::Zset(Box::new(result)),
-        len,
-        EventClass::ZSET,
-        "zrangestore",
-    )?;
+    let (value, dirty) = (Value::Zset(Box::new(result)), ctx.keys.changes.dirty);
+    let effect = store(ctx, args.at(1), value, len, EventClass::ZSET, "zrangestore")?;
+    let ranks = ranks.filter(|_| ctx.keys.changes.dirty > dirty);
     let options: &[&[u8]] = if query.rev { &[b"REV"] } else { &[] };
     Ok(ranks.map_or(effect, |ranks| {
         by_ranks(&[b"ZRANGESTORE", args.at(1), args.at(2)], ranks, options)

@@ -415,7 +415,10 @@ impl Writer {
             }
             Err(error) => {
                 let _ = crate::os::fs::remove_file(&base.temp);
-                self.rewrite_failed(&sys::reason(&error));
+                match self.tools.aof.is_current(base.generation) {
+                    true => self.rewrite_failed(&sys::reason(&error)),
+                    false => self.rewrite_ended(),
+                }
             }
         }
     }
@@ -466,8 +469,9 @@ impl Writer {
         if self.node.settings.load().config.aof_disable_auto_gc {
             return;
         }
-        let remove = || self.files.remove_history(&mut self.manifest);
-        if let Err(error) = self.node.persistence.outside_reload(remove) {
+        // DEBUG LOADAOF may be reading them. It is not waited for: it may wait for somebody who waits for this thread.
+        let Ok(_no_reload) = self.node.persistence.reload.try_read() else { return };
+        if let Err(error) = self.files.remove_history(&mut self.manifest) {
             crate::log::write(WARNING, &format!("Removing old append-only files: {error}"));
         }
     }
