@@ -434,15 +434,6 @@ def test_room_that_bitfield_has_made_in_vain_is_made_everywhere(world):
 
 
 @pytest.mark.redoubt_only
-def test_counting_changes_no_replica(world):
-    master, replica = pair(world)
-    master.cmd("PFADD", "p", "a", "b")
-    same_data(master, replica)
-    assert replica.cmd("PFCOUNT", "p") == 2
-    assert replica.digest() == master.digest()
-
-
-@pytest.mark.redoubt_only
 def test_what_has_expired_at_a_reload_goes_everywhere(world):
     master, replica = pair(world)
     master.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)

@@ -169,17 +169,13 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::None);
     }
     let estimate = hll::estimate(&bytes).map_err(corrupt)?;
-    ctx.reply.integer(estimate as i64);
-    if ctx.keys.options.expire == keyspace::ExpireRule::Hide {
-        // A replica's string stays that of its master, unlike in Redis.
-        return Ok(Effect::None);
-    }
     let (at, cache) = hll::cache_bytes(estimate);
     if let Some(entry) = ctx.keys.write(key) {
         entry.write_str_at(at, &cache);
     }
     ctx.keys.signal(key);
     ctx.keys.dirty(1);
+    ctx.reply.integer(estimate as i64);
     Ok(Effect::Verbatim)
 }
 

@@ -37,7 +37,7 @@ const NOT_SAID: &[&str] = &[
 ];
 
 /// By these redis-server's own replicas come to differ from it (docs/compatibility.md).
-const NOT_WITH_REDIS: &[&str] = &["FAIL|", "PFCOUNT", "$z $lmin"];
+const NOT_WITH_REDIS: &[&str] = &["FAIL|", "$z $lmin"];
 /// Some 50 ms between two writes.
 const SLOW_SCRIPT: [&str; 4] = [
     "EVAL",
@@ -168,12 +168,17 @@ impl Shared {
             b"FLUSHDB" => draw.rng.chance(10),
             // Without a time-out it may wait for ever.
             b"WAITAOF" => words.last().is_some_and(|timeout| timeout != b"0"),
+            // They would end a transaction early.
+            b"EXEC" | b"DISCARD" => false,
             name => !NOT_SAID.iter().any(|not| not.as_bytes() == name),
         });
         if draw.rng.below(300) == 0 {
             commands.push(SLOW_SCRIPT.map(|word| word.as_bytes().to_vec()).into());
         }
-        if draw.rng.chance(15) {
+        // As in Redis it would store its result on a former master, too. Beside a write it is refused there.
+        let counts = commands.iter().any(|words| words[0] == b"PFCOUNT");
+        commands.extend(counts.then(|| vec![b"DEL".to_vec(), b"nothing".to_vec()]));
+        if counts || draw.rng.chance(10) {
             commands.insert(0, vec![b"MULTI".to_vec()]);
             commands.push(vec![b"EXEC".to_vec()]);
         }
