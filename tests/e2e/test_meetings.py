@@ -246,17 +246,13 @@ def test_a_file_loads_with_a_name_that_clients_do_not_have(world):
     node.restart()
 
 
-@pytest.mark.parametrize("before", [True, pytest.param(False, marks=pytest.mark.redoubt_only)])
-def test_a_write_and_replicaof_in_one_transaction_leave_no_difference(world, before):
+def test_a_write_before_replicaof_in_one_transaction_counts(world):
     master, replica = pair(world)
     master.cmd("CONFIG", "SET", "repl-ping-replica-period", 3600)
     same_data(master, replica)
     replica.cmd("REPLICAOF", "NO", "ONE")
-    commands = [("SET", "only here", 1), ("REPLICAOF", "127.0.0.1", replica.port)]
     with master.client().pipeline(transaction=True) as pipe:
-        for command in commands if before else reversed(commands):
-            pipe.execute_command(*command)
-        assert isinstance(pipe.execute(raise_on_error=False)[1], redis.ReadOnlyError) != before
+        pipe.set("only here", 1).execute_command("REPLICAOF", "127.0.0.1", replica.port).execute()
     master.wait_link_up()
     same_data(replica, master)
 

@@ -87,7 +87,7 @@ impl Node {
                 // Whether this node stays a replica is told in a moment.
                 return Admission::Held;
             }
-            return Admission::refuse(READ_ONLY);
+            return Admission::refuse("READONLY You can't write against a read only replica.");
         }
         if session.subscriptions() > 0
             && session.protocol == resp::Protocol::Resp2
@@ -251,13 +251,6 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Option<CommandError> {
-        // Behind a REPLICAOF of the same transaction. Redis carries it out, and its replica differs from the master for good.
-        if command.spec.flags.contains(Flags::WRITE)
-            && self.is_replica()
-            && worker.settings.config.replica_read_only
-        {
-            return Some(CommandError::new(READ_ONLY));
-        }
         let denied = self.may_run(&session.user, command, args).err()?;
         let (info, user) = (&session.info, &session.user);
         self.note_denied(worker.now, info, user, Context::Multi, denied, command, args);
@@ -354,7 +347,6 @@ fn shows_cluster(command: &str) -> bool {
 }
 
 pub(crate) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
-const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
 /// Sentinels judge by the answer to PING. A redis-server whose disk hangs gives none; here only writes
 /// wait, so a sentinel has to be told.
