@@ -21,7 +21,7 @@ const PIECE_BYTES: usize = 256;
 /// The longest short time to live of the grammar has passed.
 const SHORT_LIVES: std::time::Duration = std::time::Duration::from_millis(220);
 
-/// All have the same data, with every acknowledged write once, and so have their files.
+/// All have the same data, with every acknowledged write once; so have some of their append-only files, drawn by chance.
 pub fn check(group: &mut Group, writers: &Writers) -> Result<()> {
     let master = group.leader();
     group.note(master, "calm");

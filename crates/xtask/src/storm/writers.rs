@@ -36,7 +36,8 @@ const NOT_SAID: &[&str] = &[
     "UNSUBSCRIBE",
 ];
 
-/// By these redis-server's own replicas come to differ from it (docs/compatibility.md).
+/// Parts of the templates by which redis-server's own replicas come to differ from it: BITFIELD with OVERFLOW FAIL, and
+/// ranges of names among different scores (docs/compatibility.md).
 const NOT_WITH_REDIS: &[&str] = &["FAIL|", "$z $lmin"];
 /// Some 50 ms between two writes.
 const SLOW_SCRIPT: [&str; 4] = [
@@ -175,7 +176,7 @@ impl Shared {
         if draw.rng.below(300) == 0 {
             commands.push(SLOW_SCRIPT.map(|word| word.as_bytes().to_vec()).into());
         }
-        // As in Redis it would store its result on a former master, too. Beside a write it is refused there.
+        // As in Redis, PFCOUNT changes a replica that it reaches after a failover. A transaction with a write is refused there.
         let counts = commands.iter().any(|words| words[0] == b"PFCOUNT");
         commands.extend(counts.then(|| vec![b"DEL".to_vec(), b"nothing".to_vec()]));
         if counts || draw.rng.chance(10) {
