@@ -4,7 +4,7 @@ Two kinds of program stand behind every test: `redis` (Debian's redis-server and
 names, links to the binary under test). A test that says PRODUCT means the program under test; with
 E2E_AGAINST=redis that is real Redis too, which proves the tests themselves.
 
-Everything lives in one World: temporary folder, processes, proxies, network namespaces. Leaving the World ends all of it.
+Everything lives in one World: temporary folder, processes, proxies, disks, network namespaces. Leaving the World ends all of it.
 """
 
 import ctypes
@@ -24,6 +24,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import Sentinel
 
+from disks import Disk
 from network import Network, Proxy
 from wire import PATIENCE, Raw, RespError, encode, text
 
@@ -344,7 +345,7 @@ class World:
         self.dir = RUNS / f"{safe}-{os.getpid()}"
         shutil.rmtree(self.dir, ignore_errors=True)
         self.dir.mkdir(parents=True)
-        self.processes, self.clients, self.others = [], [], []
+        self.processes, self.clients, self.others, self.disks = [], [], [], []
         self._network = None
 
     def _add(self, node):
@@ -364,6 +365,19 @@ class World:
         node = self._add(SentinelNode(self, kind, "sentinel", name, lines, host))
         node.password = password
         return node.start() if start else node
+
+    def pair(self, *lines):
+        """A master, and a replica with these configuration lines that follows it."""
+        master = self.server(PRODUCT)
+        replica = self.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", *lines)
+        replica.wait_link_up()
+        return master, replica
+
+    def disk(self, kind, megabytes):
+        """A file system of its own: `tmpfs`, or one that has an `mkfs`."""
+        disk = Disk(self.dir / f"disk-{len(self.disks)}", kind, megabytes)
+        self.disks.append(disk)
+        return disk
 
     def proxy(self, target_port):
         proxy = Proxy(target_port)
@@ -399,6 +413,9 @@ class World:
                 client.close()
             except (redis.RedisError, OSError):
                 pass
+        # Before the processes: one that waits for a frozen disk does not end.
+        for disk in self.disks:
+            disk.close()
         for node in self.processes:
             node.end()
         if self._network:
@@ -601,3 +618,9 @@ def same_data(*nodes, timeout=PATIENCE):
         digests = {node.digest() for node in nodes}
         return digests.pop() if len(digests) == 1 else None
     return wait_until(same, f"equal data on {[n.name for n in nodes]}", timeout, 0.1)
+
+
+def library(name, function):
+    """Its one function answers with the library's name."""
+    what = f"function_name='{function}', callback=function() return '{name}' end, flags={{'no-writes'}}"
+    return f"#!lua name={name}\nredis.register_function{{{what}}}"

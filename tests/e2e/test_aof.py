@@ -7,67 +7,17 @@ import shutil
 import subprocess
 import threading
 import time
-from pathlib import Path
 
 import pytest
 import redis
 
-from harness import PRODUCT, RespError, encode, fill_with_everything, program, wait_until
+from files import check_aof, data_of, folder, manifest, parts, persistence, refused_start, rewrite, start_writers, wait_rewritten
+from harness import PRODUCT, RespError, encode, fill_with_everything, wait_until
 
 BOTH = pytest.mark.parametrize("kinds", [(PRODUCT, "redis"), ("redis", PRODUCT), (PRODUCT, PRODUCT)], ids="-".join)
 
 # A short loop for CI; `E2E_AOF_KILLS=300` is the long one.
 KILLS = int(os.environ.get("E2E_AOF_KILLS", "10"))
-
-
-def folder(node):
-    return node.dir / "appendonlydir"
-
-
-def parts(node, kind):
-    return sorted(folder(node).glob(f"*.{kind}.*"), key=lambda path: int(path.name.split(".")[-3]))
-
-
-def data_of(part):
-    """Its bytes without the room that `always` keeps behind the last batch (crates/persistence/src/aof/padding.rs)."""
-    return re.sub(rb"#[#\n]*\Z", b"", part.read_bytes())
-
-
-def manifest(node):
-    return (folder(node) / "appendonly.aof.manifest").read_text()
-
-
-def persistence(node):
-    return node.info("persistence")
-
-
-def rewrite(node):
-    before = int(persistence(node)["aof_rewrites"])
-    node.cmd("BGREWRITEAOF")
-    wait_rewritten(node, before + 1)
-
-
-def wait_rewritten(node, at_least):
-    def done():
-        fields = persistence(node)
-        return (int(fields["aof_rewrites"]) >= at_least and fields["aof_rewrite_in_progress"] == "0"
-                and fields["aof_rewrite_scheduled"] == "0")
-    wait_until(done, "the rewrite ends")
-    assert persistence(node)["aof_last_bgrewrite_status"] == "ok", node.log()[-2000:]
-
-
-def refused_start(node):
-    """The lines of its log."""
-    node.start(wait=False)
-    assert node.process.wait(30) == 1
-    node.process = None
-    return node.log().strip().split("\n")
-
-
-def check_aof(path, *flags, answer="", kind=PRODUCT):
-    words = program(kind, "check-aof") if kind == "redis" else [str(Path(os.environ["REDOUBT_BIN"])), "check-aof"]
-    done = subprocess.run(words + list(flags) + [str(path)], input=answer, capture_output=True, text=True, timeout=60)
-    return done.returncode, done.stdout + done.stderr
 
 
 def fill(node):
@@ -331,32 +281,6 @@ def test_it_is_rewritten_by_itself(world):
     assert int(persistence(node)["aof_current_size"]) < 200_000
 
 
-class Writer(threading.Thread):
-    """Writes numbers, each to a key of its own, and remembers how many were acknowledged."""
-
-    def __init__(self, node, number, pipeline):
-        super().__init__(daemon=True)
-        self.node, self.number, self.pipeline = node, number, pipeline
-        self.acked, self.sent = -1, -1
-
-    def run(self):
-        try:
-            connection = self.node.raw()
-            at = 0
-            while True:
-                batch = range(at, at + self.pipeline)
-                connection.send(b"".join(encode("SET", f"w{self.number}:{n}", n) for n in batch))
-                self.sent = batch[-1]
-                for n in batch:
-                    reply = connection.read()
-                    if isinstance(reply, RespError):
-                        raise ConnectionError(reply)
-                    self.acked = n
-                at += self.pipeline
-        except (OSError, ConnectionError):
-            pass
-
-
 @pytest.mark.parametrize("policy", ["always", "everysec"])
 def test_kill_9_under_load(world, policy):
     """Nothing acknowledged is lost when the process dies, whenever the file is synced. It always loads."""
@@ -365,9 +289,7 @@ def test_kill_9_under_load(world, policy):
     rng = random.Random(7)
     for round_ in range(KILLS):
         node.cmd("FLUSHALL")
-        writers = [Writer(node, number, pipeline) for number, pipeline in enumerate([1, 1, 1, 4, 16, 50])]
-        for writer in writers:
-            writer.start()
+        writers = start_writers(node)
         time.sleep(rng.uniform(0.05, 0.6))
         if round_ % 4 == 3:
             try:
@@ -380,16 +302,8 @@ def test_kill_9_under_load(world, policy):
             writer.join()
         node.start()
         wait_until(lambda: persistence(node)["loading"] == "0", "it is loaded")
-        client = node.client()
         for writer in writers:
-            if writer.acked >= 0:
-                found = client.mget([f"w{writer.number}:{n}" for n in range(writer.acked + 1)])
-                lost = [n for n, value in enumerate(found) if value != str(n)]
-                assert not lost, f"round {round_}: writer {writer.number} lost {lost} of {writer.acked} acknowledged"
-            # What is there is a beginning of what was sent: order was kept.
-            if writer.sent >= 0:
-                there = [value is not None for value in client.mget([f"w{writer.number}:{n}" for n in range(writer.sent + 1)])]
-                assert there == sorted(there, reverse=True), f"round {round_}: a hole in writer {writer.number}"
+            assert writer.kept() > writer.acked, f"round {round_}: writer {writer.number} has lost what was acknowledged"
 
 
 def test_torn_tails_are_cut_and_told(world):
@@ -581,113 +495,91 @@ def test_broken_manifests_are_refused(world):
 @pytest.mark.parametrize("policy", ["always", "everysec"])
 def test_full_disk(world, policy):
     """On a full disk writers are refused and readers served; when there is room again it goes on, and nothing acknowledged is lost."""
-    disk = world.dir / "disk"
-    disk.mkdir()
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", str(disk)], capture_output=True, text=True)
-    if mounted.returncode != 0:
-        pytest.skip(f"no tmpfs to be had: {mounted.stderr}")
-    try:
-        node = world.server(PRODUCT, start=False)
-        node.write_config(['save ""', "appendonly yes", f"appendfsync {policy}", "auto-aof-rewrite-percentage 0",
-                           "enable-debug-command yes", f"dir {disk}"])
-        node.start()
-        ballast = disk / "ballast"
-        ballast.write_bytes(b"x" * 500_000)
-        acked, refused = [], None
-        node.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
-        node.cmd("SET", "expires", 1, "PX", 1)
-        connection = node.raw(timeout=2)
-        for n in range(2000):
-            try:
-                reply = connection.command("SET", f"k{n}", "v" * 2000)
-            except TimeoutError:
-                break  # It waits at the gate: executed, not acknowledged.
-            if isinstance(reply, RespError):
-                refused = reply
-                break
-            acked.append(n)
-        assert len(acked) > 10
-        other = node.raw()
+    disk = world.disk("tmpfs", 1)
+    node = world.server(PRODUCT, start=False)
+    node.write_config(['save ""', "appendonly yes", f"appendfsync {policy}", "auto-aof-rewrite-percentage 0",
+                       "enable-debug-command yes", f"dir {disk.dir}"])
+    node.start()
+    ballast = disk.dir / "ballast"
+    ballast.write_bytes(b"x" * 500_000)
+    acked, refused = [], None
+    node.cmd("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    node.cmd("SET", "expires", 1, "PX", 1)
+    connection = node.raw(timeout=2)
+    for n in range(2000):
+        try:
+            reply = connection.command("SET", f"k{n}", "v" * 2000)
+        except TimeoutError:
+            break  # It waits at the gate: executed, not acknowledged.
+        if isinstance(reply, RespError):
+            refused = reply
+            break
+        acked.append(n)
+    assert len(acked) > 10
+    other = node.raw()
 
-        def refusal():
-            reply = other.command("SET", "x", "1")
-            return reply if isinstance(reply, RespError) else None
+    def refusal():
+        reply = other.command("SET", "x", "1")
+        return reply if isinstance(reply, RespError) else None
 
-        refused = refused or wait_until(refusal, "writers are refused")
-        assert refused.startswith("MISCONF Errors writing to the AOF file: No space left on device"), refused
-        assert other.command("PING").startswith("MISCONF")
-        assert other.command("GET", f"k{acked[0]}") == b"v" * 2000
-        assert other.command("GET", "expires") is None and other.command("PUBLISH", "a", "b") == 0
-        assert persistence(node)["aof_last_write_status"] == "err"
-        ballast.unlink()
-        wait_until(lambda: persistence(node)["aof_last_write_status"] == "ok", "it recovers by itself")
-        assert "AOF write error looks solved" in node.log()
-        assert other.command("SET", "after", "1") == b"OK"
-        node.kill9()
-        node.start()
-        client = node.client()
-        assert client.get("after") == "1"
-        for n in acked:
-            assert client.get(f"k{n}") == "v" * 2000, n
-        node.end()
-    finally:
-        subprocess.run(["umount", "-l", str(disk)], capture_output=True)
+    refused = refused or wait_until(refusal, "writers are refused")
+    assert refused.startswith("MISCONF Errors writing to the AOF file: No space left on device"), refused
+    assert other.command("PING").startswith("MISCONF")
+    assert other.command("GET", f"k{acked[0]}") == b"v" * 2000
+    assert other.command("GET", "expires") is None and other.command("PUBLISH", "a", "b") == 0
+    assert persistence(node)["aof_last_write_status"] == "err"
+    ballast.unlink()
+    wait_until(lambda: persistence(node)["aof_last_write_status"] == "ok", "it recovers by itself")
+    assert "AOF write error looks solved" in node.log()
+    assert other.command("SET", "after", "1") == b"OK"
+    node.kill9()
+    node.start()
+    client = node.client()
+    assert client.get("after") == "1"
+    for n in acked:
+        assert client.get(f"k{n}") == "v" * 2000, n
 
 
 @pytest.mark.redoubt_only
 def test_a_replica_with_a_full_disk_goes_on_in_memory(world):
     """What its file can't take is bounded; nothing counts as on disk until there is a new file, and the old one is no trap."""
-    disk = world.dir / "disk"
-    disk.mkdir()
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8m", "tmpfs", str(disk)], capture_output=True, text=True)
-    if mounted.returncode != 0:
-        pytest.skip(f"no tmpfs to be had: {mounted.stderr}")
-    try:
-        master = world.server(PRODUCT, name="master")
-        replica = world.server(PRODUCT, "appendonly yes", "replica-aof-memory-max 1mb", f"dir {disk}",
-                               f"replicaof 127.0.0.1 {master.port}", name="replica")
-        replica.wait_link_up()
-        wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
-        connection = master.raw()
+    disk = world.disk("tmpfs", 8)
+    master = world.server(PRODUCT, name="master")
+    replica = world.server(PRODUCT, "appendonly yes", "replica-aof-memory-max 1mb", f"dir {disk.dir}",
+                           f"replicaof 127.0.0.1 {master.port}", name="replica")
+    replica.wait_link_up()
+    wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
+    connection = master.raw()
 
-        def write(times):
-            for n in range(times):
-                connection.command("SET", f"k{n % 50}", f"{n}:" + "v" * 20_000)
+    def write(times):
+        for n in range(times):
+            connection.command("SET", f"k{n % 50}", f"{n}:" + "v" * 20_000)
 
-        write(10)
-        ballast = disk / "ballast"
-        with ballast.open("wb", buffering=0) as file:
-            try:
-                while file.write(b"x" * 4096):
-                    pass
-            except OSError:
-                pass
-        write(1000)
-        wait_until(lambda: "above replica-aof-memory-max" in replica.log(), "the file is given up")
-        write(1000)
-        wait_until(lambda: replica.cmd("GET", "k49") == master.cmd("GET", "k49"), "the replica follows")
-        # Of 40 MB. Between two looks some more may come than is allowed.
-        assert int(persistence(replica)["aof_buffer_length"]) < 16 << 20
-        assert persistence(replica)["aof_last_write_status"] == "err"
-        assert replica.log().count("above replica-aof-memory-max") == 1
-        assert connection.command("WAITAOF", "0", "1", "1500") == [0, 0]
-        # Whoever starts from the old file is behind, and knows it.
-        ballast.unlink()
-        replica.kill9()
-        replica.start()
-        replica.wait_link_up()
-        wait_until(lambda: replica.digest() == master.digest(), "the replica has the same data")
-        wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
-        write(1)
-        assert connection.command("WAITAOF", "0", "1", "20000") == [0, 1]
-        before = master.digest()
-        replica.kill9()
-        replica.args = ["--replicaof", "no", "one"]
-        replica.start()
-        assert replica.digest() == before
-        replica.end()
-    finally:
-        subprocess.run(["umount", "-l", str(disk)], capture_output=True)
+    write(10)
+    ballast = disk.fill()
+    write(1000)
+    wait_until(lambda: "above replica-aof-memory-max" in replica.log(), "the file is given up")
+    write(1000)
+    wait_until(lambda: replica.cmd("GET", "k49") == master.cmd("GET", "k49"), "the replica follows")
+    # Of 40 MB. Between two looks some more may come than is allowed.
+    assert int(persistence(replica)["aof_buffer_length"]) < 16 << 20
+    assert persistence(replica)["aof_last_write_status"] == "err"
+    assert replica.log().count("above replica-aof-memory-max") == 1
+    assert connection.command("WAITAOF", "0", "1", "1500") == [0, 0]
+    # Whoever starts from the old file is behind, and knows it.
+    ballast.unlink()
+    replica.kill9()
+    replica.start()
+    replica.wait_link_up()
+    wait_until(lambda: replica.digest() == master.digest(), "the replica has the same data")
+    wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
+    write(1)
+    assert connection.command("WAITAOF", "0", "1", "20000") == [0, 1]
+    before = master.digest()
+    replica.kill9()
+    replica.args = ["--replicaof", "no", "one"]
+    replica.start()
+    assert replica.digest() == before
 
 
 @pytest.mark.redoubt_only
@@ -827,32 +719,12 @@ def test_loading_is_told(world, file):
     assert node.cmd("DBSIZE") == 30_000
 
 
-@pytest.fixture
-def disk_that_hangs(world):
-    """A folder on a disk of its own, and a function that makes all writes to it wait (or go on)."""
-    disk, image = world.dir / "disk", world.dir / "image"
-    disk.mkdir()
-    with image.open("wb") as file:
-        file.truncate(64 << 20)
-    subprocess.run(["mkfs.ext4", "-q", str(image)], check=True)
-    mounted = subprocess.run(["mount", "-o", "loop", str(image), str(disk)], capture_output=True, text=True)
-    if mounted.returncode != 0:
-        pytest.skip(f"no loop device to be had: {mounted.stderr}")
-
-    def freeze(how=True):
-        subprocess.run(["fsfreeze", "--freeze" if how else "--unfreeze", str(disk)], check=how, capture_output=not how)
-
-    yield disk, freeze
-    freeze(False)
-    subprocess.run(["umount", "-l", str(disk)], capture_output=True)
-
-
 @pytest.mark.redoubt_only
 @pytest.mark.parametrize("policy", ["always", "everysec"])
-def test_a_disk_that_hangs_is_a_reason_for_a_failover(world, disk_that_hangs, policy):
+def test_a_disk_that_hangs_is_a_reason_for_a_failover(world, policy):
     """The master answers PING and nobody who writes. Redis's answers nobody, and is replaced for that."""
-    disk, freeze = disk_that_hangs
-    master = world.server(PRODUCT, f"dir {disk}", "appendonly yes", f"appendfsync {policy}", name="master")
+    disk = world.disk("ext4", 64)
+    master = world.server(PRODUCT, f"dir {disk.dir}", "appendonly yes", f"appendfsync {policy}", name="master")
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="replica")
     replica.wait_link_up()
     sentinel = world.sentinel(
@@ -864,13 +736,13 @@ def test_a_disk_that_hangs_is_a_reason_for_a_failover(world, disk_that_hangs, po
     assert writer.command("SET", "key", "before") == b"OK"
     wait_until(lambda: replica.cmd("GET", "key") == "before", "it is replicated")
     # A short one is none.
-    freeze()
+    disk.freeze()
     time.sleep(1.5)
     assert master.cmd("PING")
-    freeze(False)
+    disk.freeze(False)
     time.sleep(1.5)
     assert "+sdown" not in sentinel.log()
-    freeze()
+    disk.freeze()
     writer.send(encode("SET", "key", "after"))
     replica.wait_role("master", 15)
     wait_until(lambda: sentinel.master_addr()[1] == replica.port, "the sentinel names it")
@@ -879,7 +751,7 @@ def test_a_disk_that_hangs_is_a_reason_for_a_failover(world, disk_that_hangs, po
         # The client is sent away to the new one. (Under `everysec` its thread is in the write that hangs.)
         with pytest.raises(ConnectionError):
             writer.read()
-    freeze(False)
+    disk.freeze(False)
     master.wait_replica_of(replica)
     wait_until(lambda: master.cmd("GET", "key") == "new", "the old master follows")
     master.wait_log("The disk answers again")

@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
+from files import check_aof, folder, parts, rewrite
 from harness import PRODUCT, encode, program, wait_until
-from test_aof import check_aof, folder, parts, rewrite
 
 pytestmark = pytest.mark.redoubt_only
 

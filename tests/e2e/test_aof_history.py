@@ -2,9 +2,8 @@
 
 import pytest
 
+from files import data_of, parts, persistence, rewrite, wait_persistence
 from harness import PRODUCT, fill_with_everything, same_data, wait_until
-from test_aof import data_of, parts, persistence, rewrite
-from test_meetings import wait_persistence
 
 pytestmark = pytest.mark.redoubt_only
 

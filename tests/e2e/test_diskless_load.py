@@ -2,8 +2,8 @@
 
 import pytest
 
+from files import persistence
 from harness import PRODUCT, fill_with_everything, same_data, wait_until
-from test_aof import persistence
 
 both_ways = pytest.mark.parametrize("kinds", [("redis", PRODUCT), (PRODUCT, "redis"), (PRODUCT, PRODUCT)], ids="-".join)
 

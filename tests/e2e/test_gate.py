@@ -7,8 +7,7 @@ import time
 
 import pytest
 
-from harness import PRODUCT, encode, wait_until
-from test_meetings import crash, library
+from harness import PRODUCT, encode, library, wait_until
 
 ALWAYS = ["appendonly yes", "appendfsync always", "threads 4"]
 WRITE, TELL = encode("SET", "k", "new"), encode("PUBLISH", "news", "k")
@@ -38,7 +37,7 @@ def test_what_was_pushed_is_on_disk(world, scene):
     node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 700_000)
     writer.send(requests)
     assert listener.read()[0] in (b"message", b"pmessage", b"invalidate")
-    crash(node)
+    node.restart()
     assert node.cmd("GET", "k") == "new"
 
 
@@ -113,7 +112,7 @@ def test_the_reply_behind_silenced_writes_waits_for_them(world):
     writer.send(encode("CLIENT", "REPLY", "OFF") + WRITE)
     wait_until(lambda: "cmd=set" in node.cmd("CLIENT", "LIST"), "it has run")
     assert writer.command("CLIENT", "REPLY", "ON") == b"OK"
-    crash(node)
+    node.restart()
     assert node.cmd("GET", "k") == "new"
 
 
@@ -181,5 +180,17 @@ def test_a_library_that_was_shown_is_on_disk(world, word):
     writer = node.raw()
     writer.send(encode("FUNCTION", "LOAD", library("a", "f")))
     wait_until(lambda: reader.command("FUNCTION", word) != nothing, "it is shown")
-    crash(node)
+    node.restart()
     assert node.cmd("FCALL_RO", "f", 0) == "a"
+
+
+def test_a_reader_that_has_waited_sees_only_what_is_on_disk(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    reader, writer = node.raw(), node.raw()
+    reader.send(encode("XREAD", "BLOCK", 0, "STREAMS", "x", "$"))
+    wait_until(lambda: node.info("clients")["blocked_clients"] == "1", "it waits")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 500_000)
+    writer.send(encode("XADD", "x", "*", "a", "b"))
+    assert reader.read()
+    node.restart()
+    assert node.cmd("XLEN", "x") == 1

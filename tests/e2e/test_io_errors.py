@@ -1,14 +1,14 @@
-"""One call on a file fails, once (libs/fail_once.c)."""
+"""One call on a file fails, once, or waits while something else happens (libs/fail_once.c)."""
 
 import contextlib
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
-from harness import PRODUCT, same_data
-from test_aof import check_aof
-from test_meetings import crash, wait_persistence
+from files import check_aof, parts, wait_persistence
+from harness import PRODUCT, encode, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -20,14 +20,26 @@ def failing(world, monkeypatch):
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).parent / "libs" / "fail_once.c"], check=True)
 
     @contextlib.contextmanager
-    def within(call, path, skip=0, after=None):
+    def within(call, path, skip=0, after=None, hold=None):
         with monkeypatch.context() as patch:
-            for name, value in dict(LD_PRELOAD=library, FAIL_CALL=call, FAIL_PATH=path, FAIL_SKIP=skip, FAIL_AFTER=after).items():
+            variables = dict(FAIL_CALL=call, FAIL_PATH=path, FAIL_SKIP=skip, FAIL_AFTER=after, FAIL_HOLD=hold and hold.path)
+            for name, value in dict(variables, LD_PRELOAD=library).items():
                 if value is not None:
                     patch.setenv(name, str(value))
             yield
 
     return within
+
+
+class Hold:
+    """Between `begin` and `end` the calls wait."""
+
+    def __init__(self, world):
+        self.path = world.dir / "hold"
+        self.begin, self.end = self.path.touch, self.path.unlink
+
+    def wait_caller(self):
+        wait_until(lambda: self.path.stat().st_size, "a call waits")
 
 
 def rewrite(node, status):
@@ -44,7 +56,7 @@ def test_a_base_that_is_in_force_is_not_overwritten(world, failing):
         node.cmd("INCR", "n")
         rewrite(node, status)
         assert f"file appendonly.aof.{base}.base.rdb seq {base} type b" in manifest.read_text()
-    crash(node)
+    node.restart()
     assert node.cmd("GET", "n") == "2"
 
 
@@ -75,3 +87,73 @@ def test_a_replica_asks_again_if_its_file_cannot_be_read(world, failing):
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", "repl-timeout 600")
     same_data(master, replica)
     assert "Input/output error" in master.log()
+
+
+def test_rewrites_that_fail_after_a_failed_sync_share_one_part(world, failing):
+    with failing("sync", "*.1.incr.aof"):
+        node = world.server(PRODUCT, "appendonly yes")
+    in_the_way = node.dir / "appendonlydir" / f"temp-rewriteaof-bg-{node.pid}.aof"
+    # It can be opened, so the log is cut.
+    in_the_way.symlink_to("/dev/full")
+    node.cmd("INCR", "n")
+    for tries in range(1, 4):
+        wait_until(lambda: node.log().count("rewrite terminated with error") >= tries, "a rewrite fails")
+        with contextlib.suppress(FileExistsError):
+            in_the_way.symlink_to("/dev/full")
+    assert len(parts(node, "incr")) == 2
+    in_the_way.unlink(missing_ok=True)
+    wait_until(lambda: node.cmd("INCR", "n"), "writes are taken again")
+    node.restart()
+    assert node.cmd("GET", "n") == "2"
+
+
+def test_what_follows_a_gap_does_not_join_the_parts_in_force(world, failing):
+    """A replica has given its file up, and that is turned off before the disk answers."""
+    master, hold = world.server(PRODUCT), Hold(world)
+    with failing("sync", "*incr*", hold=hold):
+        replica = world.server(PRODUCT, "appendonly yes", "appendfsync always", "replica-aof-memory-max 100000", f"replicaof 127.0.0.1 {master.port}")
+    replica.wait_link_up()
+    wait_persistence(replica, aof_pending_rewrite=0, aof_rewrite_in_progress=0)
+    hold.begin()
+    master.cmd("SET", "before", 1)
+    hold.wait_caller()
+    master.cmd("SET", "dropped", "x" * 200_000)
+    replica.wait_log("above replica-aof-memory-max")
+    master.cmd("SET", "behind", 1)
+    wait_until(lambda: replica.offset() == master.offset(), "it follows")
+    replica.cmd("CONFIG", "SET", "appendonly", "no")
+    hold.end()
+    wait_persistence(replica, aof_rewrite_in_progress=0)
+    time.sleep(0.3)
+    master.kill9()
+    replica.stop()
+    replica.start()
+    assert replica.cmd("KEYS", "*") == ["before"]
+
+
+def test_a_file_that_is_turned_on_as_a_load_begins_gets_all_of_it(world, failing):
+    master, hold = world.server(PRODUCT, "repl-diskless-sync-delay 600"), Hold(world)
+    master.cmd("DEBUG", "POPULATE", 1000)
+    with failing("sync", "*/replica", hold=hold):
+        replica = world.server(PRODUCT, "key-load-delay 1000", f"replicaof 127.0.0.1 {master.port}", name="replica")
+    hold.begin()
+    operator = replica.raw()
+    operator.send(encode("CONFIG", "SET", "appendonly", "yes"))
+    hold.wait_caller()
+    master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    replica.wait_log("Loading DB in memory")
+    hold.end()
+    assert operator.read() == b"OK"
+    replica.wait_link_up()
+    wait_persistence(replica, aof_pending_rewrite=0, aof_rewrite_in_progress=0)
+    master.kill9()
+    replica.args = ["--appendonly", "yes"]
+    replica.restart()
+    assert replica.cmd("DBSIZE") == 1000
+
+
+def test_a_watched_node_notes_that_when_it_can(world, failing):
+    with failing("open", "redoubt-watched"):
+        node = world.server(PRODUCT)
+    world.sentinel(PRODUCT, f"sentinel monitor mymaster 127.0.0.1 {node.port} 1")
+    wait_until((node.dir / "redoubt-watched").exists, "it is noted")

@@ -4,8 +4,9 @@ import shutil
 
 import pytest
 
+from files import folder, rewrite
 from harness import NEWER, PRODUCT, Writer, wait_until
-from test_aof import fill, folder, rewrite
+from test_aof import fill
 from test_command_docs import fields, trees
 from test_mixed import change_everything
 

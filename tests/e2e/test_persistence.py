@@ -1,5 +1,6 @@
 """RDB files: saved, loaded at start, exchanged with real Redis, and the ends of a server's life."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -9,7 +10,7 @@ import subprocess
 import pytest
 import redis
 
-from harness import PRODUCT, fill_with_everything, redoubt_binary, wait_until
+from harness import PRODUCT, fill_with_everything, redoubt_binary, same_data, wait_until
 
 BOTH = pytest.mark.parametrize("kinds", [(PRODUCT, "redis"), ("redis", PRODUCT), (PRODUCT, PRODUCT)], ids="-".join)
 
@@ -226,3 +227,37 @@ def test_flushed_data_do_not_come_back(world, kind):
     node.kill9()
     node.start()
     assert node.cmd("DBSIZE") == 0
+
+
+def test_a_replica_says_that_it_is_one_while_it_loads(world):
+    master, replica = world.pair("key-load-delay 1000")
+    master.client().mset({n: n for n in range(3000)})
+    same_data(master, replica)
+    replica.cmd("SAVE")
+    replica.kill9()
+    replica.start(wait=False)
+
+    def answer():
+        with contextlib.suppress(OSError):
+            return replica.raw().command("INFO")
+
+    said = wait_until(answer, "it answers")
+    assert b"\nloading:1" in said and b"role:slave" in said
+    replica.wait_ready()
+    replica.wait_link_up()
+    assert master.info("stats")["sync_full"] == "1"
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_odd_values_in_a_file_of_redis(world, kind):
+    """A negative zero in a big sorted set; an entry with a lower ID than its node."""
+    source = world.server("redis")
+    source.client().zadd("z", {**{str(n): -n for n in range(1, 200)}, "zero": "-0"})
+    for line in ("XADD s 10-0 a b", "XADD s 11-0 a b", "XDEL s 11-0", "XTRIM s MINID 11", "XSETID s 5-0", "XADD s 6-0 c d", "XADD s 12-0 a b", "SAVE"):
+        source.cmd(*line.split())
+    node = world.server(kind, start=False)
+    (source.dir / "dump.rdb").rename(node.dir / "dump.rdb")
+    node.start()
+    assert node.cmd("ZSCORE", "z", "zero") == "-0"
+    assert node.cmd("XRANGE", "s", "-", "+") == [["6-0", ["c", "d"]], ["12-0", ["a", "b"]]]
+    assert node.digest() == source.digest()

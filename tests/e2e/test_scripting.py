@@ -6,7 +6,7 @@ import threading
 import pytest
 import redis
 
-from harness import PRODUCT, same_data, wait_until
+from harness import PRODUCT, library, same_data, wait_until
 from wire import encode
 
 UNLOCK = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
@@ -331,3 +331,14 @@ def test_scripts_are_answered_after_their_connection_went_to_another_worker(worl
     pusher.command("RPUSH", "list", "x")
     assert [waiter.read() for _ in steps][1] == 1
     assert waiter.command(*script) == 1
+
+
+@pytest.mark.parametrize("kind", sorted({PRODUCT, "redis"}))
+def test_functions_may_change_libraries_in_a_restore_and_have_one_name_each(world, kind):
+    source, node = world.server(kind), world.server(kind)
+    for server, functions in ((source, "fg"), (node, "gf")):
+        for name, function in zip("ab", functions):
+            server.cmd("FUNCTION", "LOAD", library(name, function))
+    assert node.cmd("FUNCTION", "RESTORE", source.raw().command("FUNCTION", "DUMP"), "REPLACE") == "OK"
+    assert node.cmd("FCALL_RO", "f", 0) == "a"
+    assert node.raw().command("FUNCTION", "LOAD", library("c", "F")) == "ERR Function F already exists"

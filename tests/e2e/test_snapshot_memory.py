@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from files import persistence, wait_persistence
 from harness import PRODUCT, same_data, wait_until
-from test_aof import persistence
-from test_meetings import wait_persistence
 
 pytestmark = pytest.mark.redoubt_only
 

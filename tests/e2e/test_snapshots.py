@@ -7,8 +7,8 @@ import time
 
 import pytest
 
+from files import folder, manifest, parts, wait_rewritten
 from harness import PRODUCT, same_data, wait_until
-from test_aof import folder, manifest, parts, wait_rewritten
 
 FIELDS, MEMBERS = 5_000, 5_000
 

@@ -259,6 +259,17 @@ impl Keys<'_> {
         }
     }
 
+    /// The same for a command that is about to write them, which a replica's own client may do, too. Who runs the
+    /// command again sees fields that are only hidden.
+    #[inline]
+    pub fn clear_due_fields<'f>(&mut self, key: &[u8], fields: impl IntoIterator<Item = &'f [u8]>) {
+        let db = self.db;
+        if self.locate(key).1.dbs[db].timed_hashes != 0 && self.options.expire != ExpireRule::Ignore
+        {
+            self.expire_fields_now(key, &mut fields.into_iter());
+        }
+    }
+
     #[cold]
     fn expire_fields_now(&mut self, key: &[u8], fields: &mut dyn Iterator<Item = &[u8]>) {
         let (Some(hash), now, db) = (self.in_time(key), self.options.now.0, self.db) else {

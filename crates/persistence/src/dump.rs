@@ -62,6 +62,12 @@ pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
     out
 }
 
+/// Whether the payload that had this value names a later version than [`dump_payload`] would.
+pub fn is_newer_than_needed(payload: &[u8], value: ValueRef<'_>) -> bool {
+    let needed = EncodeOptions::default().version.max(version_for(value));
+    verify_footer(payload, false).is_some_and(|(_, version)| version > needed)
+}
+
 /// The value in a payload of `RESTORE`. Bytes between the value and the footer are ignored, as
 /// Redis does.
 pub fn restore_payload(payload: &[u8], options: &DecodeOptions) -> Result<Value, RestoreError> {

@@ -52,6 +52,7 @@ mod io {
     pub mod replica;
     pub mod stream;
     pub mod worker;
+    pub use crate::os::program::leftovers;
     pub use crate::os::sys::memory;
     pub use crate::os::{courier, gateway, listen, sys, tls};
 }

@@ -1,9 +1,10 @@
-/* For LD_PRELOAD: one call on a file fails with EIO.
+/* For LD_PRELOAD: one call on a file fails with EIO, or calls wait.
  *
- * FAIL_CALL   open or read
+ * FAIL_CALL   open, read, sync (fsync and fdatasync) or rename (by its source)
  * FAIL_PATH   a pattern that the file's path matches, as the shell has them
  * FAIL_SKIP   so many such calls succeed first
  * FAIL_AFTER  if set, calls count only once something was renamed to a path that matches this
+ * FAIL_HOLD   if set, none fails: they wait while there is a file of this name, and write a byte into it
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -26,6 +27,15 @@ static int matches(const char *variable, const char *text) {
 static int fails(const char *call, const char *path) {
     if (!matches("FAIL_CALL", call) || !matches("FAIL_PATH", path) || (getenv("FAIL_AFTER") && !renamed))
         return 0;
+    const char *hold = getenv("FAIL_HOLD");
+    if (hold) {
+        int file = syscall(SYS_openat, AT_FDCWD, hold, O_WRONLY);
+        if (file >= 0 && write(file, "x", 1) == 1)
+            close(file);
+        while (access(hold, F_OK) == 0)
+            usleep(1000);
+        return 0;
+    }
     if (seen++ != atoi(getenv("FAIL_SKIP")))
         return 0;
     errno = EIO;
@@ -33,6 +43,8 @@ static int fails(const char *call, const char *path) {
 }
 
 int rename(const char *from, const char *to) {
+    if (fails("rename", from))
+        return -1;
     renamed |= matches("FAIL_AFTER", to);
     return syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
 }
@@ -45,10 +57,20 @@ int open64(const char *path, int flags, ...) {
     return fails("open", path) ? -1 : syscall(SYS_openat, AT_FDCWD, path, flags, mode);
 }
 
-ssize_t read(int fd, void *bytes, size_t count) {
+static int fails_on(const char *call, int fd) {
     char link[32], path[4096] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    if (readlink(link, path, sizeof path - 1) > 0 && fails("read", path))
-        return -1;
-    return syscall(SYS_read, fd, bytes, count);
+    return readlink(link, path, sizeof path - 1) > 0 && fails(call, path);
+}
+
+ssize_t read(int fd, void *bytes, size_t count) {
+    return fails_on("read", fd) ? -1 : syscall(SYS_read, fd, bytes, count);
+}
+
+int fsync(int fd) {
+    return fails_on("sync", fd) ? -1 : syscall(SYS_fsync, fd);
+}
+
+int fdatasync(int fd) {
+    return fails_on("sync", fd) ? -1 : syscall(SYS_fdatasync, fd);
 }

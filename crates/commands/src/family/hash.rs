@@ -52,7 +52,7 @@ fn peek_field<'a>(
     key: &[u8],
     field: &[u8],
 ) -> Result<Option<Elem<'a>>, CommandError> {
-    ctx.keys.expire_fields(key, [field]);
+    ctx.keys.clear_due_fields(key, [field]);
     let now = ctx.keys.fields_now();
     match ctx.keys.before_write(key).map(|entry| entry.value()) {
         None => Ok(None),

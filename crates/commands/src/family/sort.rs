@@ -18,7 +18,7 @@ use crate::{
 use keyspace::EventClass;
 use long::{AtOnce, Elements, LONG, SLICE};
 use lookup::{Pattern, number_of};
-use resp::{Args, Reply};
+use resp::{Args, OwnedArgs, Reply};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use structures::{List, Value, ValueRef};
@@ -230,7 +230,16 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, may_store: bool) -> CommandResul
         request.fix_order();
     }
     let wanted = wanted(elements.texts(), is_set, &request, &mut AtOnce(ctx.keys))?;
-    store_list(ctx, dest, &wanted, &request.get)
+    // Redis leaves elements with equal texts for weights in the order of its table.
+    let by_chance = request.alpha
+        && request.by.is_some()
+        && !request.unsorted
+        && !matches!(ctx.keys.view(key).map(|entry| entry.value()), Some(ValueRef::List(_)));
+    let effect = store_list(ctx, dest, &wanted, &request.get)?;
+    if by_chance && ctx.env.recorded && !wanted.is_empty() {
+        return Ok(as_pushes(ctx, dest));
+    }
+    Ok(effect)
 }
 
 /// The elements that the request asks for, in order.
@@ -427,6 +436,18 @@ fn store_list(
     let len = list.len();
     ctx.keys.dirty((len as u64).saturating_sub(1));
     store(ctx, dest, Value::List(list), len, EventClass::LIST, "sortstore")
+}
+
+/// The commands that make the list which was just stored.
+fn as_pushes(ctx: &mut Ctx<'_, '_>, dest: &[u8]) -> Effect {
+    let mut commands = vec![OwnedArgs::from_parts(&[b"DEL", dest])];
+    if let Some(ValueRef::List(list)) = ctx.keys.view(dest).map(|entry| entry.value()) {
+        let elements: Elements = list.range(0, list.len()).collect();
+        for slice in elements.texts().chunks(SLICE) {
+            commands.push(OwnedArgs::from_parts(&[&[b"RPUSH", dest], slice].concat()));
+        }
+    }
+    Effect::Replace(commands)
 }
 
 #[cfg(test)]

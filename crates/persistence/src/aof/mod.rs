@@ -3,7 +3,7 @@
 //!
 //! A part is a run of commands in multibulk form, with lines between them that begin with `#`:
 //! `#TS:<Unix seconds>` (Redis 7.0, `aof-timestamp-enabled`) and ours, see [`seal`],
-//! [`history`] and [`padding`]. The base part may be an RDB instead.
+//! [`history`], [`padding`] and [`unsynced`]. The base part may be an RDB instead.
 
 pub mod history;
 pub mod manifest;
@@ -11,6 +11,7 @@ pub mod padding;
 pub mod reader;
 pub mod rewrite;
 pub mod seal;
+pub mod unsynced;
 
 pub use history::{History, stream_command, stream_messages};
 pub use manifest::{FileInfo, Manifest, ManifestError};

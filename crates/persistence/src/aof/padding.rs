@@ -55,7 +55,7 @@ pub fn is_padding(line: &[u8]) -> bool {
         && line.strip_suffix(b"\n").is_some_and(|rest| rest.iter().all(|b| *b == b'#'))
 }
 
-fn read_range(file: &mut (impl Read + Seek), from: u64, to: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read_range(file: &mut (impl Read + Seek), from: u64, to: u64) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; (to - from) as usize];
     file.seek(SeekFrom::Start(from))?;
     file.read_exact(&mut bytes)?;
@@ -64,6 +64,14 @@ fn read_range(file: &mut (impl Read + Seek), from: u64, to: u64) -> io::Result<V
 
 /// Length of a part without the padding at its end. Moves the file's cursor.
 pub fn data_len(file: &mut (impl Read + Seek)) -> io::Result<u64> {
+    len_without(file, |byte| byte == b'#')
+}
+
+/// Length without such bytes at the end, and without the ends of lines of padding among them.
+pub(super) fn len_without(
+    file: &mut (impl Read + Seek),
+    is_blank: fn(u8) -> bool,
+) -> io::Result<u64> {
     let mut end = file.seek(SeekFrom::End(0))?;
     while end > 0 {
         let from = end.saturating_sub(CHUNK);
@@ -71,7 +79,7 @@ pub fn data_len(file: &mut (impl Read + Seek)) -> io::Result<u64> {
         let mut left = bytes.len();
         while left > 0 {
             let is_end = bytes[left - 1] == b'\n' && left > 1 && bytes[left - 2] == b'#';
-            if bytes[left - 1] != b'#' && !is_end {
+            if !is_blank(bytes[left - 1]) && !is_end {
                 break;
             }
             left -= 1;
@@ -92,19 +100,24 @@ pub fn data_len(file: &mut (impl Read + Seek)) -> io::Result<u64> {
 /// the function of that name gives it. Moves the file's cursor.
 pub fn torn_batch(file: &mut (impl Read + Seek), data_len: u64) -> io::Result<Option<u64>> {
     let Some(from) = last_good_seal(file, data_len)? else { return Ok(None) };
-    let mut at = from;
-    while at < data_len {
-        let end = (at / SECTOR + 1) * SECTOR;
-        if end <= data_len {
-            let sector = read_range(file, at, end)?;
-            let phase = (at % LINE as u64) as usize;
-            if sector == LINES[phase..phase + sector.len()] {
-                return Ok(Some(from));
-            }
+    let is_padding = |at, sector: &[u8]| LINES[at as usize % LINE..].starts_with(sector);
+    Ok(has_sector(file, from, data_len, is_padding)?.then_some(from))
+}
+
+/// Whether `is_one` holds for the offset and the bytes of a sector that ends up to `to`; the first one begins at `from`.
+pub(super) fn has_sector(
+    file: &mut (impl Read + Seek),
+    mut from: u64,
+    to: u64,
+    is_one: impl Fn(u64, &[u8]) -> bool,
+) -> io::Result<bool> {
+    for end in (from / SECTOR + 1..=to / SECTOR).map(|sector| sector * SECTOR) {
+        if is_one(from, &read_range(file, from, end)?) {
+            return Ok(true);
         }
-        at = end;
+        from = end;
     }
-    Ok(None)
+    Ok(false)
 }
 
 /// The checksum of a range, whose length only a line of the file tells.

@@ -280,6 +280,7 @@ impl<R: Read> AofReader<R> {
                 || History::parse(line).is_some()
                 || stream_command(line).is_some()
                 || stream_messages(line).is_some()
+                || super::unsynced::parse_line(line).is_some()
                 || is_padding(line);
             if self.sealed && !known {
                 return Err(malformed("a time stamp, a place in a history or a checksum", line));

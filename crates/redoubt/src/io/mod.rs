@@ -13,6 +13,7 @@ pub mod disk;
 pub mod gated;
 pub mod gateway;
 pub mod gather;
+pub mod leftovers;
 pub mod links;
 pub mod listen;
 pub mod memory;

@@ -16,6 +16,7 @@ pub mod title;
 mod watched;
 
 use crate::bus::Bus;
+use crate::io::leftovers;
 use crate::io::listen;
 use crate::io::sys;
 use crate::io::worker::{EventLoop, Handover, Shared, WAKER};
@@ -33,7 +34,7 @@ use load::{Expired, LoadHow, LoadReport};
 use node::{Mailbox, Node, NodeOptions, Worker, master_options, replica_options};
 use replication::{Log, MasterSide, ReplId, ReplicaLink, Watermarks};
 use std::io::BufReader;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -146,6 +147,8 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
 
     node.load_users_at_start(&users)?;
     node.settle_password(loaded.password_wins);
+    leftovers::remove(Path::new("."));
+    leftovers::remove(&aof::Files::new(&config).dir);
     server_spawn("snapshot", {
         let (shared, tools) = (Arc::clone(&shared), Arc::clone(&tools));
         move || snapshot::run(&shared, &snapshot_queue, &tools)

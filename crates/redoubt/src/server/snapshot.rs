@@ -219,11 +219,13 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     let rdb = node.settings.load().config.aof_use_rdb_preamble;
     let temp = Files::new(&node.settings.load().config).temp_base();
     let mut cut = || {
+        if node.persistence.loading.load(SeqCst) {
+            // A full sync calls a rewrite off only if the file was on when its load began.
+            control.next_generation();
+            return;
+        }
         if node.aof.state() == AofState::Off {
-            // Nothing is recorded, and the base stands for itself. So no full sync has called it off, either.
-            if node.persistence.loading.load(SeqCst) {
-                control.next_generation();
-            }
+            // Nothing is recorded, and the base stands for itself.
             return;
         }
         if !node.log.wants_file() {

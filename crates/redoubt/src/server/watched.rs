@@ -1,6 +1,7 @@
 //! Whether a Sentinel watches this node, remembered over a restart: `empty-master-guard auto` goes by it, and after
 //! a reboot of the machine the master may be back, empty, long before the first Sentinel.
 
+use super::snapshot::sync_folder_of;
 use crate::os::fs;
 use node::Node;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,8 +20,14 @@ pub fn is_watched(node: &Node) -> bool {
 pub fn note(node: &Node, noted: &mut Option<bool>) {
     let is_seen = node.role.sentinel_seen.load(Relaxed);
     let is_known = is_seen || node.host.now().unix().secs() - node.started > FORGOTTEN_SECS;
-    if is_known && noted.replace(is_seen) != Some(is_seen) {
-        // A folder that takes no files has no data to be guarded after a restart.
-        let _ = if is_seen { fs::File::create(FILE).map(drop) } else { fs::remove_file(FILE) };
+    if !is_known || *noted == Some(is_seen) {
+        return;
     }
+    if !is_seen {
+        let _ = fs::remove_file(FILE);
+    } else if fs::File::create(FILE).and_then(|_| sync_folder_of(FILE.as_ref())).is_err() {
+        // The disk may have room the next time.
+        return;
+    }
+    *noted = Some(is_seen);
 }

@@ -95,7 +95,8 @@ fn not_found() -> io::Error {
     io::Error::from_raw_os_error(2)
 }
 
-/// Of what was written over durable bytes any sectors are there; what made the file longer is there up to some byte.
+/// Of what was written over durable bytes any sectors are there; what made the file longer is there up to some byte,
+/// with or without zeros for the rest.
 fn tear(inode: &mut Inode, prng: &mut Prng) {
     for (old, new) in inode.durable.chunks(SECTOR).zip(inode.data.chunks_mut(SECTOR)) {
         if prng.chance(50) {
@@ -103,7 +104,11 @@ fn tear(inode: &mut Inode, prng: &mut Prng) {
         }
     }
     let more = (inode.data.len() - inode.durable.len()) as u64;
-    inode.data.truncate(inode.durable.len() + prng.below(more + 1) as usize);
+    let arrived = inode.durable.len() + prng.below(more + 1) as usize;
+    match prng.chance(50) {
+        true => inode.data.truncate(arrived),
+        false => inode.data[arrived..].fill(0),
+    }
 }
 
 /// `./x` is `x`, and `.` the root.

@@ -21,6 +21,12 @@ pub mod crash {
     pub fn this_is_worker(_: usize) {}
 }
 
+/// Files of processes that died: all have the same number here, and write over them.
+pub mod leftovers {
+    /// Nothing to be done here.
+    pub fn remove(_: &std::path::Path) {}
+}
+
 /// The image's entrypoint: this is none.
 pub mod container {
     /// No other text.

@@ -8,9 +8,10 @@ use crate::{
     Group, at,
 };
 use keyspace::{EventClass, SetTtl};
-use persistence::dump::{dump_payload, restore_payload, restore_unsummed};
+use persistence::dump::{dump_payload, is_newer_than_needed, restore_payload, restore_unsummed};
 use persistence::rdb::{DecodeOptions, EncodeOptions};
 use resp::{Args, OwnedArgs};
+use structures::ValueRef;
 
 /// DUMP key
 pub const DUMP: Command<DataFn> = Command::new(
@@ -23,13 +24,13 @@ pub const DUMP: Command<DataFn> = Command::new(
     dump,
 );
 
+fn payload_of(compress: bool, value: ValueRef<'_>) -> Vec<u8> {
+    dump_payload(value, &EncodeOptions { compress, ..EncodeOptions::default() })
+}
+
 fn dump(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let options = EncodeOptions { compress: ctx.env.compress, ..EncodeOptions::default() };
     match ctx.keys.value(args.at(1)) {
-        Some(value) => {
-            let payload = dump_payload(value, &options);
-            ctx.reply.bulk(&payload);
-        }
+        Some(value) => ctx.reply.bulk(&payload_of(ctx.env.compress, value)),
         None => ctx.reply.null(),
     }
     Ok(Effect::None)
@@ -128,17 +129,23 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     ctx.keys.put(key, value, at.map_or(SetTtl::Clear, SetTtl::At));
     set_access(ctx, key, &options);
     ctx.keys.modified(EventClass::GENERIC, "restore", key);
-    Ok(match at {
-        Some(at) if !options.absttl => with_absolute_ttl(args, at),
-        _ => Effect::Verbatim,
-    })
-}
-
-fn with_absolute_ttl(args: &Args<'_>, at: i64) -> Effect {
-    let mut parts = OwnedArgs::from_parts(&[args.at(0), args.at(1), at.to_string().as_bytes()]);
-    args.tail(3).iter().for_each(|arg| parts.push(arg));
-    parts.push(b"ABSTTL");
-    Effect::Replace(vec![parts])
+    // Older servers would refuse it in the stream and in the append-only file.
+    let stored = ctx.keys.view(key).map(|entry| entry.value());
+    let older = stored
+        .filter(|value| ctx.env.recorded && is_newer_than_needed(args.at(3), *value))
+        .map(|value| payload_of(ctx.env.compress, value));
+    let absolute = at.filter(|_| !options.absttl).map(|at| at.to_string());
+    if absolute.is_none() && older.is_none() {
+        return Ok(Effect::Verbatim);
+    }
+    let ttl = absolute.as_ref().map_or(args.at(2), |at| at.as_bytes());
+    let payload = older.as_deref().unwrap_or(args.at(3));
+    let mut parts = OwnedArgs::from_parts(&[args.at(0), key, ttl, payload]);
+    args.tail(4).iter().for_each(|arg| parts.push(arg));
+    if absolute.is_some() {
+        parts.push(b"ABSTTL");
+    }
+    Ok(Effect::Replace(vec![parts]))
 }
 
 /// Gives the key the access history of the options, where the policy in force has a use for it.

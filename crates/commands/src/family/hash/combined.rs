@@ -224,7 +224,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let key = args.at(1);
     let options = Options::parse(ctx, args, &SET)?;
     check_hash(ctx, key)?;
-    ctx.keys.expire_fields(key, options.fields());
+    ctx.keys.clear_due_fields(key, options.fields());
     let now = ctx.keys.fields_now();
     if let Some(only_new) = options.only_new {
         let hash = ctx.keys.hash_mut(key)?;

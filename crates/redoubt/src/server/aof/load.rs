@@ -11,7 +11,7 @@ use crate::os::time::Instant;
 use crate::server::breaks::delay_load;
 use crate::server::load::{self, Expired, LoadHow};
 use node::{FileApplier, Node, Worker};
-use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, padding};
+use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, padding, unsynced};
 use persistence::rdb::begins_rdb;
 use std::io::{BufReader, Read, Seek};
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,6 +25,20 @@ pub enum Found {
     Loaded(Option<Place>),
 }
 
+/// Why a load does not go on.
+enum Stop {
+    /// What the last line of the log has to say.
+    Refused(String),
+    /// The last part was cut before commands that have run already.
+    CutEarlier,
+}
+
+impl From<String> for Stop {
+    fn from(why: String) -> Stop {
+        Stop::Refused(why)
+    }
+}
+
 /// Loads all parts into an empty node. An error is what the last line of the log has to say.
 pub fn load(
     node: &Node,
@@ -35,6 +49,21 @@ pub fn load(
     if manifest.is_empty() {
         return Ok(Found::Nothing);
     }
+    loop {
+        match load_parts(node, worker, files, manifest) {
+            Ok(place) => return Ok(Found::Loaded(place)),
+            Err(Stop::Refused(why)) => return Err(why),
+            Err(Stop::CutEarlier) => load::flush_all(node),
+        }
+    }
+}
+
+fn load_parts(
+    node: &Node,
+    worker: &mut Worker,
+    files: &Files,
+    manifest: &Manifest,
+) -> Result<Option<Place>, Stop> {
     let total = files.size(manifest)?;
     let state = &node.persistence;
     state.load_total.store(total, Relaxed);
@@ -72,7 +101,7 @@ pub fn load(
         NOTICE,
         &format!("DB loaded from append only file: {:.3} seconds", begun.elapsed().as_secs_f64()),
     );
-    Ok(Found::Loaded(tail.into_place()))
+    Ok(tail.into_place())
 }
 
 /// One part that is being loaded.
@@ -91,7 +120,7 @@ impl Part<'_> {
     }
 
     /// Loads it; returns its length. `tail` is what the parts so far tell of the stream.
-    fn load(&self, worker: &mut Worker, tail: &mut Tail) -> Result<u64, String> {
+    fn load(&self, worker: &mut Worker, tail: &mut Tail) -> Result<u64, Stop> {
         let path = self.files.part(&self.info.name);
         let open = |error: std::io::Error| {
             format!(
@@ -135,26 +164,58 @@ impl Part<'_> {
         self.commands(worker, tail, AofReader::behind(file, ahead, offset), size)
     }
 
-    /// Where the commands end and padding begins. A last batch that the power left with holes is cut off: under
-    /// `always`, which alone pads, nobody was told that it is safe.
+    /// Whether what a power failure has left at its end is cut off unasked.
+    fn may_be_cut(&self) -> bool {
+        self.is_last && self.node.settings.load().config.aof_load_truncated
+    }
+
+    fn cut_at(&self, len: u64) -> std::io::Result<()> {
+        let part = OpenOptions::new().write(true).open(self.files.part(&self.info.name))?;
+        part.set_len(len)?;
+        part.sync_all()
+    }
+
+    /// Where the commands end and padding begins. Zeros at the end are cut off, and so is a last batch that the power left
+    /// with holes: under `always`, which alone pads, nobody was told that it is safe.
     fn end_of_data(&self, file: &mut File) -> std::io::Result<u64> {
-        let (whole, end) = (file.metadata()?.len(), padding::data_len(file)?);
-        let may_cut = self.node.settings.load().config.aof_load_truncated;
-        // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
-        if !self.is_last || whole - end < super::pen::BEHIND / 2 || !may_cut {
-            return Ok(end);
+        let (whole, padded) = (file.metadata()?.len(), padding::data_len(file)?);
+        if !self.may_be_cut() {
+            return Ok(padded);
         }
-        let Some(from) = padding::torn_batch(file, end)? else { return Ok(end) };
+        let end = unsynced::written_len(file)?;
+        // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
+        let has_room = whole - end >= super::pen::BEHIND / 2;
+        let torn = if has_room { padding::torn_batch(file, end)? } else { None };
+        let text = match torn {
+            Some(from) => format!(
+                "the power failed while its last {} bytes were written. No client was told that they are safe; they are cut off",
+                end - from
+            ),
+            None if end < padded => format!(
+                "the last {} of its {whole} bytes never reached the disk, as when the power fails. They are zeros, and are cut off",
+                whole - end
+            ),
+            None => return Ok(end),
+        };
+        crate::log::write(WARNING, &format!("{}: {text}", self.name()));
+        let end = torn.unwrap_or(end);
+        self.cut_at(end).map(|()| end)
+    }
+
+    /// True if the damage is a hole in what was not synced; the part ends before it then.
+    fn cut_at_hole(&self, size: u64, batch: u64, sound_to: u64) -> std::io::Result<bool> {
+        let mut file = File::open(self.files.part(&self.info.name))?;
+        let Some(from) = unsynced::hole(&mut file, size, batch, sound_to)? else {
+            return Ok(false);
+        };
+        self.cut_at(from)?;
         let text = format!(
-            "{}: the power failed while its last {} bytes were written. No client was told that they are safe; they are cut off",
+            "Lost: {}: the last {} of its {size} bytes were not synced yet when the power failed, and have holes. Everything before is loaded again",
             self.name(),
-            end - from
+            size - from
         );
         crate::log::write(WARNING, &text);
-        let part = OpenOptions::new().write(true).open(self.files.part(&self.info.name))?;
-        part.set_len(from)?;
-        part.sync_all()?;
-        Ok(from)
+        Ok(true)
     }
 
     fn commands<R: Read>(
@@ -163,7 +224,7 @@ impl Part<'_> {
         tail: &mut Tail,
         mut reader: AofReader<R>,
         size: u64,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, Stop> {
         let node = self.node;
         let mut applier = FileApplier::new(node, worker.index);
         // Where the transaction in progress begins, and how many commands it has.
@@ -181,7 +242,7 @@ impl Part<'_> {
                     if let Err(why) = self.apply(&mut applier, worker, &args) {
                         return Err(match reader.check_batch() {
                             Err(error) => self.damaged(&reader, &error, multi, size),
-                            Ok(()) => why,
+                            Ok(()) => why.into(),
                         });
                     }
                     multi = match (multi, applier.in_multi()) {
@@ -199,14 +260,14 @@ impl Part<'_> {
                 Ok(AofEvent::Eof) if multi.is_none() => break,
                 Ok(AofEvent::Eof) => {
                     let end = reader.offset();
-                    return self.cut(multi, end, end, None);
+                    return Ok(self.cut(multi, end, end, None)?);
                 }
                 Err(error) if error.is_truncated() => {
                     let end = reader.offset();
-                    return self.cut(multi, end, error.offset, Some(&error));
+                    return Ok(self.cut(multi, end, error.offset, Some(&error))?);
                 }
                 Err(error) if error.is_of_input() => {
-                    return Err(format!("Error reading {}: {error}", self.name()));
+                    return Err(format!("Error reading {}: {error}", self.name()).into());
                 }
                 Err(error) => return Err(self.damaged(&reader, &error, multi, size)),
             }
@@ -254,7 +315,13 @@ impl Part<'_> {
         error: &AofError,
         multi: Option<(u64, u64)>,
         size: u64,
-    ) -> String {
+    ) -> Stop {
+        // If that fails, the operator is told what to do.
+        if self.may_be_cut()
+            && self.cut_at_hole(size, reader.sealed_to(), reader.sound_to(error)).unwrap_or(false)
+        {
+            return Stop::CutEarlier;
+        }
         let sound = reader.sound_to(error).min(multi.map_or(u64::MAX, |(at, _)| at));
         let lost = size.saturating_sub(sound);
         let later = if self.is_last { "" } else { ", and the files behind it" };
@@ -265,10 +332,10 @@ impl Part<'_> {
                 self.name()
             ),
         );
-        format!(
+        Stop::Refused(format!(
             "Bad file format reading the append only file {}: make a backup of your AOF file, then use ./redis-check-aof --fix <filename.manifest>",
             self.name()
-        )
+        ))
     }
 
     /// The part ends too early: it is cut off behind its last whole command, or refused.
@@ -304,11 +371,7 @@ impl Part<'_> {
             &format!("!!! Warning: short read while loading the AOF file {name}!!!"),
         );
         crate::log::write(WARNING, &format!("!!! Truncating the AOF {name} at offset {keep} !!!"));
-        let cut = OpenOptions::new()
-            .write(true)
-            .open(self.files.part(&self.info.name))
-            .and_then(|file| file.set_len(keep).and_then(|()| file.sync_all()));
-        if let Err(error) = cut {
+        if let Err(error) = self.cut_at(keep) {
             return Err(format!("Error truncating the AOF file {name}: {}", sys::reason(&error)));
         }
         crate::log::write(WARNING, &format!("Lost: {lost}; everything before is loaded"));

@@ -18,7 +18,7 @@ use crate::os::fs::{File, OpenOptions};
 use crate::os::time::{Duration, Instant};
 use config::AppendFsync;
 use node::{AofState, Node};
-use persistence::aof::{History, Seal, padding, seal};
+use persistence::aof::{History, Seal, padding, seal, unsynced};
 use persistence::crc64::Crc64;
 use replication::{FileBatch, FileCut, FilePiece, HistoryMark};
 use std::collections::VecDeque;
@@ -54,6 +54,12 @@ pub struct Part {
     sealed: bool,
     /// Something of a failed write may lie behind `len`.
     torn: bool,
+    /// It has no command.
+    is_blank: bool,
+    /// So many bytes are on disk.
+    synced: u64,
+    /// In which block of [`unsynced::EVERY`] bytes it has said so last.
+    said_in: Option<u64>,
 }
 
 /// What is still to be done with what was taken from the log.
@@ -74,8 +80,24 @@ struct Run {
     verbatim: bool,
 }
 
-/// File position and stream offset up to which something was done.
-pub type Upto = (u64, u64);
+/// How far the log is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Upto {
+    position: u64,
+    stream_offset: u64,
+    /// Bytes of the part.
+    len: u64,
+}
+
+/// When a batch is synced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Synced {
+    /// It goes into room that is made before.
+    AtOnce,
+    /// It tells how far the last sync went.
+    Soon,
+    Never,
+}
 
 /// The file that grows, and what it has still to get.
 pub struct Pen {
@@ -250,8 +272,12 @@ impl Pen {
 
     /// Writes the first step; under `always` it is on disk then.
     fn write_front(&mut self) -> std::io::Result<()> {
-        let syncs = self.node.settings.load().config.appendfsync == AppendFsync::Always
-            && !may_not_sync(&self.node);
+        let when = match self.node.settings.load().config.appendfsync {
+            AppendFsync::Always if !may_not_sync(&self.node) => Synced::AtOnce,
+            AppendFsync::No => Synced::Never,
+            _ => Synced::Soon,
+        };
+        let syncs = when == Synced::AtOnce;
         let stamp = self.time_stamp();
         let Some(Step::Run(run)) = self.steps.front() else { return Ok(()) };
         let (end, stream_offset, history) = (run.end, run.stream_offset, run.history);
@@ -267,7 +293,7 @@ impl Pen {
             part.trim()?;
         }
         let whole = part.len;
-        let write = || write_run(part, run, stamp.as_deref(), syncs);
+        let write = || write_run(part, run, stamp.as_deref(), when);
         let written = match self.node.timed_file_write(write) {
             Ok(written) => written,
             Err(Failed { error, in_sync }) => {
@@ -289,7 +315,7 @@ impl Pen {
             part.look_ahead(written);
         }
         self.told = history;
-        self.unsynced = Some((end, stream_offset));
+        self.unsynced = Some(Upto { position: end, stream_offset, len: part.len });
         if syncs && let Err(error) = self.sync_here() {
             // What the system says is lost is written again. It is taken back at once: a process that starts after this one
             // would read it, and go on behind what the disk never gets.
@@ -340,11 +366,14 @@ impl Pen {
         if self.unsynced == Some(upto) {
             self.unsynced = None;
         }
-        self.node.log.note_synced(upto.0, upto.1);
+        if let Some(part) = &mut self.part {
+            part.synced = upto.len;
+        }
+        self.node.log.note_synced(upto.position, upto.stream_offset);
         if self.node.settings.load().config.appendfsync == AppendFsync::Always
             && self.node.aof.state() == AofState::On
         {
-            self.node.aof.set_open_to(upto.0);
+            self.node.aof.set_open_to(upto.position);
         }
         self.node.open_gate();
     }
@@ -354,6 +383,12 @@ impl Pen {
         self.doubtful = true;
         self.doubt_ends = false;
         self.node.aof.scheduled.store(true, Relaxed);
+    }
+
+    /// The part was begun for a rewrite that is to end a doubt, and has no command: it serves the next try, too. Such
+    /// tries come every few seconds.
+    pub fn has_part_to_spare(&self) -> bool {
+        self.doubtful && self.doubt_ends && self.part.as_ref().is_some_and(|part| part.is_blank)
     }
 
     /// Whether the file may lack something.
@@ -432,8 +467,24 @@ pub fn open_part(path: &Path, fresh: bool) -> std::io::Result<Part> {
     // A process that was killed has left room behind its last batch.
     let len = padding::data_len(&mut file)?;
     file.set_len(len)?;
+    if len > 0 {
+        // And its last writes, which clients see now, may be in the page cache alone.
+        file.sync_data()?;
+    }
     file.seek(SeekFrom::Start(len))?;
-    Ok(Part { file, twin, direct: Direct::open(path), len, end: len, sealed: false, torn: false })
+    let direct = Direct::open(path);
+    Ok(Part {
+        file,
+        twin,
+        direct,
+        len,
+        end: len,
+        sealed: false,
+        torn: false,
+        is_blank: len == 0,
+        synced: len,
+        said_in: None,
+    })
 }
 
 impl Part {
@@ -557,11 +608,17 @@ impl From<std::io::Error> for Failed {
     }
 }
 
-/// Writes one batch with its seal; returns how many bytes that were. With `ahead` into room that is made before.
-fn write_run(part: &mut Part, run: &Run, stamp: Option<&[u8]>, ahead: bool) -> Result<u64, Failed> {
+/// Writes one batch with its seal; returns how many bytes that were.
+fn write_run(
+    part: &mut Part,
+    run: &Run,
+    stamp: Option<&[u8]>,
+    when: Synced,
+) -> Result<u64, Failed> {
     if run.pieces.is_empty() && run.history.is_none() {
         return Ok(0);
     }
+    let ahead = when == Synced::AtOnce;
     if ahead {
         part.begin_seals()?;
     }
@@ -571,7 +628,12 @@ fn write_run(part: &mut Part, run: &Run, stamp: Option<&[u8]>, ahead: bool) -> R
     }
     let unsummed = head.len();
     head.extend_from_slice(stamp.unwrap_or_default());
+    let commands: usize = run.pieces.iter().map(|piece| piece.len()).sum();
     let mut tail = Vec::with_capacity(192);
+    let block = Some((part.len + commands as u64) / unsynced::EVERY);
+    if when == Synced::Soon && std::mem::replace(&mut part.said_in, block) != block {
+        unsynced::push_line(&mut tail, part.synced);
+    }
     if let Some(HistoryMark { replid, offset, stream_db }) = run.history {
         let (id, verbatim) = (*replid.as_bytes(), run.verbatim);
         History { id, offset, db: stream_db, verbatim }.push_to(&mut tail);
@@ -579,7 +641,6 @@ fn write_run(part: &mut Part, run: &Run, stamp: Option<&[u8]>, ahead: bool) -> R
     let mut crc = Crc64::new();
     crc.update(&head[unsummed..]);
     run.pieces.iter().for_each(|piece| crc.update(piece));
-    let commands: usize = run.pieces.iter().map(|piece| piece.len()).sum();
     let said = tail.len();
     let seal = |tail: &mut Vec<u8>| {
         let mut crc = crc.clone();
@@ -604,6 +665,7 @@ fn write_run(part: &mut Part, run: &Run, stamp: Option<&[u8]>, ahead: bool) -> R
         write_all_of(&mut part.file, &mut slices)?;
     }
     part.sealed = true;
+    part.is_blank &= commands == 0;
     Ok(total as u64)
 }
 

@@ -230,7 +230,7 @@ impl Writer {
             AofTask::Stop => self.stop(),
             AofTask::Prepare(answer) => {
                 self.ahead = None;
-                if self.node.aof.state() == AofState::On {
+                if self.node.aof.state() == AofState::On && !self.pen().has_part_to_spare() {
                     self.turn();
                     // What fails here is tried again at the cut, and reported there.
                     let synced = self.sync();
@@ -323,11 +323,20 @@ impl Writer {
     fn switch(&mut self) -> std::io::Result<()> {
         self.sync()?;
         self.cut_failed = None;
-        let waits = self.node.aof.state() == AofState::WaitRewrite;
-        let made =
-            if waits { open_part(&self.files.temp(".incr"), true) } else { self.begin_next_part() };
+        let state = self.node.aof.state();
+        let waits = state == AofState::WaitRewrite;
+        let made = match state {
+            AofState::On if self.pen().has_part_to_spare() => {
+                self.pen().cut_done();
+                return Ok(());
+            }
+            AofState::On => self.begin_next_part().map(Some),
+            AofState::WaitRewrite => open_part(&self.files.temp(".incr"), true).map(Some),
+            // The cut may be that of a file that had no base yet: what follows it does not follow the parts in force.
+            AofState::Off => Ok(None),
+        };
         let part = match made {
-            Ok(part) => Some(Some(part)),
+            Ok(part) => Some(part),
             Err(error) => {
                 let why = sys::reason(&error);
                 let text = format!("Can't open a new append-only file for the rewrite: {why}");

@@ -477,22 +477,32 @@ fn replace_data(
     report.map(|report| LoadedData { report, beside: None })
 }
 
-/// Replaces the data set by the file's.
+/// Replaces the data set by the file's. The file takes the place of the node's own only when it has loaded: one that
+/// does not would stop the next start.
 fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
-    let config = node.settings.load_full().config.clone();
-    let path = PathBuf::from(config.dbfilename.to_str().into_owned());
-    let synced = File::open(&temp).and_then(|file| file.sync_all());
-    if let Err(error) = synced.and_then(|()| crate::os::fs::rename(&temp, &path)) {
-        // Every try brings another one.
-        let _ = crate::os::fs::remove_file(&temp);
-        return Err(format!("putting the received RDB in place as {}: {error}", path.display()));
-    }
     let loaded = replace_data(node, |node| {
-        let file = File::open(&path).map_err(|error| error.to_string())?;
+        let file = File::open(&temp).map_err(|error| error.to_string())?;
         load::load(node, BufReader::with_capacity(1 << 20, file), LoadHow::FROM_MASTER)
     });
-    if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
-        let _ = crate::os::fs::remove_file(&path);
+    let config = node.settings.load_full().config.clone();
+    let path = PathBuf::from(config.dbfilename.to_str().into_owned());
+    let keep = || {
+        if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
+            crate::os::fs::rename(&temp, &path)?;
+            return crate::os::fs::remove_file(&path);
+        }
+        File::open(&temp)?.sync_all()?;
+        crate::os::fs::rename(&temp, &path)
+    };
+    if loaded.is_ok()
+        && let Err(error) = keep()
+    {
+        let text = format!(
+            "The master's data are loaded, but its RDB can't be kept as {}: {error}",
+            path.display()
+        );
+        crate::log::write(WARNING, &text);
     }
+    let _ = crate::os::fs::remove_file(&temp);
     loaded
 }

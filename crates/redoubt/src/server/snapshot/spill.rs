@@ -4,12 +4,13 @@
 
 use crate::log::NOTICE;
 use crate::os::fs::{File, OpenOptions};
+use persistence::crc64::crc64;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// A queue of pieces, each with its database.
 pub struct Spill<'a> {
-    /// Database and length, then the bytes; made when the first piece comes.
+    /// Database, length and checksum, then the bytes; made when the first piece comes.
     file: Option<File>,
     /// What waits lies between these offsets.
     start: u64,
@@ -18,7 +19,13 @@ pub struct Spill<'a> {
     total: &'a AtomicU64,
 }
 
-const HEAD: usize = 16;
+const HEAD: usize = 24;
+
+/// The file is never synced, so nothing else tells of a write that the disk has failed.
+fn checksum(db: u64, bytes: &[u8]) -> u64 {
+    // Zeros alone have the CRC zero.
+    !(db ^ crc64(bytes))
+}
 
 fn create() -> io::Result<File> {
     let path = format!("temp-snapshot-{}.spill", std::process::id());
@@ -49,7 +56,7 @@ impl<'a> Spill<'a> {
             none => none.insert(create()?),
         };
         file.seek(SeekFrom::Start(self.end))?;
-        let head = [db, bytes.len() as u64].map(u64::to_le_bytes);
+        let head = [db, bytes.len() as u64, checksum(db, bytes)].map(u64::to_le_bytes);
         let written = file.write_all(head.as_flattened()).and_then(|()| file.write_all(bytes));
         written.inspect_err(|_| self.take_back(self.end))?;
         self.end += (HEAD + bytes.len()) as u64;
@@ -77,11 +84,14 @@ impl<'a> Spill<'a> {
             return Ok(None);
         };
         file.seek(SeekFrom::Start(self.start))?;
-        let mut head = [[0; HEAD / 2]; 2];
+        let mut head = [[0; 8]; HEAD / 8];
         file.read_exact(head.as_flattened_mut())?;
-        let [db, len] = head.map(u64::from_le_bytes);
-        let mut bytes = vec![0; len as usize];
+        let [db, len, sum] = head.map(u64::from_le_bytes);
+        let mut bytes = vec![0; len.min(self.end - self.start - HEAD as u64) as usize];
         file.read_exact(&mut bytes)?;
+        if len != bytes.len() as u64 || sum != checksum(db, &bytes) {
+            return Err(io::Error::other("the disk gives back other bytes than it was given"));
+        }
         self.start += HEAD as u64 + len;
         if self.start == self.end {
             self.start = 0;
@@ -95,6 +105,19 @@ impl<'a> Spill<'a> {
 mod tests {
     use super::*;
     use std::collections::VecDeque;
+
+    #[test]
+    fn what_the_disk_has_lost_is_an_error() {
+        for (at, bytes) in [(0, &[0; HEAD][..]), (0, &[1]), (15, &[1]), (HEAD, &[0])] {
+            let total = AtomicU64::new(0);
+            let mut spill = Spill::new(&total);
+            spill.push(0, b"a piece").unwrap();
+            let file = spill.file.as_mut().unwrap();
+            file.seek(SeekFrom::Start(at as u64)).unwrap();
+            file.write_all(bytes).unwrap();
+            assert!(spill.pop().is_err(), "{at}");
+        }
+    }
 
     #[test]
     fn a_spill_gives_back_what_it_got() {

@@ -1,0 +1,74 @@
+//! Half-written snapshots of processes that were killed.
+//!
+//! Each has the number of its process in its name, so no later one writes over it. Redis leaves them, and a server that is
+//! killed during every save, for want of memory, fills its disk.
+
+use crate::log::NOTICE;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// Removes those in a folder. For a start, before this process has written any.
+pub fn remove(folder: &Path) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let bytes = entry.metadata().map_or(0, |metadata| metadata.len());
+        if is_left_over(&path) && std::fs::remove_file(&path).is_ok() {
+            let path = path.display();
+            let text = format!("Removed {path}: {bytes} bytes that a process left when it died");
+            crate::log::write(NOTICE, &text);
+        }
+    }
+}
+
+fn is_left_over(path: &Path) -> bool {
+    let Some(pid) = path.file_name().and_then(|name| process_of(name.to_str()?)) else {
+        return false;
+    };
+    let is_gone = pid == std::process::id() || !Path::new(&format!("/proc/{pid}")).exists();
+    // Somebody may have called a copy so, or the data file itself.
+    is_gone && ends_as_rdb(path).is_ok_and(|is_whole| !is_whole)
+}
+
+/// The names are those of `server::snapshot`, `server::link` and `server::aof`, and Redis's.
+fn process_of(name: &str) -> Option<u32> {
+    let name = name.strip_prefix("temp-")?;
+    let pid = match name.strip_suffix(".rdb") {
+        Some(name) => match name.split_once('.') {
+            Some((seconds, pid)) => seconds.parse::<u64>().ok().and(Some(pid))?,
+            None => name.strip_prefix("repl-").unwrap_or(name),
+        },
+        None => name.strip_prefix("rewriteaof-bg-")?.strip_suffix(".aof")?,
+    };
+    pid.parse().ok()
+}
+
+/// The end of an RDB is one byte before its checksum.
+fn ends_as_rdb(path: &Path) -> std::io::Result<bool> {
+    let (file, mut byte) = (File::open(path)?, [0]);
+    if let Some(at) = file.metadata()?.len().checked_sub(9) {
+        file.read_exact_at(&mut byte, at)?;
+    }
+    Ok(byte == [0xff])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn names() {
+        for name in
+            ["temp-7.rdb", "temp-1700000000.7.rdb", "temp-repl-7.rdb", "temp-rewriteaof-bg-7.aof"]
+        {
+            assert_eq!(super::process_of(name), Some(7), "{name}");
+        }
+        for name in [
+            "dump.rdb",
+            "temp-mine.rdb",
+            "temp-mine.7.rdb",
+            "temp-7.aof",
+            "temp-appendonly.aof.incr",
+        ] {
+            assert_eq!(super::process_of(name), None, "{name}");
+        }
+    }
+}

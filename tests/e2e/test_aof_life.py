@@ -1,0 +1,106 @@
+"""The append-only file while it begins, and what a start makes of odd ones."""
+
+import os
+import time
+
+import pytest
+
+from files import parts, refused_start, wait_persistence
+from harness import PRODUCT, encode, same_data, wait_until
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_file_that_begins_gets_the_write_that_is_under_way(world, count):
+    master, replica = world.pair()
+    master.cmd("SET", "a", 0)
+    same_data(master, replica)
+    replica.cmd("CLIENT", "PAUSE", 60_000, "WRITE")
+    master.cmd("EVAL", f"for i = 1, {count} do redis.call('incr', 'a') redis.call('select', i) end", 0)
+    time.sleep(0.2)
+    replica.cmd("CONFIG", "SET", "appendonly", "yes")
+    wait_persistence(replica, aof_rewrite_in_progress=0, aof_pending_rewrite=0)
+    replica.cmd("CLIENT", "UNPAUSE")
+    master.cmd("INCR", "a")
+    same_data(master, replica)
+    replica.cmd("DEBUG", "LOADAOF")
+    assert replica.digest() == master.digest()
+
+
+def test_a_library_of_a_file_may_take_its_time(world):
+    node = world.server(PRODUCT, "appendonly yes")
+    node.stop()
+    library = "#!lua name=slow\nfor i = 1, 3e8 do end redis.register_function('one', function() return 1 end)"
+    with open(next(node.dir.glob("appendonlydir/*.incr.aof")), "wb") as file:
+        file.write(encode("FUNCTION", "LOAD", library))
+    node.start()
+    node.cmd("DEBUG", "RELOAD")
+    assert node.cmd("FCALL", "one", 0) == 1
+
+
+def test_a_file_loads_with_a_name_that_clients_do_not_have(world):
+    node = world.server(PRODUCT, "appendonly yes", 'rename-command DEL ""')
+    node.cmd("SET", "a", 1, "PX", 1)
+    wait_until(lambda: node.cmd("DBSIZE") == 0, "it has expired")
+    node.restart()
+
+
+def test_a_rewrite_from_before_is_not_the_first_base(world):
+    """It has not cut the log, and an earlier process has left the file that would follow it."""
+    node = world.server(PRODUCT, "rdb-key-save-delay 10000", "appendfsync always")
+    node.cmd("DEBUG", "POPULATE", 100)
+    (node.dir / "appendonlydir").mkdir()
+    (node.dir / "appendonlydir" / "temp-appendonly.aof.incr").write_bytes(b"*2\r\n$4\r\nINCR\r\n$5\r\nstale\r\n")
+    node.cmd("BGREWRITEAOF")
+    wait_until(lambda: int(node.info("persistence")["current_save_keys_processed"]) > 0, "it is under way")
+    node.cmd("CONFIG", "SET", "appendonly", "yes")
+    node.cmd("SET", "between", 1)
+    node.wait_log("Background AOF rewrite finished successfully")
+    node.write_config(["appendonly yes"])
+    node.restart()
+    assert node.cmd("MGET", "between", "stale") == ["1", None]
+
+
+def test_a_shutdown_that_waits_for_the_first_base_leaves_its_rewrite_alone(world):
+    node = world.server(PRODUCT, "rdb-key-save-delay 100000")
+    node.cmd("DEBUG", "POPULATE", 2000)
+    node.cmd("CONFIG", "SET", "appendonly", "yes")
+    assert node.raw().command("SHUTDOWN") == "ERR Errors trying to SHUTDOWN. Check logs."
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    wait_persistence(node, aof_rewrites=1, aof_rewrite_in_progress=0, aof_last_bgrewrite_status="ok")
+
+
+def test_the_folder_stays_while_the_file_is_on(world):
+    node = world.server(PRODUCT, "enable-protected-configs yes", "appendonly yes")
+    assert "turn it off first" in node.raw().command("CONFIG", "SET", "dir", str(world.dir))
+    assert node.cmd("CONFIG", "SET", "dir", str(node.dir)) == "OK"
+
+
+def test_a_file_with_more_databases_is_refused(world):
+    node = world.server(PRODUCT, "appendonly yes", "databases 32")
+    node.client(db=20).set("a", 1)
+    node.stop()
+    node.write_config(["appendonly yes"])
+    assert "database 20, but `databases` is 16" in refused_start(node)[-1]
+
+
+def test_what_redis_wrote_behind_padding_is_no_torn_batch(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("SET", "ours", 1)
+    node.kill9()
+    with parts(node, "incr")[-1].open("ab") as part:
+        part.write(encode("SET", "theirs", 1) + b"*3\r\n$3\r\nSET\r\n$6\r\nuser#")
+    node.start()
+    assert node.cmd("MGET", "ours", "theirs") == ["1", "1"]
+
+
+def test_a_refused_config_set_leaves_the_folder_alone(world):
+    node = world.server(PRODUCT, "enable-protected-configs yes")
+    assert "maxclients" in node.raw().command("CONFIG", "SET", "dir", str(world.dir), "appendonly", "yes", "maxclients", 4_000_000_000)
+    assert os.readlink(f"/proc/{node.pid}/cwd") == str(node.dir)
+
+
+@pytest.mark.redoubt_only
+def test_an_old_file_that_cannot_be_looked_at_is_not_passed_over(world):
+    node = world.server(PRODUCT, "appendonly yes", start=False)
+    (node.dir / "appendonly.aof").symlink_to("appendonly.aof")
+    assert "Can't look at appendonly.aof" in refused_start(node)[-1]

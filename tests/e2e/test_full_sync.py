@@ -1,0 +1,205 @@
+"""Saves and full syncs beside each other, scripts and the end of either side: what becomes of the files."""
+
+import os
+import time
+
+import pytest
+
+from files import wait_persistence
+from harness import PRODUCT, encode, same_data, wait_until
+
+
+def slowly_saving(world):
+    node = world.server(PRODUCT, "save 3600 1")
+    node.cmd("DEBUG", "POPULATE", 200)
+    node.cmd("SAVE")
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 30_000)
+    node.cmd("BGSAVE")
+    return node
+
+
+def endless_script(node, script):
+    script.send(encode("EVAL", "redis.call('dbsize') while true do end", 0))
+    node.wait_log("Slow script detected")
+
+
+@pytest.mark.parametrize("promoted", [False, True])
+def test_a_full_sync_that_fails_leaves_the_file_alone(world, promoted):
+    master = world.server(PRODUCT, "databases 32")
+    master.client(db=20).set("beyond", 1)
+    node = world.server(PRODUCT, "appendonly yes")
+    node.cmd("SET", "old", 1)
+    node.cmd("REPLICAOF", "127.0.0.1", master.port)
+    wait_until(lambda: node.log().count("Failed trying to load") >= 3, "loads fail")
+    master.kill9()
+    if promoted:
+        wait_until(lambda: node.raw().command("REPLICAOF", "NO", "ONE") == b"OK", "it is promoted")
+        wait_persistence(node, aof_enabled=1, aof_pending_rewrite=0)
+        node.cmd("SET", "new", 1)
+    node.restart()
+    assert node.cmd("KEYS", "*") == ["new" if promoted else "old"]
+
+
+def test_a_save_of_old_data_does_not_replace_the_masters_file(world):
+    master = world.server(PRODUCT)
+    master.cmd("SET", "new", 1)
+    node = slowly_saving(world)
+    node.cmd("REPLICAOF", "127.0.0.1", master.port)
+    node.wait_link_up()
+    wait_persistence(node, rdb_bgsave_in_progress=0, rdb_last_bgsave_status="ok")
+    node.restart()
+    assert node.cmd("KEYS", "*") == ["new"]
+
+
+def test_a_script_that_holds_up_a_full_sync_can_be_killed(world):
+    master, replica = world.pair("busy-reply-threshold 50")
+    script, since = replica.raw(), replica.log_mark()
+    endless_script(replica, script)
+    master.cmd("DEBUG", "CHANGE-REPL-ID")
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    replica.wait_log("Loading DB in memory", since)
+    assert replica.cmd("SCRIPT", "KILL") == "OK"
+    assert "killed" in script.read()
+    replica.wait_link_up()
+
+
+def test_a_replica_that_does_not_read_its_file_holds_up_nobody(world):
+    master = world.server(PRODUCT, "repl-diskless-sync no", "rdbcompression no", "repl-timeout 600")
+    master.cmd("DEBUG", "POPULATE", 500, "key", 100_000)
+    slow = master.raw()
+    slow.send(encode("SYNC"))
+    wait_until(lambda: "send_bulk" in master.cmd("INFO", "replication"), "its file is made")
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    replica.wait_link_up()
+    same_data(master, replica)
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+@pytest.mark.parametrize("policy, word", [("allkeys-lfu", "FREQ"), ("volatile-lru", "IDLETIME")])
+def test_a_replica_learns_how_keys_were_used(world, kind, policy, word):
+    master = world.server(PRODUCT, f"maxmemory-policy {policy}")
+    master.cmd("SADD", "big", *range(20_000))
+    master.cmd("SET", "small", 1)
+    for key in "big", "small":
+        master.cmd("RESTORE", key, 0, master.raw().command("DUMP", key), "REPLACE", word, 200)
+    replica = world.server(kind, f"maxmemory-policy {policy}", f"replicaof 127.0.0.1 {master.port}")
+    replica.wait_link_up()
+    assert all(190 <= replica.cmd("OBJECT", word, key) < 300 for key in ("big", "small"))
+
+
+@pytest.mark.parametrize("database_of_key", [0, 20])
+def test_a_replica_with_too_few_databases_says_so_and_offers_nothing(world, database_of_key):
+    """With the key in database 0 only the stream stands in one that it lacks."""
+    top = world.server(PRODUCT, "databases 32", name="top")
+    middle = world.server(PRODUCT, "databases 32", f"replicaof 127.0.0.1 {top.port}", name="middle")
+    middle.wait_link_up()
+    top.client(db=database_of_key).set("a", 1)
+    top.client(db=20).pipeline(transaction=False).set("b", 1).delete("b").execute()
+    same_data(top, middle)
+    first, replica = world.pair()
+    first.cmd("SET", "a", 1)
+    same_data(first, replica)
+    replica.cmd("REPLICAOF", "127.0.0.1", middle.port)
+    replica.wait_log("database 20, but `databases` is 16")
+    assert replica.info("replication")["slave_repl_offset"] == "0"
+
+
+def test_a_received_file_that_has_no_place_is_removed(world):
+    master, replica = world.server(PRODUCT), world.server(PRODUCT)
+    (replica.dir / "dump.rdb").mkdir()
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.wait_log("Is a directory")
+    wait_until(lambda: replica.raw().command("REPLICAOF", "NO", "ONE") == b"OK", "it tries no more")
+    wait_until(lambda: not list(replica.dir.glob("temp-*")), "nothing is left")
+
+
+def test_a_full_sync_does_not_call_a_shutdown_off(world):
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 600")
+    replica = world.server(PRODUCT, "rdb-key-save-delay 100000")
+    replica.cmd("DEBUG", "POPULATE", 2000)
+    replica.cmd("CONFIG", "SET", "save", "3600 1")
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.send_signal(2)
+    replica.wait_log("Saving the final RDB snapshot")
+    master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    replica.wait_log("bye bye")
+
+
+def test_what_came_beside_the_data_outlives_the_master(world):
+    master = world.server(PRODUCT)
+    master.cmd("DEBUG", "POPULATE", 3000)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 5000)
+    replica = world.server(PRODUCT, "key-load-delay 1000", f"replicaof 127.0.0.1 {master.port}")
+    master.wait_log("The stream of a replica goes out beside its data")
+    master.cmd("SET", "meanwhile", 1)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    replica.wait_log("Loading DB in memory")
+    master.kill9()
+    replica.wait_log("Finished with success")
+    wait_until(lambda: replica.cmd("GET", "meanwhile") == "1", "it is applied")
+
+
+def test_a_stop_during_a_transfer_leaves_no_file(world):
+    master = world.server("redis", "rdb-key-save-delay 1000", "rdbcompression no")
+    master.cmd("DEBUG", "POPULATE", 100_000, "k", 1000)
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    wait_until(lambda: list(replica.dir.glob("temp-*")), "the transfer has begun")
+    assert replica.stop() == 0
+    assert PRODUCT == "redis" or not list(replica.dir.glob("temp-*"))
+
+
+@pytest.mark.redoubt_only
+def test_a_file_that_cannot_begin_after_a_full_sync_is_tried_again(world):
+    master, replica = world.pair("appendonly yes")
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0)
+    folder = replica.dir / "appendonlydir"
+    folder.rename(replica.dir / "away")
+    folder.touch()
+    master.cmd("DEBUG", "CHANGE-REPL-ID")
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    wait_persistence(replica, aof_last_bgrewrite_status="err", aof_pending_rewrite=1)
+    folder.unlink()
+    replica.raw().command("BGREWRITEAOF")
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0)
+
+
+def test_flushall_during_a_save_empties_the_file(world):
+    node = slowly_saving(world)
+    node.cmd("FLUSHALL")
+    node.restart()
+    assert node.cmd("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("saver", [0, 1])
+def test_a_script_that_holds_up_a_save_can_be_killed(world, saver):
+    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 50", "rdb-key-save-delay 30000")
+    both = [node.raw(), node.raw()]
+    assert [one.command("PING") for one in both] == [b"PONG"] * 2
+    both[saver].send(encode("SAVE"))
+    time.sleep(0.1)
+    endless_script(node, both[1 - saver])
+    assert node.cmd("SCRIPT", "KILL") == "OK"
+
+
+@pytest.mark.redoubt_only
+def test_a_received_file_that_does_not_load_leaves_the_replicas_own(world):
+    master = world.server(PRODUCT, "databases 32")
+    master.client(db=20).set("beyond", 1)
+    node = world.server(PRODUCT)
+    node.cmd("SET", "old", 1)
+    node.cmd("SAVE")
+    node.cmd("REPLICAOF", "127.0.0.1", master.port)
+    node.wait_log("Failed trying to load")
+    node.restart()
+    assert node.cmd("KEYS", "*") == ["old"]
+
+
+@pytest.mark.redoubt_only
+def test_what_a_killed_process_has_half_written_is_removed(world):
+    node = slowly_saving(world)
+    wait_until((node.dir / f"temp-{node.pid}.rdb").exists, "it saves")
+    copy, of_the_living = node.dir / f"temp-1.{node.pid}.rdb", node.dir / f"temp-{os.getpid()}.rdb"
+    copy.write_bytes((node.dir / "dump.rdb").read_bytes())
+    of_the_living.touch()
+    node.restart()
+    assert set(node.dir.glob("temp-*")) == {copy, of_the_living}

@@ -1,0 +1,198 @@
+"""The power fails, on a real file system: unlike a kill, that takes what was written and not synced.
+
+FIELD P9, redis/redis#5177: a server that does not start after it.
+"""
+
+import os
+import random
+import re
+import threading
+import time
+
+import pytest
+import redis
+
+from files import parts, refused_start, start_writers, wait_persistence
+from harness import PRODUCT, same_data, wait_until
+
+pytestmark = pytest.mark.redoubt_only
+
+# A short loop for CI. `E2E_POWER_CUTS=100` is a long one, which also holds `everysec` to its two seconds.
+CUTS = int(os.environ.get("E2E_POWER_CUTS", "4"))
+SECONDS_LOST_MAX = 2 if "E2E_POWER_CUTS" in os.environ else 20
+SEED = int(os.environ.get("E2E_POWER_SEED", "7"))
+OFTEN_REWRITTEN = ["appendonly yes", "auto-aof-rewrite-min-size 200kb", "auto-aof-rewrite-percentage 50"]
+
+
+def on_own_disk(world, *lines):
+    """`E2E_POWER_FS` may name xfs or btrfs."""
+    disk = world.disk(os.environ.get("E2E_POWER_FS", "ext4"), 1024)
+    return world.server(PRODUCT, f"dir {disk.dir}", *lines), disk
+
+
+def fail_and_boot(node, disk):
+    """Returns when the power failed. The process outlives its disk by a moment, in which nothing can become durable."""
+    disk.cut_power()
+    moment = time.monotonic()
+    node.end()
+    disk.boot()
+    node.start()
+    return moment
+
+
+def lost_under_load(node, disk, meanwhile):
+    """How many seconds before the failure the oldest write was acknowledged that is gone; None if none is."""
+    writers = start_writers(node)
+    wait_until(lambda: all(writer.times for writer in writers), "the writers are at work")
+    meanwhile()
+    moment = fail_and_boot(node, disk)
+    for writer in writers:
+        writer.join()
+    return max((moment - at for writer in writers for at in writer.times[writer.kept():][:1]), default=None)
+
+
+def wait_and_perhaps_rewrite(node, rng, seconds):
+    time.sleep(rng.uniform(0, seconds))
+    if rng.random() < 0.5:
+        node.raw().command("BGREWRITEAOF")
+        time.sleep(rng.uniform(0, 0.05))
+
+
+def test_without_syncs_writes_are_lost(world):
+    """So the other tests can fail."""
+    node, disk = on_own_disk(world, "appendonly yes", "appendfsync no")
+    assert lost_under_load(node, disk, lambda: time.sleep(0.2)) is not None
+
+
+def test_always_loses_nothing(world):
+    node, disk = on_own_disk(world, *OFTEN_REWRITTEN, "appendfsync always")
+    rng = random.Random(SEED)
+    for _ in range(CUTS):
+        node.cmd("FLUSHALL")
+        assert lost_under_load(node, disk, lambda: wait_and_perhaps_rewrite(node, rng, 0.5)) is None
+
+
+def test_everysec_loses_its_last_seconds_at_most(world):
+    """A rewrite syncs, too: there is none but that at the end of some rounds."""
+    node, disk = on_own_disk(world, "appendonly yes", "auto-aof-rewrite-percentage 0")
+    rng, lost = random.Random(SEED), []
+    for _ in range(CUTS):
+        assert node.client().pipeline(transaction=False).flushall().waitaof(1, 0, 0).execute() == [True, [1, 0]]
+        lost.append(lost_under_load(node, disk, lambda: wait_and_perhaps_rewrite(node, rng, 3.5)) or 0)
+    print(f"{CUTS} failures under everysec: at most {max(lost):.3f} s are lost")
+    assert max(lost) <= SECONDS_LOST_MAX
+
+
+def saved(node):
+    node.cmd("SAVE")
+
+
+def saved_in_the_background(node):
+    node.cmd("BGSAVE")
+    wait_persistence(node, rdb_bgsave_in_progress=0, rdb_changes_since_last_save=0)
+
+
+def rewritten(node):
+    node.cmd("BGREWRITEAOF")
+    wait_persistence(node, aof_rewrite_in_progress=0)
+
+
+def waited_for(node):
+    assert node.client().pipeline(transaction=False).incr("n").waitaof(1, 0, 0).execute()[1] == [1, 0]
+
+
+def ended(node):
+    assert node.stop() == 0
+
+
+@pytest.mark.parametrize("line, promise", [
+    ("save 3600 1", saved), ("save 3600 1", saved_in_the_background), ("save 3600 1", ended),
+    ("appendonly yes", rewritten), ("appendonly yes", waited_for), ("appendonly yes", ended),
+])
+def test_what_is_said_to_be_on_disk_is(world, line, promise):
+    node, disk = on_own_disk(world, line)
+    for value in "first", "second":
+        node.cmd("SET", "k", value)
+        promise(node)
+        fail_and_boot(node, disk)
+        assert node.cmd("GET", "k") == value
+
+
+@pytest.mark.parametrize("lines", [OFTEN_REWRITTEN, [*OFTEN_REWRITTEN, "appendfsync always"], ["save 1 1"]], ids=["everysec", "always", "rdb"])
+def test_who_comes_back_claims_no_history_that_it_lacks(world, lines):
+    """Of a master and its replica, often in a full sync. A list that is appended to shows each write that is missing or twice there."""
+    master, master_disk = on_own_disk(world, *lines)
+    replica, replica_disk = on_own_disk(world, *lines, f"replicaof 127.0.0.1 {master.port}")
+    rng = random.Random(SEED)
+
+    def write(until):
+        client = master.client()
+        while not until.is_set():
+            try:
+                client.eval("for i = 1, 20 do redis.call('rpush', 'log', redis.call('incr', 'n')) end", 0)
+            except redis.RedisError:
+                time.sleep(0.01)
+
+    for _ in range(CUTS):
+        over = threading.Event()
+        writer = threading.Thread(target=write, args=[over], daemon=True)
+        writer.start()
+        time.sleep(rng.uniform(0, 1.2))
+        if rng.random() < 0.5:
+            master.cmd("DEBUG", "CHANGE-REPL-ID")
+            master.cmd("CLIENT", "KILL", "TYPE", "replica")
+            time.sleep(rng.uniform(0, 0.2))
+        fail_and_boot(*rng.choice([(master, master_disk), (replica, replica_disk), (replica, replica_disk)]))
+        time.sleep(0.1)
+        over.set()
+        writer.join()
+        same_data(master, replica)
+        assert master.cmd("LLEN", "log") == int(master.cmd("GET", "n") or 0)
+        master.cmd("DEL", "log", "n")
+
+
+def written_in_two_seconds(world):
+    """A node that was killed, its part, and where the writes begin in it that were not synced when its last one came."""
+    node = world.server(PRODUCT, "appendonly yes")
+    client = node.client()
+    while True:
+        client.pipeline(transaction=False).delete("log").rpush("log", *range(2000)).waitaof(1, 0, 0).execute()
+        part = parts(node, "incr")[-1]
+        synced = part.stat().st_size
+        for n in range(2000, 2020):
+            client.rpush("log", f"{n:01000}")
+        # Unless the next sync has come meanwhile.
+        if int(re.findall(rb"#SYNCED:(\d+)", part.read_bytes())[-1]) == synced:
+            node.kill9()
+            return node, part, synced
+
+
+def blank(part, begin, end):
+    whole = part.read_bytes()
+    part.write_bytes(whole[:begin] + bytes(end - begin) + whole[end:])
+
+
+@pytest.mark.parametrize("length", [512, 100_000], ids=["hole", "end"])
+def test_zeros_in_what_was_not_synced_are_cut_off(world, length):
+    node, part, synced = written_in_two_seconds(world)
+    begin = (synced + 5000) // 512 * 512
+    blank(part, begin, begin + length)
+    node.args = ["--aof-load-truncated", "no"]
+    assert "Bad file format" in refused_start(node)[-1]
+    node.args = []
+    node.start()
+    kept = [int(n) for n in node.cmd("LRANGE", "log", 0, -1)]
+    assert kept == list(range(len(kept))) and 2003 <= len(kept) <= 2005
+    assert re.search(r"the last \d+ of its \d+ bytes (were not synced|never reached the disk)", node.log())
+    node.cmd("RPUSH", "log", len(kept))
+    node.restart()
+    assert node.cmd("LLEN", "log") == len(kept) + 1
+
+
+def test_zeros_in_what_was_synced_are_damage(world):
+    node, part, synced = written_in_two_seconds(world)
+    begin = (synced - 5000) // 512 * 512
+    blank(part, begin, begin + 512)
+    size = part.stat().st_size
+    assert "Bad file format" in refused_start(node)[-1]
+    assert part.stat().st_size == size
