@@ -198,8 +198,9 @@ def test_a_received_file_that_does_not_load_leaves_the_replicas_own(world):
 def test_what_a_killed_process_has_half_written_is_removed(world):
     node = slowly_saving(world)
     wait_until((node.dir / f"temp-{node.pid}.rdb").exists, "it saves")
-    copy, of_the_living = node.dir / f"temp-1.{node.pid}.rdb", node.dir / f"temp-{os.getpid()}.rdb"
-    copy.write_bytes((node.dir / "dump.rdb").read_bytes())
+    copy, received, of_the_living = (node.dir / f"temp-{name}.rdb" for name in (20261226, f"1700000000.{node.pid}", os.getpid()))
+    for whole in copy, received:
+        whole.write_bytes((node.dir / "dump.rdb").read_bytes())
     of_the_living.touch()
     node.restart()
     assert set(node.dir.glob("temp-*")) == {copy, of_the_living}

@@ -157,3 +157,12 @@ def test_a_watched_node_notes_that_when_it_can(world, failing):
         node = world.server(PRODUCT)
     world.sentinel(PRODUCT, f"sentinel monitor mymaster 127.0.0.1 {node.port} 1")
     wait_until((node.dir / "redoubt-watched").exists, "it is noted")
+
+
+def test_a_replica_saves_what_it_could_not_keep_as_it_came(world, failing):
+    master = world.server(PRODUCT)
+    master.cmd("SET", "k", 1)
+    with failing("sync", "*/temp-*.*.rdb"):
+        replica = world.server(PRODUCT, "save 1 1", f"replicaof 127.0.0.1 {master.port}")
+    replica.wait_log("can't be kept as dump.rdb")
+    replica.wait_log("DB saved on disk")

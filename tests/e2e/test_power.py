@@ -12,8 +12,8 @@ import time
 import pytest
 import redis
 
-from files import parts, refused_start, start_writers, wait_persistence
-from harness import PRODUCT, same_data, wait_until
+from files import data_of, parts, refused_start, start_writers, wait_persistence
+from harness import PRODUCT, encode, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -196,3 +196,52 @@ def test_zeros_in_what_was_synced_are_damage(world):
     size = part.stat().st_size
     assert "Bad file format" in refused_start(node)[-1]
     assert part.stat().st_size == size
+
+
+@pytest.mark.parametrize("then", ["ends", "always"])
+def test_zeros_are_damage_once_all_was_synced(world, then):
+    node = world.server(PRODUCT, "appendonly yes")
+    node.cmd("SET", "k", "v" * 5000)
+    if then == "ends":
+        node.stop()
+    else:
+        node.cmd("CONFIG", "SET", "appendfsync", "always")
+        node.cmd("SET", "safe", 1)
+        node.kill9()
+    blank(parts(node, "incr")[-1], 1024, 1536)
+    assert "Bad file format" in refused_start(node)[-1]
+
+
+def test_a_value_with_a_hole_and_without_its_checksum_is_not_loaded(world):
+    node = world.server(PRODUCT, "appendonly yes")
+    node.cmd("SET", "before", 1)
+    node.kill9()
+    part = parts(node, "incr")[-1]
+    part.write_bytes(part.read_bytes() + encode("SET", "v", "v" * 12_000) + encode("SET", "next", "n" * 1000))
+    blank(part, 4096, 8192)
+    blank(part, 12_800, 16_384)
+    node.start()
+    assert node.cmd("KEYS", "*") == ["before"]
+
+
+def test_what_redis_wrote_behind_padding_stays_before_zeros(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("SET", "ours", 1)
+    node.kill9()
+    with parts(node, "incr")[-1].open("ab") as part:
+        part.write(encode("SET", "theirs", 1) + bytes(2000))
+    node.start()
+    assert node.cmd("MGET", "ours", "theirs") == ["1", "1"]
+
+
+def test_a_part_whose_padding_is_half_taken_off_loads(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("SET", "k", 1)
+    node.kill9()
+    part = parts(node, "incr")[-1]
+    blank(part, len(data_of(part)), 4096)
+    part.with_name("appendonly.aof.2.incr.aof").write_bytes(encode("INCR", "k"))
+    with part.with_name("appendonly.aof.manifest").open("a") as manifest:
+        manifest.write("file appendonly.aof.2.incr.aof seq 2 type i\n")
+    node.start()
+    assert node.cmd("GET", "k") == "2"

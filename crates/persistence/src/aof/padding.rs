@@ -15,7 +15,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 /// Bytes of a line. Lines begin at multiples of it.
 const LINE: usize = 64;
 /// What a disk writes as a whole, or not at all.
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 /// Bytes that are read at once.
 const CHUNK: u64 = 64 << 10;
 
@@ -94,6 +94,12 @@ pub(super) fn len_without(
         }
     }
     Ok(end)
+}
+
+/// Whether so many bytes of padding stand at this offset. Moves the file's cursor.
+pub fn stands_at(file: &mut (impl Read + Seek), at: u64, bytes: u64) -> io::Result<bool> {
+    let is_there = file.seek(SeekFrom::End(0))? >= at + bytes;
+    Ok(is_there && read_range(file, at, at + bytes)?.iter().eq(between(at, at + bytes).flatten()))
 }
 
 /// Where the last batch begins, if parts of it never reached the disk: sectors in it still hold padding. `data_len` as

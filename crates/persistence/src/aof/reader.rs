@@ -16,7 +16,7 @@ use crate::crc64::Crc64;
 /// Bytes asked from the input at once, at least.
 const CHUNK: usize = 128 * 1024;
 /// The longest line that is no argument.
-const LINE_MAX: usize = 1024;
+pub(super) const LINE_MAX: usize = 1024;
 /// Arguments of one command are ranges of 32 bits.
 const COMMAND_MAX: usize = u32::MAX as usize;
 

@@ -3,10 +3,14 @@
 //! A file system may have the new length of a file on disk before its bytes. Those are zeros then: mostly up to the
 //! end ([`written_len`]), now and then with sectors behind them that did arrive. Such a hole looks like a disk that has
 //! lost old data, behind which nothing may be cut off unasked. So under `appendfsync everysec` a line
-//! `#SYNCED:<offset>` says again and again how much of the part was on disk when it was written ([`hole`]).
+//! `#SYNCED:<offset>` says again and again how much of the part was on disk when it was written ([`hole`]). It
+//! holds until the next one, or until [`seal::BEGIN`]: that is written where the file goes on in another way, or ends.
 
-use super::padding::{self, read_range};
+use super::padding::{self, SECTOR, read_range};
+use super::reader::LINE_MAX;
+use super::seal;
 use std::io::{self, Read, Seek};
+use std::ops::Range;
 
 const PREFIX: &[u8] = b"#SYNCED:";
 /// Every block of this size in which a batch ends has such a line.
@@ -31,22 +35,21 @@ pub fn written_len(file: &mut (impl Read + Seek)) -> io::Result<u64> {
     padding::len_without(file, |byte| byte == b'#' || byte == 0)
 }
 
-/// A part of `len` bytes is damaged at `sound_to`, in a batch that begins at `batch`. Returns where it is to be cut if
-/// that is a hole in what was not synced yet. Moves the file's cursor.
+/// A part of `len` bytes makes no sense at the end of `suspect`, and has no checksum that fits from its start on. Returns
+/// where it is to be cut if a hole in what was not synced yet explains that. Moves the file's cursor.
 pub fn hole(
     file: &mut (impl Read + Seek),
     len: u64,
-    batch: u64,
-    sound_to: u64,
+    suspect: Range<u64>,
 ) -> io::Result<Option<u64>> {
     let end = read_range(file, len.saturating_sub(WINDOW), len)?;
-    let synced = end.split_inclusive(|byte| *byte == b'\n').rev().find_map(parse_line);
-    let Some(from) = synced.filter(|synced| *synced <= sound_to).map(|synced| synced.max(batch))
-    else {
-        return Ok(None);
-    };
+    let lines = end.split_inclusive(|byte| *byte == b'\n').rev();
+    let synced = lines.take_while(|line| *line != seal::BEGIN).find_map(parse_line);
+    let Some(synced) = synced.filter(|synced| *synced <= suspect.end) else { return Ok(None) };
+    // The zeros may begin in the line that begins there.
+    let (from, to) = (synced.max(suspect.start), len.min(suspect.end + LINE_MAX as u64 + SECTOR));
     let is_blank = |_, sector: &[u8]| sector.iter().all(|byte| *byte == 0);
-    Ok(padding::has_sector(file, from, len, is_blank)?.then_some(from))
+    Ok(padding::has_sector(file, from, to, is_blank)?.then_some(from))
 }
 
 #[cfg(test)]
@@ -61,10 +64,10 @@ mod tests {
         part
     }
 
-    fn hole_of(mut part: Vec<u8>, zeros: std::ops::Range<usize>, batch: u64) -> Option<u64> {
-        let (len, sound_to) = (part.len() as u64, zeros.start as u64);
+    fn hole_of(mut part: Vec<u8>, zeros: Range<usize>, batch: u64) -> Option<u64> {
+        let (len, wrong_at) = (part.len() as u64, zeros.start as u64);
         part[zeros].fill(0);
-        hole(&mut Cursor::new(part), len, batch, sound_to).unwrap()
+        hole(&mut Cursor::new(part), len, batch..wrong_at).unwrap()
     }
 
     #[test]
@@ -80,6 +83,11 @@ mod tests {
     fn other_damage_is_none() {
         assert_eq!(hole_of(part(2000), 1536..2048, 1400), None, "it was on disk");
         assert_eq!(hole_of(part(1000), 1537..2048, 1400), None, "no whole sector");
+        let ended = [&part(1000), seal::BEGIN].concat();
+        assert_eq!(hole_of(ended, 1536..2048, 1400), None, "it was synced at the end");
+        let mut with_value = part(1000);
+        with_value[3072..3584].fill(0);
+        assert_eq!(hole_of(with_value, 1536..1537, 1400), None, "the zeros come later");
         let mut longer = part(1000);
         longer.resize(WINDOW as usize + 6000, b'x');
         assert_eq!(hole_of(longer, 1536..2048, 1400), None, "it may have been synced since");

@@ -22,25 +22,26 @@ pub fn remove(folder: &Path) {
 }
 
 fn is_left_over(path: &Path) -> bool {
-    let Some(pid) = path.file_name().and_then(|name| process_of(name.to_str()?)) else {
-        return false;
-    };
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let Some(pid) = process_of(name) else { return false };
     let is_gone = pid == std::process::id() || !Path::new(&format!("/proc/{pid}")).exists();
     // Somebody may have called a copy so, or the data file itself.
-    is_gone && ends_as_rdb(path).is_ok_and(|is_whole| !is_whole)
+    let may_be_wanted = || name == format!("temp-{pid}.rdb") && ends_as_rdb(path).unwrap_or(true);
+    is_gone && !may_be_wanted()
 }
 
 /// The names are those of `server::snapshot`, `server::link` and `server::aof`, and Redis's.
 fn process_of(name: &str) -> Option<u32> {
+    let number = |text: &str| stdx::parse_u64(text.as_bytes());
     let name = name.strip_prefix("temp-")?;
-    let pid = match name.strip_suffix(".rdb") {
-        Some(name) => match name.split_once('.') {
-            Some((seconds, pid)) => seconds.parse::<u64>().ok().and(Some(pid))?,
-            None => name.strip_prefix("repl-").unwrap_or(name),
-        },
+    let pid = match name.strip_suffix(".rdb").map(|name| (name, name.split_once('.'))) {
+        Some((_, Some((unix, pid)))) => {
+            (unix.len() == 10 && number(unix).is_some()).then_some(pid)?
+        }
+        Some((name, None)) => name.strip_prefix("repl-").unwrap_or(name),
         None => name.strip_prefix("rewriteaof-bg-")?.strip_suffix(".aof")?,
     };
-    pid.parse().ok()
+    u32::try_from(number(pid)?).ok()
 }
 
 /// The end of an RDB is one byte before its checksum.
@@ -64,7 +65,8 @@ mod tests {
         for name in [
             "dump.rdb",
             "temp-mine.rdb",
-            "temp-mine.7.rdb",
+            "temp-1.7.rdb",
+            "temp-007.rdb",
             "temp-7.aof",
             "temp-appendonly.aof.incr",
         ] {

@@ -133,8 +133,9 @@ fn read<R: Read>(
     let (mut report, mut db) = (LoadReport::default(), 0usize);
     let mut header = how.header;
     loop {
+        let offset = reader.offset();
         if report.keys % 1024 == 0 {
-            node.persistence.load_done.store(how.done_before + reader.offset(), Relaxed);
+            node.persistence.load_done.store(how.done_before + offset, Relaxed);
         }
         let event = reader.next_event().map_err(|error| error.to_string())?;
         if !matches!(event, Event::Aux { .. })
@@ -191,7 +192,7 @@ fn read<R: Read>(
                         Found::Built(Entry::new(record.key, value, record.expire_at))
                     }
                 };
-                store.add(db, found, access)?;
+                store.add(db, found, access, offset)?;
                 report.keys += 1;
                 if delay_load(node, report.keys) {
                     let done = how.done_before + reader.offset();

@@ -179,12 +179,13 @@ impl Part<'_> {
     /// with holes: under `always`, which alone pads, nobody was told that it is safe.
     fn end_of_data(&self, file: &mut File) -> std::io::Result<u64> {
         let (whole, padded) = (file.metadata()?.len(), padding::data_len(file)?);
-        if !self.may_be_cut() {
-            return Ok(padded);
-        }
         let end = unsynced::written_len(file)?;
+        if !self.may_be_cut() {
+            // Taking the padding off begins with zeros for the rest of the block.
+            return Ok(if !self.is_last && padded < whole { end } else { padded });
+        }
         // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
-        let has_room = whole - end >= super::pen::BEHIND / 2;
+        let has_room = padding::stands_at(file, end, super::pen::BEHIND / 2)?;
         let torn = if has_room { padding::torn_batch(file, end)? } else { None };
         let text = match torn {
             Some(from) => format!(
@@ -202,20 +203,22 @@ impl Part<'_> {
         self.cut_at(end).map(|()| end)
     }
 
-    /// True if the damage is a hole in what was not synced; the part ends before it then.
-    fn cut_at_hole(&self, size: u64, batch: u64, sound_to: u64) -> std::io::Result<bool> {
-        let mut file = File::open(self.files.part(&self.info.name))?;
-        let Some(from) = unsynced::hole(&mut file, size, batch, sound_to)? else {
-            return Ok(false);
+    /// True if the error comes of a hole in what was not synced, or has one before it; the part ends before that then.
+    fn cut_at_hole<R: Read>(&self, reader: &AofReader<R>, error: &AofError, size: u64) -> bool {
+        let cut = || -> std::io::Result<Option<u64>> {
+            let mut file = File::open(self.files.part(&self.info.name))?;
+            let from = unsynced::hole(&mut file, size, reader.sealed_to()..error.offset)?;
+            from.map(|from| self.cut_at(from).map(|()| from)).transpose()
         };
-        self.cut_at(from)?;
+        // If that fails, it is taken for what it seems to be.
+        let Some(Ok(Some(from))) = self.may_be_cut().then(cut) else { return false };
         let text = format!(
             "Lost: {}: the last {} of its {size} bytes were not synced yet when the power failed, and have holes. Everything before is loaded again",
             self.name(),
             size - from
         );
         crate::log::write(WARNING, &text);
-        Ok(true)
+        true
     }
 
     fn commands<R: Read>(
@@ -263,6 +266,10 @@ impl Part<'_> {
                     return Ok(self.cut(multi, end, end, None)?);
                 }
                 Err(error) if error.is_truncated() => {
+                    // Zeros in a value look like any other bytes, and their checksum is gone.
+                    if self.cut_at_hole(&reader, &error, size) {
+                        return Err(Stop::CutEarlier);
+                    }
                     let end = reader.offset();
                     return Ok(self.cut(multi, end, error.offset, Some(&error))?);
                 }
@@ -316,10 +323,7 @@ impl Part<'_> {
         multi: Option<(u64, u64)>,
         size: u64,
     ) -> Stop {
-        // If that fails, the operator is told what to do.
-        if self.may_be_cut()
-            && self.cut_at_hole(size, reader.sealed_to(), reader.sound_to(error)).unwrap_or(false)
-        {
+        if self.cut_at_hole(reader, error, size) {
             return Stop::CutEarlier;
         }
         let sound = reader.sound_to(error).min(multi.map_or(u64::MAX, |(at, _)| at));

@@ -144,6 +144,7 @@ impl Pen {
     pub fn set_part(&mut self, part: Option<Part>) {
         self.trim();
         self.part = part;
+        self.doubt_ends = true;
         self.stamped = 0;
         self.told = None;
     }
@@ -153,6 +154,20 @@ impl Pen {
         if let Some(part) = &mut self.part {
             // Padding that stays does no harm.
             let _ = part.trim();
+        }
+    }
+
+    /// Everything is on disk, and perhaps nothing more comes: the part says so, as far as the disk lets it.
+    pub fn close_off(&mut self) {
+        self.trim();
+        let Some(part) = self.part.as_mut().filter(|_| self.unsynced.is_none()) else { return };
+        if part.said_in.take().is_some() {
+            part.sealed = false;
+            let before = part.len;
+            if part.begin_seals().is_err() {
+                part.give_up_room();
+            }
+            self.node.aof.current_size.fetch_add(part.len - before, Relaxed);
         }
     }
 
@@ -179,7 +194,6 @@ impl Pen {
     pub fn cut_done(&mut self) {
         debug_assert!(self.is_at_cut());
         self.steps.pop_front();
-        self.doubt_ends = true;
     }
 
     /// A worker is about to answer: what it tells is written, unless that has to wait for the
@@ -439,7 +453,7 @@ impl Pen {
     /// The file is turned off: what is left is forgotten.
     pub fn put_away(&mut self) {
         self.node.log.close_file();
-        self.trim();
+        self.close_off();
         *self = Pen::new(Arc::clone(&self.node));
         self.node.aof.set_error(None);
         self.node.note_written(self.node.log.file_position(), false);
@@ -619,6 +633,10 @@ fn write_run(
         return Ok(0);
     }
     let ahead = when == Synced::AtOnce;
+    if when != Synced::Soon && part.said_in.take().is_some() {
+        // That line ends what the last one has said.
+        part.sealed = false;
+    }
     if ahead {
         part.begin_seals()?;
     }
@@ -631,7 +649,8 @@ fn write_run(
     let commands: usize = run.pieces.iter().map(|piece| piece.len()).sum();
     let mut tail = Vec::with_capacity(192);
     let block = Some((part.len + commands as u64) / unsynced::EVERY);
-    if when == Synced::Soon && std::mem::replace(&mut part.said_in, block) != block {
+    if when == Synced::Soon && (part.said_in != block || !part.sealed) {
+        part.said_in = block;
         unsynced::push_line(&mut tail, part.synced);
     }
     if let Some(HistoryMark { replid, offset, stream_db }) = run.history {

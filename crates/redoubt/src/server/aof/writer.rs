@@ -248,7 +248,7 @@ impl Writer {
                 self.turn();
                 let idle = self.pen().is_idle();
                 let synced = if idle { self.sync() } else { Ok(()) };
-                self.pen().trim();
+                self.pen().close_off();
                 let doubtful = self.pen().is_doubtful();
                 let result = match (synced, self.node.aof.error()) {
                     (Err(error), _) => Err(sys::reason(&error)),

@@ -39,6 +39,8 @@ pub struct LoadedData {
     report: LoadReport,
     /// Its tables, if they are not the keyspace's yet.
     beside: Option<Vec<DbStripe>>,
+    /// It came as a file, which could not be kept.
+    lacks_file: bool,
 }
 
 /// What the link asked for when all had come.
@@ -259,7 +261,7 @@ impl LinkDriver {
             *asked = None;
             return self.tell_inspected(node, incoming_empty);
         }
-        let Some(LoadedData { report, beside }) = loaded.take() else { return };
+        let Some(LoadedData { report, beside, .. }) = loaded.take() else { return };
         let result = match beside {
             None => Ok(()),
             Some(tables) => self.swap_data(node, link, &report, tables),
@@ -378,6 +380,10 @@ impl LinkDriver {
         result: Result<LoadedData, String>,
     ) {
         self.loaders.running -= 1;
+        if result.as_ref().is_ok_and(|data| data.lacks_file) {
+            // A save point is to see a change.
+            self.worker.stats.dirty.fetch_add(1, Ordering::Relaxed);
+        }
         match (&mut self.incoming, result) {
             (Some(Incoming::Memory { link: at, loaded, .. }), Ok(data)) if *at == link => {
                 *loaded = Some(data);
@@ -450,7 +456,7 @@ fn load_beside(node: &Node, pipe: Pipe) -> Result<LoadedData, String> {
     let result = load::load(node, pipe, how);
     let tables = keyspace.into_tables();
     match result {
-        Ok(report) => Ok(LoadedData { report, beside: Some(tables) }),
+        Ok(report) => Ok(LoadedData { report, beside: Some(tables), lacks_file: false }),
         Err(why) => {
             discard(node, tables);
             Err(why)
@@ -474,13 +480,13 @@ fn replace_data(
     if report.is_err() {
         load::flush_all(node);
     }
-    report.map(|report| LoadedData { report, beside: None })
+    report.map(|report| LoadedData { report, beside: None, lacks_file: false })
 }
 
 /// Replaces the data set by the file's. The file takes the place of the node's own only when it has loaded: one that
 /// does not would stop the next start.
 fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
-    let loaded = replace_data(node, |node| {
+    let mut loaded = replace_data(node, |node| {
         let file = File::open(&temp).map_err(|error| error.to_string())?;
         load::load(node, BufReader::with_capacity(1 << 20, file), LoadHow::FROM_MASTER)
     });
@@ -494,9 +500,10 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
         File::open(&temp)?.sync_all()?;
         crate::os::fs::rename(&temp, &path)
     };
-    if loaded.is_ok()
+    if let Ok(data) = &mut loaded
         && let Err(error) = keep()
     {
+        data.lacks_file = true;
         let text = format!(
             "The master's data are loaded, but its RDB can't be kept as {}: {error}",
             path.display()

@@ -44,22 +44,22 @@ enum Item {
 struct Batch {
     db: usize,
     bytes: Vec<u8>,
-    /// With their access fields.
-    items: Vec<(Item, u32)>,
+    /// With their access fields, and where they begin in the file.
+    items: Vec<(Item, u32, u64)>,
 }
 
 impl Batch {
     /// Empties it into the keyspace.
     fn store(&mut self, keyspace: &Keyspace) -> Result<(), String> {
         let Batch { db, bytes, items } = self;
-        for (item, access) in items.drain(..) {
+        for (item, access, offset) in items.drain(..) {
             let entry = match item {
                 Item::Text { key, value, expire_at } => {
                     Entry::new_str(&bytes[key], &bytes[value], expire_at)
                 }
                 Item::Built(entry) => entry,
             };
-            add(keyspace, *db, entry, access)?;
+            add(keyspace, *db, entry, access, offset)?;
         }
         bytes.clear();
         // A load takes every core. Who serves clients on this machine would wait for the scheduler's next tick.
@@ -122,14 +122,20 @@ pub fn store_beside<R>(
 }
 
 impl Store<'_> {
-    /// Adds a key.
-    pub fn add(&mut self, db: usize, found: Found<'_>, access: u32) -> Result<(), String> {
+    /// Adds a key, whose record begins at this offset of the file.
+    pub fn add(
+        &mut self,
+        db: usize,
+        found: Found<'_>,
+        access: u32,
+        offset: u64,
+    ) -> Result<(), String> {
         if self.crew.is_none() {
             let entry = match found {
                 Found::Text { key, value, expire_at } => Entry::new_str(key, value, expire_at),
                 Found::Built(entry) => entry,
             };
-            return add(self.keyspace, db, entry, access);
+            return add(self.keyspace, db, entry, access, offset);
         }
         if self.batch.db != db {
             self.pass_on()?;
@@ -145,7 +151,7 @@ impl Store<'_> {
             }
             Found::Built(entry) => Item::Built(entry),
         };
-        self.batch.items.push((item, access));
+        self.batch.items.push((item, access, offset));
         if self.batch.bytes.len() >= BATCH_BYTES || self.batch.items.len() >= BATCH_KEYS {
             return self.pass_on();
         }
@@ -205,9 +211,16 @@ impl Crew<'_> {
     }
 }
 
-fn add(keyspace: &Keyspace, db: usize, entry: Entry, access: u32) -> Result<(), String> {
+fn add(
+    keyspace: &Keyspace,
+    db: usize,
+    entry: Entry,
+    access: u32,
+    offset: u64,
+) -> Result<(), String> {
     keyspace.add_loaded(db, entry, access).map_err(|entry| {
-        format!("RDB has duplicated key '{}' in DB {db}", String::from_utf8_lossy(entry.key()))
+        let key = String::from_utf8_lossy(entry.key());
+        format!("RDB has duplicated key '{key}' in DB {db} (at offset {offset})")
     })
 }
 
@@ -224,7 +237,7 @@ mod tests {
                     0 => Found::Built(Entry::new_str(key, value, None)),
                     _ => Found::Text { key, value, expire_at: Some(1 << 50) },
                 };
-                store.add(at % 2, found, 7)?;
+                store.add(at % 2, found, 7, at as u64)?;
             }
             Ok(())
         })
@@ -244,6 +257,6 @@ mod tests {
         let mut keys: Vec<String> = (0..5_000).map(|at| format!("key:{at}")).collect();
         keys.push("key:1000".into());
         let why = load(&keyspace, &keys).unwrap_err();
-        assert_eq!(why, "RDB has duplicated key 'key:1000' in DB 0");
+        assert_eq!(why, "RDB has duplicated key 'key:1000' in DB 0 (at offset 5000)");
     }
 }
