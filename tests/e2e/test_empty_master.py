@@ -5,7 +5,8 @@ import time
 import pytest
 import redis
 
-from harness import PRODUCT, same_data, wait_until
+from files import wait_persistence
+from harness import PRODUCT, encode, same_data, wait_until
 from test_cluster import build, members, node_id, wait_whole
 
 pytestmark = pytest.mark.redoubt_only
@@ -59,9 +60,9 @@ def test_with_redoubt_sentinels(world, kinds):
     assert took < 15, took
 
 
-def watched_group(world, *lines):
+def watched_group(world, *lines, kinds=(PRODUCT,) * 3):
     """Only what the sentinels find out about the data can start a failover here."""
-    group = world.group([PRODUCT] * 3, [PRODUCT] * 3, down_after=20000, sentinel_lines=("sentinel crash-grace mymaster 20000",), data_lines=lines)
+    group = world.group(list(kinds), [PRODUCT] * 3, down_after=20000, sentinel_lines=("sentinel crash-grace mymaster 20000",), data_lines=lines)
     group.data[0].cmd("MSET", *range(200))
     same_data(*group.data)
     return group
@@ -241,3 +242,169 @@ def test_what_the_guard_leaves_alone(world, master_kind):
     replica.cmd("REPLICAOF", "127.0.0.1", empty.port)
     replica.wait_replica_of(empty)
     assert replica.cmd("DBSIZE") == 0
+
+
+def overwritten_since_the_save(group):
+    """The master's file has as many keys as its replicas, with older values."""
+    old = group.data[0]
+    old.cmd("SAVE")
+    old.cmd("MSET", *(word for key in range(0, 200, 2) for word in (key, "new")))
+    same_data(*group.data)
+    return old
+
+
+@pytest.mark.parametrize("load_delay", [0, 10_000])
+def test_a_master_that_starts_from_an_older_file_is_replaced(world, load_delay):
+    group = watched_group(world)
+    old = overwritten_since_the_save(group)
+    old.args = ["--key-load-delay", str(load_delay), "--repl-diskless-sync-delay", "600"]
+    old.restart()
+    assert group.wait_new_master(old).cmd("GET", 0) == "new"
+
+
+def test_a_master_that_loads_for_a_while_is_judged_at_once_then(world):
+    """A redis-server tells nothing of its history before; 5 s later its replicas would have its data."""
+    group = watched_group(world, kinds=["redis", PRODUCT])
+    old = overwritten_since_the_save(group)
+    for sentinel in group.sentinels:
+        sentinel.cmd("SENTINEL", "DEBUG", "INFO-PERIOD", 600_000)
+    old.args = ["--key-load-delay", "20000", "--loading-process-events-interval-bytes", "1024", "--repl-diskless-sync-delay", "600"]
+    old.restart()
+    assert group.wait_new_master(old).cmd("GET", 0) == "new"
+
+
+def test_an_outdated_replica_does_not_outweigh_a_whole_file(world):
+    """It has more keys, and a redis-server begins with offset 0 after a start from its append-only file."""
+    group = watched_group(world, "appendonly yes", kinds=["redis", PRODUCT])
+    master, replica = group.data
+    wait_asked(group)
+    replica.stop()
+    master.cmd("DEL", *range(0, 20, 2))
+    wait_asked(group)
+    master.restart()
+    for sentinel in group.sentinels:
+        sentinel.wait_log(r"\+reboot master")
+    replica.start()
+    same_data(master, replica)
+    assert master.cmd("DBSIZE") == 90 and not any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels)
+
+
+def group_that_knows_its_keys(world, nodes):
+    group = world.group([PRODUCT] * nodes, [PRODUCT] * 3, down_after=20000)
+    group.data[0].cmd("MSET", *range(200))
+    same_data(*group.data)
+    wait_asked(group)
+    return group
+
+
+def wait_asked(group):
+    """Until each sentinel has asked the master anew, and the replicas that are up."""
+    began = time.monotonic()
+    for sentinel in group.sentinels:
+        sentinel.cmd("SENTINEL", "DEBUG", "INFO-PERIOD", 100)
+    for sentinel in group.sentinels:
+        ages = lambda: [age for age, _ in sentinel.cmd("SENTINEL", "INFO-CACHE", "mymaster")[1]]
+        up = sum(node.alive() for node in group.data)
+        wait_until(lambda: sum(age < (time.monotonic() - began - 0.2) * 1000 for age in ages()) >= up, "it has asked")
+
+
+def test_a_blank_replica_is_not_promoted_while_the_master_may_come_back(world):
+    group = group_that_knows_its_keys(world, 2)
+    master, replica = group.data
+    master.cmd("SAVE")
+    replica.kill9()
+    master.kill9()
+    (replica.dir / "dump.rdb").unlink()
+    replica.start()
+    wait_until(lambda: any("no-good-slave" in sentinel.log() for sentinel in group.sentinels), "a failover is given up")
+    time.sleep(1.5)
+    master.start()
+    same_data(master, replica)
+    assert replica.cmd("DBSIZE") == 100
+
+
+def test_a_replica_that_loads_newer_data_is_waited_for(world):
+    group = group_that_knows_its_keys(world, 3)
+    master, newer, older = group.data
+    older.cmd("SAVE")
+    older.kill9()
+    master.cmd("SET", 0, "new" * 1000)
+    same_data(master, newer)
+    wait_asked(group)
+    newer.cmd("SAVE")
+    newer.kill9()
+    newer.args = ["--key-load-delay", "40000"]
+    newer.start(wait=False)
+    for sentinel in group.sentinels:
+        sentinel.wait_log(rf"\+reboot slave \S+:{newer.port}")
+    master.kill9()
+    older.start()
+    assert group.wait_new_master(master) is newer
+
+
+def test_an_old_master_that_awaits_its_sync_does_not_win_by_its_offset(world):
+    group = world.group([PRODUCT] * 3, [PRODUCT] * 3)
+    first = group.data[0]
+    for replica in group.data[1:]:
+        replica.cmd("CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+    first.cmd("CLIENT", "KILL", "TYPE", "replica")
+    first.cmd("SET", "never replicated", "x" * 1_000_000)
+    first.pause()
+    for replica in group.data[1:]:
+        replica.cmd("CONFIG", "SET", "masteruser", "", "masterauth", "", "repl-diskless-sync-delay", 600)
+    second = group.wait_new_master(first)
+    third, = set(group.data) - {first, second}
+    second.cmd("SET", "since", 1)
+    same_data(second, third)
+    first.resume()
+    first.wait_role("slave")
+    second.kill9()
+    assert group.wait_new_master(second) is third
+
+
+@pytest.mark.parametrize("sentinels_restart", [False, True])
+def test_keys_that_clients_make_anew_hide_no_loss(world, sentinels_restart):
+    """As a broker's: few keys, which its workers write at once."""
+    group = watched_group(world, kinds=["redis", PRODUCT])
+    old = group.data[0]
+    old.cmd("FLUSHALL")
+    old.cmd("RPUSH", "queue", *range(2000))
+    same_data(*group.data)
+    for sentinel in group.sentinels:
+        sentinel.kill9() if sentinels_restart else sentinel.pause()
+    old.args = ["--repl-diskless-sync-delay", "600"]
+    quick_restart(old).cmd("RPUSH", "queue", "new")
+    for sentinel in group.sentinels:
+        sentinel.start() if sentinels_restart else sentinel.resume()
+    assert group.wait_new_master(old, timeout=90).cmd("LLEN", "queue") == 2000
+
+
+def test_the_time_of_a_masters_load_does_not_count_against_its_replicas(world):
+    group = watched_group(world, kinds=[PRODUCT] * 2)
+    old = group.data[0]
+    # Nothing beside its data says that it is behind.
+    old.cmd("BGREWRITEAOF")
+    wait_persistence(old, aof_rewrite_in_progress=0)
+    old.kill9()
+    old.args = ["--appendonly", "yes", "--key-load-delay", "1000000"]
+    old.start(wait=False)
+    wait_until(lambda: int(group.data[1].info("replication").get("master_link_down_since_seconds", 0)) > 8, "it has loaded for long")
+    old.kill9()
+    for sentinel in group.sentinels:
+        sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 500)
+    assert group.wait_new_master(old).cmd("DBSIZE") == 100
+
+
+def test_a_replaced_master_that_is_started_again_acknowledges_nothing(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3)
+    old = group.data[0]
+    wait_until((old.dir / "redoubt-watched").exists, "it has heard a sentinel")
+    old.kill9()
+    group.wait_new_master(old)
+    for sentinel in group.sentinels:
+        sentinel.pause()
+    old.start()
+    assert "Writes wait until the sentinels" in old.log()
+    writer, began = old.raw(), time.monotonic()
+    writer.send(encode("SET", "lost", 1))
+    assert old.cmd("EXISTS", "lost") == 0 or time.monotonic() - began > 1

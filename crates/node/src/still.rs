@@ -1,7 +1,7 @@
 //! A master that has stood still (`docker pause`, a machine that was suspended) may have been replaced
 //! meanwhile, and does not know it. What clients had asked of it waits in its sockets: acknowledged
 //! now, it would be lost when the sentinels make this node a replica. So writes wait until they have
-//! had the time to do that.
+//! had the time to do that. The same holds for a master that is started again.
 //!
 //! The threads watch each other: whoever is at work leaves the time here, so only a process that stood
 //! still as a whole finds a gap.
@@ -32,10 +32,15 @@ impl Node {
         if away > STILL_MS && watched {
             // Without the stripe locks: every other thread comes here first, too. A command that was in
             // the middle of its work goes on.
-            self.pause(PauseFor::Doubt, now.unix(), now.unix().0 + DOUBT_MS, true);
-            let told = "Writes wait until the sentinels have had time to name another master.";
-            self.host.log(3, &format!("This process has stood still for {away} ms. {told}"));
+            self.doubt_role(now, &format!("This process has stood still for {away} ms."));
         }
         self.role.awake_at.store(now.mono().0, Release);
+    }
+
+    /// Holds writes for two seconds, and says why.
+    pub fn doubt_role(&self, now: Now, why: &str) {
+        self.pause(PauseFor::Doubt, now.unix(), now.unix().0 + DOUBT_MS, true);
+        let told = "Writes wait until the sentinels have had time to name another master.";
+        self.host.log(3, &format!("{why} {told}"));
     }
 }

@@ -376,6 +376,9 @@ fn step_select_replica(c: &mut Core, m: &mut Master) {
     if term.cause.is_planned() {
         return planned::select(c, m);
     }
+    if select::awaits_load(c, m) && !c.io.due(term.since, m.down_after) {
+        return;
+    }
     match select::choose(c, m) {
         Some(key) => become_send_replicaof_no_one(c, m, key),
         None => {

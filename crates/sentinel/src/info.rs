@@ -10,11 +10,15 @@ use crate::conf::atoi;
 use crate::core::Core;
 use crate::failover;
 use crate::link::{Owner, Pending};
-use crate::model::{Failover, Master, Node, ReplicaKey, Role};
+use crate::model::{Failover, LastRun, Master, Node, ReplicaKey, Role};
+use crate::select::offset_of;
 use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS};
 
 /// How long a master that is new to us is asked for its replicas every second.
 const SETTLING_MS: u64 = 15_000;
+
+/// A master that is younger when we first see it may have been restarted together with us.
+const YOUNG_SECS: i64 = 60;
 
 /// Which data node of a master.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +72,12 @@ pub(crate) struct Facts {
     pub held_back: bool,
     /// All keys, `None` while the node loads its data.
     pub keys: Option<u64>,
+    /// It had no key when it was started, as far as it tells.
+    pub started_empty: bool,
+    /// `uptime_in_seconds`
+    pub uptime_secs: Option<i64>,
+    /// `async_loading`: it loads its master's data beside its own.
+    pub loads_beside: bool,
     /// Further addresses, if it is a server that knows of such.
     pub views: Option<ViewAddrs>,
     /// What it is known by over restarts, if it is a server that has such a thing.
@@ -80,10 +90,19 @@ impl Facts {
         Facts::parse(&String::from_utf8_lossy(&node.info_text))
     }
 
+    /// Whether `other` has bytes of the history that this node has left, from behind the place where it left it.
+    pub fn has_left_before(&self, other: &Node) -> bool {
+        let (Some(left), Some(at)) = (self.histories.get(1), self.second_offset) else {
+            return false;
+        };
+        offset_of(other) >= at && Facts::of(other).histories.first() == Some(left)
+    }
+
     /// Reads the text of INFO. Lines that make no sense are passed over.
     pub fn parse(text: &str) -> Facts {
         let mut facts = Facts::default();
         let (mut keys, mut loading) = (0u64, false);
+        let (mut has_aof, mut is_redoubt) = (false, false);
         for line in text.lines() {
             let Some((key, value)) = line.split_once(':') else { continue };
             match key {
@@ -114,12 +133,19 @@ impl Facts {
                 "master_failover_state" => facts.handing_over = Some(value != "no-failover"),
                 "master_sync_held_back" => facts.held_back = atoi(value) != 0,
                 "loading" => loading = atoi(value) != 0,
+                "rdb_last_load_keys_loaded" => facts.started_empty = atoi(value) == 0,
+                "aof_enabled" => has_aof = atoi(value) != 0,
+                "redoubt_version" => is_redoubt = true,
+                "uptime_in_seconds" => facts.uptime_secs = Some(atoi(value)),
+                "async_loading" => facts.loads_beside = atoi(value) != 0,
                 _ if is_db(key) => keys = keys.saturating_add(keys_of(value)),
                 "replica_announced" => facts.announced = Some(atoi(value) != 0),
                 _ => facts.replicas.extend(replica_line(key, value)),
             }
         }
         facts.keys = (!loading).then_some(keys);
+        // Keys that an append-only file makes by commands are not counted; ours would have told a history.
+        facts.started_empty &= !loading && facts.histories.len() < 2 && (!has_aof || is_redoubt);
         facts.views = crate::views::announced(text);
         facts
     }
@@ -172,6 +198,9 @@ pub(crate) fn ask_due(c: &mut Core, m: &mut Master) {
     let in_doubt = m.node.role == Role::Replica || m.node.poor_since.is_some();
     let master_period = if handing_over {
         HAND_OVER_INFO_MS
+    } else if m.node.fresh_run && m.node.is_loading {
+        // What it has is told when it has loaded, and then its replicas are about to take that.
+        FAST_INFO_MS
     } else if settling || following || disputed || in_doubt {
         c.periods.info.min(1000)
     } else {
@@ -222,12 +251,24 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     let now = c.now();
     let facts = Facts::parse(&String::from_utf8_lossy(text));
     let reboot_period = m.reboot_down_after;
+    let restarted_unseen = *which == Which::Master
+        && m.node.runid.is_empty()
+        && m.previous.is_none()
+        && !m.replicas.is_empty()
+        && facts.uptime_secs.is_some_and(|secs| secs < YOUNG_SECS);
+    note_load(m, which, &facts, now);
     let Some(node) = which.node_mut(m) else { return };
-    node.info_text = text.to_vec();
+    let before = std::mem::replace(&mut node.info_text, text.to_vec());
     node.info_at = Some(now);
     node.live_info = true;
     let rebooted = note_run_id(node, &facts, reboot_period, now);
     if rebooted {
+        let before = Facts::parse(&String::from_utf8_lossy(&before));
+        // A run that was cut short, or came back poor, says nothing of what the node has had.
+        if let Some(keys) = before.keys.filter(|_| !node.fresh_run) {
+            let offset = before.repl_offset.or(before.master_offset).unwrap_or(0);
+            node.last_run = LastRun { keys, offset };
+        }
         node_event(c, m, which, LogLevel::Notice, "+reboot", "");
     }
     if let Some(node) = which.node_mut(m)
@@ -276,7 +317,7 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
         c.persist();
     }
     if *which == Which::Master {
-        judge_poverty(c, m, &facts, rebooted);
+        judge_poverty(c, m, &facts, rebooted || restarted_unseen);
     } else if m.node.fresh_run && m.node.poor_since.is_none() {
         // What a master said before its replica spoke may be less for that reason alone.
         m.node.info_conn = None;
@@ -296,9 +337,37 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     }
 }
 
-/// A master that is another process than before, with fewer keys and a shorter history than a
-/// replica of it, has lost data that the replica still has: it counts as down, so that the replica
-/// takes over before it obeys.
+fn note_load(m: &mut Master, which: &Which, facts: &Facts, now: MonoMs) {
+    if facts.link_up == Some(true) {
+        m.node.loaded_for_ms = 0;
+    }
+    let Some(node) = which.node_mut(m) else { return };
+    if node.is_loading && facts.keys.is_none() {
+        node.loaded_for_ms += node.info_at.map_or(0, |at| now.since(at));
+    }
+    node.is_loading = facts.keys.is_none() || facts.loads_beside;
+}
+
+/// Whether a replica has data that a master has lost, which was restarted and says this of itself.
+fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
+    if facts.master_offset.is_none_or(|offset| replica.keys_offset <= offset) {
+        return false;
+    }
+    let LastRun { keys: had, offset: reached } = master.last_run;
+    let is_current = replica.keys_offset >= reached;
+    // Keys tell little: clients make them anew, and an older file has as many. But what it lacks may be keepalives only, so a
+    // replica that can't take over is not waited for.
+    let lacks_some = facts.has_left_before(replica) || (facts.started_empty && replica.keys > 0);
+    if lacks_some && replica.s_down.is_none() && replica.priority != 0 {
+        return true;
+    }
+    // A redis-server counts from 0 after a start from its append-only file, however whole that is.
+    let seems_whole = |keys| keys > 0 && keys >= had / 2 && !facts.started_empty;
+    facts.keys.is_some_and(|keys| replica.keys > keys && (is_current || !seems_whole(keys)))
+}
+
+/// A master that is another process than before, and has lost data that a replica still has, counts as down, so that the
+/// replica takes over before it obeys.
 fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
     let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
     if rebooted {
@@ -312,10 +381,13 @@ fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
         m.node.fresh_run = false;
     }
     let master = facts.role == Some(Role::Master);
-    let (Some(keys), Some(offset)) = (facts.keys, facts.master_offset) else { return };
-    let richer = |node: &&Node| node.keys > keys && node.keys_offset > offset;
+    let richer = |node: &&Node| m.node.fresh_run && has_more(node, &m.node, facts);
     let lost = m.replicas.values().filter(richer).map(|node| node.keys_offset).max();
-    let poor = m.node.fresh_run && master && lost.is_some();
+    // One that refuses writes does so until it is replaced, also where its replicas have obeyed it meanwhile.
+    let poor = master && (lost.is_some() || facts.came_back_empty);
+    if !poor && (facts.keys.is_none() || facts.master_offset.is_none()) {
+        return;
+    }
     if poor && !std::mem::replace(&mut m.node.told_empty, true) {
         m.node.poor_since = Some(c.now());
         node_event(c, m, &Which::Master, LogLevel::Warning, "+came-back-empty", "");

@@ -54,6 +54,13 @@ pub(crate) struct Live {
     pub offset: i64,
 }
 
+/// What a node had when it was last seen before a restart.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LastRun {
+    pub keys: u64,
+    pub offset: i64,
+}
+
 /// A data node: the master itself or one of its replicas.
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -93,6 +100,11 @@ pub(crate) struct Node {
     pub keys_offset: i64,
     /// That INFO is younger than the master's process.
     pub keys_are_new: bool,
+    /// Its last INFO told of a load, during which it refuses REPLICAOF.
+    pub is_loading: bool,
+    /// For how long a master has been loading since a replica last had a link to it.
+    pub loaded_for_ms: u64,
+    pub last_run: LastRun,
     /// Another process than before, and not yet found to have what its replicas have.
     pub fresh_run: bool,
     /// Since when it is known to have come back with less than its replicas have.
@@ -152,6 +164,9 @@ impl Node {
             keys: 0,
             keys_offset: 0,
             keys_are_new: false,
+            is_loading: false,
+            loaded_for_ms: 0,
+            last_run: LastRun::default(),
             fresh_run: false,
             poor_since: None,
             told_empty: false,

@@ -1,7 +1,7 @@
 //! Which replica becomes the master.
 //!
 //! Asked are the live offsets (ROLE and INFO, sent when the election is won); dropped are replicas
-//! that are down, silent, stale, of priority 0, or too long without their master; of the rest wins
+//! that are down, silent, stale, loading, of priority 0, or too long without their master; of the rest wins
 //! the lowest priority number, then the highest offset, then the smallest run id. A replica that is
 //! a master already, promoted by a leader that died, goes before all others; an old master that
 //! came back and was not yet told to follow, or a replica that has never had the data, after all others.
@@ -37,6 +37,15 @@ pub(crate) fn all_answered(c: &Core, m: &Master) -> bool {
     })
 }
 
+/// True while a replica loads that had more before its restart than any fit one has, or when none is fit.
+pub(crate) fn awaits_load(c: &Core, m: &Master) -> bool {
+    let may_be_best = |node: &Node| {
+        choose(c, m).is_none_or(|best| node.last_run.offset > offset_of(&m.replicas[&best]))
+    };
+    let loads = |node: &&Node| node.is_loading && node.s_down.is_none() && node.priority != 0;
+    m.replicas.values().filter(loads).any(may_be_best)
+}
+
 /// The replica to promote, if any is fit.
 pub(crate) fn choose(c: &Core, m: &Master) -> Option<ReplicaKey> {
     choose_among(c, m, |_| true)
@@ -61,7 +70,7 @@ enum Standing {
     /// A replica that has become a master: the choice of a leader that did not come to its end.
     Promoted,
     Replica,
-    /// An old master that has come back and still calls itself one, or a replica that was detached: its history has parted
+    /// An old master that has come back and has not got the new one's data yet, or a replica that was detached: its history has parted
     /// from the others', so its offset says nothing beside theirs. (Not so the last master at another address.)
     Parted,
     /// It was started without data and has not reached a master since.
@@ -71,7 +80,11 @@ enum Standing {
 fn standing(m: &Master, node: &Node) -> Standing {
     if node.live.is_none_or(|live| live.role == Role::Replica) {
         let is_blank = node.keys == 0 && Facts::of(node).never_linked;
-        return if is_blank { Standing::Blank } else { Standing::Replica };
+        return match is_blank {
+            true => Standing::Blank,
+            false if was_left_behind(m, node) => Standing::Parted,
+            false => Standing::Replica,
+        };
     }
     let is_last = node.node_id.is_some() && node.node_id == m.node.node_id;
     match node.may_be_old_master {
@@ -79,6 +92,12 @@ fn standing(m: &Master, node: &Node) -> Standing {
         false if !was_detached(m, node) => Standing::Promoted,
         _ => Standing::Parted,
     }
+}
+
+/// True if a replica has writes of an earlier master that the present one has never had, and that its next sync is to
+/// undo. (A master that has just restarted may have lost them.)
+fn was_left_behind(m: &Master, node: &Node) -> bool {
+    !m.node.fresh_run && m.node.role == Role::Master && Facts::of(&m.node).has_left_before(node)
 }
 
 /// True if a replica was made a master by hand, beside one that went on: nobody follows it, and no leader
@@ -95,18 +114,21 @@ fn was_detached(m: &Master, node: &Node) -> bool {
         return true;
     }
     let facts = Facts::of(node);
-    let (Some(left), Some(at)) = (facts.histories.get(1), facts.second_offset) else {
-        return false;
-    };
-    let went_on =
-        |other: &Node| offset_of(other) >= at && Facts::of(other).histories.first() == Some(left);
-    !m.voted_in_vain && m.replicas.values().any(went_on)
+    !m.voted_in_vain && m.replicas.values().any(|other| facts.has_left_before(other))
+}
+
+/// True if a replica without data must not be promoted: another one has them and can't be promoted itself, or a node that
+/// has them may be back before `down-after-milliseconds` are over, as when all were started anew together.
+fn would_wipe(c: &Core, m: &Master) -> bool {
+    let is_early = m.node.s_down.is_some_and(|since| c.now().since(since) < m.down_after);
+    let has_data = |other: &Node| other.keys > 0 && (is_early || other.s_down.is_none());
+    (is_early && m.node.keys > 0) || m.replicas.values().any(has_data)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     let now = c.now();
     let link = &c.links[&node.link];
-    if node.s_down.is_some() || !link.cmd.is_up() {
+    if node.s_down.is_some() || !link.cmd.is_up() || node.is_loading {
         return false;
     }
     if now.since(link.last_ok) > c.periods.ping * 5 {
@@ -116,11 +138,7 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     if standing(m, node) == Standing::Promoted {
         return true;
     }
-    // It would wipe a replica that has the data and can't be promoted itself.
-    let has_data = |other: &Node| other.keys > 0 && other.s_down.is_none();
-    if node.priority == 0
-        || (standing(m, node) == Standing::Blank && m.replicas.values().any(has_data))
-    {
+    if node.priority == 0 || (standing(m, node) == Standing::Blank && would_wipe(c, m)) {
         return false;
     }
     let info_age_max =
@@ -132,7 +150,8 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     if m.node.role == Role::Replica {
         return true;
     }
-    let master_down_for = m.node.s_down.map_or(0, |since| now.since(since));
+    // A master that loads is not down, and takes no replicas.
+    let master_down_for = m.node.s_down.map_or(0, |since| now.since(since)) + m.node.loaded_for_ms;
     node.master_link_down_ms <= master_down_for.saturating_add(m.down_after.saturating_mul(10))
 }
 

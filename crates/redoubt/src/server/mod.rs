@@ -292,6 +292,12 @@ impl Startup {
         })?;
         let is_empty_master = !node.is_replica() && node.keyspace.key_count() == 0;
         node.role.started_empty.store(is_empty_master, Ordering::Release);
+        if !node.is_replica() && watched::is_watched(&node) {
+            node.doubt_role(
+                node.host.now(),
+                "Sentinels have watched this master before its start.",
+            );
+        }
         node.persistence.loading.store(false, Ordering::Release);
         crate::container::role::doubt_later(&node);
         announce_ready(config);
