@@ -378,6 +378,7 @@ impl Node {
         self.role.started_empty.store(false, Ordering::Release);
         self.role.is_confirmed.store(false, Ordering::Release);
         self.role.outdone_by.store(0, Ordering::Release);
+        self.unpause(PauseFor::Doubt);
         self.role.link_up.store(false, Ordering::Release);
         self.role.era.fetch_add(1, Ordering::AcqRel);
         self.repl.master().set_upstream(now, Upstream::Down);

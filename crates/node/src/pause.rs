@@ -61,6 +61,13 @@ impl Pauses {
         (all != 0 && now.0 < all) || (write && now.0 < self.writes_until.load(Ordering::Acquire))
     }
 
+    /// Whether a pause for this purpose is in force, and no other.
+    pub(crate) fn is_only(&self, purpose: PauseFor, now: UnixMs) -> bool {
+        let in_force = |cause: &Option<Pause>| cause.is_some_and(|pause| now.0 < pause.until);
+        let causes = lock(&self.causes);
+        causes.iter().enumerate().all(|(at, cause)| in_force(cause) == (at == purpose as usize))
+    }
+
     #[cold]
     fn hold_stream(&self, now: UnixMs, write: bool) -> bool {
         let causes = lock(&self.causes);

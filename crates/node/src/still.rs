@@ -6,8 +6,11 @@
 //! The threads watch each other: whoever is at work leaves the time here, so only a process that stood
 //! still as a whole finds a gap.
 
+use crate::command::pubsub::HELLO_CHANNEL;
 use crate::{Node, Now, PauseFor};
+use resp::Args;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use stdx::UnixMs;
 
 /// How often the time is left.
 const PERIOD_MS: u64 = 100;
@@ -35,6 +38,27 @@ impl Node {
             self.doubt_role(now, &format!("This process has stood still for {away} ms."));
         }
         self.role.awake_at.store(now.mono().0, Release);
+    }
+
+    /// Whether a command waits for that pause, where that is not a matter of its being a write.
+    #[cold]
+    pub(crate) fn doubt_holds(&self, now: UnixMs, command: &str, args: &Args<'_>) -> Option<bool> {
+        let holds = match command {
+            // A sentinel's order to follow comes behind its hello.
+            "publish" if args.at(1) == HELLO_CHANNEL => false,
+            "psync" if self.would_undo(args) => true,
+            _ => return None,
+        };
+        self.pauses.is_only(PauseFor::Doubt, now).then_some(holds)
+    }
+
+    /// True if a replica that asks so has data which this master lacks, and would give them up. (It refuses an empty data set.)
+    fn would_undo(&self, psync: &Args<'_>) -> bool {
+        let next = psync.get(2).and_then(stdx::parse_u64);
+        let lacks = |next: u64| {
+            !self.log.ids().include(self.log.offset(), psync.at(1), next.saturating_sub(1))
+        };
+        next.is_some_and(lacks) && self.keyspace.key_count() > 0
     }
 
     /// Holds writes for two seconds, and says why.

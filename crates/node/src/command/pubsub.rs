@@ -70,7 +70,7 @@ pub const SSUBSCRIBE: Command<NodeFn> = Command::new(
 
 fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result {
     for name in args.iter().skip(1) {
-        if name == b"__sentinel__:hello" {
+        if name == HELLO_CHANNEL {
             cx.session.info.sentinel.store(true, std::sync::atomic::Ordering::Relaxed);
         }
         if cx.session.add_topic(topic, name) {
@@ -232,7 +232,7 @@ fn publish(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 /// Where Sentinels speak: a node on which one does is watched.
-const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+pub(crate) const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 /// SPUBLISH shardchannel message
 pub const SPUBLISH: Command<NodeFn> = Command::new(

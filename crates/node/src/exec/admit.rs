@@ -142,11 +142,12 @@ impl Node {
         {
             return Admission::refuse("ERR Replica can't interact with the keyspace");
         }
-        if !is_replica
-            && self.paused(worker.now.unix(), may_replicate)
-            && !pause_exempt(spec.name, session)
-        {
-            return Admission::Held;
+        let now = worker.now.unix();
+        if !is_replica && self.paused(now, true) {
+            let by_kind = || self.paused(now, may_replicate) && !pause_exempt(spec.name, session);
+            if self.doubt_holds(now, spec.name, args).unwrap_or_else(by_kind) {
+                return Admission::Held;
+            }
         }
         Admission::Run
     }
