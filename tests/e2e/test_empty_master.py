@@ -438,3 +438,36 @@ def test_a_write_at_once_does_not_hide_an_empty_master_from_its_replica(world):
     replica.resume()
     wait_until(lambda: "keys here are kept" in replica.log() or replica.cmd("DBSIZE") == 1, "the replica has decided")
     assert replica.cmd("DBSIZE") == 100 or time.monotonic() - began > 2
+
+
+@pytest.mark.parametrize("kind", ["redis", PRODUCT])
+def test_after_a_restart_of_all_a_whole_file_of_redis_outweighs_an_older_replica(world, kind):
+    """It tells no history, and none of its keys counts as loaded."""
+    group = watched_group(world, "appendonly yes", "repl-diskless-sync-delay 3", kinds=["redis", "redis"])
+    master, replica = group.data
+    wait_persistence(replica, aof_rewrite_in_progress=0)
+    replica.cmd("SAVE")
+    replica.kill9()
+    master.cmd("DEL", 0)
+    for node in master, *group.sentinels:
+        node.stop()
+    master.kind, replica.args = kind, ["--appendonly", "no"]
+    for node in master, replica, *group.sentinels:
+        node.start()
+    replica.wait_link_up()
+    same_data(master, replica)
+    assert master.cmd("DBSIZE") == 99 and not any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels)
+
+
+def test_a_new_replica_with_few_keys_of_its_own_says_nothing_of_the_master(world):
+    group = world.group([PRODUCT], [PRODUCT] * 3, down_after=20000, sentinel_lines=("sentinel crash-grace mymaster 20000",))
+    master, (_, stranger) = group.data[0], pair(world, master=PRODUCT)
+    master.args = ["--repl-diskless-sync-delay", "600", "--empty-master-guard", "no"]
+    quick_restart(master).cmd("MSET", *range(2000))
+    stranger.cmd("REPLICAOF", "127.0.0.1", master.port)
+    for sentinel in group.sentinels:
+        sentinel.wait_log(r"\+slave slave")
+    group.data.append(stranger)
+    wait_asked(group)
+    wait_asked(group)
+    assert not any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels)

@@ -245,3 +245,37 @@ def test_a_part_whose_padding_is_half_taken_off_loads(world):
         manifest.write("file appendonly.aof.2.incr.aof seq 2 type i\n")
     node.start()
     assert node.cmd("GET", "k") == "2"
+
+
+def test_a_value_of_zeros_before_a_torn_tail_is_no_hole(world):
+    """As a redis-server may have left it, which went on with the file."""
+    node = world.server(PRODUCT, "appendonly yes")
+    node.cmd("SET", "ours", 1)
+    node.kill9()
+    with parts(node, "incr")[-1].open("ab") as part:
+        part.write(encode("SET", "bits", bytes(2000)) + encode("SET", "torn", 1)[:-3])
+    node.start()
+    assert node.cmd("STRLEN", "bits") == 2000
+
+
+def test_a_first_batch_with_a_hole_and_no_end_is_cut_off(world):
+    node = world.server(PRODUCT, "appendonly yes")
+    node.client().pipeline().mset({n: n for n in range(2000)}).execute()
+    node.kill9()
+    part = parts(node, "incr")[-1]
+    part.write_bytes(part.read_bytes()[:16384])
+    blank(part, 4096, 8192)
+    node.start()
+    assert node.cmd("DBSIZE") == 0
+
+
+def test_a_torn_batch_may_end_in_zeros_of_its_own(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("SET", "before", 1)
+    node.cmd("MSET", *range(2000), "bits", bytes(20_000))
+    node.kill9()
+    part = parts(node, "incr")[-1]
+    whole = part.read_bytes()
+    part.write_bytes(whole[:4096] + whole[-4096:] + whole[8192:28672] + whole[-8192:])
+    node.start()
+    assert node.cmd("KEYS", "*") == ["before"]

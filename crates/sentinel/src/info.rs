@@ -17,7 +17,8 @@ use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS};
 /// How long a master that is new to us is asked for its replicas every second.
 const SETTLING_MS: u64 = 15_000;
 
-/// A master that is younger when we first see it may have been restarted together with us.
+/// A master that is younger when we first see it may have been restarted together with us, and its replicas may still
+/// turn up.
 const YOUNG_SECS: i64 = 60;
 
 /// Which data node of a master.
@@ -102,7 +103,7 @@ impl Facts {
     pub fn parse(text: &str) -> Facts {
         let mut facts = Facts::default();
         let (mut keys, mut loading) = (0u64, false);
-        let (mut has_aof, mut is_redoubt) = (false, false);
+        let (mut has_aof, mut loaded_none) = (false, false);
         for line in text.lines() {
             let Some((key, value)) = line.split_once(':') else { continue };
             match key {
@@ -133,9 +134,9 @@ impl Facts {
                 "master_failover_state" => facts.handing_over = Some(value != "no-failover"),
                 "master_sync_held_back" => facts.held_back = atoi(value) != 0,
                 "loading" => loading = atoi(value) != 0,
-                "rdb_last_load_keys_loaded" => facts.started_empty = atoi(value) == 0,
+                "rdb_last_load_keys_loaded" => loaded_none = atoi(value) == 0,
                 "aof_enabled" => has_aof = atoi(value) != 0,
-                "redoubt_version" => is_redoubt = true,
+                "redoubt_started_empty" => facts.started_empty = atoi(value) != 0,
                 "uptime_in_seconds" => facts.uptime_secs = Some(atoi(value)),
                 "async_loading" => facts.loads_beside = atoi(value) != 0,
                 _ if is_db(key) => keys = keys.saturating_add(keys_of(value)),
@@ -144,8 +145,8 @@ impl Facts {
             }
         }
         facts.keys = (!loading).then_some(keys);
-        // Keys that an append-only file makes by commands are not counted; ours would have told a history.
-        facts.started_empty &= !loading && facts.histories.len() < 2 && (!has_aof || is_redoubt);
+        // Keys that an append-only file makes by commands are not counted there.
+        facts.started_empty |= loaded_none && !loading && !has_aof;
         facts.views = crate::views::announced(text);
         facts
     }
@@ -354,10 +355,11 @@ fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
         return false;
     }
     let LastRun { keys: had, offset: reached } = master.last_run;
-    let is_current = replica.keys_offset >= reached;
+    let is_current = reached > 0 && replica.keys_offset >= reached;
     // Keys tell little: clients make them anew, and an older file has as many. But what it lacks may be keepalives only, so a
     // replica that can't take over is not waited for.
-    let lacks_some = facts.has_left_before(replica) || (facts.started_empty && replica.keys > 0);
+    let has_lost_all = facts.started_empty && replica.was_there && replica.keys > 0;
+    let lacks_some = has_lost_all || facts.has_left_before(replica);
     if lacks_some && replica.s_down.is_none() && replica.priority != 0 {
         return true;
     }
@@ -373,9 +375,9 @@ fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
     if rebooted {
         (m.node.fresh_run, m.node.told_empty) = (true, false);
         // What is known of them may be ten seconds old: they are asked at once.
-        m.replicas
-            .values_mut()
-            .for_each(|node| (node.keys_are_new, node.info_conn) = (false, None));
+        for node in m.replicas.values_mut() {
+            (node.was_there, node.keys_are_new, node.info_conn) = (true, false, None);
+        }
     } else if refused_writes && !facts.came_back_empty {
         // An operator has confirmed it.
         m.node.fresh_run = false;
@@ -399,8 +401,9 @@ fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
         (m.node.poor_since, m.node.told_empty) = (None, false);
         // What it has now is what its replicas have, or more: nothing is lost any more.
         let is_awaited = |node: &Node| !node.keys_are_new && node.s_down.is_none();
-        m.node.fresh_run &=
-            lost.is_some() || m.replicas.is_empty() || m.replicas.values().any(is_awaited);
+        let may_get_some =
+            m.replicas.is_empty() && facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
+        m.node.fresh_run &= lost.is_some() || may_get_some || m.replicas.values().any(is_awaited);
     }
 }
 

@@ -100,6 +100,8 @@ pub(crate) struct Node {
     pub keys_offset: i64,
     /// That INFO is younger than the master's process.
     pub keys_are_new: bool,
+    /// A replica that was known when the master's restart was noticed.
+    pub was_there: bool,
     /// Its last INFO told of a load, during which it refuses REPLICAOF.
     pub is_loading: bool,
     /// For how long a master has been loading since a replica last had a link to it.
@@ -164,6 +166,7 @@ impl Node {
             keys: 0,
             keys_offset: 0,
             keys_are_new: false,
+            was_there: false,
             is_loading: false,
             loaded_for_ms: 0,
             last_run: LastRun::default(),

@@ -171,6 +171,7 @@ pub fn install_tools() -> Result<()> {
         ("redis-cli", "redis-tools"),
         ("redis-benchmark", "redis-tools"),
         ("ip", "iproute2"),
+        ("mkfs.ext4", "e2fsprogs"),
         ("unshare", "util-linux"),
         ("python3", "python3"),
         ("node", "nodejs"),

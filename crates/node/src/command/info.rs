@@ -237,6 +237,9 @@ fn server(w: &mut Writer<'_, '_, '_>) {
     let version = env!("CARGO_PKG_VERSION");
     w.field("redis_version", REDIS_VERSION);
     w.field("redoubt_version", version);
+    if w.cx.node.role.started_empty.load(Relaxed) {
+        w.field("redoubt_started_empty", 1);
+    }
     if let Some(id) = w.cx.node.host.node_id() {
         w.field("redoubt_node_id", id);
     }

@@ -13,6 +13,7 @@ use crate::server::load::{self, Expired, LoadHow};
 use node::{FileApplier, Node, Worker};
 use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, padding, unsynced};
 use persistence::rdb::begins_rdb;
+use std::cell::Cell;
 use std::io::{BufReader, Read, Seek};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -81,6 +82,7 @@ fn load_parts(
             info,
             is_last: last.is_some_and(|last| std::ptr::eq(last, info)),
             done,
+            had_zeros: Cell::new(false),
         };
         let end = part.load(worker, &mut tail)?;
         let kind = if index == 0 && manifest.base.is_some() { "base" } else { "incr" };
@@ -112,6 +114,8 @@ struct Part<'a> {
     is_last: bool,
     /// Bytes of the parts before it.
     done: u64,
+    /// Zeros were cut off its end.
+    had_zeros: Cell<bool>,
 }
 
 impl Part<'_> {
@@ -185,8 +189,11 @@ impl Part<'_> {
             return Ok(if !self.is_last && padded < whole { end } else { padded });
         }
         // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
-        let has_room = padding::stands_at(file, end, super::pen::BEHIND / 2)?;
+        // A value may end in zeros, too.
+        let mut has_room_at = |at| padding::stands_at(file, at, super::pen::BEHIND / 2);
+        let has_room = has_room_at(end)? || has_room_at(padded)?;
         let torn = if has_room { padding::torn_batch(file, end)? } else { None };
+        self.had_zeros.set(end < padded);
         let text = match torn {
             Some(from) => format!(
                 "the power failed while its last {} bytes were written. No client was told that they are safe; they are cut off",
@@ -267,7 +274,7 @@ impl Part<'_> {
                 }
                 Err(error) if error.is_truncated() => {
                     // Zeros in a value look like any other bytes, and their checksum is gone.
-                    if self.cut_at_hole(&reader, &error, size) {
+                    if self.had_zeros.get() && self.cut_at_hole(&reader, &error, size) {
                         return Err(Stop::CutEarlier);
                     }
                     let end = reader.offset();

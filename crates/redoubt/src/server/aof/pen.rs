@@ -645,12 +645,15 @@ fn write_run(
         head.extend_from_slice(seal::BEGIN);
     }
     let unsummed = head.len();
+    if when == Synced::Soon && !part.sealed {
+        // Also for this batch, should its end not arrive.
+        unsynced::push_line(&mut head, part.synced);
+    }
     head.extend_from_slice(stamp.unwrap_or_default());
     let commands: usize = run.pieces.iter().map(|piece| piece.len()).sum();
     let mut tail = Vec::with_capacity(192);
     let block = Some((part.len + commands as u64) / unsynced::EVERY);
-    if when == Synced::Soon && (part.said_in != block || !part.sealed) {
-        part.said_in = block;
+    if when == Synced::Soon && std::mem::replace(&mut part.said_in, block) != block {
         unsynced::push_line(&mut tail, part.synced);
     }
     if let Some(HistoryMark { replid, offset, stream_db }) = run.history {
