@@ -12,8 +12,8 @@ import pytest
 # Source: linux `include/uapi/linux/fs.h`.
 FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 
-# ext4 would write a file that is renamed over another one by itself, and hide a missing sync.
-OPTIONS = {"ext4": "loop,noauto_da_alloc"}
+# ext4 would write a file that is renamed over another one by itself, and hide a missing sync. A copy of an xfs has its UUID.
+OPTIONS = {"ext4": "loop,noauto_da_alloc", "xfs": "loop,nouuid"}
 
 
 class Disk:
@@ -25,7 +25,7 @@ class Disk:
         if kind == "tmpfs":
             self.words = ["-t", "tmpfs", "-o", f"size={megabytes}m", "tmpfs"]
         else:
-            image = folder.with_suffix(".image")
+            image = folder.with_suffix(".0")
             with image.open("wb") as file:
                 file.truncate(megabytes << 20)
             subprocess.run([f"mkfs.{kind}", "-q", image], check=True)
@@ -60,6 +60,12 @@ class Disk:
     def boot(self):
         """Mounts it anew, once nobody uses it."""
         subprocess.run(["umount", self.dir], check=True)
+        image = self.words[-1]
+        if subprocess.run(["losetup", "--associated", image], capture_output=True, check=True).stdout:
+            # Another test has made a mount namespace meanwhile. The dead file system lives on there, and would be mounted again.
+            self.words[-1] = image.with_suffix(f".{int(image.suffix[1:]) + 1}")
+            subprocess.run(["cp", "--sparse=always", image, self.words[-1]], check=True)
+            image.unlink()
         subprocess.run(["mount", *self.words, self.dir], check=True)
 
     def close(self):

@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from files import wait_persistence
-from harness import PRODUCT, encode, same_data, wait_until
+from harness import PRODUCT, encode, free_port, same_data, wait_until
 from test_cluster import build, members, node_id, wait_whole
 
 pytestmark = pytest.mark.redoubt_only
@@ -471,3 +471,15 @@ def test_a_new_replica_with_few_keys_of_its_own_says_nothing_of_the_master(world
     wait_asked(group)
     wait_asked(group)
     assert not any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels)
+
+
+def test_in_a_cluster_a_new_address_of_an_empty_master_is_no_order_to_obey(world):
+    master, replica, *voters = members(world, *[PRODUCT] * 4, lines=["cluster-node-timeout 20000", "cluster-crash-grace 0"])
+    build([master] + voters, [replica])
+    master.cmd("SET", "{b}", 1)
+    same_data(master, replica)
+    master.port = free_port()
+    master.args = ["--port", str(master.port)]
+    quick_restart(master)
+    replica.wait_role("master")
+    assert replica.cmd("DBSIZE") == 1

@@ -46,6 +46,8 @@ pub(crate) struct Node {
     pub pong_received: Option<MonoMs>,
     pub data_received: Option<MonoMs>,
     pub fail_time: MonoMs,
+    /// When it was found to have become a master.
+    pub promoted_at: Option<MonoMs>,
     /// Since when the link to it is gone that its side has closed.
     pub broken: Option<MonoMs>,
     /// When this node last voted for a replica of it.
@@ -91,6 +93,7 @@ impl Node {
             data_received: None,
             broken: None,
             fail_time: created,
+            promoted_at: None,
             voted: None,
             voted_at_epoch: 0,
             repl_offset: 0,

@@ -218,8 +218,9 @@ impl Cluster {
             return;
         }
         self.leave_master(ix);
-        let me = self.me;
+        let (me, now) = (self.me, self.now.mono);
         let node = self.node_mut(ix);
+        node.promoted_at = Some(now);
         node.flags.clear(Flags::REPLICA);
         node.flags.set(Flags::MASTER);
         if ix != me {

@@ -146,6 +146,9 @@ impl Cluster {
             self.set_inbound(conn, sender);
             self.update_address(conn, sender, header);
         }
+        if self.is_from_before_election(sender, header) {
+            return;
+        }
         self.take_role(sender, header);
         self.take_slots(sender, header);
         self.settle_collision(sender, header);
@@ -263,6 +266,18 @@ impl Cluster {
             self.follow_master();
         }
         self.changed(false);
+    }
+
+    /// A node's two connections keep no order among them: its heartbeat as a replica may be read behind the news that it has
+    /// won. Believed, that would send its new replicas back to the master that it has replaced.
+    fn is_from_before_election(&self, sender: Ix, header: &Header) -> bool {
+        let node = self.node(sender);
+        let replaced = header.master.and_then(|master| self.find(&master));
+        node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.options.node_timeout)
+            && node.slots > 0
+            && header.config_epoch < node.config_epoch
+            && header.current_epoch <= node.config_epoch
+            && replaced.is_some_and(|replaced| self.node(replaced).slots == 0)
     }
 
     /// Master or replica, and whose.

@@ -42,11 +42,20 @@ impl Node {
 
     /// Whether a command waits for that pause, where that is not a matter of its being a write.
     #[cold]
-    pub(crate) fn doubt_holds(&self, now: UnixMs, command: &str, args: &Args<'_>) -> Option<bool> {
+    pub(crate) fn doubt_holds(
+        &self,
+        now: UnixMs,
+        client: u64,
+        command: &str,
+        args: &Args<'_>,
+    ) -> Option<bool> {
         let holds = match command {
             // A sentinel's order to follow comes behind its hello.
             "publish" if args.at(1) == HELLO_CHANNEL => false,
-            "psync" if self.would_undo(args) => true,
+            // One that has said that it keeps its data is found by the sentinels only once it is attached.
+            "psync" if self.role.outdone_by.load(Acquire) != client && self.would_undo(args) => {
+                true
+            }
             _ => return None,
         };
         self.pauses.is_only(PauseFor::Doubt, now).then_some(holds)

@@ -1,26 +1,22 @@
 //! How far the replicas have come: the offsets that they acknowledged, and when.
 //!
 //! [`MasterSide`](crate::MasterSide) writes here when an ACK arrives; workers read without taking
-//! its place: the reply gate and WAIT ask [`Watermarks::acked_by`] (no lock for small numbers of
-//! replicas), admission asks [`Watermarks::good_replicas`] for `min-replicas-to-write`.
+//! its place: WAIT asks [`Watermarks::count_acked`], admission asks [`Watermarks::good_replicas`] for `min-replicas-to-write`.
 //! The node's own progress is the log's end; it is not repeated here.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use stdx::MonoMs;
 
 use crate::ConnId;
 
-/// For this many replicas `acked_by` needs no lock; more is legal and a little slower.
-const PUBLISHED: usize = 16;
-
 /// One replica's progress.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     conn: ConnId,
-    /// Applied by the replica, as its last ACK said; 0 before the first one, as in INFO.
-    ack_offset: u64,
+    /// Applied by the replica, as its last ACK said. Before the first one it has nothing for certain, not even what is
+    /// at offset 0: all that was written before there was a backlog.
+    ack_offset: Option<u64>,
     /// Synced to the replica's disk (`FACK`, Redis 7.2), if it reports that.
     fsync_offset: Option<u64>,
     /// When the last sign of life came.
@@ -32,8 +28,6 @@ struct Mark {
 /// Acknowledged offsets of all attached replicas. Shared between threads.
 #[derive(Debug, Default)]
 pub struct Watermarks {
-    /// `published[n - 1]`: the highest offset that at least n online replicas acknowledged.
-    published: [AtomicU64; PUBLISHED],
     marks: Mutex<Vec<Mark>>,
 }
 
@@ -51,7 +45,7 @@ impl Watermarks {
     pub(crate) fn attach(&self, conn: ConnId, now: MonoMs) {
         let mut marks = self.lock();
         debug_assert!(marks.iter().all(|m| m.conn != conn));
-        marks.push(Mark { conn, ack_offset: 0, fsync_offset: None, ack_at: now, online: false });
+        marks.push(Mark { conn, ack_offset: None, fsync_offset: None, ack_at: now, online: false });
     }
 
     /// The replica has its data and follows the stream from now on.
@@ -65,7 +59,7 @@ impl Watermarks {
     /// An ACK arrived. Offsets never go back within one connection.
     pub(crate) fn ack(&self, conn: ConnId, now: MonoMs, offset: u64, fsynced: Option<u64>) {
         self.change(conn, |mark| {
-            mark.ack_offset = mark.ack_offset.max(offset);
+            mark.ack_offset = mark.ack_offset.max(Some(offset));
             mark.fsync_offset = mark.fsync_offset.max(fsynced);
             mark.ack_at = now;
         });
@@ -78,51 +72,19 @@ impl Watermarks {
 
     /// The replica is gone.
     pub(crate) fn detach(&self, conn: ConnId) {
-        let mut marks = self.lock();
-        marks.retain(|m| m.conn != conn);
-        self.publish(&marks);
+        self.lock().retain(|m| m.conn != conn);
     }
 
     fn change(&self, conn: ConnId, f: impl FnOnce(&mut Mark)) {
-        let mut marks = self.lock();
-        if let Some(mark) = marks.iter_mut().find(|m| m.conn == conn) {
+        if let Some(mark) = self.lock().iter_mut().find(|m| m.conn == conn) {
             f(mark);
-            self.publish(&marks);
-        }
-    }
-
-    fn publish(&self, marks: &[Mark]) {
-        let mut offsets = [0; PUBLISHED];
-        let mut all: Vec<u64> = marks.iter().filter(|m| m.online).map(|m| m.ack_offset).collect();
-        all.sort_unstable_by(|a, b| b.cmp(a));
-        for (to, from) in offsets.iter_mut().zip(&all) {
-            *to = *from;
-        }
-        for (slot, offset) in self.published.iter().zip(offsets) {
-            slot.store(offset, Ordering::Release);
-        }
-    }
-
-    /// The highest stream offset that at least `n` online replicas have acknowledged; 0 if fewer
-    /// than `n` are online, `u64::MAX` for n = 0.
-    pub fn acked_by(&self, n: usize) -> u64 {
-        match n.checked_sub(1) {
-            None => u64::MAX,
-            Some(at) if at < PUBLISHED => self.published[at].load(Ordering::Acquire),
-            Some(at) => {
-                let marks = self.lock();
-                let mut all: Vec<u64> =
-                    marks.iter().filter(|m| m.online).map(|m| m.ack_offset).collect();
-                all.sort_unstable_by(|a, b| b.cmp(a));
-                all.get(at).copied().unwrap_or(0)
-            }
         }
     }
 
     /// How many online replicas have acknowledged `offset`: the answer of WAIT.
     /// Source: redis 7.0 `replication.c:replicationCountAcksByOffset`.
     pub fn count_acked(&self, offset: u64) -> usize {
-        self.lock().iter().filter(|m| m.online && m.ack_offset >= offset).count()
+        self.lock().iter().filter(|m| m.online && m.ack_offset >= Some(offset)).count()
     }
 
     /// How many online replicas have `offset` on disk: the second answer of WAITAOF.
@@ -145,7 +107,10 @@ impl Watermarks {
     /// The acknowledged offset and the age of the last sign of life in ms, of one replica.
     pub fn of(&self, conn: ConnId, now: MonoMs) -> Option<(u64, u64)> {
         let marks = self.lock();
-        marks.iter().find(|m| m.conn == conn).map(|m| (m.ack_offset, now.since(m.ack_at)))
+        marks
+            .iter()
+            .find(|m| m.conn == conn)
+            .map(|m| (m.ack_offset.unwrap_or(0), now.since(m.ack_at)))
     }
 }
 
@@ -154,23 +119,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nth_best_ack_counts() {
+    fn acknowledgements_of_online_replicas_count() {
         let marks = Watermarks::new();
         for (id, offset) in [(1, 100), (2, 300), (3, 200)] {
             marks.attach(ConnId(id), MonoMs(0));
             marks.ack(ConnId(id), MonoMs(0), offset, None);
         }
-        assert_eq!(marks.acked_by(1), 0, "nobody is online yet");
+        assert_eq!(marks.count_acked(0), 0, "nobody is online yet");
         for id in 1..=3 {
             marks.online(ConnId(id), MonoMs(0));
         }
-        assert_eq!([0, 1, 2, 3, 4].map(|n| marks.acked_by(n)), [u64::MAX, 300, 200, 100, 0]);
-        assert_eq!(marks.count_acked(200), 2);
+        assert_eq!([0, 100, 200, 300, 301].map(|at| marks.count_acked(at)), [3, 3, 2, 1, 0]);
         marks.ack(ConnId(2), MonoMs(0), 50, None);
-        assert_eq!(marks.acked_by(1), 300, "an ACK never takes an offset back");
+        assert_eq!(marks.count_acked(300), 1, "an ACK never takes an offset back");
         marks.detach(ConnId(2));
-        assert_eq!(marks.acked_by(1), 200);
-        assert_eq!(marks.acked_by(17), 0);
+        assert_eq!(marks.count_acked(200), 1);
+        marks.attach(ConnId(4), MonoMs(0));
+        marks.online(ConnId(4), MonoMs(0));
+        assert_eq!(marks.count_acked(0), 2, "it may still be loading");
     }
 
     #[test]

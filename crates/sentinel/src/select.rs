@@ -69,6 +69,8 @@ pub(crate) fn choose_among(
 enum Standing {
     /// A replica that has become a master: the choice of a leader that did not come to its end.
     Promoted,
+    /// It keeps the data that the node at the master's address lacks. Others follow that one, and their offsets grow.
+    HeldBack,
     Replica,
     /// An old master that has come back and has not got the new one's data yet, or a replica that was detached: its history has parted
     /// from the others', so its offset says nothing beside theirs. (Not so the last master at another address.)
@@ -82,6 +84,7 @@ fn standing(m: &Master, node: &Node) -> Standing {
         let is_blank = node.keys == 0 && Facts::of(node).never_linked;
         return match is_blank {
             true => Standing::Blank,
+            false if node.held_back && m.node.displaced_at.is_some() => Standing::HeldBack,
             false if was_left_behind(m, node) => Standing::Parted,
             false => Standing::Replica,
         };

@@ -293,3 +293,23 @@ fn collisions_are_settled_by_the_smaller_name() {
     bench.receive(handshake, &other, &beat(Beat::Pong));
     assert_eq!(bench.machine.epochs(), (8, 8, 3));
 }
+
+#[test]
+fn a_heartbeat_from_before_an_election_does_not_undo_it() {
+    let sibling =
+        format!("{} 10.0.0.5:7000@17000 slave {} 0 0 1 connected\nvars", id(b'6'), id(b'1'));
+    let mut bench = Bench::new(&REPLICA.replace("vars", &sibling));
+    let won = header_of(id(b'6'), 4, (0..=5000).collect());
+    let before = crate::bus::Header {
+        master: Some(id(b'1')),
+        config_epoch: 1,
+        current_epoch: 3,
+        ..won.clone()
+    };
+    for (number, header) in [(1, won), (2, before)] {
+        let conn = bench.accept(number);
+        bench.receive(conn, &header, &beat(Beat::Pong));
+        let me = bench.machine.status().into_iter().find(|node| node.id == id(b'5'));
+        assert_eq!(me.expect("it is known").master, Some(id(b'6')));
+    }
+}

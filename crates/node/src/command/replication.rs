@@ -333,6 +333,10 @@ fn wait_for(cx: &mut NodeCtx<'_, '_>, wants: Durability, until: Option<UnixMs>) 
     cx.session.info.blocked.store(true, Ordering::Relaxed);
     cx.node.master_input(cx.worker.now.mono(), MasterInput::RequestAcks, None);
     cx.worker.log_grew = true;
+    // No stripe is held: a change of the role may have ended all waits just before this one began.
+    if let Some(blocked) = cx.node.blocking.get(ticket).filter(|_| cx.node.is_replica()) {
+        cx.node.end_wait(&blocked, crate::block::EndWait::Role);
+    }
     // An acknowledgement may have come between the look and the wait, or the file's end.
     cx.node.open_gate();
     Ok(After::Blocked)

@@ -145,7 +145,7 @@ impl Node {
         let now = worker.now.unix();
         if !is_replica && self.paused(now, true) {
             let by_kind = || self.paused(now, may_replicate) && !pause_exempt(spec.name, session);
-            if self.doubt_holds(now, spec.name, args).unwrap_or_else(by_kind) {
+            if self.doubt_holds(now, session.id(), spec.name, args).unwrap_or_else(by_kind) {
                 return Admission::Held;
             }
         }

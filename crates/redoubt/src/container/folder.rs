@@ -246,11 +246,7 @@ fn take(dir: PathBuf, who: &Identity, note: Option<String>) -> Result<Claim, Str
     let _ = file.read_to_string(&mut old);
     let id = parse_id(&old).unwrap_or_else(|| crate::server::random_hex(40));
     let text = owner_text(who, &id);
-    let written = file
-        .set_len(0)
-        .and_then(|()| file.rewind())
-        .and_then(|()| file.write_all(text.as_bytes()))
-        .and_then(|()| file.sync_all());
+    let written = if old == text { Ok(()) } else { write_owner(&mut file, &dir, &text) };
     // The file of another user, for this node ran as that one: it has our name already, and data are
     // written beside it.
     let unwritable = match access(&dir, Access::WRITE_OK | Access::EXEC_OK) {
@@ -259,6 +255,19 @@ fn take(dir: PathBuf, who: &Identity, note: Option<String>) -> Result<Claim, Str
         Err(error) => Some(error.into()),
     };
     Ok(Claim { dir, id, note, unwritable, lock: Some(file) })
+}
+
+/// It is never empty in between: after a crash the node would leave its folder, and start without data in a new one.
+fn write_owner(file: &mut File, dir: &Path, text: &str) -> io::Result<()> {
+    file.rewind()?;
+    file.write_all(text.as_bytes())?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()?;
+    // File and folder may be new. One that can't be read is not ours to sync.
+    for folder in dir.ancestors().take(2) {
+        let _ = File::open(folder).and_then(|folder| folder.sync_all());
+    }
+    Ok(())
 }
 
 /// Opens a file to lock it; makes it if there is none. One that belongs to another user is opened for
@@ -505,6 +514,17 @@ mod tests {
                 .collect();
             drop(claims);
         }
+    }
+
+    #[test]
+    fn a_start_leaves_the_name_of_the_owner_alone() {
+        let volume = Volume::new("alone");
+        drop(volume.claim(MASTER));
+        let (file, long_ago) =
+            (super::open(&volume.0.join(super::OWNER_FILE)).unwrap(), std::time::UNIX_EPOCH);
+        file.set_modified(long_ago).unwrap();
+        volume.claim(MASTER);
+        assert_eq!(file.metadata().unwrap().modified().unwrap(), long_ago);
     }
 
     #[test]

@@ -148,12 +148,25 @@ impl ReplicaLink {
         }
     }
 
+    /// A master that loads takes no writes: the data here get no older meanwhile.
+    fn note_loading(&mut self, now: MonoMs, is_loading: bool) {
+        let before = std::mem::replace(&mut self.master_loaded_at, is_loading.then_some(now));
+        if let (Some(before), Some(heard)) = (before.filter(|_| is_loading), &mut self.heard) {
+            *heard = *heard + now.since(before).min(2 * super::RETRY_MS);
+        }
+    }
+
     fn ping_answered(&mut self, now: MonoMs, line: &[u8], shown: &str) {
         // A master that wants a password first is alive, too.
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
         // So is one that came back empty and was told so, for who is to obey it.
         let is_obeyed = self.deliberate && line.starts_with(b"-READONLY");
+        self.note_loading(now, line.starts_with(b"-LOADING"));
         if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
+            if self.holds_copy && line.starts_with(b"-READONLY This master came back empty") {
+                // Another replica has found that out; this one may have more to offer.
+                self.empty_refused = self.empty_refused.max(1);
+            }
             self.warning(format!("Error reply to PING from master: '{shown}'"));
             self.handshake_failed(now);
             return self.handover_stuck(now);

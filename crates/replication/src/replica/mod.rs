@@ -132,6 +132,8 @@ pub struct ReplicaLink {
     holds_copy: bool,
     /// When a master was last heard on a link that has ended since.
     heard: Option<MonoMs>,
+    /// When it answered `-LOADING`, if that was its last answer.
+    master_loaded_at: Option<MonoMs>,
     /// Stream bytes received, as an offset.
     read_offset: u64,
     /// Full synchronizations that failed since the last success.
@@ -175,6 +177,7 @@ impl ReplicaLink {
             down_since: None,
             holds_copy: false,
             heard: None,
+            master_loaded_at: None,
             read_offset: 0,
             failed_syncs: 0,
             ack_wanted: false,
@@ -258,6 +261,11 @@ impl ReplicaLink {
     /// The master came back empty, and the data here were kept.
     pub fn has_refused_empty(&self) -> bool {
         self.empty_refused > 0
+    }
+
+    /// The master that is followed since now was nobody's wish, and should have the data here: an empty one is not obeyed.
+    pub fn expect_same_data(&mut self) {
+        self.deliberate = false;
     }
 
     /// The data here are not those of the master that is followed since now: nothing to take its place with,

@@ -172,3 +172,36 @@ fn a_master_that_has_the_data_is_obeyed() {
     // The master has gone on from there, so its data are no stranger's either.
     assert!(matches!(outputs.last(), Some(ReplicaOutput::RdbEnd { .. })), "{outputs:?}");
 }
+
+/// In sync, then cut off; the connection stands again, and PING is not answered yet.
+fn asking_again() -> Replica {
+    let mut r = Replica::new(ReplicaOptions::default());
+    r.replicaof();
+    r.up_to_psync();
+    r.hear(format!("+FULLRESYNC {} 100\r\n", id('b')).as_bytes());
+    r.hear(b"$5\r\nREDIS");
+    r.load();
+    r.lose();
+    r.connected();
+    r
+}
+
+#[test]
+fn a_replica_that_comes_second_knows_the_master_for_empty_too() {
+    let mut r = asking_again();
+    r.hear(b"-READONLY This master came back empty while its replicas hold data.\r\n");
+    assert!(r.link.has_refused_empty());
+}
+
+#[test]
+fn data_get_no_older_while_the_master_loads() {
+    for (answer, is_young) in [(&b"-LOADING\r\n"[..], true), (b"-MISCONF\r\n", false)] {
+        let mut r = asking_again();
+        for _ in 0..60 {
+            r.hear(answer);
+            r.pass(1000);
+            r.connected();
+        }
+        assert_eq!(r.link.copy_age_ms(r.now).unwrap() < 3000, is_young);
+    }
+}

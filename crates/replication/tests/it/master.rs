@@ -532,7 +532,7 @@ fn a_change_of_history_sends_replicas_away() {
 
 impl Master {
     fn watermarks_online(&self) -> usize {
-        self.side.watermarks().count_acked(0)
+        self.side.watermarks().good_replicas(self.now, u64::MAX)
     }
 }
 
@@ -547,13 +547,12 @@ fn acknowledgements_are_counted_and_asked_for() {
     drain(&m.log, &mut cursor);
     m.input(MasterInput::RequestAcks);
     assert_eq!(drain(&m.log, &mut cursor), command(&["REPLCONF", "GETACK", "*"]));
-    assert_eq!(m.side.watermarks().acked_by(1), 0);
+    assert_eq!(m.side.watermarks().count_acked(end), 0);
     m.say(1, &["REPLCONF", "ACK", &end.to_string(), "FACK", "7"]);
-    assert_eq!(m.side.watermarks().acked_by(1), end);
     assert_eq!(m.side.watermarks().count_acked(end), 1);
     assert_eq!(m.side.watermarks().count_fsynced(7), 1);
     m.input(MasterInput::Closed { conn: ConnId(1) });
-    assert_eq!(m.side.watermarks().acked_by(1), 0);
+    assert_eq!(m.side.watermarks().count_acked(end), 0);
 }
 
 #[test]

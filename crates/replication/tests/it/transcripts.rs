@@ -210,7 +210,7 @@ fn play_master(script: &str, options: MasterOptions) {
     assert_eq!(without_ids(&play.said), multi_first(&without_ids(&real)));
     assert!(real.len() > 500, "the transcript is not empty");
     let end = play.master.log.offset();
-    assert_eq!(play.master.side.watermarks().acked_by(1), end, "the replica's last ACK");
+    assert_eq!(play.master.side.watermarks().count_acked(end), 1, "the replica's last ACK");
 }
 
 /// Our replica beside the real master's bytes.

@@ -84,3 +84,21 @@ fn a_master_that_answers_elsewhere_is_gone_from_its_address() {
     bench.serve(replica, &as_replica(LAST, false));
     assert!(is_down(&bench));
 }
+
+#[test]
+fn who_keeps_the_data_goes_before_a_higher_offset() {
+    let (mut bench, conn, keeper) = another_at_its_address('b');
+    for _ in 0..5 {
+        bench.serve(keeper, &as_replica(LAST, true));
+        bench.pass(202);
+    }
+    let second = "slave1:ip=10.0.0.3,port=6379,state=online,offset=1,lag=0\r\n";
+    bench.serve(conn, &(as_master('b') + second));
+    let follower = bench.connect("10.0.0.3:6379");
+    let follows =
+        as_replica('c', false).replace("offset:100", "offset:900").replace("3333", "4444");
+    bench.serve(follower, &follows);
+    let master = bench.sentinel.masters.values().next().expect("one is watched");
+    let chosen = crate::select::choose(&bench.sentinel.c, master);
+    assert_eq!(chosen, Some(("10.0.0.2".into(), 6379)));
+}

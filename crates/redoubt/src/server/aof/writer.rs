@@ -138,6 +138,8 @@ impl Writer {
             Some(last) => {
                 let path = self.files.part(&last.name);
                 let part = open_part(&path, false).map_err(|error| fail("open", &error))?;
+                // A process that was killed may have named it a moment before.
+                self.files.sync_dir().map_err(|error| fail("sync the folder of", &error))?;
                 self.pen().set_part(Some(part));
             }
             None => {
