@@ -166,7 +166,7 @@ impl Cluster {
         }
         cluster.announce_myself();
         if cluster.me().is_replica() {
-            cluster.follow_master();
+            cluster.follow_master(false);
         }
         // What the file said may be told at once.
         cluster.refresh_face();

@@ -267,12 +267,12 @@ impl Cluster {
         self.leave_moves();
         self.join_master(me, master);
         self.end_handover();
-        self.follow_master();
+        self.follow_master(false);
         self.changed(false);
     }
 
-    /// Tells the data side where its master is.
-    pub(crate) fn follow_master(&mut self) {
+    /// Tells the data side where its master is; `moved`: only the address is new.
+    pub(crate) fn follow_master(&mut self, moved: bool) {
         let Some(master) = self.me().master.and_then(|master| self.nodes.get(&master)) else {
             return;
         };
@@ -280,7 +280,7 @@ impl Cluster {
             let (ip, port) = (master.ip.as_str().to_string(), master.port);
             self.follows += 1;
             let (order, foreign) = (self.follows, self.foreign);
-            self.out.push_back(Output::Follow { ip, port, order, foreign });
+            self.out.push_back(Output::Follow { ip, port, order, foreign, moved });
         }
     }
 

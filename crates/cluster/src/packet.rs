@@ -263,7 +263,7 @@ impl Cluster {
         self.log(LogLevel::Warning, line);
         self.close_link(ix);
         if self.me().master == Some(ix) {
-            self.follow_master();
+            self.follow_master(true);
         }
         self.changed(false);
     }
@@ -376,7 +376,7 @@ impl Cluster {
             self.close_link(ix);
             self.changed(false);
             if self.me().master == Some(ix) {
-                self.follow_master();
+                self.follow_master(true);
             }
         }
     }

@@ -307,17 +307,15 @@ impl Node {
 
     // ---- what the machine wants of the data ----------------------------------------------
 
-    /// Follows the master that the cluster gives this node; `order` and `foreign` are of
+    /// Follows the master that the cluster gives this node; `order`, `foreign` and `moved` are of
     /// [`Output::Follow`].
-    pub fn follow_in_cluster(&self, ip: &str, port: u16, order: u64, foreign: bool) {
+    pub fn follow_in_cluster(&self, ip: &str, port: u16, order: u64, foreign: bool, moved: bool) {
         let mut keys = self.all_keys();
         let now = self.host.now().mono();
-        // Its master has another address, or an heir.
-        let goes_along = !foreign && self.is_replica() && !self.repl.link().is_following(ip, port);
         if self.become_replica(now, ip, port, "cluster", foreign) == ReplicaOfOutcome::Started {
             self.end_waits_for_role(&mut keys);
         }
-        if goes_along {
+        if moved && !foreign {
             self.repl.link().expect_same_data();
         }
         self.cluster.followed.store(order, Ordering::Release);

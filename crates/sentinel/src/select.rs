@@ -13,6 +13,7 @@ use crate::core::Core;
 use crate::info::Facts;
 use crate::link::Pending;
 use crate::model::{Master, Node, ReplicaKey, Role};
+use crate::timing::DISPLACED_MS;
 
 /// Asks all replicas that can be reached for their present state.
 pub(crate) fn ask_live(c: &mut Core, m: &mut Master) {
@@ -84,7 +85,7 @@ fn standing(m: &Master, node: &Node) -> Standing {
         let is_blank = node.keys == 0 && Facts::of(node).never_linked;
         return match is_blank {
             true => Standing::Blank,
-            false if node.held_back && m.node.displaced_at.is_some() => Standing::HeldBack,
+            false if node.held_back && fell_as_stranger(m) => Standing::HeldBack,
             false if was_left_behind(m, node) => Standing::Parted,
             false => Standing::Replica,
         };
@@ -95,6 +96,11 @@ fn standing(m: &Master, node: &Node) -> Standing {
         false if !was_detached(m, node) => Standing::Promoted,
         _ => Standing::Parted,
     }
+}
+
+/// True if the node at the master's address was new there when it went down. Later it has the newest data.
+fn fell_as_stranger(m: &Master) -> bool {
+    m.node.s_down.zip(m.node.displaced_at).is_some_and(|(down, at)| down.since(at) < DISPLACED_MS)
 }
 
 /// True if a replica has writes of an earlier master that the present one has never had, and that its next sync is to

@@ -78,7 +78,13 @@ fn an_election_from_the_failure_to_the_news() {
         ..Facts::default()
     });
     let (ip, port) = ("10.0.0.2".into(), 7000);
-    assert!(bench.other.contains(&Output::Follow { ip, port, order: 1, foreign: false }));
+    assert!(bench.other.contains(&Output::Follow {
+        ip,
+        port,
+        order: 1,
+        foreign: false,
+        moved: false
+    }));
     bench.run_ms(200);
     let conns = bench.connect_all();
     assert_eq!(conns.len(), 3);
@@ -156,7 +162,13 @@ fn another_masters_data_are_worth_no_vote() {
     bench.machine.replicate(bench.now, &id(b'2'), true).expect("a master");
     bench.drain();
     let (ip, port) = ("10.0.0.3".into(), 7000);
-    assert!(bench.other.contains(&Output::Follow { ip, port, order: 2, foreign: true }));
+    assert!(bench.other.contains(&Output::Follow {
+        ip,
+        port,
+        order: 2,
+        foreign: true,
+        moved: false
+    }));
     let three = header_of(id(b'3'), 3, (10_001..=16_383).collect());
     // No other replica could be better: it would not wait.
     let conn = bench.accept(1);

@@ -263,7 +263,7 @@ impl ReplicaLink {
         self.empty_refused > 0
     }
 
-    /// The master that is followed since now was nobody's wish, and should have the data here: an empty one is not obeyed.
+    /// The master that is followed since now is the same one, at another address: it is not obeyed if it is empty.
     pub fn expect_same_data(&mut self) {
         self.deliberate = false;
     }

@@ -4,8 +4,8 @@ use replication::{Guard, ReplicaInput, ReplicaOptions, ReplicaOutput};
 
 use crate::harness::{Replica, command, id, says, text};
 
-/// In sync at `offset` of history b, then cut off; the next handshake is answered by history c at 0.
-fn offered_another(offset: u64) -> (Replica, Vec<ReplicaOutput>) {
+/// In sync at `offset` of history b, then cut off.
+fn cut_off(offset: u64) -> Replica {
     let mut r = Replica::new(ReplicaOptions::default());
     r.replicaof();
     r.up_to_psync();
@@ -13,6 +13,12 @@ fn offered_another(offset: u64) -> (Replica, Vec<ReplicaOutput>) {
     r.hear(b"$5\r\nREDIS");
     r.load();
     r.lose();
+    r
+}
+
+/// The same, and the next handshake is answered by history c at 0.
+fn offered_another(offset: u64) -> (Replica, Vec<ReplicaOutput>) {
+    let mut r = cut_off(offset);
     r.up_to_psync();
     r.hear(format!("+FULLRESYNC {} 0\r\n", id('c')).as_bytes());
     let outputs = r.hear(b"$5\r\nREDIS");
@@ -173,22 +179,10 @@ fn a_master_that_has_the_data_is_obeyed() {
     assert!(matches!(outputs.last(), Some(ReplicaOutput::RdbEnd { .. })), "{outputs:?}");
 }
 
-/// In sync, then cut off; the connection stands again, and PING is not answered yet.
-fn asking_again() -> Replica {
-    let mut r = Replica::new(ReplicaOptions::default());
-    r.replicaof();
-    r.up_to_psync();
-    r.hear(format!("+FULLRESYNC {} 100\r\n", id('b')).as_bytes());
-    r.hear(b"$5\r\nREDIS");
-    r.load();
-    r.lose();
-    r.connected();
-    r
-}
-
 #[test]
 fn a_replica_that_comes_second_knows_the_master_for_empty_too() {
-    let mut r = asking_again();
+    let mut r = cut_off(100);
+    r.connected();
     r.hear(b"-READONLY This master came back empty while its replicas hold data.\r\n");
     assert!(r.link.has_refused_empty());
 }
@@ -196,11 +190,11 @@ fn a_replica_that_comes_second_knows_the_master_for_empty_too() {
 #[test]
 fn data_get_no_older_while_the_master_loads() {
     for (answer, is_young) in [(&b"-LOADING\r\n"[..], true), (b"-MISCONF\r\n", false)] {
-        let mut r = asking_again();
+        let mut r = cut_off(100);
         for _ in 0..60 {
+            r.connected();
             r.hear(answer);
             r.pass(1000);
-            r.connected();
         }
         assert_eq!(r.link.copy_age_ms(r.now).unwrap() < 3000, is_young);
     }

@@ -189,7 +189,7 @@ impl Part<'_> {
             return Ok(if !self.is_last && padded < whole { end } else { padded });
         }
         // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
-        // A value may end in zeros, too.
+        // And zeros before the padding may be those of a value.
         let mut has_room_at = |at| padding::stands_at(file, at, super::pen::BEHIND / 2);
         let has_room = has_room_at(end)? || has_room_at(padded)?;
         let torn = if has_room { padding::torn_batch(file, end)? } else { None };

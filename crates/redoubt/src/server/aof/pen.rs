@@ -117,7 +117,7 @@ pub struct Pen {
     /// A sync failed, and what it was for may never reach the disk, whatever later syncs say: writes
     /// are refused until a rewrite has replaced the file.
     doubtful: bool,
-    /// A new file was begun after that, for a rewrite.
+    /// Another part was begun after that, for a rewrite.
     doubt_ends: bool,
     spare: Vec<u8>,
 }
@@ -634,7 +634,7 @@ fn write_run(
     }
     let ahead = when == Synced::AtOnce;
     if when != Synced::Soon && part.said_in.take().is_some() {
-        // That line ends what the last one has said.
+        // Seals begin anew, which ends what the last `#SYNCED` has said.
         part.sealed = false;
     }
     if ahead {
