@@ -434,6 +434,10 @@ impl Node {
     /// Whether this replica has keys, but none in its master's slots: it was given another master, and has not got
     /// that one's data yet. No stripe may be held.
     pub fn has_only_foreign_keys(&self) -> bool {
+        if self.cluster.is_on() {
+            // A small file is loaded before the bus has published anything.
+            self.drive_cluster(|_, _| {});
+        }
         let Some(routes) = self.cluster.routes().filter(|_| self.keyspace.key_count() > 0) else {
             return false;
         };
