@@ -21,7 +21,7 @@ pub enum PauseFor {
     Shutdown,
     /// FAILOVER.
     Failover,
-    /// This process has stood still, and another node may be the master.
+    /// This process has stood still or was started again, and another node may be the master.
     Doubt,
     /// DEBUG RELOAD and DEBUG LOADAOF.
     Reload,

@@ -40,7 +40,7 @@ impl Node {
         self.role.awake_at.store(now.mono().0, Release);
     }
 
-    /// Whether a command waits for that pause, where that is not a matter of its being a write.
+    /// Whether a command waits for [`PauseFor::Doubt`]; `None` if it goes by whether it is a write, as in any pause.
     #[cold]
     pub(crate) fn doubt_holds(
         &self,

@@ -296,6 +296,7 @@ impl Node {
         if self.role.came_back_empty.load(Relaxed)
             && config.empty_master_guard != config::EmptyMasterGuard::No
         {
+            // Replicas know it by its first words (`replication/src/replica/handshake.rs`).
             return Some(CommandError::new(
                 "READONLY This master came back empty while its replicas hold data. Writes are refused until a \
                  failover, or until REPLICAOF NO ONE confirms it as the master.",

@@ -44,7 +44,7 @@ fn process_of(name: &str) -> Option<u32> {
     u32::try_from(number(pid)?).ok()
 }
 
-/// The end of an RDB is one byte before its checksum.
+/// An RDB ends with the byte 0xff and eight bytes of checksum.
 fn ends_as_rdb(path: &Path) -> std::io::Result<bool> {
     let (file, mut byte) = (File::open(path)?, [0]);
     if let Some(at) = file.metadata()?.len().checked_sub(9) {
