@@ -486,6 +486,7 @@ directives! {
         replica_ignore_maxmemory: bool = "replica-ignore-maxmemory" | "slave-ignore-maxmemory", BOOL, "yes", Runtime, 0, "Replicas don't evict.";
         replica_ignore_disk_write_errors: bool = "replica-ignore-disk-write-errors", BOOL, "no", Runtime, NO_EFFECT, "Replicas go on when they can't write to disk: here they always do, see `replica-aof-memory-max`.";
         replica_aof_memory_max: u64 = "replica-aof-memory-max", memory(0, LONG), "256mb", Runtime, 0, "Memory for what a replica's append-only file can't take; above it that file is given up, and a rewrite makes a new one when the disk works; 0 = no limit (Redoubt's own).";
+        replica_sync_spill_max: u64 = "replica-sync-spill-max", memory(0, LONG), "8gb", Runtime, 0, "Room in `dir` for what the master writes during a full sync, beyond the replica class of `client-output-buffer-limit`; at most half of what is free; 0 = none (Redoubt's own).";
         replica_priority: u32 = "replica-priority" | "slave-priority", int(0, INT), "100", Runtime, 0, "Lowest is promoted first; 0 = never.";
         replica_announced: bool = "replica-announced", BOOL, "yes", Runtime, 0, "Whether sentinels list this replica.";
         replica_announce_ip: Text = "replica-announce-ip" | "slave-announce-ip", UNSET, "", Runtime, 0, "Address that a replica tells its master.";

@@ -94,6 +94,7 @@ fn names_defaults_and_mutability() {
         "max-new-connections-per-cycle",
         "max-new-tls-connections-per-cycle",
         "replica-aof-memory-max",
+        "replica-sync-spill-max",
         "server-cpulist",
         "set-max-listpack-entries",
         "set-max-listpack-value",

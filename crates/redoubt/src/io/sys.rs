@@ -43,6 +43,12 @@ pub fn uncache(file: &std::fs::File, bytes: u64) {
     }
 }
 
+/// Bytes that are free on the disk of the working directory.
+pub fn free_bytes_here() -> std::io::Result<u64> {
+    let facts = rustix::fs::statvfs(".")?;
+    Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
+}
+
 /// Broken-down local time.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalTime {

@@ -3,6 +3,7 @@
 //! One thread. It never blocks: names are resolved and connections made by helper threads, an RDB
 //! is loaded by another; their results come back through a channel.
 
+mod ahead;
 mod beside;
 mod pipe;
 mod sync;
@@ -15,10 +16,10 @@ use crate::os::mio::net::TcpStream;
 use crate::os::mio::{Events, Poll, Token, Waker};
 use crate::os::mpsc::{Receiver, Sender, channel};
 use crate::os::time::Duration;
+use ahead::Ahead;
 use beside::{Beside, Request};
 use node::{Node, StreamApplier, Worker};
 use replication::{LinkId, LinkState, MasterInput, Place, ReplicaInput, ReplicaOutput};
-use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -56,8 +57,8 @@ struct Connection {
     output: Vec<u8>,
     /// The socket may have more to read although no event will come.
     readable: bool,
-    /// What was read before: it comes first.
-    early: VecDeque<Vec<u8>>,
+    /// What was read before its turn: it comes first.
+    ahead: Option<Ahead>,
 }
 
 impl Connection {
@@ -75,8 +76,26 @@ impl Connection {
         let _ = self.stream.flush();
     }
 
+    /// What one read brings: nothing if the socket has no more. An error is why the connection has ended, if that is known.
+    fn read<'a>(&mut self, buffer: &'a mut [u8], worker: &Worker) -> Result<&'a [u8], String> {
+        while self.readable {
+            match self.stream.read(buffer) {
+                Ok(0) => return Err(String::new()),
+                Ok(n) => {
+                    let counter = &worker.stats.repl_input;
+                    counter.store(counter.load(Ordering::Relaxed) + n as u64, Ordering::Relaxed);
+                    return Ok(&buffer[..n]);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(tls::error_text(&error)),
+            }
+        }
+        Ok(&[])
+    }
+
     fn may_have_more(&self) -> bool {
-        self.readable || !self.early.is_empty()
+        self.readable || self.ahead.is_some()
     }
 }
 
@@ -193,52 +212,41 @@ impl LinkDriver {
                 self.apply(&node, &[]);
             }
             self.read_beside(&node);
-            if self.wants_read(&node) {
-                self.read(&node);
-            }
+            self.read_ahead(&node);
+            self.read(&node);
             self.after_round(&node);
         }
     }
 
+    /// Takes what the master has sent, for one turn.
     fn read(&mut self, node: &Node) {
         let mut total = 0;
-        while total < READ_TURN {
+        while total < READ_TURN && self.wants_read(node) {
             let Some(connection) = &mut self.connection else { return };
-            let link = connection.link;
-            let now = self.worker.now.mono();
-            if let Some(bytes) = connection.early.pop_front() {
-                total += bytes.len();
-                node.repl.link().handle_input(now, ReplicaInput::Data { link, bytes: &bytes });
-                self.drain(node);
-                if !self.wants_read(node) {
-                    return;
+            let (link, now) = (connection.link, self.worker.now.mono());
+            let piece;
+            let result = match connection.ahead.as_mut().map(Ahead::pop) {
+                Some(Ok(Some(bytes))) => {
+                    piece = bytes;
+                    Ok(piece.as_slice())
                 }
-                continue;
-            }
-            if !connection.readable {
-                return;
-            }
-            match connection.stream.read(&mut self.buffer) {
-                Ok(0) => self.lose_connection(node, link, ""),
-                Ok(n) => {
-                    total += n;
-                    let counter = &self.worker.stats.repl_input;
-                    counter.store(counter.load(Ordering::Relaxed) + n as u64, Ordering::Relaxed);
-                    node.repl
-                        .link()
-                        .handle_input(now, ReplicaInput::Data { link, bytes: &self.buffer[..n] });
+                Some(Ok(None)) => {
+                    // If the connection has ended meanwhile, that is found again.
+                    (connection.ahead, connection.readable) = (None, true);
+                    continue;
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    connection.readable = false;
-                    return;
+                Some(Err(error)) => Err(format!("the file that kept its stream failed: {error}")),
+                None => connection.read(&mut self.buffer, &self.worker),
+            };
+            match result {
+                Ok([]) => return,
+                Ok(bytes) => {
+                    total += bytes.len();
+                    node.repl.link().handle_input(now, ReplicaInput::Data { link, bytes });
                 }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => self.lose_connection(node, link, &tls::error_text(&error)),
+                Err(why) => self.lose_connection(node, link, &why),
             }
             self.drain(node);
-            if !self.wants_read(node) {
-                return;
-            }
         }
     }
 
@@ -393,8 +401,7 @@ impl LinkDriver {
             None => Stream::Tcp(tcp),
         };
         stream.register(self.poll.registry(), token)?;
-        let (output, early) = (Vec::new(), VecDeque::new());
-        Ok((Connection { link, stream, output, readable, early }, ip))
+        Ok((Connection { link, stream, output: Vec::new(), readable, ahead: None }, ip))
     }
 
     /// The connection ended, or has to, without a word from the link.

@@ -12,6 +12,7 @@ mod link;
 pub mod load;
 mod oom;
 mod snapshot;
+mod spill;
 pub mod title;
 mod watched;
 

@@ -33,7 +33,6 @@ mod encoder;
 mod export;
 mod replicas;
 mod sink;
-mod spill;
 mod walk;
 
 /// What the snapshot thread is asked to do.

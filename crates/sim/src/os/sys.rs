@@ -31,6 +31,11 @@ impl DiskBuffer {
     }
 }
 
+/// A simulated disk is full without a warning.
+pub fn free_bytes_here() -> std::io::Result<u64> {
+    Ok(u64::MAX)
+}
+
 /// Nothing to be done here.
 pub fn uncache(_: &super::fs::File, _bytes: u64) {}
 

@@ -1,20 +1,17 @@
 //! The stream beside the data.
 //!
 //! While a full synchronization brings the data set over the link, a second connection brings what the
-//! master writes meanwhile, and it is kept here. So the master need not keep it, and a fast writer does not make it
+//! master writes meanwhile, and it is kept here ([`super::ahead`]). So the master need not keep it, and a fast writer does not make it
 //! drop a slow replica again and again. When the data are loaded the link goes on over the second
 //! connection. Between two nodes of our kind only ([`ReplicaOutput::Beside`](replication::ReplicaOutput)).
 
+use super::ahead::{Ahead, Limits};
 use super::{BESIDE, Connected, Connection, LINK, LinkDriver, READ_TURN};
 use crate::log::{NOTICE, VERBOSE};
-use node::Node;
+use node::{Node, Worker};
 use replication::{LinkId, LinkState};
-use std::io::ErrorKind;
-use std::sync::atomic::Ordering;
 use stdx::MonoMs;
 
-/// A piece that is kept is filled up to so many bytes.
-const PIECE: usize = 256 << 10;
 /// How often the master hears that this end lives.
 const NEWLINE_PERIOD_MS: u64 = 1000;
 /// Longest answer line.
@@ -37,8 +34,7 @@ pub struct Beside {
     replies: usize,
     ask: Vec<u8>,
     line: Vec<u8>,
-    /// The stream has begun; it is kept in the connection's `early`.
-    streams: bool,
+    /// Bytes of the stream so far.
     kept: u64,
     is_full: bool,
     next_newline: MonoMs,
@@ -54,24 +50,29 @@ impl Beside {
         self.connection.readable && !self.is_full
     }
 
-    /// Takes what came. An error is what the master has answered.
-    fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let mut rest = bytes;
-        while !self.streams {
-            let Some(end) = rest.iter().position(|&b| b == b'\n') else {
-                self.line.extend_from_slice(rest);
-                return match self.line.len() > LINE_MAX {
-                    true => Err("an endless line".into()),
-                    false => Ok(()),
-                };
-            };
-            self.line.extend_from_slice(&rest[..end]);
-            rest = &rest[end + 1..];
+    /// The stream has begun.
+    fn streams(&self) -> bool {
+        self.connection.ahead.is_some()
+    }
+
+    /// Takes answers, and the first bytes of the stream behind them. An error is what the master has answered.
+    fn take_answers(&mut self, mut bytes: &[u8]) -> Result<(), String> {
+        while let Some(end) = bytes.iter().position(|&b| b == b'\n') {
+            self.line.extend_from_slice(&bytes[..end]);
+            bytes = &bytes[end + 1..];
             let line = std::mem::take(&mut self.line);
             self.answered(line.trim_ascii_end())?;
+            if let Some(ahead) = &mut self.connection.ahead {
+                self.kept = bytes.len() as u64;
+                ahead.push(bytes);
+                return Ok(());
+            }
         }
-        self.keep(rest);
-        Ok(())
+        self.line.extend_from_slice(bytes);
+        match self.line.len() > LINE_MAX {
+            true => Err("an endless line".into()),
+            false => Ok(()),
+        }
     }
 
     fn answered(&mut self, line: &[u8]) -> Result<(), String> {
@@ -84,20 +85,30 @@ impl Beside {
                     self.connection.flush();
                 }
             }
-            [b'+', b'C', b'O', b'N', b'T', ..] => self.streams = true,
+            [b'+', b'C', b'O', b'N', b'T', ..] => self.connection.ahead = Some(Ahead::new()),
             other => return Err(String::from_utf8_lossy(other).into_owned()),
         }
         Ok(())
     }
+}
 
-    fn keep(&mut self, bytes: &[u8]) {
-        self.kept += bytes.len() as u64;
-        let early = &mut self.connection.early;
-        match early.back_mut() {
-            Some(last) if last.len() + bytes.len() <= PIECE => last.extend_from_slice(bytes),
-            _ if bytes.is_empty() => {}
-            _ => early.push_back(bytes.to_vec()),
+impl Connection {
+    /// Reads on behind what waits, for one turn. Returns how many bytes came, and whether there is no room for more.
+    fn read_ahead(&mut self, buffer: &mut [u8], worker: &Worker, limits: Limits) -> (usize, bool) {
+        let Some(mut ahead) = self.ahead.take() else { return (0, false) };
+        let (mut total, mut is_full) = (0, false);
+        while self.readable && total < READ_TURN && !is_full {
+            is_full = !ahead.make_room(limits, worker.now.mono());
+            if !is_full {
+                // What has come is applied before anybody hears of an end.
+                let bytes = self.read(buffer, worker).unwrap_or_default();
+                self.readable = !bytes.is_empty();
+                total += bytes.len();
+                ahead.push(bytes);
+            }
         }
+        self.ahead = Some(ahead);
+        (total, is_full)
     }
 }
 
@@ -115,18 +126,9 @@ impl LinkDriver {
                 connection.output = hello;
                 connection.flush();
                 let next_newline = self.worker.now.mono() + NEWLINE_PERIOD_MS;
-                let line = Vec::new();
-                let (streams, kept, is_full) = (false, 0, false);
-                self.beside = Some(Beside {
-                    connection,
-                    replies,
-                    ask,
-                    line,
-                    streams,
-                    kept,
-                    is_full,
-                    next_newline,
-                });
+                let (line, kept, is_full) = (Vec::new(), 0, false);
+                self.beside =
+                    Some(Beside { connection, replies, ask, line, kept, is_full, next_newline });
             }
             Err(error) => give_up(&error.to_string()),
         }
@@ -143,48 +145,29 @@ impl LinkDriver {
             // A small data set is there before the connection is.
             return self.drop_beside();
         }
-        // As much as a master would keep for it.
-        let limit = match node.settings.load().config.client_output_buffer_limit.replica.hard_bytes
-        {
-            0 => u64::MAX,
-            bytes => bytes,
-        };
+        while beside.connection.readable && !beside.streams() {
+            let bytes = beside.connection.read(&mut self.buffer, &self.worker);
+            if let Err(why) = bytes.and_then(|bytes| beside.take_answers(bytes)) {
+                give_up(if why.is_empty() { "the connection ended" } else { &why });
+                return self.drop_beside();
+            }
+        }
         let now = self.worker.now.mono();
-        if beside.streams && beside.next_newline <= now {
+        if beside.streams() && beside.next_newline <= now {
             beside.next_newline = now + NEWLINE_PERIOD_MS;
             beside.connection.output.push(b'\n');
             beside.connection.flush();
         }
-        let mut total = 0;
-        while beside.connection.readable && total < READ_TURN {
-            beside.is_full = beside.kept >= limit;
-            if beside.is_full {
-                return;
-            }
-            let end = match beside.connection.stream.read(&mut self.buffer) {
-                Ok(0) => Some("the connection ended".to_string()),
-                Ok(n) => {
-                    total += n;
-                    let counter = &self.worker.stats.repl_input;
-                    counter.store(counter.load(Ordering::Relaxed) + n as u64, Ordering::Relaxed);
-                    beside.take(&self.buffer[..n]).err()
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    beside.connection.readable = false;
-                    None
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => None,
-                Err(error) => Some(tls::error_text(&error)),
-            };
-            match end {
-                // What has come is applied; behind it the link finds the end again.
-                Some(_) if beside.streams => beside.connection.readable = false,
-                Some(why) => {
-                    give_up(&why);
-                    return self.drop_beside();
-                }
-                None => {}
-            }
+        let limits = Limits::of(&node.settings.load().config);
+        let (came, is_full) = beside.connection.read_ahead(&mut self.buffer, &self.worker, limits);
+        (beside.kept, beside.is_full) = (beside.kept + came as u64, is_full);
+    }
+
+    /// Reads what the master writes while that which came beside the data is applied.
+    pub(super) fn read_ahead(&mut self, node: &Node) {
+        if let Some(connection) = self.connection.as_mut().filter(|c| c.ahead.is_some()) {
+            let limits = Limits::of(&node.settings.load().config);
+            connection.read_ahead(&mut self.buffer, &self.worker, limits);
         }
     }
 
@@ -196,7 +179,7 @@ impl LinkDriver {
 
     /// The data are loaded: the link goes on over the connection that has the stream, if there is one.
     pub(super) fn go_on_beside(&mut self, node: &Node, link: LinkId) {
-        let Some(beside) = self.beside.take_if(|b| b.streams && b.connection.link == link) else {
+        let Some(beside) = self.beside.take_if(|b| b.streams() && b.connection.link == link) else {
             return self.drop_beside();
         };
         let Beside { mut connection, kept, .. } = beside;

@@ -5,13 +5,15 @@
 //! ([`super::sink`]); if that does not help, the snapshot is given up. Writers never wait for it.
 
 use super::compress::compressed;
-use super::spill::Spill;
+use crate::log::NOTICE;
 use crate::os::time::{Duration, Instant};
+use crate::server::spill::Spill;
 use keyspace::{Handed, HeldBytes, PassEncoder, StripeMask};
 use node::Node;
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use stdx::Draft;
 use structures::Entry;
 
@@ -30,7 +32,7 @@ pub struct Aside<'a> {
     encoder: PassEncoder,
     waiting: VecDeque<Handed>,
     /// What waits beyond the limit.
-    pub spill: Spill<'a>,
+    pub spill: Spill,
     /// The copy of a list, stream or long string that is being written.
     pub in_work: Option<(Rc<Entry>, HeldBytes)>,
     /// Stripes in which the last sweep has found values that are written in parts.
@@ -50,7 +52,7 @@ impl<'a> Aside<'a> {
             node,
             encoder,
             waiting: VecDeque::new(),
-            spill: Spill::new(&node.persistence.pass_spilled),
+            spill: Spill::new("snapshot"),
             in_work: None,
             with_parts: Vec::new(),
             held_max: 0,
@@ -127,7 +129,9 @@ impl<'a> Aside<'a> {
     fn spill_waiting(&mut self) -> Result<(), Failed> {
         while let Some(handed) = self.waiting.front_mut() {
             let (before, mut is_lost) = (self.spill.end(), false);
-            let mut put = |db: usize, draft: &Draft| self.spill.push(db as u64, &compressed(draft));
+            let mut put = |db: usize, draft: &Draft| {
+                put_away(self.node, &mut self.spill, db as u64, &compressed(draft))
+            };
             let result = match handed {
                 Handed::Records { db, draft, .. } => put(*db, draft),
                 Handed::Value { db, entry, .. } | Handed::Copy { db, entry, .. } => {
@@ -159,4 +163,14 @@ struct Failed {
     error: io::Error,
     /// Some of it is not in memory either.
     is_lost: bool,
+}
+
+/// Puts bytes of a snapshot into one of its files, and counts them.
+pub fn put_away(node: &Node, spill: &mut Spill, db: u64, bytes: &[u8]) -> io::Result<()> {
+    spill.push(db, bytes)?;
+    if node.persistence.pass_spilled.fetch_add(bytes.len() as u64, Relaxed) == 0 {
+        let text = "What a snapshot still needs is above snapshot-memory-max: it goes to a file";
+        crate::log::write(NOTICE, text);
+    }
+    Ok(())
 }

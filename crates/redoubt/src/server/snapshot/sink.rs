@@ -5,11 +5,11 @@
 //! `snapshot-memory-max` the pass goes on into a file, from which the readers are served. If it cannot be written, the
 //! slowest of them is dropped.
 
-use super::aside::Aside;
-use super::spill::Spill;
+use super::aside::{Aside, put_away};
 use crate::log::WARNING;
 use crate::os::fs::File;
 use crate::os::time::{Duration, Instant};
+use crate::server::spill::Spill;
 use node::Node;
 use persistence::rdb::RdbStream;
 use std::io::{self, Write};
@@ -63,9 +63,10 @@ impl<W: Outlet> PassSink for RdbStream<W> {
 
 /// The way to a sink.
 pub struct Flow<'a> {
+    node: &'a Node,
     sink: &'a mut dyn PassSink,
     /// What the pass has made ahead of the sink.
-    ahead: Spill<'a>,
+    ahead: Spill,
     /// What is used up of [`GRACE`].
     waited: Duration,
     /// An error once nobody wants the snapshot.
@@ -79,12 +80,7 @@ impl<'a> Flow<'a> {
         sink: &'a mut dyn PassSink,
         go_on: &'a dyn Fn() -> io::Result<()>,
     ) -> Flow<'a> {
-        Flow {
-            sink,
-            ahead: Spill::new(&node.persistence.pass_spilled),
-            waited: Duration::ZERO,
-            go_on,
-        }
+        Flow { node, sink, ahead: Spill::new("snapshot"), waited: Duration::ZERO, go_on }
     }
 
     /// Gives bytes to the sink, behind all earlier ones.
@@ -99,7 +95,9 @@ impl<'a> Flow<'a> {
                 aside.sweep()?;
             }
             if aside.is_over_limit() {
-                let Err(error) = self.ahead.push(db, chunk) else { return Ok(()) };
+                let Err(error) = put_away(self.node, &mut self.ahead, db, chunk) else {
+                    return Ok(());
+                };
                 self.wait_above_limit(&error)?;
             } else if !self.sink.outlet().has_room(GLANCE)? {
                 aside.sweep()?;

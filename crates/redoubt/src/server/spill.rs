@@ -1,22 +1,19 @@
-//! Bytes of a snapshot that wait in a file, because memory is at `snapshot-memory-max`.
+//! Bytes that wait in a file, because memory is at a limit: those of a snapshot, those of a master's stream.
 //!
 //! The file lies in the working directory, and has no name any more once it is open.
 
-use crate::log::NOTICE;
 use crate::os::fs::{File, OpenOptions};
 use persistence::crc64::crc64;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// A queue of pieces, each with its database.
-pub struct Spill<'a> {
+pub struct Spill {
+    name: &'static str,
     /// Database, length and checksum, then the bytes; made when the first piece comes.
     file: Option<File>,
     /// What waits lies between these offsets.
     start: u64,
     end: u64,
-    /// Counts the bytes of all pieces.
-    total: &'a AtomicU64,
 }
 
 const HEAD: usize = 24;
@@ -27,21 +24,17 @@ fn checksum(db: u64, bytes: &[u8]) -> u64 {
     !(db ^ crc64(bytes))
 }
 
-fn create() -> io::Result<File> {
-    let path = format!("temp-snapshot-{}.spill", std::process::id());
+fn create(name: &str) -> io::Result<File> {
+    let path = format!("temp-{name}-{}.spill", std::process::id());
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
     crate::os::fs::remove_file(&path)?;
-    crate::log::write(
-        NOTICE,
-        "What a snapshot still needs is above snapshot-memory-max: it goes to a file",
-    );
     Ok(file)
 }
 
-impl<'a> Spill<'a> {
-    /// An empty one.
-    pub fn new(total: &'a AtomicU64) -> Spill<'a> {
-        Spill { file: None, start: 0, end: 0, total }
+impl Spill {
+    /// An empty one. Its file has `name` in its own for a moment, so no other thread may use the same.
+    pub fn new(name: &'static str) -> Spill {
+        Spill { name, file: None, start: 0, end: 0 }
     }
 
     /// Nothing waits.
@@ -53,18 +46,17 @@ impl<'a> Spill<'a> {
     pub fn push(&mut self, db: u64, bytes: &[u8]) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(create()?),
+            none => none.insert(create(self.name)?),
         };
         file.seek(SeekFrom::Start(self.end))?;
         let head = [db, bytes.len() as u64, checksum(db, bytes)].map(u64::to_le_bytes);
         let written = file.write_all(head.as_flattened()).and_then(|()| file.write_all(bytes));
         written.inspect_err(|_| self.take_back(self.end))?;
         self.end += (HEAD + bytes.len()) as u64;
-        self.total.fetch_add(bytes.len() as u64, Relaxed);
         Ok(())
     }
 
-    /// Where the next piece goes.
+    /// Where the next piece goes: the size of the file.
     pub fn end(&self) -> u64 {
         self.end
     }
@@ -109,8 +101,7 @@ mod tests {
     #[test]
     fn what_the_disk_has_lost_is_an_error() {
         for (at, bytes) in [(0, &[0; HEAD][..]), (0, &[1]), (15, &[1]), (HEAD, &[0])] {
-            let total = AtomicU64::new(0);
-            let mut spill = Spill::new(&total);
+            let mut spill = Spill::new("lost");
             spill.push(0, b"a piece").unwrap();
             let file = spill.file.as_mut().unwrap();
             file.seek(SeekFrom::Start(at as u64)).unwrap();
@@ -121,8 +112,7 @@ mod tests {
 
     #[test]
     fn a_spill_gives_back_what_it_got() {
-        let total = AtomicU64::new(0);
-        let (mut spill, mut model) = (Spill::new(&total), VecDeque::new());
+        let (mut spill, mut model) = (Spill::new("model"), VecDeque::new());
         let mut prng = stdx::Prng::new(1);
         for n in 0..2000 {
             if prng.chance(50) {

@@ -1,0 +1,160 @@
+//! The master's stream, read before its turn: beside the data of a full synchronization, and then until the replica has
+//! caught up. What is not read here piles up at the master, which ends the link at its limit; and the next full
+//! synchronization would fare no better.
+//!
+//! As much as a master would keep for a replica waits in memory, the rest in files: up to `replica-sync-spill-max`,
+//! and never more than is left free on the disk. Beyond that nothing is read.
+
+use crate::io::sys;
+use crate::log::{NOTICE, WARNING};
+use crate::server::spill::Spill;
+use config::Config;
+use std::collections::VecDeque;
+use std::io;
+use stdx::MonoMs;
+
+/// A piece is filled up to so many bytes, or by one read more.
+const PIECE: usize = 256 << 10;
+/// Time between two tries of files that took nothing.
+const RETRY_MS: u64 = 100;
+
+/// Bytes that may wait.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    memory: u64,
+    files: u64,
+}
+
+impl Limits {
+    /// As the configuration has them.
+    pub fn of(config: &Config) -> Limits {
+        let memory = match config.client_output_buffer_limit.replica.hard_bytes {
+            0 => u64::MAX,
+            bytes => bytes,
+        };
+        Limits { memory, files: config.replica_sync_spill_max }
+    }
+}
+
+/// A queue of bytes; its parts stand here from the oldest to the newest.
+pub struct Ahead {
+    memory: VecDeque<Vec<u8>>,
+    memory_bytes: u64,
+    /// A file gives its room back only when it is empty: so one is read while the other grows.
+    older: Spill,
+    newer: Spill,
+    filling: Vec<u8>,
+    has_spilled: bool,
+    /// Set once the files have refused something.
+    next_try: Option<MonoMs>,
+}
+
+impl Ahead {
+    /// An empty one.
+    pub fn new() -> Ahead {
+        Ahead {
+            memory: VecDeque::new(),
+            memory_bytes: 0,
+            older: Spill::new("stream"),
+            newer: Spill::new("stream"),
+            filling: Vec::new(),
+            has_spilled: false,
+            next_try: None,
+        }
+    }
+
+    fn bytes_in_files(&self) -> u64 {
+        self.older.end() + self.newer.end()
+    }
+
+    /// Adds what one read has brought; [`Ahead::make_room`] comes before the next.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.filling.extend_from_slice(bytes);
+    }
+
+    /// False if nothing is to be read now.
+    pub fn make_room(&mut self, limits: Limits, now: MonoMs) -> bool {
+        if self.filling.len() < PIECE {
+            return true;
+        }
+        if self.bytes_in_files() == 0 && self.memory_bytes < limits.memory {
+            self.memory_bytes += self.filling.len() as u64;
+            self.memory.push_back(self.filling.clone());
+        } else if self.next_try.is_some_and(|at| now < at) {
+            return false;
+        } else if let Err(error) = self.spill(limits) {
+            if self.next_try.replace(now + RETRY_MS).is_none() {
+                let text = format!(
+                    "MASTER <-> REPLICA sync: no room for more of the master's stream ({error}). It waits at the master, which ends the link at its client-output-buffer-limit. If the sync begins again, make room in `dir`, or raise replica-sync-spill-max."
+                );
+                crate::log::write(WARNING, &text);
+            }
+            return false;
+        }
+        self.filling.clear();
+        true
+    }
+
+    fn spill(&mut self, limits: Limits) -> io::Result<()> {
+        let wanted = self.bytes_in_files() + self.filling.len() as u64;
+        if wanted > limits.files {
+            return Err(io::Error::other("it is at replica-sync-spill-max"));
+        }
+        // The RDB and the append-only file need the disk, too.
+        if wanted > sys::free_bytes_here()? {
+            return Err(io::Error::other("it has half of what was free on the disk"));
+        }
+        self.newer.push(0, &self.filling)?;
+        if !std::mem::replace(&mut self.has_spilled, true) {
+            let text = "MASTER <-> REPLICA sync: what the master writes meanwhile is above client-output-buffer-limit: it goes to a file";
+            crate::log::write(NOTICE, text);
+        }
+        Ok(())
+    }
+
+    /// Takes the oldest bytes. After an error the rest is of no use.
+    pub fn pop(&mut self) -> io::Result<Option<Vec<u8>>> {
+        if let Some(piece) = self.memory.pop_front() {
+            self.memory_bytes -= piece.len() as u64;
+            return Ok(Some(piece));
+        }
+        if self.older.is_empty() {
+            std::mem::swap(&mut self.older, &mut self.newer);
+        }
+        Ok(match self.older.pop()? {
+            Some((_, piece)) => Some(piece),
+            None => Some(std::mem::take(&mut self.filling)).filter(|piece| !piece.is_empty()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_come_out_in_order_and_within_the_limits() {
+        let limits = Limits { memory: 3 * PIECE as u64, files: 8 * PIECE as u64 };
+        let (mut ahead, mut model) = (Ahead::new(), VecDeque::<u8>::new());
+        let (mut prng, mut refused, mut emptied) = (stdx::Prng::new(1), 0, 0);
+        for step in 0..2000 {
+            if prng.chance(if step / 100 % 2 == 0 { 90 } else { 40 }) {
+                if !ahead.make_room(limits, MonoMs(step * RETRY_MS)) {
+                    refused += 1;
+                    continue;
+                }
+                let bytes = vec![step as u8; prng.below(PIECE as u64) as usize];
+                ahead.push(&bytes);
+                model.extend(bytes);
+            } else {
+                let piece = ahead.pop().unwrap().unwrap_or_default();
+                emptied += usize::from(piece.is_empty());
+                assert_eq!(piece.is_empty(), model.is_empty());
+                assert!(model.drain(..piece.len()).eq(piece));
+            }
+            assert!(ahead.memory_bytes < limits.memory + 2 * PIECE as u64);
+            assert!(ahead.bytes_in_files() < limits.files + 100);
+        }
+        assert!(refused > 0 && emptied > 0 && ahead.has_spilled);
+    }
+}
