@@ -7,6 +7,7 @@ import harness
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "redoubt_only: about something that only the product has")
+    config.addinivalue_line("markers", "one_chance: looks for lost data by luck; a second run would hide what the first has found")
 
 
 def pytest_collection_modifyitems(config, items):
@@ -26,6 +27,9 @@ def pytest_runtest_makereport(item, call):
     world = item.funcargs.get("world") if hasattr(item, "funcargs") else None
     if report.failed and world is not None and report.when == "call":
         report.sections.append(("servers", world.logs()))
+        if item.get_closest_marker("one_chance") and not call.excinfo.errisinstance(harness.Timeout):
+            # For `run_all` in crates/xtask/src/e2e.rs.
+            item.config.cache.set("final", item.nodeid)
 
 
 @pytest.fixture

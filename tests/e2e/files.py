@@ -105,4 +105,6 @@ def start_writers(node):
     writers = [Writer(node, number, pipeline) for number, pipeline in enumerate([1, 1, 1, 4, 16, 50])]
     for writer in writers:
         writer.start()
+    # One that is refused ends without a word, and has nothing to lose.
+    wait_until(lambda: all(writer.times for writer in writers), "every writer has an acknowledgement")
     return writers

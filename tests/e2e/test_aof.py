@@ -13,6 +13,7 @@ import redis
 
 from files import check_aof, data_of, folder, manifest, parts, persistence, refused_start, rewrite, start_writers, wait_rewritten
 from harness import PRODUCT, RespError, encode, fill_with_everything, wait_until
+from test_streams import facts, raw
 
 BOTH = pytest.mark.parametrize("kinds", [(PRODUCT, "redis"), ("redis", PRODUCT), (PRODUCT, PRODUCT)], ids="-".join)
 
@@ -57,31 +58,51 @@ def fill(node):
     wait_until(lambda: not client.exists("gone soon"), "a key has expired")
 
 
+def claim_and_expire(node):
+    """Changes what no digest shows, by times that mean something else when the file is read."""
+    [[_, [[entry, _], _]]] = node.cmd("XREADGROUP", "GROUP", "group", "three", "COUNT", 2, "STREAMS", "stream", ">")
+    assert node.cmd("XCLAIM", "stream", "group", "one", 0, entry, "IDLE", 50_000, "RETRYCOUNT", 7, "JUSTID") == [entry]
+    node.cmd("SET", f"set with a time {entry}", 1, "EX", 100_000)
+    node.cmd("EXPIRE", "hash:small", 100_000)
+
+
+def beyond_the_digest(node):
+    """Groups with their pending entries, and when each key expires."""
+    times = "local all = {} for _, key in ipairs(redis.call('keys', '*')) do all[#all + 1] = {key, redis.call('pexpiretime', key)} end return all"
+    groups = [facts(raw(node), name) for name in ("stream", "only a group", "emptied")]
+    return groups, [dict(node.client(db=db).eval(times, 0)) for db in (0, 5, 9)]
+
+
 @BOTH
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 def test_files_of_one_are_read_by_the_other(world, kinds, preamble):
     lines = ["appendonly yes", "appendfsync always", f"aof-use-rdb-preamble {preamble}", "aof-timestamp-enabled yes"]
     writer = world.server(kinds[0], *lines, name="writer")
     fill(writer)
+    claim_and_expire(writer)
     rewrite(writer)
     writer.client().set("after the rewrite", "1")
     writer.client(db=3).rpush("list behind", *range(100))
-    before = writer.digest()
+    claim_and_expire(writer)
+    before, details = writer.digest(), beyond_the_digest(writer)
     writer.kill9()
     reader = world.server(kinds[1], *lines, name="reader", start=False)
     shutil.copytree(folder(writer), folder(reader))
     reader.start()
     # Keys that expired meanwhile are in the file, and go at once.
     wait_until(lambda: reader.digest() == before, "the reader has the same data")
+    assert beyond_the_digest(reader) == details
     assert reader.cmd("FCALL", "aoff", "1", "by:function") == 2
     # And it goes on with the files, for the first one to read.
     fill_with_everything(reader.client(db=5))
-    after = reader.digest()
+    claim_and_expire(reader)
+    after, details = reader.digest(), beyond_the_digest(reader)
     reader.kill9()
     shutil.rmtree(folder(writer))
     shutil.copytree(folder(reader), folder(writer))
     writer.start()
     wait_until(lambda: writer.digest() == after, "the writer has the same data")
+    assert beyond_the_digest(writer) == details
 
 
 @pytest.mark.redoubt_only
@@ -223,6 +244,24 @@ def test_a_pipeline_of_scripts_shares_its_syncs(world):
 
 
 @pytest.mark.redoubt_only
+def test_clients_share_their_syncs(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    connections = [node.raw() for _ in range(50)]
+    assert all(connection.command("PING") == b"PONG" for connection in connections)
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 100_000)
+    # They come together, however slowly they are sent.
+    node.pause()
+    for n, connection in enumerate(connections):
+        connection.send(encode("SET", n, n))
+    node.resume()
+    assert all(connection.read() == b"OK" for connection in connections)
+    node.kill9()
+    assert 0 < data_of(parts(node, "incr")[-1]).count(b"#CRC:") < 10
+    node.start()
+    assert node.cmd("DBSIZE") == 50
+
+
+@pytest.mark.redoubt_only
 def test_batches_past_the_page_cache_and_through_it_make_one_file(world):
     """Under `always` they go past it unless they are large; they end anywhere in a block."""
     node = world.server(PRODUCT, "appendonly yes", "appendfsync always", "auto-aof-rewrite-percentage 0")
@@ -282,6 +321,7 @@ def test_it_is_rewritten_by_itself(world):
 
 
 @pytest.mark.parametrize("policy", ["always", "everysec"])
+@pytest.mark.one_chance
 def test_kill_9_under_load(world, policy):
     """Nothing acknowledged is lost when the process dies, whenever the file is synced. It always loads."""
     node = world.server(PRODUCT, "appendonly yes", f"appendfsync {policy}", "auto-aof-rewrite-min-size 200kb",
@@ -304,6 +344,24 @@ def test_kill_9_under_load(world, policy):
         wait_until(lambda: persistence(node)["loading"] == "0", "it is loaded")
         for writer in writers:
             assert writer.kept() > writer.acked, f"round {round_}: writer {writer.number} has lost what was acknowledged"
+
+
+@pytest.mark.redoubt_only
+def test_replies_wait_for_what_a_busy_worker_leaves_to_the_thread_of_the_file(world):
+    node = world.server(PRODUCT, "appendonly yes", "threads 1")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 200_000)
+    writers = [node.raw() for _ in range(30)]
+    assert all(writer.command("PING") == b"PONG" for writer in writers)
+    # So all are ready in one turn of its loop.
+    node.pause()
+    for number, writer in enumerate(writers):
+        writer.send(b"".join(encode("SET", f"{number}:{n}", "v" * 200) for n in range(40)))
+    node.resume()
+    assert all(writer.read() == b"OK" for writer in writers for _ in range(40))
+    node.kill9()
+    assert data_of(parts(node, "incr")[-1]).count(b"#CRC:") > 1, "the first ones were written while the others ran"
+    node.start()
+    assert node.cmd("DBSIZE") == 30 * 40
 
 
 def test_torn_tails_are_cut_and_told(world):

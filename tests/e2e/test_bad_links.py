@@ -49,6 +49,7 @@ class Load:
 
 
 @pytest.mark.parametrize("kinds", [(PRODUCT, PRODUCT, "redis", PRODUCT), ("redis", PRODUCT, PRODUCT)], ids="-".join)
+@pytest.mark.one_chance
 def test_chain_over_flapping_links(world, kinds):
     rng = random.Random(7)
     hosts = [world.network.host(bad_cable=at > 0) for at in range(len(kinds))]

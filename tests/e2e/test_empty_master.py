@@ -176,11 +176,13 @@ def test_a_plain_pair_obeys(world, guard):
 
 
 @pytest.mark.parametrize("master_kind", ["redis", PRODUCT])
-def test_without_sentinels_but_told_to(world, master_kind):
+@pytest.mark.parametrize("load, way", [("disabled", "to disk"), ("swapdb", "to parser")], ids=["disabled", "swapdb"])
+def test_without_sentinels_but_told_to(world, master_kind, load, way):
     """`yes` guards everywhere; REPLICAOF for the same master says that it is meant."""
-    master, replica = pair(world, "empty-master-guard yes", master=master_kind)
+    master, replica = pair(world, "empty-master-guard yes", f"repl-diskless-load {load}", master=master_kind)
+    mark = replica.log_mark()
     quick_restart(master)
-    replica.wait_log("came back empty, with another history; the 100 keys here are kept")
+    replica.wait_log(f"(?s)from master[a-zA-Z ]* {way}.*came back empty, with another history; the 100 keys here are kept", since=mark)
     assert replica.cmd("DBSIZE") == 100 and replica.role_name() == "slave"
     if master_kind == PRODUCT:
         wait_told(master)

@@ -55,6 +55,7 @@ class Writers:
 
 @both_ways
 @pytest.mark.parametrize("named", [False, True], ids=["any", "named"])
+@pytest.mark.one_chance
 def test_no_write_is_lost(world, kinds, named):
     master, replica = pair(world, kinds)
     writers = world.background(Writers(master))

@@ -1,14 +1,15 @@
 """One call on a file fails, once, or waits while something else happens (libs/fail_once.c)."""
 
 import contextlib
+import select
 import subprocess
 import time
 from pathlib import Path
 
 import pytest
 
-from files import check_aof, parts, wait_persistence
-from harness import PRODUCT, encode, same_data, wait_until
+from files import check_aof, parts, persistence, wait_persistence
+from harness import PATIENCE, PRODUCT, encode, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -166,3 +167,35 @@ def test_a_replica_saves_what_it_could_not_keep_as_it_came(world, failing):
         replica = world.server(PRODUCT, "save 1 1", f"replicaof 127.0.0.1 {master.port}")
     replica.wait_log("can't be kept as dump.rdb")
     replica.wait_log("DB saved on disk")
+
+
+def test_writers_wait_for_a_sync_that_takes_seconds_and_readers_do_not(world, failing):
+    hold = Hold(world)
+    with failing("sync", "*.incr.aof", hold=hold):
+        node = world.server(PRODUCT, "appendonly yes", "appendfsync everysec")
+    writer, old = node.raw(), "abcdefgh"
+    for name in old:
+        writer.command("SET", name, "old")
+    assert writer.command("WAITAOF", 1, 0, 0) == [1, 0]
+    hold.begin()
+    node.raw().send(encode("SET", "to be synced", 1))
+    hold.wait_caller()
+    node.wait_log("Asynchronous AOF fsync is taking too long")
+    assert persistence(node)["aof_delayed_fsync"] == "1"
+
+    def is_kept_waiting():
+        writer.send(encode("SET", "new", 1))
+        return not select.select([writer.socket], [], [], 0.5)[0] or writer.read() != b"OK"
+
+    # The log tells of it a moment before it is so.
+    wait_until(is_kept_waiting, "a write is not answered")
+    # Who reads from the stripe of that write waits with it.
+    readers = {node.raw(): name for name in old}
+    for reader, name in readers.items():
+        reader.send(encode("GET", name))
+    answered = select.select([reader.socket for reader in readers], [], [], PATIENCE)[0]
+    assert {reader.read() for reader in readers if reader.socket in answered} == {b"old"}
+    assert not select.select([writer.socket], [], [], 0)[0]
+    hold.end()
+    assert writer.read() == b"OK"
+    assert writer.command("INCR", "new") == 2

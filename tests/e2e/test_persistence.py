@@ -80,6 +80,16 @@ def test_a_file_without_checksum_and_compression(world, kinds):
     assert reader.digest() == writer.digest()
 
 
+def test_a_file_is_compressed_unless_told_otherwise(world):
+    node = world.server(PRODUCT)
+    node.cmd("MSET", "short", "a" * 1000, "long", "b" * 1_000_000)
+    node.cmd("SAVE")
+    file = (node.dir / "dump.rdb").read_bytes()
+    assert b"a" * 1000 not in file and len(file) < 50_000
+    before = node.digest()
+    assert node.restart().digest() == before
+
+
 @pytest.mark.parametrize("kind", [PRODUCT])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["TERM", "INT"])
 def test_ends_in_order_and_saves(world, kind, number):

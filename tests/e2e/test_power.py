@@ -13,13 +13,13 @@ import pytest
 import redis
 
 from files import data_of, parts, refused_start, start_writers, wait_persistence
-from harness import PRODUCT, encode, same_data, wait_until
+from harness import PRODUCT, encode, same_data
 
 pytestmark = pytest.mark.redoubt_only
 
 # A short loop for CI. `E2E_POWER_CUTS=100` is a long one, which also holds `everysec` to its two seconds.
 CUTS = int(os.environ.get("E2E_POWER_CUTS", "4"))
-SECONDS_LOST_MAX = 2 if "E2E_POWER_CUTS" in os.environ else 20
+IS_LONG = "E2E_POWER_CUTS" in os.environ
 SEED = int(os.environ.get("E2E_POWER_SEED", "7"))
 OFTEN_REWRITTEN = ["appendonly yes", "auto-aof-rewrite-min-size 200kb", "auto-aof-rewrite-percentage 50"]
 
@@ -43,7 +43,6 @@ def fail_and_boot(node, disk):
 def lost_under_load(node, disk, meanwhile):
     """How many seconds before the failure the oldest write was acknowledged that is gone; None if none is."""
     writers = start_writers(node)
-    wait_until(lambda: all(writer.times for writer in writers), "the writers are at work")
     meanwhile()
     moment = fail_and_boot(node, disk)
     for writer in writers:
@@ -64,6 +63,7 @@ def test_without_syncs_writes_are_lost(world):
     assert lost_under_load(node, disk, lambda: time.sleep(0.2)) is not None
 
 
+@pytest.mark.one_chance
 def test_always_loses_nothing(world):
     node, disk = on_own_disk(world, *OFTEN_REWRITTEN, "appendfsync always")
     rng = random.Random(SEED)
@@ -80,7 +80,22 @@ def test_everysec_loses_its_last_seconds_at_most(world):
         assert node.client().pipeline(transaction=False).flushall().waitaof(1, 0, 0).execute() == [True, [1, 0]]
         lost.append(lost_under_load(node, disk, lambda: wait_and_perhaps_rewrite(node, rng, 3.5)) or 0)
     print(f"{CUTS} failures under everysec: at most {max(lost):.3f} s are lost")
-    assert max(lost) <= SECONDS_LOST_MAX
+    assert max(lost) <= 2 or not IS_LONG
+
+
+def test_everysec_syncs_without_being_asked(world):
+    """On any disk: what is lost came during two syncs at most, and beside each writers go on for two seconds.
+
+    Writes are counted and not seconds, so a slow machine loses fewer.
+    """
+    node, disk = on_own_disk(world, "appendonly yes", "appendfsync everysec")
+    connection = node.raw()
+    for n in range(1, 61):
+        time.sleep(0.1)
+        assert connection.command("INCR", "n") == n
+    fail_and_boot(node, disk)
+    lost = 60 - int(node.cmd("GET", "n") or 0)
+    assert lost <= 50
 
 
 def saved(node):

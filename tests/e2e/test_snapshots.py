@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from files import folder, manifest, parts, wait_rewritten
+from files import folder, manifest, parts, wait_persistence, wait_rewritten
 from harness import PRODUCT, same_data, wait_until
 
 FIELDS, MEMBERS = 5_000, 5_000
@@ -125,6 +125,35 @@ def test_the_file_is_the_state_at_the_cut(world):
     node.kill9()
     node.start()
     assert node.digest() == now
+
+
+@pytest.mark.redoubt_only
+def test_a_save_that_can_keep_old_values_nowhere_is_given_up(world):
+    """They wait while a hash is written in parts, which would take far longer than the five seconds of patience."""
+    node = world.server(PRODUCT, "snapshot-memory-max 100kb", "rdbcompression no")
+    client = node.client()
+    node.cmd("DEBUG", "POPULATE", 10_000, "key", 1000)
+    client.hset("hash", mapping={f"field:{n}": "v" * 4000 for n in range(10_000)})
+    node.cmd("SAVE")
+    dump = hash((node.dir / "dump.rdb").read_bytes())
+    # A folder in its place: that stops root, too.
+    (node.dir / f"temp-snapshot-{node.pid}.spill").mkdir()
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 20_000)
+    node.cmd("BGSAVE")
+    wait_until(lambda: "current_cow_spilled" in node.info("persistence"), "the pass has begun")
+    # A big value that changes is written before the other keys.
+    client.hset("hash", "field:0", "new")
+    wait_until(lambda: any(b"field:" in file.read_bytes() for file in node.dir.glob("temp-*.rdb")), "the hash is being written")
+    client.delete(*[f"key:{n}" for n in range(5000)])
+    client.mset({f"key:{n}": "new" for n in range(5000, 10_000)})
+    wait_persistence(node, rdb_bgsave_in_progress=0, rdb_last_bgsave_status="err")
+    assert "what the snapshot needs can't be kept" in node.log()
+    assert hash((node.dir / "dump.rdb").read_bytes()) == dump
+    assert not list(node.dir.glob("temp-*.rdb"))
+    now = node.digest()
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    assert node.cmd("SAVE") == "OK"
+    assert node.restart().digest() == now
 
 
 @pytest.mark.redoubt_only

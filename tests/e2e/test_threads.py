@@ -1,7 +1,10 @@
 """What one thread gives Redis for nothing, and several have to see to."""
 
+import os
+import re
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 
@@ -157,3 +160,60 @@ def test_writers_on_several_threads_leave_one_order(world):
     digest = master.digest()
     master.kill9()
     assert master.start().digest() == digest
+
+
+SPARE_CORE = pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="with one core there are no helpers")
+
+
+def wait_helper(node, name):
+    """Helpers have the name of the thread that they help. So has any new thread for a moment, but not for two looks."""
+    named = lambda: {path for path in Path(f"/proc/{node.pid}/task").glob("*/comm") if path.read_text() == f"{name}\n"}
+
+    def helped():
+        first = named()
+        time.sleep(0.1)
+        return len(first & named()) > 1
+
+    wait_until(helped, f"more than one thread is called {name}")
+
+
+@SPARE_CORE
+@pytest.mark.redoubt_only
+def test_other_cores_help_to_load(world):
+    node = world.server(PRODUCT, "key-load-delay 100000")
+    node.cmd("DEBUG", "POPULATE", 5000)
+    node.cmd("SAVE")
+    before = node.digest()
+    node.kill9()
+    node.start(wait=False)
+    wait_helper(node, "load")
+    wait_until(lambda: node.cmd("CONFIG", "SET", "key-load-delay", 0), "it may go on")
+    node.wait_ready()
+    assert node.digest() == before
+
+
+@SPARE_CORE
+@pytest.mark.redoubt_only
+def test_other_cores_help_to_encode_a_snapshot(world):
+    """One that is slowed down is not helped: this one waits for a replica that reads nothing."""
+    node = world.server(PRODUCT, "rdbcompression no")
+    node.cmd("DEBUG", "POPULATE", 64_000, "key", 1000)
+    replica = node.raw()
+    assert replica.command("REPLCONF", "capa", "eof") == b"OK"
+    replica.send(encode("PSYNC", "?", -1))
+    wait_helper(node, "snapshot")
+
+
+@pytest.mark.redoubt_only
+def test_a_client_has_its_turn_while_a_replica_could_take_more(world):
+    """The replica's socket takes megabytes at once. The client's commands are all there, and too long for one read."""
+    node = world.server(PRODUCT, "threads 1")
+    replica, client = clients(node, 2)
+    replica.send(encode("PSYNC", "?", -1))
+    wait_until(lambda: "state=online" in node.info("replication").get("slave0", ""), "the replica follows")
+    node.cmd("CONFIG", "RESETSTAT")
+    node.pause()
+    client.send(encode("EVAL", "redis.call('set', 'k', string.rep('x', 16e6))", 0) + encode("EXISTS", "x" * 65_536) + encode("INFO", "stats"))
+    node.resume()
+    *_, stats = [client.read() for _ in range(3)]
+    assert 0 < int(re.search(rb"total_net_repl_output_bytes:(\d+)", stats)[1]) < 2 << 20

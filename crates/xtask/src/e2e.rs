@@ -94,10 +94,15 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
 }
 
 /// Runs all tests, and then by themselves the few that failed. Those that passed only then are named in `remarks`.
+/// There is no second run once a test that is marked `one_chance` has found something.
 pub fn run_all(remarks: &mut Vec<String>) -> Result<(Counts, bool)> {
+    let final_failure = cache_folder().join("v/final");
+    if final_failure.exists() {
+        std::fs::remove_file(&final_failure)?;
+    }
     let (first, fine) = run(&Options::all())?;
     let failed = failed_tests();
-    if fine || failed.is_empty() || failed.len() > AT_MOST_AGAIN {
+    if fine || failed.is_empty() || failed.len() > AT_MOST_AGAIN || final_failure.exists() {
         return Ok((first, fine));
     }
     println!("\nThese failed, and run once more by themselves:\n  {}", failed.join("\n  "));
