@@ -1,12 +1,15 @@
 """Saves and full syncs beside each other, scripts and the end of either side: what becomes of the files."""
 
 import os
+import shutil
 import time
 
 import pytest
 
 from files import wait_persistence
 from harness import PRODUCT, encode, same_data, wait_until
+
+MIB = 1 << 20
 
 
 def slowly_saving(world):
@@ -137,6 +140,88 @@ def test_what_came_beside_the_data_outlives_the_master(world):
     master.kill9()
     replica.wait_log("Finished with success")
     wait_until(lambda: replica.cmd("GET", "meanwhile") == "1", "it is applied")
+
+
+def in_full_sync(world, *replica_lines):
+    """The sync lasts until the master's `rdb-key-save-delay` is 0. The replica keeps 1 MiB of the stream in memory."""
+    master = world.server(PRODUCT, "repl-backlog-size 1mb", name="master")
+    master.cmd("DEBUG", "POPULATE", 3000, "key", 5000)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 100_000)
+    replica = world.server(PRODUCT, "client-output-buffer-limit replica 1mb 0 0", *replica_lines)
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    master.wait_log("The stream of a replica goes out beside its data")
+    return master, replica
+
+
+def write_what_is_read(master, replica, number):
+    """Writes 1 MiB, and waits until the replica has taken it off the master's hands."""
+    def received():
+        return int(replica.info("stats")["total_net_repl_input_bytes"])
+    before = received()
+    master.cmd("SETRANGE", "long", number, os.urandom(MIB))
+    wait_until(lambda: received() >= before + MIB, "the replica has read it")
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("load", ["disabled", "swapdb"])
+def test_a_stream_far_above_both_buffers_costs_no_second_sync(world, load):
+    master, replica = in_full_sync(world, f"repl-diskless-load {load}")
+    master.cmd("CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0")
+    master.cmd("ZADD", "z", *[n // 2 for n in range(200_000)])
+    for number in range(60):
+        write_what_is_read(master, replica, number)
+        # So the replica needs seconds to catch up.
+        master.cmd("ZUNIONSTORE", "twice", 2, "z", "z")
+    assert int(replica.info("memory")["used_memory"]) < 30 * MIB
+    assert "it goes to a file" in replica.log()
+    end_of_sync = master.offset()
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    replica.wait_link_up()
+    write_what_is_read(master, replica, 60)
+    assert replica.offset() < end_of_sync, "it reads on while it catches up"
+    same_data(master, replica)
+    assert master.info("stats")["sync_full"] == "1"
+
+
+@pytest.mark.redoubt_only
+def test_a_replica_is_promoted_when_it_has_applied_what_came_beside_the_data(world):
+    """A pause keeps it from that for a while; the stream stays in its files meanwhile."""
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=60_000, data_lines=["repl-backlog-size 1mb"])
+    master, replica = group.data
+    master.cmd("DEBUG", "POPULATE", 3000, "key", 5000)
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 100_000)
+    replica.cmd("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
+    since = master.log_mark()
+    master.cmd("DEBUG", "CHANGE-REPL-ID")
+    master.cmd("CLIENT", "KILL", "TYPE", "replica")
+    master.wait_log("The stream of a replica goes out beside its data", since)
+    for number in range(40):
+        write_what_is_read(master, replica, number)
+    master.cmd("SET", "last", 1)
+    replica.cmd("CLIENT", "PAUSE", 60_000, "WRITE")
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    wait_until(lambda: "master_stream_waiting_bytes" in replica.info("replication"), "it has loaded")
+    master.kill9()
+    wait_until(lambda: any("+failover-state-select-slave" in s.log() for s in group.sentinels), "a leader is elected")
+    time.sleep(0.5)
+    assert int(replica.info("replication")["master_stream_waiting_bytes"]) > 35 * MIB
+    replica.cmd("CLIENT", "UNPAUSE")
+    assert group.wait_new_master(master).cmd("GET", "last") == "1"
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("bound, why", [("2mb", "replica-sync-spill-max"), ("1gb", "half of what was free")])
+def test_what_has_no_room_at_the_replica_waits_at_the_master(world, bound, why):
+    disk = world.disk("tmpfs", 16)
+    master, replica = in_full_sync(world, f"replica-sync-spill-max {bound}", f"dir {disk.dir}")
+    for number in range(30):
+        master.cmd("SETRANGE", "long", number, os.urandom(MIB))
+    replica.wait_log(f"no room for more of the master's stream \\([^)]*{why}")
+    assert shutil.disk_usage(disk.dir).free > 6 * MIB
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    replica.wait_link_up()
+    same_data(master, replica)
+    assert master.info("stats")["sync_full"] == "1"
 
 
 def test_a_stop_during_a_transfer_leaves_no_file(world):

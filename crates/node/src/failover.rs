@@ -374,10 +374,7 @@ impl Node {
     /// The link has made this node a replica. All stripe locks are held.
     pub(crate) fn role_now_replica(&self, now: MonoMs, host: &str, port: u16) {
         self.role.is_replica.store(true, Ordering::Release);
-        self.role.came_back_empty.store(false, Ordering::Release);
-        self.role.started_empty.store(false, Ordering::Release);
-        self.role.is_confirmed.store(false, Ordering::Release);
-        self.role.outdone_by.store(0, Ordering::Release);
+        self.role.guard.forget();
         self.unpause(PauseFor::Doubt);
         self.role.link_up.store(false, Ordering::Release);
         self.role.era.fetch_add(1, Ordering::AcqRel);

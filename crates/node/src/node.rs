@@ -5,6 +5,7 @@ use crate::block::Blocking;
 use crate::client::{ClientInfo, Clients};
 use crate::evict::Eviction;
 use crate::gate::Gate;
+use crate::guard::MasterGuard;
 use crate::host::Host;
 use crate::lock;
 use crate::mailbox::Mailbox;
@@ -40,15 +41,8 @@ pub struct Role {
     pub sentinel_seen: AtomicBool,
     /// When a thread of this process was last at work, monotonic milliseconds, about.
     pub awake_at: AtomicU64,
-    /// A Sentinel, or a replica that keeps its data, has told that this master came back empty.
-    pub came_back_empty: AtomicBool,
-    /// It has been a master since its start, and had no key then.
-    pub started_empty: AtomicBool,
-    /// An operator has said that it is the master all the same: it need not be told again.
-    pub is_confirmed: AtomicBool,
-    /// The connection of a replica that holds data which this master lacks; 0: none. Writes are refused until
-    /// somebody has decided, or it is gone.
-    pub outdone_by: AtomicU64,
+    /// Whether this master may lack what its replicas hold.
+    pub guard: MasterGuard,
 }
 
 /// State of files and loading.
@@ -109,8 +103,10 @@ pub struct Persistence {
     pub pass_started_us: AtomicU64,
     /// Most bytes held for a snapshot on behalf of writers.
     pub last_cow_bytes: AtomicU64,
-    /// The longest time for which a step of the last pass has held a stripe, microseconds.
+    /// The longest time for which the start or a step of the last pass has held a stripe, microseconds.
     pub last_lock_us: AtomicU64,
+    /// The same so far, of the snapshot that runs.
+    pub pass_lock_us: AtomicU64,
     /// Loading: total and loaded bytes, start in Unix seconds.
     pub load_total: AtomicU64,
     /// See `load_total`.
@@ -286,6 +282,7 @@ impl Node {
                 pass_started_us: AtomicU64::new(0),
                 last_cow_bytes: AtomicU64::new(0),
                 last_lock_us: AtomicU64::new(0),
+                pass_lock_us: AtomicU64::new(0),
                 load_total: AtomicU64::new(0),
                 load_done: AtomicU64::new(0),
                 load_started: AtomicI64::new(0),

@@ -53,9 +53,7 @@ impl Node {
             // A sentinel's order to follow comes behind its hello.
             "publish" if args.at(1) == HELLO_CHANNEL => false,
             // One that has said that it keeps its data is found by the sentinels only once it is attached.
-            "psync" if self.role.outdone_by.load(Acquire) != client && self.would_undo(args) => {
-                true
-            }
+            "psync" if self.role.guard.rival() != Some(client) && self.would_undo(args) => true,
             _ => return None,
         };
         self.pauses.is_only(PauseFor::Doubt, now).then_some(holds)

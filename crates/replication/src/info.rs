@@ -103,6 +103,9 @@ fn replica_lines(
     if status.empty_refused > 0 {
         out.push_str(&format!("master_empty_refused:{}\r\n", status.empty_refused));
     }
+    if status.waiting_bytes > 0 {
+        out.push_str(&format!("master_stream_waiting_bytes:{}\r\n", status.waiting_bytes));
+    }
     if status.held_back {
         out.push_str("master_sync_held_back:1\r\n");
     }

@@ -37,8 +37,8 @@ pub use master::{
     Transport, Upstream,
 };
 pub use replica::{
-    Guard, LinkId, LinkState, LinkStatus, Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome,
-    ReplicaOptions, ReplicaOutput, SyncProgress,
+    CAME_BACK_EMPTY, Guard, LinkId, LinkState, LinkStatus, Place, ReplicaInput, ReplicaLink,
+    ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress,
 };
 pub use replid::{ReplId, ReplIds};
 pub use watermarks::Watermarks;

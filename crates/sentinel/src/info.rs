@@ -11,15 +11,12 @@ use crate::core::Core;
 use crate::failover;
 use crate::link::{Owner, Pending};
 use crate::model::{Failover, LastRun, Master, Node, ReplicaKey, Role};
+use crate::poverty;
 use crate::select::offset_of;
 use crate::timing::{FAST_INFO_MS, HAND_OVER_INFO_MS};
 
 /// How long a master that is new to us is asked for its replicas every second.
 const SETTLING_MS: u64 = 15_000;
-
-/// A master that is younger when we first see it may have been restarted together with us, and its replicas may still
-/// turn up.
-const YOUNG_SECS: i64 = 60;
 
 /// Which data node of a master.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +68,8 @@ pub(crate) struct Facts {
     pub handing_over: Option<bool>,
     /// `master_sync_held_back`, see [`Node::held_back`].
     pub held_back: bool,
+    /// `master_stream_waiting_bytes`: what it has received during a full sync, and not applied yet.
+    pub waiting_bytes: i64,
     /// All keys, `None` while the node loads its data.
     pub keys: Option<u64>,
     /// It had no key when it was started, as far as it tells.
@@ -133,6 +132,7 @@ impl Facts {
                 "master_came_back_empty" => facts.came_back_empty = atoi(value) != 0,
                 "master_failover_state" => facts.handing_over = Some(value != "no-failover"),
                 "master_sync_held_back" => facts.held_back = atoi(value) != 0,
+                "master_stream_waiting_bytes" => facts.waiting_bytes = atoi(value),
                 "loading" => loading = atoi(value) != 0,
                 "rdb_last_load_keys_loaded" => loaded_none = atoi(value) == 0,
                 "aof_enabled" => has_aof = atoi(value) != 0,
@@ -252,11 +252,7 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     let now = c.now();
     let facts = Facts::parse(&String::from_utf8_lossy(text));
     let reboot_period = m.reboot_down_after;
-    let restarted_unseen = *which == Which::Master
-        && m.node.runid.is_empty()
-        && m.previous.is_none()
-        && !m.replicas.is_empty()
-        && facts.uptime_secs.is_some_and(|secs| secs < YOUNG_SECS);
+    let restarted_unseen = *which == Which::Master && poverty::restarted_unseen(m, &facts);
     note_load(m, which, &facts, now);
     let Some(node) = which.node_mut(m) else { return };
     let before = std::mem::replace(&mut node.info_text, text.to_vec());
@@ -318,7 +314,7 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
         c.persist();
     }
     if *which == Which::Master {
-        judge_poverty(c, m, &facts, rebooted || restarted_unseen);
+        poverty::judge(c, m, &facts, rebooted || restarted_unseen);
     } else if m.node.fresh_run && m.node.poor_since.is_none() {
         // What a master said before its replica spoke may be less for that reason alone.
         m.node.info_conn = None;
@@ -347,64 +343,6 @@ fn note_load(m: &mut Master, which: &Which, facts: &Facts, now: MonoMs) {
         node.loaded_for_ms += node.info_at.map_or(0, |at| now.since(at));
     }
     node.is_loading = facts.keys.is_none() || facts.loads_beside;
-}
-
-/// Whether a replica has data that a master has lost, which was restarted and says this of itself.
-fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
-    if facts.master_offset.is_none_or(|offset| replica.keys_offset <= offset) {
-        return false;
-    }
-    let LastRun { keys: had, offset: reached } = master.last_run;
-    let is_current = reached > 0 && replica.keys_offset >= reached;
-    // Keys tell little: clients make them anew, and an older file has as many. But what it lacks may be keepalives only, so a
-    // replica that can't take over is not waited for.
-    let has_lost_all = facts.started_empty && replica.was_there && replica.keys > 0;
-    let lacks_some = has_lost_all || facts.has_left_before(replica);
-    if lacks_some && replica.s_down.is_none() && replica.priority != 0 {
-        return true;
-    }
-    // A redis-server counts from 0 after a start from its append-only file, however whole that is.
-    let seems_whole = |keys| keys > 0 && keys >= had / 2 && !facts.started_empty;
-    facts.keys.is_some_and(|keys| replica.keys > keys && (is_current || !seems_whole(keys)))
-}
-
-/// A master that is another process than before, and has lost data that a replica still has, counts as down, so that the
-/// replica takes over before it obeys.
-fn judge_poverty(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
-    let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
-    if rebooted {
-        (m.node.fresh_run, m.node.told_empty) = (true, false);
-        // What is known of them may be ten seconds old: they are asked at once.
-        for node in m.replicas.values_mut() {
-            (node.was_there, node.keys_are_new, node.info_conn) = (true, false, None);
-        }
-    } else if refused_writes && !facts.came_back_empty {
-        // An operator has confirmed it.
-        m.node.fresh_run = false;
-    }
-    let master = facts.role == Some(Role::Master);
-    let richer = |node: &&Node| m.node.fresh_run && has_more(node, &m.node, facts);
-    let lost = m.replicas.values().filter(richer).map(|node| node.keys_offset).max();
-    // One that refuses writes does so until it is replaced, also where its replicas have obeyed it meanwhile.
-    let poor = master && (lost.is_some() || facts.came_back_empty);
-    if !poor && (facts.keys.is_none() || facts.master_offset.is_none()) {
-        return;
-    }
-    if poor && !std::mem::replace(&mut m.node.told_empty, true) {
-        m.node.poor_since = Some(c.now());
-        node_event(c, m, &Which::Master, LogLevel::Warning, "+came-back-empty", "");
-        // One of our kind takes no writes then; others answer an error.
-        let offset = lost.unwrap_or(0).to_string();
-        let told = ["REPLCONF", "empty-master", &offset];
-        c.send_all(m.node.link, &[(Pending::Ignored, &told), (Pending::Info, &["INFO"])]);
-    } else if !poor {
-        (m.node.poor_since, m.node.told_empty) = (None, false);
-        // What it has now is what its replicas have, or more: nothing is lost any more.
-        let is_awaited = |node: &Node| !node.keys_are_new && node.s_down.is_none();
-        let may_get_some =
-            m.replicas.is_empty() && facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
-        m.node.fresh_run &= lost.is_some() || may_get_some || m.replicas.values().any(is_awaited);
-    }
 }
 
 /// Returns true when the node is another process than before.

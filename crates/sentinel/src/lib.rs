@@ -64,6 +64,7 @@ mod link;
 mod machine;
 mod model;
 mod planned;
+mod poverty;
 mod question;
 mod reconf;
 mod rewrite;

@@ -38,13 +38,17 @@ pub(crate) fn all_answered(c: &Core, m: &Master) -> bool {
     })
 }
 
-/// True while a replica loads that had more before its restart than any fit one has, or when none is fit.
+/// True while a replica that loads, or applies what came during its full sync, is going to have more than any fit one has,
+/// or when none is fit.
 pub(crate) fn awaits_load(c: &Core, m: &Master) -> bool {
-    let may_be_best = |node: &Node| {
-        choose(c, m).is_none_or(|best| node.last_run.offset > offset_of(&m.replicas[&best]))
+    let coming = |node: &Node| match (node.is_loading, Facts::of(node).waiting_bytes) {
+        (true, _) => Some(node.last_run.offset),
+        (false, bytes) => (bytes > 0).then(|| offset_of(node).saturating_add(bytes)),
     };
-    let loads = |node: &&Node| node.is_loading && node.s_down.is_none() && node.priority != 0;
-    m.replicas.values().filter(loads).any(may_be_best)
+    let may_be_best =
+        |offset| choose(c, m).is_none_or(|best| offset > offset_of(&m.replicas[&best]));
+    let may_win = |node: &&Node| node.s_down.is_none() && node.priority != 0;
+    m.replicas.values().filter(may_win).filter_map(coming).any(may_be_best)
 }
 
 /// The replica to promote, if any is fit.

@@ -237,7 +237,7 @@ fn server(w: &mut Writer<'_, '_, '_>) {
     let version = env!("CARGO_PKG_VERSION");
     w.field("redis_version", REDIS_VERSION);
     w.field("redoubt_version", version);
-    if w.cx.node.role.started_empty.load(Relaxed) {
+    if w.cx.node.role.guard.started_empty() {
         w.field("redoubt_started_empty", 1);
     }
     if let Some(id) = w.cx.node.host.node_id() {
@@ -442,7 +442,7 @@ fn replication(w: &mut Writer<'_, '_, '_>) {
         replica_priority: u64::from(config.replica_priority),
         replica_read_only: config.replica_read_only,
         replica_announced: config.replica_announced,
-        came_back_empty: node.role.came_back_empty.load(Relaxed),
+        came_back_empty: node.role.guard.came_back_empty(),
         min_replicas: wanted.then_some(u64::from(config.min_replicas_max_lag)),
     };
     let view = node.view_of(&w.cx.session.info);

@@ -46,10 +46,7 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     if args.is(1, "no") && args.is(2, "one") {
         cx.node.failover.announced();
-        let role = &cx.node.role;
-        role.is_confirmed.fetch_or(role.came_back_empty.load(Ordering::Acquire), Ordering::AcqRel);
-        role.came_back_empty.store(false, Ordering::Release);
-        role.outdone_by.store(0, Ordering::Release);
+        cx.node.role.guard.confirm();
         cx.node.become_master(now, &who);
         cx.reply.ok();
         return Ok(After::Done);
@@ -105,70 +102,22 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
     },
 );
 
-/// `REPLCONF empty-master offset`: a replica that keeps its data, or a Sentinel, tells that this
-/// master came back without the history that reaches to `offset` elsewhere.
+/// `REPLCONF empty-master offset`, see [`crate::guard`].
 fn told_empty(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let offset = stdx::parse_u64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
-    let node = cx.node;
-    let guard = cx.worker.settings.config.empty_master_guard;
-    // With a second id it is no stranger to its replicas: it goes on with what they know. Not so if that is from an empty file.
-    let stranger = node.log.ids().replid2 == replication::ReplId::NONE
-        || node.role.started_empty.load(Ordering::Acquire);
-    let believed = guard != config::EmptyMasterGuard::No
-        && !node.is_replica()
-        && !node.role.is_confirmed.load(Ordering::Acquire)
-        && stranger
-        && node.log.offset() < offset;
-    if believed && !node.role.came_back_empty.swap(true, Ordering::AcqRel) {
-        node.host.log(
-            3,
-            "This master came back empty while its replicas hold data: writes are refused until a \
-             failover, or until REPLICAOF NO ONE confirms it as the master.",
-        );
-    }
+    cx.node.told_empty(&cx.worker.settings.config, offset);
     cx.reply.ok();
     Ok(After::Done)
 }
 
-/// A master that has been up for longer than this is known to the sentinels, and goes on whatever a replica holds.
-const YOUNG_SECS: i64 = 30;
-
-/// `REPLCONF holds-data replid offset`: a replica that comes back to another group than it has left asks whether this
-/// master has its data. One that has just started, and lacks some of them, takes no writes: they would be lost when the
-/// sentinels find the replica.
+/// `REPLCONF holds-data replid offset`, see [`crate::guard`].
 fn asked_for_data(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let offset = stdx::parse_u64(args.at(3)).ok_or(CommandError::NOT_INTEGER)?;
-    let node = cx.node;
-    if node.log.ids().include(node.log.offset(), args.at(2), offset) {
-        cx.reply.ok();
-        return Ok(After::Done);
+    if !cx.node.has_data_of(&cx.session.info, args.at(2), offset) {
+        return Err(CommandError::new("ERR This master lacks some of these data"));
     }
-    let young = node.host.now().unix().secs() - node.started < YOUNG_SECS;
-    if young && !node.is_replica() {
-        node.role.outdone_by.store(cx.session.id(), Ordering::Release);
-        let who = &cx.session.info.addr;
-        node.host.log(
-            3,
-            &format!(
-                "The replica at {who} holds newer data than this master: writes are refused until a sentinel has \
-                 decided who is the master."
-            ),
-        );
-    }
-    Err(CommandError::new("ERR This master lacks some of these data"))
-}
-
-impl Node {
-    /// A replica that held newer data is gone, or follows: writes are taken again. Call it each second or so, for the
-    /// replica may have left to become the master, which this node is told in a moment.
-    pub fn forget_rival(&self) {
-        let rival = self.role.outdone_by.load(Ordering::Acquire);
-        if rival != 0 && self.clients.get(rival).is_none() {
-            // Another one may have come.
-            let outdone = &self.role.outdone_by;
-            let _ = outdone.compare_exchange(rival, 0, Ordering::AcqRel, Ordering::Relaxed);
-        }
-    }
+    cx.reply.ok();
+    Ok(After::Done)
 }
 
 /// PSYNC replicationid offset

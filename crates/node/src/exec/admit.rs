@@ -293,14 +293,8 @@ impl Node {
                  the Redis logs for details about the RDB error.",
             ));
         }
-        if self.role.came_back_empty.load(Relaxed)
-            && config.empty_master_guard != config::EmptyMasterGuard::No
-        {
-            // Replicas know it by its first words (`replication/src/replica/handshake.rs`).
-            return Some(CommandError::new(
-                "READONLY This master came back empty while its replicas hold data. Writes are refused until a \
-                 failover, or until REPLICAOF NO ONE confirms it as the master.",
-            ));
+        if let Some(refusal) = self.role.guard.refuse_as_empty(config) {
+            return Some(refusal);
         }
         if let Some(reason) = self.aof.error() {
             return Some(CommandError::owned(format!(
@@ -311,11 +305,8 @@ impl Node {
     }
 
     fn refuse_for_replicas(&self, config: &config::Config) -> Option<CommandError> {
-        if self.role.outdone_by.load(Relaxed) != 0 {
-            return Some(CommandError::new(
-                "READONLY A replica holds newer data than this master. Writes are refused until a sentinel has decided \
-                 who is the master, or until REPLICAOF NO ONE confirms this one.",
-            ));
+        if let Some(refusal) = self.role.guard.refuse_as_outdone() {
+            return Some(refusal);
         }
         if config.min_replicas_to_write > 0
             && config.min_replicas_max_lag > 0

@@ -1,7 +1,6 @@
 //! Replicas that come with data which their master lacks.
 
 use crate::testkit::Kit;
-use std::sync::atomic::Ordering::Relaxed;
 
 const LACKS: &str = "-ERR This master lacks some of these data";
 const REFUSED: &str = "-READONLY A replica holds newer data than this master. Writes are refused until a sentinel has \
@@ -43,5 +42,5 @@ fn a_young_master_that_lacks_data_takes_no_writes() {
     let mut replica = kit.connect();
     let question = format!("replconf holds-data {foreign} 0");
     assert_eq!(kit.line_of(&mut replica, &question), LACKS);
-    assert_eq!(kit.node.role.outdone_by.load(Relaxed), 0);
+    assert_eq!(kit.node.role.guard.rival(), None);
 }

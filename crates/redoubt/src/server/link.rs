@@ -226,14 +226,9 @@ impl LinkDriver {
             let (link, now) = (connection.link, self.worker.now.mono());
             let piece;
             let result = match connection.ahead.as_mut().map(Ahead::pop) {
-                Some(Ok(Some(bytes))) => {
+                Some(Ok(bytes)) => {
                     piece = bytes;
                     Ok(piece.as_slice())
-                }
-                Some(Ok(None)) => {
-                    // If the connection has ended meanwhile, that is found again.
-                    (connection.ahead, connection.readable) = (None, true);
-                    continue;
                 }
                 Some(Err(error)) => Err(format!("the file that kept its stream failed: {error}")),
                 None => connection.read(&mut self.buffer, &self.worker),
@@ -251,7 +246,12 @@ impl LinkDriver {
     }
 
     fn wants_read(&self, node: &Node) -> bool {
-        !self.incoming.as_ref().is_some_and(Incoming::is_full) && node.repl.link().wants_read()
+        // During a pause it would only move from its files into memory.
+        let stays_ahead =
+            self.is_held() && self.connection.as_ref().is_some_and(|c| c.ahead.is_some());
+        !stays_ahead
+            && !self.incoming.as_ref().is_some_and(Incoming::is_full)
+            && node.repl.link().wants_read()
     }
 
     /// Does what the link wants done.

@@ -291,8 +291,7 @@ impl Startup {
             );
             move || driver.run()
         })?;
-        let is_empty_master = !node.is_replica() && node.keyspace.key_count() == 0;
-        node.role.started_empty.store(is_empty_master, Ordering::Release);
+        node.note_started();
         if !node.is_replica() && watched::is_watched(&node) {
             node.doubt_role(
                 node.host.now(),

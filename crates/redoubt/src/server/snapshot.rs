@@ -312,8 +312,16 @@ fn write_commands(
 /// `at_cut` is called under all stripes.
 fn begin_pass(node: &Node, slots: Option<&SlotBits>, encoder: PassEncoder, at_cut: impl FnOnce()) {
     let _no_reload = node.persistence.reload.read().unwrap_or_else(PoisonError::into_inner);
+    node.persistence.pass_lock_us.store(0, Relaxed);
+    let since = Instant::now();
     let begun = node.keyspace.begin_pass(slots, encoder, at_cut);
     assert!(begun, "one thread makes all passes");
+    note_lock(node, since);
+}
+
+/// A thread of the pass has held a stripe since then.
+fn note_lock(node: &Node, since: Instant) {
+    node.persistence.pass_lock_us.fetch_max(since.elapsed().as_micros() as u64, Relaxed);
 }
 
 struct CommandSink {

@@ -5,6 +5,10 @@ use stdx::ViewAddrs;
 use crate::event::LogLine;
 use crate::replid::ReplId;
 
+/// How the error begins with which a master that was told so answers PING and writes. Replicas know it by that: their
+/// handshake has no other word for it.
+pub const CAME_BACK_EMPTY: &str = "READONLY This master came back empty";
+
 /// One attempt to talk to the master. Events of earlier attempts are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId(pub u64);
@@ -115,6 +119,13 @@ pub enum ReplicaInput<'a> {
         /// The RDB's `repl-stream-db`, 0 if it has none. (A record of the stream begins by selecting
         /// its database, except below a replica.)
         stream_db: u32,
+    },
+    /// The driver holds bytes of the stream that it has not passed on as `Data` yet.
+    ReadAhead {
+        /// Which attempt.
+        link: LinkId,
+        /// How many they are now.
+        waiting: u64,
     },
     /// The node met `REPLCONF GETACK` in the stream.
     AckRequested,
@@ -278,6 +289,8 @@ pub struct LinkStatus {
     pub sync: Option<SyncProgress>,
     /// `slave_read_repl_offset`
     pub read_offset: u64,
+    /// `master_stream_waiting_bytes`, see [`ReplicaInput::ReadAhead`].
+    pub waiting_bytes: u64,
     /// `slave_repl_offset`
     pub applied_offset: u64,
     /// `master_link_down_since_seconds`, −1 if never up with this master; `None` while up.

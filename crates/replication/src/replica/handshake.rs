@@ -163,7 +163,8 @@ impl ReplicaLink {
         let is_obeyed = self.deliberate && line.starts_with(b"-READONLY");
         self.note_loading(now, line.starts_with(b"-LOADING"));
         if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
-            if self.holds_copy && line.starts_with(b"-READONLY This master came back empty") {
+            let error = line.strip_prefix(b"-").unwrap_or_default();
+            if self.holds_copy && error.starts_with(super::CAME_BACK_EMPTY.as_bytes()) {
                 // Another replica has found that out; this one may have more to offer.
                 self.empty_refused = self.empty_refused.max(1);
             }

@@ -39,8 +39,8 @@ use resp::Reply;
 use stdx::{MonoMs, Prng, ViewAddrs};
 
 pub use api::{
-    Guard, LinkId, LinkState, LinkStatus, Place, ReplicaInput, ReplicaOfOutcome, ReplicaOptions,
-    ReplicaOutput, SyncProgress,
+    CAME_BACK_EMPTY, Guard, LinkId, LinkState, LinkStatus, Place, ReplicaInput, ReplicaOfOutcome,
+    ReplicaOptions, ReplicaOutput, SyncProgress,
 };
 
 use crate::event::{LogLine, format_addr};
@@ -92,6 +92,8 @@ enum State {
     },
     Connected {
         last_io: MonoMs,
+        /// Bytes that the driver has read ahead.
+        waiting: u64,
         next_ack: MonoMs,
     },
 }
@@ -425,6 +427,13 @@ impl ReplicaLink {
             ReplicaInput::LoadFinished { link, ok, stream_db } if link == self.link => {
                 self.load_finished(now, ok, stream_db);
             }
+            ReplicaInput::ReadAhead { link, waiting: bytes } if link == self.link => {
+                if let State::Connected { last_io, waiting, .. } = &mut self.state
+                    && std::mem::replace(waiting, bytes) < bytes
+                {
+                    *last_io = now;
+                }
+            }
             ReplicaInput::AckRequested => {
                 self.ack_wanted = matches!(self.state, State::Connected { .. });
             }
@@ -483,7 +492,7 @@ impl ReplicaLink {
             State::Handshake(handshake) => Some(limit(handshake.last_io)),
             State::Transfer(transfer) => Some(limit(transfer.last_io)),
             State::Loading { next_newline, .. } => Some(*next_newline),
-            State::Connected { last_io, next_ack } => Some(limit(*last_io).min(*next_ack)),
+            State::Connected { last_io, next_ack, .. } => Some(limit(*last_io).min(*next_ack)),
         };
         [of_state, self.failover.map(|handover| handover.until)].into_iter().flatten().min()
     }
@@ -520,9 +529,9 @@ impl ReplicaLink {
             State::Transfer(transfer) => transfer.progress(now),
             _ => None,
         };
-        let up = match self.state {
-            State::Connected { last_io, .. } => Some(now.since(last_io) / 1000),
-            _ => None,
+        let (up, waiting_bytes) = match self.state {
+            State::Connected { last_io, waiting, .. } => (Some(now.since(last_io) / 1000), waiting),
+            _ => (None, 0),
         };
         let down = || self.down_since.map_or(-1, |since| (now.since(since) / 1000) as i64);
         // Sentinels choose by it, and a load that failed has left nothing.
@@ -534,6 +543,7 @@ impl ReplicaLink {
             last_io_seconds_ago: up.map_or(-1, |s| s as i64),
             sync,
             read_offset: if up.is_some() { self.read_offset } else { applied_offset },
+            waiting_bytes,
             applied_offset,
             down_since_seconds: if up.is_some() { None } else { Some(down()) },
             empty_refused: self.empty_refused,
@@ -727,7 +737,7 @@ impl ReplicaLink {
         self.failed_syncs = 0;
         self.down_since = None;
         self.read_offset = self.log.offset();
-        self.state = State::Connected { last_io: now, next_ack: now + ACK_PERIOD_MS };
+        self.state = State::Connected { last_io: now, waiting: 0, next_ack: now + ACK_PERIOD_MS };
         // The first ACK puts this node online at its master.
         self.ack_wanted = true;
         self.outputs.push_back(ReplicaOutput::StreamBegin { link: self.link, full });

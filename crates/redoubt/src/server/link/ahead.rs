@@ -15,6 +15,8 @@ use stdx::MonoMs;
 
 /// A piece is filled up to so many bytes, or by one read more.
 const PIECE: usize = 256 << 10;
+/// A file gives its room back only when all of it is read. So each holds a small part of what may wait.
+const FILES_MAX: u64 = 32;
 /// Time between two tries of files that took nothing.
 const RETRY_MS: u64 = 100;
 
@@ -37,39 +39,33 @@ impl Limits {
 }
 
 /// A queue of bytes; its parts stand here from the oldest to the newest.
+#[derive(Default)]
 pub struct Ahead {
     memory: VecDeque<Vec<u8>>,
     memory_bytes: u64,
-    /// A file gives its room back only when it is empty: so one is read while the other grows.
-    older: Spill,
-    newer: Spill,
+    files: VecDeque<Spill>,
     filling: Vec<u8>,
+    /// Bytes of all parts.
+    waiting: u64,
     has_spilled: bool,
     /// Set once the files have refused something.
     next_try: Option<MonoMs>,
 }
 
 impl Ahead {
-    /// An empty one.
-    pub fn new() -> Ahead {
-        Ahead {
-            memory: VecDeque::new(),
-            memory_bytes: 0,
-            older: Spill::new("stream"),
-            newer: Spill::new("stream"),
-            filling: Vec::new(),
-            has_spilled: false,
-            next_try: None,
-        }
+    /// Bytes that wait.
+    pub fn waiting(&self) -> u64 {
+        self.waiting
     }
 
-    fn bytes_in_files(&self) -> u64 {
-        self.older.end() + self.newer.end()
+    fn size_of_files(&self) -> u64 {
+        self.files.iter().map(Spill::end).sum()
     }
 
     /// Adds what one read has brought; [`Ahead::make_room`] comes before the next.
     pub fn push(&mut self, bytes: &[u8]) {
         self.filling.extend_from_slice(bytes);
+        self.waiting += bytes.len() as u64;
     }
 
     /// False if nothing is to be read now.
@@ -77,7 +73,7 @@ impl Ahead {
         if self.filling.len() < PIECE {
             return true;
         }
-        if self.bytes_in_files() == 0 && self.memory_bytes < limits.memory {
+        if self.files.is_empty() && self.memory_bytes < limits.memory {
             self.memory_bytes += self.filling.len() as u64;
             self.memory.push_back(self.filling.clone());
         } else if self.next_try.is_some_and(|at| now < at) {
@@ -96,15 +92,24 @@ impl Ahead {
     }
 
     fn spill(&mut self, limits: Limits) -> io::Result<()> {
-        let wanted = self.bytes_in_files() + self.filling.len() as u64;
+        let wanted = self.size_of_files() + self.filling.len() as u64;
         if wanted > limits.files {
             return Err(io::Error::other("it is at replica-sync-spill-max"));
         }
         // The RDB and the append-only file need the disk, too.
-        if wanted > sys::free_bytes_here()? {
+        let free = sys::free_bytes_here()?;
+        if wanted > free {
             return Err(io::Error::other("it has half of what was free on the disk"));
         }
-        self.newer.push(0, &self.filling)?;
+        let enough = limits.files.min(free) / FILES_MAX;
+        match self.files.back_mut().filter(|file| file.end() < enough) {
+            Some(file) => file.push(0, &self.filling)?,
+            None => {
+                let mut file = Spill::new("stream");
+                file.push(0, &self.filling)?;
+                self.files.push_back(file);
+            }
+        }
         if !std::mem::replace(&mut self.has_spilled, true) {
             let text = "MASTER <-> REPLICA sync: what the master writes meanwhile is above client-output-buffer-limit: it goes to a file";
             crate::log::write(NOTICE, text);
@@ -112,19 +117,22 @@ impl Ahead {
         Ok(())
     }
 
-    /// Takes the oldest bytes. After an error the rest is of no use.
-    pub fn pop(&mut self) -> io::Result<Option<Vec<u8>>> {
-        if let Some(piece) = self.memory.pop_front() {
+    /// Takes the oldest bytes; there are none only if none wait. After an error the rest is of no use.
+    pub fn pop(&mut self) -> io::Result<Vec<u8>> {
+        let piece = if let Some(piece) = self.memory.pop_front() {
             self.memory_bytes -= piece.len() as u64;
-            return Ok(Some(piece));
-        }
-        if self.older.is_empty() {
-            std::mem::swap(&mut self.older, &mut self.newer);
-        }
-        Ok(match self.older.pop()? {
-            Some((_, piece)) => Some(piece),
-            None => Some(std::mem::take(&mut self.filling)).filter(|piece| !piece.is_empty()),
-        })
+            piece
+        } else if let Some(file) = self.files.front_mut() {
+            let (_, piece) = file.pop()?.unwrap_or_default();
+            if file.is_empty() {
+                self.files.pop_front();
+            }
+            piece
+        } else {
+            std::mem::take(&mut self.filling)
+        };
+        self.waiting -= piece.len() as u64;
+        Ok(piece)
     }
 }
 
@@ -134,12 +142,13 @@ mod tests {
 
     #[test]
     fn bytes_come_out_in_order_and_within_the_limits() {
-        let limits = Limits { memory: 3 * PIECE as u64, files: 8 * PIECE as u64 };
-        let (mut ahead, mut model) = (Ahead::new(), VecDeque::<u8>::new());
+        let limits = Limits { memory: 3 * PIECE as u64, files: 80 * PIECE as u64 };
+        let (mut ahead, mut model) = (Ahead::default(), VecDeque::<u8>::new());
         let (mut prng, mut refused, mut emptied) = (stdx::Prng::new(1), 0, 0);
         for step in 0..2000 {
-            if prng.chance(if step / 100 % 2 == 0 { 90 } else { 40 }) {
+            if prng.chance(if step / 400 % 2 == 0 { 90 } else { 40 }) {
                 if !ahead.make_room(limits, MonoMs(step * RETRY_MS)) {
+                    assert!(model.len() > 70 * PIECE, "what was read takes no room");
                     refused += 1;
                     continue;
                 }
@@ -147,13 +156,14 @@ mod tests {
                 ahead.push(&bytes);
                 model.extend(bytes);
             } else {
-                let piece = ahead.pop().unwrap().unwrap_or_default();
+                let piece = ahead.pop().unwrap();
                 emptied += usize::from(piece.is_empty());
                 assert_eq!(piece.is_empty(), model.is_empty());
                 assert!(model.drain(..piece.len()).eq(piece));
             }
+            assert_eq!(ahead.waiting(), model.len() as u64);
             assert!(ahead.memory_bytes < limits.memory + 2 * PIECE as u64);
-            assert!(ahead.bytes_in_files() < limits.files + 100);
+            assert!(ahead.size_of_files() < limits.files + 100);
         }
         assert!(refused > 0 && emptied > 0 && ahead.has_spilled);
     }

@@ -8,10 +8,13 @@
 use super::ahead::{Ahead, Limits};
 use super::{BESIDE, Connected, Connection, LINK, LinkDriver, READ_TURN};
 use crate::log::{NOTICE, VERBOSE};
+use config::Config;
 use node::{Node, Worker};
-use replication::{LinkId, LinkState};
+use replication::{LinkId, LinkState, ReplicaInput};
 use stdx::MonoMs;
 
+/// Bytes that are read ahead in a turn: more than are applied in one, for a master may be faster for a while.
+const AHEAD_TURN: usize = 8 * READ_TURN;
 /// How often the master hears that this end lives.
 const NEWLINE_PERIOD_MS: u64 = 1000;
 /// Longest answer line.
@@ -34,8 +37,6 @@ pub struct Beside {
     replies: usize,
     ask: Vec<u8>,
     line: Vec<u8>,
-    /// Bytes of the stream so far.
-    kept: u64,
     is_full: bool,
     next_newline: MonoMs,
 }
@@ -63,7 +64,6 @@ impl Beside {
             let line = std::mem::take(&mut self.line);
             self.answered(line.trim_ascii_end())?;
             if let Some(ahead) = &mut self.connection.ahead {
-                self.kept = bytes.len() as u64;
                 ahead.push(bytes);
                 return Ok(());
             }
@@ -85,7 +85,7 @@ impl Beside {
                     self.connection.flush();
                 }
             }
-            [b'+', b'C', b'O', b'N', b'T', ..] => self.connection.ahead = Some(Ahead::new()),
+            [b'+', b'C', b'O', b'N', b'T', ..] => self.connection.ahead = Some(Ahead::default()),
             other => return Err(String::from_utf8_lossy(other).into_owned()),
         }
         Ok(())
@@ -93,13 +93,13 @@ impl Beside {
 }
 
 impl Connection {
-    /// Reads on behind what waits, for one turn. Returns how many bytes came, and whether there is no room for more.
-    fn read_ahead(&mut self, buffer: &mut [u8], worker: &Worker, limits: Limits) -> (usize, bool) {
-        let Some(mut ahead) = self.ahead.take() else { return (0, false) };
-        let (mut total, mut is_full) = (0, false);
-        while self.readable && total < READ_TURN && !is_full {
-            is_full = !ahead.make_room(limits, worker.now.mono());
-            if !is_full {
+    /// Reads on behind what waits, for one turn. False if there is no room for more.
+    fn read_ahead(&mut self, buffer: &mut [u8], worker: &Worker, config: &Config) -> bool {
+        let Some(mut ahead) = self.ahead.take() else { return true };
+        let (mut total, mut has_room) = (0, true);
+        while self.readable && total < AHEAD_TURN && has_room {
+            has_room = ahead.make_room(Limits::of(config), worker.now.mono());
+            if has_room {
                 // What has come is applied before anybody hears of an end.
                 let bytes = self.read(buffer, worker).unwrap_or_default();
                 self.readable = !bytes.is_empty();
@@ -108,7 +108,11 @@ impl Connection {
             }
         }
         self.ahead = Some(ahead);
-        (total, is_full)
+        has_room
+    }
+
+    fn waiting_bytes(&self) -> u64 {
+        self.ahead.as_ref().map_or(0, Ahead::waiting)
     }
 }
 
@@ -126,9 +130,9 @@ impl LinkDriver {
                 connection.output = hello;
                 connection.flush();
                 let next_newline = self.worker.now.mono() + NEWLINE_PERIOD_MS;
-                let (line, kept, is_full) = (Vec::new(), 0, false);
+                let (line, is_full) = (Vec::new(), false);
                 self.beside =
-                    Some(Beside { connection, replies, ask, line, kept, is_full, next_newline });
+                    Some(Beside { connection, replies, ask, line, is_full, next_newline });
             }
             Err(error) => give_up(&error.to_string()),
         }
@@ -158,16 +162,22 @@ impl LinkDriver {
             beside.connection.output.push(b'\n');
             beside.connection.flush();
         }
-        let limits = Limits::of(&node.settings.load().config);
-        let (came, is_full) = beside.connection.read_ahead(&mut self.buffer, &self.worker, limits);
-        (beside.kept, beside.is_full) = (beside.kept + came as u64, is_full);
+        let config = &node.settings.load().config;
+        beside.is_full = !beside.connection.read_ahead(&mut self.buffer, &self.worker, config);
     }
 
     /// Reads what the master writes while that which came beside the data is applied.
     pub(super) fn read_ahead(&mut self, node: &Node) {
-        if let Some(connection) = self.connection.as_mut().filter(|c| c.ahead.is_some()) {
-            let limits = Limits::of(&node.settings.load().config);
-            connection.read_ahead(&mut self.buffer, &self.worker, limits);
+        let Some(connection) = self.connection.as_mut().filter(|c| c.ahead.is_some()) else {
+            return;
+        };
+        connection.read_ahead(&mut self.buffer, &self.worker, &node.settings.load().config);
+        let (link, waiting) = (connection.link, connection.waiting_bytes());
+        let input = ReplicaInput::ReadAhead { link, waiting };
+        node.repl.link().handle_input(self.worker.now.mono(), input);
+        if waiting == 0 {
+            // If the connection has ended meanwhile, that is found again.
+            (connection.ahead, connection.readable) = (None, true);
         }
     }
 
@@ -182,7 +192,8 @@ impl LinkDriver {
         let Some(beside) = self.beside.take_if(|b| b.streams() && b.connection.link == link) else {
             return self.drop_beside();
         };
-        let Beside { mut connection, kept, .. } = beside;
+        let mut connection = beside.connection;
+        let kept = connection.waiting_bytes();
         connection.stream.deregister(self.poll.registry());
         if let Err(error) = connection.stream.register(self.poll.registry(), LINK) {
             return give_up(&error.to_string());

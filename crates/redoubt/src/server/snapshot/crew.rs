@@ -4,7 +4,7 @@
 //! Values that are written in parts stay with the snapshot's thread: nothing may come between their parts.
 
 use crate::os::thread::{Builder, available_parallelism, scope};
-use crate::os::time::Duration;
+use crate::os::time::{Duration, Instant};
 use crate::server::breaks::Breaks;
 use keyspace::{Handed, StripeMask};
 use node::Node;
@@ -142,7 +142,9 @@ impl Crew<'_> {
                 breaks.take(self.node);
                 let mut out = Vec::new();
                 let mut held = self.node.keyspace.hold(StripeMask::of(stripe));
+                let since = Instant::now();
                 more = held.stripe(stripe).pass_ahead(self.step_bytes, &mut out, &mut keys);
+                super::note_lock(self.node, since);
                 held.hand_on();
                 if !self.pass_on(Batch { stripe, keys, out }) {
                     break;

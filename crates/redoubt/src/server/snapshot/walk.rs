@@ -7,6 +7,7 @@
 use super::aside::Aside;
 use super::compress::Compressor;
 use super::crew::{Crew, beside, spare_cores};
+use super::note_lock;
 use super::sink::{Flow, PassSink};
 use crate::log::NOTICE;
 use crate::os::time::{Duration, Instant};
@@ -43,8 +44,6 @@ struct Walk<'a> {
     in_value: bool,
     written: u64,
     steps: usize,
-    /// The longest time for which a step has held its stripe.
-    longest: Duration,
     breaks: Breaks,
     begun: Instant,
     reported: Instant,
@@ -84,7 +83,6 @@ pub fn walk(
         in_value: false,
         written: 0,
         steps: 0,
-        longest: Duration::ZERO,
         breaks: Breaks::new(),
         begun: now,
         reported: now,
@@ -93,7 +91,7 @@ pub fn walk(
     let result = result.and_then(|()| walk.finish());
     state.pass_running.store(false, Relaxed);
     state.pass_buffered.store(0, Relaxed);
-    state.last_lock_us.store(walk.longest.as_micros() as u64, Relaxed);
+    state.last_lock_us.store(state.pass_lock_us.load(Relaxed), Relaxed);
     state.last_cow_bytes.store(walk.aside.held_max, Relaxed);
     result
 }
@@ -159,7 +157,7 @@ impl Walk<'_> {
         if !held.stripe(stripe).has_parts() {
             self.aside.with_parts.retain(|other| *other != stripe);
         }
-        self.longest = self.longest.max(since.elapsed());
+        note_lock(self.node, since);
         held.hand_on();
         // Writing any of them may take long: big ones wait where they are counted, and can go to a file.
         let is_big =
