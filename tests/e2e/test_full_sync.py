@@ -167,18 +167,18 @@ def write_what_is_read(master, replica, number):
 def test_a_stream_far_above_both_buffers_costs_no_second_sync(world, load):
     master, replica = in_full_sync(world, f"repl-diskless-load {load}")
     master.cmd("CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0")
-    master.cmd("ZADD", "z", *[n // 2 for n in range(200_000)])
     for number in range(60):
         write_what_is_read(master, replica, number)
-        # So the replica needs seconds to catch up.
-        master.cmd("ZUNIONSTORE", "twice", 2, "z", "z")
     assert int(replica.info("memory")["used_memory"]) < 30 * MIB
     assert "it goes to a file" in replica.log()
-    end_of_sync = master.offset()
+    # So it takes long to catch up, and has to read on meanwhile.
+    replica.cmd("CLIENT", "PAUSE", 60_000, "WRITE")
     master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
     replica.wait_link_up()
-    write_what_is_read(master, replica, 60)
-    assert replica.offset() < end_of_sync, "it reads on while it catches up"
+    for number in range(20):
+        write_what_is_read(master, replica, number)
+    assert int(replica.info("replication")["master_stream_waiting_bytes"]) > 75 * MIB
+    replica.cmd("CLIENT", "UNPAUSE")
     same_data(master, replica)
     assert master.info("stats")["sync_full"] == "1"
 

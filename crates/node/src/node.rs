@@ -103,7 +103,8 @@ pub struct Persistence {
     pub pass_started_us: AtomicU64,
     /// Most bytes held for a snapshot on behalf of writers.
     pub last_cow_bytes: AtomicU64,
-    /// The longest time for which the start or a step of the last pass has held a stripe, microseconds.
+    /// The longest time for which a step of the last pass has held a stripe, or that its start took with the wait for all of them,
+    /// microseconds.
     pub last_lock_us: AtomicU64,
     /// The same so far, of the snapshot that runs.
     pub pass_lock_us: AtomicU64,

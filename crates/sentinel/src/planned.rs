@@ -127,7 +127,9 @@ fn unfit(c: &mut Core, m: &mut Master, term: Term, event: &str) {
             );
             let term = Term { cause: Cause::Forced, ..term };
             m.failover = Failover::SelectReplica { term };
-            become_send_replicaof_no_one(c, m, key);
+            if !select::awaits_load(c, m) {
+                become_send_replicaof_no_one(c, m, key);
+            }
         }
         _ => {
             become_idle_aborted(c, m, event);

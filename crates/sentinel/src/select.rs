@@ -38,17 +38,22 @@ pub(crate) fn all_answered(c: &Core, m: &Master) -> bool {
     })
 }
 
-/// True while a replica that loads, or applies what came during its full sync, is going to have more than any fit one has,
-/// or when none is fit.
+/// True while a replica that loads, or applies what came during its full sync, is going to have more than the best fit one
+/// and could win by that, or when none is fit.
 pub(crate) fn awaits_load(c: &Core, m: &Master) -> bool {
-    let coming = |node: &Node| match (node.is_loading, Facts::of(node).waiting_bytes) {
-        (true, _) => Some(node.last_run.offset),
-        (false, bytes) => (bytes > 0).then(|| offset_of(node).saturating_add(bytes)),
+    let best = choose(c, m).map(|key| &m.replicas[&key]);
+    let may_be_best = |node: &Node| {
+        let coming = match (node.is_loading, Facts::of(node).waiting_bytes) {
+            (true, _) => node.last_run.offset,
+            (false, bytes @ 1..) => offset_of(node).saturating_add(bytes),
+            (false, _) => return false,
+        };
+        best.is_none_or(|best| {
+            let may_win = node.priority <= best.priority || standing(m, best) > Standing::Replica;
+            may_win && coming > offset_of(best)
+        })
     };
-    let may_be_best =
-        |offset| choose(c, m).is_none_or(|best| offset > offset_of(&m.replicas[&best]));
-    let may_win = |node: &&Node| node.s_down.is_none() && node.priority != 0;
-    m.replicas.values().filter(may_win).filter_map(coming).any(may_be_best)
+    m.replicas.values().filter(|node| node.s_down.is_none() && node.priority != 0).any(may_be_best)
 }
 
 /// The replica to promote, if any is fit.

@@ -124,7 +124,7 @@ pub enum ReplicaInput<'a> {
     ReadAhead {
         /// Which attempt.
         link: LinkId,
-        /// How many they are now.
+        /// How many they are now; more than before is a sign of the master's life.
         waiting: u64,
     },
     /// The node met `REPLCONF GETACK` in the stream.

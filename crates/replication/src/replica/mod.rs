@@ -643,8 +643,8 @@ impl ReplicaLink {
                     early.extend_from_slice(&rest);
                     return;
                 }
-                State::Connected { last_io, .. } => {
-                    *last_io = now;
+                State::Connected { last_io, waiting, .. } => {
+                    (*last_io, *waiting) = (now, waiting.saturating_sub(rest.len() as u64));
                     self.read_offset += rest.len() as u64;
                     self.outputs.push_back(ReplicaOutput::Stream { link, bytes: rest });
                     return;

@@ -646,3 +646,16 @@ fn a_replica_behind_its_masters_gateway_tells_where_it_is() {
         assert!(says(&r.hear(rest.as_bytes())).contains("PSYNC"), "{answer} {from}");
     }
 }
+
+#[test]
+fn what_is_read_ahead_counts_until_it_is_passed_on() {
+    let mut r = in_sync(100);
+    let link = r.link.link();
+    for waiting in [10, 20, 30] {
+        r.pass(40_000);
+        r.link.handle_input(r.now, ReplicaInput::ReadAhead { link, waiting });
+    }
+    assert_eq!(r.link.link_state(), LinkState::Connected, "the master was heard");
+    r.hear(&command(&["PING"]));
+    assert!(info(&r).contains("master_stream_waiting_bytes:16\r\n"));
+}

@@ -1,6 +1,7 @@
 //! Tests of the machine as a whole, driven by hand: one sentinel, and a test that plays everybody
 //! else. Groups of sentinels are tested in the `sim` crate.
 
+mod catching_up;
 mod commands;
 mod conf;
 mod garbage;
