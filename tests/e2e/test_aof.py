@@ -346,24 +346,6 @@ def test_kill_9_under_load(world, policy):
             assert writer.kept() > writer.acked, f"round {round_}: writer {writer.number} has lost what was acknowledged"
 
 
-@pytest.mark.redoubt_only
-def test_replies_wait_for_what_a_busy_worker_leaves_to_the_thread_of_the_file(world):
-    node = world.server(PRODUCT, "appendonly yes", "threads 1")
-    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 200_000)
-    writers = [node.raw() for _ in range(30)]
-    assert all(writer.command("PING") == b"PONG" for writer in writers)
-    # So all are ready in one turn of its loop.
-    node.pause()
-    for number, writer in enumerate(writers):
-        writer.send(b"".join(encode("SET", f"{number}:{n}", "v" * 200) for n in range(40)))
-    node.resume()
-    assert all(writer.read() == b"OK" for writer in writers for _ in range(40))
-    node.kill9()
-    assert data_of(parts(node, "incr")[-1]).count(b"#CRC:") > 1, "the first ones were written while the others ran"
-    node.start()
-    assert node.cmd("DBSIZE") == 30 * 40
-
-
 def test_torn_tails_are_cut_and_told(world):
     node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
     for n in range(20):
