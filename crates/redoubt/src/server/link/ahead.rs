@@ -3,7 +3,7 @@
 //! synchronization would fare no better.
 //!
 //! As much as a master would keep for a replica waits in memory, the rest in files: up to `replica-sync-spill-max`,
-//! and never more than is left free on the disk. Beyond that nothing is read.
+//! and half of the free disk at most. Beyond that nothing is read.
 
 use crate::io::sys;
 use crate::log::{NOTICE, WARNING};
