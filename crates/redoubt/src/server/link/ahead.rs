@@ -5,14 +5,19 @@
 //! As much as a master would keep for a replica waits in memory, the rest in files: up to `replica-sync-spill-max`,
 //! and half of the free disk at most. Beyond that nothing is read.
 
+use super::{Connection, LinkDriver, READ_TURN};
 use crate::io::sys;
 use crate::log::{NOTICE, WARNING};
 use crate::server::spill::Spill;
 use config::Config;
+use node::{Node, Worker};
+use replication::ReplicaInput;
 use std::collections::VecDeque;
 use std::io;
 use stdx::MonoMs;
 
+/// Bytes that are read ahead in a turn: more than are applied in one, for a master may be faster for a while.
+const AHEAD_TURN: usize = 8 * READ_TURN;
 /// A piece is filled up to so many bytes, or by one read more.
 const PIECE: usize = 256 << 10;
 /// A file gives its room back only when all of it is read. So each holds a small part of what may wait.
@@ -22,14 +27,14 @@ const RETRY_MS: u64 = 100;
 
 /// Bytes that may wait.
 #[derive(Clone, Copy)]
-pub struct Limits {
+struct Limits {
     memory: u64,
     files: u64,
 }
 
 impl Limits {
     /// As the configuration has them.
-    pub fn of(config: &Config) -> Limits {
+    fn of(config: &Config) -> Limits {
         let memory = match config.client_output_buffer_limit.replica.hard_bytes {
             0 => u64::MAX,
             bytes => bytes,
@@ -54,7 +59,7 @@ pub struct Ahead {
 
 impl Ahead {
     /// Bytes that wait.
-    pub fn waiting(&self) -> u64 {
+    fn waiting(&self) -> u64 {
         self.waiting
     }
 
@@ -69,7 +74,7 @@ impl Ahead {
     }
 
     /// False if nothing is to be read now.
-    pub fn make_room(&mut self, limits: Limits, now: MonoMs) -> bool {
+    fn make_room(&mut self, limits: Limits, now: MonoMs) -> bool {
         if self.filling.len() < PIECE {
             return true;
         }
@@ -133,6 +138,52 @@ impl Ahead {
         };
         self.waiting -= piece.len() as u64;
         Ok(piece)
+    }
+}
+
+impl Connection {
+    /// Reads on behind what waits, for one turn. False if there is no room for more.
+    pub(super) fn read_ahead(
+        &mut self,
+        buffer: &mut [u8],
+        worker: &Worker,
+        config: &Config,
+    ) -> bool {
+        let Some(mut ahead) = self.ahead.take() else { return true };
+        let (mut total, mut has_room) = (0, true);
+        while self.readable && total < AHEAD_TURN && has_room {
+            has_room = ahead.make_room(Limits::of(config), worker.now.mono());
+            if has_room {
+                // What has come is applied before anybody hears of an end.
+                let bytes = self.read(buffer, worker).unwrap_or_default();
+                self.readable = !bytes.is_empty();
+                total += bytes.len();
+                ahead.push(bytes);
+            }
+        }
+        self.ahead = Some(ahead);
+        has_room
+    }
+
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        self.ahead.as_ref().map_or(0, Ahead::waiting)
+    }
+}
+
+impl LinkDriver {
+    /// Reads what the master writes while that which came beside the data is applied.
+    pub(super) fn read_ahead(&mut self, node: &Node) {
+        let Some(connection) = self.connection.as_mut().filter(|c| c.ahead.is_some()) else {
+            return;
+        };
+        connection.read_ahead(&mut self.buffer, &self.worker, &node.settings.load().config);
+        let (link, waiting) = (connection.link, connection.waiting_bytes());
+        let input = ReplicaInput::ReadAhead { link, waiting };
+        node.repl.link().handle_input(self.worker.now.mono(), input);
+        if waiting == 0 {
+            // If the connection has ended meanwhile, that is found again.
+            (connection.ahead, connection.readable) = (None, true);
+        }
     }
 }
 

@@ -5,16 +5,13 @@
 //! drop a slow replica again and again. When the data are loaded the link goes on over the second
 //! connection. Between two nodes of our kind only ([`ReplicaOutput::Beside`](replication::ReplicaOutput)).
 
-use super::ahead::{Ahead, Limits};
-use super::{BESIDE, Connected, Connection, LINK, LinkDriver, READ_TURN};
+use super::ahead::Ahead;
+use super::{BESIDE, Connected, Connection, LINK, LinkDriver};
 use crate::log::{NOTICE, VERBOSE};
-use config::Config;
-use node::{Node, Worker};
-use replication::{LinkId, LinkState, ReplicaInput};
+use node::Node;
+use replication::{LinkId, LinkState};
 use stdx::MonoMs;
 
-/// Bytes that are read ahead in a turn: more than are applied in one, for a master may be faster for a while.
-const AHEAD_TURN: usize = 8 * READ_TURN;
 /// How often the master hears that this end lives.
 const NEWLINE_PERIOD_MS: u64 = 1000;
 /// Longest answer line.
@@ -92,30 +89,6 @@ impl Beside {
     }
 }
 
-impl Connection {
-    /// Reads on behind what waits, for one turn. False if there is no room for more.
-    fn read_ahead(&mut self, buffer: &mut [u8], worker: &Worker, config: &Config) -> bool {
-        let Some(mut ahead) = self.ahead.take() else { return true };
-        let (mut total, mut has_room) = (0, true);
-        while self.readable && total < AHEAD_TURN && has_room {
-            has_room = ahead.make_room(Limits::of(config), worker.now.mono());
-            if has_room {
-                // What has come is applied before anybody hears of an end.
-                let bytes = self.read(buffer, worker).unwrap_or_default();
-                self.readable = !bytes.is_empty();
-                total += bytes.len();
-                ahead.push(bytes);
-            }
-        }
-        self.ahead = Some(ahead);
-        has_room
-    }
-
-    fn waiting_bytes(&self) -> u64 {
-        self.ahead.as_ref().map_or(0, Ahead::waiting)
-    }
-}
-
 impl LinkDriver {
     /// The second connection stands, or does not: then the master keeps the stream, as for any other replica.
     pub(super) fn begin_beside(
@@ -164,21 +137,6 @@ impl LinkDriver {
         }
         let config = &node.settings.load().config;
         beside.is_full = !beside.connection.read_ahead(&mut self.buffer, &self.worker, config);
-    }
-
-    /// Reads what the master writes while that which came beside the data is applied.
-    pub(super) fn read_ahead(&mut self, node: &Node) {
-        let Some(connection) = self.connection.as_mut().filter(|c| c.ahead.is_some()) else {
-            return;
-        };
-        connection.read_ahead(&mut self.buffer, &self.worker, &node.settings.load().config);
-        let (link, waiting) = (connection.link, connection.waiting_bytes());
-        let input = ReplicaInput::ReadAhead { link, waiting };
-        node.repl.link().handle_input(self.worker.now.mono(), input);
-        if waiting == 0 {
-            // If the connection has ended meanwhile, that is found again.
-            (connection.ahead, connection.readable) = (None, true);
-        }
     }
 
     fn drop_beside(&mut self) {
