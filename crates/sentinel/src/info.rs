@@ -284,6 +284,9 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
     if which.node(m).is_none() {
         return;
     }
+    if *which == Which::Master && (rebooted || restarted_unseen) {
+        poverty::note_restart(m);
+    }
     // An old master that has come back may have replicas of its own that nobody else knows.
     let was_master = which.node(m).is_some_and(|n| n.may_be_old_master);
     if facts.role == Some(Role::Master) && (*which == Which::Master || was_master) {
@@ -314,7 +317,7 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
         c.persist();
     }
     if *which == Which::Master {
-        poverty::judge(c, m, &facts, rebooted || restarted_unseen);
+        poverty::judge(c, m, &facts);
     } else if m.node.fresh_run && m.node.poor_since.is_none() {
         // What a master said before its replica spoke may be less for that reason alone.
         m.node.info_conn = None;

@@ -19,6 +19,16 @@ pub(crate) fn restarted_unseen(m: &Master, facts: &Facts) -> bool {
         && facts.uptime_secs.is_some_and(|secs| secs < YOUNG_SECS)
 }
 
+/// The master is another process than before. Call it before the replicas that this one names are added: they may hold
+/// anybody's data.
+pub(crate) fn note_restart(m: &mut Master) {
+    (m.node.fresh_run, m.node.told_empty, m.node.refuses_writes) = (true, false, false);
+    // What is known of them may be ten seconds old: they are asked at once.
+    for node in m.replicas.values_mut() {
+        (node.was_there, node.keys_are_new, node.info_conn) = (true, false, None);
+    }
+}
+
 /// Whether a replica has data that a master has lost, which was restarted and says this of itself.
 fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
     if facts.master_offset.is_none_or(|offset| replica.keys_offset <= offset) {
@@ -40,15 +50,9 @@ fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
 
 /// A master that is another process than before, and has lost data that a replica still has, counts as down, so that the
 /// replica takes over before it obeys.
-pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts, rebooted: bool) {
+pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts) {
     let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
-    if rebooted {
-        (m.node.fresh_run, m.node.told_empty) = (true, false);
-        // What is known of them may be ten seconds old: they are asked at once.
-        for node in m.replicas.values_mut() {
-            (node.was_there, node.keys_are_new, node.info_conn) = (true, false, None);
-        }
-    } else if refused_writes && !facts.came_back_empty {
+    if refused_writes && !facts.came_back_empty {
         // An operator has confirmed it.
         m.node.fresh_run = false;
     }

@@ -92,3 +92,20 @@ fn it_is_told_again_after_another_start() {
     bench.serve(conn, &master_info('d', 0, 0, ""));
     assert!(bench.sent(conn).iter().any(|words| *words == ["REPLCONF", "empty-master", "500"]));
 }
+
+#[test]
+fn a_replica_that_it_names_with_its_first_word_was_not_there_before() {
+    let mut bench = Bench::simple();
+    let conn = bench.connect(MASTER);
+    bench.serve(conn, &format!("run_id:{}\r\nrole:master\r\n", "a".repeat(40)));
+    bench.input(Input::Closed { conn, how: CloseReason::Fin });
+    bench.pass(60);
+    let conn = bench.connect(MASTER);
+    let info = master_info('b', 0, 1000, "redoubt_started_empty:1\r\n");
+    bench.serve(conn, &info);
+    let stranger = bench.connect(REPLICA);
+    bench.serve(stranger, &replica_info(3000, 100));
+    bench.pass(1010);
+    bench.serve(conn, &info);
+    assert!(!found_poor(&bench));
+}
