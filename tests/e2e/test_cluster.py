@@ -166,16 +166,19 @@ def test_two_masters_die_at_once(world):
 
 @pytest.mark.redoubt_only
 @pytest.mark.parametrize("heir_kind", [PRODUCT, "redis"])
-def test_a_master_that_is_stopped_hands_over(world, heir_kind):
-    """SIGTERM of a master under constant writes: its replica takes over first, nothing is lost, no client sees an error."""
+@pytest.mark.parametrize("by", ["SIGTERM", "SHUTDOWN"])
+def test_a_master_that_is_stopped_hands_over(world, heir_kind, by):
+    """The end of a master under constant writes: its replica takes over first, nothing is lost, no client sees an error."""
     nodes = members(world, *[PRODUCT] * 3, *[heir_kind] * 3)
     build(nodes[:3], nodes[3:])
     victim, heir = nodes[0], nodes[3]
-    client = cluster_client(nodes[1])
+    client, asks = cluster_client(nodes[1]), victim.raw()
     keys = [key for key in (f"key:{at}" for at in range(9999)) if key_slot(key.encode()) < SLOTS // 3][:200]
     for at, key in enumerate(keys):
-        if at == 20:
+        if at == 20 and by == "SIGTERM":
             victim.send_signal(signal.SIGTERM)
+        elif at == 20:
+            asks.send(b"SHUTDOWN\r\n")
         client.set(key, at)
         time.sleep(0.005)
     assert victim.process.wait(PATIENCE) == 0

@@ -158,9 +158,38 @@ def test_switched_off(world):
     assert any("+odown" in s.event_names() for s in group.sentinels)
 
 
-def test_a_shutdown_by_command_does_not_switch(world):
+@pytest.mark.one_chance
+def test_shutdown_of_the_master(world):
+    """As SIGTERM. Who has asked hears of it by the end of the connection, so that must not come before the file."""
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=30_000, data_lines=["rdb-key-save-delay 1000"])
+    old = group.data[0]
+    writer = world.background(DefaultWriter(group))
+    writer.wait_writes(200)
+    marks = {s: s.log_mark() for s in group.sentinels}
+    with pytest.raises(ConnectionError):
+        old.raw().command("SHUTDOWN", "SAVE")
+    assert "DB saved on disk" in old.log().partition("Another node is the master now.")[2]
+    new = group.wait_new_master(old)
+    writer.wait_writes(200)
+    writer.close()
+    assert not writer.errors, writer.errors[:5]
+    assert not writer.lost_on(new)
+    assert not any("+odown" in sentinel.event_names(mark) for sentinel, mark in marks.items())
+
+
+def test_a_shutdown_that_cannot_save_leaves_a_replica(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=30_000)
+    old, asks = group.data[0], group.data[0].raw()
+    (old.dir / "dump.rdb").unlink(missing_ok=True)
+    (old.dir / "dump.rdb" / "in the way").mkdir(parents=True)
+    assert asks.command("SHUTDOWN", "SAVE") == "ERR Errors trying to SHUTDOWN. Check logs."
+    group.wait_new_master(old).client().set("after", 1)
+    wait_until(lambda: old.cmd("GET", "after") == "1", "it follows")
+
+
+def test_shutdown_now_does_not_switch(world):
     group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=1000)
-    group.data[0].raw().send(b"*2\r\n$8\r\nSHUTDOWN\r\n$6\r\nNOSAVE\r\n")
+    group.data[0].raw().send(encode("SHUTDOWN", "NOSAVE", "NOW"))
     wait_until(lambda: not group.data[0].alive(), "it has ended")
     assert "Asking a sentinel" not in group.data[0].log()
 

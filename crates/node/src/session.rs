@@ -78,6 +78,8 @@ pub struct Waiting {
     pub ticket: u64,
     /// CLIENT REPLY said that the command gets no answer.
     pub is_silenced: bool,
+    /// It has said SHUTDOWN, and takes the end of its connection for that of the process.
+    pub is_for_shutdown: bool,
     /// The command, which counts as called when the wait is over, and the microseconds that it ran before.
     pub(crate) uncounted: Option<(CommandRef, u64)>,
     /// For elements: with the command's arguments, for SLOWLOG.
@@ -87,7 +89,13 @@ pub struct Waiting {
 impl Waiting {
     /// A wait with this ticket.
     pub fn on(ticket: u64) -> Waiting {
-        Waiting { ticket, is_silenced: false, uncounted: None, blocked: None }
+        Waiting {
+            ticket,
+            is_silenced: false,
+            is_for_shutdown: false,
+            uncounted: None,
+            blocked: None,
+        }
     }
 
     /// A wait for elements of keys.
@@ -95,6 +103,7 @@ impl Waiting {
         Waiting {
             ticket: blocked.ticket,
             is_silenced: false,
+            is_for_shutdown: false,
             uncounted: None,
             blocked: Some(blocked),
         }

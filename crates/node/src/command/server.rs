@@ -1,6 +1,7 @@
 //! The server's files, its end and its configuration: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE,
 //! SHUTDOWN, TIME, CONFIG, MONITOR.
 
+use crate::session::Waiting;
 use crate::{After, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
 use config::{SetError, SetRules};
@@ -127,7 +128,7 @@ fn shutdown(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     // First in line, then the news: it may fail at once.
     let ticket = cx.node.block_on_shutdown(cx.worker, cx.session);
-    cx.session.waiting = Some(crate::session::Waiting::on(ticket));
+    cx.session.waiting = Some(Waiting { is_for_shutdown: true, ..Waiting::on(ticket) });
     cx.session.info.blocked.store(true, Ordering::Relaxed);
     cx.node.host.shutdown(how);
     Ok(After::Blocked)

@@ -5,7 +5,7 @@
 //! that the file is what clients and replicas were told; then the process ends. Until the last step
 //! SHUTDOWN ABORT can call it off.
 //!
-//! On SIGTERM a master first tries to hand over (`handover.rs`), and all of it keeps within
+//! On SHUTDOWN and SIGTERM a master first tries to hand over (`handover.rs`). On SIGTERM all of it keeps within
 //! [`WHOLE_MS`], for a container engine kills after ten seconds.
 //!
 //! Source: redis 7.0 `server.c:prepareForShutdown`, `finishShutdown`.
@@ -79,18 +79,20 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     let mut patience = u64::from(config.shutdown_timeout) * 1000;
     let mut handed_over = false;
     let waiting = if in_time { waiting_ms(tools, &config, how) } else { WAITING_MS };
-    if in_time && !how.now {
+    if may_hand_over(tools, &config, how, by) {
         let was_replica = node.is_replica();
         let until = begun + HAND_OVER_MS.min(waiting);
         node.shutdown_waits_until(until);
         handed_over = super::handover::run(tools.shared(), number, until) && !was_replica;
-        patience = patience.min(waiting.saturating_sub(mono().since(begun)));
         if handed_over {
             crate::log::write(NOTICE, "Another node is the master now.");
         }
         if !node.shutdown.is_wanted(number) {
             return;
         }
+    }
+    if in_time {
+        patience = patience.min(waiting.saturating_sub(mono().since(begun)));
     }
     // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
     if node.hold_writes_for_shutdown(number, !how.now && patience > 0) {
@@ -107,7 +109,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     report_replicas(tools);
     // What another node has, too, or the append-only file, is not saved at any price.
     let follows = node.is_replica() && node.role.link_up.load(Ordering::Acquire);
-    let is_kept = handed_over || (in_time && (config.appendonly || follows));
+    let is_kept = in_time && (handed_over || config.appendonly || follows);
     let save_until = is_kept.then(|| begun + WHOLE_MS);
     // Snapshots in progress end here, also where nothing is saved: they must leave no half files, and the append-only
     // file has to hear what became of its rewrite before it is closed. Not so the rewrite for which the end is refused.
@@ -152,6 +154,17 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     tools.shared().listening.end();
     crate::log::write(WARNING, "Redis is now ready to exit, bye bye...");
     crate::os::process::exit(0);
+}
+
+/// Whether a master tries to give its role away first. Ctrl-C is for all the processes of a terminal, so nobody is left to take it.
+fn may_hand_over(tools: &Tools, config: &Config, how: ShutdownHow, by: By) -> bool {
+    let asked = match by {
+        By::Sigint => false,
+        By::Sigterm => true,
+        // It is going to be refused; or the order to switch would be, with -BUSY.
+        By::Command => !tools.awaits_first_aof(how) && !tools.shared().node.scripts.is_busy(),
+    };
+    asked && config.shutdown_handover && !how.now
 }
 
 /// How long others may be waited for, on SIGTERM: what saving leaves, if it takes as long as the last

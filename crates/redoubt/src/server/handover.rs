@@ -1,4 +1,4 @@
-//! What a master does on SIGTERM before it ends: it asks a sentinel to lead a planned switch, or, in a
+//! What a master does on SHUTDOWN or SIGTERM before it ends: it asks a sentinel to lead a planned switch, or, in a
 //! cluster, one of its replicas to take over.
 //!
 //! Every sentinel of our kind listens on a channel of its own at each node; one after the other is

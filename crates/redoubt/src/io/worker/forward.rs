@@ -137,13 +137,14 @@ impl EventLoop {
     }
 }
 
-/// An ordinary client or a listener, and no sentinel.
+/// An ordinary client or a listener; no sentinel, and not who waits for this process to end.
 fn is_client(conn: &Conn) -> bool {
     let info = &conn.session.info;
     let name = info.names.lock().map(|names| names.name.clone()).unwrap_or_default();
     matches!(info.kind(), ClientKind::Normal | ClientKind::Pubsub)
         && !node::is_sentinel(&name)
         && !matches!(conn.script, Script::Runs)
+        && !conn.session.waiting.as_ref().is_some_and(|waiting| waiting.is_for_shutdown)
 }
 
 /// Where the master is now.
