@@ -150,3 +150,11 @@ def test_fix_keeps_no_command_that_has_lost_arguments(world):
     assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
     node.start()
     assert node.cmd("KEYS", "*") == ["first"]
+
+
+def test_fix_keeps_no_command_that_was_a_multi(world):
+    node, part = written(world, "SET first 1", "EVAL redis.call('INCR','a');redis.call('INCR','b') 0")
+    part.write_bytes(part.read_bytes().replace(b"MULTI", b"MULTH"))
+    assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
+    node.start()
+    assert node.cmd("KEYS", "*") == ["first"]

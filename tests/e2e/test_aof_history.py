@@ -194,6 +194,21 @@ def test_what_stands_behind_the_last_word_takes_it_back(world):
     assert replica.cmd("GET", "other") == "1"
 
 
+@pytest.mark.parametrize("policy", ["always", "everysec"])
+def test_the_question_of_a_wait_is_told(world, policy):
+    master = world.server(PRODUCT, "appendonly yes", f"appendfsync {policy}", QUIET, name="master")
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="replica")
+    replica.wait_link_up()
+    client = master.raw()
+    for count in range(1, 4):
+        assert (client.command("INCR", "a"), client.command("WAIT", 1, 0)) == (count, 1)
+        settle(master, replica)
+    master.kill9()
+    master.start()
+    wait_until(lambda: sum(syncs(master)) == 1, "the replica is back")
+    assert syncs(master) == (0, 1)
+
+
 def test_keepalives_are_told(world):
     master = world.server(PRODUCT, "appendonly yes", "repl-ping-replica-period 1", name="master")
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="replica")

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from files import parts, refused_start, wait_persistence
+from files import folder, parts, persistence, refused_start, wait_persistence, wait_rewritten
 from harness import PRODUCT, encode, same_data, wait_until
 
 
@@ -104,3 +104,53 @@ def test_an_old_file_that_cannot_be_looked_at_is_not_passed_over(world):
     node = world.server(PRODUCT, "appendonly yes", start=False)
     (node.dir / "appendonly.aof").symlink_to("appendonly.aof")
     assert "Can't look at appendonly.aof" in refused_start(node)[-1]
+
+
+@pytest.mark.redoubt_only
+def test_parts_without_a_manifest_are_kept(world):
+    node = world.server(PRODUCT, "appendonly yes")
+    node.cmd("SET", "a", "1")
+    node.stop()
+    before = sorted(part.read_bytes() for part in parts(node, "base") + parts(node, "incr"))
+    (folder(node) / "appendonly.aof.manifest").unlink()
+    node.start()
+    assert sorted(part.read_bytes() for part in folder(node).glob("*.bak")) == before
+    assert "appendonly.aof.1.incr.aof is not loaded. It is kept as" in node.log()
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_start_counts_what_has_come_since_the_base(world, kind):
+    """For the next rewrite, and for save points."""
+    node = world.server(kind, "appendonly yes", "auto-aof-rewrite-min-size 100kb")
+    node.cmd("SET", "k", "v" * 70_000)
+    node.kill9()
+    node.start()
+    fields = persistence(node)
+    assert (fields["aof_base_size"], fields["rdb_changes_since_last_save"]) == (str(parts(node, "base")[0].stat().st_size), "1")
+    node.cmd("SET", "k", "v" * 40_000)
+    wait_rewritten(node, 1)
+    node.cmd("CONFIG", "RESETSTAT")
+    assert persistence(node)["aof_rewrites"] == "0"
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_scheduled_save_does_not_run_yet(world, kind):
+    node = world.server(kind, "appendonly yes")
+    node.cmd("DEBUG", "POPULATE", 50)
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 100_000)
+    client = node.raw()
+    client.command("BGREWRITEAOF")
+    assert [client.command("BGSAVE", "SCHEDULE") for _ in range(2)] == [b"Background saving scheduled"] * 2
+    fields = persistence(node)
+    assert (fields["rdb_bgsave_in_progress"], fields["rdb_current_bgsave_time_sec"]) == ("0", "-1")
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    wait_until((node.dir / "dump.rdb").exists, "the save has followed the rewrite")
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_names_need_not_be_utf_8(world, kind):
+    node = world.server(kind, r'appendfilename "caf\xe9.aof"', r'dbfilename "caf\xe9.rdb"', "appendonly yes", start=False)
+    (node.dir / os.fsdecode(b"caf\xe9.aof")).write_bytes(encode("SET", "a", "1"))
+    node.start()
+    node.cmd("SAVE")
+    assert node.cmd("GET", "a") == "1" and b"caf\xe9.rdb" in os.listdir(bytes(node.dir))

@@ -98,6 +98,8 @@ def test_redis_cli_fetches_files(world, diskless):
             assert reader.cmd("DBSIZE") == keys
             assert reader.cmd("FCALL", "f", 0) == 7
     wait_until(lambda: master.info("replication")["connected_slaves"] == "0", "the tool is gone")
+    # So data can be rescued from a server whose disk is broken.
+    assert ("with target: disk" in master.log()) == (diskless == "no")
 
 
 @pytest.mark.parametrize("kinds", [(PRODUCT, "redis", PRODUCT), ("redis", PRODUCT, "redis"), (PRODUCT,) * 3], ids="-".join)

@@ -7,8 +7,11 @@
 //! Source: redis 7.0 `sds.c:sdssplitargs`, `sdscatrepr`, `sdssplitlen`, `util.c:string2ll`.
 
 use std::borrow::Cow;
+use std::ffi::OsStr;
 use std::fmt;
 use std::ops::Deref;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// The value of a text directive. Reads as a byte slice.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,7 +23,12 @@ impl Text {
         &self.0
     }
 
-    /// For log lines and path functions; bytes that are not UTF-8 become U+FFFD.
+    /// As the name of a file or folder, byte for byte.
+    pub fn as_path(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.0))
+    }
+
+    /// For log lines; bytes that are not UTF-8 become U+FFFD.
     pub fn to_str(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }

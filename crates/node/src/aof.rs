@@ -74,7 +74,7 @@ pub struct Aof {
     has_error: AtomicBool,
     /// Bytes of all parts.
     pub current_size: AtomicU64,
-    /// Bytes of all parts after the last rewrite, or at start.
+    /// Bytes of all parts after the last rewrite; after a start, of the base alone.
     pub base_size: AtomicU64,
     /// A rewrite runs.
     pub rewriting: AtomicBool,

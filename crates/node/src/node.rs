@@ -67,6 +67,8 @@ pub struct Persistence {
     pub last_bgsave_ok: AtomicBool,
     /// A background save runs.
     pub bgsave_running: AtomicBool,
+    /// One is to follow the rewrite that runs (BGSAVE SCHEDULE).
+    pub bgsave_scheduled: AtomicBool,
     /// Snapshots for replicas, or for nodes that copy slots, that run or wait for their turn.
     pub replica_snapshots: AtomicU64,
     /// Moves on while one of them waits for a reader.
@@ -264,6 +266,7 @@ impl Node {
                 last_save: AtomicI64::new(started),
                 last_bgsave_ok: AtomicBool::new(true),
                 bgsave_running: AtomicBool::new(false),
+                bgsave_scheduled: AtomicBool::new(false),
                 replica_snapshots: AtomicU64::new(0),
                 reader_waits: AtomicU64::new(0),
                 given_up: AtomicBool::new(false),

@@ -91,7 +91,7 @@ fn check(text: &[u8], sentinel: bool) -> (Loaded, Vec<Problem>) {
     let acl_file = match config.aclfile.non_empty().map(|path| Path::new(OsStr::from_bytes(path))) {
         None => None,
         // Relative to `dir`, where the server works.
-        Some(path) => match std::fs::read(Path::new(&*config.dir.to_str()).join(path)) {
+        Some(path) => match std::fs::read(config.dir.as_path().join(path)) {
             Ok(text) => Some(text),
             Err(error) => {
                 let why = format!("{}: {}", path.display(), sys::reason(&error));
@@ -109,7 +109,7 @@ fn check(text: &[u8], sentinel: bool) -> (Loaded, Vec<Problem>) {
         add(loaded.error_at("dir", sys::reason(&error)));
     }
     if let Some(logfile) = config.logfile.non_empty() {
-        let path = Path::new(&*config.dir.to_str()).join(OsStr::from_bytes(logfile));
+        let path = config.dir.as_path().join(OsStr::from_bytes(logfile));
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         if path.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
             add(loaded.error_at("logfile", "there can be no file of this name"));
@@ -119,7 +119,7 @@ fn check(text: &[u8], sentinel: bool) -> (Loaded, Vec<Problem>) {
         add(loaded.error_at(name, why));
     }
     if let Some(socket) = config.unixsocket.non_empty() {
-        let path = Path::new(&*config.dir.to_str()).join(OsStr::from_bytes(socket));
+        let path = config.dir.as_path().join(OsStr::from_bytes(socket));
         if path.is_dir() || path.parent().is_some_and(|folder| !folder.is_dir()) {
             add(loaded.error_at("unixsocket", "there can be no socket of this name"));
         }

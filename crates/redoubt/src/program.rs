@@ -249,9 +249,8 @@ fn prepare(
         container::settle(&mut loaded, &alone.config, line.sentinel, file, environment)
             .map_err(|why| format!("Fatal error: {why}\n").into_bytes())?;
     }
-    let dir = loaded.config.dir.to_str().into_owned();
-    if !dir.is_empty()
-        && let Err(error) = std::env::set_current_dir(&dir)
+    if !loaded.config.dir.is_empty()
+        && let Err(error) = std::env::set_current_dir(loaded.config.dir.as_path())
     {
         return Err(loaded.error_at("dir", sys::reason(&error)).message(VERSION));
     }

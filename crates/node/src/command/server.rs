@@ -307,7 +307,10 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         cx.node.cluster.slot_stats.reset();
         cx.node.client_memory.evicted.store(0, Ordering::Relaxed);
         cx.node.persistence.saves.store(0, Ordering::Relaxed);
-        cx.node.aof.delayed.store(0, Ordering::Relaxed);
+        for counter in [&cx.node.aof.delayed, &cx.node.aof.rewrites, &cx.node.aof.rewrite_failures]
+        {
+            counter.store(0, Ordering::Relaxed);
+        }
         cx.node.eviction.reset_exceeded(cx.worker.now.mono_us);
         cx.node.repl.master().reset_stats();
         cx.keys.each_stripe(keyspace::StripeData::reset_stats);

@@ -187,6 +187,14 @@ impl Manifest {
     }
 }
 
+/// Whether a base or an incremental file for this `appendfilename` could be called so.
+pub fn is_name_of_part(name: &[u8], filename: &[u8]) -> bool {
+    let rest = name.strip_prefix(filename).and_then(|rest| rest.strip_prefix(b"."));
+    [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|kind| {
+        rest.and_then(|rest| rest.strip_suffix(kind.as_bytes())).and_then(stdx::parse_u64).is_some()
+    })
+}
+
 fn named(filename: &[u8], seq: i64, kind: &str) -> FileInfo {
     let name = [filename, format!(".{seq}{kind}").as_bytes()].concat();
     FileInfo { name, seq }

@@ -14,7 +14,7 @@ pub mod seal;
 pub mod unsynced;
 
 pub use history::{History, stream_command, stream_messages};
-pub use manifest::{FileInfo, Manifest, ManifestError};
+pub use manifest::{FileInfo, Manifest, ManifestError, is_name_of_part};
 pub use reader::{AofError, AofErrorKind, AofEvent, AofReader};
 pub use rewrite::{commands_frame, draft_commands, draft_commands_of_parts, encode_commands};
 pub use seal::Seal;

@@ -19,6 +19,8 @@ const CHUNK: usize = 128 * 1024;
 pub(super) const LINE_MAX: usize = 1024;
 /// Arguments of one command are ranges of 32 bits.
 const COMMAND_MAX: usize = u32::MAX as usize;
+/// What is expected where a length has grown.
+const BEFORE_SEAL: &str = "an argument that ends before its checksum";
 
 /// Why reading stopped.
 #[derive(Debug)]
@@ -123,6 +125,8 @@ pub struct AofReader<R> {
     sealed_to: u64,
     /// A seal was seen: other lines than time stamps are damage from here on.
     sealed: bool,
+    /// Where a seal for the bytes since `sealed_to` lay inside a command. A value may look so; then the true seal follows.
+    swallowed: Option<u64>,
     failed: bool,
     /// Whole lines of commands so far.
     lines: u64,
@@ -148,6 +152,7 @@ impl<R: Read> AofReader<R> {
             crc: Crc64::new(),
             sealed_to: offset,
             sealed: false,
+            swallowed: None,
             failed: false,
             lines: 0,
         }
@@ -189,21 +194,15 @@ impl<R: Read> AofReader<R> {
         if self.failed {
             return Ok(AofEvent::Eof);
         }
-        match self.find() {
+        match self.find().and_then(|item| self.check(item)) {
             Ok(Item::Eof) => Ok(AofEvent::Eof),
             Ok(Item::Command(len)) => {
                 self.handed = len;
-                let bytes = &self.buf[self.start..self.start + len];
-                self.crc.update(bytes);
-                Ok(AofEvent::Command(Args::new(bytes, &self.ranges)))
+                Ok(AofEvent::Command(Args::new(self.item(), &self.ranges)))
             }
             Ok(Item::Annotation(len)) => {
-                if let Err(error) = self.check_line(len) {
-                    self.failed = true;
-                    return Err(error);
-                }
                 self.handed = len;
-                Ok(AofEvent::Annotation(&self.buf[self.start..self.start + len]))
+                Ok(AofEvent::Annotation(self.item()))
             }
             Err(error) => {
                 self.failed = true;
@@ -212,22 +211,54 @@ impl<R: Read> AofReader<R> {
         }
     }
 
+    /// Holds an item against the seals.
+    #[inline]
+    fn check(&mut self, item: Item) -> Result<Item, AofError> {
+        match item {
+            Item::Eof => self.none_swallowed()?,
+            Item::Command(len) => {
+                let bytes = &self.buf[self.start..self.start + len];
+                self.crc.update(bytes);
+                if self.sealed && self.swallowed.is_none() {
+                    self.swallowed = self.own_seal_in(bytes);
+                }
+            }
+            Item::Annotation(len) => self.check_line(len)?,
+        }
+        Ok(item)
+    }
+
+    /// The offset of a line among these bytes, which begin at `offset`, that is a seal for as many bytes as lie before it.
+    fn own_seal_in(&self, bytes: &[u8]) -> Option<u64> {
+        let is_own = |&from: &usize| {
+            let line = &bytes[from..bytes.len().min(from + LINE_MAX)];
+            let end = line.starts_with(PREFIX).then(|| memchr::memchr(b'\n', line)).flatten();
+            let seal = end.and_then(|end| Seal::parse(&line[..=end]));
+            seal.is_some_and(|seal| seal.length == self.offset + from as u64 - self.sealed_to)
+        };
+        memchr::memchr_iter(b'#', bytes).find(is_own).map(|from| self.offset + from as u64)
+    }
+
+    /// No seal follows any more for the bytes since the last one. If one lay inside a command, a length has grown over it.
+    fn none_swallowed(&self) -> Result<(), AofError> {
+        let Some(offset) = self.swallowed else { return Ok(()) };
+        let (expected, found) = (BEFORE_SEAL, "one that holds it".into());
+        Err(AofError { offset, kind: AofErrorKind::Malformed { expected, found } })
+    }
+
     /// A length that was damaged may reach beyond the end, as that of a torn tail does. But then the seal of the command lies
     /// in what it takes for its argument, and what follows must not be cut off unasked.
     fn unless_sealed(&self, error: AofError) -> AofError {
-        let AofErrorKind::Truncated { at, wanted: wanted @ 1.., .. } = error.kind else {
-            return error;
+        let AofErrorKind::Truncated { at, wanted, .. } = error.kind else { return error };
+        if let Err(earlier) = self.none_swallowed() {
+            return earlier;
+        }
+        let Some(end) = self.own_seal_in(&self.buf[self.start..]) else { return error };
+        let found = match wanted.checked_sub(2) {
+            Some(length) => format!("one of {length} bytes, and that checksum at offset {end}"),
+            None => format!("that checksum at offset {end}"),
         };
-        let rest = &self.buf[self.start..];
-        let own_seal = memchr::memmem::find_iter(rest, PREFIX).find(|&from| {
-            let line = &rest[from..rest.len().min(from + LINE_MAX)];
-            let seal = memchr::memchr(b'\n', line).and_then(|end| Seal::parse(&line[..=end]));
-            seal.is_some_and(|seal| seal.length == self.offset + from as u64 - self.sealed_to)
-        });
-        let Some(end) = own_seal.map(|from| self.offset + from as u64) else { return error };
-        let found = format!("one of {} bytes, and that checksum at offset {end}", wanted - 2);
-        let expected = "an argument that ends before its checksum";
-        AofError { offset: at, kind: AofErrorKind::Malformed { expected, found } }
+        AofError { offset: at, kind: AofErrorKind::Malformed { expected: BEFORE_SEAL, found } }
     }
 
     /// Reads on to the next seal; an error if that does not fit. So a command that makes no sense is told from one that
@@ -250,11 +281,12 @@ impl<R: Read> AofReader<R> {
     pub fn sound_to(&self, error: &AofError) -> u64 {
         let first = self.buf.get(self.start).filter(|_| error.offset == self.offset);
         match (&error.kind, first) {
+            _ if self.swallowed.is_some() => self.sealed_to,
             (AofErrorKind::Checksum { .. } | AofErrorKind::Malformed { .. }, Some(b'#')) => {
                 self.sealed_to
             }
-            // An argument that is left over: the command before it has got too low a count.
-            (AofErrorKind::Malformed { .. }, Some(b'$')) if self.sealed => {
+            // It may be the rest of the command before, which has got too low a count, or a wrong length.
+            (AofErrorKind::Malformed { .. }, Some(_)) if self.sealed => {
                 self.before.max(self.sealed_to)
             }
             _ => self.offset,
@@ -307,8 +339,10 @@ impl<R: Read> AofReader<R> {
             }
         } else if seal.checksum != 0 {
             return Err(malformed("zeros, since it covers nothing", line));
+        } else {
+            self.none_swallowed()?;
         }
-        self.sealed = true;
+        (self.sealed, self.swallowed) = (true, None);
         self.crc = Crc64::new();
         self.sealed_to = self.offset + len as u64;
         Ok(())

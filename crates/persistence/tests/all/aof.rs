@@ -92,6 +92,42 @@ fn every_flipped_bit_is_found() {
     }
 }
 
+/// Among so many lengths some grow by one bit up to the end of a later line, or of the file.
+#[test]
+fn a_length_that_has_grown_is_found_and_its_command_is_not_kept() {
+    for (size, next) in (10..80).flat_map(|size| (1..40).map(move |next| (size, next))) {
+        let (value, next) = ("v".repeat(size), "n".repeat(next));
+        let (first, second) = (["SET", "k", &value], ["SET", "a", &next]);
+        let (together, apart) = (part(&[&[&first, &second]]), part(&[&[&first], &[&second]]));
+        let restarted = [&apart[..], &part(&[&[&second]])].concat();
+        let digits = memchr::memmem::find(&apart, value.as_bytes()).unwrap() - 4;
+        for bytes in [together, apart, restarted] {
+            for (at, bit) in (digits..digits + 2).flat_map(|at| (0..4).map(move |bit| (at, bit))) {
+                let mut broken = bytes.clone();
+                broken[at] ^= 1 << bit;
+                let mut reader = AofReader::new(&broken[..]);
+                let error = loop {
+                    match reader.next_event() {
+                        Ok(AofEvent::Eof) => panic!("not found: {}", broken.escape_ascii()),
+                        Ok(_) => {}
+                        Err(error) => break error,
+                    }
+                };
+                let is_right = !error.is_truncated() && reader.sound_to(&error) < digits as u64;
+                assert!(is_right, "{error}: {}", broken.escape_ascii());
+            }
+        }
+    }
+}
+
+#[test]
+fn a_value_may_look_like_its_own_seal() {
+    let value = "#CRC:25:0123456789abcdef\r\n";
+    let bytes = part(&[&[&["SET", "k", value]]]);
+    assert_eq!(memchr::memmem::find(&bytes, value.as_bytes()), Some(seal::BEGIN.len() + 25));
+    assert_eq!(read(&bytes).1.unwrap(), (bytes.len() as u64, 0));
+}
+
 /// It holds the seals of another file.
 #[test]
 fn a_torn_value_with_seals_in_it_is_just_torn() {

@@ -142,6 +142,20 @@ struct Progress {
     lines: u64,
 }
 
+impl Progress {
+    /// Tells of an error in the item at `start`, and keeps only what is sound for all that.
+    fn stop_at<R: Read>(
+        &mut self,
+        reader: &AofReader<R>,
+        error: &AofError,
+        start: u64,
+        name: &str,
+    ) {
+        report(error, start, name);
+        self.ok_up_to = self.ok_up_to.min(reader.sound_to(error));
+    }
+}
+
 fn check(mode: Mode, path: &Path, name: &str, is_last: bool) -> Result<Outcome, Stop> {
     let cannot_open = |error: std::io::Error| {
         format!("Cannot open file {}: {}, aborting...", path.display(), reason(&error))
@@ -245,6 +259,12 @@ fn commands<R: Read>(
             Ok(AofEvent::Command(args)) => {
                 is_blank = false;
                 if !command(&args, start, name, progress) {
+                    // The fault may be in a command before it, which must not stay without its checksum.
+                    if reader.has_seals()
+                        && let Err(error) = reader.check_batch()
+                    {
+                        progress.stop_at(reader, &error, start, name);
+                    }
                     return Ok(None);
                 }
             }
@@ -271,8 +291,7 @@ fn commands<R: Read>(
                 return Err(format!("Cannot read {name}: {error}. Nothing was changed."));
             }
             Err(error) => {
-                report(&error, start, name);
-                progress.ok_up_to = progress.ok_up_to.min(reader.sound_to(&error));
+                progress.stop_at(reader, &error, start, name);
                 return Ok(None);
             }
         }

@@ -1,9 +1,12 @@
-//! Half-written snapshots of processes that were killed.
+//! Files that a start finds and does not load: half-written snapshots of processes that were killed, and parts of an
+//! append-only file that has no manifest.
 //!
-//! Each has the number of its process in its name, so no later one writes over it. Redis leaves them, and a server that is
+//! Each snapshot has the number of its process in its name, so no later one writes over it. Redis leaves them, and a server that is
 //! killed during every save, for want of memory, fills its disk.
 
-use crate::log::NOTICE;
+use super::sys;
+use crate::log::{NOTICE, WARNING};
+use persistence::aof::is_name_of_part;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -19,6 +22,29 @@ pub fn remove(folder: &Path) {
             crate::log::write(NOTICE, &text);
         }
     }
+}
+
+/// Renames the parts of an append-only file that has no manifest: a new one is about to take their names. A process that
+/// died before its first manifest leaves such parts, and so does a restore that forgot one file. `unix`: seconds.
+pub fn set_parts_aside(folder: &Path, filename: &[u8], unix: i64) -> Result<(), String> {
+    let entries: Vec<_> = std::fs::read_dir(folder).into_iter().flatten().flatten().collect();
+    for entry in entries {
+        let is_empty = entry.metadata().is_ok_and(|metadata| metadata.len() == 0);
+        if is_empty || !is_name_of_part(entry.file_name().as_encoded_bytes(), filename) {
+            continue;
+        }
+        let (path, aside) =
+            (entry.path(), entry.path().with_added_extension(format!("{unix}.bak")));
+        let (old, new) = (path.display(), aside.display());
+        std::fs::rename(&path, &aside).map_err(|error| {
+            format!("{old} is in no manifest, and can't be renamed: {}", sys::reason(&error))
+        })?;
+        let text = format!(
+            "The append-only file has no manifest, so {old} is not loaded. It is kept as {new}. If its data are wanted, stop this server and put parts and manifest back."
+        );
+        crate::log::write(WARNING, &text);
+    }
+    Ok(())
 }
 
 fn is_left_over(path: &Path) -> bool {

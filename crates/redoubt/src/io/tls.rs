@@ -164,7 +164,7 @@ pub fn problems(config: &Config) -> Vec<(&'static str, String)> {
         return Vec::new();
     }
     // Relative to `dir`, where the server works.
-    let disk = Disk(config.dir.to_str().into_owned().into());
+    let disk = Disk(config.dir.as_path().to_owned());
     let options = options(config);
     let files = [
         ("tls-cert-file", &options.cert_file),

@@ -76,7 +76,7 @@ fn own(path: &Path) -> Option<File> {
 }
 
 fn dir_of(loaded: &Loaded) -> PathBuf {
-    PathBuf::from(loaded.config.dir.to_str().into_owned())
+    loaded.config.dir.as_path().to_owned()
 }
 
 /// The state in the configuration file itself; lines from elsewhere (the command line, the standard

@@ -292,7 +292,7 @@ fn save_emptied(node: &Node, tools: &Tools) {
     }
 }
 
-/// Starts a background save when enough has changed for long enough.
+/// Starts a background save that is scheduled, or when enough has changed for long enough.
 /// Source: redis 7.0 `server.c:serverCron` (a failed save is tried again after 5 s).
 fn save_points(node: &Node, tools: &Tools) {
     let state = &node.persistence;
@@ -305,15 +305,16 @@ fn save_points(node: &Node, tools: &Tools) {
     let dirty = node.dirty_since_save();
     let retry = state.last_bgsave_ok.load(Relaxed) || now - state.bgsave_started.load(Relaxed) > 5;
     let due = config.iter().find(|point| dirty >= point.changes && since > point.secs as i64);
-    if let Some(point) = due
-        && retry
-    {
+    if !retry {
+        return;
+    }
+    if let Some(point) = due {
         crate::log::write(
             NOTICE,
             &format!("{} changes in {} seconds. Saving...", point.changes, point.secs),
         );
-        state.bgsave_running.store(true, Relaxed);
-        state.bgsave_started.store(now, Relaxed);
-        tools.snapshot(Job::Background);
+    }
+    if due.is_some() || state.bgsave_scheduled.load(Relaxed) {
+        tools.start_bgsave();
     }
 }

@@ -226,6 +226,18 @@ impl Tools {
         node.aof.state() == AofState::WaitRewrite && !how.force && !node.scripts.is_busy()
     }
 
+    /// Begins a background save, also for who has scheduled one. False if one runs.
+    pub fn start_bgsave(&self) -> bool {
+        let node = &self.shared().node;
+        if node.persistence.bgsave_running.swap(true, Ordering::AcqRel) {
+            return false;
+        }
+        node.persistence.bgsave_started.store(node.host.now().unix().secs(), Ordering::Relaxed);
+        node.persistence.bgsave_scheduled.store(false, Ordering::Relaxed);
+        self.snapshot(Job::Background);
+        true
+    }
+
     /// Brings the append-only file to disk before the end.
     pub fn finish_aof(&self, how: ShutdownHow) -> Result<(), String> {
         let node = &self.shared().node;
@@ -359,16 +371,10 @@ impl Host for ProcessHost {
             if !schedule {
                 return Err("ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.".into());
             }
-            // One thread makes all passes, one after the other.
-            node.persistence.bgsave_running.store(true, Ordering::Release);
-            self.0.snapshot(Job::Background);
+            node.persistence.bgsave_scheduled.store(true, Ordering::Relaxed);
             return Ok("Background saving scheduled");
         }
-        if node.persistence.bgsave_running.swap(true, Ordering::AcqRel) {
-            return Err(SAVING.into());
-        }
-        self.0.snapshot(Job::Background);
-        Ok("Background saving started")
+        if self.0.start_bgsave() { Ok("Background saving started") } else { Err(SAVING.into()) }
     }
 
     fn await_snapshot(&self, before: u64) {
@@ -394,7 +400,7 @@ impl Host for ProcessHost {
                 load::flush_all(node);
             }
         };
-        let path = PathBuf::from(node.settings.load().config.dbfilename.to_str().into_owned());
+        let path = node.settings.load().config.dbfilename.as_path().to_owned();
         let how = LoadHow {
             expired: Expired::on_reload(node),
             replace: !flush,
@@ -419,6 +425,7 @@ impl Host for ProcessHost {
 
     fn role_changed(&self, is_replica: bool) {
         crate::log::set_role(if is_replica { b'S' } else { b'M' });
+        self.0.aof.task(AofTask::Tell);
     }
 
     fn shutdown(&self, how: ShutdownHow) {

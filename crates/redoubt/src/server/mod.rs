@@ -35,7 +35,7 @@ use load::{Expired, LoadHow, LoadReport};
 use node::{Mailbox, Node, NodeOptions, Worker, master_options, replica_options};
 use replication::{Log, MasterSide, ReplId, ReplicaLink, Watermarks};
 use std::io::BufReader;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -234,6 +234,9 @@ impl Startup {
         let files = aof::Files::new(config);
         let mut manifest = files.read_manifest()?;
         let restored = if config.appendonly {
+            if manifest.is_empty() {
+                leftovers::set_parts_aside(&files.dir, &files.filename, worker.now.unix().secs())?;
+            }
             aof::load::upgrade(&files, &mut manifest)?;
             let found = aof::load::load(&node, &mut worker, &files, &manifest)?;
             match found {
@@ -253,7 +256,10 @@ impl Startup {
         let errors = node.stats.unexpected_errors.load(Ordering::Relaxed);
         node.stats.reset();
         node.stats.unexpected_errors.store(errors, Ordering::Relaxed);
-        node.persistence.dirty_at_save.store(node.dirty(), Ordering::Relaxed);
+        // The commands of an append-only file are changes that the RDB may lack: save points count them, as in Redis.
+        if !config.appendonly {
+            node.persistence.dirty_at_save.store(node.dirty(), Ordering::Relaxed);
+        }
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
         // With another master's history it would take its own master for one that came back empty, or take its place.
         if let Some(restored) =
@@ -329,8 +335,8 @@ fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option
 
 /// As in Redis, the RDB is not looked at when the append-only file is on.
 fn warn_of_unused_rdb(config: &Config) {
-    let path = PathBuf::from(config.dbfilename.to_str().into_owned());
-    if crate::os::fs::metadata(&path).is_ok_and(|m| m.is_file()) {
+    let path = config.dbfilename.as_path();
+    if crate::os::fs::metadata(path).is_ok_and(|m| m.is_file()) {
         crate::log::write(
             WARNING,
             &format!(
@@ -430,8 +436,8 @@ struct Restored {
 }
 
 fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
-    let path = PathBuf::from(config.dbfilename.to_str().into_owned());
-    let file = match File::open(&path) {
+    let path = config.dbfilename.as_path();
+    let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {

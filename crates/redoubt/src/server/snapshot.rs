@@ -127,8 +127,6 @@ fn save_for(node: &Node, answer: &Sender<Result<(), String>>) {
 fn background(node: &Node) {
     let state = &node.persistence;
     let started = node.host.now();
-    state.bgsave_started.store(started.unix().secs(), Relaxed);
-    state.bgsave_running.store(true, Relaxed);
     crate::log::write(NOTICE, "Background saving started");
     // What FLUSHALL has removed since is not to be in a file.
     let flushes = state.flushes.load(Relaxed);
@@ -168,7 +166,7 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool) -> Result<(), String> {
     let settings = node.settings.load_full();
     // `CONFIG SET dir` is for the next save.
     let folder = crate::os::folder();
-    let path = folder.join(settings.config.dbfilename.to_str().as_ref());
+    let path = folder.join(settings.config.dbfilename.as_path());
     let temp = folder.join(temp_file());
     let result = write_file(node, &temp, is_void).and_then(|dirty| {
         if is_void() {

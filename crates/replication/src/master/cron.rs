@@ -4,7 +4,7 @@
 
 use stdx::MonoMs;
 
-use super::{Conn, ConnId, FailoverState, MasterSide, State, Transport, Upstream};
+use super::{Conn, ConnId, MasterSide, State, Transport, Upstream};
 
 /// How often every replica is looked at. Redis looks once a second.
 pub(super) const CRON_PERIOD_MS: u64 = 1000;
@@ -20,8 +20,7 @@ impl MasterSide {
             self.each_second(now);
         }
         if self.next_ping.is_some_and(|due| due <= now) {
-            // Not while somebody has to reach the log's end.
-            if !self.hold_pings && self.failover_state() == FailoverState::None {
+            if !self.end_stands_still() {
                 self.log.append_ping();
             }
             self.next_ping = Some(now + self.options.ping_period_ms.max(1));

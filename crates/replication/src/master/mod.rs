@@ -315,7 +315,7 @@ impl MasterSide {
             MasterInput::TransferDone { conn } => self.transfer_done(now, conn),
             MasterInput::Closed { conn } => self.remove(now, conn),
             MasterInput::RequestAcks => {
-                if self.replica_count() > 0 {
+                if self.replica_count() > 0 && !self.end_stands_still() {
                     self.log.append_getack();
                 }
             }
@@ -370,9 +370,15 @@ impl MasterSide {
         self.stats
     }
 
-    /// No keepalives while this node shuts down: replicas have to reach the log's end.
+    /// No keepalives, and no questions for WAIT, while this node shuts down or hands its slots over.
     pub fn hold_pings(&mut self, hold: bool) {
         self.hold_pings = hold;
+    }
+
+    /// Replicas have to reach the log's end, so nothing is added. They acknowledge each second unasked.
+    /// Source: redis 7.0 `server.c:beforeSleep`, `replication.c:replicationCron`.
+    fn end_stands_still(&self) -> bool {
+        self.hold_pings || self.failover_state() != FailoverState::None
     }
 
     /// How replicas stand to the log's end, as a shutdown reports it.

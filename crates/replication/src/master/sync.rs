@@ -286,9 +286,10 @@ impl MasterSide {
         }
     }
 
-    /// Diskless only if everybody who waits understands it and acknowledges its end.
+    /// Diskless only if everybody who waits understands it, and acknowledges its end or wants nothing behind it.
     fn transport_for_waiting(&self) -> Transport {
-        if self.options.diskless_sync && self.waiting().all(|(c, _)| c.capa_eof && !c.pre_psync) {
+        let takes_stream = |c: &Conn| c.capa_eof && (!c.pre_psync || c.rdb_only);
+        if self.options.diskless_sync && self.waiting().all(|(c, _)| takes_stream(c)) {
             Transport::Diskless
         } else {
             Transport::Disk

@@ -65,8 +65,9 @@ fn the_offset_stands_still_while_it_waits() {
     for _ in 0..30 {
         m.pass(1_000);
         m.say(1, &["REPLCONF", "ACK", "0"]);
+        m.input(MasterInput::RequestAcks);
     }
-    assert_eq!(m.log.offset(), end, "no keepalive");
+    assert_eq!(m.log.offset(), end, "no keepalive, and no question for WAIT");
     assert_eq!(m.side.failover_abort("Failover manually aborted"), FailoverState::WaitingForSync);
     m.outputs();
     assert!(

@@ -25,6 +25,11 @@ pub mod crash {
 pub mod leftovers {
     /// Nothing to be done here.
     pub fn remove(_: &std::path::Path) {}
+
+    /// Nobody loses a manifest here.
+    pub fn set_parts_aside(_: &std::path::Path, _: &[u8], _: i64) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// The image's entrypoint: this is none.

@@ -19,7 +19,8 @@ pub struct Files {
     pub filename: Vec<u8>,
 }
 
-fn path_of(name: &[u8]) -> PathBuf {
+/// A name as a path, byte for byte.
+pub fn path_of(name: &[u8]) -> PathBuf {
     PathBuf::from(std::ffi::OsStr::from_bytes(name))
 }
 
@@ -139,13 +140,13 @@ impl Files {
 
     /// Lays the next manifest beside the one in force, all of it on disk.
     pub fn lay_manifest(&self, manifest: &Manifest) -> std::io::Result<()> {
-        write_synced(&self.temp(".next-manifest"), manifest)?;
+        write_synced(&self.temp(".next"), manifest)?;
         self.sync_dir()
     }
 
     /// Puts the manifest in force that was laid beside it. Only [`Files::sync_dir`] makes that durable.
     pub fn adopt_manifest(&self) -> std::io::Result<()> {
-        crate::os::fs::rename(self.temp(".next-manifest"), self.manifest())
+        crate::os::fs::rename(self.temp(".next"), self.manifest())
     }
 
     /// Makes renames and new files in the folder durable.

@@ -406,7 +406,7 @@ fn free(node: &Node, worker: &mut Worker) {
 /// A single file of a Redis before 7 becomes the base of a set.
 /// Source: redis 7.0 `aof.c:aofUpgradePrepare`.
 pub fn upgrade(files: &Files, manifest: &mut Manifest) -> Result<(), String> {
-    let old = std::path::PathBuf::from(String::from_utf8_lossy(&files.filename).into_owned());
+    let old = super::files::path_of(&files.filename);
     // A file that can't be looked at must not pass for none: the server would start empty, and stay so.
     let look = |path: &std::path::Path| match crate::os::fs::metadata(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

@@ -30,6 +30,8 @@ pub enum AofTask {
     Start(Sender<Result<(), String>>),
     /// `appendonly no`.
     Stop,
+    /// The node's role has changed, and perhaps its history with it: the file says so at once.
+    Tell,
     /// A rewrite is about to begin: everything that its cut needs is made.
     Prepare(Sender<Result<(), String>>),
     /// A base file was written, or could not be.

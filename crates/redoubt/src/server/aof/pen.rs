@@ -219,8 +219,9 @@ impl Pen {
         // A full sync turns the file off and does not wait for this pen: the history may be that of other data by now.
         let history = history.filter(|_| self.node.aof.state() != AofState::Off);
         self.differs |= !verbatim;
-        if bare && !pieces.is_empty() {
-            self.told_bare = Some(Instant::now());
+        if !pieces.is_empty() {
+            // After commands the question of a WAIT is likely, by which replicas would be ahead of the file.
+            self.told_bare = bare.then(Instant::now);
         }
         let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
         self.node.aof.buffered.store(bytes as u64, Relaxed);

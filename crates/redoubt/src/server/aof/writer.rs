@@ -161,7 +161,10 @@ impl Writer {
         self.collect_garbage();
         let size = self.files.size(&self.manifest)?;
         self.node.aof.current_size.store(size, Relaxed);
-        self.node.aof.base_size.store(size, Relaxed);
+        // Not all parts: a server that is restarted before they have doubled would never rewrite them.
+        // Source: redis 7.0 `aof.c:loadAppendOnlyFiles`.
+        let base = Manifest { base: self.manifest.base.clone(), ..Manifest::default() };
+        self.node.aof.base_size.store(self.files.size(&base)?, Relaxed);
         self.node.log.open_file();
         self.node.set_aof_state(AofState::On);
         self.node.set_file_gate();
@@ -230,6 +233,7 @@ impl Writer {
                 let _ = answer.send(self.files.make_dir());
             }
             AofTask::Stop => self.stop(),
+            AofTask::Tell => self.pen().tell_history(),
             AofTask::Prepare(answer) => {
                 self.ahead = None;
                 if self.node.aof.state() == AofState::On && !self.pen().has_part_to_spare() {

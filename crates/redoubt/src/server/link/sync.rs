@@ -491,14 +491,14 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
         load::load(node, BufReader::with_capacity(1 << 20, file), LoadHow::FROM_MASTER)
     });
     let config = node.settings.load_full().config.clone();
-    let path = PathBuf::from(config.dbfilename.to_str().into_owned());
+    let path = config.dbfilename.as_path();
     let keep = || {
         if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
-            crate::os::fs::rename(&temp, &path)?;
-            return crate::os::fs::remove_file(&path);
+            crate::os::fs::rename(&temp, path)?;
+            return crate::os::fs::remove_file(path);
         }
         File::open(&temp)?.sync_all()?;
-        crate::os::fs::rename(&temp, &path)
+        crate::os::fs::rename(&temp, path)
     };
     if let Ok(data) = &mut loaded
         && let Err(error) = keep()
