@@ -1,5 +1,7 @@
 """The append-only file tells where it stands in its replication history: who restarts goes on by partial sync, if that is right."""
 
+import os
+
 import pytest
 
 from files import data_of, parts, persistence, rewrite, wait_persistence
@@ -106,6 +108,31 @@ def test_a_killed_master_has_a_backlog_again(world, policy, rewrites):
         replica.wait_link_up()
     assert syncs(master) == (0, 3), master.log()[-3000:]
     same_data(master, *replicas)
+
+
+@pytest.mark.parametrize("heir_kind", [PRODUCT, "redis"])
+@pytest.mark.parametrize("lines", [["appendonly yes"], ["save 3600 1"]], ids=["aof", "rdb"])
+def test_a_master_that_was_replaced_while_it_was_down_follows_by_partial_sync(world, lines, heir_kind):
+    """It starts as a master, and hears a hello. Its file lacks the last write, which is in a database that was selected before."""
+    old = world.server(PRODUCT, QUIET, *lines, name="old")
+    heir = world.server(heir_kind, QUIET, f"replicaof 127.0.0.1 {old.port}", name="heir")
+    heir.wait_link_up()
+    client = old.client(db=5)
+    client.set("in the file", 1)
+    client.save()
+    sizes = {part: part.stat().st_size for part in parts(old, "incr")}
+    client.set("only at the heir", 1)
+    settle_offsets(old, heir)
+    old.kill9()
+    for part, size in sizes.items():
+        os.truncate(part, size)
+    heir.cmd("REPLICAOF", "NO", "ONE")
+    heir.cmd("SET", "since", 1)
+    old.start()
+    old.cmd("PUBLISH", "__sentinel__:hello", "hello")
+    old.cmd("REPLICAOF", "127.0.0.1", heir.port)
+    same_data(heir, old)
+    assert syncs(heir) == (0, 1)
 
 
 def test_a_killed_replica_goes_on_by_partial_sync(world):

@@ -154,3 +154,16 @@ def test_names_need_not_be_utf_8(world, kind):
     node.start()
     node.cmd("SAVE")
     assert node.cmd("GET", "a") == "1" and b"caf\xe9.rdb" in os.listdir(bytes(node.dir))
+
+
+@pytest.mark.parametrize("command", ["BGSAVE", "BGREWRITEAOF"])
+def test_a_rewrite_that_is_called_off_is_in_nobody_s_way(world, command):
+    node = world.server(PRODUCT, "rdb-key-save-delay 100000")
+    node.cmd("DEBUG", "POPULATE", 50)
+    client = node.raw()
+    client.command("CONFIG", "SET", "appendonly", "yes")
+    wait_until(lambda: persistence(node)["current_save_keys_total"] == "50", "the rewrite runs")
+    client.send(encode("CONFIG", "SET", "appendonly", "no", "rdb-key-save-delay", 0) + encode(command))
+    assert client.read() == b"OK" and client.read().startswith(b"Background")
+    made = node.dir / "dump.rdb" if command == "BGSAVE" else folder(node) / "appendonly.aof.manifest"
+    wait_until(made.exists, "it is carried out")

@@ -185,6 +185,7 @@ def test_a_master_that_is_stopped_hands_over(world, heir_kind, by):
     assert heir.role_name() == "master"
     assert [client.get(key) for key in keys] == [str(at) for at in range(len(keys))]
     assert "Another node is the master now." in victim.log()
+    assert "myself,slave" in (victim.dir / "nodes.conf").read_text()
 
 
 def test_mixed_with_real_nodes(world):

@@ -485,3 +485,20 @@ def test_in_a_cluster_a_new_address_of_an_empty_master_is_no_order_to_obey(world
     quick_restart(master)
     replica.wait_role("master")
     assert replica.cmd("DBSIZE") == 1
+
+
+def test_in_a_cluster_a_former_master_does_not_obey_an_empty_heir(world):
+    master, heir, *voters = members(world, *[PRODUCT] * 4, lines=["cluster-node-timeout 20000"])
+    build([master] + voters, [heir])
+    master.cmd("SET", "{b}", 1)
+    same_data(master, heir)
+    master.cmd("SAVE")
+    master.kill9()
+    heir.cmd("CLUSTER", "FAILOVER", "FORCE")
+    heir.wait_role("master")
+    quick_restart(heir)
+    master.start()
+    master.wait_log("the 1 keys here are kept")
+    heir.wait_replica_of(master)
+    same_data(master, heir)
+    assert heir.cmd("DBSIZE") == 1

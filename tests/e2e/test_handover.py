@@ -9,7 +9,7 @@ import pytest
 import redis
 from redis.sentinel import Sentinel
 
-from harness import PATIENCE, PRODUCT, Raw, encode, wait_until
+from harness import PATIENCE, PRODUCT, Raw, encode, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -185,6 +185,39 @@ def test_a_shutdown_that_cannot_save_leaves_a_replica(world):
     assert asks.command("SHUTDOWN", "SAVE") == "ERR Errors trying to SHUTDOWN. Check logs."
     group.wait_new_master(old).client().set("after", 1)
     wait_until(lambda: old.cmd("GET", "after") == "1", "it follows")
+
+
+def test_an_aborted_shutdown_ends_its_switch(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=30_000)
+    master, replica = group.data
+    replica.pause()
+    asks = master.raw()
+    asks.send(encode("SHUTDOWN"))
+    wait_until(lambda: master.info("replication")["master_failover_state"] == "waiting-for-sync", "the switch has begun")
+    master.cmd("SHUTDOWN", "ABORT")
+    master.wait_log("FAILOVER to .* aborted: The shutdown was aborted")
+    replica.resume()
+    assert master.cmd("SET", "a", 1) == "OK" and "Errors trying to SHUTDOWN" in asks.read()
+
+
+@pytest.mark.one_chance
+def test_a_role_of_the_command_line_gives_way_to_that_of_the_sentinels(world):
+    """The first master is stopped first, so it has the older file when both are started again."""
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=30_000, data_lines=["save 3600 1"])
+    old, new = group.data
+    new.args = ["--replicaof", old.ip, str(old.port)]
+    new.restart()
+    group.wait_converged()
+    wait_until(lambda: new.cmd("PUBSUB", "NUMSUB", "__sentinel__:hello")[1] == 3, "the sentinels are back")
+    old.cmd("SET", "before", 1)
+    stop(old)
+    group.wait_new_master(old).cmd("SET", "after", 1)
+    stop(new)
+    old.start()
+    new.start()
+    assert new.role_name() == "master" and group.wait_converged() is new
+    same_data(new, old)
+    assert old.cmd("GET", "after") == "1"
 
 
 def test_shutdown_now_does_not_switch(world):

@@ -190,6 +190,13 @@ def test_failed_save_is_said_and_stops_writes(world, kind):
     with pytest.raises(redis.ResponseError, match="MISCONF Redis is configured to save RDB snapshots"):
         node.cmd("SET", "k", "w")
     assert client.get("k") == "v"
+    # One that is given up says nothing of the disk.
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 10_000)
+    client.bgsave()
+    assert "Errors trying to SHUTDOWN" in node.raw().command("SHUTDOWN")
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
+    assert node.info("persistence")["rdb_last_bgsave_status"] == "err"
+    assert node.raw().command("DEBUG", "RELOAD").startswith("ERR")
     shutil.rmtree(node.dir / "dump.rdb")
     client.bgsave()
     wait_until(lambda: node.info("persistence")["rdb_last_bgsave_status"] == "ok", "the save succeeds")

@@ -134,8 +134,8 @@ pub enum Output {
         order: u64,
         /// The data at hand are another master's: until they are replaced there is nothing to offer.
         foreign: bool,
-        /// It is the same node as before.
-        moved: bool,
+        /// An operator has said so (CLUSTER REPLICATE): it is obeyed even if it is empty.
+        ordered: bool,
     },
     /// Be a master: stop replicating and serve the slots.
     Lead,

@@ -61,7 +61,7 @@ impl Cluster {
         {
             let line = format!("Migrating to orphaned master {}", self.node(target).id);
             self.log(LogLevel::Notice, line);
-            self.become_replica(target);
+            self.become_replica(target, false);
         }
     }
 }

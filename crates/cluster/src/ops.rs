@@ -96,7 +96,7 @@ impl Cluster {
             return refuse(format_args!("Unknown node {id}"));
         }
         self.begin(now);
-        self.become_replica(ix);
+        self.become_replica(ix, true);
         // In a big cluster a heartbeat to each takes tens of seconds.
         self.changed(true);
         self.promise(crate::save::Promise::PongToAll);
@@ -255,7 +255,7 @@ impl Cluster {
                     self.node(to).id
                 );
                 self.log(LogLevel::Notice, line);
-                self.become_replica(to);
+                self.become_replica(to, false);
             }
         }
         if to == self.me && self.importing.remove(&slot).is_some() {

@@ -263,7 +263,7 @@ impl Cluster {
         self.log(LogLevel::Warning, line);
         self.close_link(ix);
         if self.me().master == Some(ix) {
-            self.follow_master(true);
+            self.follow_master(false);
         }
         self.changed(false);
     }
@@ -330,7 +330,7 @@ impl Cluster {
                 self.node(above).id
             );
             self.log(LogLevel::Notice, line);
-            self.become_replica(above);
+            self.become_replica(above, false);
         }
     }
 
@@ -376,7 +376,7 @@ impl Cluster {
             self.close_link(ix);
             self.changed(false);
             if self.me().master == Some(ix) {
-                self.follow_master(true);
+                self.follow_master(false);
             }
         }
     }

@@ -307,15 +307,15 @@ impl Node {
 
     // ---- what the machine wants of the data ----------------------------------------------
 
-    /// Follows the master that the cluster gives this node; `order`, `foreign` and `moved` are of
+    /// Follows the master that the cluster gives this node; `order`, `foreign` and `ordered` are of
     /// [`Output::Follow`].
-    pub fn follow_in_cluster(&self, ip: &str, port: u16, order: u64, foreign: bool, moved: bool) {
+    pub fn follow_in_cluster(&self, ip: &str, port: u16, order: u64, foreign: bool, ordered: bool) {
         let mut keys = self.all_keys();
         let now = self.host.now().mono();
         if self.become_replica(now, ip, port, "cluster", foreign) == ReplicaOfOutcome::Started {
             self.end_waits_for_role(&mut keys);
         }
-        if moved && !foreign {
+        if !ordered && !foreign {
             self.repl.link().expect_same_data();
         }
         self.cluster.followed.store(order, Ordering::Release);

@@ -87,8 +87,8 @@ pub trait Host: Send + Sync {
     fn read_config_file(&self) -> Result<String, String>;
     /// Replaces the configuration file.
     fn write_config_file(&self, text: &str) -> Result<(), String>;
-    /// CONFIG REWRITE was asked for at this address of ours. A container, which may have no file or
-    /// variables that go before it, keeps at least its role.
+    /// CONFIG REWRITE was asked for at this address of ours. A node that has no file, or
+    /// options that go before it, keeps at least its role.
     fn keep_role(&self, _local: &str) {}
     /// The text of the ACL file, or the operating system's reason.
     fn read_acl_file(&self, path: &str) -> Result<Vec<u8>, String>;

@@ -15,6 +15,7 @@ mod io;
 mod log;
 mod os;
 mod program;
+mod role;
 mod sentinel;
 mod server;
 

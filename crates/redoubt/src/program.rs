@@ -257,6 +257,10 @@ fn prepare(
     if let Ok(absolute) = std::env::current_dir() {
         loaded.config.dir = config::Text::from(absolute.into_os_string().into_vec());
     }
+    if environment.is_none() && !line.sentinel {
+        let note = crate::role::recall_beside_file(&mut loaded.config, line, path.as_deref());
+        loaded.warnings.extend(note);
+    }
     let logfile = loaded.config.logfile.to_str().into_owned();
     crate::log::set_level(host_level(loaded.config.loglevel));
     if let Err(error) = crate::log::set_file(&logfile) {

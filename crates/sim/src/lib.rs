@@ -39,7 +39,7 @@ use os::bus;
 #[cfg(feature = "data")]
 use os::log;
 #[cfg(feature = "data")]
-use os::program::{self, container, crash};
+use os::program::{self, container, crash, role};
 #[cfg(feature = "data")]
 #[path = "../../redoubt/src/io"]
 #[allow(dead_code)] // Some is for other drivers than this one.

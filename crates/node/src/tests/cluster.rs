@@ -82,8 +82,8 @@ pub(super) fn tick(kit: &mut Kit) {
             }
             Output::SlotsLost { slots, delete } => kit.node.slots_lost(&slots, delete, &mut || {}),
             Output::Lead => kit.node.lead_in_cluster(),
-            Output::Follow { ip, port, order, foreign, moved } => {
-                kit.node.follow_in_cluster(&ip, port, order, foreign, moved);
+            Output::Follow { ip, port, order, foreign, ordered } => {
+                kit.node.follow_in_cluster(&ip, port, order, foreign, ordered);
             }
             _ => {}
         }

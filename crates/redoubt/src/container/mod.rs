@@ -9,10 +9,10 @@
 pub mod env;
 pub mod folder;
 mod health;
-pub mod role;
 mod words;
 
 use crate::log::{NOTICE, WARNING};
+use crate::role;
 use config::{Config, Loaded, ReplDisklessLoad};
 use env::Environment;
 use folder::Identity;
@@ -185,7 +185,7 @@ pub fn settle(
     if !sentinel {
         // Once in a process, as the lock below.
         let _ = NODE_ID.set(claim.id);
-        loaded.warnings.extend(role::recall(&mut loaded.config, &claim.dir));
+        loaded.warnings.extend(role::recall_in_container(&mut loaded.config, &claim.dir));
     }
     if claim.dir != base {
         loaded.shared_dir = Some(config::Text::from(base.into_os_string().into_vec()));

@@ -76,10 +76,11 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     let mono = || node.host.now().mono();
     let begun = mono();
     let in_time = by == By::Sigterm && config.shutdown_handover;
-    let mut patience = u64::from(config.shutdown_timeout) * 1000;
+    let timeout = u64::from(config.shutdown_timeout) * 1000;
+    // Handing over and waiting for replicas share one time.
+    let waiting = if in_time { waiting_ms(tools, &config, how) } else { timeout };
     let mut handed_over = false;
-    let waiting = if in_time { waiting_ms(tools, &config, how) } else { WAITING_MS };
-    if may_hand_over(tools, &config, how, by) {
+    if waiting > 0 && may_hand_over(tools, &config, how, by) {
         let was_replica = node.is_replica();
         let until = begun + HAND_OVER_MS.min(waiting);
         node.shutdown_waits_until(until);
@@ -91,9 +92,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
             return;
         }
     }
-    if in_time {
-        patience = patience.min(waiting.saturating_sub(mono().since(begun)));
-    }
+    let patience = timeout.min(waiting.saturating_sub(mono().since(begun)));
     // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
     if node.hold_writes_for_shutdown(number, !how.now && patience > 0) {
         let until = mono() + patience;

@@ -28,14 +28,31 @@ const ASK_MS: u64 = 1200;
 const ANSWER_MS: u64 = 1000;
 /// How long news of the bus are waited for when no replica is left, ms.
 const GONE_MS: u64 = 300;
+/// How long the disk may take for `nodes.conf`, ms.
+const SAVE_MS: u64 = 1000;
 /// How often it looks.
 const LOOK: Duration = Duration::from_millis(2);
 
 /// Hands over to a replica. True if this node is not the master any more when it returns.
 pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
-    match shared.node.cluster.is_on() {
-        true => run_in_cluster(shared, number, until),
-        false => run_with_sentinels(&shared.node, number, until),
+    if !shared.node.cluster.is_on() {
+        return run_with_sentinels(&shared.node, number, until);
+    }
+    let is_replica = run_in_cluster(shared, number, until);
+    if is_replica {
+        save_role(&shared.node);
+    }
+    is_replica
+}
+
+/// Waits for `nodes.conf`, which is written in its own time: the next start must not be that of a master.
+fn save_role(node: &Node) {
+    node.call_cluster(|machine, now| machine.save_config(now));
+    let until = node.host.now().mono() + SAVE_MS;
+    while node.drive_cluster(|machine, _| machine.unsaved().is_some())
+        && node.host.now().mono() < until
+    {
+        node.shutdown.wait(LOOK);
     }
 }
 
@@ -92,6 +109,10 @@ fn take_over(node: &Node, host: String, port: u16) -> Parcel {
 
 fn run_with_sentinels(node: &Node, number: u64, until: MonoMs) -> bool {
     let now = || node.host.now().mono();
+    if node.is_replica() {
+        // It may have handed over a moment ago, and still have clients to send on.
+        await_end(node, number, until);
+    }
     let mut asked: Vec<Vec<u8>> = Vec::new();
     while now() < until && node.shutdown.is_wanted(number) {
         if node.is_replica() || node.repl.master().replica_count() == 0 {
@@ -137,7 +158,7 @@ fn await_end(node: &Node, number: u64, until: MonoMs) {
             return;
         }
         if !node.shutdown.is_wanted(number) {
-            return;
+            return node.abandon_failover("The shutdown was aborted");
         }
         node.shutdown.wait(LOOK);
     }

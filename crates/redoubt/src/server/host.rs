@@ -6,7 +6,6 @@ use super::cron::Trash;
 use super::load::{self, Expired, LoadHow, LoadReport};
 use super::oom::OomScore;
 use super::snapshot::{Aborted, Job};
-use crate::container::role;
 use crate::io::courier::Couriers;
 use crate::io::listen;
 use crate::io::memory;
@@ -17,6 +16,7 @@ use crate::os::fs::File;
 use crate::os::mio::Waker;
 use crate::os::mpsc::{RecvTimeoutError, Sender, channel};
 use crate::os::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use crate::role;
 use config::{Config, LogLevel};
 use keyspace::DbStripe;
 use node::{
@@ -173,7 +173,7 @@ impl Tools {
         aof.rewrites.fetch_add(1, Ordering::Relaxed);
         aof.rewrite_started.store(node.host.now().unix().secs(), Ordering::Relaxed);
         crate::log::write(NOTICE, "Background append only file rewriting started");
-        self.snapshot(Job::Rewrite(self.aof.next_generation()));
+        self.snapshot(Job::Rewrite(self.aof.begin_generation()));
     }
 
     /// `appendonly yes` at run time. The first base is written in the background.
@@ -189,7 +189,7 @@ impl Tools {
     fn await_first_base(&self) {
         let node = &self.shared().node;
         // A rewrite that runs has not cut the log: nothing could follow its base.
-        self.aof.next_generation();
+        self.aof.call_off();
         node.set_aof_state(AofState::WaitRewrite);
         let busy = node.persistence.is_saving() || node.aof.rewriting.load(Ordering::Relaxed);
         if busy {
@@ -305,10 +305,10 @@ impl Host for ProcessHost {
 
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
         let node = &self.0.shared().node;
-        if node.aof.rewriting.load(Ordering::Relaxed) {
+        if self.0.aof.has_wanted_rewrite(node) {
             return Err("ERR Background append only file rewriting already in progress".into());
         }
-        if in_exec || node.persistence.is_saving() {
+        if in_exec || node.persistence.is_saving() || node.aof.rewriting.load(Ordering::Relaxed) {
             node.aof.scheduled.store(true, Ordering::Relaxed);
             return Ok("Background append only file rewriting scheduled");
         }
@@ -367,7 +367,7 @@ impl Host for ProcessHost {
         if node.persistence.is_saving() {
             return Err(SAVING.into());
         }
-        if node.aof.rewriting.load(Ordering::Relaxed) {
+        if self.0.aof.has_wanted_rewrite(node) {
             if !schedule {
                 return Err("ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.".into());
             }
@@ -388,7 +388,7 @@ impl Host for ProcessHost {
     fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
         let node = &self.0.shared().node;
         if save {
-            self.0.save_and_wait()?;
+            self.save()?;
         }
         let _apart = node.persistence.reload.write().unwrap_or_else(PoisonError::into_inner);
         node.begin_loading();
@@ -452,7 +452,9 @@ impl Host for ProcessHost {
     }
 
     fn keep_role(&self, local: &str) {
-        role::keep(&self.0.shared().node.settings.load().config.replicaof, local);
+        let node = &self.0.shared().node;
+        let is_watched = node.role.sentinel_seen.load(Ordering::Relaxed);
+        role::keep(&node.settings.load().config.replicaof, local, is_watched);
     }
 
     fn read_acl_file(&self, path: &str) -> Result<Vec<u8>, String> {

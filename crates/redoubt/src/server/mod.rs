@@ -305,7 +305,7 @@ impl Startup {
             );
         }
         node.persistence.loading.store(false, Ordering::Release);
-        crate::container::role::doubt_later(&node);
+        crate::role::doubt_later(&node);
         announce_ready(config);
         Ok(())
     }
@@ -328,7 +328,7 @@ fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option
         ),
     );
     if config.replicaof.is_none() {
-        node.log.restore_as_master(restored.replid, restored.offset, &tail);
+        node.log.restore_as_master(restored.replid, restored.offset, restored.stream_db, &tail);
     }
     Some(restored)
 }
@@ -455,7 +455,7 @@ fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
     // first that happens in it.
     let restore = |report: &LoadReport| {
         if let Some(restored) = restored_of(node, report) {
-            node.log.restore_as_master(restored.replid, restored.offset, &[]);
+            node.log.restore_as_master(restored.replid, restored.offset, restored.stream_db, &[]);
         }
     };
     let is_master = config.replicaof.is_none();
@@ -504,7 +504,7 @@ fn restore_replica(node: &Node, restored: &Restored) {
     node.log.restore_as_replica(restored.replid, restored.offset, restored.stream_db);
     let mut link = node.repl.link();
     link.note_restored();
-    if crate::container::role::has_moved() {
+    if crate::role::has_moved() {
         link.keep_data();
     }
 }

@@ -137,7 +137,9 @@ fn background(node: &Node) {
     state.last_bgsave_secs.store(secs as i64, Relaxed);
     // One that is given up says nothing of the disk.
     let given_up = result.is_err() && (state.given_up.load(Relaxed) || is_void());
-    state.last_bgsave_ok.store(result.is_ok() || given_up, Relaxed);
+    if !given_up {
+        state.last_bgsave_ok.store(result.is_ok(), Relaxed);
+    }
     match result {
         Ok(()) => crate::log::write(NOTICE, "Background saving terminated with success"),
         Err(why) => crate::log::write(WARNING, &format!("Background saving error: {why}")),
@@ -218,7 +220,7 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     let mut cut = || {
         if node.persistence.loading.load(SeqCst) {
             // A full sync calls a rewrite off only if the file was on when its load began.
-            control.next_generation();
+            control.call_off();
             return;
         }
         if node.aof.state() == AofState::Off {

@@ -60,8 +60,16 @@ impl Log {
 
     /// This node becomes a replica: own effects stay out of the stream from here on. History and
     /// backlog are kept; a partial resynchronization may continue them.
+    ///
+    /// A restarted master whose own history is empty and known to nobody takes up the one of its file again: whoever has
+    /// replaced it meanwhile knows that one.
     pub fn follow(&self) {
-        self.change(|inner| inner.following = true);
+        self.change(|inner| {
+            if let Some(db) = inner.unused_restart() {
+                (inner.ids, inner.selected_db) = (ReplIds::new(inner.ids.replid2), Some(db));
+            }
+            (inner.following, inner.restored_db) = (true, None);
+        });
     }
 
     /// This node becomes a master again: a new history that continues the present one.
@@ -120,9 +128,9 @@ impl Log {
 
     /// A master starts from a file that tells where its history had come: replicas of that history
     /// may continue. `tail` are the last bytes of its stream, as far as the file has them: replicas
-    /// that lack no more than those may continue, too.
+    /// that lack no more than those may continue, too. `stream_db` is selected there.
     /// Source: redis 7.0 `server.c:loadDataFromDisk`.
-    pub fn restore_as_master(&self, replid: ReplId, offset: u64, tail: &[u8]) {
+    pub fn restore_as_master(&self, replid: ReplId, offset: u64, stream_db: u32, tail: &[u8]) {
         self.change(|inner| {
             assert!(!inner.following && !inner.active, "restoring happens at start");
             inner.ids.replid2 = replid;
@@ -130,6 +138,7 @@ impl Log {
             inner.active = true;
             inner.reset(offset - tail.len() as u64);
             inner.store.push(tail, 0);
+            inner.restored_db = Some(stream_db);
         });
     }
 

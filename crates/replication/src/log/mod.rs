@@ -160,6 +160,8 @@ struct Inner {
     following: bool,
     backlog_bytes: u64,
     ids: ReplIds,
+    /// A master has started from a file, and no reader has come since: what the stream had selected where the file ends.
+    restored_db: Option<u32>,
     file: FileLane,
     traffic: Traffic,
     /// The stream offset that belongs to `Log::synced`.
@@ -177,6 +179,7 @@ impl Log {
             following: false,
             backlog_bytes,
             ids: ReplIds::new(replid),
+            restored_db: None,
             file: FileLane::default(),
             traffic: Traffic::default(),
             synced_offset: 0,
@@ -270,7 +273,9 @@ impl Log {
     fn append_wanted(&self, record: &AppendRecord<'_>) -> Position {
         let large = record.copy_large_parts();
         let mut inner = self.lock();
-        let for_stream = inner.feeds_stream();
+        // Sentinels' hellos come at once, and would be for nobody.
+        let is_idle = inner.unused_restart().is_some() && record.is_messages();
+        let for_stream = inner.feeds_stream() && !is_idle;
         let before = (inner.store.end(), inner.file.end);
         if for_stream {
             if inner.file.wanted {
@@ -278,7 +283,7 @@ impl Log {
             }
             inner.frame(record, &large);
         }
-        if inner.file.wanted {
+        if inner.file.wanted && !is_idle {
             inner.file.frame(record, &large);
             let (stream, file) = (inner.store.end() - before.0, inner.file.end - before.1);
             match stream.checked_sub(file) {
@@ -575,6 +580,12 @@ impl Inner {
         self.active && !self.following
     }
 
+    /// [`Inner::restored_db`] while the history that began at the start is empty.
+    fn unused_restart(&self) -> Option<u32> {
+        let is_empty = || u64::try_from(self.ids.second_repl_offset) == Ok(self.store.end() + 1);
+        self.restored_db.filter(|_| is_empty())
+    }
+
     fn wanted(&self) -> u8 {
         let stream = if self.feeds_stream() { WANTED_BY_STREAM } else { 0 };
         stream | if self.file.wanted { WANTED_BY_FILE } else { 0 }
@@ -584,6 +595,7 @@ impl Inner {
         if !self.active || offset < self.store.start() || offset > self.store.end() {
             return None;
         }
+        self.restored_db = None;
         let cursor = Cursor::new(offset);
         self.cursors.push(cursor.slot());
         Some(cursor)

@@ -65,6 +65,11 @@ pub struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
+    /// It is for replicas alone, and needs no database.
+    fn is_message(&self) -> bool {
+        self.targets == Targets::REPLICAS && self.db.is_none()
+    }
+
     /// Commands for everybody.
     pub fn new(db: u32, commands: &'a [u8], count: u32) -> Part<'a> {
         Part { db: Some(db), commands, count, targets: Targets::ALL }
@@ -89,12 +94,15 @@ impl<'a> AppendRecord<'a> {
         AppendRecord { parts, origin: Origin::Local, tenure_epoch: 0 }
     }
 
-    /// True if the file gets the very commands that replicas get, but for messages: what is for
-    /// replicas alone and needs no database.
+    /// True if it has nothing but messages.
+    pub(super) fn is_messages(&self) -> bool {
+        self.parts.iter().all(Part::is_message)
+    }
+
+    /// True if the file gets the very commands that replicas get, but for messages.
     pub(super) fn differs_by_messages(&self) -> bool {
-        let is_message = |p: &Part<'_>| p.targets == Targets::REPLICAS && p.db.is_none();
         let mut parts = self.parts.iter().filter(|p| p.count > 0);
-        parts.all(|p| p.targets.replicas() == p.targets.aof() || is_message(p))
+        parts.all(|p| p.targets.replicas() == p.targets.aof() || p.is_message())
     }
 
     /// How many commands replicas get to see.

@@ -265,7 +265,7 @@ impl ReplicaLink {
         self.empty_refused > 0
     }
 
-    /// The master that is followed since now is the same one, at another address: it is not obeyed if it is empty.
+    /// The master that is followed since now is the same one at another address, or its heir: it is not obeyed if it is empty.
     pub fn expect_same_data(&mut self) {
         self.deliberate = false;
     }

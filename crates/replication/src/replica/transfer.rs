@@ -258,7 +258,8 @@ impl ReplicaLink {
                 return;
             }
         }
-        self.refused = replid;
+        // Also a former master's data are something to take its place with now.
+        (self.refused, self.holds_copy) = (replid, true);
         self.empty_refused += 1;
         let first = self.empty_refused == 1;
         if first {

@@ -268,7 +268,7 @@ fn an_idle_backlog_ends_its_history() {
 #[test]
 fn restarts_continue_what_the_file_tells() {
     let master = Log::new(id('a'), 1 << 20);
-    master.restore_as_master(id('d'), 4071, b"the end");
+    master.restore_as_master(id('d'), 4071, 0, b"the end");
     let ids = ReplIds { replid: id('a'), replid2: id('d'), second_repl_offset: 4072 };
     assert_eq!((master.ids(), master.offset()), (ids, 4071));
     assert!(master.try_partial(id('d').as_bytes(), 4072).is_ok());
@@ -281,6 +281,24 @@ fn restarts_continue_what_the_file_tells() {
     replica.restore_as_replica(id('d'), 4071, 0);
     assert_eq!((replica.ids().replid, replica.offset()), (id('d'), 4071));
     assert!(!replica.wants_records());
+}
+
+#[test]
+fn a_restarted_master_that_has_added_nothing_follows_with_the_history_of_its_file() {
+    let ids_after = |meanwhile: &dyn Fn(&Log)| {
+        let log = Log::new(id('a'), 1 << 20);
+        log.restore_as_master(id('d'), 4071, 5, b"");
+        let hello = command(&["PUBLISH", "__sentinel__:hello", "..."]);
+        let hello = Part { db: None, targets: Targets::REPLICAS, ..Part::new(0, &hello, 1) };
+        meanwhile(&log);
+        log.append(&AppendRecord::new(&[hello]));
+        log.follow();
+        (log.ids().replid, log.offset() > 4071)
+    };
+    assert_eq!(ids_after(&|_| {}), (id('d'), false));
+    assert_eq!(ids_after(&|log| _ = set(log, 0, "a")), (id('a'), true));
+    assert_eq!(ids_after(&|log| _ = log.try_partial(id('d').as_bytes(), 4072)), (id('a'), true));
+    assert_eq!(ids_after(&|log| log.change_replid(id('e'))), (id('e'), true));
 }
 
 #[test]

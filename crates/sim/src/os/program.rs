@@ -43,20 +43,20 @@ pub mod container {
     pub fn node_id() -> Option<&'static str> {
         None
     }
+}
 
-    /// The configuration file has the role.
-    pub mod role {
-        use super::super::{Arc, Node};
+/// The configuration file has the role.
+pub mod role {
+    use super::{Arc, Node};
 
-        /// Nothing is kept elsewhere.
-        pub fn keep(_: &Option<config::HostPort>, _: &str) {}
+    /// Nothing is kept elsewhere.
+    pub fn keep(_: &Option<config::HostPort>, _: &str, _: bool) {}
 
-        /// It counts at every address.
-        pub fn has_moved() -> bool {
-            false
-        }
-
-        /// And nothing to be doubted.
-        pub fn doubt_later(_: &Arc<Node>) {}
+    /// It counts at every address.
+    pub fn has_moved() -> bool {
+        false
     }
+
+    /// And nothing to be doubted.
+    pub fn doubt_later(_: &Arc<Node>) {}
 }

@@ -75,6 +75,8 @@ pub struct AofControl {
     syncing: Mutex<Syncing>,
     /// Counts the rewrites that were begun and those that were called off.
     generation: AtomicU64,
+    /// That count when the last one was begun.
+    begun: AtomicU64,
     /// A rewrite was begun and its job has not run yet.
     pub asked: AtomicBool,
 }
@@ -146,8 +148,21 @@ impl AofControl {
     }
 
     /// The number of a rewrite that is asked for now. Earlier ones are called off.
-    pub fn next_generation(&self) -> u64 {
-        self.generation.fetch_add(1, Ordering::AcqRel) + 1
+    pub fn begin_generation(&self) -> u64 {
+        let generation = self.generation.fetch_add(1, Ordering::AcqRel) + 1;
+        self.begun.store(generation, Ordering::Release);
+        generation
+    }
+
+    /// A rewrite that runs is not wanted any more.
+    pub fn call_off(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// A rewrite runs, and not just to its end because it was called off.
+    pub fn has_wanted_rewrite(&self, node: &Node) -> bool {
+        node.aof.rewriting.load(Ordering::Acquire)
+            && self.is_current(self.begun.load(Ordering::Acquire))
     }
 
     /// True if this rewrite is still wanted.
@@ -158,7 +173,7 @@ impl AofControl {
     /// `appendonly no`, or what the file holds is being replaced. A rewrite that runs is called off.
     pub fn turn_off(&self, node: &Node) {
         let _syncing = lock(&self.syncing);
-        self.next_generation();
+        self.call_off();
         node.set_aof_state(AofState::Off);
     }
 
@@ -189,7 +204,7 @@ impl AofControl {
         if !node.is_replica() || node.aof.state() == AofState::Off {
             return;
         }
-        self.next_generation();
+        self.call_off();
         node.set_aof_state(AofState::WaitRewrite);
         node.log.restart_file();
         let is_news = !std::mem::replace(&mut syncing.given_up, true);

@@ -1,7 +1,7 @@
 //! The role that the sentinels have given a node, kept in its data folder.
 //!
 //! Redis keeps it in the configuration file: whoever changes a role sends CONFIG REWRITE behind it. A
-//! container that is configured by variables has no such file, or they go before it, or it is read-only.
+//! node that is configured by variables or by its command line has no such file, or they go before it, or it is read-only.
 //! Started again it would be what it was at its first start: a former master would take writes that
 //! are lost as soon as the sentinels find it, and the master of today would follow the former one and
 //! lose all that it has more.
@@ -12,8 +12,9 @@
 //! when they were written. So a replica keeps them until a sentinel has decided (`ReplicaLink::keep_data`).
 
 use crate::log::{NOTICE, WARNING};
-use config::{Config, HostPort};
+use config::{CommandLine, Config, HostPort};
 use node::Node;
+use rustix::fs::{Access, access};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,6 +45,8 @@ struct Kept {
 struct Home {
     path: PathBuf,
     configured: Role,
+    /// Outside a container a person whose CONFIG REWRITE fails must not find it carried out.
+    only_for_sentinels: bool,
     recalled: bool,
     /// There is a role that does not count, for the address is another one.
     moved: bool,
@@ -51,9 +54,31 @@ struct Home {
 
 static HOME: OnceLock<Home> = OnceLock::new();
 
-/// Takes the kept role up, at the start. Returns what the log should say.
-pub fn recall(config: &mut Config, dir: &Path) -> Option<String> {
-    let path = dir.join(FILE);
+/// Takes the kept role up, at the start of a container with this folder. Returns what the log should say.
+pub fn recall_in_container(config: &mut Config, dir: &Path) -> Option<String> {
+    recall(config, dir.join(FILE), false)
+}
+
+/// The same for any other server, unless its configuration `file` can keep the role, as in Redis. It may share its folder.
+pub fn recall_beside_file(
+    config: &mut Config,
+    line: &CommandLine,
+    file: Option<&Path>,
+) -> Option<String> {
+    let may_write = |path: &Path| access(path, Access::WRITE_OK).is_ok();
+    let is_rewritten =
+        file.is_some_and(|file| may_write(file) || file.parent().is_some_and(may_write));
+    let options = line.options.to_ascii_lowercase();
+    let names_master =
+        |line: &[u8]| line.starts_with(b"replicaof ") || line.starts_with(b"slaveof ");
+    if is_rewritten && !options.split(|&byte| byte == b'\n').any(names_master) {
+        return None;
+    }
+    let port = if config.port == 0 { config.tls_port } else { config.port };
+    recall(config, config.dir.as_path().join(format!("{FILE}-{port}")), true)
+}
+
+fn recall(config: &mut Config, path: PathBuf, only_for_sentinels: bool) -> Option<String> {
     let configured = config.replicaof.clone();
     let kept = std::fs::read_to_string(&path).ok().and_then(|text| parse(&text));
     let counts = |kept: &Kept| !config.cluster_enabled && kept.counts(&configured, config.port);
@@ -68,7 +93,8 @@ pub fn recall(config: &mut Config, dir: &Path) -> Option<String> {
         )
     });
     // Once in a process.
-    let _ = HOME.set(Home { path, configured, recalled: kept.is_some(), moved });
+    let _ =
+        HOME.set(Home { path, configured, only_for_sentinels, recalled: kept.is_some(), moved });
     if let Some(kept) = kept {
         config.replicaof = kept.role;
     }
@@ -76,9 +102,10 @@ pub fn recall(config: &mut Config, dir: &Path) -> Option<String> {
 }
 
 /// Keeps the present role, as CONFIG REWRITE wants it that was asked for at this address of ours. Where
-/// there is a file that has it, too, the node is configured in another way from then on.
-pub fn keep(role: &Role, local: &str) {
-    let (Some(home), Ok(local)) = (HOME.get(), local.parse::<SocketAddr>()) else { return };
+/// there is a file that has it, too, the node is configured in another way from then on. `is_watched`: by a sentinel.
+pub fn keep(role: &Role, local: &str, is_watched: bool) {
+    let home = HOME.get().filter(|home| is_watched || !home.only_for_sentinels);
+    let (Some(home), Ok(local)) = (home, local.parse::<SocketAddr>()) else { return };
     let address = local.ip().to_canonical();
     let kept = Kept { configured: home.configured.clone(), role: role.clone(), address };
     let done = if kept.role == kept.configured {
