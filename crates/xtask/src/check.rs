@@ -54,6 +54,12 @@ impl Tally {
         println!("=== {name}: {} ({:.0} s)", counts.line(), started.elapsed().as_secs_f64());
     }
 
+    fn add(&mut self, other: Tally) {
+        self.counts = self.counts.plus(other.counts);
+        self.failed.extend(other.failed);
+        self.remarks.extend(other.remarks);
+    }
+
     fn finish(self) -> Result<()> {
         println!();
         for remark in &self.remarks {
@@ -71,6 +77,7 @@ impl Tally {
 pub fn check() -> Result<()> {
     let mut tally = Tally::default();
     run_check(&mut tally);
+    simulate(&mut tally);
     tally.finish()
 }
 
@@ -82,16 +89,34 @@ pub fn test() -> Result<()> {
     paths::set_redoubt_binary(paths::target().join("debug").join("redoubt"));
     let mut remarks = Vec::new();
     tally.counted("end-to-end tests", || e2e::run_all(&mut remarks));
+    tally.remarks = remarks;
+    // Containers mostly wait, and the rest mostly computes.
+    std::thread::scope(|scope| {
+        let containers = scope.spawn(containers);
+        simulate(&mut tally);
+        compare(&mut tally);
+        tally.add(containers.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+    });
+    tally.finish()
+}
+
+fn containers() -> Tally {
+    let (mut tally, mut skipped) = (Tally::default(), None);
     tally.counted("containers", || {
         Ok(match docker::run()? {
             docker::Outcome::Ran(counts, fine) => (counts, fine),
             docker::Outcome::Skipped(why) => {
-                remarks.push(format!("SKIPPED: containers: {why}"));
+                skipped = Some(format!("SKIPPED: containers: {why}"));
                 (Counts::default(), true)
             }
         })
     });
-    tally.remarks = remarks;
+    tally.remarks.extend(skipped);
+    tally
+}
+
+/// Nodes with each other in a storm, and replies with those of real servers.
+fn compare(tally: &mut Tally) {
     tally.part("storm", || storm::run(&storm::Options { seed: Some(1), seconds: 0, mixed: false }));
     for seed in DIFF_SEEDS {
         tally.part(&format!("differential test, seed {seed}"), || {
@@ -99,15 +124,13 @@ pub fn test() -> Result<()> {
         });
     }
     if let Some(why) = newer::missing() {
-        tally.remarks.push(format!("SKIPPED: {why}"));
-        return tally.finish();
+        return tally.remarks.push(format!("SKIPPED: {why}"));
     }
     for (yardstick, only) in NEWER_YARDSTICKS {
         tally.part(&format!("differential test, {yardstick}"), || {
             diff::run(&diff::Options::seeded(yardstick, 1, DIFF_COMMANDS, *only)).map(drop)
         });
     }
-    tally.finish()
 }
 
 fn run_check(tally: &mut Tally) {
@@ -124,6 +147,9 @@ fn run_check(tally: &mut Tally) {
     tally.part("programs", || {
         run::must(cargo().args(["build", "--workspace", "--bins", "--locked"]))
     });
+}
+
+fn simulate(tally: &mut Tally) {
     let sim =
         |words: &[&str]| run::must(Command::new(paths::target().join("debug/sim")).args(words));
     tally.part("simulator", || sim(&["--seconds", SIM_SECONDS]));
