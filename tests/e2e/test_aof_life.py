@@ -116,6 +116,10 @@ def test_parts_without_a_manifest_are_kept(world):
     node.start()
     assert sorted(part.read_bytes() for part in folder(node).glob("*.bak")) == before
     assert "appendonly.aof.1.incr.aof is not loaded. It is kept as" in node.log()
+    node.kill9()
+    (folder(node) / "appendonly.aof.manifest").unlink()
+    node.start()
+    assert len(list(folder(node).glob("*.base.*.bak"))) == 2
 
 
 @pytest.mark.parametrize("kind", [PRODUCT, "redis"])

@@ -86,6 +86,17 @@ pub enum LogLevel {
     Warning,
 }
 
+/// Why a node is to follow another. It decides what an empty data set means there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowWhy {
+    /// It is the same node as before, perhaps at another address.
+    Same,
+    /// That one has the slots now.
+    Heir,
+    /// An operator has said so (CLUSTER REPLICATE).
+    Ordered,
+}
+
 /// Something to be done outside.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
@@ -134,8 +145,8 @@ pub enum Output {
         order: u64,
         /// The data at hand are another master's: until they are replaced there is nothing to offer.
         foreign: bool,
-        /// An operator has said so (CLUSTER REPLICATE): it is obeyed even if it is empty.
-        ordered: bool,
+        /// How it comes to this.
+        why: FollowWhy,
     },
     /// Be a master: stop replicating and serve the slots.
     Lead,

@@ -83,7 +83,7 @@ mod state;
 mod status;
 mod views;
 
-pub use api::{ConnId, Facts, Input, LogLevel, Now, Options, Output, PersistToken};
+pub use api::{ConnId, Facts, FollowWhy, Input, LogLevel, Now, Options, Output, PersistToken};
 pub use machine::Cluster;
 pub use moves::ImportState;
 pub use ops::{FailoverKind, Refused, SetSlot};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use stdx::{MonoMs, Prng};
 
-use crate::api::{ConnId, Facts, Input, LogLevel, Now, Options, Output, PersistToken};
+use crate::api::{ConnId, Facts, FollowWhy, Input, LogLevel, Now, Options, Output, PersistToken};
 use crate::bus::{Cutter, IpText, KIND_NAMES};
 use crate::conf::NodesConf;
 use crate::election::{Election, Manual};
@@ -166,7 +166,7 @@ impl Cluster {
         }
         cluster.announce_myself();
         if cluster.me().is_replica() {
-            cluster.follow_master(false);
+            cluster.follow_master(FollowWhy::Same);
         }
         // What the file said may be told at once.
         cluster.refresh_face();

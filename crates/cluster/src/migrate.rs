@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::LogLevel;
+use crate::api::{FollowWhy, LogLevel};
 use crate::flags::Flags;
 use crate::machine::Cluster;
 use crate::node::Ix;
@@ -61,7 +61,7 @@ impl Cluster {
         {
             let line = format!("Migrating to orphaned master {}", self.node(target).id);
             self.log(LogLevel::Notice, line);
-            self.become_replica(target, false);
+            self.become_replica(target, FollowWhy::Heir);
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::api::{LogLevel, Now, Output};
+use crate::api::{FollowWhy, LogLevel, Now, Output};
 use crate::flags::Flags;
 use crate::id::NodeId;
 use crate::machine::{Cluster, EPOCH_MAX};
@@ -96,7 +96,7 @@ impl Cluster {
             return refuse(format_args!("Unknown node {id}"));
         }
         self.begin(now);
-        self.become_replica(ix, true);
+        self.become_replica(ix, FollowWhy::Ordered);
         // In a big cluster a heartbeat to each takes tens of seconds.
         self.changed(true);
         self.promise(crate::save::Promise::PongToAll);
@@ -255,7 +255,7 @@ impl Cluster {
                     self.node(to).id
                 );
                 self.log(LogLevel::Notice, line);
-                self.become_replica(to, false);
+                self.become_replica(to, FollowWhy::Heir);
             }
         }
         if to == self.me && self.importing.remove(&slot).is_some() {

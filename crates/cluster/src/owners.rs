@@ -1,6 +1,6 @@
 //! Who owns which slot, who replicates whom, and config epochs that collide.
 
-use crate::api::{LogLevel, Output};
+use crate::api::{FollowWhy, LogLevel, Output};
 use crate::bus::Header;
 use crate::flags::Flags;
 use crate::id::NodeId;
@@ -141,7 +141,7 @@ impl Cluster {
                 self.node(master).id
             );
             self.log(LogLevel::Notice, line);
-            self.become_replica(master, false);
+            self.become_replica(master, FollowWhy::Heir);
         }
     }
 
@@ -249,8 +249,8 @@ impl Cluster {
         self.share_shard(ix);
     }
 
-    /// This node replicates another from now on; `ordered` by an operator.
-    pub(crate) fn become_replica(&mut self, master: Ix, ordered: bool) {
+    /// This node replicates another from now on.
+    pub(crate) fn become_replica(&mut self, master: Ix, why: FollowWhy) {
         assert!(master != self.me, "no node is its own replica");
         let me = self.me;
         assert!(self.node(me).slots == 0, "who owns slots is a master");
@@ -267,12 +267,12 @@ impl Cluster {
         self.leave_moves();
         self.join_master(me, master);
         self.end_handover();
-        self.follow_master(ordered);
+        self.follow_master(why);
         self.changed(false);
     }
 
     /// Tells the data side where its master is.
-    pub(crate) fn follow_master(&mut self, ordered: bool) {
+    pub(crate) fn follow_master(&mut self, why: FollowWhy) {
         let Some(master) = self.me().master.and_then(|master| self.nodes.get(&master)) else {
             return;
         };
@@ -280,7 +280,7 @@ impl Cluster {
             let (ip, port) = (master.ip.as_str().to_string(), master.port);
             self.follows += 1;
             let (order, foreign) = (self.follows, self.foreign);
-            self.out.push_back(Output::Follow { ip, port, order, foreign, ordered });
+            self.out.push_back(Output::Follow { ip, port, order, foreign, why });
         }
     }
 

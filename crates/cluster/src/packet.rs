@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use stdx::ViewAddrs;
 
-use crate::api::{ConnId, LogLevel, Output};
+use crate::api::{ConnId, FollowWhy, LogLevel, Output};
 use crate::beat::Tells;
 use crate::bus::{
     Beat, Body, EXTENSIONS, Extension, Gossip, Header, IpText, Message, MoveMessage, OURS, PAUSED,
@@ -263,7 +263,7 @@ impl Cluster {
         self.log(LogLevel::Warning, line);
         self.close_link(ix);
         if self.me().master == Some(ix) {
-            self.follow_master(false);
+            self.follow_master(FollowWhy::Same);
         }
         self.changed(false);
     }
@@ -330,7 +330,7 @@ impl Cluster {
                 self.node(above).id
             );
             self.log(LogLevel::Notice, line);
-            self.become_replica(above, false);
+            self.become_replica(above, FollowWhy::Heir);
         }
     }
 
@@ -376,7 +376,7 @@ impl Cluster {
             self.close_link(ix);
             self.changed(false);
             if self.me().master == Some(ix) {
-                self.follow_master(false);
+                self.follow_master(FollowWhy::Same);
             }
         }
     }

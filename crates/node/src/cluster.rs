@@ -13,8 +13,8 @@ use crate::slot_stats::SlotStats;
 use crate::{Message, Node, PauseFor, Session, lock};
 use arc_swap::ArcSwapOption;
 use cluster::{
-    Cluster, ConnId, EndpointType, Facts, NodeId, Now, Options, Output, PersistToken, Query,
-    Refused, Routes,
+    Cluster, ConnId, EndpointType, Facts, FollowWhy, NodeId, Now, Options, Output, PersistToken,
+    Query, Refused, Routes,
 };
 use config::{ClusterEndpointType, Config};
 use keyspace::{EventClass, StripeMask, key_hash_slot};
@@ -307,16 +307,25 @@ impl Node {
 
     // ---- what the machine wants of the data ----------------------------------------------
 
-    /// Follows the master that the cluster gives this node; `order`, `foreign` and `ordered` are of
+    /// Follows the master that the cluster gives this node; `order`, `foreign` and `why` are of
     /// [`Output::Follow`].
-    pub fn follow_in_cluster(&self, ip: &str, port: u16, order: u64, foreign: bool, ordered: bool) {
+    pub fn follow_in_cluster(
+        &self,
+        ip: &str,
+        port: u16,
+        order: u64,
+        foreign: bool,
+        why: FollowWhy,
+    ) {
         let mut keys = self.all_keys();
         let now = self.host.now().mono();
         if self.become_replica(now, ip, port, "cluster", foreign) == ReplicaOfOutcome::Started {
             self.end_waits_for_role(&mut keys);
         }
-        if !ordered && !foreign {
-            self.repl.link().expect_same_data();
+        match why {
+            FollowWhy::Same if !foreign => self.repl.link().expect_same_data(),
+            FollowWhy::Heir if !foreign => self.repl.link().expect_heir(),
+            _ => {}
         }
         self.cluster.followed.store(order, Ordering::Release);
     }

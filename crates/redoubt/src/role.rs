@@ -120,6 +120,16 @@ pub fn keep(role: &Role, local: &str, is_watched: bool) {
     prefer_name(home, kept);
 }
 
+/// The role has changed. Outside a container nobody thinks of CONFIG REWRITE who gives a node its configured role back.
+pub fn note_change(role: &Role) {
+    if let Some(home) =
+        HOME.get().filter(|home| home.only_for_sentinels && home.configured == *role)
+    {
+        // If it stays, the next start says so.
+        let _ = remove(&home.path);
+    }
+}
+
 /// A sentinel gives an address for the master that is configured by its name. Only the name finds it
 /// when it comes back elsewhere, so nothing has to be kept then. Names are resolved on a thread of their
 /// own: that may take long.
@@ -176,7 +186,7 @@ pub fn doubt_later(node: &Arc<Node>) {
     std::thread::spawn(move || {
         std::thread::sleep(PATIENCE);
         let _all = node.keyspace.hold(node.keyspace.all());
-        let stuck = node.is_replica() && !node.role.link_up.load(Relaxed);
+        let stuck = node.is_replica() && !node.repl.link().was_answered();
         if !stuck || node.role.sentinel_seen.load(Relaxed) {
             return;
         }

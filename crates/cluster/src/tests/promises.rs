@@ -83,7 +83,7 @@ fn an_election_from_the_failure_to_the_news() {
         port,
         order: 1,
         foreign: false,
-        ordered: false
+        why: crate::FollowWhy::Heir
     }));
     bench.run_ms(200);
     let conns = bench.connect_all();
@@ -167,7 +167,7 @@ fn another_masters_data_are_worth_no_vote() {
         port,
         order: 2,
         foreign: true,
-        ordered: false
+        why: crate::FollowWhy::Heir
     }));
     let three = header_of(id(b'3'), 3, (10_001..=16_383).collect());
     // No other replica could be better: it would not wait.

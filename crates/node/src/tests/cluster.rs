@@ -33,7 +33,7 @@ pub(super) fn kit(conf: &str) -> Kit {
     let now = Now { mono: now.mono(), unix: now.unix() };
     let machine = Cluster::new(now, conf.as_ref(), options);
     if machine.is_replica() {
-        kit.node.follow_in_cluster("10.0.0.2", 7001, 1, false, false);
+        kit.node.follow_in_cluster("10.0.0.2", 7001, 1, false, cluster::FollowWhy::Same);
     }
     kit.node.cluster.install(machine, Box::new(|| {}));
     hear_the_other(&kit);
@@ -82,8 +82,8 @@ pub(super) fn tick(kit: &mut Kit) {
             }
             Output::SlotsLost { slots, delete } => kit.node.slots_lost(&slots, delete, &mut || {}),
             Output::Lead => kit.node.lead_in_cluster(),
-            Output::Follow { ip, port, order, foreign, ordered } => {
-                kit.node.follow_in_cluster(&ip, port, order, foreign, ordered);
+            Output::Follow { ip, port, order, foreign, why } => {
+                kit.node.follow_in_cluster(&ip, port, order, foreign, why);
             }
             _ => {}
         }

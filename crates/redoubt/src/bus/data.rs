@@ -49,8 +49,8 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools, orders: &Receiver<Order>, waker:
 fn act(shared: &Arc<Shared>, tools: &Tools, output: Output) {
     let node = &*shared.node;
     match output {
-        Output::Follow { ip, port, order, foreign, ordered } => {
-            node.follow_in_cluster(&ip, port, order, foreign, ordered);
+        Output::Follow { ip, port, order, foreign, why } => {
+            node.follow_in_cluster(&ip, port, order, foreign, why);
         }
         Output::Lead => node.lead_in_cluster(),
         Output::PauseWrites { pause, ms } => node.pause_for_handover(pause, ms),

@@ -33,8 +33,10 @@ pub fn set_parts_aside(folder: &Path, filename: &[u8], unix: i64) -> Result<(), 
         if is_empty || !is_name_of_part(entry.file_name().as_encoded_bytes(), filename) {
             continue;
         }
-        let (path, aside) =
-            (entry.path(), entry.path().with_added_extension(format!("{unix}.bak")));
+        // A start that fails is tried again within the second.
+        let path = entry.path();
+        let mut names = (unix..).map(|number| path.with_added_extension(format!("{number}.bak")));
+        let aside = names.find(|name| !name.exists()).expect("not all numbers are taken");
         let (old, new) = (path.display(), aside.display());
         std::fs::rename(&path, &aside).map_err(|error| {
             format!("{old} is in no manifest, and can't be renamed: {}", sys::reason(&error))

@@ -426,6 +426,7 @@ impl Host for ProcessHost {
     fn role_changed(&self, is_replica: bool) {
         crate::log::set_role(if is_replica { b'S' } else { b'M' });
         self.0.aof.task(AofTask::Tell);
+        role::note_change(&self.0.shared().node.settings.load().config.replicaof);
     }
 
     fn shutdown(&self, how: ShutdownHow) {

@@ -160,7 +160,8 @@ impl ReplicaLink {
         // A master that wants a password first is alive, too.
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
         // So is one that came back empty and was told so, for who is to obey it.
-        let is_obeyed = self.deliberate && line.starts_with(b"-READONLY");
+        let is_obeyed = self.named == super::Named::OnPurpose && line.starts_with(b"-READONLY");
+        self.was_answered = true;
         self.note_loading(now, line.starts_with(b"-LOADING"));
         if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
             let error = line.strip_prefix(b"-").unwrap_or_default();

@@ -115,6 +115,16 @@ struct Handover {
     until: MonoMs,
 }
 
+/// Whether the master was named after the last sync. The guard against an empty one goes by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Named {
+    No,
+    /// By a cluster. Its history has a new id, and may be shorter, with all its keys deleted since.
+    AsHeir,
+    /// By REPLICAOF: whatever it has, it is what was wanted.
+    OnPurpose,
+}
+
 /// See the head of this file.
 #[derive(Debug)]
 pub struct ReplicaLink {
@@ -141,8 +151,9 @@ pub struct ReplicaLink {
     /// Full synchronizations that failed since the last success.
     failed_syncs: u32,
     ack_wanted: bool,
-    /// REPLICAOF named this master after the last sync: whatever it has, it is what was wanted.
-    deliberate: bool,
+    named: Named,
+    /// A master has answered since the start.
+    was_answered: bool,
     /// See [`LinkStatus::empty_refused`].
     empty_refused: u64,
     /// See [`ReplicaLink::keep_data`].
@@ -183,7 +194,8 @@ impl ReplicaLink {
             read_offset: 0,
             failed_syncs: 0,
             ack_wanted: false,
-            deliberate: false,
+            named: Named::No,
+            was_answered: false,
             empty_refused: 0,
             keeps_data: false,
             master_lacks: false,
@@ -252,7 +264,7 @@ impl ReplicaLink {
             return ReplicaOfOutcome::AlreadyConnected;
         }
         self.set_master(now, host, port);
-        self.deliberate = true;
+        self.named = Named::OnPurpose;
         self.notice(format!(
             "REPLICAOF {} enabled (user request from '{who}')",
             format_addr(host, i64::from(port))
@@ -265,9 +277,19 @@ impl ReplicaLink {
         self.empty_refused > 0
     }
 
-    /// The master that is followed since now is the same one at another address, or its heir: it is not obeyed if it is empty.
+    /// The master that is followed since now is the same one, at another address: it is not obeyed if it is empty.
     pub fn expect_same_data(&mut self) {
-        self.deliberate = false;
+        self.named = Named::No;
+    }
+
+    /// The master that is followed since now has taken the last one's place, and nobody has named it on purpose.
+    pub fn expect_heir(&mut self) {
+        self.named = Named::AsHeir;
+    }
+
+    /// Whether any master has answered since the start, if only that it loads.
+    pub fn was_answered(&self) -> bool {
+        self.was_answered
     }
 
     /// The data here are not those of the master that is followed since now: nothing to take its place with,
@@ -732,7 +754,7 @@ impl ReplicaLink {
         self.can_continue = true;
         self.holds_copy = true;
         self.replacing = false;
-        self.deliberate = false;
+        self.named = Named::No;
         (self.empty_refused, self.refused) = (0, None);
         self.failed_syncs = 0;
         self.down_since = None;

@@ -10,8 +10,8 @@
 use stdx::{MonoMs, parse_u64};
 
 use super::{
-    Guard, How, LinkId, NEWLINE_PERIOD_MS, REFUSED_RETRY_MS, RETRY_MS, ReplicaLink, ReplicaOutput,
-    SYNC_BACKOFF_MS, State, SyncProgress,
+    Guard, How, LinkId, NEWLINE_PERIOD_MS, Named, REFUSED_RETRY_MS, RETRY_MS, ReplicaLink,
+    ReplicaOutput, SYNC_BACKOFF_MS, State, SyncProgress,
 };
 use crate::event::printable;
 use crate::replid::ReplId;
@@ -227,9 +227,14 @@ impl ReplicaLink {
     fn is_suspicious(&self, replid: Option<ReplId>, offset: u64) -> bool {
         let ids = self.log.ids();
         let known = replid.is_some_and(|id| id == ids.replid || id == ids.replid2);
+        let is_short = match self.named {
+            Named::No => offset < self.log.offset(),
+            // Whoever has deleted keys has some history.
+            Named::AsHeir => offset == 0,
+            Named::OnPurpose => return false,
+        };
         // Its history grows; once refused, a stranger stays one.
-        let shorter = offset < self.log.offset() || (replid.is_some() && replid == self.refused);
-        self.can_continue && !self.deliberate && !known && shorter
+        self.can_continue && !known && (is_short || (replid.is_some() && replid == self.refused))
     }
 
     /// What was received is known: go on with it, or keep what there is.

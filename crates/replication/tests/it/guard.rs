@@ -113,6 +113,18 @@ fn a_deliberate_replicaof_is_obeyed() {
     assert!(matches!(outputs.last(), Some(ReplicaOutput::RdbEnd { .. })));
 }
 
+#[test]
+fn an_heir_is_looked_at_only_if_it_has_no_history_at_all() {
+    for (offset, is_inspected) in [(0, true), (50, false)] {
+        let mut r = cut_off(100);
+        r.link.expect_heir();
+        r.up_to_psync();
+        r.hear(format!("+FULLRESYNC {} {offset}\r\n", id('c')).as_bytes());
+        let outputs = r.hear(b"$5\r\nREDIS");
+        assert_eq!(matches!(outputs.last(), Some(ReplicaOutput::Inspect { .. })), is_inspected);
+    }
+}
+
 /// Started with data of a group in which another node was the master than the configured one.
 fn comes_with_data() -> Replica {
     let mut r = Replica::new(ReplicaOptions::default());

@@ -52,6 +52,9 @@ pub mod role {
     /// Nothing is kept elsewhere.
     pub fn keep(_: &Option<config::HostPort>, _: &str, _: bool) {}
 
+    /// Nor forgotten.
+    pub fn note_change(_: &Option<config::HostPort>) {}
+
     /// It counts at every address.
     pub fn has_moved() -> bool {
         false
