@@ -158,3 +158,10 @@ def test_fix_keeps_no_command_that_was_a_multi(world):
     assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
     node.start()
     assert node.cmd("KEYS", "*") == ["first"]
+
+
+def test_fix_cuts_no_transaction_in_two(world):
+    node, part = written(world, "EVAL redis.call('INCR','a');redis.call('INCR','b') 0")
+    part.write_bytes(part.read_bytes().replace(b"EXEC\r\n#", b"EXEC\r\n!"))
+    assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
+    assert part.read_bytes().endswith(b"EXEC\r\n")

@@ -188,6 +188,27 @@ def test_a_master_that_is_stopped_hands_over(world, heir_kind, by):
     assert "myself,slave" in (victim.dir / "nodes.conf").read_text()
 
 
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize(("kind", "by"), [(PRODUCT, "CLUSTER FAILOVER"), (PRODUCT, "SIGTERM"), ("redis", "SIGTERM")])
+def test_a_replica_that_awaits_its_first_sync_does_not_take_over(world, kind, by):
+    """Both have the offset 0."""
+    master, *voters, replica = members(world, *[PRODUCT] * 3, kind, lines=["cluster-node-timeout 60000"])
+    build([master] + voters, [])
+    master.cmd("SET", "{b}", 1)
+    master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 600)
+    replica.cmd("CLUSTER", "MEET", master.ip, master.port, master.cmd("CONFIG", "GET", "cluster-port")[1])
+    wait_until(lambda: replica.cmd("CLUSTER", "REPLICATE", node_id(master)) == "OK", "it may follow")
+    wait_until(lambda: all(node.cmd("CLUSTER", "REPLICAS", node_id(master)) for node in [master] + voters), "all know of it")
+    if by == "SIGTERM":
+        master.cmd("CONFIG", "SET", "shutdown-timeout", 1)
+        master.stop()
+        assert "take over" not in master.log()
+    else:
+        replica.cmd("CLUSTER", "FAILOVER")
+        replica.wait_log("Manual failover timed out")
+        assert master.cmd("GET", "{b}") == "1"
+
+
 def test_mixed_with_real_nodes(world):
     """Masters and replicas of both kinds, crosswise: ordered and unordered failover in both directions."""
     kinds = ["redis", PRODUCT, "redis", PRODUCT, "redis", PRODUCT]

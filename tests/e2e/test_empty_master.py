@@ -265,6 +265,19 @@ def test_a_master_that_starts_from_an_older_file_is_replaced(world, load_delay):
     assert group.wait_new_master(old).cmd("GET", 0) == "new"
 
 
+def test_so_is_one_whose_file_is_from_before_its_promotion(world):
+    group = watched_group(world)
+    for node in group.data:
+        node.cmd("SAVE")
+    first = overwritten_since_the_save(group)
+    group.sentinels[0].cmd("SENTINEL", "FAILOVER", group.name)
+    group.wait_new_master(first)
+    old = group.wait_converged()
+    old.args = ["--repl-diskless-sync-delay", "600"]
+    old.restart()
+    assert group.wait_new_master(old).cmd("GET", 0) == "new"
+
+
 def test_a_master_that_loads_for_a_while_is_judged_at_once_then(world):
     """A redis-server tells nothing of its history before; 5 s later its replicas would have its data."""
     group = watched_group(world, kinds=["redis", PRODUCT])

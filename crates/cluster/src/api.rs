@@ -218,6 +218,8 @@ pub struct Facts {
     /// For a replica: it holds a data set that once was its master's. Without it there is nothing
     /// to offer in an election.
     pub has_data: bool,
+    /// For a replica: its link to the master is up, so `repl_offset` counts in that one's history.
+    pub is_linked: bool,
     /// For a replica: its master came back without its data, which are kept here.
     pub master_is_empty: bool,
     /// The last [`Output::Follow`] that was carried out when these facts were gathered, by its number.

@@ -11,13 +11,15 @@ use crate::api::{LogLevel, Output};
 use crate::bus::{Body, FORCE_ACK, Header, encode};
 use crate::flags::Flags;
 use crate::machine::{Cluster, EPOCH_MAX};
-use crate::node::Ix;
+use crate::node::{Ix, Node};
 use crate::save::Promise;
 
 /// How long a handover that somebody ordered may take.
 const HANDOVER_MS: u64 = 5000;
 /// The master holds writes back for twice that.
 const PAUSE_MS: u64 = 2 * HANDOVER_MS;
+/// Time between the elections of shards whose masters have failed together.
+const STAGGER_MS: u64 = 50;
 
 /// What a replica has done to replace its master.
 #[derive(Debug, Default)]
@@ -25,8 +27,8 @@ pub(crate) enum Election {
     /// Nothing lately.
     #[default]
     Idle,
-    /// The vote is going to be asked for at `at`.
-    Waiting { at: MonoMs, rank: usize },
+    /// The vote is going to be asked for at `at`; by who is known to be the best, from `earliest` on.
+    Waiting { at: MonoMs, earliest: MonoMs, rank: usize },
     /// Votes were asked for in `epoch`; `at` is when the election was due.
     Asked { at: MonoMs, epoch: u64, voters: BTreeSet<Ix> },
     /// It did not succeed; nothing new before `until`.
@@ -47,8 +49,9 @@ impl Cluster {
     /// When the election wants the next look, if it waits for a moment.
     pub(crate) fn election_due(&self) -> Option<MonoMs> {
         match self.election {
-            Election::Waiting { at, .. } if self.me().is_replica() => {
-                Some(at.max(self.now.mono + 1))
+            Election::Waiting { at, earliest, .. } if self.me().is_replica() => {
+                let next = if earliest > self.now.mono { earliest.min(at) } else { at };
+                Some(next.max(self.now.mono + 1))
             }
             _ => None,
         }
@@ -122,9 +125,9 @@ impl Cluster {
             Election::Idle => self.plan_election(),
             Election::Lost { until } if now >= *until => self.plan_election(),
             Election::Lost { .. } => {}
-            Election::Waiting { at, rank } => {
-                let (at, rank) = (*at, *rank);
-                self.wait_for_election(at, rank);
+            Election::Waiting { at, earliest, rank } => {
+                let (at, earliest, rank) = (*at, *earliest, *rank);
+                self.wait_for_election(at, earliest, rank);
             }
             Election::Asked { at, epoch, voters } => {
                 let (at, epoch, votes) = (*at, *epoch, voters.len());
@@ -144,13 +147,12 @@ impl Cluster {
     fn plan_election(&mut self) {
         let now = self.now.mono;
         if self.ordered() {
-            self.election = Election::Waiting { at: now, rank: 0 };
+            self.election = Election::Waiting { at: now, earliest: now, rank: 0 };
             self.ask_for_votes(now);
             return;
         }
         let rank = self.rank();
         let delay = 500 + self.prng.below(500) + rank as u64 * 1000;
-        self.election = Election::Waiting { at: now + delay, rank };
         let line = format!(
             "Start of election delayed for {delay} milliseconds (rank #{rank}, offset {}).",
             self.facts.repl_offset
@@ -158,7 +160,23 @@ impl Cluster {
         self.log(LogLevel::Warning, line);
         // So that the others know this node's offset, and rank themselves behind it or before.
         self.pong_to_siblings();
-        self.wait_for_election(now + delay, rank);
+        self.wait_for_election(now + delay, now + self.stagger_ms(), rank);
+    }
+
+    /// Two who ask in the same moment ask for the same epoch, and at most one gets it; the other waits for four time-outs. Who
+    /// hears of its master's failure first knows of no other one, and goes at once; all others go by their masters' names.
+    /// Source: valkey#1018.
+    fn stagger_ms(&self) -> u64 {
+        let Some(master) = self.me().master else { return 0 };
+        let is_replaced = |(ix, node): &(&Ix, &Node)| {
+            **ix != master
+                && node.failed()
+                && node.slots > 0
+                && self.replicas_of(**ix).any(|(_, replica)| !replica.doubtful())
+        };
+        let others: Vec<_> = self.nodes.iter().filter(is_replaced).collect();
+        let before = others.iter().filter(|(_, node)| node.id < self.node(master).id).count();
+        if others.is_empty() { 0 } else { STAGGER_MS * (1 + before as u64) }
     }
 
     /// Whether every other replica of the failed master has said since then that it has less data, or as much
@@ -183,7 +201,7 @@ impl Cluster {
             })
     }
 
-    fn wait_for_election(&mut self, at: MonoMs, rank: usize) {
+    fn wait_for_election(&mut self, at: MonoMs, earliest: MonoMs, rank: usize) {
         let (mut at, mut rank) = (at, rank);
         let new_rank = self.rank();
         if new_rank > rank && !self.ordered() {
@@ -194,10 +212,10 @@ impl Cluster {
                 format!("Replica rank updated to #{rank}, added {added} milliseconds of delay.");
             self.log(LogLevel::Warning, line);
         }
-        self.election = Election::Waiting { at, rank };
+        self.election = Election::Waiting { at, earliest, rank };
         if self.now.mono >= at || self.ordered() {
             self.ask_for_votes(at.min(self.now.mono));
-        } else if self.is_known_to_be_best() {
+        } else if self.now.mono >= earliest && self.is_known_to_be_best() {
             // Who has not heard yet that the master has failed would refuse its vote.
             if let Some(master) = self.me().master {
                 self.broadcast(&Body::Fail(self.node(master).id));
@@ -385,8 +403,11 @@ impl Cluster {
             let replica = *replica;
             self.send_beat(replica, crate::bus::Beat::Ping);
         }
+        // One that awaits its full sync may have as high an offset, of other data or of none.
+        let is_in_step = self.facts.is_linked && self.has_copy();
         if let Some(Manual::Taking { offset: Some(offset), ready: ready @ false, .. }) =
             &mut self.manual
+            && is_in_step
             && mine >= *offset
         {
             *ready = true;

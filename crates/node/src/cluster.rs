@@ -18,7 +18,7 @@ use cluster::{
 };
 use config::{ClusterEndpointType, Config};
 use keyspace::{EventClass, StripeMask, key_hash_slot};
-use replication::ReplicaOfOutcome;
+use replication::{LinkState, ReplicaOfOutcome};
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -261,6 +261,7 @@ impl Node {
             repl_offset,
             data_age_ms: age.unwrap_or(u64::MAX),
             has_data: age.is_some(),
+            is_linked: link.link_state() == LinkState::Connected,
             master_is_empty: link.has_refused_empty(),
             followed,
             paused: (paused != 0).then_some(paused),

@@ -72,9 +72,12 @@ impl MasterGuard {
     #[inline]
     pub(crate) fn refuse_as_empty(&self, config: &Config) -> Option<CommandError> {
         (self.came_back_empty() && config.empty_master_guard != EmptyMasterGuard::No).then(|| {
+            let by_hand = match config.cluster_enabled {
+                true => "CLUSTER FAILOVER FORCE at a replica makes one",
+                false => "REPLICAOF NO ONE confirms it as the master",
+            };
             CommandError::owned(format!(
-                "{CAME_BACK_EMPTY} while its replicas hold data. Writes are refused until a failover, or until \
-                 REPLICAOF NO ONE confirms it as the master."
+                "{CAME_BACK_EMPTY} while its replicas hold data. Writes are refused until a failover, or until {by_hand}."
             ))
         })
     }

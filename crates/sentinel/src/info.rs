@@ -98,6 +98,13 @@ impl Facts {
         offset_of(other) >= at && Facts::of(other).histories.first() == Some(left)
     }
 
+    /// The same for an `other` that has left this history, too: there was a failover since.
+    pub fn has_left_sooner_than(&self, other: &Node) -> bool {
+        let its = Facts::of(other);
+        let is_same = self.second_offset > Some(0) && its.histories.get(1) == self.histories.get(1);
+        is_same && its.second_offset > self.second_offset
+    }
+
     /// Reads the text of INFO. Lines that make no sense are passed over.
     pub fn parse(text: &str) -> Facts {
         let mut facts = Facts::default();

@@ -39,7 +39,8 @@ fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
     // Keys tell little: clients make them anew, and an older file has as many. But what it lacks may be keepalives only, so a
     // replica that can't take over is not waited for.
     let has_lost_all = facts.started_empty && replica.was_there && replica.keys > 0;
-    let lacks_some = has_lost_all || facts.has_left_before(replica);
+    let lacks_some =
+        has_lost_all || facts.has_left_before(replica) || facts.has_left_sooner_than(replica);
     if lacks_some && replica.s_down.is_none() && replica.priority != 0 {
         return true;
     }

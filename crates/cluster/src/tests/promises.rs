@@ -2,7 +2,7 @@
 
 use super::{Bench, THREE, beat, header_of, id};
 use crate::bus::{Beat, Body, FORCE_ACK};
-use crate::{Facts, FailoverKind, Flags, Input, LogLevel, Output, SlotSet};
+use crate::{Facts, FailoverKind, Flags, FollowWhy, Input, LogLevel, Output, SlotSet};
 
 /// A request of node 7 for the place of node 1.
 fn request(bench: &mut Bench, epoch: u64, forced: bool) {
@@ -83,7 +83,7 @@ fn an_election_from_the_failure_to_the_news() {
         port,
         order: 1,
         foreign: false,
-        why: crate::FollowWhy::Heir
+        why: FollowWhy::Same
     }));
     bench.run_ms(200);
     let conns = bench.connect_all();
@@ -137,6 +137,22 @@ fn an_election_from_the_failure_to_the_news() {
 }
 
 #[test]
+fn who_knows_of_another_failed_master_lets_its_replica_go_first() {
+    let other = format!("{} 10.0.0.8:7000@17000 slave {} 0 0 2 connected\n", id(b'8'), id(b'2'));
+    let mut bench = Bench::new(&(other + REPLICA));
+    bench.machine.set_facts(Facts { has_data: true, followed: 1, ..Facts::default() });
+    bench.run_ms(200);
+    bench.connect_all();
+    let (conn, three) = (bench.accept(1), header_of(id(b'3'), 3, (10_001..=16_383).collect()));
+    bench.receive(conn, &three, &Body::Fail(id(b'2')));
+    bench.receive(conn, &three, &Body::Fail(id(b'1')));
+    let has_asked = |bench: &Bench| bench.sent.iter().any(|(_, m)| m.body == Body::AuthRequest);
+    assert!(!has_asked(&bench));
+    bench.run_ms(100);
+    assert!(has_asked(&bench));
+}
+
+#[test]
 fn a_master_that_came_back_empty_is_replaced_although_it_answers() {
     let mut bench = Bench::new(REPLICA);
     let facts = Facts { repl_offset: 9, has_data: true, followed: 1, ..Facts::default() };
@@ -167,7 +183,7 @@ fn another_masters_data_are_worth_no_vote() {
         port,
         order: 2,
         foreign: true,
-        why: crate::FollowWhy::Heir
+        why: FollowWhy::Ordered
     }));
     let three = header_of(id(b'3'), 3, (10_001..=16_383).collect());
     // No other replica could be better: it would not wait.
@@ -218,12 +234,11 @@ fn takeover_and_handover() {
             .count()
     };
     assert_eq!(forced(&bench), 0);
-    bench.machine.set_facts(Facts {
-        repl_offset: 12,
-        has_data: true,
-        followed: 1,
-        ..Facts::default()
-    });
+    let facts = Facts { repl_offset: 12, has_data: true, followed: 1, ..Facts::default() };
+    bench.machine.set_facts(facts);
+    bench.run_ms(50);
+    assert_eq!(forced(&bench), 0, "the offset may be of another history");
+    bench.machine.set_facts(Facts { is_linked: true, ..facts });
     bench.run_ms(50);
     assert_eq!(forced(&bench), 3);
     bench.run_ms(6000);

@@ -117,7 +117,7 @@ pub struct AofReader<R> {
     handed: usize,
     /// Offset of `buf[start]` in the part.
     offset: u64,
-    /// Offset of the item before that.
+    /// Offset of the item before that; `offset` if that can't have lost its end.
     before: u64,
     ranges: Vec<(u32, u32)>,
     /// Of the bytes since `sealed_to`.
@@ -295,7 +295,9 @@ impl<R: Read> AofReader<R> {
 
     /// The item handed out last is done with.
     fn pass(&mut self) {
-        self.before = self.offset;
+        // Without it a transaction would be cut in two.
+        let is_exec = self.item().eq_ignore_ascii_case(b"*1\r\n$4\r\nEXEC\r\n");
+        self.before = self.offset + if is_exec { self.handed as u64 } else { 0 };
         self.start += self.handed;
         self.offset += self.handed as u64;
         self.handed = 0;

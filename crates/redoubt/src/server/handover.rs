@@ -15,6 +15,7 @@ use crate::io::worker::Shared;
 use crate::log::NOTICE;
 use crate::os::mpsc::{TryRecvError, channel};
 use crate::os::time::Duration;
+use cluster::Cluster;
 use node::{Answer, Node, Parcel, Topic};
 use resp::encode_command;
 use std::sync::Arc;
@@ -45,6 +46,19 @@ pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
     is_replica
 }
 
+/// Whom to ask in a cluster, in this order.
+fn heirs(node: &Node) -> Vec<(String, u16)> {
+    let online = node.repl.master().online_replicas();
+    // Without a majority nobody can be elected. A redis-server that awaits its first sync would take over with nothing.
+    let may_ask =
+        |machine: &Cluster| machine.is_ok() && !machine.is_replica() && !online.is_empty();
+    let mut heirs = node
+        .drive_cluster(|machine, _| if may_ask(machine) { machine.heirs() } else { Vec::new() });
+    // The others are not left out: the bus may know a replica by another address.
+    heirs.sort_by_key(|(host, port)| !online.contains(&(host.clone(), i64::from(*port))));
+    heirs
+}
+
 /// Waits for `nodes.conf`, which is written in its own time: the next start must not be that of a master.
 fn save_role(node: &Node) {
     node.call_cluster(|machine, now| machine.save_config(now));
@@ -59,12 +73,7 @@ fn save_role(node: &Node) {
 fn run_in_cluster(shared: &Arc<Shared>, number: u64, mut until: MonoMs) -> bool {
     let node = &shared.node;
     let now = || node.host.now().mono();
-    // Without a majority nobody can be elected.
-    let heirs = node.drive_cluster(|machine, _| match machine.is_ok() && !machine.is_replica() {
-        true => machine.heirs(),
-        false => Vec::new(),
-    });
-    for (host, port) in heirs {
+    for (host, port) in heirs(node) {
         // Who is asked too late, or after SHUTDOWN ABORT, would take over all the same.
         if now() >= until || !node.shutdown.is_wanted(number) {
             break;
@@ -131,7 +140,9 @@ fn run_with_sentinels(node: &Node, number: u64, until: MonoMs) -> bool {
         let patience = until.min(now() + ASK_MS);
         let open = || now() < patience && node.shutdown.is_wanted(number);
         while open() && !node.failover.is_running() && !node.is_replica() {
-            if node.pubsub.listeners(Topic::Channel, &channel) == 0 {
+            // What is acknowledged without a replica is lost in the failover that follows.
+            let is_alone = node.repl.master().replica_count() == 0;
+            if is_alone || node.pubsub.listeners(Topic::Channel, &channel) == 0 {
                 break;
             }
             node.shutdown.wait(LOOK);

@@ -403,6 +403,12 @@ impl MasterSide {
         report
     }
 
+    /// Addresses of the replicas that have had their sync and follow the log, as they announce them.
+    pub fn online_replicas(&self) -> Vec<(String, i64)> {
+        let online = self.replicas().filter(|conn| conn.is_online());
+        online.map(|conn| (conn.ip().to_owned(), i64::from(conn.listening_port))).collect()
+    }
+
     /// Bytes that are in no replica's socket yet, the most of all replicas that follow the log.
     pub fn unsent_bytes(&self) -> u64 {
         let online = self.conns.iter().filter(|c| matches!(c.state, State::Online(_)));

@@ -32,6 +32,8 @@ enum Expected {
     Capa,
     Views,
     EmptyMaster,
+    /// Whether it has believed that.
+    SecondPing,
     HoldsData,
     Psync,
 }
@@ -116,6 +118,10 @@ impl ReplicaLink {
             Expected::Capa if is_error => self.notice(format!(
                 "(Non critical) Master does not understand REPLCONF capa: {shown}"
             )),
+            // It has stepped back for the data here. A key that it has got since must not make them go.
+            Expected::SecondPing if says_came_back_empty(line) => {
+                return self.handshake_failed(now);
+            }
             // So does a master of another kind.
             Expected::HoldsData if is_error => self.master_lacks = true,
             Expected::HoldsData => self.keeps_data = false,
@@ -164,8 +170,7 @@ impl ReplicaLink {
         self.was_answered = true;
         self.note_loading(now, line.starts_with(b"-LOADING"));
         if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
-            let error = line.strip_prefix(b"-").unwrap_or_default();
-            if self.holds_copy && error.starts_with(super::CAME_BACK_EMPTY.as_bytes()) {
+            if self.holds_copy && says_came_back_empty(line) {
                 // Another replica has found that out; this one may have more to offer.
                 self.empty_refused = self.empty_refused.max(1);
             }
@@ -215,6 +220,8 @@ impl ReplicaLink {
             let ours = self.log.offset().to_string();
             self.send_command(&[b"REPLCONF", b"empty-master", ours.as_bytes()]);
             expected.push_back(Expected::EmptyMaster);
+            self.send_command(&[b"PING"]);
+            expected.push_back(Expected::SecondPing);
         }
         if self.keeps_data {
             let (id, ours) = (self.log.ids().replid, self.log.offset().to_string());
@@ -408,4 +415,9 @@ impl ReplicaLink {
             self.can_continue = false;
         }
     }
+}
+
+fn says_came_back_empty(line: &[u8]) -> bool {
+    line.strip_prefix(b"-")
+        .is_some_and(|error| error.starts_with(super::CAME_BACK_EMPTY.as_bytes()))
 }

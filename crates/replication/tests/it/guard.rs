@@ -51,8 +51,10 @@ fn a_shorter_foreign_history_is_looked_at_first() {
     assert!(outputs.iter().any(|o| matches!(o, ReplicaOutput::Connect { .. })));
     r.connected();
     let told = says(&r.hear(b"+PONG\r\n"));
-    assert!(told.ends_with(&text(&command(&["REPLCONF", "empty-master", "100"]))), "{told}");
-    let psync = says(&r.hear(b"+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option: empty-master\r\n"));
+    let last = [command(&["REPLCONF", "empty-master", "100"]), command(&["PING"])].concat();
+    assert!(told.ends_with(&text(&last)), "{told}");
+    r.hear(b"+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option: empty-master\r\n");
+    let psync = says(&r.hear(b"+PONG\r\n"));
     assert_eq!(psync, text(&command(&["PSYNC", id('b').as_str(), "101"])));
     // By now its history is longer than ours. That makes it no better.
     r.hear(format!("+FULLRESYNC {} 5000\r\n", id('c')).as_bytes());
@@ -62,7 +64,7 @@ fn a_shorter_foreign_history_is_looked_at_first() {
     r.pass(5_000);
     r.connected();
     r.hear(b"+PONG\r\n");
-    r.hear(b"+OK\r\n+OK\r\n+OK\r\n");
+    r.hear(b"+OK\r\n+OK\r\n+OK\r\n+PONG\r\n");
     r.hear(b"+CONTINUE\r\n");
     assert_eq!(r.link.status(r.now).unwrap().empty_refused, 0);
 }
@@ -111,6 +113,19 @@ fn a_deliberate_replicaof_is_obeyed() {
     r.hear(format!("+FULLRESYNC {} 0\r\n", id('c')).as_bytes());
     let outputs = r.hear(b"$5\r\nREDIS");
     assert!(matches!(outputs.last(), Some(ReplicaOutput::RdbEnd { .. })));
+}
+
+/// It may have got a key since it was refused.
+#[test]
+fn a_master_that_steps_back_is_not_asked_for_its_data() {
+    let (mut r, _) = offered_another(100);
+    inspected(&mut r, true, 7, Guard::On);
+    r.pass(100);
+    r.connected();
+    r.hear(b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n");
+    let outputs = r.hear(format!("-{} while ...\r\n", replication::CAME_BACK_EMPTY).as_bytes());
+    assert_eq!(says(&outputs), "");
+    assert!(outputs.iter().any(|output| matches!(output, ReplicaOutput::Close { .. })));
 }
 
 #[test]

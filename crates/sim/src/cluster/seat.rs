@@ -86,6 +86,7 @@ impl Seat {
             repl_offset: self.offset,
             data_age_ms: world_us.saturating_sub(self.heard) / 1000,
             has_data: self.has_data,
+            is_linked: self.has_data,
             master_is_empty: false,
             followed: self.followed,
             paused: self.pause.filter(|_| self.held_until > world_us),
