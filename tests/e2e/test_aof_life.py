@@ -171,3 +171,13 @@ def test_a_rewrite_that_is_called_off_is_in_nobody_s_way(world, command):
     assert client.read() == b"OK" and client.read().startswith(b"Background")
     made = node.dir / "dump.rdb" if command == "BGSAVE" else folder(node) / "appendonly.aof.manifest"
     wait_until(made.exists, "it is carried out")
+
+
+@pytest.mark.redoubt_only
+def test_what_waits_for_the_disk_evicts_nothing(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always", "auto-aof-rewrite-percentage 0", "maxmemory-policy allkeys-lru")
+    node.cmd("DEBUG", "POPULATE", 10_000, "key", 1000)
+    node.cmd("CONFIG", "SET", "maxmemory", int(node.info("memory")["used_memory"]) + (12 << 20))
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 1_500_000)
+    node.cmd("EVAL", "for i = 1, 3000 do redis.call('set', KEYS[1], ARGV[1]) end", 1, "k", "v" * 10_000)
+    assert node.cmd("DBSIZE") == 10_001

@@ -515,3 +515,72 @@ def test_in_a_cluster_a_former_master_does_not_obey_an_empty_heir(world):
     heir.wait_replica_of(master)
     same_data(master, heir)
     assert heir.cmd("DBSIZE") == 1
+
+
+def test_a_password_does_not_hide_that_a_master_has_stepped_back(world):
+    master = world.server(PRODUCT, "requirepass secret", name="master", password="secret")
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", "masterauth secret", name="replica")
+    replica.wait_link_up()
+    master.cmd("MSET", *range(200))
+    same_data(master, replica)
+    replica.pause()
+    quick_restart(master).cmd("SET", "new", 1)
+    master.cmd("REPLCONF", "empty-master", 1000)
+    replica.resume()
+    wait_until(lambda: "master_empty_refused" in replica.info("replication"), "the replica has heard it")
+    assert replica.cmd("DBSIZE") == 100
+
+
+@pytest.mark.parametrize("failovers", [0, 2])
+def test_a_master_whose_file_is_from_before_its_last_run_is_replaced(world, failovers):
+    group = watched_group(world)
+    for node in group.data:
+        node.cmd("SAVE")
+    old = group.data[0]
+    if not failovers:
+        for sentinel in group.sentinels:
+            sentinel.kill9()
+        old.restart()
+        for sentinel in group.sentinels:
+            sentinel.start()
+        group.wait_settled()
+    for _ in range(failovers):
+        wait_until(lambda: group.sentinels[0].raw().command("SENTINEL", "FAILOVER", group.name) == b"OK", "it may fail over")
+        group.wait_new_master(old)
+        old = group.wait_converged()
+    old = group.wait_converged()
+    old.cmd("SET", 0, "new")
+    same_data(*group.data)
+    old.args = ["--repl-diskless-sync-delay", "600"]
+    old.restart()
+    assert group.wait_new_master(old).cmd("GET", 0) == "new"
+
+
+def test_a_promoted_master_is_not_taken_for_a_restarted_one(world):
+    """By sentinels that have restarted, while the old master awaits its sync with more of the old history."""
+    group = watched_group(world, kinds=(PRODUCT,) * 2)
+    old, new = group.data
+    for sentinel in group.sentinels:
+        sentinel.kill9()
+    new.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 600)
+    new.cmd("REPLICAOF", "NO", "ONE")
+    old.cmd("SET", "parted", "x" * 50_000)
+    old.cmd("REPLICAOF", new.ip, new.port)
+    sentinel = world.sentinel(PRODUCT, f"sentinel monitor mymaster {new.ip} {new.port} 1", f"sentinel known-replica mymaster {old.ip} {old.port}")
+    wait_until(lambda: sentinel.cmd("SENTINEL", "REPLICAS", "mymaster") and sentinel.master_state()["runid"], "it has asked")
+    time.sleep(1.5)
+    assert "+came-back-empty" not in sentinel.log()
+
+
+def test_a_replica_that_starts_first_is_not_promoted_before_the_master_is_down_for_long(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=60_000, data_lines=["save 3600 1"])
+    master, replica = group.data
+    master.cmd("SET", "early", 1)
+    same_data(master, replica)
+    replica.stop()
+    master.cmd("SET", "late", 1)
+    master.stop()
+    replica.start()
+    time.sleep(3)
+    master.start()
+    assert group.wait_converged().cmd("GET", "late") == "1"

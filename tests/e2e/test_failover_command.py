@@ -1,6 +1,7 @@
 """FAILOVER: the role is handed over without a lost write, clients are held, not failed; both ways with real Redis."""
 
 import re
+import signal
 import threading
 import time
 
@@ -213,3 +214,15 @@ def test_a_target_that_refuses_the_password_ends_it_at_once(world):
     wait_until(lambda: state(master) == "no-failover", "it is given up")
     assert master.cmd("SET", "a", 1)
     same_data(master, replica)
+
+
+@pytest.mark.redoubt_only
+def test_a_target_that_shuts_down_refuses(world):
+    master, replica = pair(world, (PRODUCT, PRODUCT))
+    # Signals wait for the periodic work.
+    replica.cmd("DEBUG", "PAUSE-CRON", 1)
+    replica.send_signal(signal.SIGTERM)
+    replica.wait_log("Received SIGTERM")
+    master.cmd("FAILOVER")
+    master.wait_log("FAILOVER to .* aborted")
+    assert master.role_name() == "master" and replica.role_name() == "slave"

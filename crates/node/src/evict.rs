@@ -138,12 +138,17 @@ impl Node {
         self.keyspace.snapshot_held() + self.persistence.pass_buffered.load(Relaxed)
     }
 
-    /// Bytes in use above `maxmemory`. What is held for replicas beyond the backlog, and for a running
-    /// snapshot, does not count: evicting keys would not give it back, but make it more.
-    fn excess(&self, max: u64) -> u64 {
+    /// Bytes that are held for replicas beyond the backlog, for the append-only file, and for a running snapshot: evicting
+    /// keys would not give them back, but make them more.
+    pub(crate) fn not_counted_for_evict(&self) -> u64 {
         let stats = self.log.stats();
         let beyond_backlog = stats.memory_bytes.saturating_sub(stats.size);
-        let not_data = beyond_backlog.saturating_add(self.snapshot_memory());
+        beyond_backlog.saturating_add(self.file_lag()).saturating_add(self.snapshot_memory())
+    }
+
+    /// Bytes in use above `maxmemory`, as far as they count.
+    fn excess(&self, max: u64) -> u64 {
+        let not_data = self.not_counted_for_evict();
         self.host.used_memory().saturating_sub(not_data).saturating_sub(max)
     }
 

@@ -350,6 +350,10 @@ impl Node {
         if !self.log.ids().replid.matches(replid) {
             return Err("ERR PSYNC FAILOVER replid must match my replid.");
         }
+        if self.shutdown.is_running() {
+            // It would be gone before the sentinels have had it write its role down.
+            return Err("ERR PSYNC FAILOVER can't be sent to a node that shuts down.");
+        }
         let changed = self.repl.link().take_over(who);
         self.role_now_master(now, changed);
         Ok(())
@@ -358,6 +362,7 @@ impl Node {
     /// The link has made this node a master. All stripe locks are held.
     pub(crate) fn role_now_master(&self, now: MonoMs, changed: bool) {
         if changed {
+            self.role.guard.note_promoted();
             self.role.is_replica.store(false, Ordering::Release);
             self.role.link_up.store(false, Ordering::Release);
             self.role.era.fetch_add(1, Ordering::AcqRel);

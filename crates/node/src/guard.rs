@@ -28,6 +28,7 @@ enum Told {
 #[derive(Debug, Default)]
 pub struct MasterGuard {
     started_empty: AtomicBool,
+    promoted: AtomicBool,
     told: AtomicU8,
     /// The connection of a replica that holds newer data; 0: none.
     rival: AtomicU64,
@@ -37,6 +38,16 @@ impl MasterGuard {
     /// It has been a master since its start, and had no key then.
     pub fn started_empty(&self) -> bool {
         self.started_empty.load(Acquire)
+    }
+
+    /// It was made a master since its start: what it lacks, it has not lost by that.
+    pub fn was_promoted(&self) -> bool {
+        self.promoted.load(Acquire)
+    }
+
+    /// A replica has become the master.
+    pub(crate) fn note_promoted(&self) {
+        self.promoted.store(true, Release);
     }
 
     /// A Sentinel, or a replica that keeps its data, has told that it came back empty.
@@ -64,6 +75,7 @@ impl MasterGuard {
     /// The node has become a replica.
     pub(crate) fn forget(&self) {
         self.started_empty.store(false, Release);
+        self.promoted.store(false, Release);
         self.told.store(Told::Nothing as u8, Release);
         self.rival.store(0, Release);
     }

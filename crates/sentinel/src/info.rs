@@ -74,6 +74,8 @@ pub(crate) struct Facts {
     pub keys: Option<u64>,
     /// It had no key when it was started, as far as it tells.
     pub started_empty: bool,
+    /// It has become a master since its start, as far as it tells.
+    pub promoted: bool,
     /// `uptime_in_seconds`
     pub uptime_secs: Option<i64>,
     /// `async_loading`: it loads its master's data beside its own.
@@ -98,11 +100,11 @@ impl Facts {
         offset_of(other) >= at && Facts::of(other).histories.first() == Some(left)
     }
 
-    /// The same for an `other` that has left this history, too: there was a failover since.
-    pub fn has_left_sooner_than(&self, other: &Node) -> bool {
+    /// The same for an `other` that has left this history, too, for another one than this node's, and not sooner.
+    pub fn has_left_beside(&self, other: &Node) -> bool {
         let its = Facts::of(other);
         let is_same = self.second_offset > Some(0) && its.histories.get(1) == self.histories.get(1);
-        is_same && its.second_offset > self.second_offset
+        is_same && its.second_offset >= self.second_offset && its.histories != self.histories
     }
 
     /// Reads the text of INFO. Lines that make no sense are passed over.
@@ -144,6 +146,7 @@ impl Facts {
                 "rdb_last_load_keys_loaded" => loaded_none = atoi(value) == 0,
                 "aof_enabled" => has_aof = atoi(value) != 0,
                 "redoubt_started_empty" => facts.started_empty = atoi(value) != 0,
+                "redoubt_promoted" => facts.promoted = atoi(value) != 0,
                 "uptime_in_seconds" => facts.uptime_secs = Some(atoi(value)),
                 "async_loading" => facts.loads_beside = atoi(value) != 0,
                 _ if is_db(key) => keys = keys.saturating_add(keys_of(value)),
@@ -271,7 +274,7 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
         // A run that was cut short, or came back poor, says nothing of what the node has had.
         if let Some(keys) = before.keys.filter(|_| !node.fresh_run) {
             let offset = before.repl_offset.or(before.master_offset).unwrap_or(0);
-            node.last_run = LastRun { keys, offset };
+            node.last_run = LastRun { keys, offset, history: before.histories.into_iter().next() };
         }
         node_event(c, m, which, LogLevel::Notice, "+reboot", "");
     }

@@ -55,10 +55,12 @@ pub(crate) struct Live {
 }
 
 /// What a node had when it was last seen before a restart.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LastRun {
     pub keys: u64,
     pub offset: i64,
+    /// Its `master_replid`.
+    pub history: Option<String>,
 }
 
 /// A data node: the master itself or one of its replicas.

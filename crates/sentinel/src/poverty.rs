@@ -15,6 +15,7 @@ const YOUNG_SECS: i64 = 60;
 pub(crate) fn restarted_unseen(m: &Master, facts: &Facts) -> bool {
     m.node.runid.is_empty()
         && m.previous.is_none()
+        && !facts.promoted
         && !m.replicas.is_empty()
         && facts.uptime_secs.is_some_and(|secs| secs < YOUNG_SECS)
 }
@@ -34,13 +35,20 @@ fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
     if facts.master_offset.is_none_or(|offset| replica.keys_offset <= offset) {
         return false;
     }
-    let LastRun { keys: had, offset: reached } = master.last_run;
+    let LastRun { keys: had, offset: reached, ref history } = master.last_run;
     let is_current = reached > 0 && replica.keys_offset >= reached;
     // Keys tell little: clients make them anew, and an older file has as many. But what it lacks may be keepalives only, so a
     // replica that can't take over is not waited for.
     let has_lost_all = facts.started_empty && replica.was_there && replica.keys > 0;
-    let lacks_some =
-        has_lost_all || facts.has_left_before(replica) || facts.has_left_sooner_than(replica);
+    // Its file tells a place, and that is from before the history of its last run, which the replica has.
+    let is_from_before = facts.second_offset > Some(0)
+        && history.as_ref().is_some_and(|last| {
+            !facts.histories.contains(last) && Facts::of(replica).histories.first() == Some(last)
+        });
+    let lacks_some = has_lost_all
+        || is_from_before
+        || facts.has_left_before(replica)
+        || facts.has_left_beside(replica);
     if lacks_some && replica.s_down.is_none() && replica.priority != 0 {
         return true;
     }

@@ -143,6 +143,14 @@ fn would_wipe(c: &Core, m: &Master) -> bool {
     (is_early && m.node.keys > 0) || m.replicas.values().any(has_data)
 }
 
+/// True for a replica that was started while the master was gone, until that is down by Redis's rule, too. Its file may be old,
+/// and the others may be about to start as well.
+fn is_too_soon(c: &Core, m: &Master, node: &Node) -> bool {
+    let link = &c.links[&m.node.link];
+    let may_come = !link.cmd.is_up() && c.now().since(link.last_ok) < m.down_after;
+    may_come && !node.held_back && Facts::of(node).never_linked
+}
+
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     let now = c.now();
     let link = &c.links[&node.link];
@@ -157,6 +165,9 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
         return true;
     }
     if node.priority == 0 || (standing(m, node) == Standing::Blank && would_wipe(c, m)) {
+        return false;
+    }
+    if m.node.s_down.is_some() && is_too_soon(c, m, node) {
         return false;
     }
     let info_age_max =

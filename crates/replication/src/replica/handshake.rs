@@ -32,7 +32,7 @@ enum Expected {
     Capa,
     Views,
     EmptyMaster,
-    /// Whether it has believed that.
+    /// Whether it knows that it came back empty.
     SecondPing,
     HoldsData,
     Psync,
@@ -118,8 +118,9 @@ impl ReplicaLink {
             Expected::Capa if is_error => self.notice(format!(
                 "(Non critical) Master does not understand REPLCONF capa: {shown}"
             )),
-            // It has stepped back for the data here. A key that it has got since must not make them go.
+            // It has stepped back for its replicas' data. A key that it has got since must not make them go.
             Expected::SecondPing if says_came_back_empty(line) => {
+                self.empty_refused = self.empty_refused.max(1);
                 return self.handshake_failed(now);
             }
             // So does a master of another kind.
@@ -166,7 +167,8 @@ impl ReplicaLink {
         // A master that wants a password first is alive, too.
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
         // So is one that came back empty and was told so, for who is to obey it.
-        let is_obeyed = self.named == super::Named::OnPurpose && line.starts_with(b"-READONLY");
+        let is_named = self.named == super::Named::OnPurpose;
+        let is_obeyed = is_named && line.starts_with(b"-READONLY");
         self.was_answered = true;
         self.note_loading(now, line.starts_with(b"-LOADING"));
         if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
@@ -220,6 +222,10 @@ impl ReplicaLink {
             let ours = self.log.offset().to_string();
             self.send_command(&[b"REPLCONF", b"empty-master", ours.as_bytes()]);
             expected.push_back(Expected::EmptyMaster);
+        }
+        // Without the password it has told nothing of itself.
+        let was_mute = line.starts_with(b"-NOAUTH") && self.holds_copy && !is_named;
+        if self.empty_refused > 0 || was_mute {
             self.send_command(&[b"PING"]);
             expected.push_back(Expected::SecondPing);
         }

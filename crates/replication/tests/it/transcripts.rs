@@ -255,6 +255,15 @@ impl ReplicaPlay {
         }
     }
 
+    /// Ours, if it has data, asks a master that wanted a password once more whether it came back empty.
+    fn answer_second_ping(&mut self) {
+        if let Some(before) = self.said.strip_suffix(&command(&["PING"])[..]) {
+            self.said.truncate(before.len());
+            let outputs = self.replica.hear(b"+PONG\r\n");
+            self.obey(outputs);
+        }
+    }
+
     /// ACKs depend on the clock; they are looked at apart.
     fn sent(&mut self, bytes: &[u8]) {
         let start = b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n";
@@ -299,6 +308,9 @@ fn play_replica(script: &str, options: ReplicaOptions) {
                 play.obey(outputs);
             }
             Step::Master(bytes) => {
+                if bytes.starts_with(b"+CONTINUE") {
+                    play.answer_second_ping();
+                }
                 // Cut into two pieces, to have both halves of everything.
                 let (a, b) = bytes.split_at(bytes.len() / 2);
                 let (a, b) = if bytes.windows(4).any(|w| w == b"$EOF") {

@@ -345,15 +345,16 @@ impl Pen {
             }
             return Err(error);
         }
-        self.node.note_written(end, !syncs);
-        self.node.aof.current_size.fetch_add(grown, Relaxed);
-        self.node.aof.buffered.store(0, Relaxed);
+        // Freed first: eviction takes what is written for gone.
         if let Some(Step::Run(run)) = self.steps.front_mut()
-            && let Some(FilePiece::Small(bytes)) = run.pieces.pop()
+            && let Some(FilePiece::Small(bytes)) = std::mem::take(&mut run.pieces).pop()
             && bytes.capacity() <= SPARE_MAX
         {
             self.spare = bytes;
         }
+        self.node.note_written(end, !syncs);
+        self.node.aof.current_size.fetch_add(grown, Relaxed);
+        self.node.aof.buffered.store(0, Relaxed);
         Ok(())
     }
 
