@@ -603,6 +603,7 @@ def test_a_replica_with_a_full_disk_goes_on_in_memory(world):
     wait_until(lambda: replica.cmd("GET", "k49") == master.cmd("GET", "k49"), "the replica follows")
     # Of 40 MB. Between two looks some more may come than is allowed.
     assert int(persistence(replica)["aof_buffer_length"]) < 16 << 20
+    assert int(replica.info("memory")["mem_not_counted_for_evict"]) < 16 << 20
     assert persistence(replica)["aof_last_write_status"] == "err"
     assert replica.log().count("above replica-aof-memory-max") == 1
     assert connection.command("WAITAOF", "0", "1", "1500") == [0, 0]

@@ -584,3 +584,14 @@ def test_a_replica_that_starts_first_is_not_promoted_before_the_master_is_down_f
     time.sleep(3)
     master.start()
     assert group.wait_converged().cmd("GET", "late") == "1"
+
+
+def test_a_replica_that_starts_alone_is_promoted_in_the_end(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=4000, data_lines=["save 3600 1"])
+    master, replica = group.data
+    master.cmd("SET", "early", 1)
+    same_data(master, replica)
+    replica.stop()
+    master.kill9()
+    replica.start()
+    assert group.wait_new_master(master).cmd("GET", "early") == "1"

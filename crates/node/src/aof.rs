@@ -53,6 +53,8 @@ pub struct Aof {
     waiting: AtomicU64,
     /// File position up to which everything is in the file, synced or not.
     written: AtomicU64,
+    /// File position before which nothing waits any more, though it was not written: a replica has given its file up.
+    pub dropped_to: AtomicU64,
     /// Workers write before they answer.
     by_workers: AtomicBool,
     /// A sync under `everysec` takes so long that nobody writes until it is over.
@@ -106,6 +108,7 @@ impl Default for Aof {
             open_to: AtomicU64::new(u64::MAX),
             waiting: AtomicU64::new(0),
             written: AtomicU64::new(0),
+            dropped_to: AtomicU64::new(0),
             by_workers: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
             busy_since: AtomicU64::new(0),
@@ -248,6 +251,13 @@ impl Node {
     #[inline]
     pub fn file_lag(&self) -> u64 {
         self.log.file_position().saturating_sub(self.aof.written.load(Ordering::SeqCst))
+    }
+
+    /// Bytes that wait in memory for the file.
+    pub fn file_buffer_bytes(&self) -> u64 {
+        let since_drop =
+            self.log.file_position().saturating_sub(self.aof.dropped_to.load(Ordering::Relaxed));
+        self.file_lag().min(since_drop)
     }
 
     /// Before replies leave: what they tell is written to the file. Under `always` that is the

@@ -143,7 +143,9 @@ impl Node {
     pub(crate) fn not_counted_for_evict(&self) -> u64 {
         let stats = self.log.stats();
         let beyond_backlog = stats.memory_bytes.saturating_sub(stats.size);
-        beyond_backlog.saturating_add(self.file_lag()).saturating_add(self.snapshot_memory())
+        beyond_backlog
+            .saturating_add(self.file_buffer_bytes())
+            .saturating_add(self.snapshot_memory())
     }
 
     /// Bytes in use above `maxmemory`, as far as they count.

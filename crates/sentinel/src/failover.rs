@@ -383,7 +383,10 @@ fn step_select_replica(c: &mut Core, m: &mut Master) {
         Some(key) => become_send_replicaof_no_one(c, m, key),
         None => {
             become_idle_aborted(c, m, "-failover-abort-no-good-slave");
-            retry_later(c, m);
+            match m.replicas.values().find_map(|node| select::too_soon_by(c, m, node)) {
+                Some(ms) => retry_after(c, m, ms),
+                None => retry_later(c, m),
+            }
         }
     }
 }

@@ -143,12 +143,13 @@ fn would_wipe(c: &Core, m: &Master) -> bool {
     (is_early && m.node.keys > 0) || m.replicas.values().any(has_data)
 }
 
-/// True for a replica that was started while the master was gone, until that is down by Redis's rule, too. Its file may be old,
-/// and the others may be about to start as well.
-fn is_too_soon(c: &Core, m: &Master, node: &Node) -> bool {
+/// A replica that was started while the master was gone waits until that is down by Redis's rule, too: for so many ms more. Its
+/// file may be old, and the others may be about to start as well.
+pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     let link = &c.links[&m.node.link];
-    let may_come = !link.cmd.is_up() && c.now().since(link.last_ok) < m.down_after;
-    may_come && !node.held_back && Facts::of(node).never_linked
+    let left = m.down_after.saturating_sub(c.now().since(link.last_ok));
+    let may_come = m.node.s_down.is_some() && !link.cmd.is_up() && left > 0;
+    (may_come && !node.held_back && Facts::of(node).never_linked).then_some(left)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
@@ -167,7 +168,7 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     if node.priority == 0 || (standing(m, node) == Standing::Blank && would_wipe(c, m)) {
         return false;
     }
-    if m.node.s_down.is_some() && is_too_soon(c, m, node) {
+    if too_soon_by(c, m, node).is_some() {
         return false;
     }
     let info_age_max =

@@ -207,6 +207,7 @@ impl AofControl {
         self.call_off();
         node.set_aof_state(AofState::WaitRewrite);
         node.log.restart_file();
+        node.aof.dropped_to.store(node.log.file_position(), Ordering::Relaxed);
         let is_news = !std::mem::replace(&mut syncing.given_up, true);
         drop(syncing);
         drop(held);
