@@ -100,13 +100,8 @@ impl Waiting {
 
     /// A wait for elements of keys.
     pub(crate) fn for_keys(blocked: Arc<Blocked>) -> Waiting {
-        Waiting {
-            ticket: blocked.ticket,
-            is_silenced: false,
-            is_for_shutdown: false,
-            uncounted: None,
-            blocked: Some(blocked),
-        }
+        let ticket = blocked.ticket;
+        Waiting { blocked: Some(blocked), ..Waiting::on(ticket) }
     }
 
     /// True if it waits for elements of keys.
