@@ -91,7 +91,7 @@ pub enum LogLevel {
 pub enum FollowWhy {
     /// It is the same node as before, perhaps at another address.
     Same,
-    /// That one has the slots now.
+    /// The cluster has decided it: mostly that one has the slots now. If it is of another shard, the order says `foreign`.
     Heir,
     /// An operator has said so (CLUSTER REPLICATE).
     Ordered,

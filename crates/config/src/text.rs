@@ -28,7 +28,7 @@ impl Text {
         Path::new(OsStr::from_bytes(&self.0))
     }
 
-    /// For log lines; bytes that are not UTF-8 become U+FFFD.
+    /// As text; bytes that are not UTF-8 become U+FFFD. Names of data files go by [`Text::as_path`].
     pub fn to_str(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }

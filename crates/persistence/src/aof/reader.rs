@@ -1,7 +1,7 @@
 //! Reading a part: its commands one by one, its seals checked on the way.
 //!
-//! The reader knows no command: whoever applies them keeps track of transactions. All that it
-//! keeps in memory is the command at hand; lengths are believed only as far as bytes follow.
+//! The reader knows no command but EXEC, which can't have lost arguments: whoever applies them keeps track of
+//! transactions. All that it keeps in memory is the command at hand; lengths are believed only as far as bytes follow.
 
 use std::fmt;
 use std::io::{self, Read};
