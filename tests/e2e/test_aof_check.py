@@ -165,3 +165,17 @@ def test_fix_cuts_no_transaction_in_two(world):
     part.write_bytes(part.read_bytes().replace(b"EXEC\r\n#", b"EXEC\r\n!"))
     assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
     assert part.read_bytes().endswith(b"EXEC\r\n")
+
+
+def test_fix_leaves_no_open_line_of_padding(world):
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("SET", "first", 1)
+    node.kill9()
+    part = parts(node, "incr")[-1]
+    part.write_bytes(part.read_bytes()[:-10])
+    assert check_aof(folder(node) / "appendonly.aof.manifest", "--fix", answer="y\n")[0] == 0
+    node.kind = "redis"
+    node.start()
+    node.cmd("SET", "second", 2)
+    node.restart()
+    assert node.cmd("MGET", "first", "second") == ["1", "2"]

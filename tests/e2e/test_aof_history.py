@@ -236,6 +236,21 @@ def test_the_question_of_a_wait_is_told(world, policy):
     assert syncs(master) == (0, 1)
 
 
+def test_a_promotion_is_told_without_a_write(world):
+    master, heir = world.pair("appendonly yes", QUIET)
+    other = world.server(PRODUCT, f"replicaof 127.0.0.1 {heir.port}", name="other")
+    master.cmd("SET", "a", 1)
+    same_data(master, heir, other)
+    heir.cmd("REPLICAOF", "NO", "ONE")
+    heir.cmd("CONFIG", "REWRITE")
+    history = heir.info("replication")["master_replid"]
+    wait_until(lambda: (told(heir) or [None])[0] == history, "the file tells the new history")
+    wait_until(lambda: other.info("replication")["master_replid"] == history, "its replica has learnt it")
+    heir.restart()
+    wait_until(lambda: sum(syncs(heir)) == 1, "the replica is back")
+    assert syncs(heir) == (0, 1)
+
+
 def test_keepalives_are_told(world):
     master = world.server(PRODUCT, "appendonly yes", "repl-ping-replica-period 1", name="master")
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="replica")

@@ -151,15 +151,6 @@ def test_a_scheduled_save_does_not_run_yet(world, kind):
     wait_until((node.dir / "dump.rdb").exists, "the save has followed the rewrite")
 
 
-@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
-def test_names_need_not_be_utf_8(world, kind):
-    node = world.server(kind, r'appendfilename "caf\xe9.aof"', r'dbfilename "caf\xe9.rdb"', "appendonly yes", start=False)
-    (node.dir / os.fsdecode(b"caf\xe9.aof")).write_bytes(encode("SET", "a", "1"))
-    node.start()
-    node.cmd("SAVE")
-    assert node.cmd("GET", "a") == "1" and b"caf\xe9.rdb" in os.listdir(bytes(node.dir))
-
-
 @pytest.mark.parametrize("command", ["BGSAVE", "BGREWRITEAOF"])
 def test_a_rewrite_that_is_called_off_is_in_nobody_s_way(world, command):
     node = world.server(PRODUCT, "rdb-key-save-delay 100000")

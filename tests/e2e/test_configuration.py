@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from harness import PATIENCE, PRODUCT, Raw, RespError, free_port, program, redoubt_binary, wait_until
+from harness import PATIENCE, PRODUCT, Raw, RespError, encode, free_port, program, redoubt_binary, wait_until
 
 DEBIAN = Path("/etc/redis")
 needs_debian = pytest.mark.skipif(
@@ -445,3 +445,29 @@ def test_a_rewritten_file_can_be_read(world):
     node = world.server(PRODUCT, f"include {world.dir}/users.conf")
     assert "would not start" in str(node.raw().command("CONFIG", "REWRITE"))
     node.restart()
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_names_and_comments_need_not_be_utf_8(world, kind):
+    files = {"appendfilename": "aof", "dbfilename": "rdb", "logfile": "log", "pidfile": "pid", "aclfile": "acl",
+             "cluster-config-file": "nodes", "unixsocket": "socket", "include": "conf"}
+    lines = [rf'{directive} "caf\xe9.{end}"' for directive, end in files.items()]
+    node = world.server(kind, *lines, "appendonly yes", "cluster-enabled yes", f"cluster-port {free_port()}",
+                        "enable-protected-configs yes", start=False)
+
+    def file(end):
+        return node.dir / os.fsdecode(b"caf\xe9." + end.encode())
+
+    file("aof").write_bytes(encode("SET", "a", "1"))
+    file("acl").write_text("user app on\n")
+    file("conf").write_text("timeout 77\n")
+    file("dir").mkdir()
+    node.config_path.write_bytes(node.config_path.read_bytes() + b"# caf\xe9\n")
+    node.start()
+    assert node.cmd("DBSIZE") == 1 and node.cmd("CONFIG", "GET", "timeout")[1] == "77"
+    for command in ("SAVE", "ACL SAVE", "CONFIG REWRITE"):
+        node.cmd(*command.split())
+    assert all(file(end).exists() for end in ("rdb", "log", "pid", "nodes", "socket"))
+    assert "user default" in file("acl").read_text() and b"# caf\xe9\n" in node.config_path.read_bytes()
+    node.cmd("CONFIG", "SET", "appendonly", "no")
+    assert node.cmd("CONFIG", "SET", "dir", bytes(file("dir"))) == "OK"

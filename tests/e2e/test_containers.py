@@ -15,7 +15,7 @@ import time
 
 import pytest
 
-from harness import PATIENCE, ROOT, Raw, _die_with_parent, free_port, program, redoubt_binary, wait_until
+from harness import PATIENCE, PRODUCT, ROOT, Raw, _die_with_parent, free_port, program, redoubt_binary, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -342,15 +342,21 @@ def test_config_rewrite_keeps_the_role(world, containers, with_file):
     assert node.cmd("ROLE")[0] == b"slave"
 
 
-def test_a_last_master_that_is_gone_for_good_is_not_waited_for(containers):
+def test_a_last_master_is_waited_for_only_if_it_answers(world, containers):
     """Without sentinels nobody could say who is the master now."""
-    node = containers("node", REDIS_REPLICATION_MODE="master").start()
-    assert node.cmd("REPLICAOF", "127.0.0.1", str(free_port())) == b"OK"
-    node.cmd("CONFIG", "REWRITE")
-    node.stop()
-    node.start()
-    assert node.cmd("ROLE")[0] == b"slave"
+    def restarted_behind(name, port):
+        node = containers(name, REDIS_REPLICATION_MODE="master", REDOUBT_NODE_NAME=name).start()
+        assert node.cmd("REPLICAOF", "127.0.0.1", str(port)) == b"OK"
+        node.cmd("CONFIG", "REWRITE")
+        node.stop()
+        node.start()
+        assert node.cmd("ROLE")[0] == b"slave"
+        return node
+
+    patient = restarted_behind("patient", world.server(PRODUCT, "repl-diskless-sync-delay 3600").port)
+    node = restarted_behind("node", free_port())
     wait_until(lambda: node.cmd("ROLE")[0] == b"master", "it goes back to its configured role")
+    assert patient.cmd("ROLE")[0] == b"slave", "it has waited longer, for its sync"
     assert node.cmd("SET", "key", "value") == b"OK"
 
 

@@ -28,7 +28,12 @@ impl Text {
         Path::new(OsStr::from_bytes(&self.0))
     }
 
-    /// As text; bytes that are not UTF-8 become U+FFFD. Names of data files go by [`Text::as_path`].
+    /// The same; `None` if empty.
+    pub fn non_empty_path(&self) -> Option<&Path> {
+        (!self.0.is_empty()).then(|| self.as_path())
+    }
+
+    /// As text; bytes that are not UTF-8 become U+FFFD. Names of files go by [`Text::as_path`].
     pub fn to_str(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }

@@ -558,24 +558,24 @@ impl Node {
     /// Reads the users of `aclfile`, all or none of them; see [`Node::replace_users`].
     pub(crate) fn load_acl_file(&self, own: u64) -> Result<bool, String> {
         let settings = self.settings.load_full();
-        let path = settings.config.aclfile.to_str().into_owned();
+        let path = &settings.config.aclfile;
         let text = self
             .host
-            .read_acl_file(&path)
+            .read_acl_file(path)
             .map_err(|why| format!("Error loading ACLs, opening file '{path}': {why}"))?;
-        let users = acl::parse_file(&text, &path, all_channels(&settings.config), self.catalog())?;
+        let all_channels = all_channels(&settings.config);
+        let users = acl::parse_file(&text, &path.to_str(), all_channels, self.catalog())?;
         Ok(self.replace_users(users, own))
     }
 
     /// Writes all users into `aclfile`.
     pub(crate) fn save_acl_file(&self) -> Result<(), String> {
-        let path = self.settings.load().config.aclfile.to_str().into_owned();
         let mut text = Vec::new();
         for line in self.access.lines() {
             text.extend_from_slice(&line);
             text.push(b'\n');
         }
-        self.host.write_acl_file(&path, &text)
+        self.host.write_acl_file(&self.settings.load_full().config.aclfile, &text)
     }
 }
 

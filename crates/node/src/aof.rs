@@ -96,8 +96,6 @@ pub struct Aof {
     pub delayed: AtomicU64,
     /// The file's thread is inside a sync.
     pub syncing: AtomicBool,
-    /// Bytes taken from the log and not written yet.
-    pub buffered: AtomicU64,
     /// Microseconds that every write takes longer (DEBUG AOF-FLUSH-SLEEP).
     pub write_delay_us: AtomicU64,
 }
@@ -131,7 +129,6 @@ impl Default for Aof {
             rewrite_failures: AtomicU64::new(0),
             delayed: AtomicU64::new(0),
             syncing: AtomicBool::new(false),
-            buffered: AtomicU64::new(0),
             write_delay_us: AtomicU64::new(0),
         }
     }

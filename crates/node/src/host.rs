@@ -1,7 +1,7 @@
 //! What the node asks of the program around it: files, processes, the network.
 
 use crate::{Broken, Delivery, Parcel};
-use config::Config;
+use config::{Config, Text};
 use keyspace::DbStripe;
 use std::sync::Arc;
 use structures::Entry;
@@ -84,16 +84,16 @@ pub trait Host: Send + Sync {
     /// not at all any more.
     fn shutdown(&self, how: ShutdownHow);
     /// The text of the configuration file, for a rewrite.
-    fn read_config_file(&self) -> Result<String, String>;
+    fn read_config_file(&self) -> Result<Vec<u8>, String>;
     /// Replaces the configuration file.
-    fn write_config_file(&self, text: &str) -> Result<(), String>;
+    fn write_config_file(&self, text: &[u8]) -> Result<(), String>;
     /// CONFIG REWRITE was asked for at this address of ours. A node that has no file, or
     /// options that go before it, keeps at least its role.
     fn keep_role(&self, _local: &str) {}
     /// The text of the ACL file, or the operating system's reason.
-    fn read_acl_file(&self, path: &str) -> Result<Vec<u8>, String>;
+    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String>;
     /// Replaces the ACL file: beside it, synced, renamed.
-    fn write_acl_file(&self, path: &str, text: &[u8]) -> Result<(), String>;
+    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String>;
     /// Acts on changed directives (port, bind, loglevel …). An error takes the change back.
     fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String>;
     /// Facts for INFO.

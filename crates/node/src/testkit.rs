@@ -9,7 +9,7 @@ use crate::{
     NodeOptions, Now, Parcel, ProcessFacts, ReplicationHost, Session, ShutdownHow, Worker, lock,
     master_options, replica_options,
 };
-use config::Config;
+use config::{Config, Text};
 use keyspace::DbStripe;
 use replication::{
     ConnId, JobId, Log, MasterSide, RdbFilter, ReplId, ReplicaLink, Transport, Watermarks,
@@ -81,19 +81,19 @@ impl Host for FakeHost {
     fn shutdown(&self, how: ShutdownHow) {
         self.note(format!("shutdown {how:?}"));
     }
-    fn read_config_file(&self) -> Result<String, String> {
-        Ok(lock(&self.0).config_file.clone())
+    fn read_config_file(&self) -> Result<Vec<u8>, String> {
+        Ok(lock(&self.0).config_file.clone().into_bytes())
     }
-    fn write_config_file(&self, text: &str) -> Result<(), String> {
-        lock(&self.0).config_file = text.to_string();
+    fn write_config_file(&self, text: &[u8]) -> Result<(), String> {
+        lock(&self.0).config_file = String::from_utf8_lossy(text).into_owned();
         Ok(())
     }
-    fn read_acl_file(&self, path: &str) -> Result<Vec<u8>, String> {
+    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
         let files = &lock(&self.0).acl_files;
-        files.get(path).cloned().ok_or_else(|| "No such file or directory".into())
+        files.get(&*path.to_str()).cloned().ok_or_else(|| "No such file or directory".into())
     }
-    fn write_acl_file(&self, path: &str, text: &[u8]) -> Result<(), String> {
-        lock(&self.0).acl_files.insert(path.into(), text.to_vec());
+    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
+        lock(&self.0).acl_files.insert(path.to_string(), text.to_vec());
         Ok(())
     }
     fn config_changed(&self, _: &Config, _: &Config, names: &[&str]) -> Result<(), String> {

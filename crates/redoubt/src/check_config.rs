@@ -88,7 +88,7 @@ fn check(text: &[u8], sentinel: bool) -> (Loaded, Vec<Problem>) {
     let mut add = |error: LoadError| problems.push(Problem { via: Vec::new(), error });
     loaded.modules.iter().map(config::refuse_module).for_each(&mut add);
     loaded.module_settings.iter().map(config::refuse_module_setting).for_each(&mut add);
-    let acl_file = match config.aclfile.non_empty().map(|path| Path::new(OsStr::from_bytes(path))) {
+    let acl_file = match config.aclfile.non_empty_path() {
         None => None,
         // Relative to `dir`, where the server works.
         Some(path) => match std::fs::read(config.dir.as_path().join(path)) {
@@ -103,13 +103,13 @@ fn check(text: &[u8], sentinel: bool) -> (Loaded, Vec<Problem>) {
     node::check_users(&loaded.users, acl_file.as_deref(), config, sentinel)
         .into_iter()
         .for_each(&mut add);
-    if let Some(dir) = config.dir.non_empty()
-        && let Err(error) = std::fs::read_dir(OsStr::from_bytes(dir))
+    if let Some(dir) = config.dir.non_empty_path()
+        && let Err(error) = std::fs::read_dir(dir)
     {
         add(loaded.error_at("dir", sys::reason(&error)));
     }
-    if let Some(logfile) = config.logfile.non_empty() {
-        let path = config.dir.as_path().join(OsStr::from_bytes(logfile));
+    if let Some(logfile) = config.logfile.non_empty_path() {
+        let path = config.dir.as_path().join(logfile);
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         if path.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
             add(loaded.error_at("logfile", "there can be no file of this name"));
@@ -118,8 +118,8 @@ fn check(text: &[u8], sentinel: bool) -> (Loaded, Vec<Problem>) {
     for (name, why) in crate::io::tls::problems(config) {
         add(loaded.error_at(name, why));
     }
-    if let Some(socket) = config.unixsocket.non_empty() {
-        let path = config.dir.as_path().join(OsStr::from_bytes(socket));
+    if let Some(socket) = config.unixsocket.non_empty_path() {
+        let path = config.dir.as_path().join(socket);
         if path.is_dir() || path.parent().is_some_and(|folder| !folder.is_dir()) {
             add(loaded.error_at("unixsocket", "there can be no socket of this name"));
         }

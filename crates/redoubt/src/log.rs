@@ -10,6 +10,7 @@ use crate::io::sys::LocalTime;
 use config::Config;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -27,7 +28,7 @@ pub const WARNING: u8 = 3;
 
 static LEVEL: AtomicU8 = AtomicU8::new(NOTICE);
 static ROLE: AtomicU8 = AtomicU8::new(b'C');
-static TARGET: Mutex<Option<(String, File)>> = Mutex::new(None);
+static TARGET: Mutex<Option<(PathBuf, File)>> = Mutex::new(None);
 static SYSTEM: Mutex<Option<SystemLog>> = Mutex::new(None);
 static QUEUE: OnceLock<Sender<Queued>> = OnceLock::new();
 
@@ -50,12 +51,11 @@ pub fn set_role(role: u8) {
     ROLE.store(role, Ordering::Relaxed);
 }
 
-/// Sends the lines to a file; an empty path is the standard output.
-pub fn set_file(path: &str) -> std::io::Result<()> {
-    let target = if path.is_empty() {
-        None
-    } else {
-        Some((path.to_string(), OpenOptions::new().append(true).create(true).open(path)?))
+/// Sends the lines to a file; without one, to the standard output.
+pub fn set_file(path: Option<&Path>) -> std::io::Result<()> {
+    let target = match path {
+        Some(path) => Some((path.into(), OpenOptions::new().append(true).create(true).open(path)?)),
+        None => None,
     };
     *TARGET.lock().unwrap_or_else(PoisonError::into_inner) = target;
     Ok(())

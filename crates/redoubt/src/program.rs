@@ -9,7 +9,7 @@ use crate::server::host_level;
 use config::{Action, CommandLine, Loaded};
 use std::io::{Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// The version text that start-up errors name.
@@ -261,9 +261,8 @@ fn prepare(
         let note = crate::role::recall_beside_file(&mut loaded.config, line, path.as_deref());
         loaded.warnings.extend(note);
     }
-    let logfile = loaded.config.logfile.to_str().into_owned();
     crate::log::set_level(host_level(loaded.config.loglevel));
-    if let Err(error) = crate::log::set_file(&logfile) {
+    if let Err(error) = crate::log::set_file(loaded.config.logfile.non_empty_path()) {
         return Err(config::LoadError::General(format!(
             "Can't open the log file: {}",
             sys::reason(&error)
@@ -319,15 +318,15 @@ pub fn install_renames(loaded: &Loaded) {
 
 fn write_pid_file(loaded: &Loaded) {
     let config = &loaded.config;
-    let path = match config.pidfile.non_empty() {
-        Some(path) => String::from_utf8_lossy(path).into_owned(),
-        None if config.daemonize => "/var/run/redis.pid".to_string(),
+    let path = match config.pidfile.non_empty_path() {
+        Some(path) => path,
+        None if config.daemonize => Path::new("/var/run/redis.pid"),
         None => return,
     };
-    if let Err(error) = std::fs::write(&path, format!("{}\n", std::process::id())) {
+    if let Err(error) = std::fs::write(path, format!("{}\n", std::process::id())) {
         crate::log::write(
             crate::log::WARNING,
-            &format!("Failed to write PID file {path}: {error}"),
+            &format!("Failed to write PID file {}: {error}", path.display()),
         );
     }
 }

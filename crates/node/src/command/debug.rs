@@ -463,9 +463,9 @@ impl Node {
     /// CONFIG REWRITE with a line for every directive.
     fn rewrite_whole_config(&self) -> std::result::Result<(), String> {
         let old = self.host.read_config_file()?;
-        let mut rewrite = Rewrite::new(old.as_bytes());
+        let mut rewrite = Rewrite::new(&old);
         rewrite.force_all();
         self.settings.load().config.rewrite_into(&mut rewrite, false);
-        self.host.write_config_file(&String::from_utf8_lossy(&rewrite.finish()))
+        self.host.write_config_file(&rewrite.finish())
     }
 }

@@ -408,8 +408,7 @@ fn append_only_fields(w: &mut Writer<'_, '_, '_>, now: i64) {
         w.field("aof_current_size", aof.current_size.load(Relaxed));
         w.field("aof_base_size", aof.base_size.load(Relaxed));
         w.field("aof_pending_rewrite", u8::from(aof.state() == AofState::WaitRewrite));
-        let pending = node.log.file_pending_bytes() as u64 + aof.buffered.load(Relaxed);
-        w.field("aof_buffer_length", pending);
+        w.field("aof_buffer_length", node.file_buffer_bytes());
         w.field("aof_pending_bio_fsync", u8::from(aof.syncing.load(Relaxed)));
         w.field("aof_delayed_fsync", aof.delayed.load(Relaxed));
     }

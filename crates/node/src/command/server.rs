@@ -353,8 +353,7 @@ impl Node {
             Some(_) => Vec::new(),
             None => self.access.lines(),
         };
-        let text = config.rewritten(old.as_bytes(), &users);
-        let text = String::from_utf8_lossy(&text).into_owned();
+        let text = config.rewritten(&old, &users);
         match self.host.write_config_file(&text) {
             Ok(()) => {
                 self.host.log(2, "CONFIG REWRITE executed with success.");

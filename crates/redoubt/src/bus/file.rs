@@ -17,7 +17,7 @@ pub struct NodesFile {
 impl NodesFile {
     /// Locks the file, which is made if there is none, and reads it. A file that is not whole ends the
     /// start: it may have lost a vote.
-    pub fn open(name: &str) -> Result<(NodesFile, Option<NodesConf>), String> {
+    pub fn open(name: &Path) -> Result<(NodesFile, Option<NodesConf>), String> {
         // CONFIG SET dir must not move it.
         let path = std::env::current_dir().map_or_else(|_| name.into(), |dir| dir.join(name));
         let shown = path.display();

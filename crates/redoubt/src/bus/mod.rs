@@ -45,7 +45,7 @@ impl Bus {
                 .map_err(|error| format!("eventfd: {error}"))?,
         );
         let port = port(config)?;
-        let (file, conf) = NodesFile::open(&config.cluster_config_file.to_str())?;
+        let (file, conf) = NodesFile::open(config.cluster_config_file.as_path())?;
         let listeners = listen::bus(config, port)?;
         let options = node::cluster_options(config, random_seed(), random_id()?, random_id()?);
         let now = node.host.now();

@@ -9,7 +9,7 @@ use persistence::rdb::begins_rdb;
 use resp::Args;
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::io::{BufReader, Read, Seek, Write};
+use std::io::{BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
@@ -206,6 +206,13 @@ fn check(mode: Mode, path: &Path, name: &str, is_last: bool) -> Result<Outcome, 
         println!("[info] the last {} bytes have no checksum", reader.unsealed());
     }
     if ok == size {
+        // Redis would append to the line of padding that is left open, and take its own command for a part of that.
+        if matches!(mode, Mode::Fix)
+            && size < meta.len()
+            && !ends_a_line(path).map_err(cannot_open)?
+        {
+            return fix(path, name, meta.len(), size);
+        }
         return Ok(Outcome::Valid);
     }
     if !matches!(mode, Mode::Fix) {
@@ -215,6 +222,13 @@ fn check(mode: Mode, path: &Path, name: &str, is_last: bool) -> Result<Outcome, 
         return Err(format!("Failed to truncate AOF {name} because it is not the last file"));
     }
     fix(path, name, size, ok)
+}
+
+fn ends_a_line(path: &Path) -> std::io::Result<bool> {
+    let (mut file, mut last) = (File::open(path)?, [0]);
+    file.seek(SeekFrom::End(-1))?;
+    file.read_exact(&mut last)?;
+    Ok(last == *b"\n")
 }
 
 fn fix(path: &Path, name: &str, size: u64, ok: u64) -> Result<Outcome, Stop> {

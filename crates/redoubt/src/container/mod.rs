@@ -18,7 +18,7 @@ use env::Environment;
 use folder::Identity;
 use std::ffi::OsString;
 use std::fs::File;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -228,7 +228,7 @@ fn save_nothing(loaded: &mut Loaded, sentinel: bool, trouble: &str) -> Result<()
 /// The folder that `dir` names, or the one that the process stands in.
 fn base_folder(config: &Config) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
-    let dir = Path::new(std::ffi::OsStr::from_bytes(&config.dir));
+    let dir = config.dir.as_path();
     if config.dir.is_empty() || dir == Path::new("./") { here } else { here.join(dir) }
 }
 

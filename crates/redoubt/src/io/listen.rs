@@ -270,14 +270,13 @@ fn open_tcp(addr: SocketAddr, config: &Config) -> io::Result<TcpListener> {
 
 /// Opens the unix socket, if one is configured.
 fn unix(config: &Config) -> Result<Option<Listener>, String> {
-    let Some(path) = config.unixsocket.non_empty() else { return Ok(None) };
-    let path = String::from_utf8_lossy(path).into_owned();
+    let Some(path) = config.unixsocket.non_empty_path() else { return Ok(None) };
     // A socket file left by an earlier run is in the way of bind.
-    let _ = std::fs::remove_file(&path);
-    let listener = UnixListener::bind(&path)
+    let _ = std::fs::remove_file(path);
+    let listener = UnixListener::bind(path)
         .map_err(|error| format!("Failed opening Unix socket: bind: {error}"))?;
     if config.unixsocketperm != 0 {
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(config.unixsocketperm))
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(config.unixsocketperm))
             .map_err(|error| format!("Failed to set permissions of the Unix socket: {error}"))?;
     }
     Ok(Some(Listener::Unix(listener)))

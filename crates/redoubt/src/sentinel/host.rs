@@ -5,7 +5,7 @@ use crate::io::disk::Disk;
 use crate::log::{NOTICE, WARNING};
 use crate::server::host::ProcessHost;
 use crate::server::server_spawn;
-use config::Config;
+use config::{Config, Text};
 use keyspace::DbStripe;
 use mio::Waker;
 use node::{Host, MemoryFacts, Now, ProcessFacts, ShutdownHow};
@@ -32,13 +32,10 @@ pub struct Ending {
 impl Ending {
     /// The end of a process with this configuration.
     pub fn new(disk: Arc<Disk<sentinel::PersistToken>>, config: &Config) -> Ending {
-        let path = |text: &config::Text| {
-            text.non_empty().map(|text| PathBuf::from(String::from_utf8_lossy(text).into_owned()))
-        };
         Ending {
             disk,
-            pidfile: path(&config.pidfile),
-            socket: path(&config.unixsocket),
+            pidfile: config.pidfile.non_empty_path().map(PathBuf::from),
+            socket: config.unixsocket.non_empty_path().map(PathBuf::from),
             begun: AtomicBool::new(false),
         }
     }
@@ -152,19 +149,19 @@ impl Host for SentinelHost {
         self.ending.end()
     }
 
-    fn read_config_file(&self) -> Result<String, String> {
+    fn read_config_file(&self) -> Result<Vec<u8>, String> {
         no_data()
     }
 
-    fn write_config_file(&self, _text: &str) -> Result<(), String> {
+    fn write_config_file(&self, _text: &[u8]) -> Result<(), String> {
         no_data()
     }
 
-    fn read_acl_file(&self, path: &str) -> Result<Vec<u8>, String> {
+    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
         self.process.read_acl_file(path)
     }
 
-    fn write_acl_file(&self, path: &str, text: &[u8]) -> Result<(), String> {
+    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
         self.process.write_acl_file(path, text)
     }
 

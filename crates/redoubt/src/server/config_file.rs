@@ -2,11 +2,11 @@
 
 use crate::program::Composed;
 use config::{Config, Included, LoadError, Loaded, Loader, Problem};
+use std::ffi::OsStr;
 use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-
-const WILDCARDS: [char; 3] = ['*', '?', '['];
 
 /// Where the configuration came from.
 #[derive(Clone, Debug)]
@@ -86,26 +86,29 @@ fn loader(sentinel: bool) -> Loader {
 
 /// Files that an `include` names: a path, or a pattern. No match of a pattern is no error.
 fn include(pattern: &[u8], so_far: &Config) -> Included {
-    let pattern = String::from_utf8_lossy(pattern).into_owned();
-    let base = PathBuf::from(so_far.dir.to_str().into_owned());
-    if !pattern.contains(WILDCARDS) {
-        return read(&base.join(&pattern)).map(|bytes| vec![bytes]);
+    let (pattern, base) = (Path::new(OsStr::from_bytes(pattern)), so_far.dir.as_path());
+    if !has_wildcards(pattern.as_os_str()) {
+        return read(&base.join(pattern)).map(|bytes| vec![bytes]);
     }
     let mut found = vec![Path::new(".").join(base)];
-    for part in Path::new(&pattern) {
-        found = found.iter().flat_map(|folder| matching(folder, &part.to_string_lossy())).collect();
+    for part in pattern {
+        found = found.iter().flat_map(|folder| matching(folder, part)).collect();
     }
     found.sort();
     found.iter().filter(|path| path.exists()).map(|path| read(path)).collect()
 }
 
+fn has_wildcards(pattern: &OsStr) -> bool {
+    pattern.as_bytes().iter().any(|byte| b"*?[".contains(byte))
+}
+
 /// What one part of a pattern stands for in a folder. As in glob(3), only a dot matches a leading dot.
-fn matching(folder: &Path, part: &str) -> Vec<PathBuf> {
-    if !part.contains(WILDCARDS) {
+fn matching(folder: &Path, part: &OsStr) -> Vec<PathBuf> {
+    if !has_wildcards(part) {
         return vec![folder.join(part)];
     }
     let fits = |name: &[u8]| {
-        (part.starts_with('.') || !name.starts_with(b"."))
+        (part.as_bytes().starts_with(b".") || !name.starts_with(b"."))
             && stdx::glob_match(part.as_bytes(), name, false)
     };
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();

@@ -15,7 +15,6 @@ use crate::log::{NOTICE, WARNING};
 use crate::os::time::{Duration, Instant};
 use config::{Config, ShutdownFlags};
 use node::ShutdownHow;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use stdx::MonoMs;
@@ -124,10 +123,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         return;
     }
     let Some(_no_return) = node.shutdown.unless_aborted(number) else { return };
-    let text = |text: &config::Text| {
-        text.non_empty().map(|path| PathBuf::from(String::from_utf8_lossy(path).into_owned()))
-    };
-    if let Some(path) = text(&config.pidfile) {
+    if let Some(path) = config.pidfile.non_empty_path() {
         crate::log::write(NOTICE, "Removing the pid file.");
         let _ = crate::os::fs::remove_file(path);
     }
@@ -147,7 +143,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         crate::os::thread::sleep(Duration::from_millis(1));
     }
     let received = tools.received.lock().ok().and_then(|mut path| path.take());
-    for path in [text(&config.unixsocket), received].into_iter().flatten() {
+    for path in [config.unixsocket.non_empty_path(), received.as_deref()].into_iter().flatten() {
         let _ = crate::os::fs::remove_file(path);
     }
     tools.shared().listening.end();

@@ -17,7 +17,7 @@ use crate::os::mio::Waker;
 use crate::os::mpsc::{RecvTimeoutError, Sender, channel};
 use crate::os::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crate::role;
-use config::{Config, LogLevel};
+use config::{Config, LogLevel, Text};
 use keyspace::DbStripe;
 use node::{
     AofState, Broken, Delivery, Export, Host, MemoryFacts, Message, Now, Parcel, ProcessFacts,
@@ -433,22 +433,23 @@ impl Host for ProcessHost {
         super::ending::begin(&self.0, how);
     }
 
-    fn read_config_file(&self) -> Result<String, String> {
+    fn read_config_file(&self) -> Result<Vec<u8>, String> {
         let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
         match crate::os::fs::read(path) {
-            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
+            Ok(bytes) => Ok(bytes),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(format!("ERR Rewriting config file: {error}")),
         }
     }
 
-    fn write_config_file(&self, text: &str) -> Result<(), String> {
+    fn write_config_file(&self, text: &[u8]) -> Result<(), String> {
         let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
         let config = &self.0.shared().node.settings.load().config;
+        let has_password = |line: &str| line.starts_with("user ") && line.contains(" #");
         let secret = !config.requirepass.as_bytes().is_empty()
             || !config.masterauth.as_bytes().is_empty()
-            || text.lines().any(|line| line.starts_with("user ") && line.contains(" #"));
-        let text = self.0.file.fit_to_keep(self.read_config_file()?.as_bytes(), text.as_bytes())?;
+            || String::from_utf8_lossy(text).lines().any(has_password);
+        let text = self.0.file.fit_to_keep(&self.read_config_file()?, text)?;
         config_file::replace(path, &text, secret).map_err(|error| error.to_string())
     }
 
@@ -458,13 +459,12 @@ impl Host for ProcessHost {
         role::keep(&node.settings.load().config.replicaof, local, is_watched);
     }
 
-    fn read_acl_file(&self, path: &str) -> Result<Vec<u8>, String> {
-        crate::os::fs::read(path).map_err(|error| sys::reason(&error))
+    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
+        crate::os::fs::read(path.as_path()).map_err(|error| sys::reason(&error))
     }
 
-    fn write_acl_file(&self, path: &str, text: &[u8]) -> Result<(), String> {
-        let path = std::path::Path::new(path);
-        config_file::replace(path, text, true).map_err(|error| sys::reason(&error))
+    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
+        config_file::replace(path.as_path(), text, true).map_err(|error| sys::reason(&error))
     }
 
     fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String> {
@@ -503,7 +503,7 @@ impl Host for ProcessHost {
                     })?;
                 }
                 "loglevel" => crate::log::set_level(level_number(new.loglevel)),
-                "dir" => std::env::set_current_dir(new.dir.to_str().as_ref())
+                "dir" => std::env::set_current_dir(new.dir.as_path())
                     .map_err(|error| sys::reason(&error))?,
                 "maxclients" => {
                     let wanted = u64::from(new.maxclients) + super::SPARE_FILES;

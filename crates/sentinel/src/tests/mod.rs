@@ -9,6 +9,7 @@ mod links;
 mod moved;
 mod poverty;
 mod strangers;
+mod too_soon;
 mod views;
 
 use std::net::IpAddr;

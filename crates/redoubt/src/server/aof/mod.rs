@@ -8,6 +8,7 @@
 mod direct;
 pub mod files;
 pub mod load;
+mod part;
 mod pen;
 pub mod tail;
 mod writer;

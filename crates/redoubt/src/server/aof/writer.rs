@@ -7,7 +7,8 @@
 //! it replaces everything before that cut.
 
 use super::files::file_name;
-use super::pen::{Part, Pen, may_not_sync, open_part};
+use super::part::Part;
+use super::pen::{Pen, may_not_sync};
 use super::{AofTask, Files, NewBase};
 use crate::io::sys;
 use crate::log::{NOTICE, WARNING};
@@ -137,7 +138,7 @@ impl Writer {
         match self.manifest.incrs.last() {
             Some(last) => {
                 let path = self.files.part(&last.name);
-                let part = open_part(&path, false).map_err(|error| fail("open", &error))?;
+                let part = Part::open(&path, false).map_err(|error| fail("open", &error))?;
                 // A process that was killed may have named it a moment before.
                 self.files.sync_dir().map_err(|error| fail("sync the folder of", &error))?;
                 self.pen().set_part(Some(part));
@@ -150,7 +151,7 @@ impl Writer {
                     &format!("Creating AOF incr file {name} on server start"),
                 );
                 let path = self.files.part(&info.name);
-                let part = open_part(&path, true).map_err(|error| fail("create", &error))?;
+                let part = Part::open(&path, true).map_err(|error| fail("create", &error))?;
                 self.pen().set_part(Some(part));
                 self.manifest.push_incr(info);
                 self.files
@@ -337,7 +338,7 @@ impl Writer {
                 return Ok(());
             }
             AofState::On => self.begin_next_part().map(Some),
-            AofState::WaitRewrite => open_part(&self.files.temp(".incr"), true).map(Some),
+            AofState::WaitRewrite => Part::open(&self.files.temp(".incr"), true).map(Some),
             // The cut may be that of a file that had no base yet: what follows it does not follow the parts in force.
             AofState::Off => Ok(None),
         };
@@ -372,7 +373,7 @@ impl Writer {
         let text = String::from_utf8_lossy(&info.name);
         crate::log::write(NOTICE, &format!("Creating AOF incr file {text} on background rewrite"));
         let path = self.files.part(&info.name);
-        let part = open_part(&path, true)?;
+        let part = Part::open(&path, true)?;
         let mut after = before.clone();
         after.push_incr(info);
         if let Err(error) = self.files.lay_manifest(&after) {

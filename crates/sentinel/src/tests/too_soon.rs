@@ -1,0 +1,36 @@
+//! A replica that was started while its master was gone.
+
+use super::{Bench, MYID};
+use crate::{CloseReason, ConnectError, Input, LinkPurpose};
+
+const MASTER: &str = "10.0.0.1:6379";
+const DOWN_AFTER_MS: u64 = 30_000;
+
+fn has_said(bench: &Bench, event: &str) -> bool {
+    bench.logged().iter().any(|line| line.starts_with(event))
+}
+
+#[test]
+fn it_is_chosen_when_the_master_is_down_by_redis_s_rule() {
+    let mut bench = Bench::new(&format!(
+        "sentinel monitor mymaster 10.0.0.1 6379 1\n\
+         sentinel down-after-milliseconds mymaster {DOWN_AFTER_MS}\nsentinel myid {MYID}\n"
+    ));
+    let master = bench.connect(MASTER);
+    bench.serve(master, "role:master\r\nslave0:ip=10.0.0.2,port=1\r\n");
+    let replica = bench.connect("10.0.0.2:1");
+    let info = "role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\nmaster_link_status:down\r\n\
+                master_link_down_since_seconds:-1\r\nslave_repl_offset:500\r\nslave_priority:100\r\n";
+    bench.serve(replica, info);
+    bench.input(Input::Closed { conn: master, how: CloseReason::Fin });
+    let died = bench.now;
+    while !has_said(&bench, "+selected-slave") && bench.now < died + 2 * DOWN_AFTER_MS {
+        bench.pass(50);
+        let conn = bench.conn(MASTER, LinkPurpose::Command);
+        bench.input(Input::ConnectFailed { conn, error: ConnectError::Refused });
+        bench.serve(replica, info);
+    }
+    assert!(has_said(&bench, "-failover-abort-no-good-slave"), "its death was certain sooner");
+    let took = bench.now - died;
+    assert!((DOWN_AFTER_MS..DOWN_AFTER_MS + 300).contains(&took), "{took} ms");
+}
