@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from files import wait_persistence
+from files import persistence, wait_persistence
 from harness import PRODUCT, encode, same_data, wait_until
 
 MIB = 1 << 20
@@ -66,13 +66,20 @@ def test_a_script_that_holds_up_a_full_sync_can_be_killed(world):
     replica.wait_link_up()
 
 
-def test_a_replica_that_does_not_read_its_file_holds_up_nobody(world):
-    master = world.server(PRODUCT, "repl-diskless-sync no", "rdbcompression no", "repl-timeout 600")
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_replica_that_does_not_read_its_file_holds_up_nobody(world, shared):
+    master = world.server(PRODUCT, "repl-diskless-sync no", "rdbcompression no", "repl-timeout 600", "rdb-key-save-delay 100000")
     master.cmd("DEBUG", "POPULATE", 500, "key", 100_000)
+    replica = world.server(PRODUCT)
     slow = master.raw()
     slow.send(encode("SYNC"))
+    wait_until(lambda: persistence(master)["current_save_keys_processed"] != "0", "its file is begun")
+    if shared:
+        replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+        master.wait_log("Waiting for end of BGSAVE for SYNC")
+    master.cmd("CONFIG", "SET", "rdb-key-save-delay", 0)
     wait_until(lambda: "send_bulk" in master.cmd("INFO", "replication"), "its file is made")
-    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
     replica.wait_link_up()
     same_data(master, replica)
 
@@ -289,3 +296,30 @@ def test_what_a_killed_process_has_half_written_is_removed(world):
     of_the_living.touch()
     node.restart()
     assert set(node.dir.glob("temp-*")) == {copy, of_the_living}
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_sync_is_in_progress_until_the_data_are_loaded(world, kind):
+    master = world.server(PRODUCT, "rdbcompression no")
+    master.cmd("DEBUG", "POPULATE", 1000, "key", 2000)
+    replica = world.server(kind, f"replicaof 127.0.0.1 {master.port}", "key-load-delay 100000",
+                           "loading-process-events-interval-bytes 1024")
+    wait_persistence(replica, loading=1)
+    fields = replica.info("replication")
+    assert fields["master_sync_in_progress"] == "1" and int(fields["master_sync_read_bytes"]) > 2_000_000
+    replica.cmd("CONFIG", "SET", "key-load-delay", 0)
+    replica.wait_link_up()
+    replica.cmd("REPLICAOF", "127.0.0.1", 1)
+    assert int(replica.info("replication")["master_link_down_since_seconds"]) >= 0
+
+
+@pytest.mark.parametrize("timed_fields", [False, True])
+def test_replicas_of_both_makes_share_a_snapshot_if_both_can_read_it(world, timed_fields):
+    master = world.server(PRODUCT, "repl-diskless-sync-delay 3600", "repl-diskless-sync-max-replicas 2")
+    master.cmd("HSETEX", "hash", *(["EX", 3600] if timed_fields else []), "FIELDS", 1, "field", "value")
+    ours, theirs = (world.server(kind, f"replicaof 127.0.0.1 {master.port}") for kind in (PRODUCT, "redis"))
+    same_data(master, ours)
+    if timed_fields:
+        theirs.wait_log("have expiry times")
+    else:
+        same_data(master, theirs)

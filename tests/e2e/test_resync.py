@@ -79,30 +79,57 @@ def test_a_cut_link_goes_on_in_its_database(world, kinds):
     assert len(links) == 1, links
 
 
+class PlayedMaster:
+    """A master whose bytes the test says, and a replica of it that has an empty data set at offset 0."""
+
+    HISTORY = b"a" * 40
+
+    def __init__(self, world, kind):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.listener.settimeout(PATIENCE)
+        self.replica = world.server(kind, f"replicaof 127.0.0.1 {self.listener.getsockname()[1]}")
+        assert self.next_link() == [b"?", b"-1"]
+        empty_rdb = b"REDIS0010\xff" + bytes(8)
+        self.link.send(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (self.HISTORY, len(empty_rdb), empty_rdb))
+        self.replica.wait_link_up()
+
+    def next_link(self):
+        """Takes the replica's next link; returns where it wants to go on."""
+        self.link = Raw.accept(self.listener)
+        while (command := self.link.read())[0].upper() != b"PSYNC":
+            self.link.send(b"+PONG\r\n" if command[0].upper() == b"PING" else b"+OK\r\n")
+        return command[1:]
+
+    def end_link_with(self, data):
+        self.link.send(data)
+        self.link.socket.shutdown(socket.SHUT_WR)
+        return self.next_link()
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_newlines_count_with_the_next_command(world, kind):
+    """A restarted master sends them in the place of messages, which the next master may have."""
+    master, before = PlayedMaster(world, kind), b"\n\n" + encode("SET", "a", 1)
+    assert master.end_link_with(before + b"\n" * 100) == [master.HISTORY, b"%d" % (len(before) + 1)]
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+@pytest.mark.parametrize("nonsense", [b"SET evil 1\r\n", b"*1\r\n!\r\n"])
+def test_nonsense_in_the_stream_is_not_asked_for_again(world, kind, nonsense):
+    master = PlayedMaster(world, kind)
+    assert master.end_link_with(encode("SET", "a", 1) + nonsense) == [b"?", b"-1"]
+    assert master.replica.cmd("KEYS", "*") == ["a"]
+
+
 def test_a_link_cut_inside_a_transaction(world):
     """What has come of it is dropped, and comes again."""
-    listener = socket.create_server(("127.0.0.1", 0))
-    listener.settimeout(PATIENCE)
-
-    def next_link():
-        """A replica's link, and where it wants to go on."""
-        link = Raw.accept(listener)
-        while (command := link.read())[0].upper() != b"PSYNC":
-            link.send(b"+PONG\r\n" if command[0].upper() == b"PING" else b"+OK\r\n")
-        return link, command[1:]
-
-    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {listener.getsockname()[1]}")
+    master = PlayedMaster(world, PRODUCT)
+    replica = master.replica
     before = encode("SELECT", 3) + encode("SET", "a", 1)
     transaction = encode("MULTI") + encode("INCR", "a") + encode("INCR", "a") + encode("EXEC")
-    link, place = next_link()
-    assert place == [b"?", b"-1"]
-    history, empty_rdb = b"a" * 40, b"REDIS0011\xff" + bytes(8)
-    link.send(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (history, len(empty_rdb), empty_rdb))
-    link.send(before + transaction[:-5])
-    link.socket.shutdown(socket.SHUT_WR)
-    link, place = next_link()
-    assert place == [history, b"%d" % (len(before) + 1)]
-    link.send(b"+CONTINUE\r\n" + transaction)
+    place = master.end_link_with(before + transaction[:-5])
+    assert place == [master.HISTORY, b"%d" % (len(before) + 1)]
+    master.link.send(b"+CONTINUE\r\n" + transaction)
     wait_until(lambda: replica.client(db=3).get("a") == "3", "the transaction is there, once")
     assert int(replica.info("replication")["slave_repl_offset"]) == len(before + transaction)
 

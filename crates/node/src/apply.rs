@@ -150,6 +150,13 @@ impl StreamApplier {
                     let bytes = &self.buffer[self.start..self.start + consumed];
                     worker.verbatim.extend_from_slice(bytes);
                     self.start += consumed;
+                    // It counts with the next command: another master may have a message in the place of these newlines.
+                    continue;
+                }
+                // No master speaks inline: this is the middle of something.
+                // Source: redis 7.0 `networking.c:processInlineBuffer`.
+                Decoded::Request { .. } if self.buffer[self.start] != b'*' => {
+                    return Err(ProtocolError::new("Master using the inline protocol. Desync?"));
                 }
                 Decoded::Request { consumed } => match self.run(node, worker, consumed) {
                     Next::Held => {

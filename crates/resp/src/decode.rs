@@ -247,7 +247,8 @@ impl Default for Limits {
 pub struct ProtocolError(String);
 
 impl ProtocolError {
-    pub(crate) fn new(what: impl Into<String>) -> ProtocolError {
+    /// With these words behind `Protocol error: `.
+    pub fn new(what: impl Into<String>) -> ProtocolError {
         ProtocolError(what.into())
     }
 

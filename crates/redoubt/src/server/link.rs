@@ -449,8 +449,10 @@ impl LinkDriver {
         if let Err(error) = applier.feed(node, &mut self.worker, bytes) {
             crate::log::write(
                 WARNING,
-                &format!("Protocol error ({error}) from the master; the link is closed"),
+                &format!("{error}, from the master. The link is closed, and a full sync follows."),
             );
+            // From the same place the same bytes would come again. Source: redis 7.0 `networking.c:freeClient`.
+            node.repl.link().forget_history();
             let link = node.repl.link().link();
             return self.lose_connection(node, link, "protocol error");
         }

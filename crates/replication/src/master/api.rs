@@ -31,6 +31,13 @@ pub struct RdbFilter {
     pub no_field_times: bool,
 }
 
+impl RdbFilter {
+    /// Whether both leave the same out.
+    pub(super) fn is_like(self, other: RdbFilter) -> bool {
+        RdbFilter { no_field_times: other.no_field_times, ..self } == other
+    }
+}
+
 /// What a replica announces (`REPLCONF capa`) that reads RDB version 12. Redis passes over
 /// capabilities that it does not know, and has no way of its own to tell the version.
 pub const RDB_CAPA: &str = "rdb12";

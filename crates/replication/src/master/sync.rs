@@ -241,7 +241,7 @@ impl MasterSide {
             return false;
         };
         let Some(conn) = self.conns.iter().find(|c| c.id == id) else { return false };
-        if conn.filter != filter {
+        if !conn.filter.is_like(filter) || (conn.filter.no_field_times && !filter.no_field_times) {
             return false;
         }
         let Some(cursor) = self.log.cursor_at(offset) else { return false };
@@ -301,12 +301,13 @@ impl MasterSide {
             return;
         }
         let transport = self.transport_for_waiting();
-        let Some(filter) = self.waiting().next().map(|(c, _)| c.filter) else { return };
+        let Some(mut filter) = self.waiting().next().map(|(c, _)| c.filter) else { return };
         self.jobs_made += 1;
         let job = JobId(self.jobs_made);
         let mut conns = Vec::new();
         for conn in &mut self.conns {
-            if matches!(conn.state, State::WaitStart { .. }) && conn.filter == filter {
+            if matches!(conn.state, State::WaitStart { .. }) && conn.filter.is_like(filter) {
+                filter.no_field_times |= conn.filter.no_field_times;
                 conn.state = State::InJob { job, transport, cursor: None };
                 conns.push(conn.id);
             }
@@ -383,14 +384,24 @@ impl MasterSide {
         self.start_due_snapshot(now);
     }
 
-    /// The answer by which a replica tries again after a second; at an error it would come back at
-    /// once, and again and again.
+    /// Those who wait for this snapshot and could not read it if fields have times.
+    pub fn without_field_times(&self, job: JobId) -> Vec<ConnId> {
+        let is_one = |conn: &&Conn| conn.job() == Some(job) && conn.filter.no_field_times;
+        self.conns.iter().filter(is_one).map(|conn| conn.id).collect()
+    }
+
+    /// They get the answer by which a replica tries again after a second; at an error it would come back at
+    /// once, and again and again. The others get the next snapshot, without a delay.
     pub(super) fn snapshot_refused(&mut self, now: MonoMs, id: JobId, why: &str) {
         if self.job.take_if(|j| j.id == id).is_none() {
             return;
         }
-        let members = self.members_of(id);
-        for member in members {
+        for conn in &mut self.conns {
+            if conn.job() == Some(id) && !conn.filter.no_field_times {
+                (conn.state, conn.is_urgent) = (State::WaitStart { since: now }, true);
+            }
+        }
+        for member in self.members_of(id) {
             self.reply_error(member, format!("NOMASTERLINK {why}").as_bytes());
             self.close(now, member);
         }

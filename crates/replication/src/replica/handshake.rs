@@ -415,7 +415,7 @@ impl ReplicaLink {
     }
 
     /// The own history cannot be offered any more.
-    pub(super) fn forget_history(&mut self) {
+    pub fn forget_history(&mut self) {
         if self.can_continue {
             self.notice("Discarding previously cached master state.");
             self.can_continue = false;

@@ -89,6 +89,8 @@ enum State {
         replid: Option<ReplId>,
         early: Vec<u8>,
         next_newline: MonoMs,
+        /// As the transfer has ended: for INFO the sync lasts until the data are loaded.
+        progress: SyncProgress,
     },
     Connected {
         last_io: MonoMs,
@@ -138,7 +140,7 @@ pub struct ReplicaLink {
     can_continue: bool,
     /// Data of the incoming RDB has begun to replace ours.
     replacing: bool,
-    /// Since when the link is down, if it was up with this master.
+    /// Since when the link is down, if it was up since this node became a replica.
     down_since: Option<MonoMs>,
     /// The data are a copy of a master's: of this one's, or of one that came before it.
     holds_copy: bool,
@@ -314,6 +316,9 @@ impl ReplicaLink {
     /// Source: redis 7.0 `replication.c:replicationSetMaster`.
     fn set_master(&mut self, now: MonoMs, host: &str, port: u16) {
         let was_master = self.master.is_none();
+        if matches!(self.state, State::Connected { .. }) {
+            self.down_since = Some(now);
+        }
         self.leave_link();
         if was_master {
             self.notice(
@@ -548,7 +553,8 @@ impl ReplicaLink {
     pub fn status(&self, now: MonoMs) -> Option<LinkStatus> {
         let master = self.master.as_ref()?;
         let sync = match &self.state {
-            State::Transfer(transfer) => transfer.progress(now),
+            State::Transfer(transfer) => Some(transfer.progress(now)),
+            State::Loading { progress, .. } => Some(*progress),
             _ => None,
         };
         let (up, waiting_bytes) = match self.state {

@@ -53,12 +53,12 @@ impl Transfer {
         matches!(self.framing, Framing::Header(_))
     }
 
-    pub(super) fn progress(&self, now: MonoMs) -> Option<SyncProgress> {
-        Some(SyncProgress {
+    pub(super) fn progress(&self, now: MonoMs) -> SyncProgress {
+        SyncProgress {
             total_bytes: self.total,
             read_bytes: self.read,
             last_io_seconds_ago: now.since(self.last_io) / 1000,
-        })
+        }
     }
 }
 
@@ -206,7 +206,8 @@ impl ReplicaLink {
         };
         let (replid, offset) = (transfer.replid, transfer.offset);
         let next_newline = now + NEWLINE_PERIOD_MS;
-        self.state = State::Loading { offset, replid, early: Vec::new(), next_newline };
+        let progress = transfer.progress(now);
+        self.state = State::Loading { offset, replid, early: Vec::new(), next_newline, progress };
         if self.keeps_data {
             let address = self.address();
             return self.warning(format!(

@@ -361,10 +361,9 @@ fn a_failed_snapshot_ends_its_replicas() {
     assert!(snapshot_asked(&outputs).is_some(), "the next one gets its own");
 }
 
-/// Who reads RDB version 12 says so, and does not share a snapshot with who may not.
+/// Who reads RDB version 12 says so, and shares a snapshot with who may not as long as that version is not needed.
 #[test]
-fn peers_of_other_versions_get_other_snapshots() {
-    let mut m = Master::new(MasterOptions { diskless_sync: false, ..options() });
+fn peers_of_other_versions_share_what_all_can_read() {
     let asked = |outputs: &[MasterOutput]| {
         outputs.iter().find_map(|output| match output {
             MasterOutput::StartSnapshot { job, filter, conns, .. } => {
@@ -373,23 +372,25 @@ fn peers_of_other_versions_get_other_snapshots() {
             _ => None,
         })
     };
+    let mut m = Master::new(MasterOptions { diskless_sync: false, ..options() });
+    for new in [1, 3] {
+        assert_eq!(m.ask(new, &["REPLCONF", "capa", "RDB12"]), "+OK\\r\\n");
+    }
     let (job, old, conns) = asked(&m.handshake(1, "?", "-1")).unwrap();
-    assert_eq!((old, conns), (true, vec![ConnId(1)]));
+    assert_eq!((old, conns), (false, vec![ConnId(1)]));
+    m.handshake(3, "?", "-1");
     m.start_snapshot(job);
-    assert_eq!(m.ask(2, &["REPLCONF", "capa", "RDB12"]), "+OK\\r\\n");
-    assert!(asked(&m.handshake(2, "?", "-1")).is_none());
-    assert_eq!(asked(&m.handshake(3, "?", "-1")), None);
+    assert!(!sent(&m.handshake(2, "?", "-1")).contains("FULLRESYNC"), "it may be of version 12");
     let outputs = m.input(MasterInput::SnapshotEnded { job, length: Some(1) });
-    let (_, old, conns) = asked(&outputs).unwrap();
-    assert_eq!((old, conns), (false, vec![ConnId(2)]));
+    let (job, old, conns) = asked(&outputs).unwrap();
+    assert_eq!((old, conns), (true, vec![ConnId(3), ConnId(2)]));
     // Who can't be served is told to come back later.
-    let mut m = Master::new(options());
-    let (job, _, _) = asked(&m.handshake(1, "?", "-1")).unwrap();
     let outputs = m.input(MasterInput::SnapshotRefused { job, why: "not yet" });
     assert_eq!(sent(&outputs), "-NOMASTERLINK not yet\\r\\n");
-    assert_eq!(closed(&outputs), [1]);
+    assert_eq!(closed(&outputs), [2]);
+    let (_, old, conns) = asked(&outputs).unwrap();
+    assert_eq!((old, conns), (false, vec![ConnId(3)]));
     assert!(m.input(MasterInput::SnapshotRefused { job, why: "again" }).is_empty());
-    assert!(asked(&m.handshake(2, "?", "-1")).is_some());
 }
 
 #[test]

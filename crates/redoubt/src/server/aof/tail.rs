@@ -6,7 +6,8 @@
 //!
 //! Messages are not in the file, only how long they were. A replica that lacks some gets so many
 //! newlines instead, which mean nothing wherever it goes on among them: messages reach those who listen
-//! or nobody, and after a full synchronization they would be gone as well.
+//! or nobody, and after a full synchronization they would be gone as well. It counts newlines only with the
+//! next command, so it never stops in the midst of a message that its next master may have; the last of them are a PING.
 //!
 //! A rewrite begins a new file. The stream's last bytes before it lie in the new base, in an AUX field
 //! that other servers pass over.
@@ -15,6 +16,9 @@ use persistence::aof::{History, stream_command, stream_messages};
 
 /// The AUX field's name.
 pub const AUX: &[u8] = b"redoubt-stream-end";
+
+/// What ends the newlines that stand for messages. Every message is longer, so nobody goes on from within it.
+const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
 
 /// The AUX field's value. It begins with a zero byte: redis-check-aof prints fields up to there.
 pub fn aux_value(history: &History, tail: &[u8]) -> Vec<u8> {
@@ -83,7 +87,7 @@ impl Tail {
         }
         if let Some(count) = stream_messages(line) {
             let kept = usize::try_from(count).map_or(self.most, |count| count.min(self.most));
-            self.push(&vec![b'\n'; kept]);
+            self.push(&in_place_of_messages(kept));
             self.open =
                 self.open.saturating_add(usize::try_from(count).unwrap_or(usize::MAX) - kept);
             return;
@@ -126,12 +130,18 @@ impl Tail {
     }
 }
 
+fn in_place_of_messages(bytes: usize) -> Vec<u8> {
+    match bytes.checked_sub(PING.len()) {
+        Some(newlines) => [&vec![b'\n'; newlines], PING].concat(),
+        None => vec![b'\n'; bytes],
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
-    const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
 
     fn say(tail: &mut Tail, id: u8, offset: usize, verbatim: bool) {
         let mut line = Vec::new();
@@ -181,7 +191,7 @@ mod tests {
         tail.line(b"#-40\r\n");
         tail.command(SET);
         say(&mut tail, b'a', 100 + 2 * SET.len() + 40, true);
-        let whole = [SET, &[b'\n'; 40], SET].concat();
+        let whole = [SET, &[b'\n'; 26], PING, SET].concat();
         assert_eq!(tail.into_place().unwrap().tail, whole);
         // More than is of use, and more than there can be.
         for (count, follows) in [("5000", true), ("18446744073709551615", false)] {
@@ -190,7 +200,7 @@ mod tests {
             tail.line(format!("#-{count}\r\n").as_bytes());
             say(&mut tail, b'a', 5100, true);
             let kept = if follows { 1000 } else { 0 };
-            assert_eq!(tail.into_place().unwrap().tail, vec![b'\n'; kept]);
+            assert_eq!(tail.into_place().unwrap().tail, in_place_of_messages(kept));
         }
     }
 

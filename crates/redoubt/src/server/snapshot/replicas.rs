@@ -131,7 +131,7 @@ pub fn run(
     aborted: &Aborted,
 ) {
     let node = &*shared.node;
-    if let Some((key, why)) = refusal(node, filter, conns) {
+    if let Some((key, why)) = refusal(node, job, filter) {
         crate::log::write(WARNING, &format!("Full sync with replica {why}"));
         let why = format!("Can't SYNC while fields of key '{key}' have expiry times");
         let refused = MasterInput::SnapshotRefused { job, why: &why };
@@ -192,15 +192,16 @@ fn fail_replicas(shared: &Shared, job: JobId, error: &io::Error) {
     shared.node.master_input(now, MasterInput::SnapshotEnded { job, length: None }, None);
 }
 
-/// Why these replicas can't get the data set: no form that they read holds some key. The key, and
+/// Why some of its replicas can't get the data set: no form that they read holds some key. The key, and
 /// what goes to the log.
-fn refusal(node: &Node, filter: RdbFilter, conns: &[ConnId]) -> Option<(String, String)> {
+fn refusal(node: &Node, job: JobId, filter: RdbFilter) -> Option<(String, String)> {
     if !filter.no_field_times || filter.exclude_data {
         return None;
     }
     let (db, key) = node.keyspace.key_with_timed_fields()?;
     // A name may be as long as any string.
     let key = key[..key.len().min(128)].escape_ascii().to_string();
+    let conns = node.repl.master().without_field_times(job);
     let peers: Vec<String> = conns
         .iter()
         .filter_map(|conn| node.clients.get(conn.0))
@@ -215,7 +216,7 @@ fn refusal(node: &Node, filter: RdbFilter, conns: &[ConnId]) -> Option<(String, 
     Some((key, why))
 }
 
-/// The form with a length: a whole file first, which a thread of its own then sends, at the replicas' pace.
+/// The form with a length: a whole file first, which is then sent to each replica at its own pace.
 fn by_file(
     shared: &Arc<Shared>,
     job: JobId,
@@ -225,33 +226,34 @@ fn by_file(
 ) -> io::Result<u64> {
     let node = &*shared.node;
     let temp = PathBuf::from(format!("temp-repl-{}.rdb", std::process::id()));
-    let made = File::create(&temp)
-        .and_then(|file| {
-            let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
-            write_rdb(node, file, &how, give_up, started)
-        })
-        .and_then(|_| File::open(&temp));
+    let made = File::create(&temp).and_then(|file| {
+        let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
+        write_rdb(node, file, &how, give_up, started)?;
+        let conns = node.repl.master().close_job(job);
+        let files = conns.iter().map(|_| File::open(&temp)).collect::<io::Result<Vec<_>>>()?;
+        Ok((conns, files, crate::os::fs::metadata(&temp)?.len()))
+    });
     let _ = crate::os::fs::remove_file(&temp);
-    let file = made?;
-    let length = file.metadata()?.len();
-    let conns = node.repl.master().close_job(job);
+    let (conns, files, length) = made?;
     let readers = open_queues(shared, job, &conns);
     let now = node.host.now().mono();
     node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
-    let shared = Arc::clone(shared);
-    let send = move || {
-        let mut fan_out = FanOut { node: &shared.node, readers, is_in_pass: false };
-        if let Err(error) = fan_out.send_file(file) {
-            crate::log::write(
-                WARNING,
-                &format!("Sending the snapshot to replicas failed: {error}"),
-            );
-            let node = &shared.node;
-            let clients =
-                fan_out.readers.iter().filter_map(|reader| node.clients.get(reader.conn.0));
-            clients.for_each(|client| node.kill_client(&client));
+    for (reader, file) in readers.into_iter().zip(files) {
+        let (conn, node) = (reader.conn, Arc::clone(&shared.node));
+        let send = move || {
+            let mut fan_out = FanOut { node: &node, readers: vec![reader], is_in_pass: false };
+            fan_out.send_file(file).unwrap_or_else(|error| end_sending(&node, conn, &error));
+        };
+        if let Err(error) = crate::server::server_spawn("send-rdb", send) {
+            end_sending(&shared.node, conn, &io::Error::other(error));
         }
-    };
-    crate::server::server_spawn("send-rdb", send).map_err(io::Error::other)?;
+    }
     Ok(length)
+}
+
+fn end_sending(node: &Node, conn: ConnId, error: &io::Error) {
+    crate::log::write(WARNING, &format!("Sending the snapshot to a replica failed: {error}"));
+    if let Some(client) = node.clients.get(conn.0) {
+        node.kill_client(&client);
+    }
 }
