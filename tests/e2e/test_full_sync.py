@@ -323,3 +323,30 @@ def test_replicas_of_both_makes_share_a_snapshot_if_both_can_read_it(world, time
         theirs.wait_log("have expiry times")
     else:
         same_data(master, theirs)
+
+
+def test_nothing_behind_the_answer_to_bgsave_is_in_its_file(world):
+    """Another client's SAVE keeps the snapshot's thread busy."""
+    node = world.server(PRODUCT, "threads 2", "rdb-key-save-delay 200000")
+    node.cmd("DEBUG", "POPULATE", 50)
+    saver, client = node.raw(), node.raw()
+    saver.send(encode("SAVE"))
+    wait_until(lambda: any(node.dir.glob("temp-*.rdb")), "that has begun")
+    client.send(encode("CONFIG", "SET", "rdb-key-save-delay", 0) + encode("BGSAVE") + encode("FLUSHDB"))
+    assert [client.read() for _ in range(3)] == [b"OK", b"Background saving started", b"OK"]
+    wait_persistence(node, rdb_bgsave_in_progress=0, rdb_saves=2)
+    node.restart()
+    assert node.cmd("DBSIZE") == 50
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_transaction_schedules_its_save_behind_a_rewrite(world, kind):
+    node = world.server(kind)
+    node.cmd("DEBUG", "POPULATE", 100)
+    node.cmd("DEBUG", "RELOAD")
+    assert persistence(node)["rdb_saves"] == "0"
+    node.cmd("CONFIG", "SET", "rdb-key-save-delay", 20_000)
+    client = node.raw()
+    client.send(b"".join(encode(word) for word in ("BGREWRITEAOF", "MULTI", "BGSAVE", "EXEC")))
+    assert [client.read() for _ in range(4)][-1] == [b"Background saving scheduled"]
+    wait_persistence(node, aof_rewrite_in_progress=0, rdb_saves=1)

@@ -62,12 +62,10 @@ pub trait Host: Send + Sync {
     /// Writes a snapshot and returns when it is in its file (SAVE). Called without locks.
     fn save(&self) -> Result<(), String>;
     /// Starts a snapshot in the background. An error says why not (`ERR …`).
-    fn bgsave(&self, schedule: bool) -> Result<&'static str, String>;
-    /// Starts a rewrite of the append-only file. An error says why not (`ERR …`).
-    /// Waits for a moment until more snapshots have begun than `before`: what is written then is not in
-    /// this one. Called without locks.
-    fn await_snapshot(&self, _before: u64) {}
-    /// `in_exec`: it may only be scheduled.
+    fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
+    /// Waits for a moment while a background save is due. Called without locks.
+    fn await_save(&self) {}
+    /// Starts a rewrite of the append-only file; with `in_exec` it may only be scheduled. An error says why not (`ERR …`).
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String>;
     /// Brings the append-only file to disk, empties the data set and loads it again (DEBUG
     /// LOADAOF). Called without locks.

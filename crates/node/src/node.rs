@@ -81,13 +81,13 @@ pub struct Persistence {
     pub flushes_saved: AtomicU64,
     /// How often the data were given up for those of a master.
     pub replacements: AtomicU64,
-    /// How many RDB snapshots have begun.
-    pub passes: AtomicU64,
+    /// A background save that has not begun yet.
+    pub due_save: crate::DueSave,
     /// Seconds that the last one took, -1 never.
     pub last_bgsave_secs: AtomicI64,
     /// Unix seconds of the start of the present one.
     pub bgsave_started: AtomicI64,
-    /// Saves so far.
+    /// SAVEs and background saves that were begun.
     pub saves: AtomicU64,
     /// A pass runs: for a file, a rewrite or replicas.
     pub pass_running: AtomicBool,
@@ -273,7 +273,7 @@ impl Node {
                 flushes: AtomicU64::new(0),
                 flushes_saved: AtomicU64::new(0),
                 replacements: AtomicU64::new(0),
-                passes: AtomicU64::new(0),
+                due_save: crate::DueSave::default(),
                 last_bgsave_secs: AtomicI64::new(-1),
                 bgsave_started: AtomicI64::new(0),
                 saves: AtomicU64::new(0),

@@ -59,9 +59,9 @@ impl Host for FakeHost {
         self.note("save".into());
         Ok(())
     }
-    fn bgsave(&self, schedule: bool) -> Result<&'static str, String> {
+    fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String> {
         self.note(format!("bgsave schedule={schedule}"));
-        Ok("Background saving started")
+        Ok(crate::Bgsave::Started)
     }
     fn bgrewriteaof(&self, _: bool) -> Result<&'static str, String> {
         self.note("bgrewriteaof".into());

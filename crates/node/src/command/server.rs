@@ -2,7 +2,7 @@
 //! SHUTDOWN, TIME, CONFIG, MONITOR.
 
 use crate::session::Waiting;
-use crate::{After, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
+use crate::{After, Bgsave, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
 use config::{SetError, SetRules};
 use resp::Args;
@@ -29,6 +29,7 @@ pub const SAVE: Command<NodeFn> = Command::new(
         if cx.node.persistence.is_saving() {
             return Err(CommandError::new("ERR Background save already in progress"));
         }
+        cx.node.persistence.saves.fetch_add(1, Ordering::Relaxed);
         cx.node.host.save().map_err(CommandError::owned)?;
         cx.reply.ok();
         Ok(After::Done)
@@ -46,15 +47,18 @@ pub const BGSAVE: Command<NodeFn> = Command::new(
             2 if args.is(1, "schedule") => true,
             _ => return Err(CommandError::SYNTAX),
         };
-        let before = cx.node.persistence.passes.load(Ordering::Acquire);
-        let answer = cx.node.host.bgsave(schedule).map_err(CommandError::owned)?;
-        if cx.in_exec {
-            // All stripes are held: the snapshot begins behind it.
+        let save = cx.node.host.bgsave(schedule || cx.in_exec).map_err(CommandError::owned)?;
+        // A transaction holds all stripes: the snapshot begins behind it.
+        if save == Bgsave::Scheduled || cx.in_exec {
             cx.reply.simple("Background saving scheduled");
             return Ok(After::Done);
         }
-        cx.node.host.await_snapshot(before);
-        cx.reply.simple(answer);
+        // A client that has ended its side of the connection gets no answer that has to wait.
+        cx.node.host.await_save();
+        if cx.node.block_on_save(cx.worker.index, cx.session) {
+            return Ok(After::Blocked);
+        }
+        cx.reply.simple(crate::bgsave::STARTED);
         Ok(After::Done)
     },
 );

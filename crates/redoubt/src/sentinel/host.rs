@@ -126,7 +126,7 @@ impl Host for SentinelHost {
         no_data()
     }
 
-    fn bgsave(&self, _schedule: bool) -> Result<&'static str, String> {
+    fn bgsave(&self, _schedule: bool) -> Result<node::Bgsave, String> {
         no_data()
     }
 

@@ -20,8 +20,8 @@ use crate::role;
 use config::{Config, LogLevel, Text};
 use keyspace::DbStripe;
 use node::{
-    AofState, Broken, Delivery, Export, Host, MemoryFacts, Message, Now, Parcel, ProcessFacts,
-    ReplicationHost, ShutdownHow, Worker,
+    AofState, Bgsave, Broken, Delivery, Export, Host, MemoryFacts, Message, Now, Parcel,
+    ProcessFacts, ReplicationHost, ShutdownHow, Worker,
 };
 use replication::{ConnId, JobId, RdbFilter, Transport};
 use std::cell::Cell;
@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
-/// How long BGSAVE waits for its snapshot to begin, at most: another one may be under way.
+/// How long BGSAVE's worker waits for the snapshot to begin; from then on its connection waits alone.
 const SNAPSHOT_BEGINS: Duration = Duration::from_millis(10);
 
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
@@ -234,6 +234,8 @@ impl Tools {
         }
         node.persistence.bgsave_started.store(node.host.now().unix().secs(), Ordering::Relaxed);
         node.persistence.bgsave_scheduled.store(false, Ordering::Relaxed);
+        node.persistence.saves.fetch_add(1, Ordering::Relaxed);
+        node.persistence.due_save.set();
         self.snapshot(Job::Background);
         true
     }
@@ -362,7 +364,7 @@ impl Host for ProcessHost {
         self.0.aof.write_for_replies(&self.0.shared().node);
     }
 
-    fn bgsave(&self, schedule: bool) -> Result<&'static str, String> {
+    fn bgsave(&self, schedule: bool) -> Result<Bgsave, String> {
         let node = &self.0.shared().node;
         if node.persistence.is_saving() {
             return Err(SAVING.into());
@@ -372,15 +374,15 @@ impl Host for ProcessHost {
                 return Err("ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.".into());
             }
             node.persistence.bgsave_scheduled.store(true, Ordering::Relaxed);
-            return Ok("Background saving scheduled");
+            return Ok(Bgsave::Scheduled);
         }
-        if self.0.start_bgsave() { Ok("Background saving started") } else { Err(SAVING.into()) }
+        if self.0.start_bgsave() { Ok(Bgsave::Started) } else { Err(SAVING.into()) }
     }
 
-    fn await_snapshot(&self, before: u64) {
-        let passes = &self.0.shared().node.persistence.passes;
+    fn await_save(&self) {
+        let due = &self.0.shared().node.persistence.due_save;
         let until = Instant::now() + SNAPSHOT_BEGINS;
-        while passes.load(Ordering::Acquire) == before && Instant::now() < until {
+        while due.is_set() && Instant::now() < until {
             crate::os::thread::sleep(Duration::from_micros(50));
         }
     }

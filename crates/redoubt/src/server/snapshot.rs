@@ -22,7 +22,7 @@ use sink::{Outlet, PassSink};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use walk::{abandon, walk};
 
@@ -132,7 +132,8 @@ fn background(node: &Node) {
     let flushes = state.flushes.load(Relaxed);
     let is_replaced = watch_for_full_sync(node);
     let is_void = || state.flushes.load(Relaxed) != flushes || is_replaced();
-    let result = save_unless(node, &is_void);
+    let result = save_unless(node, &is_void, &|| node.note_save_begun());
+    node.note_save_begun();
     let secs = (node.host.now().mono_us - started.mono_us) / 1_000_000;
     state.last_bgsave_secs.store(secs as i64, Relaxed);
     // One that is given up says nothing of the disk.
@@ -154,7 +155,7 @@ pub fn temp_file() -> PathBuf {
 
 /// Writes the data set to `dbfilename` in `dir`, by way of a file beside it.
 pub fn save_to_file(node: &Node) -> Result<(), String> {
-    save_unless(node, &watch_for_full_sync(node))
+    save_unless(node, &watch_for_full_sync(node), &|| {})
 }
 
 /// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
@@ -164,13 +165,14 @@ pub fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
     move || was_loading || state.replacements.load(SeqCst) != before
 }
 
-fn save_unless(node: &Node, is_void: &dyn Fn() -> bool) -> Result<(), String> {
+/// `begun` is called behind the cut.
+fn save_unless(node: &Node, is_void: &dyn Fn() -> bool, begun: &dyn Fn()) -> Result<(), String> {
     let settings = node.settings.load_full();
     // `CONFIG SET dir` is for the next save.
     let folder = crate::os::folder();
     let path = folder.join(settings.config.dbfilename.as_path());
     let temp = folder.join(temp_file());
-    let result = write_file(node, &temp, is_void).and_then(|dirty| {
+    let result = write_file(node, &temp, is_void, begun).and_then(|dirty| {
         if is_void() {
             return Err(io::Error::other("its data are gone"));
         }
@@ -182,7 +184,6 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool) -> Result<(), String> {
             let state = &node.persistence;
             state.dirty_at_save.store(dirty, Relaxed);
             state.last_save.store(node.host.now().unix().secs(), Relaxed);
-            state.saves.fetch_add(1, Relaxed);
             state.last_bgsave_ok.store(true, Relaxed);
             crate::log::write(NOTICE, "DB saved on disk");
             Ok(())
@@ -201,12 +202,17 @@ pub fn sync_folder_of(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the count of changes that the file has. It is read at the cut: a script that is taken back lowers it.
-fn write_file(node: &Node, path: &Path, is_void: &dyn Fn() -> bool) -> io::Result<u64> {
+fn write_file(
+    node: &Node,
+    path: &Path,
+    is_void: &dyn Fn() -> bool,
+    begun: &dyn Fn(),
+) -> io::Result<u64> {
     let step = node.settings.load().config.rdb_save_incremental_fsync;
     let file = SyncedFile::create(path, step)?;
     let (how, mut dirty) = (RdbOf::default(), 0);
     let file =
-        write_rdb_from(node, file, &how, is_void, &mut || dirty = node.dirty(), &mut |_| {})?;
+        write_rdb_from(node, file, &how, is_void, &mut || dirty = node.dirty(), &mut |_| begun())?;
     file.file.sync_all().map(|()| dirty)
 }
 
@@ -443,7 +449,6 @@ fn write_rdb_from<W: Outlet>(
     let mut functions = Vec::new();
     begin_pass(node, slots.as_ref(), encoder, || {
         mark = Some(node.log.mark_snapshot(for_replicas));
-        node.persistence.passes.fetch_add(1, Release);
         at_cut();
         if !filter.exclude_functions {
             functions = node.function_sources();
