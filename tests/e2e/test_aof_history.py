@@ -1,11 +1,12 @@
 """The append-only file tells where it stands in its replication history: who restarts goes on by partial sync, if that is right."""
 
 import os
+import re
 
 import pytest
 
 from files import data_of, parts, persistence, rewrite, wait_persistence
-from harness import PRODUCT, fill_with_everything, same_data, wait_until
+from harness import PRODUCT, encode, fill_with_everything, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -236,6 +237,36 @@ def test_the_question_of_a_wait_is_told(world, policy):
     assert syncs(master) == (0, 1)
 
 
+def test_a_backlog_out_of_the_file_lets_nobody_stop_inside_a_record(world):
+    """A replica's next master may have the stream as it was, with its messages."""
+    master, replica = world.pair()
+    master.cmd("CONFIG", "SET", "appendonly", "yes", "repl-ping-replica-period", 3600)
+    wait_persistence(master, aof_pending_rewrite=0)
+    master.cmd("SET", "i", 0)
+    history, start, ends = master.info("replication")["master_replid"], master.offset(), set()
+    for names in (["PUBLISH"], ["PUBLISH", "INCR"], ["INCR", "INCR", "PUBLISH"], ["PUBLISH", "PUBLISH"], ["INCR"], ["PUBLISH"]):
+        with master.client().pipeline(transaction=True) as pipe:
+            for name in names:
+                pipe.execute_command(name, "i", *(["text" * 50] if name == "PUBLISH" else []))
+            pipe.execute()
+        ends.add(master.offset())
+    settle(master, replica)
+    master.kill9()
+    master.args = ["--appendonly", "yes"]
+    master.start()
+    link, offset, in_multi, stops = master.raw(), start, False, set()
+    assert link.command("PSYNC", history, start + 1).startswith(b"CONTINUE")
+    stream = link.take(max(ends) - start)
+    for newlines, command in re.findall(rb"(\n*)(\*[^*]*\r\n)", stream):
+        offset += len(newlines + command)
+        in_multi = (in_multi or command == encode("MULTI")) and command != encode("EXEC")
+        stops |= set() if in_multi else {offset}
+    assert stops <= ends and max(stops) == max(ends)
+    master.kill9()
+    master.kind = "redis"
+    assert master.start().cmd("GET", "i") == "4"
+
+
 def test_a_promotion_is_told_without_a_write(world):
     master, heir = world.pair("appendonly yes", QUIET)
     other = world.server(PRODUCT, f"replicaof 127.0.0.1 {heir.port}", name="other")
@@ -258,3 +289,15 @@ def test_keepalives_are_told(world):
     before = master.offset()
     wait_until(lambda: master.offset() >= before + 28, "two keepalives were sent")
     wait_until(lambda: told(master) and int(told(master)[1]) > before, "the file tells of them")
+
+
+def test_a_replica_that_has_heard_keepalives_goes_on_by_partial_sync(world):
+    """They move its offset and are not in its file, which must not pass for one that was edited."""
+    master = world.server(PRODUCT, "repl-ping-replica-period 1", name="master")
+    replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", "appendonly yes", name="replica")
+    replica.wait_link_up()
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0)
+    wait_until(lambda: parts(replica, "incr")[-1].read_bytes().count(b"#REPL:") >= 3, "its file has told of some")
+    replica.restart()
+    replica.wait_link_up()
+    assert syncs(master) == (1, 1)

@@ -167,3 +167,16 @@ def test_the_share_of_expired_keys_is_told(world, kind):
     wait_until(lambda: stats()["expired_stale_perc"] < highest, "it falls")
     node.cmd("CONFIG", "RESETSTAT")
     assert stats()["expired_stale_perc"] == 0
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_replica_that_is_to_keep_its_bound_keeps_it_under_a_fast_stream(world, kind):
+    master = world.server(PRODUCT, "client-output-buffer-limit replica 0 0 0")
+    replica = world.server(kind, f"replicaof 127.0.0.1 {master.port}", "maxmemory 30mb", "maxmemory-policy allkeys-lru",
+                           "replica-ignore-maxmemory no", "repl-backlog-size 1mb")
+    replica.wait_link_up()
+    connection = master.raw()
+    for start in range(0, 100_000, 1000):
+        pipelined(connection, [("SET", number, "x" * 1000) for number in range(start, start + 1000)])
+    assert connection.command("WAIT", 1, 0) == 1
+    assert int(replica.info("memory")["used_memory_peak"]) < 40 * MIB

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import socket
 import time
 
 import pytest
@@ -307,6 +308,7 @@ def test_a_sync_is_in_progress_until_the_data_are_loaded(world, kind):
     wait_persistence(replica, loading=1)
     fields = replica.info("replication")
     assert fields["master_sync_in_progress"] == "1" and int(fields["master_sync_read_bytes"]) > 2_000_000
+    assert int(persistence(replica)["loading_rdb_used_mem"]) > 2_000_000
     replica.cmd("CONFIG", "SET", "key-load-delay", 0)
     replica.wait_link_up()
     replica.cmd("REPLICAOF", "127.0.0.1", 1)
@@ -333,6 +335,7 @@ def test_nothing_behind_the_answer_to_bgsave_is_in_its_file(world):
     saver.send(encode("SAVE"))
     wait_until(lambda: any(node.dir.glob("temp-*.rdb")), "that has begun")
     client.send(encode("CONFIG", "SET", "rdb-key-save-delay", 0) + encode("BGSAVE") + encode("FLUSHDB"))
+    client.socket.shutdown(socket.SHUT_WR)
     assert [client.read() for _ in range(3)] == [b"OK", b"Background saving started", b"OK"]
     wait_persistence(node, rdb_bgsave_in_progress=0, rdb_saves=2)
     node.restart()

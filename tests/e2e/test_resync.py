@@ -89,9 +89,12 @@ class PlayedMaster:
         self.listener.settimeout(PATIENCE)
         self.replica = world.server(kind, f"replicaof 127.0.0.1 {self.listener.getsockname()[1]}")
         assert self.next_link() == [b"?", b"-1"]
-        empty_rdb = b"REDIS0010\xff" + bytes(8)
-        self.link.send(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (self.HISTORY, len(empty_rdb), empty_rdb))
+        self.send_nothing_as(self.HISTORY)
         self.replica.wait_link_up()
+
+    def send_nothing_as(self, history):
+        empty_rdb = b"REDIS0010\xff" + bytes(8)
+        self.link.send(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (history, len(empty_rdb), empty_rdb))
 
     def next_link(self):
         """Takes the replica's next link; returns where it wants to go on."""
@@ -303,3 +306,19 @@ def test_role_changes_record_every_write(world, kinds):
         thread.join(20)
     same_data(master, replica)
     assert full_syncs(master) == 1, "the second id lets the replica go on each time"
+
+
+def test_a_replica_whose_acknowledgements_are_refused_gets_no_error_into_its_stream(world):
+    master = world.server(PRODUCT, "user follower on >secret +psync +ping")
+    world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", "masteruser follower", "masterauth secret")
+    wait_until(lambda: int(master.info("stats")["sync_partial_ok"]) >= 3, "it comes again and again")
+    assert full_syncs(master) == 1 and "Replica generated a reply to command 'replconf'" in master.log()
+
+
+def test_nonsense_in_the_stream_does_not_end_the_guard(world):
+    master = PlayedMaster(world, PRODUCT)
+    master.replica.cmd("CONFIG", "SET", "empty-master-guard", "yes")
+    master.end_link_with(encode("SET", "a", 1) + b"nonsense\r\n")
+    assert master.replica.info("replication")["slave_repl_offset"] == str(len(encode("SET", "a", 1)))
+    master.send_nothing_as(b"b" * 40)
+    master.replica.wait_log("the 1 keys here are kept")

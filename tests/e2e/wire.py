@@ -56,6 +56,13 @@ class Raw:
             raise ConnectionResetError("closed by the server")
         self.buffer += got
 
+    def take(self, size):
+        """The next so many bytes."""
+        while len(self.buffer) < size:
+            self._more()
+        taken, self.buffer = self.buffer[:size], self.buffer[size:]
+        return taken
+
     def read(self):
         line = self._line()
         lead, rest = line[:1], line[1:]
@@ -66,13 +73,7 @@ class Raw:
         if lead == b":":
             return int(rest)
         if lead in b"$=":
-            if rest == b"-1":
-                return None
-            size = int(rest) + 2
-            while len(self.buffer) < size:
-                self._more()
-            body, self.buffer = self.buffer[: size - 2], self.buffer[size:]
-            return body
+            return None if rest == b"-1" else self.take(int(rest) + 2)[:-2]
         if lead in b"*~>":
             return None if rest == b"-1" else [self.read() for _ in range(int(rest))]
         if lead == b"%":

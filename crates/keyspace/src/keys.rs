@@ -601,7 +601,7 @@ impl<'a> Keys<'a> {
         self.held.with_stripe(index, f)
     }
 
-    /// Empties one database or all; the stripes are all held. Returns how many keys went.
+    /// Empties one database or all; the stripes are all held. Returns how many keys went, and the tables that had some.
     pub fn flush(&mut self, db: Option<usize>) -> (u64, Vec<crate::DbStripe>) {
         let databases = self.space().databases();
         let range = db.map_or(0..databases, |db| db..db + 1);
@@ -613,7 +613,7 @@ impl<'a> Keys<'a> {
                 stripe.touch_all(db, None, now);
                 ready.extend(stripe.waited_keys(db).into_iter().map(|key| (db, key)));
                 removed += stripe.dbs[db].len() as u64;
-                tables.push(stripe.flush_db(db));
+                tables.extend(Some(stripe.flush_db(db)).filter(|table| !table.is_empty()));
             }
         }
         self.changes.ready.extend(ready);

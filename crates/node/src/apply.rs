@@ -5,6 +5,7 @@
 //! its position does not count, or the reverse.
 
 use crate::client::ClientInfo;
+use crate::evict::NextLook;
 use crate::{Next, Node, Session, Worker};
 use config::PropagationErrorBehavior;
 use replication::AppliedPart;
@@ -135,6 +136,7 @@ impl StreamApplier {
         self.buffer.extend_from_slice(bytes);
         self.session.info.last_active.store(worker.now.mono().0, Relaxed);
         (worker.tenure, worker.applies_file) = (self.tenure, false);
+        worker.next_look = NextLook::default();
         // The master's commands are not judged: no limit but memory.
         let limits = Limits { bulk_max: u64::MAX, authenticated: true };
         loop {
@@ -200,6 +202,7 @@ impl StreamApplier {
             self.ack_wanted |= !held;
             return if held { Next::Held } else { Next::Continue };
         }
+        node.make_room_for_stream(worker);
         let next = node.handle(worker, &mut self.session, &args, &mut self.reply);
         if !matches!(next, Next::Held | Next::Close) {
             let reply = self.reply.bytes();

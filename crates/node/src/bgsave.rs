@@ -29,11 +29,6 @@ impl DueSave {
     pub fn set(&self) {
         lock(&self.0).get_or_insert_default();
     }
-
-    /// Whether there is one.
-    pub fn is_set(&self) -> bool {
-        lock(&self.0).is_some()
-    }
 }
 
 impl Node {
@@ -45,7 +40,7 @@ impl Node {
         let (bytes, position) = (format!("+{STARTED}\r\n").into_bytes(), Position::START);
         answers
             .push((worker, Message::Unblock { client, ticket, bytes, position, refused: false }));
-        session.waiting = Some(Waiting::on(ticket));
+        session.waiting = Some(Waiting { is_for_save: true, ..Waiting::on(ticket) });
         session.info.blocked.store(true, Relaxed);
         true
     }

@@ -103,6 +103,14 @@ impl Node {
         worker.has_room = worker.settings.config.maxmemory == 0 || self.has_room(worker);
     }
 
+    /// The same before a command of the master's stream, which runs whether there is room or not.
+    #[inline]
+    pub(crate) fn make_room_for_stream(&self, worker: &mut Worker) {
+        if worker.settings.config.maxmemory != 0 {
+            self.has_room(worker);
+        }
+    }
+
     fn has_room(&self, worker: &mut Worker) -> bool {
         if self.is_replica() && worker.settings.config.replica_ignore_maxmemory {
             return true;

@@ -63,8 +63,6 @@ pub trait Host: Send + Sync {
     fn save(&self) -> Result<(), String>;
     /// Starts a snapshot in the background. An error says why not (`ERR …`).
     fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
-    /// Waits for a moment while a background save is due. Called without locks.
-    fn await_save(&self) {}
     /// Starts a rewrite of the append-only file; with `in_exec` it may only be scheduled. An error says why not (`ERR …`).
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String>;
     /// Brings the append-only file to disk, empties the data set and loads it again (DEBUG

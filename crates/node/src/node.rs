@@ -118,6 +118,8 @@ pub struct Persistence {
     pub load_started: AtomicI64,
     /// Keys of the last load.
     pub load_keys: AtomicU64,
+    /// Bytes that were in use where the RDB was written that is loaded last; 0 if it does not tell.
+    pub load_used_memory: AtomicU64,
     /// Keys of the last load that had expired.
     pub load_expired: AtomicU64,
 }
@@ -291,6 +293,7 @@ impl Node {
                 load_done: AtomicU64::new(0),
                 load_started: AtomicI64::new(0),
                 load_keys: AtomicU64::new(0),
+                load_used_memory: AtomicU64::new(0),
                 load_expired: AtomicU64::new(0),
             },
             aof: crate::Aof::default(),

@@ -80,6 +80,8 @@ pub struct Waiting {
     pub is_silenced: bool,
     /// It has said SHUTDOWN, and takes the end of its connection for that of the process.
     pub is_for_shutdown: bool,
+    /// It has said BGSAVE, and is answered in a moment.
+    pub is_for_save: bool,
     /// The command, which counts as called when the wait is over, and the microseconds that it ran before.
     pub(crate) uncounted: Option<(CommandRef, u64)>,
     /// For elements: with the command's arguments, for SLOWLOG.
@@ -93,6 +95,7 @@ impl Waiting {
             ticket,
             is_silenced: false,
             is_for_shutdown: false,
+            is_for_save: false,
             uncounted: None,
             blocked: None,
         }

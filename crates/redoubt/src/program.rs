@@ -83,7 +83,8 @@ Single programs:
             tells all that is wrong with a configuration: FILE [--sentinel] [--directive value ...]
   cli       a client; arguments as redis-cli's: [-h HOST] [-p PORT] [-a PASSWORD] [COMMAND ...]
   benchmark a load; arguments as redis-benchmark's: [-t TESTS] [-n REQUESTS] [-c CLIENTS] [COMMAND ...]
-  check-aof check an append-only file, and mend it: [--fix|--truncate-to-timestamp TIME] FILE
+  check-aof check an append-only file, and mend it: [--fix|--truncate-to-timestamp TIME] FILE;
+            --plain PART prints its commands without checksums, to be edited or piped
   check-rdb check an RDB file: FILE
 
 In a container:

@@ -35,25 +35,33 @@ fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
     if facts.master_offset.is_none_or(|offset| replica.keys_offset <= offset) {
         return false;
     }
-    let LastRun { keys: had, offset: reached, ref history } = master.last_run;
-    let is_current = reached > 0 && replica.keys_offset >= reached;
-    // Keys tell little: clients make them anew, and an older file has as many. But what it lacks may be keepalives only, so a
-    // replica that can't take over is not waited for.
-    let has_lost_all = facts.started_empty && replica.was_there && replica.keys > 0;
-    // Its file tells a place, and that is from before the history of its last run, which the replica has.
-    let is_from_before = facts.second_offset > Some(0)
-        && history.as_ref().is_some_and(|last| {
-            !facts.histories.contains(last) && Facts::of(replica).histories.first() == Some(last)
-        });
-    let lacks_some = has_lost_all
-        || is_from_before
+    // What it lacks by its history may be keepalives only, so a replica that can't take over is not waited for.
+    let may_take_over = replica.s_down.is_none() && replica.priority != 0;
+    (may_take_over && lacks_by_history(replica, &master.last_run, facts))
+        || lacks_by_keys(replica, &master.last_run, facts)
+}
+
+/// Whether the place from which the master has started lies before the replica's. Two nodes tell two histories each, so
+/// there are several ways to see that, by the number of failovers since the master's file was written.
+fn lacks_by_history(replica: &Node, last_run: &LastRun, facts: &Facts) -> bool {
+    let has_no_file = facts.started_empty && replica.was_there && replica.keys > 0;
+    // Two or more: only we remember the history of its last run.
+    let is_from_before = |last: &String| {
+        facts.second_offset > Some(0)
+            && !facts.histories.contains(last)
+            && Facts::of(replica).histories.first() == Some(last)
+    };
+    has_no_file
         || facts.has_left_before(replica)
-        || facts.has_left_beside(replica);
-    if lacks_some && replica.s_down.is_none() && replica.priority != 0 {
-        return true;
-    }
+        || facts.has_left_beside(replica)
+        || last_run.history.as_ref().is_some_and(is_from_before)
+}
+
+/// For a master that tells no such place. Keys tell little: clients make them anew, and an older file has as many.
+fn lacks_by_keys(replica: &Node, last_run: &LastRun, facts: &Facts) -> bool {
+    let is_current = last_run.offset > 0 && replica.keys_offset >= last_run.offset;
     // A redis-server counts from 0 after a start from its append-only file, however whole that is.
-    let seems_whole = |keys| keys > 0 && keys >= had / 2 && !facts.started_empty;
+    let seems_whole = |keys| keys > 0 && keys >= last_run.keys / 2 && !facts.started_empty;
     facts.keys.is_some_and(|keys| replica.keys > keys && (is_current || !seems_whole(keys)))
 }
 

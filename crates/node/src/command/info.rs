@@ -430,7 +430,7 @@ fn loading_fields(w: &mut Writer<'_, '_, '_>, now: i64) {
     };
     w.field("loading_start_time", started);
     w.field("loading_total_bytes", total);
-    w.field("loading_rdb_used_mem", 0);
+    w.field("loading_rdb_used_mem", state.load_used_memory.load(Relaxed));
     w.field("loading_loaded_bytes", done);
     w.field("loading_loaded_perc", format_args!("{percent:.2}"));
     w.field("loading_eta_seconds", eta);

@@ -53,8 +53,6 @@ pub const BGSAVE: Command<NodeFn> = Command::new(
             cx.reply.simple("Background saving scheduled");
             return Ok(After::Done);
         }
-        // A client that has ended its side of the connection gets no answer that has to wait.
-        cx.node.host.await_save();
         if cx.node.block_on_save(cx.worker.index, cx.session) {
             return Ok(After::Blocked);
         }

@@ -8,7 +8,7 @@
 //! With `=` the commands since the line before it are the very bytes that the stream has between the
 //! two offsets, if a line `#+<words>` is taken for the command that it names: keepalives and the like,
 //! which are for replicas alone, and a line `#-<number>` for so many bytes of messages (PUBLISH), which
-//! are not kept.
+//! are not kept. Those of a transaction are told of before its EXEC.
 //!
 //! Redis 7 skips lines that begin with `#` (`aof.c:loadSingleAppendOnlyFile`), up to 127 bytes.
 

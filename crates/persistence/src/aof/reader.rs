@@ -127,6 +127,8 @@ pub struct AofReader<R> {
     sealed: bool,
     /// Where a seal for the bytes since `sealed_to` lay inside a command. A value may look so; then the true seal follows.
     swallowed: Option<u64>,
+    /// Seals are lines like any other.
+    unchecked: bool,
     failed: bool,
     /// Whole lines of commands so far.
     lines: u64,
@@ -153,9 +155,15 @@ impl<R: Read> AofReader<R> {
             sealed_to: offset,
             sealed: false,
             swallowed: None,
+            unchecked: false,
             failed: false,
             lines: 0,
         }
+    }
+
+    /// A reader at the beginning of a part that holds nothing against its seals.
+    pub fn unchecked(input: R) -> AofReader<R> {
+        AofReader { unchecked: true, ..AofReader::new(input) }
     }
 
     /// Whole lines of commands so far, those of a command that is not whole included.
@@ -215,6 +223,7 @@ impl<R: Read> AofReader<R> {
     #[inline]
     fn check(&mut self, item: Item) -> Result<Item, AofError> {
         match item {
+            _ if self.unchecked => {}
             Item::Eof => self.none_swallowed()?,
             Item::Command(len) => {
                 let bytes = &self.buf[self.start..self.start + len];
@@ -362,7 +371,7 @@ impl<R: Read> AofReader<R> {
         while self.buf.len() < n {
             let have = self.buf.len();
             // Grows with what has arrived, not with what was promised.
-            let room = have.clamp(CHUNK, 64 << 20);
+            let room = have.min(n - have).clamp(CHUNK, 64 << 20);
             self.buf.resize(have + room, 0);
             let result = self.input.read(&mut self.buf[have..]);
             self.buf.truncate(have + *result.as_ref().unwrap_or(&0));

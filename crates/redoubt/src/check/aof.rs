@@ -1,5 +1,5 @@
 //! `redoubt check-aof [--fix|--truncate-to-timestamp TIME] FILE`, as redis-check-aof; seals of
-//! ours are checked, too.
+//! ours are checked, too. `--plain` prints a part without them.
 //!
 //! Source: redis 7.0 `redis-check-aof.c` (what it prints, when it stops).
 
@@ -9,7 +9,7 @@ use persistence::rdb::begins_rdb;
 use resp::Args;
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::io::{BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
@@ -43,6 +43,7 @@ pub fn main(args: &[OsString]) -> ExitCode {
     let (mode, file) = match args {
         [file] => (Mode::Look, file),
         [flag, file] if flag == "--fix" => (Mode::Fix, file),
+        [flag, file] if flag == "--plain" => return print_plain(Path::new(file)),
         [flag, time, file] if flag == "--truncate-to-timestamp" => {
             match stdx::parse_i64(time.as_bytes()).filter(|time| *time >= 0) {
                 Some(time) => (Mode::Until(time), file),
@@ -64,6 +65,31 @@ pub fn main(args: &[OsString]) -> ExitCode {
                 println!("{text}");
             }
             ExitCode::FAILURE
+        }
+    }
+}
+
+fn print_plain(path: &Path) -> ExitCode {
+    match write_plain(path, &mut BufWriter::new(std::io::stdout().lock())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Cannot print {}: {error}", path.display());
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// A part as Redis would have written it: its commands and time stamps, whatever the checksums say.
+fn write_plain(path: &Path, out: &mut impl Write) -> std::io::Result<()> {
+    let mut file = File::open(path)?;
+    let size = padding::data_len(&mut file)?;
+    file.rewind()?;
+    let mut reader = AofReader::unchecked(file.take(size));
+    loop {
+        match reader.next_event().map_err(std::io::Error::other)? {
+            AofEvent::Annotation(line) if time_of(line).is_none() => {}
+            AofEvent::Annotation(_) | AofEvent::Command(_) => out.write_all(reader.item())?,
+            AofEvent::Eof => return out.flush(),
         }
     }
 }

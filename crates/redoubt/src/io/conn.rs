@@ -42,7 +42,7 @@ pub struct Conn {
     pub in_round: bool,
     /// The socket may have more to read although no event will come.
     pub more_to_read: bool,
-    /// The client has ended it while replies waited at the gate.
+    /// The client has ended it while replies waited.
     pub was_ended: bool,
     /// It is in the worker's list of those with something to send.
     pub unsent: bool,

@@ -93,6 +93,8 @@ pub struct ReplicaFeed {
     step: Step,
     /// Since when the replica takes nothing of its snapshot.
     stuck_since: Option<MonoMs>,
+    /// The log's offset at its last turn.
+    offset_seen: Option<u64>,
 }
 
 enum Step {
@@ -110,8 +112,8 @@ enum Step {
     },
 }
 
-/// Bytes sent to one replica before other connections get their turn.
-const TURN_BYTES_MAX: usize = 256 << 10;
+/// Bytes sent to one replica before other connections get their turn, while nobody writes.
+const TURN_BYTES: usize = 256 << 10;
 
 /// What sending came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +129,7 @@ pub enum Pumped {
 impl ReplicaFeed {
     /// A feed without anything to send.
     pub fn new() -> ReplicaFeed {
-        ReplicaFeed { step: Step::Idle, stuck_since: None }
+        ReplicaFeed { step: Step::Idle, stuck_since: None, offset_seen: None }
     }
 
     /// Sends a snapshot: its header goes out with the connection's replies.
@@ -143,6 +145,13 @@ impl ReplicaFeed {
     /// True if it has nothing to send.
     pub fn is_idle(&self) -> bool {
         matches!(self.step, Step::Idle)
+    }
+
+    /// Bytes that it may be sent in this turn; `offset` is the log's. Many writers of big values add megabytes between two
+    /// turns: a replica that got less would fall behind however fast it is.
+    fn begin_turn(&mut self, offset: u64) -> usize {
+        let grown = offset.saturating_sub(self.offset_seen.replace(offset).unwrap_or(offset));
+        TURN_BYTES.saturating_add((grown as usize).saturating_mul(2))
     }
 
     /// Whether bytes of a snapshot wait for the socket. A slow snapshot is not the replica's fault.
@@ -250,11 +259,11 @@ fn pump_feed(
         Flush::Broken => return Pumped::Broken,
     }
     let id = ConnId(conn.session.id());
-    let mut sent = 0;
+    let (mut sent, most) = (0, feed.begin_turn(node.log.offset()));
     let result = match &mut feed.step {
         Step::Idle => Pumped::Waits,
         Step::Snapshot { queue, current, trailer } => loop {
-            if sent >= TURN_BYTES_MAX {
+            if sent >= most {
                 break Pumped::More;
             }
             if current.is_none() {
@@ -286,11 +295,11 @@ fn pump_feed(
             }
         },
         Step::Log { cursor, chunks } => loop {
-            if sent >= TURN_BYTES_MAX {
+            if sent >= most {
                 break Pumped::More;
             }
             chunks.clear();
-            match node.log.read(cursor, TURN_BYTES_MAX, chunks) {
+            match node.log.read(cursor, TURN_BYTES, chunks) {
                 Ok(0) => break Pumped::Waits,
                 Ok(_) => {}
                 Err(_) => break Pumped::Broken,
@@ -344,4 +353,17 @@ fn write_all_it_takes(conn: &mut Conn, bytes: &[u8]) -> Result<usize, ()> {
         }
     }
     Ok(done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_turn_allows_for_more_than_was_written_since_the_last() {
+        let mut feed = ReplicaFeed::new();
+        assert_eq!(feed.begin_turn(1 << 40), TURN_BYTES);
+        assert!(feed.begin_turn((1 << 40) + (5 << 20)) > TURN_BYTES + (5 << 20));
+        assert_eq!(feed.begin_turn((1 << 40) + (5 << 20)), TURN_BYTES);
+    }
 }

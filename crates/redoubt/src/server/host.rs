@@ -31,9 +31,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
-/// How long BGSAVE's worker waits for the snapshot to begin; from then on its connection waits alone.
-const SNAPSHOT_BEGINS: Duration = Duration::from_millis(10);
-
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
 const SAMPLE_LASTS: Duration = Duration::from_millis(100);
 
@@ -322,6 +319,7 @@ impl Host for ProcessHost {
         };
         tried.map_err(|why| {
             crate::log::write(WARNING, &why);
+            node.aof.last_rewrite_ok.store(false, Ordering::Relaxed);
             REWRITE_FAILED
         })?;
         node.aof.rewrite_failures.store(0, Ordering::Relaxed);
@@ -377,14 +375,6 @@ impl Host for ProcessHost {
             return Ok(Bgsave::Scheduled);
         }
         if self.0.start_bgsave() { Ok(Bgsave::Started) } else { Err(SAVING.into()) }
-    }
-
-    fn await_save(&self) {
-        let due = &self.0.shared().node.persistence.due_save;
-        let until = Instant::now() + SNAPSHOT_BEGINS;
-        while due.is_set() && Instant::now() < until {
-            crate::os::thread::sleep(Duration::from_micros(50));
-        }
     }
 
     fn reload(&self, save: bool, flush: bool) -> Result<(), String> {

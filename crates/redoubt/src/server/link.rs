@@ -451,8 +451,7 @@ impl LinkDriver {
                 WARNING,
                 &format!("{error}, from the master. The link is closed, and a full sync follows."),
             );
-            // From the same place the same bytes would come again. Source: redis 7.0 `networking.c:freeClient`.
-            node.repl.link().forget_history();
+            node.repl.link().note_nonsense();
             let link = node.repl.link().link();
             return self.lose_connection(node, link, "protocol error");
         }

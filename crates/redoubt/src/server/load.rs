@@ -132,10 +132,12 @@ fn read<R: Read>(
     };
     let (mut report, mut db) = (LoadReport::default(), 0usize);
     let mut header = how.header;
+    node.persistence.load_used_memory.store(0, Relaxed);
     loop {
         let offset = reader.offset();
         if report.keys % 1024 == 0 {
             node.persistence.load_done.store(how.done_before + offset, Relaxed);
+            node.persistence.load_keys.store(report.keys, Relaxed);
         }
         let event = reader.next_event().map_err(|error| error.to_string())?;
         if !matches!(event, Event::Aux { .. })
@@ -144,6 +146,11 @@ fn read<R: Read>(
             header(&report);
         }
         match event {
+            Event::Aux { name: b"used-mem", value } => {
+                node.persistence
+                    .load_used_memory
+                    .store(stdx::parse_u64(value).unwrap_or(0), Relaxed);
+            }
             Event::Aux { name, value } => note_aux(&mut report, name, value),
             Event::SelectDb(index) => {
                 db = usize::try_from(index).ok().filter(|db| *db < node.keyspace.databases()).ok_or_else(|| {

@@ -106,7 +106,7 @@ pub(super) struct FileLane {
     restarted: bool,
     /// Something differed from the stream since the last batch.
     pub(super) differs: bool,
-    /// Bytes of messages that the stream has got, and no line tells of yet.
+    /// Bytes of messages that the stream has got, and no line tells of yet. They count for no position.
     messages: u64,
 }
 
@@ -146,12 +146,6 @@ impl FileLane {
         self.end += bytes.len() as u64;
         self.pending += bytes.len();
         self.pieces.push(FilePiece::Large(bytes));
-    }
-
-    /// The stream has got so many bytes of messages, which are not for the file. They count for no
-    /// position.
-    pub(super) fn note_messages(&mut self, bytes: u64) {
-        self.messages += bytes;
     }
 
     #[inline]
@@ -222,16 +216,32 @@ impl FileLane {
         }
     }
 
-    /// Puts SELECT and MULTI/EXEC where the file needs them, as for the stream.
-    pub(super) fn frame(&mut self, record: &AppendRecord<'_>, large: &LargeParts) {
+    /// Puts SELECT and MULTI/EXEC where the file needs them, as for the stream. `in_stream`: the bytes that the stream has
+    /// for this record, if both differ by messages at most.
+    pub(super) fn frame(
+        &mut self,
+        record: &AppendRecord<'_>,
+        large: &LargeParts,
+        in_stream: Option<u64>,
+    ) {
         let parts = || record.parts.iter().enumerate().filter(|(_, part)| part.targets.aof());
-        let wrap = parts().map(|(_, part)| u64::from(part.count)).sum::<u64>() > 1;
+        let commands: u64 = parts().map(|(_, part)| u64::from(part.count)).sum();
+        // Messages are told of inside their transaction. A replica that is sent these bytes in the place of the stream's
+        // must not stop between them and the writes: its next master may have the true record.
+        let wrap =
+            commands > 1 || (commands == 1 && in_stream.is_some() && record.stream_commands() > 1);
+        let before = self.end;
         let mut multi_due = wrap;
         for (index, part) in parts().filter(|(_, part)| part.count > 0) {
             if std::mem::take(&mut multi_due) {
                 self.push(record::MULTI);
             }
             self.put(part, large.get(index));
+        }
+        let own = self.end - before + if wrap { record::EXEC.len() as u64 } else { 0 };
+        match in_stream.and_then(|bytes| bytes.checked_sub(own)) {
+            Some(messages) => self.messages += messages,
+            None => self.differs = true,
         }
         if wrap {
             self.push(record::EXEC);
@@ -250,7 +260,6 @@ impl FileLane {
     }
 
     pub(super) fn applied(&mut self, part: &AppliedPart<'_>) {
-        self.differs = true;
         self.select(part.db);
         self.push(part.commands);
         self.selected_db = Some(part.db_after);

@@ -276,7 +276,7 @@ impl Log {
         // Sentinels' hellos come at once, and would be for nobody.
         let is_idle = inner.unused_restart().is_some() && record.is_messages();
         let for_stream = inner.feeds_stream() && !is_idle;
-        let before = (inner.store.end(), inner.file.end);
+        let before = inner.store.end();
         if for_stream {
             if inner.file.wanted {
                 inner.select_alike();
@@ -284,15 +284,9 @@ impl Log {
             inner.frame(record, &large);
         }
         if inner.file.wanted && !is_idle {
-            inner.file.frame(record, &large);
-            let (stream, file) = (inner.store.end() - before.0, inner.file.end - before.1);
-            match stream.checked_sub(file) {
-                // Wherever in the record they are: replicas go on behind whole records.
-                Some(more) if for_stream && record.differs_by_messages() => {
-                    inner.file.note_messages(more);
-                }
-                _ => inner.file.differs = true,
-            }
+            let is_alike = for_stream && record.differs_by_messages();
+            let in_stream = is_alike.then(|| inner.store.end() - before);
+            inner.file.frame(record, &large, in_stream);
         }
         self.finish_append(inner)
     }
@@ -310,14 +304,7 @@ impl Log {
         let mut inner = self.lock();
         assert!(inner.following, "only a replica copies its master's stream");
         assert!(inner.active, "a replica has a backlog once it is in sync");
-        match large {
-            Some(bytes) => inner.store.push_block(bytes, 0),
-            None => inner.store.push(bytes, 0),
-        }
-        inner.selected_db = Some(selected_db);
-        if inner.file.wanted {
-            applied.iter().for_each(|part| inner.file.applied(part));
-        }
+        inner.copy(bytes, large, selected_db, applied);
         self.finish_append(inner)
     }
 
@@ -335,14 +322,7 @@ impl Log {
         if !inner.following || !inner.active || self.tenure() != tenure {
             return;
         }
-        match large {
-            Some(bytes) => inner.store.push_block(bytes, 0),
-            None => inner.store.push(bytes, 0),
-        }
-        inner.selected_db = Some(selected_db);
-        if inner.file.wanted {
-            applied.iter().for_each(|part| inner.file.applied(part));
-        }
+        inner.copy(bytes, large, selected_db, applied);
         self.finish_append(inner);
     }
 
@@ -627,6 +607,25 @@ impl Inner {
         }
         if wrap {
             self.store.push(record::EXEC, epoch);
+        }
+    }
+
+    /// Bytes of the master's stream; `large` is their copy if there is one.
+    fn copy(
+        &mut self,
+        bytes: &[u8],
+        large: Option<Arc<Vec<u8>>>,
+        selected_db: u32,
+        applied: &[AppliedPart<'_>],
+    ) {
+        match large {
+            Some(bytes) => self.store.push_block(bytes, 0),
+            None => self.store.push(bytes, 0),
+        }
+        self.selected_db = Some(selected_db);
+        if self.file.wanted {
+            self.file.differs = true;
+            applied.iter().for_each(|part| self.file.applied(part));
         }
     }
 

@@ -239,15 +239,19 @@ impl ReplicaLink {
         }
     }
 
+    fn offers_history(&self) -> bool {
+        self.can_continue && !self.lost_its_place
+    }
+
     fn send_psync(&mut self) {
         let State::Handshake(handshake) = &mut self.state else { return };
         handshake.expected.push_back(Expected::Psync);
-        let (id, argument) = if self.can_continue {
+        let (id, argument) = if self.offers_history() {
             (self.log.ids().replid.to_string(), (self.log.offset() + 1).to_string())
         } else {
             ("?".to_owned(), "-1".to_owned())
         };
-        if self.can_continue {
+        if self.offers_history() {
             self.notice(format!("Trying a partial resynchronization (request {id}:{argument})."));
         } else {
             self.notice("Partial resynchronization not possible (no cached master)");
@@ -350,7 +354,7 @@ impl ReplicaLink {
     }
 
     fn partial_resync(&mut self, now: MonoMs, line: &[u8]) {
-        if !self.can_continue {
+        if !self.offers_history() {
             // It continues something that we never asked for.
             self.warning("Unexpected +CONTINUE from master: no history was offered");
             return self.handshake_failed(now);
@@ -415,7 +419,7 @@ impl ReplicaLink {
     }
 
     /// The own history cannot be offered any more.
-    pub fn forget_history(&mut self) {
+    pub(super) fn forget_history(&mut self) {
         if self.can_continue {
             self.notice("Discarding previously cached master state.");
             self.can_continue = false;

@@ -56,6 +56,9 @@ const ACK_PERIOD_MS: u64 = 1000;
 /// A failed full synchronization is tried again at once; from the second failure on after this time,
 /// doubled each time up to `RETRY_MS`. (Redis retries some ten times a second.)
 const SYNC_BACKOFF_MS: u64 = 100;
+/// A master that ends each link within this time (it refuses our ACK, say) is asked only once a second, after so many.
+const SHORT_LINK_MS: u64 = 100;
+const SHORT_LINKS_MAX: u32 = 4;
 /// After the empty data set of a master was refused: it may get its data back, or another master
 /// may be named.
 const REFUSED_RETRY_MS: u64 = 5000;
@@ -138,6 +141,8 @@ pub struct ReplicaLink {
     link: LinkId,
     /// The log's history may be offered for a partial resynchronization.
     can_continue: bool,
+    /// See [`ReplicaLink::note_nonsense`].
+    lost_its_place: bool,
     /// Data of the incoming RDB has begun to replace ours.
     replacing: bool,
     /// Since when the link is down, if it was up since this node became a replica.
@@ -152,6 +157,9 @@ pub struct ReplicaLink {
     read_offset: u64,
     /// Full synchronizations that failed since the last success.
     failed_syncs: u32,
+    /// When the last link came up, and how many in a row have ended at once.
+    up_since: MonoMs,
+    short_links: u32,
     ack_wanted: bool,
     named: Named,
     /// A master has answered since the start.
@@ -188,6 +196,7 @@ impl ReplicaLink {
             state: State::None,
             link: LinkId(0),
             can_continue: false,
+            lost_its_place: false,
             replacing: false,
             down_since: None,
             holds_copy: false,
@@ -195,6 +204,8 @@ impl ReplicaLink {
             master_loaded_at: None,
             read_offset: 0,
             failed_syncs: 0,
+            up_since: MonoMs(0),
+            short_links: 0,
             ack_wanted: false,
             named: Named::No,
             was_answered: false,
@@ -274,6 +285,12 @@ impl ReplicaLink {
         ReplicaOfOutcome::Started
     }
 
+    /// The stream makes no sense. From the same place the same bytes would come again, so a full sync is asked for; until
+    /// then the data count as before. Source: redis 7.0 `networking.c:freeClient`.
+    pub fn note_nonsense(&mut self) {
+        self.lost_its_place = true;
+    }
+
     /// The master came back empty, and the data here were kept.
     pub fn has_refused_empty(&self) -> bool {
         self.empty_refused > 0
@@ -332,7 +349,7 @@ impl ReplicaLink {
         }
         self.master = Some(Master { host: host.to_owned(), port });
         self.master_views = ViewAddrs::default();
-        self.failed_syncs = 0;
+        (self.failed_syncs, self.short_links) = (0, 0);
         (self.empty_refused, self.refused) = (0, None);
         (self.keeps_data, self.master_lacks) = (false, false);
         self.connect(now, How::First);
@@ -383,7 +400,7 @@ impl ReplicaLink {
         }
         self.master = None;
         self.state = State::None;
-        self.can_continue = false;
+        (self.can_continue, self.lost_its_place) = (false, false);
         self.holds_copy = false;
         self.down_since = None;
         let fresh = ReplId::generate(&mut self.prng);
@@ -554,7 +571,7 @@ impl ReplicaLink {
         let master = self.master.as_ref()?;
         let sync = match &self.state {
             State::Transfer(transfer) => Some(transfer.progress(now)),
-            State::Loading { progress, .. } => Some(*progress),
+            State::Loading { progress, .. } if !self.keeps_data => Some(*progress),
             _ => None,
         };
         let (up, waiting_bytes) = match self.state {
@@ -703,14 +720,20 @@ impl ReplicaLink {
         }
     }
 
-    /// The stream ended. It is taken up again at once.
+    /// The stream ended. It is taken up again at once, unless that was of no use lately.
     fn master_lost(&mut self, now: MonoMs) {
         self.warning("Connection with master lost.");
         self.notice("Caching the disconnected master state.");
         self.down_since = Some(now);
         self.note_heard();
         self.ack_wanted = false;
-        self.connect(now, How::Again);
+        let was_short = now.since(self.up_since) < SHORT_LINK_MS;
+        self.short_links = if was_short { self.short_links.saturating_add(1) } else { 0 };
+        if self.short_links <= SHORT_LINKS_MAX {
+            return self.connect(now, How::Again);
+        }
+        self.link = LinkId(self.link.0 + 1);
+        self.state = State::Connect { at: now + RETRY_MS, how: How::Again };
     }
 
     fn note_heard(&mut self) {
@@ -757,7 +780,8 @@ impl ReplicaLink {
             matches!(self.state, State::Handshake(_) | State::Loading { .. }),
             "a stream follows an agreement"
         );
-        self.can_continue = true;
+        (self.can_continue, self.lost_its_place) = (true, false);
+        self.up_since = now;
         self.holds_copy = true;
         self.replacing = false;
         self.named = Named::No;

@@ -402,9 +402,9 @@ fn a_masters_file_has_the_streams_bytes() {
     log.append_ping();
     log.take_file(&mut batch, Vec::new(), true);
     assert!(batch.verbatim);
-    let framed = concat(&[&["MULTI"], &["EXEC"]]).len() + publish.len();
-    let notes = [format!("#-{}\r\n", 2 * publish.len()), format!("#-{framed}\r\n#+ping\r\n")];
-    let expected = [notes[0].as_bytes(), &write, notes[1].as_bytes()].concat();
+    let notes = [2, 1].map(|messages| format!("#-{}\r\n", messages * publish.len()).into_bytes());
+    let [multi, exec] = ["MULTI", "EXEC"].map(|name| command(&[name]));
+    let expected = [&notes[0][..], &multi, &write, &notes[1], &exec, b"#+ping\r\n"].concat();
     assert_eq!(batch.pieces.iter().flat_map(|piece| piece.to_vec()).collect::<Vec<_>>(), expected);
     // A write for replicas alone is no message.
     let alone = Part { targets: Targets::REPLICAS, ..Part::new(3, &write, 1) };

@@ -373,6 +373,23 @@ fn failed_transfers_back_off() {
 }
 
 #[test]
+fn links_that_end_at_once_back_off() {
+    let mut r = in_sync(100);
+    let waits = [0, 0, 0, 0, 0, 0, 500, 0].map(|lasts| {
+        r.pass(lasts);
+        r.lose();
+        let started = r.now;
+        while r.link.link_state() != LinkState::Connecting {
+            r.pass(1);
+        }
+        r.up_to_psync();
+        r.hear(b"+CONTINUE\r\n");
+        r.now.since(started)
+    });
+    assert_eq!(waits, [0, 0, 0, 0, 1000, 1000, 0, 0]);
+}
+
+#[test]
 fn a_failed_load_leaves_no_history() {
     for started in [false, true] {
         let mut r = in_sync(100);

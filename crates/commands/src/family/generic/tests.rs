@@ -316,7 +316,7 @@ fn whole_databases() {
         ("SWAPDB 0 1", "SWAPDB 0 1"),
     ]);
     kit.line("SET a 1");
-    assert!(!kit.line("FLUSHALL").changes.tables.is_empty());
+    assert_eq!(kit.line("FLUSHALL").changes.tables.len(), 1, "those without keys wait for nobody");
 }
 
 #[test]

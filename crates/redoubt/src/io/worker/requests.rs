@@ -233,11 +233,12 @@ impl EventLoop {
         None
     }
 
-    /// The client has ended a connection. While its replies wait at the gate that is put off: the end is found again when
-    /// what came before it has been run and answered. Who waits for elements gets none.
+    /// The client has ended a connection. While its replies wait at the gate, or for a save to begin, that is put off: the end is found
+    /// again when what came before it has been run and answered. Who waits for elements gets none.
     fn close_behind_gate(&mut self, at: usize) {
         let conn = &mut self.conns[at];
-        if conn.has_gated_replies() && conn.session.waiting.is_none() {
+        let waiting = conn.session.waiting.as_ref();
+        if waiting.map_or(conn.has_gated_replies(), |waiting| waiting.is_for_save) {
             (conn.more_to_read, conn.was_ended) = (true, true);
         } else {
             self.close(at);
@@ -401,7 +402,8 @@ fn run_batch(
         }
         let (mark, is_replica) = (reply.mark(), conn.session.info.replica.load(Ordering::Relaxed));
         let next = node.handle_prepared(worker, &mut conn.session, *prepared, &args, reply, None);
-        if is_replica && !reply.since(mark).is_empty() && !args.is(0, "replconf") {
+        let is_harmful = |first: &u8| *first == b'-' || !args.is(0, "replconf");
+        if is_replica && reply.since(mark).first().is_some_and(is_harmful) {
             let command = prepared.command.map_or("<unknown>", |command| command.spec.name);
             refuse_to_answer(node, worker, conn, reply.since(mark), command);
             reply.rewind(mark);
@@ -439,7 +441,7 @@ fn run_batch(
 }
 
 /// What a replica is sent is the stream: a reply would damage it. So its connection ends when it says
-/// something that has one. (REPLCONF is answered where the machine of replication wants that.)
+/// something that has one. (REPLCONF is answered where the machine of replication wants that, unless it is refused.)
 /// Source: redis 7.0 `networking.c:_addReplyToBufferOrList`.
 #[cold]
 fn refuse_to_answer(node: &Node, worker: &Worker, conn: &Conn, reply: &[u8], command: &str) {

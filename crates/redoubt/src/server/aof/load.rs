@@ -17,6 +17,10 @@ use std::cell::Cell;
 use std::io::{BufReader, Read, Seek};
 use std::sync::atomic::Ordering::Relaxed;
 
+/// What else looks like damage; see docs/backups.md.
+const NO_DAMAGE: &str = "Of a copy that was made while the server wrote, those are only what came meanwhile. If the file \
+                         was edited on purpose, put what `redoubt check-aof --plain` prints of it in its place.";
+
 /// What there was to load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
@@ -339,7 +343,7 @@ impl Part<'_> {
         crate::log::write(
             WARNING,
             &format!(
-                "The append only file {} is damaged: {error}. Restore a good copy, or cut off everything from the damage on: that loses the last {lost} of its {size} bytes{later}.",
+                "The append only file {} is damaged: {error}. Restore a good copy, or cut off everything from the damage on: that loses the last {lost} of its {size} bytes{later}. {NO_DAMAGE}",
                 self.name()
             ),
         );

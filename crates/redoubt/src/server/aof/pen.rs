@@ -151,7 +151,7 @@ impl Pen {
         }
         let mut batch = FileBatch::default();
         let spare = std::mem::take(&mut self.spare);
-        let notes = self.may_tell_bare();
+        let notes = self.told_bare.is_none_or(|at| at.elapsed() >= BARE_PERIOD);
         let bare = self.node.file_lag() == 0;
         self.node.log.take_file(&mut batch, spare, notes);
         let FileBatch { mut pieces, end, stream_offset, history, verbatim, cut } = batch;
@@ -173,7 +173,7 @@ impl Pen {
             self.steps.push_back(Step::Cut);
             pieces = rest;
         }
-        if !pieces.is_empty() || cut.is_some() || self.history_is_due(history) {
+        if !pieces.is_empty() || cut.is_some() || (notes && self.history_is_due(history)) {
             let verbatim = history.is_some() && !std::mem::take(&mut self.differs);
             let batch = Batch { pieces, history, verbatim };
             self.steps.push_back(Step::Write { batch, end, stream_offset });
@@ -186,16 +186,11 @@ impl Pen {
     /// The stream went on without a byte for the file (a keepalive, a message), and the file has to
     /// say so: whoever restarts from it must not seem to be behind. Not too often.
     fn history_is_due(&mut self, history: Option<HistoryMark>) -> bool {
-        if history.is_none() || history == self.told || self.part.is_none() || !self.may_tell_bare()
-        {
+        if history.is_none() || history == self.told || self.part.is_none() {
             return false;
         }
         self.told_bare = Some(Instant::now());
         true
-    }
-
-    fn may_tell_bare(&self) -> bool {
-        self.told_bare.is_none_or(|at| at.elapsed() >= BARE_PERIOD)
     }
 
     /// The next line about the history comes at once.

@@ -9,10 +9,13 @@
 //! or nobody, and after a full synchronization they would be gone as well. It counts newlines only with the
 //! next command, so it never stops in the midst of a message that its next master may have; the last of them are a PING.
 //!
+//! A file that was edited by hand is at no place of its history. That shows by checksums that are gone, or by an offset
+//! that the commands before it do not reach.
+//!
 //! A rewrite begins a new file. The stream's last bytes before it lie in the new base, in an AUX field
 //! that other servers pass over.
 
-use persistence::aof::{History, stream_command, stream_messages};
+use persistence::aof::{History, Seal, stream_command, stream_messages};
 
 /// The AUX field's name.
 pub const AUX: &[u8] = b"redoubt-stream-end";
@@ -49,12 +52,24 @@ pub struct Tail {
     last: Option<History>,
     /// Something came behind it.
     behind: bool,
+    /// No checksum has followed it.
+    unsealed: bool,
+    /// The history of which commands are missing, or too many.
+    edited: Option<[u8; 40]>,
 }
 
 impl Tail {
     /// Nothing yet; `most` bytes are of use.
     pub fn new(most: usize) -> Tail {
-        Tail { most, bytes: Vec::new(), open: 0, last: None, behind: false }
+        Tail {
+            most,
+            bytes: Vec::new(),
+            open: 0,
+            last: None,
+            behind: false,
+            unsealed: false,
+            edited: None,
+        }
     }
 
     /// Forgets everything: what comes next has nothing to do with it.
@@ -80,7 +95,7 @@ impl Tail {
         self.push(bytes);
     }
 
-    /// A line that begins with `#`.
+    /// A line that begins with `#`; if it is a checksum, it was found right.
     pub fn line(&mut self, line: &[u8]) {
         if let Some(command) = stream_command(line) {
             return self.push(&command);
@@ -92,23 +107,25 @@ impl Tail {
                 self.open.saturating_add(usize::try_from(count).unwrap_or(usize::MAX) - kept);
             return;
         }
-        let Some(history) = History::parse(line) else { return };
-        let follows = history.verbatim
-            && self.last.is_some_and(|last| {
-                last.id == history.id
-                    && last.offset.saturating_add(self.open as u64) == history.offset
-            });
-        if !follows {
-            self.bytes.clear();
+        let Some(history) = History::parse(line) else {
+            self.unsealed &= Seal::parse(line).is_none_or(|seal| seal.length == 0);
+            return;
+        };
+        let last = self.last.filter(|last| history.verbatim && last.id == history.id);
+        match last.map(|last| last.offset.saturating_add(self.open as u64)) {
+            Some(reached) if reached == history.offset => {}
+            // Earlier versions wrote such lines, without anything before them, for a replica's keepalives.
+            Some(_) if self.open > 0 => self.edited = Some(history.id),
+            _ => self.bytes.clear(),
         }
         self.open = 0;
         self.last = Some(history);
-        self.behind = false;
+        (self.behind, self.unsealed) = (false, true);
     }
 
     fn push(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
-        self.open += bytes.len();
+        self.bytes.extend_from_slice(&bytes[bytes.len().saturating_sub(self.most)..]);
+        self.open = self.open.saturating_add(bytes.len());
         // Not too often: what is left is moved to the front.
         if self.bytes.len() > 2 * self.most + (64 << 10) {
             self.bytes.drain(..self.bytes.len() - self.most);
@@ -117,7 +134,9 @@ impl Tail {
 
     /// Where the file ends, if it tells that.
     pub fn into_place(mut self) -> Option<Place> {
-        let history = self.last.filter(|_| !self.behind)?;
+        let history = self
+            .last
+            .filter(|last| !self.behind && !self.unsealed && self.edited != Some(last.id))?;
         if self.open > self.most {
             // Not all of the open bytes were kept, so where they begin is not known.
             self.bytes.clear();
@@ -147,6 +166,9 @@ mod tests {
         let mut line = Vec::new();
         History { id: [id; 40], offset: offset as u64, db: 0, verbatim }.push_to(&mut line);
         tail.line(&line);
+        let mut seal = Vec::new();
+        Seal::of(&line).push_to(&mut seal);
+        tail.line(&seal);
     }
 
     #[test]
@@ -169,8 +191,7 @@ mod tests {
     #[test]
     fn whatever_breaks_it_is_seen() {
         let end = 100 + SET.len();
-        for (id, offset, verbatim) in [(b'a', end, false), (b'b', end, true), (b'a', end + 1, true)]
-        {
+        for (id, offset, verbatim) in [(b'a', end, false), (b'b', end, true)] {
             let mut tail = Tail::new(1 << 20);
             say(&mut tail, b'a', 100, true);
             tail.command(SET);
@@ -181,6 +202,12 @@ mod tests {
         say(&mut tail, b'a', 100, true);
         tail.command(SET);
         assert_eq!(tail.into_place(), None, "a command behind the last word");
+        let mut tail = Tail::new(1 << 20);
+        for offset in [100, end + SET.len(), end + 2 * SET.len()] {
+            tail.command(SET);
+            say(&mut tail, b'a', offset, true);
+        }
+        assert_eq!(tail.into_place(), None, "a command is gone");
     }
 
     #[test]
@@ -199,8 +226,8 @@ mod tests {
             say(&mut tail, b'a', 100, true);
             tail.line(format!("#-{count}\r\n").as_bytes());
             say(&mut tail, b'a', 5100, true);
-            let kept = if follows { 1000 } else { 0 };
-            assert_eq!(tail.into_place().unwrap().tail, in_place_of_messages(kept));
+            let kept = tail.into_place().map(|place| place.tail);
+            assert_eq!(kept, follows.then(|| in_place_of_messages(1000)));
         }
     }
 
