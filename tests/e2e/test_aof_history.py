@@ -2,11 +2,12 @@
 
 import os
 import re
+import subprocess
 
 import pytest
 
 from files import data_of, parts, persistence, rewrite, wait_persistence
-from harness import PRODUCT, encode, fill_with_everything, same_data, wait_until
+from harness import PRODUCT, encode, fill_with_everything, program, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -301,3 +302,20 @@ def test_a_replica_that_has_heard_keepalives_goes_on_by_partial_sync(world):
     replica.restart()
     replica.wait_link_up()
     assert syncs(master) == (1, 1)
+
+
+def test_no_message_falls_between_a_base_and_its_part(world):
+    master = world.server(PRODUCT, "appendonly yes", "rdbcompression no", "threads 4", QUIET, name="master")
+    world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="replica").wait_link_up()
+    words = [*program("redis", "benchmark"), "-p", str(master.port), "-c", "8", "-P", "4", "-l", "publish", "channel", "text"]
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as publishers:
+        try:
+            for _ in range(30):
+                rewrite(master)
+                master.cmd("SET", "a", 1)
+                base = int(re.search(rb"#REPL:\w+ (\d+)", parts(master, "base")[-1].read_bytes())[1])
+                before, reached = re.match(rb"(?s)(.*?)#REPL:\w+ (\d+)", parts(master, "incr")[-1].read_bytes()).groups()
+                messages = sum(map(int, re.findall(rb"#-(\d+)", before)))
+                assert base + messages + len(re.sub(rb"#.*\n", b"", before)) == int(reached)
+        finally:
+            publishers.kill()

@@ -54,7 +54,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             && !node.persistence.loading.load(Relaxed)
         {
             node.timed(&["expire-cycle"], || {
-                expire(node);
+                expire(node, round as usize);
                 expire_fields(node, round as usize);
             });
         }
@@ -103,7 +103,8 @@ fn expire_budget(effort: u32) -> Duration {
     ROUND * (25 + 2 * effort.saturating_sub(1)) / 100
 }
 
-fn expire(node: &Node) {
+/// Begins with another stripe each time: where the time does not suffice, no keys are passed over for good.
+fn expire(node: &Node, round: usize) {
     let now = node.host.now().unix();
     if node.paused(now, true) {
         return;
@@ -111,7 +112,8 @@ fn expire(node: &Node) {
     let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| node.is_copy(key));
     let budget = expire_budget(node.settings.load().config.active_expire_effort);
     let (mut removed, mut found, mut is_late) = (Vec::new(), DueKeys::default(), false);
-    for stripe in 0..node.keyspace.stripes() {
+    let stripes = node.keyspace.stripes();
+    for stripe in (0..stripes).map(|offset| (round + offset) % stripes) {
         let mut counted = false;
         loop {
             let mut held = node.keyspace.hold(StripeMask(1 << stripe));

@@ -211,8 +211,11 @@ fn write_file(
     let step = node.settings.load().config.rdb_save_incremental_fsync;
     let file = SyncedFile::create(path, step)?;
     let (how, mut dirty) = (RdbOf::default(), 0);
-    let file =
-        write_rdb_from(node, file, &how, is_void, &mut || dirty = node.dirty(), &mut |_| begun())?;
+    let mut at_cut = || {
+        dirty = node.dirty();
+        None
+    };
+    let file = write_rdb_from(node, file, &how, is_void, &mut at_cut, &mut |_| begun())?;
     file.file.sync_all().map(|()| dirty)
 }
 
@@ -227,16 +230,16 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
         if node.persistence.loading.load(SeqCst) {
             // A full sync calls a rewrite off only if the file was on when its load began.
             control.call_off();
-            return;
+            return None;
         }
         if node.aof.state() == AofState::Off {
             // Nothing is recorded, and the base stands for itself.
-            return;
+            return None;
         }
         if !node.log.wants_file() {
             node.log.open_file();
         }
-        node.log.cut_file();
+        Some(node.log.cut_file())
     };
     // It has no other answer.
     let _ = control.ask(AofTask::Prepare);
@@ -266,13 +269,16 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     control.task(AofTask::Rewritten { generation, result });
 }
 
-/// Writes a base file and syncs it. `at_start` is called under all stripes.
+/// Called under all stripes, where a pass begins. Who cuts the log there returns the place.
+type AtCut<'a> = &'a mut dyn FnMut() -> Option<SnapshotMark>;
+
+/// Writes a base file and syncs it.
 pub fn write_base(
     node: &Node,
     path: &Path,
     rdb: bool,
     give_up: &dyn Fn() -> bool,
-    at_start: &mut dyn FnMut(),
+    at_start: AtCut<'_>,
 ) -> io::Result<()> {
     let step = node.settings.load().config.aof_rewrite_incremental_fsync;
     let file = SyncedFile::create(path, step)?;
@@ -290,7 +296,7 @@ fn write_commands(
     node: &Node,
     file: SyncedFile,
     give_up: &dyn Fn() -> bool,
-    at_start: &mut dyn FnMut(),
+    at_start: AtCut<'_>,
 ) -> io::Result<SyncedFile> {
     let mut functions = Vec::new();
     begin_pass(node, None, encoder::COMMANDS, || {
@@ -429,16 +435,16 @@ fn write_rdb<W: Outlet>(
     give_up: &dyn Fn() -> bool,
     started: &mut dyn FnMut(SnapshotMark),
 ) -> io::Result<W> {
-    write_rdb_from(node, output, how, give_up, &mut || {}, started)
+    write_rdb_from(node, output, how, give_up, &mut || None, started)
 }
 
-/// As [`write_rdb`]; `at_cut` is called under all stripes, where the pass begins.
+/// As [`write_rdb`], with something more to be done at the cut.
 fn write_rdb_from<W: Outlet>(
     node: &Node,
     output: W,
     how: &RdbOf,
     give_up: &dyn Fn() -> bool,
-    at_cut: &mut dyn FnMut(),
+    at_cut: AtCut<'_>,
     started: &mut dyn FnMut(SnapshotMark),
 ) -> io::Result<W> {
     let &RdbOf { for_replicas, filter, ref slots, .. } = how;
@@ -448,8 +454,7 @@ fn write_rdb_from<W: Outlet>(
     let mut mark = None;
     let mut functions = Vec::new();
     begin_pass(node, slots.as_ref(), encoder, || {
-        mark = Some(node.log.mark_snapshot(for_replicas));
-        at_cut();
+        mark = at_cut().or_else(|| Some(node.log.mark_snapshot(for_replicas)));
         if !filter.exclude_functions {
             functions = node.function_sources();
         }

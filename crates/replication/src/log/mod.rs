@@ -382,10 +382,13 @@ impl Log {
         self.change(|inner| inner.file.whole = whole);
     }
 
-    /// A new file begins at this position. Take all stripe locks.
-    pub fn cut_file(&self) {
-        let garbage = self.change(|inner| inner.file.cut(inner.store.end()));
+    /// A new file begins at this position, which is that of its base. Take all stripe locks; messages and keepalives
+    /// are appended without any, so [`Log::mark_snapshot`] might tell another one.
+    pub fn cut_file(&self) -> SnapshotMark {
+        let (garbage, mark) =
+            self.change(|inner| (inner.file.cut(inner.store.end()), inner.mark(None)));
         drop(garbage);
+        mark
     }
 
     /// The file does not keep up: what waits for it is dropped, and a new file begins here. The present one
@@ -535,13 +538,7 @@ impl Log {
         }
         let offset = inner.store.end();
         let guard = if for_replicas { inner.cursor_at(offset) } else { None };
-        SnapshotMark {
-            offset,
-            ids: inner.ids,
-            stream_db: inner.selected_db,
-            has_backlog: inner.active,
-            _guard: guard,
-        }
+        inner.mark(guard)
     }
 }
 
@@ -555,6 +552,17 @@ fn let_go(mut inner: MutexGuard<'_, Inner>) {
 }
 
 impl Inner {
+    /// The present position; `guard` keeps what follows it.
+    fn mark(&self, guard: Option<Cursor>) -> SnapshotMark {
+        SnapshotMark {
+            offset: self.store.end(),
+            ids: self.ids,
+            stream_db: self.selected_db,
+            has_backlog: self.active,
+            _guard: guard,
+        }
+    }
+
     /// Whether local effects go on the replication stream.
     fn feeds_stream(&self) -> bool {
         self.active && !self.following

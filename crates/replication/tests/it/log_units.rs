@@ -375,7 +375,7 @@ fn a_masters_file_has_the_streams_bytes() {
             0 => drop(set(&log, 1, "a")),
             1 => drop(log.append(&AppendRecord::new(&[Part::new(3, &two, 2)]))),
             2 => drop(log.append_ping()),
-            3 => log.cut_file(),
+            3 => assert_eq!(log.cut_file().offset, log.offset()),
             4 => drop(log.mark_snapshot(true)),
             _ => drop(log.append_getack()),
         }

@@ -128,7 +128,7 @@ impl Writer {
                 &self.files.temp_base(),
                 rdb,
                 &|| false,
-                &mut || {},
+                &mut || None,
             )
             .and_then(|()| {
                 crate::os::fs::rename(self.files.temp_base(), self.files.part(&base.name))
