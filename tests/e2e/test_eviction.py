@@ -180,3 +180,17 @@ def test_a_replica_that_is_to_keep_its_bound_keeps_it_under_a_fast_stream(world,
         pipelined(connection, [("SET", number, "x" * 1000) for number in range(start, start + 1000)])
     assert connection.command("WAIT", 1, 0) == 1
     assert int(replica.info("memory")["used_memory_peak"]) < 40 * MIB
+
+
+@pytest.mark.parametrize("way", ["pipeline", "script"])
+def test_what_was_overwritten_evicts_nothing(world, way):
+    node = world.server(PRODUCT, "maxmemory 100mb", "maxmemory-policy allkeys-lru", "busy-reply-threshold 60000")
+    node.cmd("DEBUG", "POPULATE", 10_000)
+    node.client().zadd("source", {f"{number:0200}": number for number in range(2000)})
+    connection = node.raw()
+    if way == "pipeline":
+        pipelined(connection, [("ZRANGESTORE", "copy", "source", 0, -1)] * 1000)
+    else:
+        script = "for _ = 1, 1000 do redis.call('ZRANGESTORE', 'copy', 'source', 0, -1) end"
+        pipelined(connection, [("EVAL", script, 0), ("SET", "copy", 1)])
+    assert node.info("stats")["evicted_keys"] == "0"

@@ -411,7 +411,7 @@ directives! {
         locale_collate: Text = "locale-collate", TEXT, "", Runtime, NO_EFFECT, "Locale of SORT ALPHA (since 7.2).";
         hz: u32 = "hz", Kind::Capped(1, 500), "10", Runtime, NO_EFFECT, "Runs of the periodic work per second: here always 40.";
         dynamic_hz: bool = "dynamic-hz", BOOL, "yes", Runtime, NO_EFFECT, "More runs of the periodic work with many clients.";
-        active_expire_effort: u32 = "active-expire-effort", int(1, 10), "1", Runtime, 0, "Time for removing expired keys: 25% of a core, and 2% more for each step above 1.";
+        active_expire_effort: u32 = "active-expire-effort", int(1, 10), "1", Runtime, 0, "Time for removing expired keys: 25% of a core, and 2% more for each step above 1. While that is too little, busy threads help.";
         activerehashing: bool = "activerehashing", BOOL, "yes", Runtime, NO_EFFECT, "Rehash in idle time; tables here grow without it.";
         busy_reply_threshold: u64 = "busy-reply-threshold" | "lua-time-limit", int(0, LONG), "5000", Runtime, 0, "Milliseconds after which a script makes others get -BUSY.";
         lua_enable_deprecated_api: bool = "lua-enable-deprecated-api", BOOL, "no", AtStart, HIDDEN | NO_EFFECT, "Keep removed functions of the Lua interface.";

@@ -58,7 +58,8 @@ pub struct Keys<'a> {
 /// Values with more elements than this are freed elsewhere.
 const TRASH_ELEMENTS: usize = 64;
 
-fn effort_to_free(entry: &Entry) -> usize {
+/// About how many pieces of memory a value has.
+pub fn effort_to_free(entry: &Entry) -> usize {
     match entry.value() {
         ValueRef::Str(StrRef::Paged(text)) => text.len() >> 14,
         ValueRef::Str(_) => 1,

@@ -27,7 +27,7 @@ pub use changes::{Change, Changes, EventClass, KeyEvent};
 pub use db::{DbStripe, SetTtl};
 pub use evict::Candidate;
 pub use fields::ExpiredFields;
-pub use keys::{ExpireRule, KeyOptions, Keys, WrongType};
+pub use keys::{ExpireRule, KeyOptions, Keys, WrongType, effort_to_free};
 pub use slots::SLOTS;
 pub use snapshot::{Handed, HeldBytes, PassEncoder, PassProgress, SlotBits, TablePass};
 pub use stdx::key_hash_slot;

@@ -454,7 +454,7 @@ impl Node {
 
     /// Answers the consumers who wait for one of these keys, which are gone, with `-NOGROUP`: the
     /// removals by the clock, after which nobody else looks at who waits. Call it without locks.
-    pub fn end_waits_of_removed(&self, removed: &[(usize, structures::Entry)]) {
+    pub(crate) fn end_waits_of_removed(&self, removed: &[(usize, structures::Entry)]) {
         if self.blocking.keys_on_removal() == 0 {
             return;
         }

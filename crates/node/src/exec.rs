@@ -676,8 +676,10 @@ impl Node {
         if !changes.ready.is_empty() {
             worker.ready.extend(changes.ready.drain(..));
         }
-        worker.trash.append(&mut changes.trash);
-        worker.tables.append(&mut changes.tables);
+        if !changes.trash.is_empty() || !changes.tables.is_empty() {
+            // At once: what waited for the end of a pipeline or script would count against `maxmemory`.
+            self.host.free(changes.trash, changes.tables);
+        }
     }
 
     /// Under `appendfsync always` a reply waits for what it shows: a stripe remembers its last

@@ -102,7 +102,7 @@ pub trait Host: Send + Sync {
     fn used_memory(&self) -> u64 {
         self.memory().used_memory
     }
-    /// Frees values and tables on a thread of its own.
+    /// Frees values and tables, on a thread of its own if that takes long. Stripes may be held.
     fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>);
     /// Random lower-case hexadecimal digits from the system's secure source.
     fn random_hex(&self, digits: usize) -> String;

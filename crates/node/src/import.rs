@@ -87,11 +87,6 @@ impl ImportApplier {
         if std::mem::take(&mut worker.log_grew) {
             node.wake_streams(usize::MAX);
         }
-        if !worker.trash.is_empty() || !worker.tables.is_empty() {
-            let (trash, tables) =
-                (std::mem::take(&mut worker.trash), std::mem::take(&mut worker.tables));
-            node.host.free(trash, tables);
-        }
     }
 }
 

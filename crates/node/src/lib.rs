@@ -20,6 +20,7 @@ mod cluster;
 pub mod command;
 mod evict;
 mod exec;
+mod expiry;
 mod export;
 mod failover;
 mod gate;

@@ -216,6 +216,8 @@ pub struct Node {
     pub(crate) client_memory: crate::client_memory::ClientMemory,
     /// DEBUG SET-ACTIVE-EXPIRE.
     pub active_expire: AtomicBool,
+    /// How far active expiry has come.
+    pub(crate) expiry: crate::expiry::Expiry,
     /// DEBUG PAUSE-CRON.
     pub cron_paused: AtomicBool,
     /// DEBUG SET-SKIP-CHECKSUM-VALIDATION.
@@ -315,6 +317,7 @@ impl Node {
             eviction: Eviction::new(started as u64),
             client_memory: crate::client_memory::ClientMemory::default(),
             active_expire: AtomicBool::new(true),
+            expiry: crate::expiry::Expiry::default(),
             cron_paused: AtomicBool::new(false),
             skips_checksums: AtomicBool::new(false),
             quicklist_packed_threshold: AtomicUsize::new(1 << 30),

@@ -130,7 +130,7 @@ impl Node {
 
     /// Puts removals by time on the log, and tells who wants to know of them. The stripes of the
     /// keys are held.
-    pub fn log_expired(&self, removed: &[(usize, structures::Entry)]) {
+    pub(crate) fn log_expired(&self, removed: &[(usize, structures::Entry)]) {
         if removed.is_empty() {
             return;
         }
@@ -162,7 +162,7 @@ impl Node {
 
     /// Puts removals of fields by time on the log, and tells who wants to know of them. The stripe of
     /// the keys is held.
-    pub fn log_expired_fields(&self, removed: &[ExpiredFields]) {
+    pub(crate) fn log_expired_fields(&self, removed: &[ExpiredFields]) {
         if removed.is_empty() {
             return;
         }

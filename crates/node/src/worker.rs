@@ -3,12 +3,10 @@
 use crate::ClientInfo;
 use crate::settings::Settings;
 use crate::stats::WorkerStats;
-use keyspace::DbStripe;
 use replication::Targets;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use stdx::{MonoMs, Prng, UnixMs};
-use structures::Entry;
 
 /// One reading of both clocks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,10 +59,6 @@ pub struct Worker {
     pub stats: Arc<WorkerStats>,
     /// Time-outs of this worker's blocked connections: (Unix ms, ticket).
     pub timeouts: BTreeSet<(UnixMs, u64)>,
-    /// Big values to be freed elsewhere.
-    pub trash: Vec<Entry>,
-    /// Emptied tables to be freed elsewhere.
-    pub tables: Vec<DbStripe>,
     /// True if the log has grown since the worker last told the replicas' owners.
     pub log_grew: bool,
     /// Bytes of the master's stream whose commands are being applied.
@@ -131,8 +125,6 @@ impl Worker {
             settings_version: node.settings_version(),
             stats: Arc::clone(&node.stats.workers[index]),
             timeouts: BTreeSet::new(),
-            trash: Vec::new(),
-            tables: Vec::new(),
             log_grew: false,
             verbatim: Vec::new(),
             tenure: 0,

@@ -92,13 +92,7 @@ fn an_expired_key_ends_the_wait() {
         waits(&mut kit, &mut waiter, &line);
         kit.advance(5000);
         if by_the_clock {
-            let (mut removed, now) = (Vec::new(), kit.node.host.now().unix().0);
-            for stripe in 0..kit.node.keyspace.stripes() {
-                let mut held = kit.node.keyspace.hold(keyspace::StripeMask(1 << stripe));
-                held.stripe(stripe).expire_step(now, &|_| false, 100, &mut removed);
-            }
-            assert_eq!(removed.len(), 1);
-            kit.node.end_waits_of_removed(&removed);
+            kit.node.expire_due(25_000);
         } else {
             kit.check(&[("exists k", ":0")]);
         }

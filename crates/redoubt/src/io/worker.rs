@@ -257,16 +257,18 @@ impl EventLoop {
             self.run_scripts();
             self.after_round();
             self.flush_unsent();
-            self.count_turn();
+            self.shared.node.help_expiry(self.count_turn());
             self.let_requests_gather(&events);
         }
     }
 
-    /// One turn of the loop, and for how long it was at work.
-    fn count_turn(&self) {
-        let stats = &self.worker.stats;
+    /// Counts one turn of the loop; returns for how long it was at work, us.
+    fn count_turn(&self) -> u64 {
+        let (stats, now_us) = (&self.worker.stats, self.shared.node.host.mono_us());
+        let took_us = now_us.saturating_sub(self.turn_began_us);
         bump(&stats.cycles, 1);
-        bump(&stats.cycle_usec, self.shared.node.host.mono_us().saturating_sub(self.turn_began_us));
+        bump(&stats.cycle_usec, took_us);
+        took_us
     }
 
     /// See [`Gather`]. Nothing is at hand that could be done meanwhile.
@@ -552,7 +554,7 @@ impl EventLoop {
         }
     }
 
-    /// At the end of a round: what grew is sent, what is garbage is given away.
+    /// At the end of a round: what grew is sent.
     fn after_round(&mut self) {
         if !self.gated.is_empty() {
             self.settle_gate();
@@ -564,11 +566,6 @@ impl EventLoop {
         }
         if self.pump_again {
             self.pump_all();
-        }
-        if !self.worker.trash.is_empty() || !self.worker.tables.is_empty() {
-            let (trash, tables) =
-                (std::mem::take(&mut self.worker.trash), std::mem::take(&mut self.worker.tables));
-            self.shared.node.host.free(trash, tables);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use crate::os::mpsc::Receiver;
 use crate::os::time::{Duration, Instant};
-use keyspace::{DbStripe, DueKeys, StripeMask};
+use keyspace::{DbStripe, StripeMask};
 use node::{AofState, Node};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,11 +30,6 @@ pub fn free(node: &Node, queue: &Receiver<Trash>) {
 
 /// One round of the cron.
 const ROUND: Duration = Duration::from_millis(25);
-/// Notes of the expiry index handled under one lock: some tens of microseconds.
-const EXPIRE_STEP: usize = 64;
-
-/// The same for fields of hashes.
-const EXPIRE_FIELDS_BUDGET: Duration = Duration::from_millis(3);
 
 /// Runs until the process ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
@@ -49,15 +44,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if node.cron_paused.load(Relaxed) {
             continue;
         }
-        if node.active_expire.load(Relaxed)
-            && !node.is_replica()
-            && !node.persistence.loading.load(Relaxed)
-        {
-            node.timed(&["expire-cycle"], || {
-                expire(node, round as usize);
-                expire_fields(node, round as usize);
-            });
-        }
+        node.expire_due(ROUND.as_micros() as u64);
         if node.is_replica() {
             node.expire_own_times();
         }
@@ -94,90 +81,6 @@ fn rate(node: &Node, tools: &Tools, rated_as_replica: &mut Option<bool>) {
     if let Err(error) = tools.oom_score.follow(&node.settings.load().config, is_replica) {
         let why = crate::io::sys::reason(&error);
         crate::log::write(WARNING, &format!("Unable to write oom_score_adj: {why}"));
-    }
-}
-
-/// Longest time that expiry takes of one round: a quarter of it, and 2% more for each step of `active-expire-effort`.
-/// Source: redis 7.0 `expire.c:activeExpireCycle` (share of the time).
-fn expire_budget(effort: u32) -> Duration {
-    ROUND * (25 + 2 * effort.saturating_sub(1)) / 100
-}
-
-/// Begins with another stripe each time: where the time does not suffice, no keys are passed over for good.
-fn expire(node: &Node, round: usize) {
-    let now = node.host.now().unix();
-    if node.paused(now, true) {
-        return;
-    }
-    let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| node.is_copy(key));
-    let budget = expire_budget(node.settings.load().config.active_expire_effort);
-    let (mut removed, mut found, mut is_late) = (Vec::new(), DueKeys::default(), false);
-    let stripes = node.keyspace.stripes();
-    for stripe in (0..stripes).map(|offset| (round + offset) % stripes) {
-        let mut counted = false;
-        loop {
-            let mut held = node.keyspace.hold(StripeMask(1 << stripe));
-            if node.is_replica() || node.paused(now, true) {
-                // Since the look above; under the lock it stays so.
-                return;
-            }
-            let data = held.stripe(stripe);
-            if !std::mem::replace(&mut counted, true) {
-                data.count_due(due, &mut found);
-            }
-            if !data.has_due(due) {
-                break;
-            }
-            let more = data.expire_step(due, &spared, EXPIRE_STEP, &mut removed);
-            // The removals go on the log before anybody else can touch the keys.
-            node.log_expired(&removed);
-            drop(held);
-            node.end_waits_of_removed(&removed);
-            node.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
-            is_late = begun.elapsed() > budget;
-            if is_late || !more {
-                break;
-            }
-        }
-        if is_late {
-            break;
-        }
-    }
-    node.stats.note_expiry(found, begun.elapsed().as_micros() as u64, is_late);
-}
-
-/// Removes fields of hashes whose time has come, beginning with another stripe each time.
-fn expire_fields(node: &Node, round: usize) {
-    let now = node.host.now().unix();
-    if node.paused(now, true) {
-        return;
-    }
-    let (begun, due, spared) = (Instant::now(), now.0, |key: &[u8]| node.is_copy(key));
-    let stripes = node.keyspace.stripes();
-    let mut removed = Vec::new();
-    for stripe in (0..stripes).map(|offset| (round + offset) % stripes) {
-        loop {
-            let mut held = node.keyspace.hold(StripeMask(1 << stripe));
-            let data = held.stripe(stripe);
-            if !data.has_due_fields(due) {
-                break;
-            }
-            if node.is_replica() || node.paused(now, true) {
-                // Since the look above; under the lock it stays so.
-                return;
-            }
-            let more = data.expire_fields_step(due, &spared, EXPIRE_STEP, &mut removed);
-            // As with keys: on the log before anybody else can touch the hashes.
-            node.log_expired_fields(&removed);
-            drop(held);
-            removed.clear();
-            if begun.elapsed() > EXPIRE_FIELDS_BUDGET {
-                return;
-            }
-            if !more {
-                break;
-            }
-        }
     }
 }
 

@@ -31,6 +31,11 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
+/// While so many values wait for the `free` thread, who has more frees them itself: many threads can make garbage faster than one
+/// frees it. Not so with values of more pieces than the second figure, which would take more than a millisecond or so.
+const FREE_WAITING_MAX: i64 = 16;
+const FREE_HERE_MAX: usize = 32 << 10;
+
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
 const SAMPLE_LASTS: Duration = Duration::from_millis(100);
 
@@ -342,7 +347,6 @@ impl Host for ProcessHost {
         let result = files
             .read_manifest()
             .and_then(|manifest| aof::load::load(node, &mut worker, &files, &manifest));
-        node.host.free(std::mem::take(&mut worker.trash), std::mem::take(&mut worker.tables));
         if let Err(why) = result {
             // A node that has half of its data must not go on.
             crate::log::write(WARNING, &why);
@@ -567,11 +571,14 @@ impl Host for ProcessHost {
         memory::allocated()
     }
 
-    fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>) {
+    fn free(&self, mut entries: Vec<Entry>, tables: Vec<DbStripe>) {
+        let node = &self.0.shared().node;
+        if node.stats.lazyfree_pending.load(Ordering::Relaxed) >= FREE_WAITING_MAX {
+            entries.retain(|entry| keyspace::effort_to_free(entry) > FREE_HERE_MAX);
+        }
         if entries.is_empty() && tables.is_empty() {
             return;
         }
-        let node = &self.0.shared().node;
         let count =
             entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
         node.stats.lazyfree_pending.fetch_add(count, Ordering::Relaxed);

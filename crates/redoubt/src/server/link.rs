@@ -491,10 +491,5 @@ impl LinkDriver {
             self.worker.log_grew = false;
             node.wake_streams(usize::MAX);
         }
-        if !self.worker.trash.is_empty() || !self.worker.tables.is_empty() {
-            let (trash, tables) =
-                (std::mem::take(&mut self.worker.trash), std::mem::take(&mut self.worker.tables));
-            node.host.free(trash, tables);
-        }
     }
 }

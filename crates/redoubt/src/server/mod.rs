@@ -249,9 +249,6 @@ impl Startup {
         } else {
             load_data(&node, config)?
         };
-        if !worker.trash.is_empty() || !worker.tables.is_empty() {
-            node.host.free(std::mem::take(&mut worker.trash), std::mem::take(&mut worker.tables));
-        }
         // Loading is no traffic; errors in it count.
         let errors = node.stats.unexpected_errors.load(Ordering::Relaxed);
         node.stats.reset();

@@ -258,7 +258,7 @@ mod tests {
                     0 => db = 1 - db,
                     1 => both(|log| _ = log.append_ping()),
                     2 => both(|log| _ = log.mark_snapshot(true)),
-                    3 if file => both(Log::cut_file),
+                    3 if file => both(|log| drop(log.cut_file())),
                     4..12 => assert_eq!(read.go_on(&log), expected.go_on(&model)),
                     _ => {}
                 }

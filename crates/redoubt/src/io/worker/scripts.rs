@@ -140,8 +140,6 @@ impl EventLoop {
     fn take_over(&mut self, mut spare: Box<Worker>) {
         self.worker.log_grew |= spare.log_grew;
         spare.log_grew = false;
-        self.worker.trash.append(&mut spare.trash);
-        self.worker.tables.append(&mut spare.tables);
         self.worker.timeouts.append(&mut spare.timeouts);
         self.spare = Some(spare);
     }

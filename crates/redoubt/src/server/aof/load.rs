@@ -264,7 +264,6 @@ impl Part<'_> {
                         (None, true) => Some((before, 0)),
                         (Some((at, n)), true) => Some((at, n + 1)),
                     };
-                    free(node, worker);
                     delay_load(node, count);
                     tail.command(reader.item());
                 }
@@ -395,15 +394,6 @@ impl Part<'_> {
             &format!("AOF {name} loaded anyway because aof-load-truncated is enabled"),
         );
         Ok(keep)
-    }
-}
-
-/// Values that the commands replaced go away.
-fn free(node: &Node, worker: &mut Worker) {
-    if worker.trash.len() > 64 || !worker.tables.is_empty() {
-        let (trash, tables) =
-            (std::mem::take(&mut worker.trash), std::mem::take(&mut worker.tables));
-        node.host.free(trash, tables);
     }
 }
 

@@ -1,0 +1,193 @@
+//! Active expiry: a master removes keys, and fields of hashes, whose time has come and that nobody asks for.
+//!
+//! The cron does it, in a part of each round. Many writers can give times faster than that. While it is behind, a worker that
+//! had a long turn spends as long again on it: so memory has a bound, and a quiet server's clients wait for nothing.
+//!
+//! Source: redis 7.0 `expire.c:activeExpireCycle` (share of the time; its fast cycle).
+
+use crate::Node;
+use keyspace::{DueKeys, Held, StripeMask};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use stdx::UnixMs;
+
+/// Notes of an index of times that are handled under one lock: some tens of microseconds.
+const STEP: usize = 64;
+/// Longest time that fields take of the cron's round, us.
+const FIELDS_US: u64 = 3000;
+/// A worker helps after a turn of at least the first of these times, for the second at most, us.
+const HELP_US: (u64, u64) = (100, 10_000);
+
+/// The ways over the stripes.
+#[derive(Debug, Default)]
+pub(crate) struct Expiry {
+    keys: Sweep,
+    fields: Sweep,
+}
+
+#[derive(Debug, Default)]
+struct Sweep {
+    /// Counts the stripes that were begun. Each one goes on from here, so none is passed over for good.
+    begun: AtomicUsize,
+    /// The last one ran out of time.
+    is_behind: AtomicBool,
+}
+
+/// Who sweeps.
+#[derive(Clone, Copy)]
+enum By {
+    Cron,
+    /// It passes a stripe over that somebody keeps: its clients may not need that one.
+    Worker,
+}
+
+impl Node {
+    /// The cron's part of a round that lasts so many microseconds. Call it without locks.
+    pub fn expire_due(&self, round_us: u64) {
+        let now = self.host.now();
+        if !self.may_expire(now.unix()) {
+            return;
+        }
+        // A quarter, and 2% more for each step of `active-expire-effort`.
+        let effort = u64::from(self.settings.load().config.active_expire_effort);
+        let budget_us = round_us * (25 + 2 * effort.saturating_sub(1)) / 100;
+        self.timed(&["expire-cycle"], || {
+            let found = self.expire_keys(By::Cron, budget_us);
+            let took_us = self.host.mono_us().saturating_sub(now.mono_us);
+            self.stats.note_expiry(found, took_us, self.expiry.keys.is_behind.load(Relaxed));
+            self.expire_fields(By::Cron, FIELDS_US);
+        });
+    }
+
+    /// A worker's part, after a turn of so many microseconds. Call it without locks.
+    #[inline]
+    pub fn help_expiry(&self, turn_us: u64) {
+        if turn_us < HELP_US.0 {
+            return;
+        }
+        let budget_us = turn_us.min(HELP_US.1);
+        if self.expiry.keys.is_behind.load(Relaxed) {
+            self.expire_keys(By::Worker, budget_us);
+        }
+        if self.expiry.fields.is_behind.load(Relaxed) {
+            self.expire_fields(By::Worker, budget_us);
+        }
+    }
+
+    fn may_expire(&self, now: UnixMs) -> bool {
+        self.active_expire.load(Relaxed)
+            && !self.cron_paused.load(Relaxed)
+            && !self.is_replica()
+            && !self.persistence.loading.load(Relaxed)
+            && !self.paused(now, true)
+    }
+
+    /// Returns what the stripes had when it came to them.
+    fn expire_keys(&self, by: By, budget_us: u64) -> DueKeys {
+        let (mut found, mut counted, mut removed) = (DueKeys::default(), None, Vec::new());
+        self.sweep(&self.expiry.keys, by, budget_us, |mut held, stripe, now| {
+            let data = held.stripe(stripe);
+            if counted.replace(stripe) != Some(stripe) {
+                data.count_due(now.0, &mut found);
+            }
+            if !data.has_due(now.0) {
+                return false;
+            }
+            let more = data.expire_step(now.0, &|key| self.is_copy(key), STEP, &mut removed);
+            // The removals go on the log before anybody else can touch the keys.
+            self.log_expired(&removed);
+            drop(held);
+            self.end_waits_of_removed(&removed);
+            self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
+            more
+        });
+        found
+    }
+
+    fn expire_fields(&self, by: By, budget_us: u64) {
+        let mut removed = Vec::new();
+        self.sweep(&self.expiry.fields, by, budget_us, |mut held, stripe, now| {
+            let data = held.stripe(stripe);
+            if !data.has_due_fields(now.0) {
+                return false;
+            }
+            let more = data.expire_fields_step(now.0, &|key| self.is_copy(key), STEP, &mut removed);
+            // As with keys: on the log before anybody else can touch the hashes.
+            self.log_expired_fields(&removed);
+            drop(held);
+            removed.clear();
+            more
+        });
+    }
+
+    /// Goes over the stripes once, or until the time is up. `step` gets a stripe again and again while it returns true.
+    fn sweep(
+        &self,
+        sweep: &Sweep,
+        by: By,
+        budget_us: u64,
+        mut step: impl FnMut(Held<'_>, usize, UnixMs) -> bool,
+    ) {
+        let (now, stripes) = (self.host.now(), self.keyspace.stripes());
+        let hold = |stripe| match by {
+            By::Cron => self.hold_unless_busy(stripe),
+            By::Worker => self.keyspace.hold_unless(StripeMask::of(stripe), &|| true),
+        };
+        let first = sweep.begun.load(Relaxed);
+        for begun in (0..stripes).map(|offset| first.wrapping_add(offset)) {
+            sweep.begun.store(begun.wrapping_add(1), Relaxed);
+            let (stripe, mut more) = (begun % stripes, true);
+            while more {
+                // Under the lock the role and a pause stay as they are.
+                let held = hold(stripe).filter(|_| self.may_expire(now.unix()));
+                more = held.is_some_and(|held| step(held, stripe, now.unix()));
+                if self.host.mono_us() > now.mono_us + budget_us {
+                    return sweep.is_behind.store(true, Relaxed);
+                }
+            }
+        }
+        sweep.is_behind.store(false, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testkit::Kit;
+
+    #[test]
+    fn a_busy_worker_helps_only_a_cron_that_is_behind() {
+        for (is_behind, turn_us, is_paused, left) in [
+            (true, 5000, false, 0),
+            (false, 5000, false, 2),
+            (true, 20, false, 2),
+            (true, 5000, true, 2),
+        ] {
+            let mut kit = Kit::new(|_| {});
+            kit.check(&[("set key 1 px 10", "+OK"), ("hsetex hash px 10 fields 1 field 1", ":1")]);
+            kit.advance(5000);
+            if is_paused {
+                kit.check(&[("client pause 1000 write", "+OK")]);
+            }
+            let Expiry { keys, fields } = &kit.node.expiry;
+            keys.is_behind.store(is_behind, Relaxed);
+            fields.is_behind.store(is_behind, Relaxed);
+            kit.node.help_expiry(turn_us);
+            assert_eq!(kit.node.keyspace.key_count(), left, "{is_behind} {turn_us} {is_paused}");
+        }
+    }
+
+    #[test]
+    fn a_sweep_goes_on_behind_the_stripe_in_which_its_time_was_up() {
+        let (kit, sweep, mut visited) = (Kit::new(|_| {}), Sweep::default(), Vec::new());
+        for _ in 0..3 {
+            kit.node.sweep(&sweep, By::Cron, 1000, |_, stripe, _| {
+                visited.push(stripe);
+                kit.node.host.sleep_all(600);
+                true
+            });
+            assert!(sweep.is_behind.load(Relaxed));
+        }
+        assert_eq!(visited, [0, 0, 1, 1, 2, 2]);
+    }
+}
