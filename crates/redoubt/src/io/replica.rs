@@ -93,7 +93,7 @@ pub struct ReplicaFeed {
     step: Step,
     /// Since when the replica takes nothing of its snapshot.
     stuck_since: Option<MonoMs>,
-    /// The log's offset at its last turn.
+    /// The log's offset at its last turn, unless it has got everything then.
     offset_seen: Option<u64>,
 }
 
@@ -112,7 +112,7 @@ enum Step {
     },
 }
 
-/// Bytes sent to one replica before other connections get their turn, while nobody writes.
+/// Bytes sent to one replica before other connections get their turn, unless it falls behind.
 const TURN_BYTES: usize = 256 << 10;
 
 /// What sending came to.
@@ -148,7 +148,7 @@ impl ReplicaFeed {
     }
 
     /// Bytes that it may be sent in this turn; `offset` is the log's. Many writers of big values add megabytes between two
-    /// turns: a replica that got less would fall behind however fast it is.
+    /// turns: a replica that is behind and got less would never catch up, however fast it is.
     fn begin_turn(&mut self, offset: u64) -> usize {
         let grown = offset.saturating_sub(self.offset_seen.replace(offset).unwrap_or(offset));
         TURN_BYTES.saturating_add((grown as usize).saturating_mul(2))
@@ -300,7 +300,10 @@ fn pump_feed(
             }
             chunks.clear();
             match node.log.read(cursor, TURN_BYTES, chunks) {
-                Ok(0) => break Pumped::Waits,
+                Ok(0) => {
+                    feed.offset_seen = None;
+                    break Pumped::Waits;
+                }
                 Ok(_) => {}
                 Err(_) => break Pumped::Broken,
             }

@@ -32,9 +32,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
 /// While so many values wait for the `free` thread, who has more frees them itself: many threads can make garbage faster than one
-/// frees it. Not so with values of more pieces than the second figure, which would take more than a millisecond or so.
+/// frees it. Not so with more pieces than the second figure, all values together: those may take a millisecond.
 const FREE_WAITING_MAX: i64 = 16;
-const FREE_HERE_MAX: usize = 32 << 10;
+const FREE_HERE_MAX: usize = 2048;
 
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
 const SAMPLE_LASTS: Duration = Duration::from_millis(100);
@@ -573,8 +573,10 @@ impl Host for ProcessHost {
 
     fn free(&self, mut entries: Vec<Entry>, tables: Vec<DbStripe>) {
         let node = &self.0.shared().node;
-        if node.stats.lazyfree_pending.load(Ordering::Relaxed) >= FREE_WAITING_MAX {
-            entries.retain(|entry| keyspace::effort_to_free(entry) > FREE_HERE_MAX);
+        if node.stats.lazyfree_pending.load(Ordering::Relaxed) >= FREE_WAITING_MAX
+            && entries.iter().map(keyspace::effort_to_free).sum::<usize>() <= FREE_HERE_MAX
+        {
+            entries.clear();
         }
         if entries.is_empty() && tables.is_empty() {
             return;

@@ -316,7 +316,7 @@ fn whole_databases() {
         ("SWAPDB 0 1", "SWAPDB 0 1"),
     ]);
     kit.line("SET a 1");
-    assert_eq!(kit.line("FLUSHALL").changes.tables.len(), 1, "those without keys wait for nobody");
+    assert_eq!(kit.line("FLUSHALL").changes.tables.len(), 1, "empty tables are dropped at once");
 }
 
 #[test]
