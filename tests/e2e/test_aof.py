@@ -792,6 +792,8 @@ def test_a_disk_that_hangs_is_a_reason_for_a_failover(world, policy):
         # The client is sent away to the new one. (Under `everysec` its thread is in the write that hangs.)
         with pytest.raises(ConnectionError):
             writer.read()
+    # A worker that hangs in its write may have led to the failover sooner.
+    master.wait_log("The disk has not answered")
     disk.freeze(False)
     master.wait_replica_of(replica)
     wait_until(lambda: master.cmd("GET", "key") == "new", "the old master follows")
