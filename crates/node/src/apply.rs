@@ -136,6 +136,7 @@ impl StreamApplier {
         self.buffer.extend_from_slice(bytes);
         self.session.info.last_active.store(worker.now.mono().0, Relaxed);
         (worker.tenure, worker.applies_file) = (self.tenure, false);
+        // The stream is no input of clients, by which a look at the memory in use would become due.
         worker.next_look = NextLook::default();
         // The master's commands are not judged: no limit but memory.
         let limits = Limits { bulk_max: u64::MAX, authenticated: true };

@@ -32,8 +32,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
 /// While so many values wait for the `free` thread, who has more frees them itself: many threads can make garbage faster than one
-/// frees it. Not so with more pieces than the second figure, all values together: those may take a millisecond.
+/// frees it.
 const FREE_WAITING_MAX: i64 = 16;
+/// It does so only up to this [`keyspace::effort_to_free`] of all its values together, which may take a millisecond or two.
 const FREE_HERE_MAX: usize = 2048;
 
 /// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.

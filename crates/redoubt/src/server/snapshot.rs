@@ -133,6 +133,7 @@ fn background(node: &Node) {
     let is_replaced = watch_for_full_sync(node);
     let is_void = || state.flushes.load(Relaxed) != flushes || is_replaced();
     let result = save_unless(node, &is_void, &|| node.note_save_begun());
+    // It may have failed before its cut.
     node.note_save_begun();
     let secs = (node.host.now().mono_us - started.mono_us) / 1_000_000;
     state.last_bgsave_secs.store(secs as i64, Relaxed);
@@ -278,15 +279,15 @@ pub fn write_base(
     path: &Path,
     rdb: bool,
     give_up: &dyn Fn() -> bool,
-    at_start: AtCut<'_>,
+    at_cut: AtCut<'_>,
 ) -> io::Result<()> {
     let step = node.settings.load().config.aof_rewrite_incremental_fsync;
     let file = SyncedFile::create(path, step)?;
     let file = if rdb {
         let how = RdbOf { aof_base: true, ..RdbOf::default() };
-        write_rdb_from(node, file, &how, give_up, at_start, &mut |_| {})?
+        write_rdb_from(node, file, &how, give_up, at_cut, &mut |_| {})?
     } else {
-        write_commands(node, file, give_up, at_start)?
+        write_commands(node, file, give_up, at_cut)?
     };
     file.file.sync_all()
 }
@@ -296,11 +297,11 @@ fn write_commands(
     node: &Node,
     file: SyncedFile,
     give_up: &dyn Fn() -> bool,
-    at_start: AtCut<'_>,
+    at_cut: AtCut<'_>,
 ) -> io::Result<SyncedFile> {
     let mut functions = Vec::new();
     begin_pass(node, None, encoder::COMMANDS, || {
-        at_start();
+        at_cut();
         functions = node.function_sources();
     });
     let mut sink =

@@ -28,7 +28,7 @@ const SPARE_MAX: usize = 4 << 20;
 
 /// What is still to be done with what was taken from the log.
 enum Step {
-    /// To be written; the log is then, up to this file position and stream offset.
+    /// A batch that is to be written. It ends at this file position and stream offset of the log.
     Write { batch: Batch, end: u64, stream_offset: u64 },
     /// A new incremental file begins: that is for the file's thread.
     Cut,
@@ -184,7 +184,7 @@ impl Pen {
     }
 
     /// The stream went on without a byte for the file (a keepalive, a message), and the file has to
-    /// say so: whoever restarts from it must not seem to be behind. Not too often.
+    /// say so: whoever restarts from it must not seem to be behind. Ask once in [`BARE_PERIOD`].
     fn history_is_due(&mut self, history: Option<HistoryMark>) -> bool {
         if history.is_none() || history == self.told || self.part.is_none() {
             return false;
