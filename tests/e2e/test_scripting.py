@@ -342,3 +342,8 @@ def test_functions_may_change_libraries_in_a_restore_and_have_one_name_each(worl
     assert node.cmd("FUNCTION", "RESTORE", source.raw().command("FUNCTION", "DUMP"), "REPLACE") == "OK"
     assert node.cmd("FCALL_RO", "f", 0) == "a"
     assert node.raw().command("FUNCTION", "LOAD", library("c", "F")) == "ERR Function F already exists"
+    assert node.cmd("FCALL_RO", "F", 0) == "a"
+    assert node.cmd("FUNCTION", "LOAD", "REPLACE", library("a", "h")) == "a"
+    assert node.cmd("FUNCTION", "DELETE", "b") == "OK"
+    assert [node.raw().command("FCALL_RO", name, 0) for name in "fgh"] == ["ERR Function not found"] * 2 + [b"a"]
+    assert node.cmd("FUNCTION", "LOAD", library("c", "F")) == "c"

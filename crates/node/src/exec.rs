@@ -658,6 +658,7 @@ impl Node {
         let mut changes = std::mem::take(&mut keys.changes);
         if !changes.events.is_empty() || changes.flushed || !changes.modified.is_empty() {
             self.before_push(worker);
+            worker.has_pushed = true;
         }
         if !changes.events.is_empty() {
             self.publish_events(worker.settings.notify, &changes.events, own.id, own.after);

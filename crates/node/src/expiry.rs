@@ -74,6 +74,25 @@ impl Node {
         }
     }
 
+    /// A writable replica removes what its own clients have given a time. Call it from time to time, without locks.
+    pub fn expire_own_times(&self) {
+        let now = self.host.now().unix();
+        let mut removed = Vec::new();
+        for stripe in 0..self.keyspace.stripes() {
+            let mut held = self.keyspace.hold(StripeMask::of(stripe));
+            if !self.is_replica() {
+                return;
+            }
+            held.stripe(stripe).expire_own(now.0, &mut removed);
+            self.log_expired(&removed);
+            drop(held);
+            if !removed.is_empty() {
+                self.end_waits_of_removed(&removed);
+                self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
+            }
+        }
+    }
+
     fn may_expire(&self, now: UnixMs) -> bool {
         self.active_expire.load(Relaxed)
             && !self.cron_paused.load(Relaxed)

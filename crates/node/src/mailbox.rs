@@ -2,11 +2,19 @@
 //!
 //! A message names the connection; the worker that owns it acts when its loop comes round. Messages
 //! of one sender to one connection stay in order.
+//!
+//! A worker that is kept (by a script, by SAVE) takes nothing out. Its mailbox then becomes *full*, and clients whose
+//! commands cause pushes are not read until it has room again. In Redis nobody is served meanwhile.
 
+use crate::lock;
 use replication::Position;
 use resp::OwnedArgs;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+
+/// Bytes of pushes above which a mailbox is full. They reach their connections at once, so it is well below the default
+/// `client-output-buffer-limit pubsub`.
+const FULL_BYTES: usize = 4 << 20;
 
 /// What a worker is asked to do for one of its connections.
 #[derive(Debug)]
@@ -96,9 +104,24 @@ pub enum Message {
     },
 }
 
+impl Message {
+    /// Bytes of memory, if it is a push.
+    fn push_bytes(&self) -> usize {
+        match self {
+            Message::Push { bytes, .. } => size_of::<Message>() + bytes.len(),
+            Message::PushAll { clients, bytes } => {
+                size_of::<Message>() + size_of_val(&clients[..]) + bytes.len()
+            }
+            _ => 0,
+        }
+    }
+}
+
 /// Messages to one worker.
 pub struct Mailbox {
     queue: Mutex<Vec<Message>>,
+    /// Bytes of the pushes that came since it was emptied. Changed under the queue's lock.
+    push_bytes: AtomicUsize,
     /// True while the worker has been told that there is something.
     signalled: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -107,12 +130,17 @@ pub struct Mailbox {
 impl Mailbox {
     /// A mailbox whose owner is woken by `wake`, from any thread.
     pub fn new(wake: Box<dyn Fn() + Send + Sync>) -> Mailbox {
-        Mailbox { queue: Mutex::new(Vec::new()), signalled: AtomicBool::new(false), wake }
+        let (push_bytes, signalled) = (AtomicUsize::new(0), AtomicBool::new(false));
+        Mailbox { queue: Mutex::new(Vec::new()), push_bytes, signalled, wake }
     }
 
     /// Leaves a message and wakes the owner.
     pub fn send(&self, message: Message) {
-        self.queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(message);
+        let mut queue = lock(&self.queue);
+        let bytes = self.push_bytes.load(Ordering::Relaxed) + message.push_bytes();
+        self.push_bytes.store(bytes, Ordering::Relaxed);
+        queue.push(message);
+        drop(queue);
         if !self.signalled.swap(true, Ordering::AcqRel) {
             (self.wake)();
         }
@@ -123,30 +151,35 @@ impl Mailbox {
         if !self.signalled.swap(false, Ordering::AcqRel) {
             return Vec::new();
         }
-        std::mem::take(&mut self.queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+        let mut queue = lock(&self.queue);
+        self.push_bytes.store(0, Ordering::Relaxed);
+        std::mem::take(&mut queue)
+    }
+
+    /// True while so many pushes wait that their causes have to.
+    pub fn is_full(&self) -> bool {
+        self.push_bytes.load(Ordering::Relaxed) > FULL_BYTES
     }
 
     /// Takes what waits to be sent to one connection. After its last subscription to a channel has
     /// ended, that is everything that was published there before.
     pub fn take_pushes(&self, client: u64) -> Vec<u8> {
         let mut pushed = Vec::new();
-        self.queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).retain_mut(
-            |message| match message {
-                Message::Push { client: to, bytes } if *to == client => {
+        lock(&self.queue).retain_mut(|message| match message {
+            Message::Push { client: to, bytes } if *to == client => {
+                pushed.extend_from_slice(bytes);
+                false
+            }
+            Message::PushAll { clients, bytes } => {
+                let before = clients.len();
+                clients.retain(|to| *to != client);
+                if clients.len() < before {
                     pushed.extend_from_slice(bytes);
-                    false
                 }
-                Message::PushAll { clients, bytes } => {
-                    let before = clients.len();
-                    clients.retain(|to| *to != client);
-                    if clients.len() < before {
-                        pushed.extend_from_slice(bytes);
-                    }
-                    !clients.is_empty()
-                }
-                _ => true,
-            },
-        );
+                !clients.is_empty()
+            }
+            _ => true,
+        });
         pushed
     }
 

@@ -5,7 +5,7 @@
 
 use crate::{Node, Worker};
 use commands::Effect;
-use keyspace::{Change, EventClass, ExpiredFields, KeyEvent, StripeMask};
+use keyspace::{Change, EventClass, ExpiredFields, KeyEvent};
 use replication::{AppendRecord, Part, Position, Targets};
 use resp::{Args, encode_command, push_array_len, push_bulk};
 
@@ -139,25 +139,6 @@ impl Node {
             self.log_removal(*db, entry.key(), lazy, EventClass::EXPIRED, "expired");
         }
         self.wake_streams(usize::MAX);
-    }
-
-    /// A writable replica removes what its own clients have given a time. Call it from time to time, without locks.
-    pub fn expire_own_times(&self) {
-        let now = self.host.now().unix();
-        let mut removed = Vec::new();
-        for stripe in 0..self.keyspace.stripes() {
-            let mut held = self.keyspace.hold(StripeMask::of(stripe));
-            if !self.is_replica() {
-                return;
-            }
-            held.stripe(stripe).expire_own(now.0, &mut removed);
-            self.log_expired(&removed);
-            drop(held);
-            if !removed.is_empty() {
-                self.end_waits_of_removed(&removed);
-                self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
-            }
-        }
     }
 
     /// Puts removals of fields by time on the log, and tells who wants to know of them. The stripe of

@@ -95,6 +95,8 @@ pub struct Worker {
     pub(crate) awaited_ticket: u64,
     /// The ticket of the request that runs, once it has told others something.
     pub(crate) ticket: Option<u64>,
+    /// Requests have left pushes in mailboxes. The program takes this off, and notes it for their connection.
+    pub has_pushed: bool,
     /// Replies to reads wait, too (`appendfsync always`).
     pub gates_reads: bool,
     /// Writes of the master's stream, for the append-only file.
@@ -143,6 +145,7 @@ impl Worker {
             read_position: 0,
             awaited_ticket: 0,
             ticket: None,
+            has_pushed: false,
             gates_reads,
             applied: crate::apply::Applied::default(),
             evaluator: None,

@@ -404,7 +404,8 @@ fn append_only_fields(w: &mut Writer<'_, '_, '_>, now: i64) {
     w.field("aof_rewrites_consecutive_failures", aof.rewrite_failures.load(Relaxed));
     w.field("aof_last_write_status", word(aof.error().is_none()));
     w.zeroes(&["aof_last_cow_size", "module_fork_in_progress", "module_fork_last_cow_size"]);
-    if on {
+    // Also while the file is loaded, or is off for a full sync.
+    if on || w.cx.worker.settings.config.appendonly {
         w.field("aof_current_size", aof.current_size.load(Relaxed));
         w.field("aof_base_size", aof.base_size.load(Relaxed));
         w.field("aof_pending_rewrite", u8::from(aof.state() == AofState::WaitRewrite));

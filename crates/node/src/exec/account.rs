@@ -128,7 +128,7 @@ impl Node {
 
     pub(super) fn tell_monitors(
         &self,
-        worker: &Worker,
+        worker: &mut Worker,
         session: &Session,
         command: CommandRef,
         args: &Args<'_>,
@@ -141,7 +141,7 @@ impl Node {
     /// Shows a command to those who said MONITOR; `peer` stands in place of an address. Source: redis 7.0 `replication.c:replicationFeedMonitors`.
     pub(crate) fn feed_monitors_as(
         &self,
-        worker: &Worker,
+        worker: &mut Worker,
         session: &Session,
         command: CommandRef,
         args: &Args<'_>,
@@ -172,6 +172,7 @@ impl Node {
             line.push_str(&resp::quote(arg));
         }
         line.push_str("\r\n");
+        worker.has_pushed = true;
         for monitor in lock(&self.monitors).iter() {
             if let Some(mailbox) = self.mailboxes.get(monitor.worker()) {
                 mailbox.send(crate::Message::Push {

@@ -217,14 +217,7 @@ pub(crate) fn fcall(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, read_only: bool) 
     let name = String::from_utf8_lossy(args.at(1));
     let (mut engine, function) = {
         let mut functions = lock(&cx.node.scripts.functions);
-        let found = functions
-            .find(&name)
-            .or_else(|| {
-                let mut all = functions.libraries.values().flat_map(|l| l.functions.values());
-                all.find(|function| function.name.eq_ignore_ascii_case(&name))
-            })
-            .cloned();
-        let Some(function) = found else {
+        let Some(function) = functions.find(&name).cloned() else {
             return Err(CommandError::new("ERR Function not found"));
         };
         // Nobody else wants the interpreter meanwhile: either all stripes are held, or some of them and

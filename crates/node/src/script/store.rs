@@ -91,6 +91,8 @@ pub struct Functions {
     pub(crate) engine: Option<Box<Engine>>,
     /// By name.
     pub(crate) libraries: BTreeMap<String, Library>,
+    /// The functions of all of them, by name in small letters.
+    by_name: BTreeMap<String, Arc<Function>>,
     /// Functions, in small letters, that were seen to need more than the stripes of their declared keys.
     pub(crate) beyond: BTreeSet<Vec<u8>>,
 }
@@ -277,9 +279,9 @@ impl Scripts {
 }
 
 impl Functions {
-    /// One function.
+    /// One function; the case of its name does not matter.
     pub fn find(&self, name: &str) -> Option<&Arc<Function>> {
-        self.libraries.values().find_map(|library| library.functions.get(name))
+        self.by_name.get(name).or_else(|| self.by_name.get(&name.to_ascii_lowercase()))
     }
 
     /// True if the function is known to need more than the stripes of its declared keys.
@@ -289,7 +291,7 @@ impl Functions {
 
     /// Number of functions.
     pub fn count(&self) -> usize {
-        self.libraries.values().map(|library| library.functions.len()).sum()
+        self.by_name.len()
     }
 
     /// Bytes of the libraries' sources.
@@ -317,14 +319,17 @@ impl Functions {
         }
         let Some(engine) = &mut self.engine else { return Err(b"ERR no interpreter".to_vec()) };
         let library = engine.load_library(source, go_on, log)?;
-        let taken = library.functions.keys().find(|function| {
-            let others = self.libraries.values().filter(|other| other.name != name);
-            others
-                .flat_map(|other| other.functions.keys())
-                .any(|other| other.eq_ignore_ascii_case(function))
-        });
+        let replaced = self.libraries.get(&name);
+        let is_replaced =
+            |other: &Function| replaced.is_some_and(|old| old.functions.contains_key(&other.name));
+        let is_taken = |function: &&String| self.find(function).is_some_and(|f| !is_replaced(f));
+        let taken = library.functions.keys().find(is_taken);
         if let Some(function) = taken {
             return Err(format!("ERR Function {function} already exists").into_bytes());
+        }
+        self.delete(name.as_bytes());
+        for function in library.functions.values() {
+            self.by_name.insert(function.name.to_ascii_lowercase(), Arc::clone(function));
         }
         self.libraries.insert(name.clone(), library);
         self.beyond.clear();
@@ -333,14 +338,16 @@ impl Functions {
 
     /// Removes a library.
     pub(crate) fn delete(&mut self, name: &[u8]) -> bool {
-        std::str::from_utf8(name).is_ok_and(|name| self.libraries.remove(name).is_some())
+        let removed = std::str::from_utf8(name).ok().and_then(|name| self.libraries.remove(name));
+        for function in removed.iter().flat_map(|library| library.functions.keys()) {
+            self.by_name.remove(&function.to_ascii_lowercase());
+        }
+        removed.is_some()
     }
 
     /// Removes everything.
     pub(crate) fn flush(&mut self) {
-        self.libraries.clear();
-        self.beyond.clear();
-        self.engine = None;
+        *self = Functions::default();
     }
 
     /// Adds libraries: all of them, or none.
@@ -352,10 +359,10 @@ impl Functions {
         go_on: &mut dyn FnMut() -> bool,
         log: &mut dyn FnMut(u8, &[u8]),
     ) -> Result<(), Vec<u8>> {
-        let before = self.libraries.clone();
+        let before = (self.libraries.clone(), self.by_name.clone());
         let result = self.add_all(random, sources, policy, go_on, log);
         if result.is_err() {
-            self.libraries = before;
+            (self.libraries, self.by_name) = before;
         }
         result
     }
@@ -370,11 +377,12 @@ impl Functions {
     ) -> Result<(), Vec<u8>> {
         if policy == RestorePolicy::Flush {
             self.libraries.clear();
+            self.by_name.clear();
         }
         if policy == RestorePolicy::Replace {
             // All at once: a function may have moved from one to another.
             for source in sources {
-                self.libraries.remove(&scripting::header::library(source)?.0);
+                self.delete(scripting::header::library(source)?.0.as_bytes());
             }
         }
         for source in sources {

@@ -25,11 +25,11 @@ use super::sys;
 use crate::os::mio::event::Source;
 use crate::os::mio::{Events, Interest, Poll, Token};
 use crate::os::time::Duration;
-use node::{ClientInfo, Message, Next, Node, OnFile, ReplicaTask, Session, Worker};
+use node::{ClientInfo, Mailbox, Message, Next, Node, OnFile, ReplicaTask, Session, Worker};
 use replication::{ConnId, MasterInput, Position};
 use resp::Reply;
 use slab::Slab;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -119,6 +119,8 @@ pub struct EventLoop {
     listeners: Vec<Listener>,
     /// Connections to be read without waiting for an event.
     again: Vec<usize>,
+    /// Connections that are not read while a mailbox is full, since they cause pushes.
+    yielding: BTreeSet<usize>,
     /// Listeners at which more connections may wait.
     accept_again: Vec<usize>,
     /// Connections whose output is sent at the end of the round.
@@ -170,6 +172,7 @@ impl EventLoop {
             by_client: BTreeMap::new(),
             listeners: Vec::new(),
             again: Vec::new(),
+            yielding: BTreeSet::new(),
             accept_again: Vec::new(),
             unsent: Vec::new(),
             pump_again: false,
@@ -284,6 +287,9 @@ impl EventLoop {
 
     /// Serves what has happened to sockets, and reads on where more may have come.
     fn run_events(&mut self, events: &Events) {
+        if !self.yielding.is_empty() && !self.shared.node.mailboxes.iter().any(Mailbox::is_full) {
+            self.again.extend(std::mem::take(&mut self.yielding));
+        }
         let again = std::mem::take(&mut self.again);
         let mut accept = std::mem::take(&mut self.accept_again);
         for event in events {
@@ -339,7 +345,8 @@ impl EventLoop {
         if let Some(until) = self.worker.next_timeout() {
             ms = ms.min((until.0 - now.unix().0).max(0) as u64);
         }
-        Duration::from_millis(ms)
+        // Nobody tells when a mailbox has room again.
+        Duration::from_millis(if self.yielding.is_empty() { ms } else { ms.min(1) })
     }
 
     /// DEBUG SLEEP stops every worker.

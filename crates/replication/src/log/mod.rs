@@ -294,22 +294,8 @@ impl Log {
     /// Writes bytes of the master's stream down as they came (PING, GETACK and SELECT included),
     /// once they are applied. `selected_db` is the database that is selected after them.
     /// `applied` are the writes among them, for the append-only file.
-    pub fn append_verbatim(
-        &self,
-        bytes: &[u8],
-        selected_db: u32,
-        applied: &[AppliedPart<'_>],
-    ) -> Position {
-        let large = (bytes.len() >= LARGE).then(|| Arc::new(bytes.to_vec()));
-        let mut inner = self.lock();
-        assert!(inner.following, "only a replica copies its master's stream");
-        assert!(inner.active, "a replica has a backlog once it is in sync");
-        inner.copy(bytes, large, selected_db, applied);
-        self.finish_append(inner)
-    }
-
-    /// As [`Log::append_verbatim`], for bytes that came while [`Log::tenure`] was `tenure`. Nothing
-    /// if this node was promoted since: they belong to a history that has ended.
+    /// They came while [`Log::tenure`] was `tenure`. Nothing happens if this node was promoted since: they belong
+    /// to a history that has ended.
     pub fn append_applied(
         &self,
         bytes: &[u8],

@@ -10,7 +10,7 @@
 //! `REPLICAOF NO ONE` leads from everywhere to None, another REPLICAOF to Connect.
 //!
 //! The machine does not read the stream: it hands the bytes out as they are, the node decodes and
-//! applies whole commands and copies each one's bytes into the [`Log`] with `append_verbatim`. So
+//! applies whole commands and copies each one's bytes into the [`Log`] with `append_applied`. So
 //! the log's offset *is* the applied offset: ACKs and the PSYNC argument come from there, and bytes
 //! that were received but not applied when a link broke are simply asked for again.
 //!

@@ -566,7 +566,12 @@ impl Node {
             }
             at += consumed;
             if session.transaction.is_none() {
-                self.log.append_verbatim(&session.buffer[done..at], session.selected, &[]);
+                self.log.append_applied(
+                    &session.buffer[done..at],
+                    session.selected,
+                    self.log.tenure(),
+                    &[],
+                );
                 done = at;
                 selected = session.selected;
             }

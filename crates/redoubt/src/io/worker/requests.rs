@@ -8,7 +8,7 @@
 
 use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, bump};
 use crate::io::conn::{Conn, Flush, Script};
-use node::{Next, Node, Prepared, Stray, Worker};
+use node::{Mailbox, Next, Node, Prepared, Stray, Worker};
 use replication::{ConnId, MasterInput};
 use resp::{Args, Batch, Limits, ProtocolError, Reply};
 use std::io::ErrorKind;
@@ -110,6 +110,17 @@ impl EventLoop {
             // Not read further while it waits; looked at again when it goes on.
             conn.more_to_read = true;
             return;
+        }
+        if conn.has_pushed {
+            // Who waits is read on: see `Conn::has_sent_enough`.
+            if conn.session.waiting.is_none()
+                && self.shared.node.mailboxes.iter().any(Mailbox::is_full)
+            {
+                conn.was_served = true;
+                self.yielding.insert(at);
+                return;
+            }
+            conn.has_pushed = false;
         }
         if conn.input.is_empty() {
             self.read_to_round(at);
@@ -278,6 +289,7 @@ impl EventLoop {
         worker.stats.serving.store(conn.session.id(), Ordering::Relaxed);
         let mut reply = Reply::with_buffer(std::mem::take(reply_buffer), conn.session.protocol);
         let (used, mut alive) = run_batches(&shared.node, worker, conn, ahead, bytes, &mut reply);
+        conn.has_pushed |= std::mem::take(&mut worker.has_pushed);
         let used = if alive && !conn.closing { used } else { bytes.len() };
         if conn.input.capacity() > 0 {
             conn.input = Vec::new();
