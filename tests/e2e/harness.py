@@ -234,9 +234,12 @@ class Process:
             f"{self.name} logs {pattern!r}; log:\n{self.log()[-2000:]}", timeout, every,
         )
 
-    def rss(self):
+    def rss(self, field="VmRSS"):
         text = Path(f"/proc/{self.pid}/status").read_text()
-        return int(re.search(r"VmRSS:\s+(\d+)", text).group(1)) * 1024
+        return int(re.search(rf"{field}:\s+(\d+)", text).group(1)) * 1024
+
+    def peak_rss(self):
+        return self.rss("VmHWM")
 
     # --- talking to it
 

@@ -1,6 +1,7 @@
 """One call on a file fails, once, or waits while something else happens (libs/fail_once.c)."""
 
 import contextlib
+import os
 import select
 import subprocess
 import time
@@ -199,3 +200,27 @@ def test_writers_wait_for_a_sync_that_takes_seconds_and_readers_do_not(world, fa
     hold.end()
     assert writer.read() == b"OK"
     assert writer.command("INCR", "new") == 2
+
+
+@pytest.mark.parametrize("order, old", [("BGREWRITEAOF", "appendonlydir/appendonly.aof.1.incr.aof"), ("BGSAVE", "dump.rdb")])
+@pytest.mark.parametrize("backup", [None, "link", "reader"])
+def test_a_big_file_that_goes_holds_nobody_up_and_stays_whole_for_a_backup(world, failing, order, old, backup):
+    disk, hold = world.disk("ext4", 128), Hold(world)
+    with failing("truncate", f"*/{old} (deleted)", hold=hold):
+        node = world.server(PRODUCT, f"dir {disk.dir}", "appendonly yes", "appendfsync always", "rdbcompression no")
+    node.cmd("SET", "big", "x" * 10_000_000)
+    node.cmd("SAVE")
+    if backup == "link":
+        os.link(disk.dir / old, disk.dir / "backup")
+    with (disk.dir / old).open("rb") if backup == "reader" else contextlib.nullcontext() as reader:
+        hold.begin()
+        node.cmd(order)
+        wait_persistence(node, aof_rewrite_in_progress=0, rdb_bgsave_in_progress=0)
+        if not backup:
+            hold.wait_caller()
+            assert node.cmd("INCR", "n") == 1
+        hold.end()
+        names = lambda: subprocess.run(["ls", "-l", f"/proc/{node.pid}/fd"], capture_output=True).stdout
+        wait_until(lambda: b"(deleted)" not in names(), "the old file is let go")
+        if backup:
+            assert (reader.read() if reader else (disk.dir / "backup").read_bytes()).count(b"x") >= 10_000_000

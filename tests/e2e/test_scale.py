@@ -74,11 +74,6 @@ def test_eviction_does_not_wait_for_a_long_script(world):
     assert "killed" in script.read()
 
 
-def peak_rss(node):
-    with open(f"/proc/{node.pid}/status") as status:
-        return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmHWM"))
-
-
 def test_output_limits_hold_while_a_reply_is_made(world):
     node = world.server(PRODUCT, "client-output-buffer-limit normal 10mb 0 0")
     node.cmd("SET", "a", "x" * MIB)
@@ -91,7 +86,7 @@ def test_output_limits_hold_while_a_reply_is_made(world):
     assert node.cmd("PUBLISH", "c", "x" * MIB) == 700
     listener.read_all()
     assert node.info("stats")["client_output_buffer_limit_disconnections"] == "2"
-    assert peak_rss(node) < 400 * MIB
+    assert node.peak_rss() < 400 * MIB
 
 
 @pytest.mark.parametrize("behind", [100_000, 30 * MIB])

@@ -2,7 +2,6 @@
 
 import os
 import random
-import re
 from pathlib import Path
 
 import pytest
@@ -166,15 +165,13 @@ def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world, 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 def test_a_big_value_is_never_in_memory_twice(world, kind, preamble):
     node = master_with(world, kind, f"aof-use-rdb-preamble {preamble}")
-    status = Path(f"/proc/{node.pid}/status")
     # Memory that was freed would be used again without showing. Then the peak begins anew.
     node.cmd("MEMORY", "PURGE")
     Path(f"/proc/{node.pid}/clear_refs").write_text("5")
     before = node.rss()
     node.cmd("BGREWRITEAOF")
     wait_persistence(node, aof_rewrites=1, aof_rewrite_in_progress=0, aof_last_bgrewrite_status="ok")
-    peak = int(re.search(r"VmHWM:\s+(\d+)", status.read_text()).group(1)) * 1024
-    assert peak - before < SIZE * MIB / 2
+    assert node.peak_rss() - before < SIZE * MIB / 2
 
 
 def test_helpers_compress_at_the_lowest_priority(world):
@@ -190,3 +187,12 @@ def test_helpers_compress_at_the_lowest_priority(world):
     wait_until(lambda: policies() == {os.SCHED_IDLE}, "they run")
     let_go(link)
     wait_until(lambda: not policies(), "they end with the snapshot")
+
+
+def test_a_long_string_is_not_in_memory_twice_while_it_loads(world):
+    node = world.server(PRODUCT)
+    node.cmd("SETRANGE", "big", 200 * MIB, "x")
+    node.cmd("SAVE")
+    node.restart()
+    assert node.cmd("GETRANGE", "big", -1, -1) == "x"
+    assert node.peak_rss() < 330 * MIB

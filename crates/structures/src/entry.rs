@@ -67,6 +67,9 @@ impl Entry {
     /// A key with this value. A string that is a canonical integer is kept as one.
     pub fn new(key: &[u8], value: Value, stamp: Option<i64>) -> Entry {
         match value {
+            Value::Str(text) if text.len() > RAW_MAX => {
+                Entry::build(key, Content::Paged(Box::new(PagedStr::from_vec(text))), stamp)
+            }
             Value::Str(text) => Entry::new_str(key, &text, stamp),
             Value::List(list) => Entry::build(key, Content::List(*list), stamp),
             Value::Set(set) => Entry::build(key, Content::Set(*set), stamp),

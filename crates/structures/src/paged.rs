@@ -68,6 +68,18 @@ impl PagedStr {
         new
     }
 
+    /// The same out of a vector, which is given back piece by piece: a long string is not in memory twice.
+    pub fn from_vec(mut bytes: Vec<u8>) -> PagedStr {
+        let mut new = PagedStr::new();
+        for group in (0..PagedStr::groups_for(bytes.len())).rev() {
+            let start = group * GROUP * PAGE_SIZE;
+            new.write_at(start, &bytes[start..]);
+            bytes.truncate(start);
+            bytes.shrink_to_fit();
+        }
+        new
+    }
+
     /// Length in bytes.
     pub fn len(&self) -> usize {
         self.len
@@ -196,6 +208,14 @@ impl PagedStr {
 mod tests {
     use super::*;
     use stdx::Prng;
+
+    #[test]
+    fn a_vector_becomes_the_same_string() {
+        for len in [0, 1, GROUP * PAGE_SIZE, 2 * GROUP * PAGE_SIZE + 7] {
+            let bytes: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+            assert!(PagedStr::from_vec(bytes.clone()).to_vec() == bytes, "{len}");
+        }
+    }
 
     #[test]
     fn behaves_as_a_vector() {

@@ -1,6 +1,6 @@
 /* For LD_PRELOAD: one call on a file fails with EIO, or calls wait.
  *
- * FAIL_CALL   open, read, sync (fsync and fdatasync) or rename (by its source)
+ * FAIL_CALL   open, read, sync (fsync and fdatasync), truncate or rename (by its source)
  * FAIL_PATH   a pattern that the file's path matches, as the shell has them
  * FAIL_SKIP   so many such calls succeed first
  * FAIL_AFTER  if set, calls count only once something was renamed to a path that matches this
@@ -73,4 +73,8 @@ int fsync(int fd) {
 
 int fdatasync(int fd) {
     return fails_on("sync", fd) ? -1 : syscall(SYS_fdatasync, fd);
+}
+
+int ftruncate64(int fd, off64_t length) {
+    return fails_on("truncate", fd) ? -1 : syscall(SYS_ftruncate, fd, length);
 }

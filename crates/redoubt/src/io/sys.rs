@@ -43,6 +43,24 @@ pub fn uncache(file: &std::fs::File, bytes: u64) {
     }
 }
 
+/// True if it is certain that a file has no name, and that nobody else has it open.
+pub fn is_ours_alone(file: &std::fs::File) -> bool {
+    use std::os::fd::AsRawFd;
+    // Source: linux `include/uapi/asm-generic/fcntl.h`, `include/uapi/linux/magic.h` (ext4, xfs, btrfs). Others may be shared
+    // with readers of whom this kernel knows nothing.
+    const F_SETSIG: libc::c_int = 10;
+    const LOCAL: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
+    // SAFETY: the descriptor is open, and these commands take a number.
+    let control =
+        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) == 0 };
+    rustix::fs::fstatfs(file).is_ok_and(|facts| LOCAL.contains(&(facts.f_type as u32)))
+        && rustix::fs::fstat(file).is_ok_and(|facts| facts.st_nlink == 0)
+        // Only the one who has a file open gets a lease. SIGIO, which tells that it is broken, would end the process.
+        && control(F_SETSIG, libc::SIGURG)
+        && control(libc::F_SETLEASE, libc::F_WRLCK)
+        && control(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
 /// Bytes that are free on the disk of the working directory.
 pub fn free_bytes_here() -> std::io::Result<u64> {
     let facts = rustix::fs::statvfs(".")?;

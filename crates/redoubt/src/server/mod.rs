@@ -11,6 +11,7 @@ pub mod host;
 mod link;
 pub mod load;
 mod oom;
+mod scrap;
 mod snapshot;
 mod spill;
 pub mod title;

@@ -7,6 +7,7 @@
 use super::aof::{AofControl, AofTask, Files, NewBase, tail};
 use super::cores::{self, Work};
 use super::host::Tools;
+use super::scrap;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
@@ -177,8 +178,7 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool, begun: &dyn Fn()) -> Res
         if is_void() {
             return Err(io::Error::other("its data are gone"));
         }
-        crate::os::fs::rename(&temp, &path)?;
-        sync_folder_of(&path).map(|()| dirty)
+        scrap::replace(&temp, &path).map(|()| dirty)
     });
     match result {
         Ok(dirty) => {

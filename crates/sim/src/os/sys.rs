@@ -36,6 +36,11 @@ pub fn free_bytes_here() -> std::io::Result<u64> {
     Ok(u64::MAX)
 }
 
+/// A simulated disk does not tell.
+pub fn is_ours_alone(_: &super::fs::File) -> bool {
+    false
+}
+
 /// Nothing to be done here.
 pub fn uncache(_: &super::fs::File, _bytes: u64) {}
 

@@ -165,7 +165,7 @@ impl Files {
                 NOTICE,
                 &format!("Removing the history file {name} in the background"),
             );
-            match crate::os::fs::remove_file(self.part(&info.name)) {
+            match crate::server::scrap::remove(&self.part(&info.name)) {
                 Ok(()) => false,
                 Err(error) => error.kind() != std::io::ErrorKind::NotFound,
             }

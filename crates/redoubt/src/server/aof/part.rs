@@ -92,7 +92,7 @@ impl Part {
     pub fn open(path: &Path, fresh: bool) -> std::io::Result<Part> {
         if fresh {
             // What lies there is of a rewrite that came to nothing.
-            match crate::os::fs::remove_file(path) {
+            match crate::server::scrap::remove(path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }

@@ -14,6 +14,7 @@ use crate::io::sys;
 use crate::log::{NOTICE, WARNING};
 use crate::os::time::{Duration, Instant};
 use crate::server::host::Tools;
+use crate::server::scrap;
 use config::AppendFsync;
 use node::{AofState, Node};
 use persistence::aof::{FileInfo, Manifest};
@@ -407,11 +408,11 @@ impl Writer {
         }
         let Some(base) = self.new_base.take() else { return };
         if !self.tools.aof.is_current(base.generation) {
-            let _ = crate::os::fs::remove_file(&base.temp);
+            let _ = scrap::remove(&base.temp);
             return self.rewrite_ended();
         }
         if let Some(why) = self.cut_failed.take() {
-            let _ = crate::os::fs::remove_file(&base.temp);
+            let _ = scrap::remove(&base.temp);
             return self.rewrite_failed(&why);
         }
         match self.replace(&base) {
@@ -430,7 +431,7 @@ impl Writer {
                 self.node.open_gate();
             }
             Err(error) => {
-                let _ = crate::os::fs::remove_file(&base.temp);
+                let _ = scrap::remove(&base.temp);
                 match self.tools.aof.is_current(base.generation) {
                     true => self.rewrite_failed(&sys::reason(&error)),
                     false => self.rewrite_ended(),
@@ -526,7 +527,7 @@ impl Writer {
             );
         }
         self.pen().put_away();
-        let _ = crate::os::fs::remove_file(self.files.temp(".incr"));
+        let _ = scrap::remove(&self.files.temp(".incr"));
         self.node.open_file_gate(u64::MAX);
     }
 }

@@ -16,6 +16,7 @@ use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
 use crate::os::mpsc::{Receiver, channel};
 use crate::server::load::{self, LoadHow, LoadReport};
+use crate::server::scrap;
 use crate::server::watched::is_watched;
 use config::ReplDisklessLoad;
 use keyspace::DbStripe;
@@ -176,8 +177,9 @@ impl LinkDriver {
     /// Nothing more comes on this link, and what came is not wanted.
     pub(super) fn drop_incoming(&mut self, node: &Node, link: LinkId) {
         match self.incoming.take_if(|incoming| incoming.link() == link) {
-            Some(Incoming::File { path, .. }) => {
-                let _ = crate::os::fs::remove_file(path);
+            Some(Incoming::File { path, file, .. }) => {
+                drop(file);
+                let _ = scrap::remove(&path);
             }
             Some(Incoming::Memory { loaded, .. }) => {
                 if let Some(tables) = loaded.and_then(|loaded| loaded.beside) {
@@ -225,7 +227,7 @@ impl LinkDriver {
                 drop(file);
                 self.note_load_begins(node, total, false);
                 if !self.give_up_own_data(node, link) {
-                    let _ = crate::os::fs::remove_file(path);
+                    let _ = scrap::remove(&path);
                     return self.note_load_ended(node);
                 }
                 say("Flushing old data");
@@ -494,11 +496,11 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
     let path = config.dbfilename.as_path();
     let keep = || {
         if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
-            crate::os::fs::rename(&temp, path)?;
-            return crate::os::fs::remove_file(path);
+            scrap::replace(&temp, path)?;
+            return scrap::remove(path);
         }
         File::open(&temp)?.sync_all()?;
-        crate::os::fs::rename(&temp, path)
+        scrap::replace(&temp, path)
     };
     if let Ok(data) = &mut loaded
         && let Err(error) = keep()
@@ -510,6 +512,6 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
         );
         crate::log::write(WARNING, &text);
     }
-    let _ = crate::os::fs::remove_file(&temp);
+    let _ = scrap::remove(&temp);
     loaded
 }
