@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import resource
 import select
 import subprocess
 import time
@@ -224,3 +225,35 @@ def test_a_big_file_that_goes_holds_nobody_up_and_stays_whole_for_a_backup(world
         wait_until(lambda: b"(deleted)" not in names(), "the old file is let go")
         if backup:
             assert (reader.read() if reader else (disk.dir / "backup").read_bytes()).count(b"x") >= 10_000_000
+
+
+def test_a_replica_outlives_a_time_without_new_threads(world, failing):
+    master, hold = world.server(PRODUCT), Hold(world)
+    master.cmd("SET", "k", 1)
+    with failing("thread", None, hold=hold):
+        replica = world.server(PRODUCT)
+    hold.begin()
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.wait_log("starting the thread 'connect'")
+    master.pause()
+    hold.end()
+    replica.wait_log("Non blocking connect for SYNC fired")
+    hold.begin()
+    master.resume()
+    same_data(master, replica)
+    assert replica.stop() == 0
+
+
+@pytest.mark.parametrize("free", range(7))
+def test_a_rewrite_that_lacks_descriptors_refuses_no_write(world, free):
+    node = world.server(PRODUCT, "appendonly yes")
+    client, limits = node.raw(), resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
+    assert client.command("INCR", "n") == 1
+    used = {int(name) for name in os.listdir(f"/proc/{node.pid}/fd")}
+    resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (sorted(set(range(1000)) - used)[free], limits[1]))
+    assert len(client.command("ACL", "GENPASS")) == 64
+    client.command("BGREWRITEAOF")
+    wait_until(lambda: b"aof_rewrite_in_progress:0" in client.command("INFO", "persistence"), "the rewrite is over")
+    assert client.command("INCR", "n") == 2
+    node.restart()
+    assert node.cmd("GET", "n") == "2"

@@ -137,7 +137,7 @@ fn prefer_name(home: &'static Home, kept: Kept) {
     let (Some(configured), Some(master)) = (kept.configured.clone(), kept.role.clone()) else {
         return;
     };
-    std::thread::spawn(move || {
+    in_background(move || {
         let found = (configured.host.as_str(), configured.port).to_socket_addrs();
         let told = (master.host.as_str(), master.port).to_socket_addrs();
         let (Ok(mut found), Ok(told)) = (found, told) else { return };
@@ -148,6 +148,13 @@ fn prefer_name(home: &'static Home, kept: Kept) {
             let _ = remove(&home.path);
         }
     });
+}
+
+/// Without a thread the role stays as it is.
+fn in_background(job: impl FnOnce() + Send + 'static) {
+    if let Err(why) = crate::server::server_spawn("role", job) {
+        crate::log::write(WARNING, &why);
+    }
 }
 
 fn remove(path: &Path) -> std::io::Result<()> {
@@ -164,7 +171,7 @@ pub fn has_moved() -> bool {
 
 /// Lets the configured master have its way if nobody decides otherwise.
 fn obey_later(node: Arc<Node>) {
-    std::thread::spawn(move || {
+    in_background(move || {
         std::thread::sleep(DECISION);
         let now = node.host.now().mono();
         if node.repl.link().obey(now) {
@@ -183,7 +190,7 @@ pub fn doubt_later(node: &Arc<Node>) {
     }
     let Some(home) = HOME.get().filter(|home| home.recalled) else { return };
     let node = Arc::clone(node);
-    std::thread::spawn(move || {
+    in_background(move || {
         std::thread::sleep(PATIENCE);
         let _all = node.keyspace.hold(node.keyspace.all());
         let stuck = node.is_replica() && !node.repl.link().was_answered();

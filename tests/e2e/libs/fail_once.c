@@ -5,8 +5,11 @@
  * FAIL_SKIP   so many such calls succeed first
  * FAIL_AFTER  if set, calls count only once something was renamed to a path that matches this
  * FAIL_HOLD   if set, none fails: they wait while there is a file of this name, and write a byte into it
+ *
+ * With FAIL_CALL=thread no thread can be made while there is the file of FAIL_HOLD.
  */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
@@ -77,4 +80,11 @@ int fdatasync(int fd) {
 
 int ftruncate64(int fd, off64_t length) {
     return fails_on("truncate", fd) ? -1 : syscall(SYS_ftruncate, fd, length);
+}
+
+int pthread_create(pthread_t *thread, const pthread_attr_t *how, void *(*run)(void *), void *argument) {
+    if (matches("FAIL_CALL", "thread") && access(getenv("FAIL_HOLD"), F_OK) == 0)
+        return EAGAIN;
+    __typeof__(pthread_create) *real = dlsym(RTLD_NEXT, "pthread_create");
+    return real(thread, how, run, argument);
 }

@@ -67,6 +67,16 @@ pub fn free_bytes_here() -> std::io::Result<u64> {
     Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
 }
 
+/// Random bytes from the system. It needs no file, so it works while all descriptors are in use.
+pub fn fill_random(mut bytes: &mut [u8]) {
+    while !bytes.is_empty() {
+        let flags = rustix::rand::GetRandomFlags::empty();
+        let filled = rustix::io::retry_on_intr(|| rustix::rand::getrandom(&mut *bytes, flags));
+        // Run ids and passwords must not be guessable: no second best.
+        bytes = &mut bytes[filled.expect("the system has random bytes")..];
+    }
+}
+
 /// Broken-down local time.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalTime {

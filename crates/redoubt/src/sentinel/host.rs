@@ -89,8 +89,10 @@ pub fn spawn_signals(
                 continue;
             }
             crate::log::write(WARNING, &format!("Received {name} scheduling shutdown..."));
-            let ending = Arc::clone(&ending);
-            std::thread::spawn(move || ending.end());
+            let thread = Arc::clone(&ending);
+            if crate::server::server_spawn("shutdown", move || thread.end()).is_err() {
+                ending.end();
+            }
         }
     })
 }

@@ -53,7 +53,11 @@ fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: By) {
     let spawned = super::server_spawn("shutdown", move || end(&thread, number, how, by));
     if let Err(why) = spawned {
         crate::log::write(WARNING, &why);
-        node.cancel_shutdown(number);
+        match by {
+            By::Command => node.cancel_shutdown(number),
+            // No client waits for the thread of the signals.
+            By::Sigint | By::Sigterm => end(tools, number, how, by),
+        }
     }
 }
 

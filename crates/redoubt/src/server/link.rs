@@ -24,7 +24,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use sync::{Incoming, LoadedData, Loaders};
+use sync::{Incoming, LoadedData, Loads};
 
 const WAKE: Token = Token(0);
 const LINK: Token = Token(1);
@@ -113,7 +113,7 @@ pub struct LinkDriver {
     /// Database that the stream had selected when it was cut.
     selected_db: usize,
     incoming: Option<Incoming>,
-    loaders: Loaders,
+    loads: Loads,
     helped: Receiver<Helped>,
     helper: Sender<Helped>,
     /// What is read goes in here. Empty on a master.
@@ -131,9 +131,9 @@ impl LinkDriver {
         waker: Arc<Waker>,
         worker: Worker,
         selected_db: usize,
-    ) -> LinkDriver {
+    ) -> Result<LinkDriver, String> {
         let (helper, helped) = channel();
-        LinkDriver {
+        Ok(LinkDriver {
             shared,
             tools,
             poll,
@@ -144,12 +144,12 @@ impl LinkDriver {
             applier: None,
             selected_db,
             incoming: None,
-            loaders: Loaders::default(),
+            loads: Loads::start()?,
             helped,
             helper,
             buffer: Vec::new(),
             seen: None,
-        }
+        })
     }
 
     /// The token that the waker of the poll must have.
@@ -314,7 +314,8 @@ impl LinkDriver {
             text.parse::<std::net::IpAddr>()
                 .map_err(|_| format!("`bind-source-addr {text}` is not an address"))
         });
-        crate::os::thread::spawn(move || {
+        let unsent = request.clone();
+        let spawned = super::server_spawn("connect", move || {
             let connected = (host.as_str(), port).to_socket_addrs().and_then(|addrs| {
                 let source = source.transpose().map_err(std::io::Error::other)?;
                 let mut last = std::io::Error::other("the name has no address");
@@ -341,6 +342,10 @@ impl LinkDriver {
             let _ = helper.send(Helped::Connected(link, request, result));
             let _ = waker.wake();
         });
+        if let Err(why) = spawned {
+            let _ =
+                self.helper.send(Helped::Connected(link, unsent, Err(std::io::Error::other(why))));
+        }
     }
 
     fn take_helped(&mut self, node: &Node) {

@@ -292,7 +292,7 @@ impl Startup {
                 waker,
                 worker,
                 stream_db,
-            );
+            )?;
             move || driver.run()
         })?;
         node.note_started();
@@ -523,7 +523,7 @@ fn announce_ready(config: &Config) {
 /// Random lower-case hexadecimal digits from the operating system.
 pub fn random_hex(digits: usize) -> String {
     let mut bytes = vec![0u8; digits.div_ceil(2)];
-    fill_random(&mut bytes);
+    sys::fill_random(&mut bytes);
     let mut text: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
     text.truncate(digits);
     text
@@ -537,17 +537,8 @@ pub fn random_replid() -> ReplId {
 /// A seed from the operating system.
 pub fn random_seed() -> u64 {
     let mut bytes = [0; 8];
-    fill_random(&mut bytes);
+    sys::fill_random(&mut bytes);
     u64::from_ne_bytes(bytes)
-}
-
-fn fill_random(bytes: &mut [u8]) {
-    use std::io::Read;
-    let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
-    if let Err(error) = read {
-        // Run ids and passwords must not be guessable: no second best.
-        panic!("no random bytes from /dev/urandom: {error}");
-    }
 }
 
 pub use host::level_number as host_level;

@@ -30,7 +30,6 @@ fn call<R>(us: u64, f: impl FnOnce(&mut super::disk::Disk) -> io::Result<R>) -> 
 enum What {
     File(Ino),
     Folder(PathBuf),
-    Random,
 }
 
 /// An open file.
@@ -44,9 +43,6 @@ impl File {
     /// Opens for reading.
     pub fn open(path: impl AsRef<Path>) -> io::Result<File> {
         let path = path.as_ref();
-        if path == Path::new("/dev/urandom") {
-            return Ok(File { what: What::Random, at: 0, append: false });
-        }
         let what = call(CALL_US, |disk| {
             if disk.is_folder(path) {
                 return Ok(What::Folder(path.to_path_buf()));
@@ -70,7 +66,7 @@ impl File {
     fn ino(&self) -> io::Result<Ino> {
         match self.what {
             What::File(ino) => Ok(ino),
-            _ => Err(io::Error::from_raw_os_error(21)),
+            What::Folder(_) => Err(io::Error::from_raw_os_error(21)),
         }
     }
 
@@ -94,7 +90,6 @@ impl File {
         match &self.what {
             What::File(ino) => call(SYNC_US, |disk| disk.sync(*ino)),
             What::Folder(path) => call(SYNC_US, |disk| disk.sync_folder(path)),
-            What::Random => Ok(()),
         }
     }
 
@@ -107,13 +102,7 @@ impl File {
 
 impl Read for File {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let ino = match self.what {
-            What::Random => {
-                turns::with(|state, _| out.fill_with(|| state.prng.next_u64() as u8));
-                return Ok(out.len());
-            }
-            _ => self.ino()?,
-        };
+        let ino = self.ino()?;
         let n = call(CALL_US, |disk| {
             let data = disk.data(ino);
             let from = self.at.min(data.len());

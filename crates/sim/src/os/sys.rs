@@ -36,6 +36,11 @@ pub fn free_bytes_here() -> std::io::Result<u64> {
     Ok(u64::MAX)
 }
 
+/// From the seed.
+pub fn fill_random(bytes: &mut [u8]) {
+    turns::with(|state, _| bytes.fill_with(|| state.prng.next_u64() as u8));
+}
+
 /// A simulated disk does not tell.
 pub fn is_ours_alone(_: &super::fs::File) -> bool {
     false

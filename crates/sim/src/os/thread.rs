@@ -42,11 +42,6 @@ pub fn available_parallelism() -> std::io::Result<std::num::NonZero<usize>> {
     Ok(std::num::NonZero::<usize>::MIN)
 }
 
-/// As std's; nobody joins.
-pub fn spawn(run: impl FnOnce() + Send + 'static) {
-    turns::spawn("helper".into(), run);
-}
-
 /// As std's.
 #[derive(Default)]
 pub struct Builder {

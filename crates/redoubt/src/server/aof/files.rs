@@ -151,7 +151,12 @@ impl Files {
 
     /// Makes renames and new files in the folder durable.
     pub fn sync_dir(&self) -> std::io::Result<()> {
-        File::open(&self.dir)?.sync_all()
+        self.open_dir()?.sync_all()
+    }
+
+    /// The folder, to be synced later.
+    pub fn open_dir(&self) -> std::io::Result<File> {
+        File::open(&self.dir)
     }
 
     /// Removes what the manifest calls history, and forgets it. What can't be removed stays listed.

@@ -227,9 +227,12 @@ impl Pen {
         };
         let syncs = when == Synced::AtOnce;
         let stamp = self.time_stamp().unwrap_or_default();
-        let (Some(&Step::Write { ref batch, end, stream_offset }), Some(part)) =
-            (self.steps.front(), &mut self.part)
-        else {
+        let Some(&Step::Write { ref batch, end, stream_offset }) = self.steps.front() else {
+            return Ok(());
+        };
+        let Some(part) = &mut self.part else {
+            // The first rewrite has failed. The next one will have this in its base.
+            self.node.note_written(end, false);
             return Ok(());
         };
         let delay = self.node.aof.write_delay_us.load(Relaxed);

@@ -12,6 +12,7 @@ use super::pen::{Pen, may_not_sync};
 use super::{AofTask, Files, NewBase};
 use crate::io::sys;
 use crate::log::{NOTICE, WARNING};
+use crate::os::fs::File;
 use crate::os::time::{Duration, Instant};
 use crate::server::host::Tools;
 use crate::server::scrap;
@@ -55,6 +56,8 @@ pub struct Writer {
 /// A new incremental file, and a manifest with it that is on disk and not in force yet.
 struct NextPart {
     part: Part,
+    /// Open by now: at the cut there may be no descriptor left.
+    folder: File,
     /// The manifest that it was made for.
     before: Manifest,
     after: Manifest,
@@ -333,12 +336,16 @@ impl Writer {
         self.cut_failed = None;
         let state = self.node.aof.state();
         let waits = state == AofState::WaitRewrite;
+        let mut folder = None;
         let made = match state {
             AofState::On if self.pen().has_part_to_spare() => {
                 self.pen().cut_done();
                 return Ok(());
             }
-            AofState::On => self.begin_next_part().map(Some),
+            AofState::On => self.begin_next_part().map(|next| {
+                folder = Some(next.folder);
+                Some(next.part)
+            }),
             AofState::WaitRewrite => Part::open(&self.files.temp(".incr"), true).map(Some),
             // The cut may be that of a file that had no base yet: what follows it does not follow the parts in force.
             AofState::Off => Ok(None),
@@ -360,8 +367,8 @@ impl Writer {
             pen.set_part(part);
         }
         drop(pen);
-        // Before the new part is synced for the first time.
-        let result = self.files.sync_dir();
+        // The new manifest is on disk before its part is synced for the first time.
+        let result = folder.map_or(Ok(()), |folder| folder.sync_all());
         if result.is_err() {
             self.pen().doubt();
         }
@@ -374,6 +381,7 @@ impl Writer {
         let text = String::from_utf8_lossy(&info.name);
         crate::log::write(NOTICE, &format!("Creating AOF incr file {text} on background rewrite"));
         let path = self.files.part(&info.name);
+        let folder = self.files.open_dir()?;
         let part = Part::open(&path, true)?;
         let mut after = before.clone();
         after.push_incr(info);
@@ -381,18 +389,18 @@ impl Writer {
             let _ = crate::os::fs::remove_file(&path);
             return Err(error);
         }
-        Ok(NextPart { part, before, after })
+        Ok(NextPart { part, folder, before, after })
     }
 
     /// The next incremental file joins the manifest.
-    fn begin_next_part(&mut self) -> std::io::Result<Part> {
+    fn begin_next_part(&mut self) -> std::io::Result<NextPart> {
         let next = match self.ahead.take() {
             Some(next) if next.before == self.manifest => next,
             _ => self.next_part()?,
         };
         self.files.adopt_manifest()?;
-        self.manifest = next.after;
-        Ok(next.part)
+        self.manifest = next.after.clone();
+        Ok(next)
     }
 
     /// A whole base takes the place of everything before its cut.

@@ -18,6 +18,7 @@ const NEWLINE_PERIOD_MS: u64 = 1000;
 const LINE_MAX: usize = 4096;
 
 /// What is said on the second connection.
+#[derive(Clone)]
 pub struct Request {
     /// Commands.
     pub hello: Vec<u8>,

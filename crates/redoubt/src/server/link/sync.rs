@@ -14,7 +14,7 @@ use super::pipe::{Feed, Pipe, pipe};
 use super::{Helped, LinkDriver};
 use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
-use crate::os::mpsc::{Receiver, channel};
+use crate::os::mpsc::{Sender, channel};
 use crate::server::load::{self, LoadHow, LoadReport};
 use crate::server::scrap;
 use crate::server::watched::is_watched;
@@ -75,14 +75,24 @@ impl Incoming {
     }
 }
 
-/// Threads that load.
-#[derive(Default)]
-pub struct Loaders {
+/// Loads run one after the other, on a thread that is there from the start: later there may be none to be had.
+pub struct Loads {
+    queue: Sender<Box<dyn FnOnce() + Send>>,
+    /// How many have not ended.
     running: usize,
     /// The append-only file was stopped for a load.
     stopped_aof: bool,
-    /// Ends when the newest of them has.
-    newest: Option<Receiver<()>>,
+}
+
+impl Loads {
+    /// Starts the thread.
+    pub fn start() -> Result<Loads, String> {
+        let (queue, loads) = channel::<Box<dyn FnOnce() + Send>>();
+        crate::server::server_spawn("sync-load", move || {
+            (&loads).into_iter().for_each(|load| load())
+        })?;
+        Ok(Loads { queue, running: 0, stopped_aof: false })
+    }
 }
 
 fn say(text: &str) {
@@ -122,7 +132,7 @@ impl LinkDriver {
                 }
                 say("Loading DB in memory");
                 let (feed, pipe) = pipe(Arc::clone(&self.waker));
-                self.spawn_load(link, move |node| match beside {
+                self.queue_load(link, move |node| match beside {
                     true => load_beside(node, pipe),
                     false => {
                         replace_data(node, |node| load::load(node, pipe, LoadHow::FROM_MASTER))
@@ -232,7 +242,7 @@ impl LinkDriver {
                 }
                 say("Flushing old data");
                 say("Loading DB in memory");
-                self.spawn_load(link, move |node| load_file(node, path));
+                self.queue_load(link, move |node| load_file(node, path));
                 let asked = Some(Asked::Load);
                 self.incoming = Some(Incoming::Memory { link, feed: None, loaded: None, asked });
             }
@@ -322,7 +332,7 @@ impl LinkDriver {
         if node.aof.state() != AofState::Off {
             // What is replaced needs no file; the new data gets one when it is there.
             self.tools.stop_aof();
-            self.loaders.stopped_aof = true;
+            self.loads.stopped_aof = true;
         }
         true
     }
@@ -345,43 +355,36 @@ impl LinkDriver {
     /// Unless another one runs, or waits to be taken over.
     fn note_load_ended(&mut self, node: &Node) {
         let takes_over = matches!(self.incoming, Some(Incoming::Memory { .. }));
-        if self.loaders.running == 0 && !takes_over {
+        if self.loads.running == 0 && !takes_over {
             node.persistence.async_loading.store(false, Ordering::Release);
             node.persistence.loading.store(false, Ordering::Release);
             node.mailboxes.iter().for_each(|mailbox| mailbox.send(node::Message::Resume));
         }
     }
 
-    fn spawn_load(
+    fn queue_load(
         &mut self,
         link: LinkId,
         load: impl FnOnce(&Node) -> Result<LoadedData, String> + Send + 'static,
     ) {
-        let (ends, ended) = channel::<()>();
-        let before = self.loaders.newest.replace(ended);
-        self.loaders.running += 1;
+        self.loads.running += 1;
         let (shared, helper, waker) =
             (Arc::clone(&self.shared), self.helper.clone(), Arc::clone(&self.waker));
-        crate::os::thread::spawn(move || {
-            if let Some(before) = before {
-                // Nothing is ever sent: this returns when the other side is dropped.
-                let _ = before.recv();
-            }
-            let result = load(&shared.node);
-            drop(ends);
-            let _ = helper.send(Helped::Loaded(link, result));
+        // Both threads live as long as the process.
+        let _ = self.loads.queue.send(Box::new(move || {
+            let _ = helper.send(Helped::Loaded(link, load(&shared.node)));
             let _ = waker.wake();
-        });
+        }));
     }
 
-    /// A thread has loaded what it was to, or failed.
+    /// A load has ended, or failed.
     pub(super) fn take_loaded(
         &mut self,
         node: &Node,
         link: LinkId,
         result: Result<LoadedData, String>,
     ) {
-        self.loaders.running -= 1;
+        self.loads.running -= 1;
         if result.as_ref().is_ok_and(|data| data.lacks_file) {
             // A save point is to see a change.
             self.worker.stats.dirty.fetch_add(1, Ordering::Relaxed);
@@ -433,12 +436,11 @@ impl LinkDriver {
     /// The append-only file that was stopped for a load goes on once the node has data, or is a master. After a load that
     /// failed it is all that is left of the old data. Source: redis 7.0 `replication.c:restartAOFAfterSYNC`.
     pub(super) fn begin_aof_again(&mut self, node: &Node, has_data: bool) {
-        let is_promoted =
-            self.loaders.stopped_aof && self.loaders.running == 0 && !node.is_replica();
+        let is_promoted = self.loads.stopped_aof && self.loads.running == 0 && !node.is_replica();
         if self.incoming.is_some() || !(has_data || is_promoted) {
             return;
         }
-        self.loaders.stopped_aof = false;
+        self.loads.stopped_aof = false;
         if node.settings.load().config.appendonly && node.aof.state() == AofState::Off {
             self.tools.restart_aof();
             node.set_file_gate();
