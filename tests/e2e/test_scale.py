@@ -174,3 +174,12 @@ def test_the_last_keys_with_a_time_are_found_for_eviction(world):
     connection = node.raw()
     connection.command("CONFIG", "SET", "maxmemory", 1)
     assert connection.command("DBSIZE") == 500_000
+
+
+@pytest.mark.parametrize("order, background", [(["FLUSHALL"], "no"), (["EVAL", "for i = 1, 2e4 do redis.call('del', i) end", 0], "yes")])
+def test_a_quiet_server_gives_memory_back(world, order, background):
+    node = world.server(PRODUCT, f"jemalloc-bg-thread {background}")
+    repeat(node, 20_000, "redis.call('set', i, ('x'):rep(1e4))")
+    full = node.rss()
+    node.cmd(*order)
+    wait_until(lambda: node.rss() < full - 150 * MIB, "the system has it back", timeout=120, every=0.2)

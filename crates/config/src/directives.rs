@@ -448,7 +448,7 @@ directives! {
         active_defrag_cycle_min: u32 = "active-defrag-cycle-min", int(1, 99), "1", Runtime, NO_EFFECT, "Least effort in percent of CPU.";
         active_defrag_cycle_max: u32 = "active-defrag-cycle-max", int(1, 99), "25", Runtime, NO_EFFECT, "Most effort in percent of CPU.";
         active_defrag_max_scan_fields: u64 = "active-defrag-max-scan-fields", int(1, LONG), "1000", Runtime, NO_EFFECT, "Largest value handled in one go.";
-        jemalloc_bg_thread: bool = "jemalloc-bg-thread", BOOL, "yes", Runtime, NO_EFFECT, "Allocator's own purging thread.";
+        jemalloc_bg_thread: bool = "jemalloc-bg-thread", BOOL, "yes", Runtime, 0, "A thread gives memory back to the system that has not been used for ten seconds.";
     }
     "Snapshots" {
         save: Vec<SavePoint> = "save", Kind::Words("pairs of seconds and changes"), "3600 1 300 100 60 10000", Runtime, 0, "When to save: after so many seconds with at least so many changes; lines add up, empty = never.";

@@ -426,7 +426,7 @@ impl<'a> Keys<'a> {
     fn note_time(&mut self, key: &[u8], at: i64) {
         if self.options.expire == ExpireRule::Hide {
             let db = self.db;
-            self.locate(key).1.own_times.insert((at, (db, Box::from(key))));
+            self.locate(key).1.own_times.note((db, Box::from(key)), at);
         }
     }
 

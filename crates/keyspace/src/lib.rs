@@ -17,6 +17,7 @@ mod db;
 mod evict;
 mod fields;
 mod keys;
+mod own_times;
 mod slots;
 mod snapshot;
 mod stripe;

@@ -10,12 +10,13 @@ mod held;
 mod watch;
 
 use crate::db::DbStripe;
+use crate::own_times::OwnTimes;
 use crate::slots::SlotIndex;
 use crate::snapshot::{Common, Handed, PassEncoder, PassProgress, SlotBits, StripePass, TablePass};
 use crossbeam_utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -79,7 +80,7 @@ impl StripeMask {
     }
 }
 
-type DbKey = (usize, Box<[u8]>);
+pub(crate) type DbKey = (usize, Box<[u8]>);
 
 /// What one stripe holds.
 pub struct StripeData {
@@ -88,7 +89,7 @@ pub struct StripeData {
     pub(crate) waiters: BTreeMap<DbKey, VecDeque<u64>>,
     pub(crate) watched: BTreeMap<DbKey, Vec<Watcher>>,
     /// Times that a replica's own clients have given to keys: the master does not know them.
-    pub(crate) own_times: BTreeSet<(i64, DbKey)>,
+    pub(crate) own_times: OwnTimes,
     pub(crate) pass: Option<StripePass>,
     /// Position of the last write, on the log that the caller keeps.
     pub last_write: u64,
@@ -133,7 +134,7 @@ impl StripeData {
             dbs: (0..databases).map(db).collect(),
             waiters: BTreeMap::new(),
             watched: BTreeMap::new(),
-            own_times: BTreeSet::new(),
+            own_times: OwnTimes::default(),
             pass: None,
             last_write: 0,
             time: 0,
@@ -157,8 +158,6 @@ impl StripeData {
         budget: usize,
         out: &mut Vec<(usize, Entry)>,
     ) -> bool {
-        // A master removes all keys alike.
-        self.own_times.clear();
         let mut removed = Vec::new();
         let mut left = budget;
         for db in 0..self.dbs.len() {
@@ -177,24 +176,36 @@ impl StripeData {
         false
     }
 
-    /// Removes the keys that clients of this replica, which is writable, have given a time that has come by
-    /// `now`: nobody else will. The removed entries are added to `out`.
-    /// Source: redis 7.2 `expire.c:expireSlaveKeys`.
+    /// Removes keys that clients of this replica, which is writable, have given a time that has come by
+    /// `now`: some with each call. The removed entries are added to `out`.
     pub fn expire_own(&mut self, now: i64, out: &mut Vec<(usize, Entry)>) {
-        while self.own_times.first().is_some_and(|(at, _)| *at <= now) {
-            let Some((_, (db, key))) = self.own_times.pop_first() else { return };
-            let hash = hash_bytes(&key);
+        let mut own_times = std::mem::take(&mut self.own_times);
+        own_times.walk(|(db, key), at| {
+            let hash = hash_bytes(key);
             // It may have got another time, or none, or be another key by now.
-            if self.dbs[db].get(hash, &key).is_some_and(|entry| is_due(entry, now)) {
-                let removed = self.dbs[db].remove(hash, &key, &mut self.pass);
-                self.stats.expired += 1;
-                self.touch(db, &key);
-                out.extend(removed.map(|entry| (db, entry)));
+            let Some(entry) =
+                self.dbs[*db].get(hash, key).filter(|entry| entry.stamp() == Some(at))
+            else {
+                return true;
+            };
+            if !is_due(entry, now) {
+                return false;
             }
-        }
+            let removed = self.dbs[*db].remove(hash, key, &mut self.pass);
+            self.stats.expired += 1;
+            self.touch(*db, key);
+            out.extend(removed.map(|entry| (*db, entry)));
+            true
+        });
+        self.own_times = own_times;
     }
 
-    /// How many times the clients of this replica have given to keys that are still to come.
+    /// This node has become a master, which removes all keys alike.
+    pub fn forget_own_times(&mut self) {
+        self.own_times = OwnTimes::default();
+    }
+
+    /// To how many keys the clients of this replica have given a time.
     pub fn own_times(&self) -> usize {
         self.own_times.len()
     }

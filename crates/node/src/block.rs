@@ -271,7 +271,7 @@ impl Node {
             what: WaitFor::Durable(wants),
             claimed: AtomicBool::new(false),
         }));
-        self.gate.add(crate::gate::GateWaiter { ticket, wants });
+        self.gate.add(ticket, &wants);
         ticket
     }
 
@@ -332,7 +332,7 @@ impl Node {
         self.blocking.remove(blocked.ticket);
         match &blocked.what {
             WaitFor::Keys { block, .. } => self.stop_waiting(blocked, block),
-            WaitFor::Durable(_) => _ = self.gate.remove(blocked.ticket),
+            WaitFor::Durable(wants) => self.gate.remove(blocked.ticket, wants),
             WaitFor::Shutdown => {}
         }
     }
@@ -372,7 +372,7 @@ impl Node {
                 }
             }
             WaitFor::Durable(wants) => {
-                self.gate.remove(blocked.ticket);
+                self.gate.remove(blocked.ticket, wants);
                 if how == EndWait::Timeout {
                     durability_reply(&mut reply, wants, self.progress_of(wants));
                 }
@@ -432,11 +432,11 @@ impl Node {
                 }
             }
         }
-        for (waiter, progress) in self.gate.open(|wants| self.progress_of(wants)) {
-            let Some(blocked) = self.blocking.get(waiter.ticket) else { continue };
+        for (ticket, wants, progress) in self.gate.open(|wants| self.progress_of(wants)) {
+            let Some(blocked) = self.blocking.get(ticket) else { continue };
             if blocked.claim() {
                 let mut reply = Reply::new(blocked.protocol);
-                durability_reply(&mut reply, &waiter.wants, progress);
+                durability_reply(&mut reply, &wants, progress);
                 self.blocking.remove(blocked.ticket);
                 self.answer(&blocked, reply.into_bytes(), Position::START, false);
             }

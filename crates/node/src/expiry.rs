@@ -74,14 +74,16 @@ impl Node {
         }
     }
 
-    /// A writable replica removes what its own clients have given a time. Call it from time to time, without locks.
+    /// A writable replica removes what its own clients have given a time. Call it from time to time, without locks, and
+    /// once after a promotion.
     pub fn expire_own_times(&self) {
         let now = self.host.now().unix();
         let mut removed = Vec::new();
         for stripe in 0..self.keyspace.stripes() {
             let mut held = self.keyspace.hold(StripeMask::of(stripe));
             if !self.is_replica() {
-                return;
+                held.stripe(stripe).forget_own_times();
+                continue;
             }
             held.stripe(stripe).expire_own(now.0, &mut removed);
             self.log_expired(&removed);

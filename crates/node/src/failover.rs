@@ -365,8 +365,8 @@ impl Node {
             self.role.guard.note_promoted();
             self.role.is_replica.store(false, Ordering::Release);
             self.role.link_up.store(false, Ordering::Release);
-            self.role.era.fetch_add(1, Ordering::AcqRel);
             self.repl.master().set_upstream(now, Upstream::None);
+            self.role.era.fetch_add(1, Ordering::AcqRel);
             // Replicas that come from now on know the new history already.
             if self.repl.link().take_drop_replicas() {
                 self.master_input(now, MasterInput::DropReplicas, None);
@@ -382,8 +382,9 @@ impl Node {
         self.role.guard.forget();
         self.unpause(PauseFor::Doubt);
         self.role.link_up.store(false, Ordering::Release);
-        self.role.era.fetch_add(1, Ordering::AcqRel);
         self.repl.master().set_upstream(now, Upstream::Down);
+        // Behind both: the link may be up by now, and its driver says so anew in each era.
+        self.role.era.fetch_add(1, Ordering::AcqRel);
         self.settings_of_role(Some((host, port)));
         self.repl.wake_driver();
     }

@@ -7,18 +7,9 @@
 
 use crate::lock;
 use replication::Position;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// A reply that waits.
-#[derive(Clone, Debug)]
-pub struct GateWaiter {
-    /// Ticket of the blocked connection.
-    pub ticket: u64,
-    /// What it waits for.
-    pub wants: Durability,
-}
 
 /// What must have happened to a position.
 #[derive(Clone, Copy, Debug)]
@@ -47,45 +38,60 @@ impl Durability {
     }
 }
 
-/// Everything that waits.
+/// The fields of a [`Durability`] but its position.
+type Policy = (usize, Option<bool>);
+
+/// Everything that waits: positions and tickets, by policy. Where a position has not come far enough no later one has, so
+/// that a look costs no more for thousands who wait.
 #[derive(Default)]
 pub struct Gate {
-    waiters: Mutex<BTreeMap<u64, GateWaiter>>,
+    queues: Mutex<BTreeMap<Policy, BTreeSet<(Position, u64)>>>,
+    /// Number of queues; none is empty.
     count: AtomicUsize,
 }
 
 impl Gate {
-    /// Adds a waiter.
-    pub fn add(&self, waiter: GateWaiter) {
-        let mut waiters = lock(&self.waiters);
-        waiters.insert(waiter.ticket, waiter);
-        self.count.store(waiters.len(), Ordering::Release);
+    /// Adds the connection that is blocked under this ticket.
+    pub fn add(&self, ticket: u64, wants: &Durability) {
+        let mut queues = lock(&self.queues);
+        queues.entry((wants.replicas, wants.on_disk)).or_default().insert((wants.position, ticket));
+        self.count.store(queues.len(), Ordering::Release);
     }
 
-    /// Takes a waiter out, whatever it waits for.
-    pub fn remove(&self, ticket: u64) -> Option<GateWaiter> {
-        let mut waiters = lock(&self.waiters);
-        let found = waiters.remove(&ticket);
-        self.count.store(waiters.len(), Ordering::Release);
-        found
+    /// Takes it out again, if it is still there.
+    pub fn remove(&self, ticket: u64, wants: &Durability) {
+        let (mut queues, policy) = (lock(&self.queues), (wants.replicas, wants.on_disk));
+        let Some(queue) = queues.get_mut(&policy) else { return };
+        queue.remove(&(wants.position, ticket));
+        if queue.is_empty() {
+            queues.remove(&policy);
+        }
+        self.count.store(queues.len(), Ordering::Release);
     }
 
-    /// Takes out those who have waited enough; returns them with how far things have come.
-    pub fn open(&self, progress: impl Fn(&Durability) -> Progress) -> Vec<(GateWaiter, Progress)> {
+    /// Takes out those who have waited enough; returns their tickets, with how far things have come.
+    pub fn open(
+        &self,
+        progress: impl Fn(&Durability) -> Progress,
+    ) -> Vec<(u64, Durability, Progress)> {
         if self.is_empty() {
             return Vec::new();
         }
-        let mut waiters = lock(&self.waiters);
+        let mut queues = lock(&self.queues);
         let mut done = Vec::new();
-        waiters.retain(|_, waiter| {
-            let now = progress(&waiter.wants);
-            if waiter.wants.is_met(now) {
-                done.push((waiter.clone(), now));
-                return false;
+        queues.retain(|&(replicas, on_disk), queue| {
+            while let Some(&(position, ticket)) = queue.first() {
+                let wants = Durability { position, replicas, on_disk };
+                let now = progress(&wants);
+                if !wants.is_met(now) {
+                    return true;
+                }
+                queue.pop_first();
+                done.push((ticket, wants, now));
             }
-            true
+            false
         });
-        self.count.store(waiters.len(), Ordering::Release);
+        self.count.store(queues.len(), Ordering::Release);
         done
     }
 
@@ -94,13 +100,41 @@ impl Gate {
         if self.is_empty() {
             return Vec::new();
         }
-        let waiters = lock(&self.waiters);
-        let local = waiters.values().filter(|waiter| waiter.wants.on_disk == Some(true));
-        local.map(|waiter| waiter.ticket).collect()
+        let queues = lock(&self.queues);
+        let local = queues.iter().filter(|((_, on_disk), _)| *on_disk == Some(true));
+        local.flat_map(|(_, queue)| queue).map(|(_, ticket)| *ticket).collect()
     }
 
     /// True if nothing waits.
     pub fn is_empty(&self) -> bool {
         self.count.load(Ordering::Acquire) == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn a_look_ends_at_the_first_of_each_policy_who_has_to_wait() {
+        let (gate, looks) = (Gate::default(), Cell::new(0));
+        let wants = |ticket: u64| Durability {
+            position: Position::START,
+            replicas: 1 + ticket as usize % 2,
+            on_disk: None,
+        };
+        (0..1000).for_each(|ticket| gate.add(ticket, &wants(ticket)));
+        let open = |replicas| {
+            let progress = |_: &Durability| {
+                looks.set(looks.get() + 1);
+                Progress { replicas, local: false }
+            };
+            gate.open(progress).len()
+        };
+        assert_eq!((open(0), looks.get()), (0, 2));
+        gate.remove(0, &wants(0));
+        assert_eq!((open(1), open(2)), (499, 500));
+        assert!(gate.is_empty());
     }
 }

@@ -39,6 +39,14 @@ pub fn purge() {
     }
 }
 
+/// Whether a thread of the allocator gives unused memory back. Without it only the threads that allocate do, so that a quiet
+/// server keeps it for good.
+pub fn purge_in_background(on: bool) {
+    // Where there is no such thread to be had, it is as without.
+    let _ = tikv_jemalloc_ctl::max_background_threads::write(1);
+    let _ = tikv_jemalloc_ctl::background_thread::write(on);
+}
+
 /// Resident set of the process, bytes.
 pub fn resident() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();

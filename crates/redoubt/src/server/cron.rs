@@ -3,6 +3,7 @@
 
 use super::host::Tools;
 use super::snapshot::Job;
+use crate::io::memory;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use crate::os::mpsc::Receiver;
@@ -22,9 +23,25 @@ pub fn free(node: &Node, queue: &Receiver<Trash>) {
         let count =
             entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
         drop(entries);
-        drop(tables);
+        free_tables(tables);
         node.stats.lazyfree_pending.fetch_sub(count, Relaxed);
         node.stats.lazyfreed.fetch_add(count as u64, Relaxed);
+    }
+}
+
+/// Bytes of tables from which on their memory goes back to the system at once.
+const PURGE_BYTES: u64 = 16 << 20;
+
+/// Frees emptied databases. The allocator would keep their memory for seconds, in pieces too large for it to use for the next
+/// keys. Source: redis 7.0 `db.c:flushAllDataAndResetRDB`.
+pub fn free_tables(tables: Vec<DbStripe>) {
+    if tables.is_empty() {
+        return;
+    }
+    let before = memory::allocated();
+    drop(tables);
+    if before.saturating_sub(memory::allocated()) >= PURGE_BYTES {
+        memory::purge();
     }
 }
 
@@ -36,7 +53,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
     let mut round = 0u64;
     let mut limit = RewriteLimit::default();
-    let (mut rated_as_replica, mut watched) = (None, None);
+    let (mut rated_as_replica, mut watched, mut was_replica) = (None, None, false);
     loop {
         crate::os::thread::sleep(ROUND);
         round += 1;
@@ -45,7 +62,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             continue;
         }
         node.expire_due(ROUND.as_micros() as u64);
-        if node.is_replica() {
+        if std::mem::replace(&mut was_replica, node.is_replica()) || was_replica {
             node.expire_own_times();
         }
         save_emptied(node, tools);

@@ -118,7 +118,7 @@ pub struct LinkDriver {
     helper: Sender<Helped>,
     /// What is read goes in here. Empty on a master.
     buffer: Vec<u8>,
-    seen: Option<LinkState>,
+    seen: Option<(LinkState, u64)>,
 }
 
 impl LinkDriver {
@@ -475,14 +475,15 @@ impl LinkDriver {
 
     /// What others see of the link.
     fn publish_state(&mut self, node: &Node) {
+        // A change of the role overwrites what was published, whenever it comes.
+        let era = node.role.era.load(Ordering::Acquire);
         let (state, upstream) = {
             let link = node.repl.link();
             (link.link_state(), link.upstream())
         };
-        if self.seen == Some(state) {
+        if self.seen.replace((state, era)) == Some((state, era)) {
             return;
         }
-        self.seen = Some(state);
         if state == LinkState::None {
             self.buffer = Vec::new();
         }

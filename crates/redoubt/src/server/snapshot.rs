@@ -209,8 +209,8 @@ fn write_file(
     is_void: &dyn Fn() -> bool,
     begun: &dyn Fn(),
 ) -> io::Result<u64> {
-    let step = node.settings.load().config.rdb_save_incremental_fsync;
-    let file = SyncedFile::create(path, step)?;
+    let in_steps = node.settings.load().config.rdb_save_incremental_fsync;
+    let file = SyncedFile::create(node, path, in_steps)?;
     let (how, mut dirty) = (RdbOf::default(), 0);
     let mut at_cut = || {
         dirty = node.dirty();
@@ -281,8 +281,8 @@ pub fn write_base(
     give_up: &dyn Fn() -> bool,
     at_cut: AtCut<'_>,
 ) -> io::Result<()> {
-    let step = node.settings.load().config.aof_rewrite_incremental_fsync;
-    let file = SyncedFile::create(path, step)?;
+    let in_steps = node.settings.load().config.aof_rewrite_incremental_fsync;
+    let file = SyncedFile::create(node, path, in_steps)?;
     let file = if rdb {
         let how = RdbOf { aof_base: true, ..RdbOf::default() };
         write_rdb_from(node, file, &how, give_up, at_cut, &mut |_| {})?
@@ -385,16 +385,25 @@ impl PassSink for CommandSink {
 /// Bytes between two syncs of a file that is being made. Source: redis 7.0
 /// `config.h:REDIS_AUTOSYNC_BYTES`.
 const SYNC_BYTES: u64 = 4 << 20;
+/// The same under `appendfsync always`, where clients' syncs wait behind each of them.
+const SYNC_BYTES_BESIDE_CLIENTS: u64 = 512 << 10;
 
 /// A file that goes to disk while it is written, so that the end of it is no burst.
 struct SyncedFile {
     file: File,
-    step: bool,
+    /// Bytes between two syncs.
+    step: u64,
     unsynced: u64,
 }
 
 impl SyncedFile {
-    fn create(path: &Path, step: bool) -> io::Result<SyncedFile> {
+    fn create(node: &Node, path: &Path, in_steps: bool) -> io::Result<SyncedFile> {
+        let config = &node.settings.load().config;
+        let step = match config.appendfsync {
+            _ if !in_steps => u64::MAX,
+            config::AppendFsync::Always if config.appendonly => SYNC_BYTES_BESIDE_CLIENTS,
+            _ => SYNC_BYTES,
+        };
         Ok(SyncedFile { file: File::create(path)?, step, unsynced: 0 })
     }
 }
@@ -405,7 +414,7 @@ impl Write for SyncedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.unsynced += written as u64;
-        if self.step && self.unsynced >= SYNC_BYTES {
+        if self.unsynced >= self.step {
             self.unsynced = 0;
             self.file.sync_data()?;
         }

@@ -149,6 +149,8 @@ pub mod memory {
     }
     /// Nothing to be done here.
     pub fn purge() {}
+    /// Nothing to be done here.
+    pub fn purge_in_background(_: bool) {}
     /// Resident set.
     pub fn resident() -> u64 {
         1 << 20

@@ -478,7 +478,7 @@ fn replace_data(
     match node.settings.load().config.replica_lazy_flush {
         true => node.host.free(Vec::new(), old),
         // First, so that old and new data are never in memory together. Clients are answered meanwhile.
-        false => drop(old),
+        false => crate::server::cron::free_tables(old),
     }
     let report = load(node);
     if report.is_err() {
