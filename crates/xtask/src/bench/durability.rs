@@ -95,7 +95,38 @@ pub fn run(setting: &Setting) -> Result<Report> {
         let row = Row::new("snapshots: longest time under a lock", "ms", None, us / 1e3);
         report.add(row.within(Bound::AtMost(5.0)));
     }
+    let mut redis = rewrite_under_always(&setting.redis, mib / 2)?;
+    let mut ours = rewrite_under_always(&setting.ours, mib / 2)?;
+    let name = format!("`always`, rewrite of {} MiB of noise, 200 SETs a second", mib / 2);
+    for (share, label) in [(0.99, "p99"), (1.0, "longest wait")] {
+        let (theirs, our) = (redis.quantile(share), ours.quantile(share));
+        report.add(Row::new(format!("{name}: {label}"), "ms", Some(theirs), our));
+    }
     Ok(report)
+}
+
+/// The values of [`measure`] compress to little, so its disk has little to do. Here a writer's syncs meet those of a big base
+/// file, and the deletion of an old part of the same size.
+fn rewrite_under_always(program: &Program, mib: u64) -> Result<Latencies> {
+    let directives =
+        [("appendonly", "yes"), ("appendfsync", "always"), ("auto-aof-rewrite-percentage", "0")];
+    let server = Server::start(program, &directives)?;
+    println!("  {}: rewrite under always", server.name);
+    let mut client = Client::connect(server.port, PATIENCE)?;
+    let mut rng = Prng::new(1);
+    let noise: String = (0..1 << 20).map(|_| char::from(rng.below(128) as u8)).collect();
+    for key in 0..mib {
+        client.expect_ok(&["SET", &key.to_string(), &noise])?;
+    }
+    let set = |out: &mut Vec<u8>| encode(&["SET", "k", "v"], out);
+    let probe = Probe::start(server.port, 1, 200.0, |_| set)?;
+    client.expect_ok(&["BGREWRITEAOF"])?;
+    while client.info_field("persistence", "aof_rewrite_in_progress")? != "0" {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    // The old part goes in the background.
+    std::thread::sleep(Duration::from_secs(3));
+    probe.stop()
 }
 
 fn add_event(report: &mut Report, event: Event, name: &str, redis: &mut Seen, ours: &mut Seen) {
