@@ -89,7 +89,9 @@ impl Loads {
     pub fn start() -> Result<Loads, String> {
         let (queue, loads) = channel::<Box<dyn FnOnce() + Send>>();
         crate::server::server_spawn("sync-load", move || {
-            (&loads).into_iter().for_each(|load| load())
+            while let Ok(load) = loads.recv() {
+                load();
+            }
         })?;
         Ok(Loads { queue, running: 0, stopped_aof: false })
     }
