@@ -238,3 +238,15 @@ def test_pushes_do_not_pile_up_before_a_worker_that_is_kept(world, listen, cause
     while said >= 0:
         heard = listener.read()
         said -= message in heard
+
+
+def test_a_sentinel_is_answered_while_a_mailbox_is_full(world):
+    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 0")
+    admin = node.raw()
+    admin.command("DEBUG", "ACTIVE-WORKERS", 2)
+    listener, talker, keeper, sentinel = clients(node, 4)
+    listener.command("SUBSCRIBE", "c", "__sentinel__:hello")
+    start(keeper, "while true do end", "k")
+    talker.command("PUBLISH", "c", b"m" * 5_000_000)
+    for _ in range(3):
+        assert [sentinel.command("PUBLISH", "__sentinel__:hello", "x"), sentinel.command("PING")] == [1, b"PONG"]

@@ -1,53 +1,39 @@
 //! Keys that clients of a writable replica have given a time: no master will remove them.
 //!
-//! Source: redis 7.2 `expire.c:expireSlaveKeys` (one note for each key; a walk that goes on while it finds work).
+//! Source: redis 7.2 `expire.c:expireSlaveKeys` (one note for each key).
 
 use crate::stripe::DbKey;
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// A walk ends when so many notes in a row stay, or after so many in all.
-const STAYING_MAX: usize = 8;
-const STEPS_MAX: usize = 1024;
-
-/// Those of one stripe.
+/// Those of one stripe, with their last times in Unix ms, both ways round. A key that is deleted stays here until its time.
 #[derive(Default)]
 pub(crate) struct OwnTimes {
-    /// Unix ms.
-    times: BTreeMap<DbKey, i64>,
-    /// The next walk begins here.
-    next: Option<DbKey>,
+    by_key: BTreeMap<DbKey, i64>,
+    by_time: BTreeSet<(i64, DbKey)>,
 }
 
 impl OwnTimes {
     /// The key has this time now.
     pub(crate) fn note(&mut self, key: DbKey, at: i64) {
-        self.times.insert(key, at);
+        let mut note = (at, key.clone());
+        if let Some(before) = self.by_key.insert(key, at) {
+            note.0 = before;
+            self.by_time.remove(&note);
+        }
+        self.by_time.insert((at, note.1));
     }
 
     /// Number of keys.
     pub(crate) fn len(&self) -> usize {
-        self.times.len()
+        self.by_time.len()
     }
 
-    /// Goes on over the notes, and forgets those that `is_over` says so of.
-    pub(crate) fn walk(&mut self, mut is_over: impl FnMut(&DbKey, i64) -> bool) {
-        let from = self.next.take().map_or(Bound::Unbounded, Bound::Included);
-        let (mut over, mut staying) = (Vec::new(), 0);
-        for (step, (key, &at)) in self.times.range((from, Bound::Unbounded)).enumerate() {
-            if staying == STAYING_MAX || step == STEPS_MAX {
-                self.next = Some(key.clone());
-                break;
-            }
-            staying += 1;
-            if is_over(key, at) {
-                over.push(key.clone());
-                staying = 0;
-            }
-        }
-        for key in over {
-            self.times.remove(&key);
-        }
+    /// Takes out a key whose time has come by `now`.
+    pub(crate) fn pop_due(&mut self, now: i64) -> Option<DbKey> {
+        self.by_time.first().filter(|(at, _)| *at <= now)?;
+        let (_, key) = self.by_time.pop_first()?;
+        self.by_key.remove(&key);
+        Some(key)
     }
 }
 
@@ -56,16 +42,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_one_note_and_walks_reach_all() {
+    fn a_key_has_one_note_with_its_last_time() {
+        let key = |name: i64| (0, Box::from([name as u8]));
         let mut own = OwnTimes::default();
-        for at in 0..1000 {
-            own.note((0, Box::from([(at % 100) as u8])), at);
-        }
-        assert_eq!(own.len(), 100);
-        (0..100 / STAYING_MAX + 1).for_each(|_| own.walk(|_, at| at == 950 || at == 999));
-        assert_eq!(own.len(), 98);
-        own.next = None;
-        own.walk(|_, _| true);
-        assert_eq!(own.len(), 0);
+        (0..1000).for_each(|at| own.note(key(99 - at % 100), at));
+        assert_eq!((own.len(), own.pop_due(899)), (100, None));
+        assert_eq!([(); 3].map(|()| own.pop_due(901)), [Some(key(99)), Some(key(98)), None]);
+        assert_eq!((own.len(), own.by_key.len()), (98, 98));
     }
 }

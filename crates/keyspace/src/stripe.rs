@@ -176,28 +176,19 @@ impl StripeData {
         false
     }
 
-    /// Removes keys that clients of this replica, which is writable, have given a time that has come by
-    /// `now`: some with each call. The removed entries are added to `out`.
+    /// Removes the keys that clients of this replica, which is writable, have given a time that has come by
+    /// `now`: nobody else will. The removed entries are added to `out`.
     pub fn expire_own(&mut self, now: i64, out: &mut Vec<(usize, Entry)>) {
-        let mut own_times = std::mem::take(&mut self.own_times);
-        own_times.walk(|(db, key), at| {
-            let hash = hash_bytes(key);
+        while let Some((db, key)) = self.own_times.pop_due(now) {
+            let hash = hash_bytes(&key);
             // It may have got another time, or none, or be another key by now.
-            let Some(entry) =
-                self.dbs[*db].get(hash, key).filter(|entry| entry.stamp() == Some(at))
-            else {
-                return true;
-            };
-            if !is_due(entry, now) {
-                return false;
+            if self.dbs[db].get(hash, &key).is_some_and(|entry| is_due(entry, now)) {
+                let removed = self.dbs[db].remove(hash, &key, &mut self.pass);
+                self.stats.expired += 1;
+                self.touch(db, &key);
+                out.extend(removed.map(|entry| (db, entry)));
             }
-            let removed = self.dbs[*db].remove(hash, key, &mut self.pass);
-            self.stats.expired += 1;
-            self.touch(*db, key);
-            out.extend(removed.map(|entry| (*db, entry)));
-            true
-        });
-        self.own_times = own_times;
+        }
     }
 
     /// This node has become a master, which removes all keys alike.

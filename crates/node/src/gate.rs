@@ -114,27 +114,37 @@ impl Gate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testkit::Kit;
     use std::cell::Cell;
 
     #[test]
     fn a_look_ends_at_the_first_of_each_policy_who_has_to_wait() {
-        let (gate, looks) = (Gate::default(), Cell::new(0));
-        let wants = |ticket: u64| Durability {
-            position: Position::START,
-            replicas: 1 + ticket as usize % 2,
+        let mut kit = Kit::default();
+        kit.node.log.open_file();
+        let positions = [(); 100].map(|()| {
+            kit.line("incr n");
+            kit.node.log.position()
+        });
+        // Who came later waits for less.
+        let wants = |ticket: usize| Durability {
+            position: positions[99 - ticket],
+            replicas: 1 + ticket % 2,
             on_disk: None,
         };
-        (0..1000).for_each(|ticket| gate.add(ticket, &wants(ticket)));
-        let open = |replicas| {
-            let progress = |_: &Durability| {
+        let (gate, looks) = (Gate::default(), Cell::new(0));
+        (0..100).for_each(|ticket| gate.add(ticket as u64, &wants(ticket)));
+        let open = |acked: usize, replicas| {
+            let progress = |wants: &Durability| {
                 looks.set(looks.get() + 1);
-                Progress { replicas, local: false }
+                let has_it = wants.position <= positions[acked];
+                Progress { replicas: if has_it { replicas } else { 0 }, local: false }
             };
-            gate.open(progress).len()
+            gate.open(progress).into_iter().map(|(ticket, ..)| ticket).collect::<Vec<_>>()
         };
-        assert_eq!((open(0), looks.get()), (0, 2));
-        gate.remove(0, &wants(0));
-        assert_eq!((open(1), open(2)), (499, 500));
+        assert_eq!((open(99, 0), looks.get()), (vec![], 2));
+        gate.remove(96, &wants(96));
+        assert_eq!((open(5, 1), open(2, 2)), (vec![98, 94], vec![99, 97]));
+        assert_eq!(open(99, 2).len(), 95);
         assert!(gate.is_empty());
     }
 }

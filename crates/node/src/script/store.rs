@@ -91,8 +91,8 @@ pub struct Functions {
     pub(crate) engine: Option<Box<Engine>>,
     /// By name.
     pub(crate) libraries: BTreeMap<String, Library>,
-    /// The functions of all of them, by name in small letters.
-    by_name: BTreeMap<String, Arc<Function>>,
+    /// In which of them each function is, by its name in small letters.
+    homes: BTreeMap<String, String>,
     /// Functions, in small letters, that were seen to need more than the stripes of their declared keys.
     pub(crate) beyond: BTreeSet<Vec<u8>>,
 }
@@ -279,9 +279,12 @@ impl Scripts {
 }
 
 impl Functions {
-    /// One function; the case of its name does not matter.
+    /// One function: of that very name, or else of one that differs in case.
     pub fn find(&self, name: &str) -> Option<&Arc<Function>> {
-        self.by_name.get(name).or_else(|| self.by_name.get(&name.to_ascii_lowercase()))
+        let home = self.homes.get(name).or_else(|| self.homes.get(&name.to_ascii_lowercase()))?;
+        let functions = &self.libraries.get(home)?.functions;
+        let alike = || functions.values().find(|other| other.name.eq_ignore_ascii_case(name));
+        functions.get(name).or_else(alike)
     }
 
     /// True if the function is known to need more than the stripes of its declared keys.
@@ -291,7 +294,7 @@ impl Functions {
 
     /// Number of functions.
     pub fn count(&self) -> usize {
-        self.by_name.len()
+        self.libraries.values().map(|library| library.functions.len()).sum()
     }
 
     /// Bytes of the libraries' sources.
@@ -319,17 +322,15 @@ impl Functions {
         }
         let Some(engine) = &mut self.engine else { return Err(b"ERR no interpreter".to_vec()) };
         let library = engine.load_library(source, go_on, log)?;
-        let replaced = self.libraries.get(&name);
-        let is_replaced =
-            |other: &Function| replaced.is_some_and(|old| old.functions.contains_key(&other.name));
-        let is_taken = |function: &&String| self.find(function).is_some_and(|f| !is_replaced(f));
-        let taken = library.functions.keys().find(is_taken);
+        let taken = library.functions.keys().find(|function| {
+            self.homes.get(&function.to_ascii_lowercase()).is_some_and(|home| *home != name)
+        });
         if let Some(function) = taken {
             return Err(format!("ERR Function {function} already exists").into_bytes());
         }
         self.delete(name.as_bytes());
-        for function in library.functions.values() {
-            self.by_name.insert(function.name.to_ascii_lowercase(), Arc::clone(function));
+        for function in library.functions.keys() {
+            self.homes.insert(function.to_ascii_lowercase(), name.clone());
         }
         self.libraries.insert(name.clone(), library);
         self.beyond.clear();
@@ -340,7 +341,7 @@ impl Functions {
     pub(crate) fn delete(&mut self, name: &[u8]) -> bool {
         let removed = std::str::from_utf8(name).ok().and_then(|name| self.libraries.remove(name));
         for function in removed.iter().flat_map(|library| library.functions.keys()) {
-            self.by_name.remove(&function.to_ascii_lowercase());
+            self.homes.remove(&function.to_ascii_lowercase());
         }
         removed.is_some()
     }
@@ -359,10 +360,10 @@ impl Functions {
         go_on: &mut dyn FnMut() -> bool,
         log: &mut dyn FnMut(u8, &[u8]),
     ) -> Result<(), Vec<u8>> {
-        let before = (self.libraries.clone(), self.by_name.clone());
+        let before = (self.libraries.clone(), self.homes.clone());
         let result = self.add_all(random, sources, policy, go_on, log);
         if result.is_err() {
-            (self.libraries, self.by_name) = before;
+            (self.libraries, self.homes) = before;
         }
         result
     }
@@ -377,7 +378,7 @@ impl Functions {
     ) -> Result<(), Vec<u8>> {
         if policy == RestorePolicy::Flush {
             self.libraries.clear();
-            self.by_name.clear();
+            self.homes.clear();
         }
         if policy == RestorePolicy::Replace {
             // All at once: a function may have moved from one to another.

@@ -43,22 +43,27 @@ pub fn uncache(file: &std::fs::File, bytes: u64) {
     }
 }
 
-/// True if it is certain that a file has no name, and that nobody else has it open.
-pub fn is_ours_alone(file: &std::fs::File) -> bool {
+/// The same file, open for writing, if it is certain that it has no name and that nobody else has it open.
+pub fn reopen_if_ours_alone(file: std::fs::File) -> Option<std::fs::File> {
     use std::os::fd::AsRawFd;
     // Source: linux `include/uapi/asm-generic/fcntl.h`, `include/uapi/linux/magic.h` (ext4, xfs, btrfs). Others may be shared
-    // with readers of whom this kernel knows nothing.
+    // with readers of whom this kernel knows nothing, or copy a file that is opened for writing (overlayfs).
     const F_SETSIG: libc::c_int = 10;
     const LOCAL: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
-    // SAFETY: the descriptor is open, and these commands take a number.
-    let control =
-        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) == 0 };
-    rustix::fs::fstatfs(file).is_ok_and(|facts| LOCAL.contains(&(facts.f_type as u32)))
-        && rustix::fs::fstat(file).is_ok_and(|facts| facts.st_nlink == 0)
-        // Only the one who has a file open gets a lease. SIGIO, which tells that it is broken, would end the process.
-        && control(F_SETSIG, libc::SIGURG)
+    rustix::fs::fstatfs(&file).ok().filter(|facts| LOCAL.contains(&(facts.f_type as u32)))?;
+    rustix::fs::fstat(&file).ok().filter(|facts| facts.st_nlink == 0)?;
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let again = std::fs::OpenOptions::new().write(true).open(path).ok()?;
+    drop(file);
+    let control = |command, value: libc::c_int| {
+        // SAFETY: the descriptor is open, and these commands take a number.
+        unsafe { libc::fcntl(again.as_raw_fd(), command, value) == 0 }
+    };
+    // Only who alone has a file open gets this lease. SIGIO, which tells that it is broken, would end the process.
+    let is_alone = control(F_SETSIG, libc::SIGURG)
         && control(libc::F_SETLEASE, libc::F_WRLCK)
-        && control(libc::F_SETLEASE, libc::F_UNLCK)
+        && control(libc::F_SETLEASE, libc::F_UNLCK);
+    is_alone.then_some(again)
 }
 
 /// Bytes that are free on the disk of the working directory.

@@ -7,7 +7,7 @@
 //! Source: redis 7.0 `replication.c:bg_unlink` (the close in the background; the pieces are our own).
 
 use crate::io::sys;
-use crate::os::fs::{self, File, OpenOptions};
+use crate::os::fs::{self, File};
 use crate::os::time::Instant;
 use std::io::Result;
 use std::path::Path;
@@ -33,17 +33,17 @@ pub fn replace(new: &Path, path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// `None` if it is small, or not ours to change: then it goes with its name.
+/// `None` if it is small, or can't be opened: then it goes with its name.
 fn hold(path: &Path) -> Option<File> {
     fs::metadata(path).ok().filter(|facts| facts.is_file() && facts.len() > PIECE)?;
-    OpenOptions::new().write(true).open(path).ok()
+    File::open(path).ok()
 }
 
 fn free(file: File) {
     // Without a thread it is closed here.
     let _ = super::server_spawn("scrap", move || {
-        // A backup may have linked it, or be reading it.
-        if sys::is_ours_alone(&file) {
+        // A backup may have linked it, or be reading it: then it is just closed.
+        if let Some(file) = sys::reopen_if_ours_alone(file) {
             // The close frees what is left.
             let _ = shrink(&file);
         }

@@ -42,8 +42,8 @@ pub fn fill_random(bytes: &mut [u8]) {
 }
 
 /// A simulated disk does not tell.
-pub fn is_ours_alone(_: &super::fs::File) -> bool {
-    false
+pub fn reopen_if_ours_alone(_: super::fs::File) -> Option<super::fs::File> {
+    None
 }
 
 /// Nothing to be done here.

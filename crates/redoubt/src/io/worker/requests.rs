@@ -25,6 +25,10 @@ const GATED_AT_ONCE: usize = 64;
 /// Connections that are read together under `appendfsync always`: the next sync may wait for just these.
 const READ_BEFORE_SYNC: usize = 5;
 
+/// Bytes of requests that cause pushes, above which a connection is not read while a mailbox is full. Who says little goes on:
+/// a sentinel's PING follows its hello.
+const PUSHING_BYTES_MAX: usize = 16 << 10;
+
 /// Requests of one connection, cut and prepared. Empty unless they wait to be run.
 #[derive(Default)]
 pub(super) struct Ahead {
@@ -111,16 +115,14 @@ impl EventLoop {
             conn.more_to_read = true;
             return;
         }
-        if conn.has_pushed {
-            // Who waits is read on: see `Conn::has_sent_enough`.
-            if conn.session.waiting.is_none()
-                && self.shared.node.mailboxes.iter().any(Mailbox::is_full)
-            {
-                conn.was_served = true;
-                self.yielding.insert(at);
-                return;
-            }
-            conn.has_pushed = false;
+        if conn.pushing_bytes > 0 && !self.shared.node.mailboxes.iter().any(Mailbox::is_full) {
+            conn.pushing_bytes = 0;
+        }
+        // Who waits is read on: see `Conn::has_sent_enough`.
+        if conn.pushing_bytes > PUSHING_BYTES_MAX && conn.session.waiting.is_none() {
+            conn.was_served = true;
+            self.yielding.insert(at);
+            return;
         }
         if conn.input.is_empty() {
             self.read_to_round(at);
@@ -289,7 +291,9 @@ impl EventLoop {
         worker.stats.serving.store(conn.session.id(), Ordering::Relaxed);
         let mut reply = Reply::with_buffer(std::mem::take(reply_buffer), conn.session.protocol);
         let (used, mut alive) = run_batches(&shared.node, worker, conn, ahead, bytes, &mut reply);
-        conn.has_pushed |= std::mem::take(&mut worker.has_pushed);
+        if std::mem::take(&mut worker.has_pushed) {
+            conn.pushing_bytes += used;
+        }
         let used = if alive && !conn.closing { used } else { bytes.len() };
         if conn.input.capacity() > 0 {
             conn.input = Vec::new();
@@ -528,7 +532,7 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
     (result, room)
 }
 
-fn bytes_of(args: &Args<'_>) -> usize {
+pub(super) fn bytes_of(args: &Args<'_>) -> usize {
     args.iter().map(<[u8]>::len).sum()
 }
 

@@ -122,7 +122,9 @@ impl EventLoop {
             lent.reply.buffer_mut().clear();
         }
         let Some(conn) = self.conns.get_mut(at) else { return false };
-        conn.has_pushed |= std::mem::take(&mut lent.worker.has_pushed);
+        if std::mem::take(&mut lent.worker.has_pushed) {
+            conn.pushing_bytes += super::requests::bytes_of(args);
+        }
         match next {
             Next::Continue | Next::Blocked | Next::Script => {}
             Next::Held => conn.held = Some(args.to_owned_args()),
