@@ -12,6 +12,7 @@ import pytest
 
 from files import check_aof, parts, persistence, wait_persistence
 from harness import PATIENCE, PRODUCT, encode, same_data, wait_until
+from wire import text
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -257,3 +258,35 @@ def test_a_rewrite_that_lacks_descriptors_refuses_no_write(world, free):
     assert client.command("INCR", "n") == 2
     node.restart()
     assert node.cmd("GET", "n") == "2"
+
+
+def test_of_two_rewrites_that_are_asked_for_at_once_one_starts(world, failing):
+    """The end of the first would pass for the end of both, and each further one would call off the one before."""
+    hold = Hold(world)
+    with failing("mkdir", "*appendonlydir", hold=hold):
+        node = world.server(PRODUCT, "threads 2", "appendonly yes", "rdb-key-save-delay 100000")
+    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
+    node.cmd("DEBUG", "POPULATE", 30)
+    both = [node.raw(), node.raw()]
+    assert [one.command("PING") for one in both] == [b"PONG"] * 2
+    hold.begin()
+    for one in both:
+        one.send(encode("BGREWRITEAOF"))
+    time.sleep(0.3)
+    hold.end()
+    assert sorted("started" in text(one.read()) for one in both) == [False, True]
+
+
+def test_the_file_stays_off_if_it_is_turned_off_as_a_full_sync_ends(world, failing):
+    master, hold = world.server(PRODUCT), Hold(world)
+    with failing("mkdir", "*appendonlydir", hold=hold):
+        replica = world.server(PRODUCT, "appendonly yes")
+    master.cmd("SET", "k", 1)
+    hold.begin()
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    hold.wait_caller()
+    assert replica.cmd("CONFIG", "SET", "appendonly", "no") == "OK"
+    hold.end()
+    master.cmd("SET", "k", 2)
+    same_data(master, replica)
+    assert int(persistence(replica)["aof_enabled"]) == 0

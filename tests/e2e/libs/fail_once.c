@@ -1,6 +1,6 @@
 /* For LD_PRELOAD: one call on a file fails with EIO, or calls wait.
  *
- * FAIL_CALL   open, read, sync (fsync and fdatasync), truncate or rename (by its source)
+ * FAIL_CALL   open, mkdir, read, sync (fsync and fdatasync), truncate or rename (by its source)
  * FAIL_PATH   a pattern that the file's path matches, as the shell has them
  * FAIL_SKIP   so many such calls succeed first
  * FAIL_AFTER  if set, calls count only once something was renamed to a path that matches this
@@ -58,6 +58,10 @@ int open64(const char *path, int flags, ...) {
     int mode = flags & O_CREAT ? va_arg(more, int) : 0;
     va_end(more);
     return fails("open", path) ? -1 : syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
+
+int mkdir(const char *path, mode_t mode) {
+    return fails("mkdir", path) ? -1 : syscall(SYS_mkdirat, AT_FDCWD, path, mode);
 }
 
 static int fails_on(const char *call, int fd) {

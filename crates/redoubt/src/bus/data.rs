@@ -78,8 +78,7 @@ fn act(shared: &Arc<Shared>, tools: &Tools, output: Output) {
 
 /// CLUSTER RESET of a replica. The append-only file begins anew, as after a full synchronization.
 fn empty(node: &Node, tools: &Tools) {
-    let has_file = node.aof.state() != AofState::Off;
-    if has_file {
+    if node.aof.state() != AofState::Off {
         tools.stop_aof();
     }
     // At one go: the master's stream brings keys until it is a master, and clients do from then on.
@@ -89,8 +88,5 @@ fn empty(node: &Node, tools: &Tools) {
     node.end_all_waits();
     node.lead_in_cluster();
     node.forget_history();
-    if has_file {
-        tools.restart_aof();
-        node.set_file_gate();
-    }
+    tools.restart_aof();
 }

@@ -28,7 +28,7 @@ use std::cell::Cell;
 use std::io::BufReader;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use structures::Entry;
 
 /// While so many values wait for the `free` thread, who has more frees them itself: many threads can make garbage faster than one
@@ -64,6 +64,9 @@ pub struct Tools {
     pub(super) received: Mutex<Option<PathBuf>>,
     /// Ways to the thread of the append-only file.
     pub aof: AofControl,
+    /// Held while that file is turned on or off, or a rewrite begins. It has what CONFIG SET said of `appendonly` last, which
+    /// the settings tell only a moment later.
+    aof_switch: Mutex<Option<bool>>,
     /// Who is ended first when memory runs out.
     pub oom_score: OomScore,
     peak: AtomicU64,
@@ -95,6 +98,7 @@ impl Tools {
             aborted: Aborted::default(),
             received: Mutex::new(None),
             aof: AofControl::default(),
+            aof_switch: Mutex::new(None),
             oom_score: OomScore::default(),
             peak: AtomicU64::new(0),
             startup_memory: AtomicU64::new(0),
@@ -167,58 +171,86 @@ impl Tools {
         self.peak.fetch_max(memory::allocated(), Ordering::Relaxed);
     }
 
-    /// Starts a rewrite of the append-only file.
-    pub fn start_rewrite(&self) {
+    fn aof_switch(&self) -> MutexGuard<'_, Option<bool>> {
+        self.aof_switch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts a rewrite of the append-only file. False if one runs: the end of that one would pass for the end of both.
+    pub fn start_rewrite(&self) -> bool {
+        self.start_rewrite_holding(&self.aof_switch())
+    }
+
+    fn start_rewrite_holding(&self, _switch: &MutexGuard<'_, Option<bool>>) -> bool {
         let node = &self.shared().node;
         let aof = &node.aof;
+        if aof.rewriting.swap(true, Ordering::AcqRel) {
+            return false;
+        }
         aof.scheduled.store(false, Ordering::Relaxed);
-        aof.rewriting.store(true, Ordering::Release);
         aof.rewrites.fetch_add(1, Ordering::Relaxed);
         aof.rewrite_started.store(node.host.now().unix().secs(), Ordering::Relaxed);
         crate::log::write(NOTICE, "Background append only file rewriting started");
         self.snapshot(Job::Rewrite(self.aof.begin_generation()));
+        true
     }
 
-    /// `appendonly yes` at run time. The first base is written in the background.
-    fn start_aof(&self) -> Result<(), String> {
+    /// `appendonly yes` or `no` at run time. The first base is written in the background.
+    fn set_appendonly(&self, on: bool) -> Result<(), String> {
+        if !on {
+            *self.aof_switch() = Some(false);
+            self.stop_aof();
+            return Ok(());
+        }
         self.aof.ask(AofTask::Start).map_err(|why| {
             crate::log::write(WARNING, &why);
             "Unable to turn on AOF. Check server logs.".to_string()
         })?;
-        self.await_first_base();
+        let mut switch = self.aof_switch();
+        *switch = Some(true);
+        self.await_first_base(&switch);
         Ok(())
     }
 
-    fn await_first_base(&self) {
+    fn await_first_base(&self, switch: &MutexGuard<'_, Option<bool>>) {
         let node = &self.shared().node;
         // A rewrite that runs has not cut the log: nothing could follow its base.
         self.aof.call_off();
         node.set_aof_state(AofState::WaitRewrite);
-        let busy = node.persistence.is_saving() || node.aof.rewriting.load(Ordering::Relaxed);
-        if busy {
+        if node.persistence.is_saving() || !self.start_rewrite_holding(switch) {
             node.aof.scheduled.store(true, Ordering::Relaxed);
             crate::log::write(
                 NOTICE,
                 "AOF was enabled but there is already another background operation. An AOF background was scheduled to start when possible.",
             );
-        } else {
-            self.start_rewrite();
         }
     }
 
     /// `appendonly no`, or a full synchronization that replaces everything.
     pub fn stop_aof(&self) {
-        let node = &self.shared().node;
+        let (node, _switch) = (&self.shared().node, self.aof_switch());
         self.aof.turn_off(node);
         node.aof.scheduled.store(false, Ordering::Relaxed);
         self.aof.task(AofTask::Stop);
     }
 
-    /// After a full synchronization: a file of the new data, begun by a rewrite.
+    /// After a full synchronization: a file of the new data, begun by a rewrite, if `appendonly` says so and there is none.
     pub fn restart_aof(&self) {
+        let node = &self.shared().node;
+        let is_due = |set_to: Option<bool>| {
+            set_to.unwrap_or_else(|| node.settings.load().config.appendonly)
+                && node.aof.state() == AofState::Off
+        };
+        if !is_due(*self.aof_switch()) {
+            return;
+        }
         // The old file is closed when this returns. If the folder can't be made, the rewrite says so, and is tried again.
         let _ = self.aof.ask(AofTask::Start);
-        self.await_first_base();
+        let switch = self.aof_switch();
+        if is_due(*switch) {
+            self.await_first_base(&switch);
+        }
+        drop(switch);
+        node.set_file_gate();
     }
 
     /// Whether the process must not end, since its append-only file has no base yet.
@@ -274,6 +306,7 @@ impl Tools {
 
 const NO_SNAPSHOTS: &str = "the snapshot thread is gone";
 const SAVING: &str = "ERR Background save already in progress";
+const REWRITING: &str = "ERR Background append only file rewriting already in progress";
 
 /// The node's host.
 pub struct ProcessHost(pub Arc<Tools>);
@@ -311,7 +344,7 @@ impl Host for ProcessHost {
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
         let node = &self.0.shared().node;
         if self.0.aof.has_wanted_rewrite(node) {
-            return Err("ERR Background append only file rewriting already in progress".into());
+            return Err(REWRITING.into());
         }
         if in_exec || node.persistence.is_saving() || node.aof.rewriting.load(Ordering::Relaxed) {
             node.aof.scheduled.store(true, Ordering::Relaxed);
@@ -329,8 +362,10 @@ impl Host for ProcessHost {
             REWRITE_FAILED
         })?;
         node.aof.rewrite_failures.store(0, Ordering::Relaxed);
-        self.0.start_rewrite();
-        Ok("Background append only file rewriting started")
+        match self.0.start_rewrite() {
+            true => Ok("Background append only file rewriting started"),
+            false => Err(REWRITING.into()),
+        }
     }
 
     fn load_aof(&self) -> Result<(), String> {
@@ -512,8 +547,9 @@ impl Host for ProcessHost {
                         ));
                     }
                 }
-                "appendonly" if new.appendonly && !old.appendonly => self.0.start_aof()?,
-                "appendonly" if !new.appendonly && old.appendonly => self.0.stop_aof(),
+                "appendonly" if new.appendonly != old.appendonly => {
+                    self.0.set_appendonly(new.appendonly)?
+                }
                 _ => {}
             }
         }

@@ -443,10 +443,7 @@ impl LinkDriver {
             return;
         }
         self.loads.stopped_aof = false;
-        if node.settings.load().config.appendonly && node.aof.state() == AofState::Off {
-            self.tools.restart_aof();
-            node.set_file_gate();
-        }
+        self.tools.restart_aof();
     }
 }
 
