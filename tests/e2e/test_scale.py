@@ -183,3 +183,23 @@ def test_a_quiet_server_gives_memory_back(world, order, background):
     full = node.rss()
     node.cmd(*order)
     wait_until(lambda: node.rss() < full - 150 * MIB, "the system has it back", timeout=120, every=0.2)
+
+
+def test_new_keys_fill_the_holes_that_loaded_ones_leave(world):
+    node = world.server(PRODUCT)
+    repeat(node, 100_000, "redis.call('set', 'old' .. i, ('x'):rep(1000))")
+    node.cmd("SAVE")
+    node.restart()
+    loaded = node.rss()
+    repeat(node, 100_000, "if i % 4 > 0 then redis.call('del', 'old' .. i) end")
+    repeat(node, 75_000, "redis.call('set', 'new' .. i, ('x'):rep(1000))")
+    assert node.rss() < loaded + 35 * MIB
+
+
+def test_script_flush_frees_what_was_compiled(world):
+    node = world.server(PRODUCT)
+    client, before = node.raw(), used(node)
+    for n in range(100):
+        client.command("EVAL", f"local text = '{n}{'x' * 100_000}'", 0)
+    node.cmd("SCRIPT", "FLUSH")
+    wait_until(lambda: used(node) < before + 5 * MIB, "it is freed")

@@ -143,6 +143,16 @@ impl Evaluator {
     }
 }
 
+impl Node {
+    /// Frees what the worker has compiled before a SCRIPT FLUSH. Call it from time to time.
+    pub fn forget_flushed_scripts(&self, worker: &mut crate::Worker) {
+        let epoch = self.scripts.epoch.load(Ordering::Acquire);
+        if worker.evaluator.take_if(|old| old.epoch != epoch).is_some() {
+            lock(&self.scripts.vm_eval).remove(&worker.index);
+        }
+    }
+}
+
 /// Compiles a script and keeps it in the cache.
 pub(crate) fn keep(cx: &mut NodeCtx<'_, '_>, body: &[u8], sha: String) -> Result<Arc<Script>> {
     let (flags, source) =

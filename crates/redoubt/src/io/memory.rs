@@ -1,6 +1,7 @@
 //! What the allocator and the kernel say of the process's memory.
 
 use super::sys;
+use std::sync::OnceLock;
 
 /// Bytes allocated and in use.
 pub fn allocated() -> u64 {
@@ -26,8 +27,18 @@ fn known(value: Result<usize, tikv_jemalloc_ctl::Error>) -> u64 {
 /// Unused memory goes back to the system.
 pub fn purge() {
     // 4096 is the allocator's name for 'all arenas'.
-    let name = c"arena.4096.purge";
-    // SAFETY: the control has no input or output, so all pointers may be null.
+    order(c"arena.4096.purge");
+}
+
+/// The same for what has not been used for about ten seconds. Threads that allocate see to that, a quiet server would keep it
+/// for good. Rejected: the allocator's own thread; with it huge blocks stay for those seconds, too, and one big SET took three
+/// times the memory.
+pub fn decay() {
+    order(c"arena.4096.decay");
+}
+
+fn order(name: &std::ffi::CStr) {
+    // SAFETY: the name ends with a zero, and null pointers say that there is neither input nor output.
     unsafe {
         tikv_jemalloc_sys::mallctl(
             name.as_ptr(),
@@ -39,12 +50,16 @@ pub fn purge() {
     }
 }
 
-/// Whether a thread of the allocator gives unused memory back. Without it only the threads that allocate do, so that a quiet
-/// server keeps it for good.
-pub fn purge_in_background(on: bool) {
-    // Where there is no such thread to be had, it is as without.
-    let _ = tikv_jemalloc_ctl::max_background_threads::write(1);
-    let _ = tikv_jemalloc_ctl::background_thread::write(on);
+/// The calling thread, one of a snapshot, allocates apart from the data from now on: clients must not wait for a lock of the
+/// allocator that a thread of low priority holds.
+pub fn allocate_apart() {
+    use tikv_jemalloc_ctl::raw;
+    static ARENA: OnceLock<Option<u32>> = OnceLock::new();
+    // SAFETY: this control gives an `unsigned`.
+    if let Some(arena) = *ARENA.get_or_init(|| unsafe { raw::read(b"arenas.create\0") }.ok()) {
+        // SAFETY: and this one takes one. If it fails the thread stays where it was.
+        let _ = unsafe { raw::write(b"thread.arena\0", arena) };
+    }
 }
 
 /// Resident set of the process, bytes.

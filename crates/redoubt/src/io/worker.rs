@@ -553,6 +553,7 @@ impl EventLoop {
         }
         self.balance();
         self.node().resume_migrations(&mut self.worker);
+        self.shared.node.forget_flushed_scripts(&mut self.worker);
         if resume {
             self.resume();
         }

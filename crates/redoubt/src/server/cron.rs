@@ -6,7 +6,7 @@ use super::snapshot::Job;
 use crate::io::memory;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
-use crate::os::mpsc::Receiver;
+use crate::os::mpsc::{Receiver, RecvTimeoutError};
 use crate::os::time::{Duration, Instant};
 use keyspace::{DbStripe, StripeMask};
 use node::{AofState, Node};
@@ -17,9 +17,22 @@ use structures::Entry;
 /// Values and tables to be freed.
 pub type Trash = (Vec<Entry>, Vec<DbStripe>);
 
+/// After so long without work the thread that frees gives unused memory back to the system.
+const DECAY_PERIOD: Duration = Duration::from_millis(500);
+
 /// Frees what it is given, until the process ends.
 pub fn free(node: &Node, queue: &Receiver<Trash>) {
-    for (entries, tables) in queue {
+    loop {
+        let (entries, tables) = match queue.recv_timeout(DECAY_PERIOD) {
+            Ok(trash) => trash,
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => {
+                if node.settings.load().config.jemalloc_bg_thread {
+                    memory::decay();
+                }
+                continue;
+            }
+        };
         let count =
             entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
         drop(entries);

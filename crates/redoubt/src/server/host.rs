@@ -534,7 +534,6 @@ impl Host for ProcessHost {
                         format!("Failed to set current oom_score_adj: {}", sys::reason(&error))
                     })?;
                 }
-                "jemalloc-bg-thread" => memory::purge_in_background(new.jemalloc_bg_thread),
                 "loglevel" => crate::log::set_level(level_number(new.loglevel)),
                 "dir" => std::env::set_current_dir(new.dir.as_path())
                     .map_err(|error| sys::reason(&error))?,

@@ -73,7 +73,6 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
         let text = format!("Transparent huge pages stay as they are: {}", sys::reason(&error));
         crate::log::write(WARNING, &text);
     }
-    crate::io::memory::purge_in_background(config.jemalloc_bg_thread);
     let workers = worker_count(&config);
 
     let mut polls = Vec::new();

@@ -81,6 +81,7 @@ impl Aborted {
 
 /// Runs jobs until the process ends.
 pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
+    crate::io::memory::allocate_apart();
     let aborted = &tools.aborted;
     for job in jobs {
         let work = if matches!(job, Job::Rewrite(_)) { Work::Rewrite } else { Work::Save };

@@ -150,7 +150,9 @@ pub mod memory {
     /// Nothing to be done here.
     pub fn purge() {}
     /// Nothing to be done here.
-    pub fn purge_in_background(_: bool) {}
+    pub fn decay() {}
+    /// Nothing to be done here.
+    pub fn allocate_apart() {}
     /// Resident set.
     pub fn resident() -> u64 {
         1 << 20

@@ -125,6 +125,7 @@ impl Compressor {
 }
 
 fn help(offered: &Mutex<Receiver<Weak<Piece>>>) {
+    crate::io::memory::allocate_apart();
     sys::take_lowest_priority();
     loop {
         let Ok(offer) = offered.lock().unwrap_or_else(PoisonError::into_inner).recv() else {

@@ -134,6 +134,7 @@ impl Crew<'_> {
 
     /// Encodes stripes until none are left.
     fn help(&self) {
+        crate::io::memory::allocate_apart();
         let mut breaks = Breaks::on_spare_cores();
         loop {
             let Some(stripe) = self.lock().stripes.next_back() else { break };
