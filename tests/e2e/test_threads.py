@@ -220,7 +220,9 @@ def test_a_client_has_its_turn_while_a_replica_could_take_more(world):
     assert 0 < int(re.search(rb"total_net_repl_output_bytes:(\d+)", stats)[1]) < 2 << 20
 
 
-@pytest.mark.parametrize("listen, cause", [("SUBSCRIBE c", "PUBLISH c"), ("MONITOR", "EXISTS"), ("MONITOR", "EVAL return 0")])
+@pytest.mark.parametrize("listen, cause", [
+    ("SUBSCRIBE c", "PUBLISH c m"), ("SUBSCRIBE c", "MULTI, PUBLISH c m, EXEC"), ("MONITOR", "EXISTS m"), ("MONITOR", "EVAL return 0 m"),
+])
 def test_pushes_do_not_pile_up_before_a_worker_that_is_kept(world, listen, cause):
     node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 0", "client-output-buffer-limit pubsub 0 0 0")
     # The two workers get connections by turns.
@@ -230,11 +232,12 @@ def test_pushes_do_not_pile_up_before_a_worker_that_is_kept(world, listen, cause
     listener.command(*listen.split())
     start(keeper, SPIN, "k")
     message, said = b"m" * 60_000, 0
+    talk = lambda: [talker.command(*(message if word == "m" else word for word in line.split())) for line in cause.split(",")]
     while said < 500 and not select.select([keeper.socket], [], [], 0)[0]:
-        talker.command(*cause.split(), message)
+        talk()
         said += 1
     assert said < 500, "the talker had to wait"
-    talker.command(*cause.split(), message)
+    talk()
     while said >= 0:
         heard = listener.read()
         said -= message in heard

@@ -658,7 +658,7 @@ impl Node {
         let mut changes = std::mem::take(&mut keys.changes);
         if !changes.events.is_empty() || changes.flushed || !changes.modified.is_empty() {
             self.before_push(worker);
-            worker.has_pushed = true;
+            worker.pushed_bytes += (changes.events.len() + changes.modified.len()) * EVENT_BYTES;
         }
         if !changes.events.is_empty() {
             self.publish_events(worker.settings.notify, &changes.events, own.id, own.after);
@@ -768,6 +768,9 @@ impl Node {
         }
     }
 }
+
+/// What a keyspace event or an invalidation counts for in [`Worker::pushed_bytes`].
+const EVENT_BYTES: usize = 128;
 
 /// For how long a walk over all keys, or a SORT, leaves the worker's other connections waiting, about.
 const TURN_US: u64 = 1000;

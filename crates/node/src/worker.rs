@@ -95,8 +95,8 @@ pub struct Worker {
     pub(crate) awaited_ticket: u64,
     /// The ticket of the request that runs, once it has told others something.
     pub(crate) ticket: Option<u64>,
-    /// Requests have left pushes in mailboxes. The program takes this off, and notes it for their connection.
-    pub has_pushed: bool,
+    /// Bytes that requests have told other connections, about. The program takes them off, and notes them for their connection.
+    pub pushed_bytes: usize,
     /// Replies to reads wait, too (`appendfsync always`).
     pub gates_reads: bool,
     /// Writes of the master's stream, for the append-only file.
@@ -145,7 +145,7 @@ impl Worker {
             read_position: 0,
             awaited_ticket: 0,
             ticket: None,
-            has_pushed: false,
+            pushed_bytes: 0,
             gates_reads,
             applied: crate::apply::Applied::default(),
             evaluator: None,

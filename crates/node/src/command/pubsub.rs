@@ -265,7 +265,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     if receivers > 0 {
         // Or a slow disk would let messages pile up until their listeners are dropped.
         cx.node.wait_as_push(cx.worker);
-        cx.worker.has_pushed = true;
+        cx.worker.pushed_bytes += args.encoded_len();
     }
     if cx.node.cluster.is_on() {
         // Replicas hear of it as every other node does.

@@ -172,7 +172,7 @@ impl Node {
             line.push_str(&resp::quote(arg));
         }
         line.push_str("\r\n");
-        worker.has_pushed = true;
+        worker.pushed_bytes += line.len();
         for monitor in lock(&self.monitors).iter() {
             if let Some(mailbox) = self.mailboxes.get(monitor.worker()) {
                 mailbox.send(crate::Message::Push {

@@ -52,8 +52,8 @@ pub struct Conn {
     pub leaving: bool,
     /// It runs scripts, which stop its batches: requests are cut one by one.
     pub runs_scripts: bool,
-    /// Bytes of its requests that have caused pushes, since it was last read while all mailboxes had room.
-    pub pushing_bytes: usize,
+    /// Bytes of the pushes that it has caused since it was last read while all mailboxes had room.
+    pub pushed_bytes: usize,
     /// Bytes of the arguments of the command that waits.
     pub argv_bytes: usize,
     /// The size class in which its memory was accounted last.
@@ -116,7 +116,7 @@ impl Conn {
             forwarded: None,
             leaving: false,
             runs_scripts: false,
-            pushing_bytes: 0,
+            pushed_bytes: 0,
             argv_bytes: 0,
             class: 0,
             over_soft_since: None,

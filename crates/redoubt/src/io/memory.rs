@@ -50,13 +50,22 @@ fn order(name: &std::ffi::CStr) {
     }
 }
 
-/// The calling thread, one of a snapshot, allocates apart from the data from now on: clients must not wait for a lock of the
-/// allocator that a thread of low priority holds.
-pub fn allocate_apart() {
+/// Threads that allocate apart from the data, which share one arena (`.cargo/config.toml`).
+#[derive(Clone, Copy)]
+pub enum Apart {
+    /// Those that walk the stripes for a snapshot: their buffers come and go.
+    Pass,
+    /// Those of the lowest priority: nobody must wait for a lock of the allocator that they hold.
+    Idle,
+}
+
+/// The calling thread is one of these from now on.
+pub fn allocate_apart(with: Apart) {
     use tikv_jemalloc_ctl::raw;
-    static ARENA: OnceLock<Option<u32>> = OnceLock::new();
+    static ARENAS: [OnceLock<Option<u32>>; 2] = [const { OnceLock::new() }; 2];
     // SAFETY: this control gives an `unsigned`.
-    if let Some(arena) = *ARENA.get_or_init(|| unsafe { raw::read(b"arenas.create\0") }.ok()) {
+    let create = || unsafe { raw::read(b"arenas.create\0") }.ok();
+    if let Some(arena) = *ARENAS[with as usize].get_or_init(create) {
         // SAFETY: and this one takes one. If it fails the thread stays where it was.
         let _ = unsafe { raw::write(b"thread.arena\0", arena) };
     }

@@ -203,6 +203,8 @@ impl Tools {
         }
         self.aof.ask(AofTask::Start).map_err(|why| {
             crate::log::write(WARNING, &why);
+            // The settings stay, also where this was to take `appendonly no` back.
+            *self.aof_switch() = None;
             "Unable to turn on AOF. Check server logs.".to_string()
         })?;
         let mut switch = self.aof_switch();

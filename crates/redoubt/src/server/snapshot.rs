@@ -8,6 +8,7 @@ use super::aof::{AofControl, AofTask, Files, NewBase, tail};
 use super::cores::{self, Work};
 use super::host::Tools;
 use super::scrap;
+use crate::io::memory::{Apart, allocate_apart};
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
@@ -81,7 +82,7 @@ impl Aborted {
 
 /// Runs jobs until the process ends.
 pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
-    crate::io::memory::allocate_apart();
+    allocate_apart(Apart::Pass);
     let aborted = &tools.aborted;
     for job in jobs {
         let work = if matches!(job, Job::Rewrite(_)) { Work::Rewrite } else { Work::Save };

@@ -151,8 +151,15 @@ pub mod memory {
     pub fn purge() {}
     /// Nothing to be done here.
     pub fn decay() {}
+    /// As in the real one.
+    pub enum Apart {
+        /// See there.
+        Pass,
+        /// See there.
+        Idle,
+    }
     /// Nothing to be done here.
-    pub fn allocate_apart() {}
+    pub fn allocate_apart(_: Apart) {}
     /// Resident set.
     pub fn resident() -> u64 {
         1 << 20

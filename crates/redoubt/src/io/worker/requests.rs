@@ -25,9 +25,9 @@ const GATED_AT_ONCE: usize = 64;
 /// Connections that are read together under `appendfsync always`: the next sync may wait for just these.
 const READ_BEFORE_SYNC: usize = 5;
 
-/// Bytes of requests that cause pushes, above which a connection is not read while a mailbox is full. Who says little goes on:
+/// Bytes of pushes above which the connection that causes them is not read while a mailbox is full. Who says little goes on:
 /// a sentinel's PING follows its hello.
-const PUSHING_BYTES_MAX: usize = 16 << 10;
+const PUSHED_BYTES_MAX: usize = 16 << 10;
 
 /// Requests of one connection, cut and prepared. Empty unless they wait to be run.
 #[derive(Default)]
@@ -115,11 +115,11 @@ impl EventLoop {
             conn.more_to_read = true;
             return;
         }
-        if conn.pushing_bytes > 0 && !self.shared.node.mailboxes.iter().any(Mailbox::is_full) {
-            conn.pushing_bytes = 0;
+        if conn.pushed_bytes > 0 && !self.shared.node.mailboxes.iter().any(Mailbox::is_full) {
+            conn.pushed_bytes = 0;
         }
         // Who waits is read on: see `Conn::has_sent_enough`.
-        if conn.pushing_bytes > PUSHING_BYTES_MAX && conn.session.waiting.is_none() {
+        if conn.pushed_bytes > PUSHED_BYTES_MAX && conn.session.waiting.is_none() {
             conn.was_served = true;
             self.yielding.insert(at);
             return;
@@ -291,9 +291,7 @@ impl EventLoop {
         worker.stats.serving.store(conn.session.id(), Ordering::Relaxed);
         let mut reply = Reply::with_buffer(std::mem::take(reply_buffer), conn.session.protocol);
         let (used, mut alive) = run_batches(&shared.node, worker, conn, ahead, bytes, &mut reply);
-        if std::mem::take(&mut worker.has_pushed) {
-            conn.pushing_bytes += used;
-        }
+        conn.pushed_bytes += std::mem::take(&mut worker.pushed_bytes);
         let used = if alive && !conn.closing { used } else { bytes.len() };
         if conn.input.capacity() > 0 {
             conn.input = Vec::new();
@@ -532,7 +530,7 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
     (result, room)
 }
 
-pub(super) fn bytes_of(args: &Args<'_>) -> usize {
+fn bytes_of(args: &Args<'_>) -> usize {
     args.iter().map(<[u8]>::len).sum()
 }
 

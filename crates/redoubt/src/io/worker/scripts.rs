@@ -122,9 +122,7 @@ impl EventLoop {
             lent.reply.buffer_mut().clear();
         }
         let Some(conn) = self.conns.get_mut(at) else { return false };
-        if std::mem::take(&mut lent.worker.has_pushed) {
-            conn.pushing_bytes += super::requests::bytes_of(args);
-        }
+        conn.pushed_bytes += std::mem::take(&mut lent.worker.pushed_bytes);
         match next {
             Next::Continue | Next::Blocked | Next::Script => {}
             Next::Held => conn.held = Some(args.to_owned_args()),

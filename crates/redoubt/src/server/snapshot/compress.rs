@@ -4,6 +4,7 @@
 //! for long at any moment, and must have nothing that somebody waits for: they take no stripe, they ask the
 //! allocator for no room, and what they have not finished in time the snapshot's thread does itself.
 
+use crate::io::memory::{Apart, allocate_apart};
 use crate::io::sys;
 use crate::os::thread::Builder;
 use persistence::rdb::{compress_draft, room_to_compress};
@@ -125,7 +126,7 @@ impl Compressor {
 }
 
 fn help(offered: &Mutex<Receiver<Weak<Piece>>>) {
-    crate::io::memory::allocate_apart();
+    allocate_apart(Apart::Idle);
     sys::take_lowest_priority();
     loop {
         let Ok(offer) = offered.lock().unwrap_or_else(PoisonError::into_inner).recv() else {

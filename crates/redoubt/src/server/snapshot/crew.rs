@@ -3,6 +3,7 @@
 //!
 //! Values that are written in parts stay with the snapshot's thread: nothing may come between their parts.
 
+use crate::io::memory::{Apart, allocate_apart};
 use crate::os::thread::{Builder, available_parallelism, scope};
 use crate::os::time::{Duration, Instant};
 use crate::server::breaks::Breaks;
@@ -134,7 +135,7 @@ impl Crew<'_> {
 
     /// Encodes stripes until none are left.
     fn help(&self) {
-        crate::io::memory::allocate_apart();
+        allocate_apart(Apart::Pass);
         let mut breaks = Breaks::on_spare_cores();
         loop {
             let Some(stripe) = self.lock().stripes.next_back() else { break };
