@@ -290,3 +290,55 @@ def test_the_file_stays_off_if_it_is_turned_off_as_a_full_sync_ends(world, faili
     master.cmd("SET", "k", 2)
     same_data(master, replica)
     assert int(persistence(replica)["aof_enabled"]) == 0
+
+
+def test_a_slow_save_does_not_replace_the_file_of_a_full_sync(world, failing):
+    master, hold = world.server(PRODUCT), Hold(world)
+    with failing("rename", "/*/temp-*.rdb", hold=hold):
+        replica = world.server(PRODUCT)
+    master.cmd("SET", "k", "new")
+    replica.cmd("SET", "k", "old")
+    hold.begin()
+    replica.cmd("BGSAVE")
+    hold.wait_caller()
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
+    replica.wait_log("Loading DB in memory")
+    time.sleep(0.3)
+    hold.end()
+    replica.wait_link_up()
+    wait_persistence(replica, rdb_bgsave_in_progress=0)
+    replica.restart()
+    assert replica.cmd("GET", "k") == "new"
+
+
+def test_what_flushall_has_removed_does_not_come_back_after_shutdown_nosave(world, failing):
+    hold = Hold(world)
+    with failing("open", "*/temp-*.rdb", hold=hold):
+        node = world.server(PRODUCT, "threads 2", "save 3600 1")
+    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
+    node.cmd("SET", "k", 1)
+    node.cmd("SAVE")
+    flusher, ender = node.raw(), node.raw()
+    hold.begin()
+    flusher.send(encode("FLUSHALL"))
+    hold.wait_caller()
+    ender.send(encode("SHUTDOWN", "NOSAVE"))
+    time.sleep(0.1)
+    hold.end()
+    node.process.wait(PATIENCE)
+    node.restart()
+    assert node.cmd("DBSIZE") == 0
+
+
+def test_a_shutdown_is_refused_if_the_file_is_turned_on_while_it_saves(world, failing):
+    hold = Hold(world)
+    with failing("open", "*/temp-[0-9]*.rdb", hold=hold):
+        node = world.server(PRODUCT, "save 3600 1", "rdb-key-save-delay 100000")
+    node.cmd("DEBUG", "POPULATE", 20)
+    ender = node.raw()
+    hold.begin()
+    ender.send(encode("SHUTDOWN"))
+    hold.wait_caller()
+    assert node.cmd("CONFIG", "SET", "appendonly", "yes") == "OK"
+    hold.end()
+    assert "Errors trying to SHUTDOWN" in ender.read()

@@ -502,12 +502,11 @@ impl Node {
             return;
         }
         let state = &self.persistence;
-        let flushes = state.flushes.load(Relaxed);
         // These would have to be waited for; a BGSAVE gives up. What can't be done now the cron does.
         let is_taken =
             self.aof.rewriting.load(Relaxed) || state.replica_snapshots.load(Relaxed) > 0;
-        if !is_taken && self.host.save().is_ok() {
-            state.flushes_saved.store(flushes, Relaxed);
+        if !is_taken {
+            let _ = self.host.save();
         }
     }
 

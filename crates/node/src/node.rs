@@ -81,6 +81,8 @@ pub struct Persistence {
     pub flushes_saved: AtomicU64,
     /// How often the data were given up for those of a master.
     pub replacements: AtomicU64,
+    /// A save is putting its file in place. That of a full sync must come behind it.
+    pub renaming: AtomicBool,
     /// A background save that has not begun yet.
     pub due_save: crate::DueSave,
     /// Seconds that the last one took, -1 never.
@@ -125,6 +127,11 @@ pub struct Persistence {
 }
 
 impl Persistence {
+    /// The RDB may hold keys that a FLUSHALL has removed.
+    pub fn has_unsaved_flush(&self) -> bool {
+        self.flushes.load(Ordering::Relaxed) != self.flushes_saved.load(Ordering::Relaxed)
+    }
+
     /// An RDB is being made, for a file or for replicas: another one has to wait.
     /// Source: redis 7.0 `server.h:CHILD_TYPE_RDB`, which counts both.
     pub fn is_saving(&self) -> bool {
@@ -277,6 +284,7 @@ impl Node {
                 flushes: AtomicU64::new(0),
                 flushes_saved: AtomicU64::new(0),
                 replacements: AtomicU64::new(0),
+                renaming: AtomicBool::new(false),
                 due_save: crate::DueSave::default(),
                 last_bgsave_secs: AtomicI64::new(-1),
                 bgsave_started: AtomicI64::new(0),

@@ -64,7 +64,7 @@ const ROUND: Duration = Duration::from_millis(25);
 /// Runs until the process ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
-    let mut round = 0u64;
+    let (mut round, mut flushes_tried) = (0u64, 0);
     let mut limit = RewriteLimit::default();
     let (mut rated_as_replica, mut watched, mut was_replica) = (None, None, false);
     loop {
@@ -78,7 +78,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if std::mem::replace(&mut was_replica, node.is_replica()) || was_replica {
             node.expire_own_times();
         }
-        save_emptied(node, tools);
+        save_emptied(node, tools, &mut flushes_tried);
         tools.aof.watch(node);
         node.check_tracking();
         if node.settings.load().config.maxmemory > 0 {
@@ -212,17 +212,15 @@ fn rewrites(node: &Node, tools: &Tools, limit: &mut RewriteLimit) {
 /// After FLUSHALL: where there are save points the old file goes at once, lest what was in it come back
 /// with the next start. Mostly the command has done that itself.
 /// Source: redis 7.0 `db.c:flushAllDataAndResetRDB`.
-fn save_emptied(node: &Node, tools: &Tools) {
+fn save_emptied(node: &Node, tools: &Tools, flushes_tried: &mut u64) {
     let state = &node.persistence;
-    let flushes = state.flushes.load(Relaxed);
-    if flushes == state.flushes_saved.load(Relaxed)
-        || state.is_saving()
-        || state.loading.load(Relaxed)
-    {
+    if !state.has_unsaved_flush() || state.is_saving() || state.loading.load(Relaxed) {
         return;
     }
-    state.flushes_saved.store(flushes, Relaxed);
-    if !node.settings.load().config.save.is_empty() {
+    let flushes = state.flushes.load(Relaxed);
+    if node.settings.load().config.save.is_empty() {
+        state.flushes_saved.fetch_max(flushes, Relaxed);
+    } else if std::mem::replace(flushes_tried, flushes) != flushes {
         tools.snapshot(Job::Emptied);
     }
 }

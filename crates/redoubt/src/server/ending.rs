@@ -109,16 +109,12 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         return;
     }
     report_replicas(tools);
+    // It may have been changed during the wait.
+    let config = node.settings.load_full().config.clone();
     // What another node has, too, or the append-only file, is not saved at any price.
     let follows = node.is_replica() && node.role.link_up.load(Ordering::Acquire);
     let is_kept = in_time && (handed_over || config.appendonly || follows);
-    let save_until = is_kept.then(|| begun + WHOLE_MS);
-    // Snapshots in progress end here, also where nothing is saved: they must leave no half files, and the append-only
-    // file has to hear what became of its rewrite before it is closed. Not so the rewrite for which the end is refused.
-    if !tools.awaits_first_aof(how) {
-        tools.last_save(false, Some(GIVING_UP));
-    }
-    if tools.finish_aof(how).is_err() || !save(tools, &config, how, save_until) {
+    if !finish_files(tools, number, &config, how, is_kept.then(|| begun + WHOLE_MS)) {
         crate::log::write(
             WARNING,
             "Errors trying to shut down the server. Check the logs for more information.",
@@ -206,21 +202,58 @@ fn report_replicas(tools: &Tools) {
     }
 }
 
+/// Brings the append-only file and the RDB into their last state. False: the process must not end.
+fn finish_files(
+    tools: &Tools,
+    number: u64,
+    config: &Config,
+    how: ShutdownHow,
+    until: Option<MonoMs>,
+) -> bool {
+    let aof = &tools.shared().node.aof;
+    // Snapshots in progress end here, also where nothing is saved: they must leave no half files, and the append-only
+    // file has to hear what became of its rewrite before it is closed. Not so the rewrite for which the end is refused.
+    if !tools.awaits_first_aof(how) {
+        tools.last_save(number, false, Some(GIVING_UP));
+    }
+    let state = aof.state();
+    tools.finish_aof(how).is_ok()
+        && save(tools, number, config, how, until)
+        // CONFIG SET is served meanwhile, and may have turned it on.
+        && (aof.state() == state || tools.finish_aof(how).is_ok())
+}
+
 /// Saves if that is due. False: the process must not end.
-fn save(tools: &Tools, config: &Config, how: ShutdownHow, until: Option<MonoMs>) -> bool {
-    let wanted = how.save.unwrap_or(!config.save.is_empty());
+fn save(
+    tools: &Tools,
+    number: u64,
+    config: &Config,
+    how: ShutdownHow,
+    until: Option<MonoMs>,
+) -> bool {
+    let node = &tools.shared().node;
     // What is half loaded must not replace the file that it comes from.
-    let is_replaced = super::snapshot::watch_for_full_sync(&tools.shared().node);
-    if !wanted || is_replaced() {
+    let is_replaced = super::snapshot::watch_for_full_sync(node);
+    if is_replaced() {
+        return true;
+    }
+    if !how.save.unwrap_or(!config.save.is_empty()) {
+        if node.persistence.has_unsaved_flush()
+            && !config.save.is_empty()
+            && !node.scripts.is_busy()
+        {
+            // The save of a FLUSHALL was given up just now. What it removed must not come back.
+            tools.last_save(number, true, Some(Duration::from_millis(WAITING_MS)));
+        }
         return true;
     }
     crate::log::write(NOTICE, "Saving the final RDB snapshot before exiting.");
     super::host::notify_supervisor("STATUS=Saving the final RDB snapshot\n");
     let left = until.map(|until| {
-        let left = until.since(tools.shared().node.host.now().mono());
+        let left = until.since(node.host.now().mono());
         Duration::from_millis(left.max(1))
     });
-    let Some(saved) = tools.last_save(true, left) else {
+    let Some(saved) = tools.last_save(number, true, left) else {
         crate::log::write(
             WARNING,
             "Not saved in time. The master, or the append-only file, has everything: exiting.",

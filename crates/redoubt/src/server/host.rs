@@ -143,14 +143,19 @@ impl Tools {
     }
 
     /// For the end of the process: gives up all snapshots, so that no slow replica holds it up, and saves the data
-    /// set if `save` says so. `None` if that takes longer than `limit`.
+    /// set if `save` says so. `None` if that takes longer than `limit`. Nothing is done for a shutdown that was aborted: it would
+    /// give up the save of the next one.
     pub(super) fn last_save(
         &self,
+        shutdown: u64,
         save: bool,
         limit: Option<Duration>,
     ) -> Option<Result<(), String>> {
         let (answer, done) = channel();
         {
+            let Some(_no_abort) = self.shared().node.shutdown.unless_aborted(shutdown) else {
+                return Some(Ok(()));
+            };
             let snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
             self.shared().node.persistence.given_up.store(true, Ordering::Relaxed);
             let _ = snapshots.send(Job::Last(save, answer));
@@ -421,6 +426,8 @@ impl Host for ProcessHost {
 
     fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
         let node = &self.0.shared().node;
+        // Not the name that CONFIG SET gives while it saves.
+        let path = node.settings.load().config.dbfilename.as_path().to_owned();
         if save {
             self.save()?;
         }
@@ -434,7 +441,6 @@ impl Host for ProcessHost {
                 load::flush_all(node);
             }
         };
-        let path = node.settings.load().config.dbfilename.as_path().to_owned();
         let how = LoadHow {
             expired: Expired::on_reload(node),
             replace: !flush,

@@ -176,15 +176,20 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool, begun: &dyn Fn()) -> Res
     let folder = crate::os::folder();
     let path = folder.join(settings.config.dbfilename.as_path());
     let temp = folder.join(temp_file());
+    let state = &node.persistence;
+    let flushes = state.flushes.load(Relaxed);
     let result = write_file(node, &temp, is_void, begun).and_then(|dirty| {
-        if is_void() {
-            return Err(io::Error::other("its data are gone"));
-        }
-        scrap::replace(&temp, &path).map(|()| dirty)
+        state.renaming.store(true, SeqCst);
+        let renamed = match is_void() {
+            true => Err(io::Error::other("its data are gone")),
+            false => scrap::replace(&temp, &path),
+        };
+        state.renaming.store(false, SeqCst);
+        renamed.map(|()| dirty)
     });
     match result {
         Ok(dirty) => {
-            let state = &node.persistence;
+            state.flushes_saved.fetch_max(flushes, Relaxed);
             state.dirty_at_save.store(dirty, Relaxed);
             state.last_save.store(node.host.now().unix().secs(), Relaxed);
             state.last_bgsave_ok.store(true, Relaxed);

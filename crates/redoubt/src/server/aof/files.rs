@@ -74,7 +74,8 @@ impl Files {
     pub fn try_new_part(&self) -> Result<(), String> {
         self.make_dir()?;
         let path = self.temp(".try");
-        File::create(&path).and_then(|_| crate::os::fs::remove_file(&path)).map_err(|error| {
+        // Another thread that tries the same may have removed it.
+        File::create(&path).map(|_| _ = crate::os::fs::remove_file(&path)).map_err(|error| {
             format!("Can't open the append-only file {}: {}", path.display(), sys::reason(&error))
         })
     }

@@ -496,6 +496,9 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
     let config = node.settings.load_full().config.clone();
     let path = config.dbfilename.as_path();
     let keep = || {
+        while node.persistence.renaming.load(Ordering::SeqCst) {
+            crate::os::thread::sleep(crate::os::time::Duration::from_millis(1));
+        }
         if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
             scrap::replace(&temp, path)?;
             return scrap::remove(path);
