@@ -323,6 +323,7 @@ def test_what_flushall_has_removed_does_not_come_back_after_shutdown_nosave(worl
     flusher.send(encode("FLUSHALL"))
     hold.wait_caller()
     ender.send(encode("SHUTDOWN", "NOSAVE"))
+    node.wait_log("User requested shutdown")
     time.sleep(0.1)
     hold.end()
     node.process.wait(PATIENCE)
@@ -334,7 +335,7 @@ def test_a_shutdown_is_refused_if_the_file_is_turned_on_while_it_saves(world, fa
     hold = Hold(world)
     with failing("open", "*/temp-[0-9]*.rdb", hold=hold):
         node = world.server(PRODUCT, "save 3600 1", "rdb-key-save-delay 100000")
-    node.cmd("DEBUG", "POPULATE", 20)
+    node.cmd("DEBUG", "POPULATE", 50)
     ender = node.raw()
     hold.begin()
     ender.send(encode("SHUTDOWN"))

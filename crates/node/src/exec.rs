@@ -657,7 +657,9 @@ impl Node {
         let mut changes = std::mem::take(&mut keys.changes);
         if !changes.events.is_empty() || changes.flushed || !changes.modified.is_empty() {
             self.before_push(worker);
-            worker.pushed_bytes += (changes.events.len() + changes.modified.len()) * EVENT_BYTES;
+            let events = changes.events.iter().map(|event| event.key.len());
+            let names = events.chain(changes.modified.iter().map(|key| key.len()));
+            worker.pushed_bytes += EVENT_BYTES + names.map(|len| len + EVENT_BYTES).sum::<usize>();
         }
         if !changes.events.is_empty() {
             self.publish_events(worker.settings.notify, &changes.events, own.id, own.after);
@@ -768,8 +770,8 @@ impl Node {
     }
 }
 
-/// What a keyspace event or an invalidation counts for in [`Worker::pushed_bytes`].
-const EVENT_BYTES: usize = 128;
+/// What a keyspace event or an invalidation counts for in [`Worker::pushed_bytes`], beside its key.
+const EVENT_BYTES: usize = 64;
 
 /// For how long a walk over all keys, or a SORT, leaves the worker's other connections waiting, about.
 const TURN_US: u64 = 1000;

@@ -178,6 +178,7 @@ impl Worker {
         self.gate_position = 0;
         self.read_position = 0;
         self.awaited_ticket = 0;
+        self.pushed_bytes = 0;
     }
 
     /// What was written to the reply depends on the file, so that it may have to wait.

@@ -109,18 +109,20 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         return;
     }
     report_replicas(tools);
-    // It may have been changed during the wait.
-    let config = node.settings.load_full().config.clone();
     // What another node has, too, or the append-only file, is not saved at any price.
     let follows = node.is_replica() && node.role.link_up.load(Ordering::Acquire);
-    let is_kept = in_time && (handed_over || config.appendonly || follows);
-    if !finish_files(tools, number, &config, how, is_kept.then(|| begun + WHOLE_MS)) {
+    let is_kept = in_time && (handed_over || node.settings.load().config.appendonly || follows);
+    if !finish_files(tools, number, how, is_kept.then(|| begun + WHOLE_MS)) {
         crate::log::write(
             WARNING,
             "Errors trying to shut down the server. Check the logs for more information.",
         );
         node.cancel_shutdown(number);
         return;
+    }
+    if how.save == Some(false) {
+        let ms = if in_time { (begun + WHOLE_MS).since(mono()) } else { WAITING_MS };
+        save_flush(tools, number, Duration::from_millis(ms.max(1)));
     }
     let Some(_no_return) = node.shutdown.unless_aborted(number) else { return };
     if let Some(path) = config.pidfile.non_empty_path() {
@@ -203,13 +205,7 @@ fn report_replicas(tools: &Tools) {
 }
 
 /// Brings the append-only file and the RDB into their last state. False: the process must not end.
-fn finish_files(
-    tools: &Tools,
-    number: u64,
-    config: &Config,
-    how: ShutdownHow,
-    until: Option<MonoMs>,
-) -> bool {
+fn finish_files(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let aof = &tools.shared().node.aof;
     // Snapshots in progress end here, also where nothing is saved: they must leave no half files, and the append-only
     // file has to hear what became of its rewrite before it is closed. Not so the rewrite for which the end is refused.
@@ -218,33 +214,19 @@ fn finish_files(
     }
     let state = aof.state();
     tools.finish_aof(how).is_ok()
-        && save(tools, number, config, how, until)
+        && save(tools, number, how, until)
         // CONFIG SET is served meanwhile, and may have turned it on.
         && (aof.state() == state || tools.finish_aof(how).is_ok())
 }
 
 /// Saves if that is due. False: the process must not end.
-fn save(
-    tools: &Tools,
-    number: u64,
-    config: &Config,
-    how: ShutdownHow,
-    until: Option<MonoMs>,
-) -> bool {
+fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let node = &tools.shared().node;
+    // As it is by now, not when the shutdown began.
+    let wanted = how.save.unwrap_or(!node.settings.load().config.save.is_empty());
     // What is half loaded must not replace the file that it comes from.
     let is_replaced = super::snapshot::watch_for_full_sync(node);
-    if is_replaced() {
-        return true;
-    }
-    if !how.save.unwrap_or(!config.save.is_empty()) {
-        if node.persistence.has_unsaved_flush()
-            && !config.save.is_empty()
-            && !node.scripts.is_busy()
-        {
-            // The save of a FLUSHALL was given up just now. What it removed must not come back.
-            tools.last_save(number, true, Some(Duration::from_millis(WAITING_MS)));
-        }
+    if !wanted || is_replaced() {
         return true;
     }
     crate::log::write(NOTICE, "Saving the final RDB snapshot before exiting.");
@@ -272,6 +254,27 @@ fn save(
             crate::log::write(WARNING, "Error trying to save the DB, can't exit.");
             false
         }
+    }
+}
+
+/// NOSAVE may have given up the save of a FLUSHALL. What that has removed must not come back.
+fn save_flush(tools: &Tools, number: u64, limit: Duration) {
+    let node = &tools.shared().node;
+    let is_due =
+        node.persistence.has_unsaved_flush() && !node.settings.load().config.save.is_empty();
+    if !is_due || node.scripts.is_busy() || node.persistence.loading.load(Ordering::SeqCst) {
+        return;
+    }
+    crate::log::write(
+        NOTICE,
+        "Saving before exiting, since the RDB has keys that FLUSHALL removed.",
+    );
+    if tools.last_save(number, true, Some(limit)) != Some(Ok(())) {
+        crate::log::write(
+            WARNING,
+            "That failed. Delete the RDB before the next start, or the keys are back.",
+        );
+        let _ = crate::os::fs::remove_file(super::snapshot::temp_file());
     }
 }
 

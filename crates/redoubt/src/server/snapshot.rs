@@ -92,6 +92,8 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
             Job::Background => {
                 background(&shared.node);
             }
+            // The command's own save has done it meanwhile.
+            Job::Emptied if !shared.node.persistence.has_unsaved_flush() => {}
             Job::Emptied => {
                 if let Err(why) = save_to_file(&shared.node) {
                     crate::log::write(WARNING, &why);

@@ -516,6 +516,11 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
         );
         crate::log::write(WARNING, &text);
     }
+    if loaded.as_ref().is_ok_and(|data| !data.lacks_file) {
+        // The file that may have had flushed keys is gone.
+        let state = &node.persistence;
+        state.flushes_saved.store(state.flushes.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
     let _ = scrap::remove(&temp);
     loaded
 }
