@@ -27,7 +27,7 @@ fn decode(bytes: &[u8], step: usize, limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Opt
                     assert!(consumed > 0 && start + consumed <= end);
                     start += consumed;
                 }
-                Ok(Decoded::Incomplete { .. }) => break,
+                Ok(Decoded::Incomplete) => break,
                 Err(error) => return (requests, Some(error.text().to_owned())),
             }
         }

@@ -10,7 +10,6 @@ use crate::{Next, Node, Session, Worker};
 use config::PropagationErrorBehavior;
 use replication::AppliedPart;
 use resp::{Args, Decoded, Decoder, Limits, ProtocolError, Reply};
-use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,8 +18,8 @@ use std::sync::atomic::Ordering::Relaxed;
 /// file of this replica. They are noted also while there is no file: one may begin before they have their stripes.
 #[derive(Default)]
 pub(crate) struct Applied {
-    /// Of each command: the databases before and behind it, and its place in `Worker::verbatim`.
-    parts: Vec<(u32, u32, Range<usize>)>,
+    /// One for each command, with its place in `Worker::verbatim`.
+    parts: Vec<AppliedPart>,
 }
 
 impl Applied {
@@ -30,9 +29,10 @@ impl Applied {
         if in_multi && args.is(0, "discard") {
             self.parts.clear();
         } else if in_multi || is_written(args) {
-            let db = self.parts.last().map_or(session.db as u32, |(_, behind, _)| *behind);
+            let db = self.parts.last().map_or(session.db as u32, |part| part.db_after);
             let to = args.get(1).filter(|_| args.is(0, "select")).and_then(stdx::parse_i64);
-            self.parts.push((db, to.and_then(|to| u32::try_from(to).ok()).unwrap_or(db), place));
+            let db_after = to.and_then(|to| u32::try_from(to).ok()).unwrap_or(db);
+            self.parts.push(AppliedPart { db, db_after, place });
         }
     }
 
@@ -133,6 +133,9 @@ impl StreamApplier {
     ) -> Result<(), ProtocolError> {
         self.buffer.drain(..self.start);
         self.start = 0;
+        if self.decoder.in_progress() {
+            self.decoder.make_room(&mut self.buffer, 0, bytes.len().max(BUFFER_KEPT / 4));
+        }
         self.buffer.extend_from_slice(bytes);
         self.session.info.last_active.store(worker.now.mono().0, Relaxed);
         (worker.tenure, worker.applies_file) = (self.tenure, false);
@@ -142,7 +145,7 @@ impl StreamApplier {
         let limits = Limits { bulk_max: u64::MAX, authenticated: true };
         loop {
             match self.decoder.decode(&self.buffer[self.start..], &limits)? {
-                Decoded::Incomplete { .. } => {
+                Decoded::Incomplete => {
                     if self.start == self.buffer.len() {
                         self.start = 0;
                         empty(&mut self.buffer);
@@ -327,19 +330,8 @@ impl Node {
         if worker.verbatim.is_empty() {
             return;
         }
-        // Under the stripes of a write this stays as it is.
-        let parts = if self.log.wants_file() { &worker.applied.parts[..] } else { &[] };
-        let applied: SmallVec<[AppliedPart<'_>; 4]> = parts
-            .iter()
-            .cloned()
-            .map(|(db, db_after, place)| AppliedPart {
-                db,
-                db_after,
-                commands: &worker.verbatim[place],
-            })
-            .collect();
-        self.log.append_applied(&worker.verbatim, selected_db as u32, worker.tenure, &applied);
-        drop(applied);
+        let Worker { verbatim, applied, tenure, .. } = worker;
+        self.log.append_applied(verbatim, selected_db as u32, *tenure, &applied.parts);
         worker.applied.clear();
         empty(&mut worker.verbatim);
         worker.log_grew = true;

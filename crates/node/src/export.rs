@@ -189,7 +189,7 @@ impl LogFilter {
         loop {
             let rest = &self.unread[start..];
             match self.decoder.decode(rest, &limits).map_err(|error| error.to_string())? {
-                Decoded::Incomplete { .. } => break,
+                Decoded::Incomplete => break,
                 Decoded::Nothing { consumed } => start += consumed,
                 Decoded::Request { consumed } => {
                     let bytes = &rest[..consumed];

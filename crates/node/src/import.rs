@@ -46,7 +46,7 @@ impl ImportApplier {
         let mut start = 0;
         loop {
             match self.decoder.decode(&buffer[start..], &limits).map_err(|e| e.to_string())? {
-                Decoded::Incomplete { .. } => break,
+                Decoded::Incomplete => break,
                 Decoded::Nothing { consumed } => start += consumed,
                 Decoded::Request { consumed } => {
                     let args = self.decoder.args(&buffer[start..start + consumed]);

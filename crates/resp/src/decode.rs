@@ -2,7 +2,7 @@
 //!
 //! Arguments are ranges of the buffer; nothing is copied. A request that has not arrived whole
 //! keeps the progress made so far, so that a large request that comes in many pieces is scanned
-//! once, and its buffer can be grown to the announced size at once.
+//! once, and its buffer reaches the announced size in few steps ([`Decoder::make_room`]).
 //!
 //! Source: protocol/resp-and-clients.md section 2, checked against redis-server 7.0.15.
 
@@ -279,11 +279,8 @@ pub enum Decoded {
         /// Bytes to drop.
         consumed: usize,
     },
-    /// More bytes are needed; at least `at_least` more if that is known already.
-    Incomplete {
-        /// Lower bound of the missing bytes, 0 if unknown.
-        at_least: usize,
-    },
+    /// More bytes are needed.
+    Incomplete,
 }
 
 /// Longest line that holds an inline request or a length (Redis's `PROTO_INLINE_MAX_SIZE`).
@@ -291,6 +288,10 @@ const LINE_MAX: usize = 64 * 1024;
 
 /// Bytes after which no request of a batch begins.
 const BATCH_BYTES: usize = 64 * 1024;
+
+/// A buffer grows by this factor towards an announced size. Redis takes all of it at once (7.0
+/// `networking.c:processMultibulkBuffer`): there twenty bytes can cost 512 MB.
+const GROWTH: usize = 16;
 
 /// Room for so many arguments stays for the next request.
 const RANGES_KEPT: usize = 4096;
@@ -383,6 +384,8 @@ pub struct Decoder {
     missing: u64,
     /// Where in the request scanning goes on.
     position: usize,
+    /// Where in the request the argument ends that was announced and has not arrived whole.
+    announced: usize,
     /// The bytes of an inline request, unquoted; empty for the multibulk form.
     inline: Vec<u8>,
     is_inline: bool,
@@ -415,7 +418,7 @@ impl Decoder {
         let mut start = 0;
         while batch.len() < most && start < buffer.len().min(BATCH_BYTES) {
             match self.decode(&buffer[start..], limits) {
-                Ok(Decoded::Incomplete { .. }) => break,
+                Ok(Decoded::Incomplete) => break,
                 Ok(Decoded::Nothing { consumed }) => {
                     start += consumed;
                     batch.push(&[], 0, start, false);
@@ -449,11 +452,26 @@ impl Decoder {
         self.missing > 0
     }
 
+    /// Makes room for `more` bytes behind `buffer`, in which the request in progress begins at `start`. Each growth copies the
+    /// buffer into pages that the kernel has to supply: so a long argument gets its room in few steps, and many short ones
+    /// a quarter more each time.
+    pub fn make_room(&self, buffer: &mut Vec<u8>, start: usize, more: usize) {
+        let have = buffer.len();
+        if buffer.capacity() >= have + more {
+            return;
+        }
+        let mut size = if self.in_progress() { start + self.announced } else { 0 };
+        while size > have.max(more) * GROWTH {
+            size /= GROWTH;
+        }
+        buffer.reserve_exact(size.saturating_sub(have).max(have / 4) + more);
+    }
+
     /// Looks for one request at the start of `buffer`.
     pub fn decode(&mut self, buffer: &[u8], limits: &Limits) -> Result<Decoded, ProtocolError> {
         if self.missing == 0 {
             match buffer.first() {
-                None => return Ok(Decoded::Incomplete { at_least: 0 }),
+                None => return Ok(Decoded::Incomplete),
                 Some(b'*') => {}
                 Some(_) => return self.decode_inline(buffer),
             }
@@ -476,7 +494,7 @@ impl Decoder {
             self.ranges.clear();
             self.is_inline = false;
             self.missing = count as u64;
-            self.position = next;
+            (self.position, self.announced) = (next, 0);
         }
         while self.missing > 0 {
             let (length, start) = match short_length(buffer, self.position) {
@@ -499,7 +517,8 @@ impl Decoder {
             let end = start + length as usize;
             // The two bytes after a bulk string are skipped, whatever they are, as Redis does.
             if buffer.len() < end + 2 {
-                return Ok(Decoded::Incomplete { at_least: end + 2 - buffer.len() });
+                self.announced = end + 2;
+                return Ok(Decoded::Incomplete);
             }
             let range = (u32::try_from(start), u32::try_from(end));
             let (Ok(from), Ok(to)) = range else {
@@ -585,16 +604,40 @@ fn line_at(buffer: &[u8], start: usize) -> Option<(&[u8], usize)> {
 }
 
 fn too_long(have: usize, what: &str) -> Result<Decoded, ProtocolError> {
-    if have > LINE_MAX {
-        Err(ProtocolError::new(what))
-    } else {
-        Ok(Decoded::Incomplete { at_least: 0 })
-    }
+    if have > LINE_MAX { Err(ProtocolError::new(what)) } else { Ok(Decoded::Incomplete) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Bytes that growing copies while `request` arrives, and the most room for each byte that has arrived.
+    fn cost_of_growth(request: &[u8]) -> (usize, usize) {
+        const READ: usize = 1000;
+        let (mut decoder, mut buffer) = (Decoder::new(), Vec::new());
+        let (mut copied, mut most) = (0, 0);
+        for piece in request.chunks(READ) {
+            let before = buffer.capacity();
+            decoder.make_room(&mut buffer, 0, READ);
+            copied += if buffer.capacity() == before { 0 } else { buffer.len() };
+            assert!(buffer.capacity() >= buffer.len() + READ);
+            buffer.extend_from_slice(piece);
+            most = most.max(buffer.capacity() / buffer.len());
+            decoder.decode(&buffer, &Limits::default()).unwrap();
+        }
+        (copied, most)
+    }
+
+    #[test]
+    fn room_follows_what_has_arrived_and_little_is_copied() {
+        for (count, len) in [(1, 70_000), (1, 1 << 20), (1, 5_000_001), (100, 50_000), (9999, 9)] {
+            let mut request = Vec::new();
+            crate::encode_command(&mut request, &vec![vec![b'x'; len]; count]);
+            let (copied, most) = cost_of_growth(&request);
+            let bound = if count == 1 { request.len() / 10 } else { request.len() * 5 };
+            assert!(copied < bound && most <= GROWTH, "{count} of {len}: {copied}, {most}");
+        }
+    }
 
     /// Runs all requests of `input`, which arrives in pieces of `step` bytes.
     fn run(input: &[u8], step: usize) -> Result<Vec<Vec<Vec<u8>>>, ProtocolError> {
@@ -610,7 +653,7 @@ mod tests {
                     Decoded::Nothing { consumed } => {
                         buffer.drain(..consumed);
                     }
-                    Decoded::Incomplete { .. } => break,
+                    Decoded::Incomplete => break,
                 }
             }
         }

@@ -202,6 +202,6 @@ fn next_request(buffer: &mut Vec<u8>, limits: &Limits) -> Option<Vec<String>> {
             buffer.drain(..consumed);
             None
         }
-        Decoded::Incomplete { .. } => None,
+        Decoded::Incomplete => None,
     }
 }

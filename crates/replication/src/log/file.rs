@@ -13,6 +13,7 @@
 //! *File positions* count these bytes since the log was made. They never go back, also not when
 //! the file is closed and opened again: a reply that waits for a position finds it passed.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::replid::ReplId;
@@ -40,14 +41,14 @@ impl std::ops::Deref for FilePiece {
 }
 
 /// Commands that a replica applied, for its own file.
-#[derive(Clone, Copy, Debug)]
-pub struct AppliedPart<'a> {
+#[derive(Clone, Debug)]
+pub struct AppliedPart {
     /// The database in which they began.
     pub db: u32,
     /// The one that is selected after them: a transaction may select.
     pub db_after: u32,
-    /// The commands. The parts of a transaction are appended together.
-    pub commands: &'a [u8],
+    /// Where they lie in the bytes of the stream that come with them. The parts of a transaction are appended together.
+    pub place: Range<usize>,
 }
 
 /// A place in a history.
@@ -259,9 +260,18 @@ impl FileLane {
         }
     }
 
-    pub(super) fn applied(&mut self, part: &AppliedPart<'_>) {
+    /// A part of `bytes`, which `large` has, too, if they are many.
+    pub(super) fn applied(
+        &mut self,
+        part: &AppliedPart,
+        bytes: &[u8],
+        large: Option<&Arc<Vec<u8>>>,
+    ) {
         self.select(part.db);
-        self.push(part.commands);
+        match large.filter(|_| part.place.len() == bytes.len()) {
+            Some(all) => self.push_large(Arc::clone(all)),
+            None => self.push(&bytes[part.place.clone()]),
+        }
         self.selected_db = Some(part.db_after);
     }
 

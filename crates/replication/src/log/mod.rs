@@ -293,22 +293,25 @@ impl Log {
 
     /// Writes bytes of the master's stream down as they came (PING, GETACK and SELECT included),
     /// once they are applied. `selected_db` is the database that is selected after them.
-    /// `applied` are the writes among them, for the append-only file.
+    /// `applied` are the writes among them, for the append-only file. Many bytes are not copied, but taken out of `bytes`.
     /// They came while [`Log::tenure`] was `tenure`. Nothing happens if this node was promoted since: they belong
     /// to a history that has ended.
     pub fn append_applied(
         &self,
-        bytes: &[u8],
+        bytes: &mut Vec<u8>,
         selected_db: u32,
         tenure: u64,
-        applied: &[AppliedPart<'_>],
+        applied: &[AppliedPart],
     ) {
-        let large = (bytes.len() >= LARGE).then(|| Arc::new(bytes.to_vec()));
+        let large = (bytes.len() >= LARGE).then(|| {
+            bytes.shrink_to_fit();
+            Arc::new(std::mem::take(bytes))
+        });
         let mut inner = self.lock();
         if !inner.following || !inner.active || self.tenure() != tenure {
             return;
         }
-        inner.copy(bytes, large, selected_db, applied);
+        inner.copy(large.as_deref().unwrap_or(bytes), large.as_ref(), selected_db, applied);
         self.finish_append(inner);
     }
 
@@ -604,22 +607,22 @@ impl Inner {
         }
     }
 
-    /// Bytes of the master's stream; `large` is their copy if there is one.
+    /// Bytes of the master's stream; `large` has them if they are many.
     fn copy(
         &mut self,
         bytes: &[u8],
-        large: Option<Arc<Vec<u8>>>,
+        large: Option<&Arc<Vec<u8>>>,
         selected_db: u32,
-        applied: &[AppliedPart<'_>],
+        applied: &[AppliedPart],
     ) {
         match large {
-            Some(bytes) => self.store.push_block(bytes, 0),
+            Some(bytes) => self.store.push_block(Arc::clone(bytes), 0),
             None => self.store.push(bytes, 0),
         }
         self.selected_db = Some(selected_db);
         if self.file.wanted {
             self.file.differs = true;
-            applied.iter().for_each(|part| self.file.applied(part));
+            applied.iter().for_each(|part| self.file.applied(part, bytes, large));
         }
     }
 

@@ -226,8 +226,8 @@ fn a_replica_adopts_its_masters_history_and_copies_its_bytes() {
     assert_eq!(log.read(&mut old, 10, &mut chunks), Err(CursorLost));
     assert_eq!(old.position(), None);
     let mut cursor = log.cursor_at(500).unwrap();
-    log.append_applied(b"any bytes", 4, log.tenure(), &[]);
-    log.append_applied(&[b'z'; 100_000], 4, log.tenure(), &[]);
+    log.append_applied(&mut b"any bytes".to_vec(), 4, log.tenure(), &[]);
+    log.append_applied(&mut vec![b'z'; 100_000], 4, log.tenure(), &[]);
     assert_eq!(log.offset(), 500 + 9 + 100_000);
     assert_eq!(drain(&log, &mut cursor).len(), 100_009);
     assert_eq!(log.mark_snapshot(true).stream_db, Some(4), "the RDB has to tell the database");
@@ -480,10 +480,10 @@ fn a_replica_writes_what_it_applies_and_tells_what_is_synced() {
     assert_eq!(log.synced_stream_offset(), None, "its first base is not there yet");
     log.set_file_whole(true);
     assert_eq!(log.synced_stream_offset(), Some(100), "nothing is missing on disk");
-    let write = command(&["SET", "a", "1"]);
-    let part = AppliedPart { db: 3, db_after: 3, commands: &write };
-    log.append_applied(&write, 3, log.tenure(), &[part]);
-    log.append_applied(&command(&["ping"]), 3, log.tenure(), &[]);
+    let mut write = command(&["SET", "a", "1"]);
+    let part = AppliedPart { db: 3, db_after: 3, place: 0..write.len() };
+    log.append_applied(&mut write, 3, log.tenure(), &[part]);
+    log.append_applied(&mut command(&["ping"]), 3, log.tenure(), &[]);
     let offset = log.offset();
     assert_eq!(log.synced_stream_offset(), Some(0));
     let mut batch = FileBatch::default();
@@ -492,7 +492,7 @@ fn a_replica_writes_what_it_applies_and_tells_what_is_synced() {
     let bytes: Vec<u8> = batch.pieces.iter().flat_map(|piece| piece.to_vec()).collect();
     assert_eq!(bytes, concat(&[&["SELECT", "3"], &["SET", "a", "1"]]));
     log.note_synced(batch.end, batch.stream_offset);
-    log.append_applied(&command(&["ping"]), 3, log.tenure(), &[]);
+    log.append_applied(&mut command(&["ping"]), 3, log.tenure(), &[]);
     assert_eq!(log.synced_stream_offset(), Some(log.offset()));
     // A local write of a writable replica goes to the file alone.
     assert!(log.wants_records() && !log.wants_stream());

@@ -70,7 +70,7 @@ fn commands(bytes: &[u8]) -> Vec<(OwnedArgs, Vec<u8>)> {
                 at += consumed;
             }
             Decoded::Nothing { consumed } => at += consumed,
-            Decoded::Incomplete { .. } => panic!("a transcript cuts no command"),
+            Decoded::Incomplete => panic!("a transcript cuts no command"),
         }
     }
     all
@@ -232,7 +232,12 @@ impl ReplicaPlay {
                 ReplicaOutput::RdbEnd { .. } => todo.extend(self.replica.load()),
                 ReplicaOutput::Stream { bytes, .. } => {
                     for (args, raw) in commands(&bytes) {
-                        self.replica.log.append_applied(&raw, 0, self.replica.log.tenure(), &[]);
+                        self.replica.log.append_applied(
+                            &mut raw.to_vec(),
+                            0,
+                            self.replica.log.tenure(),
+                            &[],
+                        );
                         self.applied.extend_from_slice(&raw);
                         if args.as_args().is(1, "getack") {
                             todo.extend(self.replica.input(ReplicaInput::AckRequested));

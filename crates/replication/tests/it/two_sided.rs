@@ -471,7 +471,7 @@ impl Node {
             let Some(serving) = self.serving.get_mut(&conn) else { return };
             let inbox = serving.inbox.clone();
             match decoder.decode(&inbox, &Limits::default()).unwrap() {
-                Decoded::Incomplete { .. } => return,
+                Decoded::Incomplete => return,
                 Decoded::Nothing { consumed } => {
                     serving.inbox.drain(..consumed);
                     self.side.handle_input(now, MasterInput::Newline { conn });
@@ -567,7 +567,7 @@ impl Node {
             at += consumed;
             if session.transaction.is_none() {
                 self.log.append_applied(
-                    &session.buffer[done..at],
+                    &mut session.buffer[done..at].to_vec(),
                     session.selected,
                     self.log.tenure(),
                     &[],

@@ -516,11 +516,7 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
         conn.input_start = 0;
     }
     let have = conn.input.len();
-    // For a request that is arriving in many pieces the buffer grows by a quarter, so that copying stays linear. More
-    // would count for `maxmemory-clients` although nobody has sent it.
-    if conn.input.capacity() - have < READ_BYTES {
-        conn.input.reserve_exact((have / 4).max(READ_BYTES));
-    }
+    conn.decoder.make_room(&mut conn.input, conn.input_start, READ_BYTES);
     // Room is filled with zeros first, however little comes.
     let room = (conn.input.capacity() - have).min(8 * READ_BYTES);
     conn.input.resize(have + room, 0);
