@@ -93,6 +93,15 @@ def test_what_redis_wrote_behind_padding_is_no_torn_batch(world):
     assert node.cmd("MGET", "ours", "theirs") == ["1", "1"]
 
 
+def test_a_relative_folder_is_made_absolute(world):
+    node = world.server(PRODUCT, "enable-protected-configs yes")
+    (node.dir / "sub" / "sub").mkdir(parents=True)
+    for step, folder in (("sub", "sub"), ("sub", "sub/sub"), ("..", "sub")):
+        assert node.cmd("CONFIG", "SET", "dir", step) == "OK"
+        assert node.cmd("CONFIG", "GET", "dir")[1] == os.readlink(f"/proc/{node.pid}/cwd") == str(node.dir / folder)
+    assert "No such file or directory" in node.raw().command("CONFIG", "SET", "dir", "none")
+
+
 def test_a_refused_config_set_leaves_the_folder_alone(world):
     node = world.server(PRODUCT, "enable-protected-configs yes")
     assert "maxclients" in node.raw().command("CONFIG", "SET", "dir", str(world.dir), "appendonly", "yes", "maxclients", 4_000_000_000)

@@ -8,7 +8,9 @@ import subprocess
 import pytest
 
 from files import check_aof, data_of, folder, parts, refused_start
-from harness import PRODUCT, encode, program, redoubt_binary, same_data
+from harness import PRODUCT, encode, program, redoubt_binary, same_data, wait_until
+from test_cluster import build, members
+from test_empty_master import wait_asked
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -84,3 +86,46 @@ def test_a_plain_part_can_be_piped(world):
     assert len(data_of(part)) < part.stat().st_size, "it has padding"
     subprocess.run([*program("redis", "cli"), "-p", str(target.port), "--pipe"], input=plain(part), check=True)
     same_data(node, target)
+
+
+def go_back(master, replicas, backup):
+    """The first three steps, and the master's start."""
+    for node in (*replicas, master):
+        node.stop()
+        (node.dir / "dump.rdb").unlink(missing_ok=True)
+    (master.dir / "dump.rdb").write_bytes(backup)
+    master.start()
+
+
+def backup_of(node):
+    node.cmd("SET", "{k}old", 1)
+    node.cmd("SAVE")
+    return (node.dir / "dump.rdb").read_bytes()
+
+
+@pytest.mark.parametrize("made_by", ["the master", "a stranger"])
+@pytest.mark.parametrize("back", [1, 2], ids=["one replica is back", "both"])
+def test_going_back_under_sentinels_that_remember_more(world, made_by, back):
+    group = world.group([PRODUCT] * 3, [PRODUCT] * 3, down_after=1000)
+    master, *replicas = group.data
+    backup = backup_of(master if made_by == "the master" else world.server("redis"))
+    master.cmd("MSET", *range(200))
+    same_data(*group.data)
+    wait_asked(group)
+    master.write_config(master.config_text().splitlines() + ["repl-diskless-sync-delay 3"])
+    go_back(master, replicas, backup)
+    wait_until(lambda: any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels), "it is judged")
+    up = [master] + [replica.start() for replica in replicas[:back]]
+    wait_until(lambda: all(node.cmd("KEYS", "*") == ["{k}old"] for node in up), "all have the backup", 60)
+    wait_until(lambda: group.redis_py().master_for(group.name).set("new", 1), "writes are taken", 60)
+
+
+def test_going_back_in_a_cluster(world):
+    master, replica = members(world, PRODUCT, PRODUCT)
+    build([master], [replica])
+    backup = backup_of(master)
+    master.cmd("SET", "{k}new", 1)
+    same_data(master, replica)
+    go_back(master, [replica], backup)
+    replica.start()
+    wait_until(lambda: master.cmd("KEYS", "*") == replica.cmd("KEYS", "*") == ["{k}old"], "both have the backup")

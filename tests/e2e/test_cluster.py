@@ -441,3 +441,21 @@ def test_a_master_that_stood_still_takes_no_writes(world):
         assert link.read().startswith(("CLUSTERDOWN", "MOVED"))
     old.wait_replica_of(new)
     assert new.cmd("GET", key) == "first"
+
+
+@pytest.mark.redoubt_only
+def test_a_replica_that_is_reset_goes_on_with_its_file(world):
+    """What it had does not come back, and what it acknowledges is kept, without a rewrite in between."""
+    master, replica = members(world, PRODUCT, PRODUCT, lines=["appendonly yes", "appendfsync always"])
+    master.cmd("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)")
+    build([master], [replica])
+    master.cmd("SET", "old", 1)
+    wait_until(lambda: replica.cmd("DBSIZE") == 1 and replica.info("persistence")["aof_rewrite_in_progress"] == "0", "its file is whole")
+    rewrites = replica.info("persistence")["aof_rewrites"]
+    assert replica.cmd("CLUSTER", "RESET") == "OK"
+    wait_until(lambda: replica.cmd("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1) == "OK", "it takes slots")
+    wait_until(lambda: replica.cmd("SET", "new", 1) == "OK", "it serves")
+    assert replica.info("persistence")["aof_rewrites"] == rewrites
+    replica.kill9()
+    replica.start()
+    assert [replica.cmd("KEYS", "*"), replica.cmd("FUNCTION", "LIST")] == [["new"], []]

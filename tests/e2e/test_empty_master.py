@@ -595,3 +595,27 @@ def test_a_replica_that_starts_alone_is_promoted_in_the_end(world):
     master.kill9()
     replica.start()
     assert group.wait_new_master(master).cmd("GET", "early") == "1"
+
+
+@pytest.mark.parametrize("down_after", [1000, 20000])
+def test_replicas_that_were_out_of_everybodys_sight_keep_their_data(world, down_after):
+    """The sentinels have restarted, too, and the master has a key when the replicas are back."""
+    group = world.group([PRODUCT] * 3, [PRODUCT] * 3, down_after=down_after)
+    old, *replicas = group.data
+    old.cmd("MSET", *range(200))
+    same_data(*group.data)
+    wait_until(lambda: all((node.dir / "redoubt-watched").exists() for node in group.data), "they have heard a sentinel")
+    for node in replicas:
+        node.pause()
+    for sentinel in group.sentinels:
+        sentinel.kill9()
+    began = time.monotonic()
+    quick_restart(old)
+    for sentinel in group.sentinels:
+        sentinel.start()
+    assert old.cmd("SET", "new", 1) == "OK"
+    time.sleep(1.5)
+    for node in replicas:
+        node.resume()
+    if time.monotonic() - began < 25:
+        assert group.wait_new_master(old).cmd("DBSIZE") == 100

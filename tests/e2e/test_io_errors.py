@@ -343,3 +343,63 @@ def test_a_shutdown_is_refused_if_the_file_is_turned_on_while_it_saves(world, fa
     assert node.cmd("CONFIG", "SET", "appendonly", "yes") == "OK"
     hold.end()
     assert "Errors trying to SHUTDOWN" in ender.read()
+
+
+@pytest.mark.parametrize("end", ["SHUTDOWN", "SHUTDOWN NOSAVE"])
+def test_the_save_of_a_flushall_stays_due_when_the_save_points_go(world, end):
+    node = world.server(PRODUCT, "save 3600 1")
+    node.cmd("DEBUG", "POPULATE", 100)
+    node.cmd("SAVE")
+    for command in ("CONFIG SET rdb-key-save-delay 100000", "BGREWRITEAOF", "FLUSHALL"):
+        node.cmd(*command.split())
+    ender = node.raw()
+    ender.send(encode("CONFIG", "SET", "save", "", "rdb-key-save-delay", 0) + encode(*end.split()))
+    node.process.wait(PATIENCE)
+    node.restart()
+    assert node.cmd("DBSIZE") == 0
+
+
+def test_the_save_of_a_flushall_is_tried_until_it_succeeds(world):
+    node = world.server(PRODUCT, "save 3600 1")
+    node.cmd("SET", "k", 1)
+    node.cmd("SAVE")
+    in_the_way, mark = node.dir / f"temp-{node.pid}.rdb", node.log_mark()
+    in_the_way.mkdir()
+    node.cmd("FLUSHALL")
+    wait_until(lambda: node.log_since(mark).count("Error saving") > 1, "the command and the cron have tried")
+    in_the_way.rmdir()
+    node.wait_log("DB saved on disk", mark, timeout=60)
+    node.kill9()
+    assert node.start().cmd("DBSIZE") == 0
+
+
+def test_save_points_that_are_set_during_a_shutdown_count(world):
+    master, replica = world.pair()
+    master.cmd("CONFIG", "SET", "shutdown-timeout", 600)
+    wait_until(lambda: "state=online" in master.info("replication")["slave0"], "the replica is online")
+    replica.pause()
+    master.cmd("SET", "k", 1)
+    ender = master.raw()
+    ender.send(encode("SHUTDOWN"))
+    master.wait_log("Waiting for replicas")
+    master.cmd("CONFIG", "SET", "save", "3600 1")
+    replica.resume()
+    master.process.wait(PATIENCE)
+    master.restart()
+    assert master.cmd("GET", "k") == "1"
+
+
+def test_a_reload_reads_the_file_that_it_has_written(world, failing):
+    hold = Hold(world)
+    with failing("open", "*/temp-[0-9]*.rdb", hold=hold):
+        node = world.server(PRODUCT, "threads 2", "enable-protected-configs yes", "dbfilename old.rdb")
+    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
+    for command in ("SAVE", "CONFIG SET dbfilename new.rdb", "SET k 1"):
+        node.cmd(*command.split())
+    reloader, admin = node.raw(), node.raw()
+    hold.begin()
+    reloader.send(encode("DEBUG", "RELOAD"))
+    hold.wait_caller()
+    assert admin.command("CONFIG", "SET", "dbfilename", "old.rdb") == b"OK"
+    hold.end()
+    assert [reloader.read(), admin.command("GET", "k")] == [b"OK", b"1"]

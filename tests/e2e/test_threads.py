@@ -3,6 +3,7 @@
 import os
 import re
 import select
+import socket
 import subprocess
 import time
 from pathlib import Path
@@ -253,3 +254,34 @@ def test_a_sentinel_is_answered_while_a_mailbox_is_full(world):
     talker.command("PUBLISH", "c", b"m" * 5_000_000)
     for _ in range(3):
         assert [sentinel.command("PUBLISH", "__sentinel__:hello", "x"), sentinel.command("PING")] == [1, b"PONG"]
+
+
+def test_the_end_of_a_talker_that_had_to_wait_is_seen(world):
+    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 0")
+    admin = node.raw()
+    admin.command("DEBUG", "ACTIVE-WORKERS", 2)
+    listener, talker, keeper = clients(node, 3)
+    listener.command("SUBSCRIBE", "c")
+    start(keeper, SPIN, "k")
+    talker.command("PUBLISH", "c", b"m" * 5_000_000)
+    talker.send(encode("PUBLISH", "c", "last"))
+    talker.socket.shutdown(socket.SHUT_WR)
+    assert talker.read_all() == b":1\r\n"
+
+
+@pytest.mark.redoubt_only
+def test_messages_of_the_master_do_not_pile_up_before_a_worker_that_is_kept(world):
+    master, replica = world.pair("threads 1", "client-output-buffer-limit pubsub 0 0 0")
+    listener, keeper = clients(replica, 2)
+    listener.command("SUBSCRIBE", "c")
+    before, talker, message = replica.peak_rss(), master.raw(), b"m" * 100_000
+    replica.cmd("CONFIG", "SET", "rdb-key-save-delay", 3_000_000)
+    master.cmd("SET", "k", 1)
+    same_data(master, replica)
+    keeper.send(encode("SAVE"))
+    for _ in range(1000):
+        talker.command("PUBLISH", "c", message)
+    time.sleep(0.3)
+    grown = replica.peak_rss() - before
+    assert grown < 40 << 20 or select.select([keeper.socket], [], [], 0)[0], "100 MB were published"
+    assert all(message in listener.read() for _ in range(1000))

@@ -666,7 +666,10 @@ impl Node {
         }
         if changes.flushed {
             if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {
-                self.persistence.flushes.fetch_add(1, Relaxed);
+                let flushes = self.persistence.flushes.fetch_add(1, Relaxed) + 1;
+                if !worker.settings.config.save.is_empty() {
+                    self.persistence.flushes_owed.store(flushes, Relaxed);
+                }
             }
             self.spoil_imports();
             self.all_keys_changed(&mut own);

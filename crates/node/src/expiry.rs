@@ -34,16 +34,17 @@ struct Sweep {
 }
 
 /// Who sweeps.
-#[derive(Clone, Copy)]
-enum By {
-    Cron,
+enum By<'a> {
+    /// With what it calls between two steps.
+    Cron(&'a mut dyn FnMut()),
     /// It passes a stripe over that somebody keeps: its clients may not need that one.
     Worker,
 }
 
 impl Node {
-    /// The cron's part of a round that lasts so many microseconds. Call it without locks.
-    pub fn expire_due(&self, round_us: u64) {
+    /// The cron's part of a round that lasts so many microseconds. Call it without locks. `between` is called
+    /// between two steps: there others may have the core.
+    pub fn expire_due(&self, round_us: u64, between: &mut dyn FnMut()) {
         let now = self.host.now();
         if !self.may_expire(now.unix()) {
             return;
@@ -52,10 +53,10 @@ impl Node {
         let effort = u64::from(self.settings.load().config.active_expire_effort);
         let budget_us = round_us * (25 + 2 * effort.saturating_sub(1)) / 100;
         self.timed(&["expire-cycle"], || {
-            let found = self.expire_keys(By::Cron, budget_us);
+            let found = self.expire_keys(By::Cron(between), budget_us);
             let took_us = self.host.mono_us().saturating_sub(now.mono_us);
             self.stats.note_expiry(found, took_us, self.expiry.keys.is_behind.load(Relaxed));
-            self.expire_fields(By::Cron, FIELDS_US);
+            self.expire_fields(By::Cron(between), FIELDS_US);
         });
     }
 
@@ -104,7 +105,7 @@ impl Node {
     }
 
     /// Returns what the stripes had when it came to them.
-    fn expire_keys(&self, by: By, budget_us: u64) -> DueKeys {
+    fn expire_keys(&self, by: By<'_>, budget_us: u64) -> DueKeys {
         let (mut found, mut counted, mut removed) = (DueKeys::default(), None, Vec::new());
         self.sweep(&self.expiry.keys, by, budget_us, |mut held, stripe, now| {
             let data = held.stripe(stripe);
@@ -117,7 +118,7 @@ impl Node {
             let more = data.expire_step(now.0, &|key| self.is_copy(key), STEP, &mut removed);
             // The removals go on the log before anybody else can touch the keys.
             self.log_expired(&removed);
-            drop(held);
+            held.hand_on();
             self.end_waits_of_removed(&removed);
             self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             more
@@ -125,7 +126,7 @@ impl Node {
         found
     }
 
-    fn expire_fields(&self, by: By, budget_us: u64) {
+    fn expire_fields(&self, by: By<'_>, budget_us: u64) {
         let mut removed = Vec::new();
         self.sweep(&self.expiry.fields, by, budget_us, |mut held, stripe, now| {
             let data = held.stripe(stripe);
@@ -135,7 +136,7 @@ impl Node {
             let more = data.expire_fields_step(now.0, &|key| self.is_copy(key), STEP, &mut removed);
             // As with keys: on the log before anybody else can touch the hashes.
             self.log_expired_fields(&removed);
-            drop(held);
+            held.hand_on();
             removed.clear();
             more
         });
@@ -145,13 +146,16 @@ impl Node {
     fn sweep(
         &self,
         sweep: &Sweep,
-        by: By,
+        mut by: By<'_>,
         budget_us: u64,
         mut step: impl FnMut(Held<'_>, usize, UnixMs) -> bool,
     ) {
         let (now, stripes) = (self.host.now(), self.keyspace.stripes());
-        let hold = |stripe| match by {
-            By::Cron => self.hold_unless_busy(stripe),
+        let mut hold = |stripe| match &mut by {
+            By::Cron(between) => {
+                between();
+                self.hold_unless_busy(stripe)
+            }
             By::Worker => self.keyspace.hold_unless(StripeMask::of(stripe), &|| true),
         };
         let first = sweep.begun.load(Relaxed);
@@ -202,7 +206,7 @@ mod tests {
     fn a_sweep_goes_on_behind_the_stripe_in_which_its_time_was_up() {
         let (kit, sweep, mut visited) = (Kit::new(|_| {}), Sweep::default(), Vec::new());
         for _ in 0..3 {
-            kit.node.sweep(&sweep, By::Cron, 1000, |_, stripe, _| {
+            kit.node.sweep(&sweep, By::Cron(&mut || {}), 1000, |_, stripe, _| {
                 visited.push(stripe);
                 kit.node.host.sleep_all(600);
                 true

@@ -4,10 +4,11 @@
 //! Replicas refuse such a master's data set (`replication/src/replica`), sentinels replace it (`sentinel/src/poverty.rs`).
 //! Until they have had the time to, writes wait ([`crate::still`]).
 
-use crate::{ClientInfo, Node};
+use crate::{ClientInfo, Node, Now};
 use commands::CommandError;
 use config::{Config, EmptyMasterGuard};
 use replication::{CAME_BACK_EMPTY, ReplId};
+use resp::Args;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
@@ -30,6 +31,8 @@ pub struct MasterGuard {
     started_empty: AtomicBool,
     promoted: AtomicBool,
     told: AtomicU8,
+    /// A replica has come whose data it would undo.
+    was_asked: AtomicBool,
     /// The connection of a replica that holds newer data; 0: none.
     rival: AtomicU64,
 }
@@ -130,6 +133,22 @@ impl Node {
                  failover, or until REPLICAOF NO ONE confirms it as the master.",
             );
         }
+    }
+
+    /// Whether a PSYNC is to be asked again later. The first replica that would give its data up for what a master has got since it
+    /// started empty may have been out of the sentinels' sight, too: they get the time to look at it.
+    pub(crate) fn puts_sync_off(&self, config: &Config, now: Now, psync: &Args<'_>) -> bool {
+        let guard = &self.role.guard;
+        let is_doubtful = config.empty_master_guard != EmptyMasterGuard::No
+            && guard.started_empty()
+            && self.role.sentinel_seen.load(Relaxed)
+            && now.unix().secs() - self.started < YOUNG_SECS
+            && self.would_undo(psync)
+            && !guard.was_asked.swap(true, AcqRel);
+        if is_doubtful {
+            self.doubt_role(now, "A replica has data which this master, started empty, lacks.");
+        }
+        is_doubtful
     }
 
     /// `REPLCONF holds-data replid offset`: a replica that comes back to another group than it has left asks whether this

@@ -90,6 +90,10 @@ pub trait Host: Send + Sync {
     fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String>;
     /// Replaces the ACL file: beside it, synced, renamed.
     fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String>;
+    /// The absolute path of a folder, or the operating system's reason why there is none.
+    fn absolute(&self, folder: &Text) -> Result<Text, String> {
+        Ok(folder.clone())
+    }
     /// Acts on changed directives (port, bind, loglevel …). An error takes the change back.
     fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String>;
     /// Facts for INFO.

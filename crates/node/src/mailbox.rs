@@ -188,3 +188,18 @@ impl Mailbox {
         self.signalled.load(Ordering::Acquire)
     }
 }
+
+/// Bytes of pushes above which who causes them is not read while a mailbox is full. Who says little goes on: a sentinel's
+/// PING follows its hello.
+const PUSHED_BYTES_MAX: usize = 16 << 10;
+
+impl crate::Node {
+    /// Whether a connection has to wait for room in the mailboxes. `pushed_bytes` is what it has caused since all had room.
+    #[inline]
+    pub fn has_pushed_enough(&self, pushed_bytes: &mut usize) -> bool {
+        if *pushed_bytes > 0 && !self.mailboxes.iter().any(Mailbox::is_full) {
+            *pushed_bytes = 0;
+        }
+        *pushed_bytes > PUSHED_BYTES_MAX
+    }
+}

@@ -77,6 +77,8 @@ pub struct Persistence {
     pub given_up: AtomicBool,
     /// FLUSHALL has come so often: a file with what was there before must not outlive it.
     pub flushes: AtomicU64,
+    /// That count after the last one that came while there were save points: a save is owed to it.
+    pub flushes_owed: AtomicU64,
     /// How many of them a file has followed.
     pub flushes_saved: AtomicU64,
     /// How often the data were given up for those of a master.
@@ -127,9 +129,9 @@ pub struct Persistence {
 }
 
 impl Persistence {
-    /// The RDB may hold keys that a FLUSHALL has removed.
+    /// The RDB may hold keys that a FLUSHALL has removed, and Redis's would not.
     pub fn has_unsaved_flush(&self) -> bool {
-        self.flushes.load(Ordering::Relaxed) != self.flushes_saved.load(Ordering::Relaxed)
+        self.flushes_owed.load(Ordering::Relaxed) > self.flushes_saved.load(Ordering::Relaxed)
     }
 
     /// An RDB is being made, for a file or for replicas: another one has to wait.
@@ -282,6 +284,7 @@ impl Node {
                 reader_waits: AtomicU64::new(0),
                 given_up: AtomicBool::new(false),
                 flushes: AtomicU64::new(0),
+                flushes_owed: AtomicU64::new(0),
                 flushes_saved: AtomicU64::new(0),
                 replacements: AtomicU64::new(0),
                 renaming: AtomicBool::new(false),

@@ -178,6 +178,15 @@ impl Node {
         }
     }
 
+    /// The server itself removes all keys and functions. All stripes are held.
+    pub fn log_emptied(&self) {
+        let mut commands = Vec::new();
+        encode_command(&mut commands, &["FLUSHALL"]);
+        encode_command(&mut commands, &["FUNCTION", "FLUSH"]);
+        self.log.append(&AppendRecord::new(&[Part::new(0, &commands, 2)]));
+        self.wake_streams(usize::MAX);
+    }
+
     /// Puts one removal by the server itself on the log, and publishes its event. The stripe of the
     /// key is held; the caller wakes the streams afterwards.
     pub(crate) fn log_removal(

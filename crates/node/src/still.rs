@@ -60,7 +60,7 @@ impl Node {
     }
 
     /// True if a replica that asks so has data which this master lacks, and would give them up. (It refuses an empty data set.)
-    fn would_undo(&self, psync: &Args<'_>) -> bool {
+    pub(crate) fn would_undo(&self, psync: &Args<'_>) -> bool {
         let next = psync.get(2).and_then(stdx::parse_u64);
         let lacks = |next: u64| {
             !self.log.ids().include(self.log.offset(), psync.at(1), next.saturating_sub(1))

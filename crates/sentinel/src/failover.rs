@@ -16,7 +16,7 @@ use crate::timing::{
     DESYNC_MS, EPOCH_MAX, FAST_INFO_FOR_MS, FAST_INFO_MS, LEADER_PAUSE_MAX_MS, LIVE_ANSWER_WAIT_MS,
     LIVE_OFFSET_WAIT_MS, RANK_STEP_MS, RECONF_SETTLE_MS,
 };
-use crate::{planned, select, switch, vote};
+use crate::{planned, poverty, select, switch, vote};
 
 // ----- whether to start -----
 
@@ -383,6 +383,9 @@ fn step_select_replica(c: &mut Core, m: &mut Master) {
         Some(key) => become_send_replicaof_no_one(c, m, key),
         None => {
             become_idle_aborted(c, m, "-failover-abort-no-good-slave");
+            if select::is_best_left(c, m) {
+                poverty::confirm(c, m);
+            }
             match m.replicas.values().find_map(|node| select::too_soon_by(c, m, node)) {
                 Some(ms) => retry_after(c, m, ms),
                 None => retry_later(c, m),

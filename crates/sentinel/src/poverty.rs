@@ -70,7 +70,7 @@ fn lacks_by_keys(replica: &Node, last_run: &LastRun, facts: &Facts) -> bool {
 pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts) {
     let refused_writes = std::mem::replace(&mut m.node.refuses_writes, facts.came_back_empty);
     if refused_writes && !facts.came_back_empty {
-        // An operator has confirmed it.
+        // An operator or a leader has confirmed it.
         m.node.fresh_run = false;
     }
     let master = facts.role == Some(Role::Master);
@@ -91,9 +91,17 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts) {
     } else if !poor {
         (m.node.poor_since, m.node.told_empty) = (None, false);
         // What it has now is what its replicas have, or more: nothing is lost any more.
-        let is_awaited = |node: &Node| !node.keys_are_new && node.s_down.is_none();
-        let may_get_some =
-            m.replicas.is_empty() && facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
+        let is_young = facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
+        let may_be_back = is_young && facts.started_empty;
+        let is_awaited = |node: &Node| !node.keys_are_new && (node.s_down.is_none() || may_be_back);
+        let may_get_some = is_young && m.replicas.is_empty();
         m.node.fresh_run &= lost.is_some() || may_get_some || m.replicas.values().any(is_awaited);
     }
+}
+
+/// Tells a master that refuses writes that it is the master all the same. The other sentinels see that in its INFO.
+pub(crate) fn confirm(c: &mut Core, m: &Master) {
+    node_event(c, m, &Which::Master, LogLevel::Warning, "-came-back-empty", "");
+    let told = ["SLAVEOF", "NO", "ONE"];
+    c.send_all(m.node.link, &[(Pending::Ignored, &told), (Pending::Info, &["INFO"])]);
 }

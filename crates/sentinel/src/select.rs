@@ -135,12 +135,36 @@ fn was_detached(m: &Master, node: &Node) -> bool {
     !m.voted_in_vain && m.replicas.values().any(|other| facts.has_left_before(other))
 }
 
-/// True if a replica without data must not be promoted: another one has them and can't be promoted itself, or a node that
+/// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that
 /// has them may be back before `down-after-milliseconds` are over, as when all were started anew together.
 fn would_wipe(c: &Core, m: &Master) -> bool {
-    let is_early = m.node.s_down.is_some_and(|since| c.now().since(since) < m.down_after);
-    let has_data = |other: &Node| other.keys > 0 && (is_early || other.s_down.is_none());
-    (is_early && m.node.keys > 0) || m.replicas.values().any(has_data)
+    (m.node.keys > 0 && (is_early(c, m) || is_poor_and_answers(c, m))) || a_replica_has_data(c, m)
+}
+
+fn is_early(c: &Core, m: &Master) -> bool {
+    m.node.s_down.is_some_and(|since| c.now().since(since) < m.down_after)
+}
+
+fn is_poor_and_answers(c: &Core, m: &Master) -> bool {
+    let is_recent = |at| c.now().since(at) < c.periods.ping * 5;
+    m.node.poor_since.is_some()
+        && c.links[&m.node.link].cmd.is_up()
+        && m.node.info_at.is_some_and(is_recent)
+}
+
+fn a_replica_has_data(c: &Core, m: &Master) -> bool {
+    m.replicas.values().any(|node| node.keys > 0 && (is_early(c, m) || node.s_down.is_none()))
+}
+
+/// True if a master that refuses writes, since it has less than its replicas had, could be replaced only by one that has
+/// nothing: an operator has gone back to a backup, and emptied them.
+pub(crate) fn is_best_left(c: &Core, m: &Master) -> bool {
+    let is_blank = |node: &Node| node.s_down.is_none() && standing(m, node) == Standing::Blank;
+    m.node.refuses_writes
+        && m.node.keys > 0
+        && is_poor_and_answers(c, m)
+        && m.replicas.values().any(is_blank)
+        && !a_replica_has_data(c, m)
 }
 
 /// A replica that was started while the master was gone waits until that is down by Redis's rule, too: for so many ms more. Its

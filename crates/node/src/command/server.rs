@@ -4,7 +4,7 @@
 use crate::session::Waiting;
 use crate::{After, Bgsave, Node, NodeCtx, NodeFn, Session, ShutdownHow, lock};
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
-use config::{SetError, SetRules};
+use config::{Config, SetError, SetRules, Text};
 use resp::Args;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -226,14 +226,13 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         loading: node.persistence.loading.load(Ordering::Relaxed)
             || node.persistence.async_loading.load(Ordering::Relaxed),
     };
-    let prepared = old
+    let mut prepared = old
         .config
         .prepare_set(&words, rules)
         .map_err(|error| CommandError::owned(error.to_string()))?;
-    // The next manifest would name parts that stay in the old folder.
-    if old.config.appendonly && prepared.config.dir != old.config.dir {
-        let why = "the append-only file is on: turn it off first, and on again afterwards";
-        return Err(CommandError::owned(SetError::not_applied("dir", why).to_string()));
+    if prepared.config.dir != old.config.dir {
+        prepared.config.dir = new_dir(node, &old.config, &prepared.config)
+            .map_err(|why| CommandError::owned(SetError::not_applied("dir", &why).to_string()))?;
     }
     for change in &prepared.changes {
         let name = change.directive.name;
@@ -280,6 +279,16 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     node.repl.wake_driver();
     cx.reply.ok();
     Ok(After::Done)
+}
+
+/// `dir` as it is shown and rewritten: a relative path would mean another folder from the next moment on.
+fn new_dir(node: &Node, old: &Config, new: &Config) -> std::result::Result<Text, String> {
+    let dir = node.host.absolute(&new.dir)?;
+    // The next manifest would name parts that stay in the old folder.
+    if old.appendonly && dir != old.dir {
+        return Err("the append-only file is on: turn it off first, and on again afterwards".into());
+    }
+    Ok(dir)
 }
 
 const CONFIG_REWRITE: Command<NodeFn> = Command::new(

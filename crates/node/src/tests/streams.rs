@@ -92,7 +92,7 @@ fn an_expired_key_ends_the_wait() {
         waits(&mut kit, &mut waiter, &line);
         kit.advance(5000);
         if by_the_clock {
-            kit.node.expire_due(25_000);
+            kit.node.expire_due(25_000, &mut || {});
         } else {
             kit.check(&[("exists k", ":0")]);
         }

@@ -9,10 +9,9 @@ use crate::os::mio::Waker;
 use crate::os::mpsc::Receiver;
 use crate::os::time::Duration;
 use crate::server::breaks::Breaks;
-use crate::server::host::Tools;
 use crate::server::load;
 use cluster::Output;
-use node::{AofState, Node, SlotMove};
+use node::{Node, SlotMove};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -28,7 +27,7 @@ pub enum Order {
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Runs until the process ends.
-pub fn run(shared: &Arc<Shared>, tools: &Tools, orders: &Receiver<Order>, waker: &Waker) {
+pub fn run(shared: &Arc<Shared>, orders: &Receiver<Order>, waker: &Waker) {
     let node = &*shared.node;
     while let Ok(order) = orders.recv() {
         match order {
@@ -37,7 +36,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools, orders: &Receiver<Order>, waker:
                 while node.persistence.loading.load(Ordering::Acquire) {
                     crate::os::thread::sleep(LOOK);
                 }
-                act(shared, tools, output);
+                act(shared, output);
                 // The machine waits to hear of it. Fails only if it is being woken already.
                 let _ = waker.wake();
             }
@@ -46,7 +45,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools, orders: &Receiver<Order>, waker:
     }
 }
 
-fn act(shared: &Arc<Shared>, tools: &Tools, output: Output) {
+fn act(shared: &Arc<Shared>, output: Output) {
     let node = &*shared.node;
     match output {
         Output::Follow { ip, port, order, foreign, why } => {
@@ -71,22 +70,20 @@ fn act(shared: &Arc<Shared>, tools: &Tools, output: Output) {
             import::spawn(shared, Wanted { id, slots, ip, port });
         }
         Output::DropCopy { id, slots } => import::drop_copy(node, &id, &slots),
-        Output::EmptyData => empty(node, tools),
+        Output::EmptyData => empty(node),
         _ => {}
     }
 }
 
-/// CLUSTER RESET of a replica. The append-only file begins anew, as after a full synchronization.
-fn empty(node: &Node, tools: &Tools) {
-    if node.aof.state() != AofState::Off {
-        tools.stop_aof();
-    }
+/// CLUSTER RESET of a replica.
+fn empty(node: &Node) {
     // At one go: the master's stream brings keys until it is a master, and clients do from then on.
-    let tables =
-        load::take_all_after(node, || node.become_master(node.host.now().mono(), "cluster"));
+    let tables = load::take_all_after(node, || {
+        node.become_master(node.host.now().mono(), "cluster");
+        node.log_emptied();
+    });
     node.host.free(Vec::new(), tables);
     node.end_all_waits();
     node.lead_in_cluster();
     node.forget_history();
-    tools.restart_aof();
 }

@@ -18,7 +18,6 @@ use crate::log::NOTICE;
 use crate::os::mio::net::TcpListener;
 use crate::os::mio::{Poll, Waker};
 use crate::os::mpsc::channel;
-use crate::server::host::Tools;
 use crate::server::{random_hex, random_seed, server_spawn};
 use cluster::{Cluster, NodeId, Now, PersistToken};
 use config::{Config, HostPort};
@@ -68,7 +67,7 @@ impl Bus {
     }
 
     /// Starts the threads.
-    pub fn spawn(self, shared: &Arc<Shared>, tools: &Arc<Tools>) -> Result<(), String> {
+    pub fn spawn(self, shared: &Arc<Shared>) -> Result<(), String> {
         let Bus { poll, waker, file, listeners, .. } = self;
         let (news, wait_news) = channel::<News>();
         let disk: Arc<Disk<PersistToken>> = Disk::new(file.path().to_path_buf());
@@ -83,8 +82,8 @@ impl Bus {
         })?;
         let (orders, wait_orders) = channel();
         server_spawn("cluster-data", {
-            let (shared, tools, waker) = (Arc::clone(shared), Arc::clone(tools), waker);
-            move || data::run(&shared, &tools, &wait_orders, &waker)
+            let shared = Arc::clone(shared);
+            move || data::run(&shared, &wait_orders, &waker)
         })?;
         let links = Links::default();
         let driver =

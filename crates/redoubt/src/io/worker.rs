@@ -288,7 +288,9 @@ impl EventLoop {
     /// Serves what has happened to sockets, and reads on where more may have come.
     fn run_events(&mut self, events: &Events) {
         if !self.yielding.is_empty() && !self.shared.node.mailboxes.iter().any(Mailbox::is_full) {
-            self.again.extend(std::mem::take(&mut self.yielding));
+            // Twice: the end may have come behind the last bytes meanwhile, and no event will tell of it again.
+            self.again
+                .extend(std::mem::take(&mut self.yielding).into_iter().flat_map(|at| [at, at]));
         }
         let again = std::mem::take(&mut self.again);
         let mut accept = std::mem::take(&mut self.accept_again);

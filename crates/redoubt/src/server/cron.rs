@@ -1,6 +1,7 @@
 //! Jobs that run from time to time: expiry, growing tables, rates, save points; and the thread that
 //! frees big values.
 
+use super::breaks::Breaks;
 use super::host::Tools;
 use super::snapshot::Job;
 use crate::io::memory;
@@ -64,7 +65,7 @@ const ROUND: Duration = Duration::from_millis(25);
 /// Runs until the process ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
-    let (mut round, mut flushes_tried) = (0u64, 0);
+    let (mut round, mut flush_tried) = (0u64, None);
     let mut limit = RewriteLimit::default();
     let (mut rated_as_replica, mut watched, mut was_replica) = (None, None, false);
     loop {
@@ -74,11 +75,12 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if node.cron_paused.load(Relaxed) {
             continue;
         }
-        node.expire_due(ROUND.as_micros() as u64);
+        let mut breaks = Breaks::new();
+        node.expire_due(ROUND.as_micros() as u64, &mut || breaks.take(node));
         if std::mem::replace(&mut was_replica, node.is_replica()) || was_replica {
             node.expire_own_times();
         }
-        save_emptied(node, tools, &mut flushes_tried);
+        save_emptied(node, tools, &mut flush_tried);
         tools.aof.watch(node);
         node.check_tracking();
         if node.settings.load().config.maxmemory > 0 {
@@ -209,24 +211,26 @@ fn rewrites(node: &Node, tools: &Tools, limit: &mut RewriteLimit) {
     }
 }
 
+/// A save that has failed is tried again after this. Source: redis 7.0 `CONFIG_BGSAVE_RETRY_DELAY`.
+const SAVE_RETRY_SECS: u64 = 5;
+
 /// After FLUSHALL: where there are save points the old file goes at once, lest what was in it come back
 /// with the next start. Mostly the command has done that itself.
 /// Source: redis 7.0 `db.c:flushAllDataAndResetRDB`.
-fn save_emptied(node: &Node, tools: &Tools, flushes_tried: &mut u64) {
+fn save_emptied(node: &Node, tools: &Tools, tried: &mut Option<(u64, Instant)>) {
     let state = &node.persistence;
     if !state.has_unsaved_flush() || state.is_saving() || state.loading.load(Relaxed) {
         return;
     }
-    let flushes = state.flushes.load(Relaxed);
-    if node.settings.load().config.save.is_empty() {
-        state.flushes_saved.fetch_max(flushes, Relaxed);
-    } else if std::mem::replace(flushes_tried, flushes) != flushes {
+    let owed = state.flushes_owed.load(Relaxed);
+    if tried.is_none_or(|(flush, at)| flush != owed || at.elapsed().as_secs() >= SAVE_RETRY_SECS) {
+        *tried = Some((owed, Instant::now()));
         tools.snapshot(Job::Emptied);
     }
 }
 
 /// Starts a background save that is scheduled, or when enough has changed for long enough.
-/// Source: redis 7.0 `server.c:serverCron` (a failed save is tried again after 5 s).
+/// Source: redis 7.0 `server.c:serverCron`.
 fn save_points(node: &Node, tools: &Tools) {
     let state = &node.persistence;
     if state.is_saving() || state.loading.load(Relaxed) || node.aof.rewriting.load(Relaxed) {
@@ -236,7 +240,8 @@ fn save_points(node: &Node, tools: &Tools) {
     let now = node.host.now().unix().secs();
     let since = now - state.last_save.load(Relaxed);
     let dirty = node.dirty_since_save();
-    let retry = state.last_bgsave_ok.load(Relaxed) || now - state.bgsave_started.load(Relaxed) > 5;
+    let retry = state.last_bgsave_ok.load(Relaxed)
+        || now - state.bgsave_started.load(Relaxed) > SAVE_RETRY_SECS as i64;
     let due = config.iter().find(|point| dirty >= point.changes && since > point.secs as i64);
     if !retry {
         return;

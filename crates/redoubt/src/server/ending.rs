@@ -120,7 +120,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         node.cancel_shutdown(number);
         return;
     }
-    if how.save == Some(false) {
+    if !wants_save(tools, how) {
         let ms = if in_time { (begun + WHOLE_MS).since(mono()) } else { WAITING_MS };
         save_flush(tools, number, Duration::from_millis(ms.max(1)));
     }
@@ -219,14 +219,17 @@ fn finish_files(tools: &Tools, number: u64, how: ShutdownHow, until: Option<Mono
         && (aof.state() == state || tools.finish_aof(how).is_ok())
 }
 
+/// Whether the data are to be saved: by the save points as they are by now, not when the shutdown began.
+fn wants_save(tools: &Tools, how: ShutdownHow) -> bool {
+    how.save.unwrap_or(!tools.shared().node.settings.load().config.save.is_empty())
+}
+
 /// Saves if that is due. False: the process must not end.
 fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let node = &tools.shared().node;
-    // As it is by now, not when the shutdown began.
-    let wanted = how.save.unwrap_or(!node.settings.load().config.save.is_empty());
     // What is half loaded must not replace the file that it comes from.
     let is_replaced = super::snapshot::watch_for_full_sync(node);
-    if !wanted || is_replaced() {
+    if !wants_save(tools, how) || is_replaced() {
         return true;
     }
     crate::log::write(NOTICE, "Saving the final RDB snapshot before exiting.");
@@ -257,11 +260,10 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
     }
 }
 
-/// NOSAVE may have given up the save of a FLUSHALL. What that has removed must not come back.
+/// An end without a save may have given up the save of a FLUSHALL. What that has removed must not come back.
 fn save_flush(tools: &Tools, number: u64, limit: Duration) {
     let node = &tools.shared().node;
-    let is_due =
-        node.persistence.has_unsaved_flush() && !node.settings.load().config.save.is_empty();
+    let is_due = node.persistence.has_unsaved_flush();
     if !is_due || node.scripts.is_busy() || node.persistence.loading.load(Ordering::SeqCst) {
         return;
     }

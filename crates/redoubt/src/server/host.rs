@@ -507,6 +507,11 @@ impl Host for ProcessHost {
         config_file::replace(path.as_path(), text, true).map_err(|error| sys::reason(&error))
     }
 
+    fn absolute(&self, folder: &Text) -> Result<Text, String> {
+        let path = folder.as_path().canonicalize().map_err(|error| sys::reason(&error))?;
+        Ok(Text::from(path.into_os_string().into_encoded_bytes()))
+    }
+
     fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String> {
         if names
             .iter()

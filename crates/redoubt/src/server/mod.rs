@@ -167,7 +167,7 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
     node.persistence.loading.store(true, Ordering::Release);
     follow_configured_master(&node, &config);
     if let Some(bus) = bus {
-        bus.spawn(&shared, &tools)?;
+        bus.spawn(&shared)?;
     }
 
     // The data is loaded by a thread of its own. When that takes long, clients are served

@@ -92,13 +92,7 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
             Job::Background => {
                 background(&shared.node);
             }
-            // The command's own save has done it meanwhile.
-            Job::Emptied if !shared.node.persistence.has_unsaved_flush() => {}
-            Job::Emptied => {
-                if let Err(why) = save_to_file(&shared.node) {
-                    crate::log::write(WARNING, &why);
-                }
-            }
+            Job::Emptied => save_emptied(&shared.node),
             Job::Wait(answer) => save_for(&shared.node, &answer),
             Job::Last(save, answer) => {
                 shared.node.persistence.given_up.store(false, Relaxed);
@@ -127,6 +121,21 @@ fn save_for(node: &Node, answer: &Sender<Result<(), String>>) {
     }
     // Nobody listens any more if the process is on its way out.
     let _ = answer.send(result);
+}
+
+/// The save that a FLUSHALL is owed, unless the command's own has done it meanwhile.
+fn save_emptied(node: &Node) {
+    let state = &node.persistence;
+    let owed = state.flushes_owed.load(Relaxed);
+    if state.has_unsaved_flush()
+        && let Err(why) = save_to_file(node)
+    {
+        crate::log::write(WARNING, &why);
+        // Who has turned saving off since wants no further tries.
+        if node.settings.load().config.save.is_empty() && !state.given_up.load(Relaxed) {
+            state.flushes_saved.fetch_max(owed, Relaxed);
+        }
+    }
 }
 
 fn background(node: &Node) {

@@ -1,7 +1,6 @@
 //! The bus of a cluster: simulated data nodes have none. Its machine has a world of its own.
 
 use crate::io::worker::Shared;
-use crate::server::host::Tools;
 use config::{Config, HostPort};
 use node::Node;
 use std::sync::Arc;
@@ -21,7 +20,7 @@ impl Bus {
     }
 
     /// As the server's.
-    pub fn spawn(self, _: &Arc<Shared>, _: &Arc<Tools>) -> Result<(), String> {
+    pub fn spawn(self, _: &Arc<Shared>) -> Result<(), String> {
         Ok(())
     }
 }
