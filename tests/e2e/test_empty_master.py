@@ -618,4 +618,4 @@ def test_replicas_that_were_out_of_everybodys_sight_keep_their_data(world, down_
     for node in replicas:
         node.resume()
     if time.monotonic() - began < 25:
-        assert group.wait_new_master(old).cmd("DBSIZE") == 100
+        wait_until(lambda: old.cmd("DBSIZE") == 100, "the old master has its data back")

@@ -4,9 +4,10 @@
 //! Replicas refuse such a master's data set (`replication/src/replica`), sentinels replace it (`sentinel/src/poverty.rs`).
 //! Until they have had the time to, writes wait ([`crate::still`]).
 
-use crate::{ClientInfo, Node, Now};
+use crate::{ClientInfo, Node, NodeCtx};
 use commands::CommandError;
 use config::{Config, EmptyMasterGuard};
+use keyspace::StripeData;
 use replication::{CAME_BACK_EMPTY, ReplId};
 use resp::Args;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
@@ -137,13 +138,18 @@ impl Node {
 
     /// Whether a PSYNC is to be asked again later. The first replica that would give its data up for what a master has got since it
     /// started empty may have been out of the sentinels' sight, too: they get the time to look at it.
-    pub(crate) fn puts_sync_off(&self, config: &Config, now: Now, psync: &Args<'_>) -> bool {
-        let guard = &self.role.guard;
-        let is_doubtful = config.empty_master_guard != EmptyMasterGuard::No
+    pub(crate) fn puts_sync_off(&self, cx: &mut NodeCtx<'_, '_>, psync: &Args<'_>) -> bool {
+        let (guard, now) = (&self.role.guard, cx.worker.now);
+        let has_keys = |stripe: &mut StripeData| {
+            (0..self.keyspace.databases()).any(|db| !stripe.db(db).is_empty())
+        };
+        let is_doubtful = cx.worker.settings.config.empty_master_guard != EmptyMasterGuard::No
             && guard.started_empty()
+            && guard.told.load(Acquire) != Told::Confirmed as u8
             && self.role.sentinel_seen.load(Relaxed)
             && now.unix().secs() - self.started < YOUNG_SECS
-            && self.would_undo(psync)
+            && self.lacks_data_of(psync)
+            && cx.keys.held().each().any(has_keys)
             && !guard.was_asked.swap(true, AcqRel);
         if is_doubtful {
             self.doubt_role(now, "A replica has data which this master, started empty, lacks.");

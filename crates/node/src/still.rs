@@ -59,13 +59,16 @@ impl Node {
         self.pauses.is_only(PauseFor::Doubt, now).then_some(holds)
     }
 
-    /// True if a replica that asks so has data which this master lacks, and would give them up. (It refuses an empty data set.)
-    pub(crate) fn would_undo(&self, psync: &Args<'_>) -> bool {
-        let next = psync.get(2).and_then(stdx::parse_u64);
-        let lacks = |next: u64| {
+    /// True if a replica that asks so has data which this master lacks.
+    pub(crate) fn lacks_data_of(&self, psync: &Args<'_>) -> bool {
+        psync.get(2).and_then(stdx::parse_u64).is_some_and(|next| {
             !self.log.ids().include(self.log.offset(), psync.at(1), next.saturating_sub(1))
-        };
-        next.is_some_and(lacks) && self.keyspace.key_count() > 0
+        })
+    }
+
+    /// True if it would give them up, too. (It refuses an empty data set.)
+    fn would_undo(&self, psync: &Args<'_>) -> bool {
+        self.lacks_data_of(psync) && self.keyspace.key_count() > 0
     }
 
     /// Holds writes for two seconds, and says why.

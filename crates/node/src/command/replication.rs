@@ -147,7 +147,7 @@ fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         let who = cx.session.info.line(now.0, "psync");
         cx.node.take_over(now, args.at(1), &who).map_err(CommandError::new)?;
     }
-    if cx.node.puts_sync_off(&cx.worker.settings.config, cx.worker.now, args) {
+    if cx.node.puts_sync_off(cx, args) {
         // Every replica asks again behind this word, and keeps its data.
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC before the sentinels have seen this replica",

@@ -83,15 +83,16 @@ pub fn run(setting: &Setting) -> Result<Report> {
 /// How much longer the longest wait gets, ms.
 fn measure(program: &Program, case: &Case, scale: u64) -> Result<f64> {
     let server = Server::start(program, &[("enable-debug-command", "yes")])?;
-    (case.fill)(&server, scale)?;
     let probe = || {
         Probe::start(server.port, 1, 2000.0, |_| {
             |out: &mut Vec<u8>| encode(&["GET", "nobody"], out)
         })
     };
+    // The longer a time, the longer the machine's own longest pause in it.
     let calm = probe()?;
-    std::thread::sleep(Duration::from_millis(500));
+    std::thread::sleep(case.lasts);
     let mut calm = calm.stop()?;
+    (case.fill)(&server, scale)?;
     let busy = probe()?;
     std::thread::sleep(Duration::from_millis(100));
     (case.act)(&mut server.client()?)?;
@@ -118,8 +119,8 @@ fn expiring(server: &Server, scale: u64) -> Result<()> {
     Load { port: server.port, clients: 4, pipeline: 64, requests, make }.run()?;
     let now =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis() as u64;
-    // The quiet part of the measurement ends before the keys do.
-    std::thread::sleep(Duration::from_millis(end.saturating_sub(now + 1000)));
+    // The measurement begins before the keys end.
+    std::thread::sleep(Duration::from_millis(end.saturating_sub(now + 500)));
     Ok(())
 }
 
