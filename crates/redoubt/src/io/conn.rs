@@ -12,6 +12,9 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Source: redis 7.2 `networking.c:checkClientOutputBufferLimits`.
 const UNKNOWN_OUTPUT_MAX: u64 = 1024;
 
+/// Replies up to so many bytes are copied if they have to wait.
+const COPIED_MAX: usize = 4 << 20;
+
 /// One connection of a worker.
 pub struct Conn {
     /// The socket.
@@ -263,6 +266,18 @@ impl Conn {
             }
         }
         if self.stream.unsent() > 0 { Flush::Pending } else { Flush::Done }
+    }
+
+    /// The same for the bytes of a buffer, which is left empty. Of many no socket takes much at once: the buffer itself is kept.
+    pub fn send_from(&mut self, buffer: &mut Vec<u8>) -> Flush {
+        if buffer.len() > COPIED_MAX && self.gated.is_none() && self.output.is_empty() {
+            self.output = std::mem::take(buffer);
+            self.output.shrink_to_fit();
+            return self.flush();
+        }
+        let sent = self.send(buffer);
+        buffer.clear();
+        sent
     }
 
     /// True if the output and `more` bytes, which are about to be sent, are beyond the hard limit of this kind of client.

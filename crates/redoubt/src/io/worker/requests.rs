@@ -298,7 +298,7 @@ impl EventLoop {
         // Behind writes that CLIENT REPLY has silenced the next reply waits.
         if alive && (!reply.is_empty() || worker.has_written()) {
             bump(&worker.stats.writes, u64::from(!reply.is_empty()));
-            alive = send(&shared.node, worker, conn, &reply);
+            alive = send(&shared.node, worker, conn, &mut reply);
         }
         if conn.has_gated_replies() && !had_replies {
             shared.node.arrive_at_gate(&mut conn.visit, self.idle_us);
@@ -433,7 +433,6 @@ fn run_batch(
         }
         if reply.len() >= REPLY_FLUSH_BYTES {
             let alive = send(node, worker, conn, reply);
-            reply.buffer_mut().clear();
             conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
             if conn.account(node) {
                 node.evict_clients();
@@ -466,7 +465,7 @@ fn refuse_to_answer(node: &Node, worker: &Worker, conn: &Conn, reply: &[u8], com
 
 /// Sends replies, or keeps them until what they depend on is on disk. False if the connection is
 /// broken, or has too much waiting.
-fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &Reply) -> bool {
+fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) -> bool {
     if worker.depends_on_file() {
         let needs = worker.take_dependence();
         if !node.aof.is_open_to(needs) {
@@ -475,10 +474,11 @@ fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &Reply) -> boo
     }
     if conn.over_hard_limit(&worker.settings.config, reply.len()) {
         node.note_over_output_limit(&conn.session);
+        reply.buffer_mut().clear();
         return false;
     }
     bump(&worker.stats.net_output, reply.len() as u64);
-    if conn.send(reply.bytes()) == Flush::Broken {
+    if conn.send_from(reply.buffer_mut()) == Flush::Broken {
         return false;
     }
     if conn.over_limit(node, &worker.settings.config, worker.now.mono().0) {

@@ -10,6 +10,7 @@ pub mod files;
 pub mod load;
 mod part;
 mod pen;
+mod switch;
 pub mod tail;
 mod writer;
 
@@ -74,6 +75,9 @@ pub struct AofControl {
     thread: OnceLock<Thread>,
     pen: OnceLock<Mutex<Pen>>,
     syncing: Mutex<Syncing>,
+    /// Held while the file is turned on or off, or a rewrite begins. It has what CONFIG SET said of `appendonly` last, which
+    /// the settings tell only a moment later.
+    switch: Mutex<Option<bool>>,
     /// Counts the rewrites that were begun and those that were called off.
     generation: AtomicU64,
     /// That count when the last one was begun.
