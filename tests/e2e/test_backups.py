@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+import time
 
 import pytest
 
@@ -115,6 +116,8 @@ def test_going_back_under_sentinels_that_remember_more(world, made_by, back):
     master.write_config(master.config_text().splitlines() + ["repl-diskless-sync-delay 3"])
     go_back(master, replicas, backup)
     wait_until(lambda: any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels), "it is judged")
+    # Now one that refuses writes is down for its answers to PING, too.
+    time.sleep(1.5)
     up = [master] + [replica.start() for replica in replicas[:back]]
     wait_until(lambda: all(node.cmd("KEYS", "*") == ["{k}old"] for node in up), "all have the backup", 60)
     wait_until(lambda: group.redis_py().master_for(group.name).set("new", 1), "writes are taken", 60)

@@ -597,6 +597,14 @@ def test_a_replica_that_starts_alone_is_promoted_in_the_end(world):
     assert group.wait_new_master(master).cmd("GET", "early") == "1"
 
 
+def restart_sentinels_around(group, what):
+    for sentinel in group.sentinels:
+        sentinel.kill9()
+    what()
+    for sentinel in group.sentinels:
+        sentinel.start()
+
+
 @pytest.mark.parametrize("down_after", [1000, 20000])
 def test_replicas_that_were_out_of_everybodys_sight_keep_their_data(world, down_after):
     """The sentinels have restarted, too, and the master has a key when the replicas are back."""
@@ -607,15 +615,95 @@ def test_replicas_that_were_out_of_everybodys_sight_keep_their_data(world, down_
     wait_until(lambda: all((node.dir / "redoubt-watched").exists() for node in group.data), "they have heard a sentinel")
     for node in replicas:
         node.pause()
-    for sentinel in group.sentinels:
-        sentinel.kill9()
     began = time.monotonic()
-    quick_restart(old)
-    for sentinel in group.sentinels:
-        sentinel.start()
+    restart_sentinels_around(group, lambda: quick_restart(old))
     assert old.cmd("SET", "new", 1) == "OK"
     time.sleep(1.5)
     for node in replicas:
         node.resume()
     if time.monotonic() - began < 25:
         wait_until(lambda: old.cmd("DBSIZE") == 100, "the old master has its data back")
+
+
+def test_a_late_replica_does_not_undo_what_another_one_has_acknowledged(world):
+    group = world.group([PRODUCT] * 3, [PRODUCT] * 3, down_after=1000)
+    master, blank, late = group.data
+    master.cmd("MSET", *range(200))
+    same_data(*group.data)
+    late.cmd("SAVE")
+    restart_sentinels_around(group, lambda: (late.kill9(), blank.kill9(), quick_restart(master)))
+    (blank.dir / "dump.rdb").unlink()
+    blank.start()
+    writer = master.raw()
+    assert [writer.command("SET", "new", 1), writer.command("WAIT", 1, 0)] == [b"OK", 1]
+    wait_until(lambda: all(f"+sdown slave 127.0.0.1:{late.port}" in sentinel.log() for sentinel in group.sentinels), "they miss it")
+    wait_asked(group)
+    wait_asked(group)
+    late.start()
+    wait_until(lambda: late.cmd("KEYS", "*") == ["new"], "it obeys")
+
+
+def test_a_master_is_not_confirmed_while_a_replica_loads(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=1000)
+    master, replica = group.data
+    backup = world.server("redis")
+    backup.cmd("SET", "old", 1)
+    backup.cmd("SAVE")
+    master.cmd("MSET", *range(200))
+    same_data(master, replica)
+    replica.cmd("SAVE")
+    replica.write_config(replica.config_text().splitlines() + ["key-load-delay 60000"])
+
+    def start_again():
+        replica.kill9()
+        master.kill9()
+        (master.dir / "dump.rdb").write_bytes((backup.dir / "dump.rdb").read_bytes())
+        master.start().cmd("REPLCONF", "empty-master", 1_000_000)
+        replica.start(wait=False)
+
+    restart_sentinels_around(group, start_again)
+    wait_until(lambda: master.cmd("DBSIZE") == 100, "the old master has its data back", 60)
+
+
+def test_a_replica_that_starts_first_waits_also_after_a_long_time_without_anybody(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=8000, data_lines=["save 3600 1"])
+    master, replica = group.data
+    replica.stop()
+    master.cmd("SET", "late", 1)
+    master.stop()
+    time.sleep(8)
+    began = time.monotonic()
+    replica.start()
+    time.sleep(4)
+    master.start()
+    is_in_time = time.monotonic() - began < 6
+    assert group.wait_converged().cmd("GET", "late") == "1" or not is_in_time
+
+
+def test_new_replicas_at_new_addresses_end_the_wait_for_the_old_ones(world):
+    """As when the containers of a cache are made anew, and those of its sentinels are not."""
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=1000)
+    master, gone = group.data
+    master.cmd("MSET", *range(200))
+    same_data(master, gone)
+    wait_asked(group)
+    gone.kill9()
+    wait_told(quick_restart(master))
+    world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    wait_until(lambda: group.redis_py().master_for(group.name).set("new", 1), "writes are taken", 60)
+
+
+def test_a_replica_that_has_followed_an_empty_master_is_not_promoted_while_a_richer_one_may_come_back(world):
+    group = group_that_knows_its_keys(world, 3)
+    master, rich, blank = group.data
+    rich.cmd("SAVE")
+    for node in (rich, blank):
+        node.kill9()
+    (blank.dir / "dump.rdb").unlink()
+    began = time.monotonic()
+    wait_told(quick_restart(master))
+    blank.start().wait_link_up()
+    time.sleep(3)
+    rich.start()
+    if time.monotonic() - began < 15:
+        wait_until(lambda: master.cmd("DBSIZE") == 100, "the old master has its data back", 60)

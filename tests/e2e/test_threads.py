@@ -271,17 +271,22 @@ def test_the_end_of_a_talker_that_had_to_wait_is_seen(world):
 
 @pytest.mark.redoubt_only
 def test_messages_of_the_master_do_not_pile_up_before_a_worker_that_is_kept(world):
-    master, replica = world.pair("threads 1", "client-output-buffer-limit pubsub 0 0 0")
-    listener, keeper = clients(replica, 2)
-    listener.command("SUBSCRIBE", "c")
-    before, talker, message = replica.peak_rss(), master.raw(), b"m" * 100_000
-    replica.cmd("CONFIG", "SET", "rdb-key-save-delay", 3_000_000)
-    master.cmd("SET", "k", 1)
-    same_data(master, replica)
+    """The stream goes on; who would get more than the limit at once is dropped, and nobody else."""
+    master, replica = world.pair("threads 1", "client-output-buffer-limit pubsub 8mb 0 0")
+    flooded, other, keeper = clients(replica, 3)
+    flooded.command("SUBSCRIBE", "both")
+    flooded.command("SUBSCRIBE", "flood")
+    other.command("SUBSCRIBE", "both")
+    talker, in_the_way = master.raw(), replica.dir / f"temp-{replica.pid}.rdb"
+    os.mkfifo(in_the_way)
     keeper.send(encode("SAVE"))
-    for _ in range(1000):
-        talker.command("PUBLISH", "c", message)
-    time.sleep(0.3)
-    grown = replica.peak_rss() - before
-    assert grown < 40 << 20 or select.select([keeper.socket], [], [], 0)[0], "100 MB were published"
-    assert all(message in listener.read() for _ in range(1000))
+    time.sleep(0.2)
+    talker.command("PUBLISH", "both", "first")
+    for _ in range(200):
+        talker.command("PUBLISH", "flood", b"m" * 100_000)
+    talker.command("PUBLISH", "both", "last")
+    replica.wait_log("closed for overcoming of output buffer limits")
+    assert talker.command("SET", "k", 1) == b"OK" and talker.command("WAIT", 1, 0) == 1
+    assert not select.select([keeper.socket], [], [], 0)[0], "it is kept all the time"
+    in_the_way.read_bytes()
+    assert [other.read()[2], other.read()[2], flooded.read_all()] == [b"first", b"last", b""]

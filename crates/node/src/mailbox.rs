@@ -4,11 +4,13 @@
 //! of one sender to one connection stay in order.
 //!
 //! A worker that is kept (by a script, by SAVE) takes nothing out. Its mailbox then becomes *full*, and clients whose
-//! commands cause pushes are not read until it has room again. In Redis nobody is served meanwhile.
+//! commands cause pushes are not read until it has room again. In Redis nobody is served meanwhile. A master's stream and a cluster's
+//! bus are read on, for they bring writes and heartbeats, too: there the listeners' output limits are the bound.
 
 use crate::lock;
 use replication::Position;
 use resp::OwnedArgs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -183,23 +185,39 @@ impl Mailbox {
         pushed
     }
 
+    /// Bytes of pushes that wait for each connection; nothing unless they are more than `least` together.
+    pub(crate) fn pushes_waiting(&self, least: usize) -> BTreeMap<u64, usize> {
+        let mut waiting = BTreeMap::new();
+        if self.push_bytes.load(Ordering::Relaxed) <= least {
+            return waiting;
+        }
+        for message in lock(&self.queue).iter() {
+            let (clients, bytes) = match message {
+                Message::Push { client, bytes } => (std::slice::from_ref(client), bytes.len()),
+                Message::PushAll { clients, bytes } => (&clients[..], bytes.len()),
+                _ => continue,
+            };
+            clients.iter().for_each(|client| *waiting.entry(*client).or_default() += bytes);
+        }
+        waiting
+    }
+
+    /// Forgets the pushes for connections that are about to be closed.
+    pub(crate) fn drop_pushes(&self, ended: &BTreeSet<u64>) {
+        let mut queue = lock(&self.queue);
+        queue.retain_mut(|message| match message {
+            Message::Push { client, .. } => !ended.contains(client),
+            Message::PushAll { clients, .. } => {
+                clients.retain(|client| !ended.contains(client));
+                !clients.is_empty()
+            }
+            _ => true,
+        });
+        self.push_bytes.store(queue.iter().map(Message::push_bytes).sum(), Ordering::Relaxed);
+    }
+
     /// True if messages wait.
     pub fn is_signalled(&self) -> bool {
         self.signalled.load(Ordering::Acquire)
-    }
-}
-
-/// Bytes of pushes above which who causes them is not read while a mailbox is full. Who says little goes on: a sentinel's
-/// PING follows its hello.
-const PUSHED_BYTES_MAX: usize = 16 << 10;
-
-impl crate::Node {
-    /// Whether a connection has to wait for room in the mailboxes. `pushed_bytes` is what it has caused since all had room.
-    #[inline]
-    pub fn has_pushed_enough(&self, pushed_bytes: &mut usize) -> bool {
-        if *pushed_bytes > 0 && !self.mailboxes.iter().any(Mailbox::is_full) {
-            *pushed_bytes = 0;
-        }
-        *pushed_bytes > PUSHED_BYTES_MAX
     }
 }

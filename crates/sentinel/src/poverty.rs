@@ -10,6 +10,8 @@ use crate::model::{LastRun, Master, Node, Role};
 /// A master that is younger when we first see it may have been restarted together with us, and its replicas may still
 /// turn up.
 const YOUNG_SECS: i64 = 60;
+/// For so long after an empty start a replica that was down may undo what the master has taken since (`node/src/guard.rs`).
+const AWAITED_SECS: i64 = 30;
 
 /// Whether a master that says its first word here may have been restarted while this sentinel was away.
 pub(crate) fn restarted_unseen(m: &Master, facts: &Facts) -> bool {
@@ -39,6 +41,14 @@ fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
     let may_take_over = replica.s_down.is_none() && replica.priority != 0;
     (may_take_over && lacks_by_history(replica, &master.last_run, facts))
         || lacks_by_keys(replica, &master.last_run, facts)
+}
+
+/// Whether a replica has data that the master has lost, by what both have said last. Not so one that has synced with this run.
+pub(crate) fn is_richer(replica: &Node, master: &Node) -> bool {
+    let facts = Facts::of(master);
+    let follows =
+        facts.histories.first().is_some_and(|id| Facts::of(replica).histories.first() == Some(id));
+    !follows && has_more(replica, master, &facts)
 }
 
 /// Whether the place from which the master has started lies before the replica's. Two nodes tell two histories each, so
@@ -91,10 +101,13 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts) {
     } else if !poor {
         (m.node.poor_since, m.node.told_empty) = (None, false);
         // What it has now is what its replicas have, or more: nothing is lost any more.
-        let is_young = facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
-        let may_be_back = is_young && facts.started_empty;
+        // Not once a replica has the new keys, too: a client may have been told so.
+        let may_be_back = facts.started_empty
+            && facts.uptime_secs.is_some_and(|secs| secs < AWAITED_SECS)
+            && !m.replicas.values().any(|node| node.keys_are_new && node.keys > 0);
         let is_awaited = |node: &Node| !node.keys_are_new && (node.s_down.is_none() || may_be_back);
-        let may_get_some = is_young && m.replicas.is_empty();
+        let may_get_some =
+            m.replicas.is_empty() && facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
         m.node.fresh_run &= lost.is_some() || may_get_some || m.replicas.values().any(is_awaited);
     }
 }

@@ -13,6 +13,7 @@ use crate::core::Core;
 use crate::info::Facts;
 use crate::link::Pending;
 use crate::model::{Master, Node, ReplicaKey, Role};
+use crate::poverty::is_richer;
 use crate::timing::DISPLACED_MS;
 
 /// Asks all replicas that can be reached for their present state.
@@ -138,16 +139,16 @@ fn was_detached(m: &Master, node: &Node) -> bool {
 /// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that
 /// has them may be back before `down-after-milliseconds` are over, as when all were started anew together.
 fn would_wipe(c: &Core, m: &Master) -> bool {
-    (m.node.keys > 0 && (is_early(c, m) || is_poor_and_answers(c, m))) || a_replica_has_data(c, m)
+    (m.node.keys > 0 && (is_early(c, m) || answers_as_master(c, m))) || a_replica_has_data(c, m)
 }
 
 fn is_early(c: &Core, m: &Master) -> bool {
     m.node.s_down.is_some_and(|since| c.now().since(since) < m.down_after)
 }
 
-fn is_poor_and_answers(c: &Core, m: &Master) -> bool {
+fn answers_as_master(c: &Core, m: &Master) -> bool {
     let is_recent = |at| c.now().since(at) < c.periods.ping * 5;
-    m.node.poor_since.is_some()
+    m.node.role == Role::Master
         && c.links[&m.node.link].cmd.is_up()
         && m.node.info_at.is_some_and(is_recent)
 }
@@ -156,24 +157,38 @@ fn a_replica_has_data(c: &Core, m: &Master) -> bool {
     m.replicas.values().any(|node| node.keys > 0 && (is_early(c, m) || node.s_down.is_none()))
 }
 
+/// The same for a replica that has no more than a master which came back poor, while another one has.
+fn would_wipe_richer(c: &Core, m: &Master, node: &Node) -> bool {
+    let counts =
+        |other: &Node| (is_early(c, m) || other.s_down.is_none()) && is_richer(other, &m.node);
+    m.node.poor_since.is_some() && !is_richer(node, &m.node) && m.replicas.values().any(counts)
+}
+
 /// True if a master that refuses writes, since it has less than its replicas had, could be replaced only by one that has
 /// nothing: an operator has gone back to a backup, and emptied them.
 pub(crate) fn is_best_left(c: &Core, m: &Master) -> bool {
-    let is_blank = |node: &Node| node.s_down.is_none() && standing(m, node) == Standing::Blank;
+    let up = || m.replicas.values().filter(|node| node.s_down.is_none());
     m.node.refuses_writes
         && m.node.keys > 0
-        && is_poor_and_answers(c, m)
-        && m.replicas.values().any(is_blank)
+        && answers_as_master(c, m)
+        && up().all(|node| node.keys_are_new && !node.is_loading)
+        && up().any(|node| standing(m, node) == Standing::Blank)
         && !a_replica_has_data(c, m)
 }
 
-/// A replica that was started while the master was gone waits until that is down by Redis's rule, too: for so many ms more. Its
-/// file may be old, and the others may be about to start as well.
+/// A replica that was started while the master was gone waits for `down-after-milliseconds` from its start: for so many ms more.
+/// Its file may be old, and the others may be about to start as well, however long they have all been away.
 pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     let link = &c.links[&m.node.link];
-    let left = m.down_after.saturating_sub(c.now().since(link.last_ok));
-    let may_come = m.node.s_down.is_some() && !link.cmd.is_up() && left > 0;
-    (may_come && !node.held_back && Facts::of(node).never_linked).then_some(left)
+    if m.node.s_down.is_none() || link.cmd.is_up() || node.held_back {
+        return None;
+    }
+    let facts = Facts::of(node);
+    let up_ms = facts.uptime_secs.zip(node.info_at).map_or(u64::MAX, |(secs, at)| {
+        secs.unsigned_abs().saturating_mul(1000).saturating_add(c.now().since(at))
+    });
+    let left = m.down_after.saturating_sub(c.now().since(link.last_ok).min(up_ms));
+    (facts.never_linked && left > 0).then_some(left)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
@@ -192,7 +207,7 @@ fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {
     if node.priority == 0 || (standing(m, node) == Standing::Blank && would_wipe(c, m)) {
         return false;
     }
-    if too_soon_by(c, m, node).is_some() {
+    if would_wipe_richer(c, m, node) || too_soon_by(c, m, node).is_some() {
         return false;
     }
     let info_age_max =

@@ -1,8 +1,9 @@
-//! `client-output-buffer-limit` while a reply is made. What waits to be sent is judged by the connection.
+//! `client-output-buffer-limit` while a reply is made, and for pushes in a mailbox. What waits to be sent is judged by the connection.
 
 use super::Next;
-use crate::{ClientKind, Node, Session};
+use crate::{ClientInfo, ClientKind, Node, Session};
 use resp::Reply;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Node {
@@ -21,17 +22,40 @@ impl Node {
         let mut next = run(session, reply);
         if reply.is_over_limit() && !session.is_silenced() {
             reply.rewind(mark);
-            self.note_over_output_limit(session);
+            self.note_over_output_limit(&session.info);
             next = Next::Close;
         }
         reply.set_limit(None);
         next
     }
 
+    /// Ends the subscribers for whom more than their hard limit waits before a worker that is kept. Call it from time to time.
+    pub fn limit_pushes(&self) {
+        let limit = self.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
+        let Some(limit) = usize::try_from(limit).ok().filter(|&limit| limit > 0) else { return };
+        for mailbox in &self.mailboxes {
+            let mut ended = BTreeSet::new();
+            for (id, bytes) in mailbox.pushes_waiting(limit) {
+                let Some(client) = self.clients.get(id) else { continue };
+                let is_over = bytes > limit && client.kind() == ClientKind::Pubsub;
+                if is_over && !client.killed.load(Relaxed) {
+                    self.note_over_output_limit(&client);
+                    self.kill_client(&client);
+                }
+                if client.killed.load(Relaxed) {
+                    ended.insert(id);
+                }
+            }
+            if !ended.is_empty() {
+                mailbox.drop_pushes(&ended);
+            }
+        }
+    }
+
     /// Counts and logs a connection that ends because of `client-output-buffer-limit`.
-    pub fn note_over_output_limit(&self, session: &Session) {
+    pub fn note_over_output_limit(&self, client: &ClientInfo) {
         self.stats.over_output_limit.fetch_add(1, Relaxed);
-        let (id, addr) = (session.id(), &session.info.addr);
+        let (id, addr) = (client.id, &client.addr);
         let line =
             format!("Client id={id} addr={addr} closed for overcoming of output buffer limits.");
         self.host.log(3, &line);

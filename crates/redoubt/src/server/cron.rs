@@ -88,6 +88,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         if round.is_multiple_of(4) {
             node.sample_rates();
+            node.limit_pushes();
             rehash(node, round as usize / 4);
             rate(node, tools, &mut rated_as_replica);
         }

@@ -33,8 +33,6 @@ const BESIDE: Token = Token(2);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(10);
 /// How often the end of CLIENT PAUSE is looked for, behind which the stream goes on.
 const HELD_PERIOD_MS: u64 = 5;
-/// The same for room in the mailboxes, when the stream has filled one with messages.
-const YIELDING_PERIOD_MS: u64 = 1;
 /// Bytes of one read.
 const READ_BYTES: usize = 256 * 1024;
 /// Bytes read from the master before timers and outputs get their turn.
@@ -178,16 +176,11 @@ impl LinkDriver {
             let next_link = node.repl.link().poll_timeout();
             let next_failover = node.failover_timeout(now);
             let next = [next_master, next_link, next_failover].into_iter().flatten().min();
-            let is_yielding = self.is_yielding(&node);
-            let wants_read = !is_yielding && self.wants_read(&node);
+            let wants_read = self.wants_read(&node);
             let busy = (wants_read
                 && self.connection.as_ref().is_some_and(Connection::may_have_more))
                 || self.beside.as_ref().is_some_and(Beside::may_have_more);
-            let longest = match is_yielding {
-                true => YIELDING_PERIOD_MS,
-                false if self.is_held() => HELD_PERIOD_MS,
-                false => 100,
-            };
+            let longest = if self.is_held() { HELD_PERIOD_MS } else { 100 };
             let wait = if busy {
                 Duration::ZERO
             } else {
@@ -228,7 +221,7 @@ impl LinkDriver {
     /// Takes what the master has sent, for one turn.
     fn read(&mut self, node: &Node) {
         let mut total = 0;
-        while total < READ_TURN && self.wants_read(node) && !self.is_yielding(node) {
+        while total < READ_TURN && self.wants_read(node) {
             let Some(connection) = &mut self.connection else { return };
             let (link, now) = (connection.link, self.worker.now.mono());
             let piece;
@@ -250,11 +243,6 @@ impl LinkDriver {
             }
             self.drain(node);
         }
-    }
-
-    /// The stream stays with the master while a worker does not take its messages, as a client's requests stay with the client.
-    fn is_yielding(&mut self, node: &Node) -> bool {
-        self.applier.is_some() && node.has_pushed_enough(&mut self.worker.pushed_bytes)
     }
 
     fn wants_read(&self, node: &Node) -> bool {

@@ -28,6 +28,8 @@ pub struct ReplicaOptions {
     pub masterauth: Option<Vec<u8>>,
     /// `repl-timeout`
     pub timeout_ms: u64,
+    /// `cluster-enabled`
+    pub in_cluster: bool,
 }
 
 impl Default for ReplicaOptions {
@@ -39,6 +41,7 @@ impl Default for ReplicaOptions {
             masteruser: None,
             masterauth: None,
             timeout_ms: 60_000,
+            in_cluster: false,
         }
     }
 }

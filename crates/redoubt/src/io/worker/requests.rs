@@ -8,7 +8,7 @@
 
 use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, bump};
 use crate::io::conn::{Conn, Flush, Script};
-use node::{Next, Node, Prepared, Stray, Worker};
+use node::{Mailbox, Next, Node, Prepared, Stray, Worker};
 use replication::{ConnId, MasterInput};
 use resp::{Args, Batch, Limits, ProtocolError, Reply};
 use std::io::ErrorKind;
@@ -24,6 +24,10 @@ const GATED_AT_ONCE: usize = 64;
 
 /// Connections that are read together under `appendfsync always`: the next sync may wait for just these.
 const READ_BEFORE_SYNC: usize = 5;
+
+/// Bytes of pushes above which the connection that causes them is not read while a mailbox is full. Who says little goes on:
+/// a sentinel's PING follows its hello.
+const PUSHED_BYTES_MAX: usize = 16 << 10;
 
 /// Requests of one connection, cut and prepared. Empty unless they wait to be run.
 #[derive(Default)]
@@ -111,10 +115,11 @@ impl EventLoop {
             conn.more_to_read = true;
             return;
         }
+        if conn.pushed_bytes > 0 && !self.shared.node.mailboxes.iter().any(Mailbox::is_full) {
+            conn.pushed_bytes = 0;
+        }
         // Who waits is read on: see `Conn::has_sent_enough`.
-        if self.shared.node.has_pushed_enough(&mut conn.pushed_bytes)
-            && conn.session.waiting.is_none()
-        {
+        if conn.pushed_bytes > PUSHED_BYTES_MAX && conn.session.waiting.is_none() {
             conn.was_served = true;
             self.yielding.insert(at);
             return;
@@ -473,7 +478,7 @@ fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) ->
         }
     }
     if conn.over_hard_limit(&worker.settings.config, reply.len()) {
-        node.note_over_output_limit(&conn.session);
+        node.note_over_output_limit(&conn.session.info);
         reply.buffer_mut().clear();
         return false;
     }
@@ -482,7 +487,7 @@ fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) ->
         return false;
     }
     if conn.over_limit(node, &worker.settings.config, worker.now.mono().0) {
-        node.note_over_output_limit(&conn.session);
+        node.note_over_output_limit(&conn.session.info);
         return false;
     }
     true
