@@ -666,12 +666,14 @@ def test_a_master_is_not_confirmed_while_a_replica_loads(world):
 
 
 def test_a_replica_that_starts_first_waits_also_after_a_long_time_without_anybody(world):
-    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=8000, data_lines=["save 3600 1"])
+    """The first try at a failover comes two seconds after its start."""
+    lines = ["sentinel crash-grace mymaster 8000"]
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=8000, sentinel_lines=lines, data_lines=["save 3600 1"])
     master, replica = group.data
     replica.stop()
     master.cmd("SET", "late", 1)
     master.stop()
-    time.sleep(8)
+    time.sleep(6)
     began = time.monotonic()
     replica.start()
     time.sleep(4)

@@ -100,14 +100,14 @@ pub(crate) fn judge(c: &mut Core, m: &mut Master, facts: &Facts) {
         c.send_all(m.node.link, &[(Pending::Ignored, &told), (Pending::Info, &["INFO"])]);
     } else if !poor {
         (m.node.poor_since, m.node.told_empty) = (None, false);
-        // What it has now is what its replicas have, or more: nothing is lost any more.
-        // Not once a replica has the new keys, too: a client may have been told so.
+        // Those that are down are waited for, but not once another one has the new keys: WAIT may have told a client so.
         let may_be_back = facts.started_empty
             && facts.uptime_secs.is_some_and(|secs| secs < AWAITED_SECS)
             && !m.replicas.values().any(|node| node.keys_are_new && node.keys > 0);
         let is_awaited = |node: &Node| !node.keys_are_new && (node.s_down.is_none() || may_be_back);
         let may_get_some =
             m.replicas.is_empty() && facts.uptime_secs.is_none_or(|secs| secs < YOUNG_SECS);
+        // What it has now is what its replicas have, or more: nothing is lost any more.
         m.node.fresh_run &= lost.is_some() || may_get_some || m.replicas.values().any(is_awaited);
     }
 }
