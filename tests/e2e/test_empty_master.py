@@ -709,3 +709,21 @@ def test_a_replica_that_has_followed_an_empty_master_is_not_promoted_while_a_ric
     rich.start()
     if time.monotonic() - began < 15:
         wait_until(lambda: master.cmd("DBSIZE") == 100, "the old master has its data back", 60)
+
+
+@pytest.mark.parametrize("lines", [(), ("requirepass secret", "masterauth secret")], ids=["open", "with a password"])
+def test_a_blank_replica_does_not_join_a_master_whose_data_another_one_keeps(world, lines):
+    """Sentinels that know nothing would find it alone, and promote it."""
+    password = "secret" if lines else None
+    master = world.server(PRODUCT, *lines, password=password)
+    follow = [f"replicaof 127.0.0.1 {master.port}", "empty-master-guard yes", *lines]
+    rich = world.server(PRODUCT, *follow, password=password)
+    rich.wait_link_up()
+    master.cmd("MSET", *range(200))
+    same_data(master, rich)
+    wait_told(quick_restart(master))
+    blank = world.server(PRODUCT, *follow, password=password)
+    blank.wait_log("another replica has its data")
+    assert master.info("replication")["connected_slaves"] == "0"
+    master.cmd("REPLICAOF", "NO", "ONE")
+    blank.wait_link_up()

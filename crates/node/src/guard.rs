@@ -32,6 +32,8 @@ pub struct MasterGuard {
     started_empty: AtomicBool,
     promoted: AtomicBool,
     told: AtomicU8,
+    /// It was a replica that told: the data are there, and only that one is to be found and promoted.
+    told_by_replica: AtomicBool,
     /// A replica has come whose data it would undo.
     was_asked: AtomicBool,
     /// The connection of a replica that holds newer data; 0: none.
@@ -81,6 +83,7 @@ impl MasterGuard {
         self.started_empty.store(false, Release);
         self.promoted.store(false, Release);
         self.told.store(Told::Nothing as u8, Release);
+        self.told_by_replica.store(false, Release);
         self.rival.store(0, Release);
     }
 
@@ -119,7 +122,7 @@ impl Node {
 
     /// `REPLCONF empty-master offset`: a replica that keeps its data, or a Sentinel, tells that this master came back without
     /// the history that reaches to `offset` elsewhere.
-    pub(crate) fn told_empty(&self, config: &Config, offset: u64) {
+    pub(crate) fn told_empty(&self, config: &Config, offset: u64, by_replica: bool) {
         let guard = &self.role.guard;
         // With a second id it is no stranger to its replicas: it goes on with what they know. Not so if that is from an empty file.
         let stranger = self.log.ids().replid2 == ReplId::NONE || guard.started_empty();
@@ -127,6 +130,7 @@ impl Node {
             && !self.is_replica()
             && stranger
             && self.log.offset() < offset;
+        guard.told_by_replica.fetch_or(believed && by_replica, AcqRel);
         if believed && guard.step(Told::Nothing, Told::Empty) {
             self.host.log(
                 3,
@@ -136,9 +140,28 @@ impl Node {
         }
     }
 
-    /// Whether a PSYNC is to be asked again later. The first replica that would give its data up for what a master has got since it
-    /// started empty may have been out of the sentinels' sight, too: they get the time to look at it.
-    pub(crate) fn puts_sync_off(&self, cx: &mut NodeCtx<'_, '_>, psync: &Args<'_>) -> bool {
+    /// Why a PSYNC is to be asked again later, if it is. Every replica does so behind this word, and keeps what it has.
+    pub(crate) fn put_sync_off(
+        &self,
+        cx: &mut NodeCtx<'_, '_>,
+        psync: &Args<'_>,
+    ) -> Option<&'static str> {
+        let guard = &self.role.guard;
+        let is_kept = guard.came_back_empty()
+            && guard.told_by_replica.load(Acquire)
+            && cx.worker.settings.config.empty_master_guard != EmptyMasterGuard::No;
+        if is_kept && psync.is(1, "?") {
+            return Some(
+                "NOMASTERLINK Can't SYNC: this master came back empty, and another replica has its data",
+            );
+        }
+        self.begins_to_doubt(cx, psync)
+            .then_some("NOMASTERLINK Can't SYNC before the sentinels have seen this replica")
+    }
+
+    /// The first replica that would give its data up for what a master has got since it started empty may have been out of the
+    /// sentinels' sight, too: they get the time to look at it.
+    fn begins_to_doubt(&self, cx: &mut NodeCtx<'_, '_>, psync: &Args<'_>) -> bool {
         let (guard, now) = (&self.role.guard, cx.worker.now);
         let has_keys = |stripe: &mut StripeData| {
             (0..self.keyspace.databases()).any(|db| !stripe.db(db).is_empty())

@@ -154,7 +154,6 @@ pub fn replica_options(config: &config::Config) -> ReplicaOptions {
         masteruser: text(&config.masteruser),
         masterauth: config.masterauth.non_empty().map(<[u8]>::to_vec),
         timeout_ms: u64::from(config.repl_timeout) * 1000,
-        in_cluster: config.cluster_enabled,
     }
 }
 

@@ -307,9 +307,12 @@ fn may_go_on(c: &mut Core, m: &mut Master, away: u64) -> bool {
 
 /// After an own failover that came to nothing: again soon, but not in step with others.
 pub(crate) fn retry_later(c: &mut Core, m: &mut Master) {
-    let spread = 200u64 << m.elections_lost.min(7);
-    let delay = 200 + c.prng.below(spread);
+    let delay = back_off(c, m);
     retry_after(c, m, delay);
+}
+
+fn back_off(c: &mut Core, m: &Master) -> u64 {
+    200 + c.prng.below(200u64 << m.elections_lost.min(7))
 }
 
 fn retry_after(c: &mut Core, m: &mut Master, delay: u64) {
@@ -386,10 +389,11 @@ fn step_select_replica(c: &mut Core, m: &mut Master) {
             if select::is_best_left(c, m) {
                 poverty::confirm(c, m);
             }
-            match m.replicas.values().find_map(|node| select::too_soon_by(c, m, node)) {
-                Some(ms) => retry_after(c, m, ms),
-                None => retry_later(c, m),
-            }
+            let ripe_in =
+                m.replicas.values().filter_map(|node| select::too_soon_by(c, m, node)).min();
+            // Another one may be back before that.
+            let delay = back_off(c, m).min(ripe_in.unwrap_or(u64::MAX));
+            retry_after(c, m, delay);
         }
     }
 }

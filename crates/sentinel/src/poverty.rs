@@ -34,7 +34,9 @@ pub(crate) fn note_restart(m: &mut Master) {
 
 /// Whether a replica has data that a master has lost, which was restarted and says this of itself.
 fn has_more(replica: &Node, master: &Node, facts: &Facts) -> bool {
-    if facts.master_offset.is_none_or(|offset| replica.keys_offset <= offset) {
+    // The offset of one that refuses writes grows by hellos alone.
+    let is_ahead = |offset| replica.keys_offset > offset || facts.came_back_empty;
+    if !facts.master_offset.is_some_and(is_ahead) {
         return false;
     }
     // What it lacks by its history may be keepalives only, so a replica that can't take over is not waited for.
@@ -48,7 +50,8 @@ pub(crate) fn is_richer(replica: &Node, master: &Node) -> bool {
     let facts = Facts::of(master);
     let follows =
         facts.histories.first().is_some_and(|id| Facts::of(replica).histories.first() == Some(id));
-    !follows && has_more(replica, master, &facts)
+    let is_linked = replica.keys_are_new && replica.master_link_up;
+    !follows && !is_linked && has_more(replica, master, &facts)
 }
 
 /// Whether the place from which the master has started lies before the replica's. Two nodes tell two histories each, so

@@ -105,7 +105,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
 /// `REPLCONF empty-master offset`, see [`crate::guard`].
 fn told_empty(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let offset = stdx::parse_u64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
-    cx.node.told_empty(&cx.worker.settings.config, offset);
+    cx.node.told_empty(&cx.worker.settings.config, offset, cx.session.is_replica);
     cx.reply.ok();
     Ok(After::Done)
 }
@@ -147,11 +147,8 @@ fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         let who = cx.session.info.line(now.0, "psync");
         cx.node.take_over(now, args.at(1), &who).map_err(CommandError::new)?;
     }
-    if cx.node.puts_sync_off(cx, args) {
-        // Every replica asks again behind this word, and keeps its data.
-        return Err(CommandError::new(
-            "NOMASTERLINK Can't SYNC before the sentinels have seen this replica",
-        ));
+    if let Some(why) = cx.node.put_sync_off(cx, args) {
+        return Err(CommandError::new(why));
     }
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);

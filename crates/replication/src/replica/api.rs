@@ -28,8 +28,6 @@ pub struct ReplicaOptions {
     pub masterauth: Option<Vec<u8>>,
     /// `repl-timeout`
     pub timeout_ms: u64,
-    /// `cluster-enabled`
-    pub in_cluster: bool,
 }
 
 impl Default for ReplicaOptions {
@@ -41,7 +39,6 @@ impl Default for ReplicaOptions {
             masteruser: None,
             masterauth: None,
             timeout_ms: 60_000,
-            in_cluster: false,
         }
     }
 }

@@ -168,8 +168,8 @@ impl ReplicaLink {
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
         // So is one that came back empty and was told so, for who is to obey it.
         let is_named = self.named == super::Named::OnPurpose;
-        // And for who has nothing to lose: sentinels find a new replica only by its master. Not in a cluster, which could elect it then.
-        let is_blank = !self.can_continue && !self.holds_copy && !self.options.in_cluster;
+        // And for who has nothing to lose: sentinels find a new replica only by its master.
+        let is_blank = !self.can_continue && !self.holds_copy;
         let is_obeyed = (is_named && line.starts_with(b"-READONLY"))
             || (is_blank && says_came_back_empty(line));
         self.was_answered = true;
