@@ -1,5 +1,6 @@
 """`maxmemory-clients`: connections that hold too much are ended, the largest first."""
 
+import contextlib
 import re
 import time
 
@@ -192,3 +193,38 @@ def test_half_a_request_counts_for_what_was_sent(world):
     wait_until(lambda: int(listed(node)["half"]["qbuf"]) >= 6 * MB, "all has arrived")
     assert int(listed(node)["half"]["tot-mem"]) < 8 * MB
     half.close()
+
+
+def a_cache(world, *settings):
+    """With 50 keys, 5 MB. One thread: a client that another one evicts is closed behind that one's turn."""
+    node = world.server(PRODUCT, "maxmemory-policy allkeys-lru", *settings, *([] if PRODUCT == "redis" else ["threads 1"]))
+    for key in range(50):
+        node.cmd("SETRANGE", str(key), "100000", "x")
+    return node
+
+
+def test_no_key_goes_for_halves_of_requests(world):
+    node = a_cache(world, "maxmemory 14mb", "maxmemory-clients 3mb")
+    watcher, senders = node.raw(), [node.raw() for _ in range(100)]
+    for sender in senders:
+        with contextlib.suppress(ConnectionError):
+            sender.socket.sendall(b"*250\r\n" + (b"$1000\r\n" + b"x" * 1000 + b"\r\n") * 249)
+        assert watcher.command("DBSIZE") == 50
+    wait_until(lambda: field(node, "stats", "evicted_clients") > 50, "clients go")
+    assert field(node, "stats", "evicted_keys") == 0
+    for connection in [watcher, *senders]:
+        connection.close()
+
+
+def test_no_key_goes_for_a_client_that_is_evicted(world):
+    node = a_cache(world)
+    node.cmd("SET", "mb", "x" * MB)
+    hoarder = hoard_output(node, "hoarder", 40)
+    assert node.cmd("CONFIG", "SET", "maxmemory-clients", "3mb", "maxmemory", "14mb") == "OK"
+    wait_until(lambda: "hoarder" not in listed(node), "the hoarder goes")
+    assert node.cmd("DBSIZE") == 51
+    # Its bytes are not taken off any more.
+    for key in range(50, 200):
+        node.cmd("SETRANGE", str(key), "100000", "x")
+    assert field(node, "stats", "evicted_keys") > 0
+    hoarder.close()

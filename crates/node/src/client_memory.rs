@@ -8,7 +8,7 @@
 //!
 //! Source: redis 7.0 `server.c:updateClientMemUsageAndBucket`, `networking.c:evictClients`.
 
-use crate::{ClientInfo, ClientKind, Node, registry};
+use crate::{ClientInfo, ClientKind, Node, lock, registry};
 use config::Config;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -23,6 +23,8 @@ pub(crate) struct ClientMemory {
     total: AtomicU64,
     /// One round of eviction at a time.
     evicting: Mutex<()>,
+    /// Id and bytes of evicted connections, until it is seen that their workers have closed them.
+    going: Mutex<Vec<(u64, u64)>>,
     /// Connections that were ended.
     pub(crate) evicted: AtomicU64,
 }
@@ -89,6 +91,19 @@ impl Node {
         limit > 0 && self.client_memory_total() > limit
     }
 
+    /// `evicted_clients` of INFO.
+    #[inline]
+    pub fn evicted_clients(&self) -> u64 {
+        self.client_memory.evicted.load(Relaxed)
+    }
+
+    /// Id and bytes of the connections that are evicted and not closed yet.
+    pub fn clients_that_go(&self) -> Vec<(u64, u64)> {
+        let mut going = lock(&self.client_memory.going);
+        going.retain(|(id, _)| self.clients.get(*id).is_some());
+        going.clone()
+    }
+
     /// Ends the largest connections until all of them together are within `maxmemory-clients`.
     pub fn evict_clients(&self) {
         let limit = self.settings.load().client_memory_max;
@@ -108,13 +123,14 @@ impl Node {
         // The one that came last goes first among equals.
         largest.sort_by_key(|(bytes, client)| std::cmp::Reverse((*bytes, client.id)));
         let now = self.host.now().mono().0;
-        for (_, client) in largest {
+        for (bytes, client) in largest {
             if self.client_memory_total() <= limit {
                 return;
             }
             let last = client.last_command.load(Relaxed) as usize;
             let command = registry().by_index.get(last).map_or("NULL", |entry| entry.spec.name);
             self.host.log(2, &format!("Evicting client: {}", client.line(now, command)));
+            lock(&self.client_memory.going).push((client.id, bytes));
             self.client_memory.evicted.fetch_add(1, Relaxed);
             self.kill_client(&client);
             // Its memory is as good as free.

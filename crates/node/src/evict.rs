@@ -159,7 +159,9 @@ impl Node {
     /// Bytes in use above `maxmemory`, as far as they count.
     fn excess(&self, max: u64) -> u64 {
         let not_data = self.not_counted_for_evict();
-        self.host.used_memory().saturating_sub(not_data).saturating_sub(max)
+        // No key goes for these. They are looked at first: one may be closed in between.
+        let going: u64 = self.clients_that_go().iter().map(|(_, bytes)| bytes).sum();
+        self.host.used_memory().saturating_sub(not_data + going).saturating_sub(max)
     }
 
     /// (True if a command that needs memory may run; true if there is more to be evicted.)

@@ -131,6 +131,8 @@ pub struct EventLoop {
     ahead: Ahead,
     round: Round,
     next_housekeeping: u64,
+    /// `evicted_clients` when this worker has last closed those that are its own.
+    evictions_seen: u64,
     /// Connections with a script to be run.
     scripts_due: Vec<usize>,
     /// Room for the reply of the next one.
@@ -180,6 +182,7 @@ impl EventLoop {
             ahead: Ahead::default(),
             round: Round::new(),
             next_housekeeping: 0,
+            evictions_seen: 0,
             scripts_due: Vec::new(),
             script_reply: Vec::new(),
             gated: Vec::new(),
@@ -389,6 +392,8 @@ impl EventLoop {
             feed.close();
         }
         let now = self.worker.now.mono();
+        // While the node still knows whose they are: another thread would evict keys for them.
+        (conn.input, conn.output) = (Vec::new(), Vec::new());
         node.session_ended(&mut conn.session);
         if conn.session.is_replica {
             self.shared.queues.drop_conn(id);

@@ -49,7 +49,7 @@ pub(super) fn section(w: &mut Writer<'_, '_, '_>) {
     w.field("expired_time_cap_reached_count", expiry.cut_short);
     w.field("expire_cycle_cpu_milliseconds", expiry.usec / 1000);
     w.field("evicted_keys", keyspace.evicted);
-    w.field("evicted_clients", w.cx.node.client_memory.evicted.load(Relaxed));
+    w.field("evicted_clients", w.cx.node.evicted_clients());
     let (exceeded, present) = w.cx.node.eviction.exceeded_ms(w.cx.worker.now.mono_us);
     w.fields(&[
         ("total_eviction_exceeded_time", exceeded),

@@ -159,7 +159,7 @@ impl EventLoop {
         let conn = &mut self.conns[at];
         // CLIENT REPLY silences replies: a MONITOR line is one, a message is not.
         let silent = conn.session.is_monitor && conn.session.reply_mode == node::ReplyMode::Off;
-        if conn.closing || silent {
+        if conn.closing || silent || conn.session.info.killed.load(Ordering::Relaxed) {
             return;
         }
         if !self.hold_push(at, bytes) {

@@ -176,10 +176,11 @@ impl EventLoop {
         for (arrived, ahead) in round.arrived.iter().zip(&mut round.aheads) {
             let bytes = &round.bytes[arrived.start..arrived.end];
             let (used, keep) = self.run_requests(arrived.at, bytes, ahead);
-            if let Some(conn) = self.conns.get_mut(arrived.at)
-                && used < bytes.len()
-            {
-                conn.input.extend_from_slice(&bytes[used..]);
+            if let Some(conn) = self.conns.get_mut(arrived.at) {
+                if used < bytes.len() {
+                    conn.input.extend_from_slice(&bytes[used..]);
+                }
+                account(&self.shared.node, conn);
             }
             self.after_read(arrived.at, keep, arrived.end - arrived.start == READ_BYTES);
         }
@@ -208,11 +209,12 @@ impl EventLoop {
         let mut ahead = std::mem::take(&mut self.ahead);
         let (used, keep) = self.run_requests(at, &input[start..], &mut ahead);
         self.ahead = ahead;
-        if let Some(conn) = self.conns.get_mut(at)
-            && start + used < input.len()
-        {
-            conn.input = input;
-            conn.input_start = start + used;
+        if let Some(conn) = self.conns.get_mut(at) {
+            if start + used < input.len() {
+                conn.input = input;
+                conn.input_start = start + used;
+            }
+            account(&self.shared.node, conn);
         }
         keep
     }
@@ -271,10 +273,24 @@ impl EventLoop {
                 self.again.push(at);
             }
         }
+        if self.shared.node.evicted_clients() != self.evictions_seen {
+            self.close_evicted();
+        }
+    }
+
+    /// Their messages come only behind all connections that are ready, each of which may grow to the limit and push out the one before.
+    #[cold]
+    fn close_evicted(&mut self) {
+        self.evictions_seen = self.shared.node.evicted_clients();
+        for (id, _) in self.shared.node.clients_that_go() {
+            if let Some(&at) = self.by_client.get(&id) {
+                self.close(at);
+            }
+        }
     }
 
     /// Runs the requests in `bytes` and sends the replies. Returns how much of `bytes` is done with (the
-    /// rest belongs into the connection's own buffer), and false if the connection has to be closed at
+    /// rest belongs into the connection's own buffer, before [`account`]), and false if the connection has to be closed at
     /// once.
     fn run_requests(&mut self, at: usize, bytes: &[u8], ahead: &mut Ahead) -> (usize, bool) {
         let EventLoop { shared, worker, conns, reply_buffer, scripts_due, gated, .. } = self;
@@ -312,9 +328,6 @@ impl EventLoop {
             gated.push(at);
         }
         conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
-        if conn.account(&shared.node) {
-            shared.node.evict_clients();
-        }
         if conn.leaving && used == bytes.len() && !conn.is_stopped() {
             conn.closing = true;
         }
@@ -439,9 +452,7 @@ fn run_batch(
         if reply.len() >= REPLY_FLUSH_BYTES {
             let alive = send(node, worker, conn, reply);
             conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
-            if conn.account(node) {
-                node.evict_clients();
-            }
+            account(node, conn);
             if !alive || conn.session.info.killed.load(Ordering::Relaxed) {
                 return (index + 1, false);
             }
@@ -524,6 +535,14 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
     let read = *result.as_ref().unwrap_or(&0);
     conn.input.truncate(have + read);
     (result, room)
+}
+
+/// Holds a connection to `maxmemory-clients`. Behind a read it is called when what is left of that is in the connection's buffer.
+#[inline]
+fn account(node: &Node, conn: &mut Conn) {
+    if conn.account(node) {
+        node.evict_clients();
+    }
 }
 
 fn bytes_of(args: &Args<'_>) -> usize {
