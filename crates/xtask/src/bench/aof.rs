@@ -61,12 +61,16 @@ pub fn run(setting: &Setting) -> Result<Report> {
             value_bytes: 64,
         };
         let mut shares_beside = [Vec::new(), Vec::new()];
-        for _ in 0..rounds {
-            // What is compared runs close together.
-            for (server, rates) in servers.iter().flatten().zip(rates.iter_mut().flatten()) {
-                // What the last one has left for the disk is not this one's work.
-                rustix::fs::sync();
-                rates.push(drive(server, Kind::Set, keys, pipeline, load.requests)?.0);
+        for round in 0..rounds {
+            // What is compared runs close together, and none has the same place in every round.
+            for group in in_turn(servers.len(), round / POLICIES.len() + round) {
+                for policy in in_turn(POLICIES.len(), round) {
+                    // What the last one has left for the disk is not this one's work.
+                    rustix::fs::sync();
+                    let server = &servers[group][policy];
+                    let rate = drive(server, Kind::Set, keys, pipeline, load.requests)?.0;
+                    rates[group][policy].push(rate);
+                }
             }
             for (shares, (way, clients)) in shares_beside.iter_mut().zip(NEIGHBOURS) {
                 rustix::fs::sync();
@@ -90,6 +94,11 @@ pub fn run(setting: &Setting) -> Result<Report> {
     let what = "SET, pipeline 1, always, each write to the file 5 ms longer";
     report.add(Row::new(what, "thousand/s", Some(slow(&setting.redis)?), slow(&setting.ours)?));
     Ok(report)
+}
+
+/// All numbers below `count`, beginning with another one in each turn.
+fn in_turn(count: usize, turn: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |at| (at + turn) % count)
 }
 
 /// Rates and shares at one of [`PIPELINES`]. `rates`: redis-server's and ours, by policy and round.
