@@ -176,6 +176,8 @@ impl EventLoop {
         for (arrived, ahead) in round.arrived.iter().zip(&mut round.aheads) {
             let bytes = &round.bytes[arrived.start..arrived.end];
             let (used, keep) = self.run_requests(arrived.at, bytes, ahead);
+            // Those of a connection that was ended before its turn are still there.
+            ahead.clear();
             if let Some(conn) = self.conns.get_mut(arrived.at) {
                 if used < bytes.len() {
                     conn.input.extend_from_slice(&bytes[used..]);
