@@ -395,10 +395,11 @@ def test_ten_rounds_on_one_volume(world, containers):
             myid = node.cmd("SENTINEL", "MYID")
             assert ids.setdefault(node.name, myid) == myid, (number, node.name)
         assert master.cmd("GET", "round") == (str(number - 1).encode() if number else None)
-        master.cmd("SET", "round", str(number))
+        assert master.cmd("SET", "round", str(number)) == b"OK"
         wait_until(lambda: replica.cmd("GET", "round") == str(number).encode(), "the replica follows")
-        master.cmd("SAVE")
+        # The master last: a sentinel's hello in between would make the replica's file the newer one, and it would be promoted.
         replica.cmd("SAVE")
+        master.cmd("SAVE")
         shuffle(order)
         for node in order:
             node.stop(random.Random(number).choice([signal.SIGTERM, signal.SIGKILL]))
