@@ -4,7 +4,8 @@
 //! The worker that owns a connection tells its bytes at the end of a batch, but only when they have
 //! moved to another size class, and again from time to time: so a request that leaves a connection
 //! as it was costs one comparison. The sum is kept in one place. Who notices that it is above the
-//! limit ends the largest connections until it is not.
+//! limit ends the largest connections until it is not. Their workers close them behind the next read;
+//! until then no key is evicted for their bytes ([`Node::clients_that_go`]).
 //!
 //! Source: redis 7.0 `server.c:updateClientMemUsageAndBucket`, `networking.c:evictClients`.
 
