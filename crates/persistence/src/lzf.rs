@@ -18,6 +18,10 @@ const DISTANCE_MAX: usize = 1 << 13;
 /// The shortest and the longest copy.
 const COPY_MIN: usize = 3;
 const COPY_MAX: usize = 264;
+/// So many bytes without a copy are likely to be compressed or encrypted already. Until the next copy, one is looked for only
+/// every so many bytes.
+const NOISE_AFTER: usize = 256;
+const NOISE_STEP: usize = 16;
 
 /// Appends the compressed form of `input` to `out` if it takes at most `max` bytes. Otherwise
 /// leaves `out` as it was and returns false.
@@ -27,11 +31,11 @@ const COPY_MAX: usize = 264;
 pub fn compress(input: &[u8], out: &mut Vec<u8>, max: usize) -> bool {
     let start = out.len();
     let fits = if input.len() <= 512 {
-        compress_with::<u16, 512>(input, out, max)
-    } else if input.len() <= 8192 {
-        compress_with::<u16, 4096>(input, out, max)
+        compress_with::<512, false>(input, out, max)
+    } else if input.len() <= DISTANCE_MAX {
+        compress_with::<4096, false>(input, out, max)
     } else {
-        compress_with::<u32, 8192>(input, out, max)
+        compress_with::<8192, true>(input, out, max)
     };
     if !fits {
         out.truncate(start);
@@ -39,58 +43,33 @@ pub fn compress(input: &[u8], out: &mut Vec<u8>, max: usize) -> bool {
     fits
 }
 
-/// An input position as the table stores it.
-trait Position: Copy + Default {
-    fn store(at: usize) -> Self;
-    fn load(self) -> usize;
-}
-
-impl Position for u16 {
-    fn store(at: usize) -> u16 {
-        at as u16 // Inputs for this table are shorter than 64 KiB.
-    }
-    fn load(self) -> usize {
-        usize::from(self)
-    }
-}
-
-impl Position for u32 {
-    /// Positions beyond 4 GiB wrap; the candidate check makes that a missed copy, not an error.
-    fn store(at: usize) -> u32 {
-        at as u32
-    }
-    fn load(self) -> usize {
-        self as usize
-    }
-}
-
-fn compress_with<P: Position, const SLOTS: usize>(
+/// `FAR`: the input may be longer than the longest distance.
+fn compress_with<const SLOTS: usize, const FAR: bool>(
     input: &[u8],
     out: &mut Vec<u8>,
     max: usize,
 ) -> bool {
-    // An empty slot reads as position 0, a candidate like any other: it is compared before use.
-    let mut table = [P::default(); SLOTS];
+    // The low bits of positions. A slot that is empty, or too old, reads as some other position within reach: a candidate
+    // like any other, compared before use. Asking for its age would be a branch that no processor can predict.
+    let mut table = [0u16; SLOTS];
     let shift = 32 - SLOTS.trailing_zeros();
     let limit = out.len().saturating_add(max);
-    let (mut at, mut literals_from) = (0, 0);
+    let (mut at, mut literals_from) = (1, 0);
     // Three bytes in one load; so no copy begins in the last three.
     let three = |at: usize| Some(u32::from_le_bytes(*input.get(at..)?.first_chunk()?) << 8);
     while let Some(word) = three(at) {
         let slot = &mut table[((word >> 8).wrapping_mul(0x9e37_79b1) >> shift) as usize];
-        let candidate = slot.load();
-        *slot = P::store(at);
-        let distance = at.wrapping_sub(candidate);
-        // The bytes first: in noise they always differ, while the distance is anybody's guess.
-        if three(candidate) != Some(word) || distance.wrapping_sub(1) >= DISTANCE_MAX {
-            at += 1;
+        let stored = usize::from(std::mem::replace(slot, at as u16));
+        let candidate = if FAR { at - 1 - (at - 1 - stored) % DISTANCE_MAX } else { stored };
+        if three(candidate) != Some(word) {
+            at += if at - literals_from < NOISE_AFTER { 1 } else { NOISE_STEP };
             continue;
         }
         let longest = COPY_MAX.min(input.len() - at);
         let same = COPY_MIN
             + common_prefix(&input[candidate + COPY_MIN..], &input[at + COPY_MIN..at + longest]);
         push_literals(out, &input[literals_from..at]);
-        push_copy(out, distance, same);
+        push_copy(out, at - candidate, same);
         if out.len() > limit {
             return false;
         }
@@ -251,6 +230,18 @@ mod tests {
                 far.extend_from_slice(&noise[..len.min(50)]);
                 round(&far);
             }
+        }
+    }
+
+    #[test]
+    fn what_follows_noise_is_compressed() {
+        let mut prng = Prng::new(4);
+        for noise in [300, 9000, 70_000] {
+            let mut input: Vec<u8> = (0..noise).map(|_| prng.next_u64() as u8).collect();
+            input.extend(
+                (0..2000).flat_map(|n| format!("{{\"task\":\"send\",\"id\":{n}}}").into_bytes()),
+            );
+            assert!(round(&input) < round(&input[..noise]) + round(&input[noise..]) + 500);
         }
     }
 

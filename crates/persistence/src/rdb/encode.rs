@@ -16,8 +16,7 @@
 use std::convert::Infallible;
 
 use structures::{
-    Elem, Hash, List, ListNode, PAGE_SIZE, PagedStr, Part, PartsFrame, Set, SetRepr, StrRef,
-    ValueRef, Zset,
+    Elem, Hash, List, ListNode, PagedStr, Part, PartsFrame, Set, SetRepr, StrRef, ValueRef, Zset,
 };
 
 use super::codes::*;
@@ -251,20 +250,9 @@ fn put_str<S: Sink>(out: &mut S, text: StrRef<'_>, compress: bool) -> Result<(),
     out.relieve()
 }
 
-/// Of a string with more than so many pages, so many are tried first.
-const PAGES_TRIED: usize = 32;
-
-/// None of some pages all over it can be compressed, as in what was compressed or encrypted before.
-fn is_noise(pages: &PagedStr) -> bool {
-    let (count, mut out) = (pages.len() / PAGE_SIZE, Vec::new());
-    let mut some = pages.pieces().step_by((count / PAGES_TRIED).max(1));
-    count > PAGES_TRIED && some.all(|page| !lzf::compress(page, &mut out, page.len()))
-}
-
 /// The length of a compressed string stands before it. So pages that do not fit [`Sink::KEPT_MAX`] are compressed twice.
 fn put_pages<S: Sink>(out: &mut S, pages: &PagedStr, compress: bool) -> Result<(), S::Error> {
     let (mut kept, mut kept_pages, mut packed) = (Vec::new(), 0, 0);
-    let compress = compress && !is_noise(pages);
     if compress {
         for page in pages.pieces() {
             let before = kept.len();
