@@ -147,6 +147,17 @@ def test_a_start_counts_what_has_come_since_the_base(world, kind):
 
 
 @pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_the_commands_of_a_file_are_in_no_statistics(world, kind):
+    node = world.server(kind, "appendonly yes", "slowlog-log-slower-than 0")
+    for _ in range(100):
+        node.cmd("INCR", "n")
+    node.restart()
+    assert "cmdstat_incr" not in node.info("commandstats")
+    assert "INCR" not in str(node.cmd("SLOWLOG", "GET", -1))
+    assert node.cmd("GET", "n") == "100"
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
 def test_a_scheduled_save_does_not_run_yet(world, kind):
     node = world.server(kind, "appendonly yes")
     node.cmd("DEBUG", "POPULATE", 50)

@@ -353,3 +353,11 @@ def test_a_transaction_schedules_its_save_behind_a_rewrite(world, kind):
     client.send(b"".join(encode(word) for word in ("BGREWRITEAOF", "MULTI", "BGSAVE", "EXEC")))
     assert [client.read() for _ in range(4)][-1] == [b"Background saving scheduled"]
     wait_persistence(node, aof_rewrite_in_progress=0, rdb_saves=1)
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_snapshot_for_a_replica_counts_as_the_last_background_save(world, kind):
+    master = world.server(kind, "repl-diskless-sync-delay 0")
+    assert persistence(master)["rdb_last_bgsave_time_sec"] == "-1"
+    world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}").wait_link_up()
+    wait_until(lambda: persistence(master)["rdb_last_bgsave_time_sec"] != "-1", "its time is told")

@@ -89,6 +89,8 @@ pub struct Persistence {
     pub due_save: crate::DueSave,
     /// Seconds that the last one took, -1 never.
     pub last_bgsave_secs: AtomicI64,
+    /// The same for the last one or the last snapshot for replicas, which may have gone at their pace.
+    pub last_snapshot_secs: AtomicI64,
     /// Unix seconds of the start of the present one.
     pub bgsave_started: AtomicI64,
     /// SAVEs and background saves that were begun.
@@ -290,6 +292,7 @@ impl Node {
                 renaming: AtomicBool::new(false),
                 due_save: crate::DueSave::default(),
                 last_bgsave_secs: AtomicI64::new(-1),
+                last_snapshot_secs: AtomicI64::new(-1),
                 bgsave_started: AtomicI64::new(0),
                 saves: AtomicU64::new(0),
                 pass_running: AtomicBool::new(false),

@@ -358,7 +358,7 @@ fn persistence(w: &mut Writer<'_, '_, '_>) {
         "rdb_last_bgsave_status",
         if state.last_bgsave_ok.load(Relaxed) { "ok" } else { "err" },
     );
-    w.field("rdb_last_bgsave_time_sec", state.last_bgsave_secs.load(Relaxed));
+    w.field("rdb_last_bgsave_time_sec", state.last_snapshot_secs.load(Relaxed));
     let micros = w.cx.worker.now.mono_us.saturating_sub(state.pass_started_us.load(Relaxed)).max(1);
     let running = match (saving, state.bgsave_running.load(Relaxed)) {
         (true, true) => (now - state.bgsave_started.load(Relaxed)).max(0),

@@ -46,6 +46,10 @@ impl Node {
         worker.now = now;
         // CONFIG SET is judged by what it has set.
         worker.follow_settings(self);
+        if worker.applies_file {
+            // Source: redis 7.2 `server.c:call`, `update_command_stats`.
+            return;
+        }
         let usec = now.mono_us.saturating_sub(start_us);
         if session.arrived.is_some() {
             // The second run of MIGRATE: counted when it began, but for its failure.

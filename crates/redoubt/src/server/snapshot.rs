@@ -151,6 +151,7 @@ fn background(node: &Node) {
     node.note_save_begun();
     let secs = (node.host.now().mono_us - started.mono_us) / 1_000_000;
     state.last_bgsave_secs.store(secs as i64, Relaxed);
+    state.last_snapshot_secs.store(secs as i64, Relaxed);
     // One that is given up says nothing of the disk.
     let given_up = result.is_err() && (state.given_up.load(Relaxed) || is_void());
     if !given_up {

@@ -155,6 +155,7 @@ pub fn run(
         }
         Transport::Disk => by_file(shared, job, filter, &give_up, &mut started),
     };
+    node.persistence.last_snapshot_secs.store(begun.elapsed().as_secs() as i64, Relaxed);
     match result {
         Ok(length) => {
             crate::log::write(
