@@ -149,6 +149,15 @@ impl Conn {
         class != self.class && self.account_anew(node, class)
     }
 
+    /// [`Conn::account`], and ends connections if they are above `maxmemory-clients`. Behind a read it is called when what is left
+    /// of that is in the connection's buffer.
+    #[inline]
+    pub fn hold_to_limit(&mut self, node: &Node) {
+        if self.account(node) {
+            node.evict_clients();
+        }
+    }
+
     #[cold]
     fn account_anew(&mut self, node: &Node, class: u32) -> bool {
         self.class = class;

@@ -165,10 +165,8 @@ impl EventLoop {
         if !self.hold_push(at, bytes) {
             self.queue(at, bytes);
         }
-        if let Some(conn) = self.conns.get_mut(at)
-            && conn.account(&self.shared.node)
-        {
-            self.shared.node.evict_clients();
+        if let Some(conn) = self.conns.get_mut(at) {
+            conn.hold_to_limit(&self.shared.node);
         }
     }
 

@@ -182,7 +182,7 @@ impl EventLoop {
                 if used < bytes.len() {
                     conn.input.extend_from_slice(&bytes[used..]);
                 }
-                account(&self.shared.node, conn);
+                conn.hold_to_limit(&self.shared.node);
             }
             self.after_read(arrived.at, keep, arrived.end - arrived.start == READ_BYTES);
         }
@@ -216,7 +216,7 @@ impl EventLoop {
                 conn.input = input;
                 conn.input_start = start + used;
             }
-            account(&self.shared.node, conn);
+            conn.hold_to_limit(&self.shared.node);
         }
         keep
     }
@@ -292,7 +292,7 @@ impl EventLoop {
     }
 
     /// Runs the requests in `bytes` and sends the replies. Returns how much of `bytes` is done with (the
-    /// rest belongs into the connection's own buffer, before [`account`]), and false if the connection has to be closed at
+    /// rest belongs into the connection's own buffer, before [`Conn::hold_to_limit`]), and false if the connection has to be closed at
     /// once.
     fn run_requests(&mut self, at: usize, bytes: &[u8], ahead: &mut Ahead) -> (usize, bool) {
         let EventLoop { shared, worker, conns, reply_buffer, scripts_due, gated, .. } = self;
@@ -454,7 +454,7 @@ fn run_batch(
         if reply.len() >= REPLY_FLUSH_BYTES {
             let alive = send(node, worker, conn, reply);
             conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
-            account(node, conn);
+            conn.hold_to_limit(node);
             if !alive || conn.session.info.killed.load(Ordering::Relaxed) {
                 return (index + 1, false);
             }
@@ -537,14 +537,6 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
     let read = *result.as_ref().unwrap_or(&0);
     conn.input.truncate(have + read);
     (result, room)
-}
-
-/// Holds a connection to `maxmemory-clients`. Behind a read it is called when what is left of that is in the connection's buffer.
-#[inline]
-fn account(node: &Node, conn: &mut Conn) {
-    if conn.account(node) {
-        node.evict_clients();
-    }
 }
 
 fn bytes_of(args: &Args<'_>) -> usize {

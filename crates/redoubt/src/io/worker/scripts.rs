@@ -154,10 +154,7 @@ impl EventLoop {
         conn.session = session;
         conn.script = Script::None;
         conn.argv_bytes = 0;
-        if conn.account(&self.shared.node) {
-            self.shared.node.evict_clients();
-        }
-        let Some(conn) = self.conns.get_mut(at) else { return };
+        conn.hold_to_limit(&self.shared.node);
         if conn.closing && conn.pending_output() == 0 {
             return self.close(at);
         }
