@@ -12,6 +12,7 @@ import pytest
 
 from files import check_aof, parts, persistence, wait_persistence
 from harness import PATIENCE, PRODUCT, encode, same_data, wait_until
+from test_cluster import build, key_slot, member, node_id
 from wire import text
 
 pytestmark = pytest.mark.redoubt_only
@@ -403,3 +404,25 @@ def test_a_reload_reads_the_file_that_it_has_written(world, failing):
     assert admin.command("CONFIG", "SET", "dbfilename", "old.rdb") == b"OK"
     hold.end()
     assert [reloader.read(), admin.command("GET", "k")] == [b"OK", b"1"]
+
+
+def test_commands_wait_while_a_slot_s_new_owner_is_written_down(world, failing):
+    """The last step of every slot in `redis-cli --cluster reshard`; the source still sends clients here."""
+    hold, slot = Hold(world), key_slot(b"b")
+    source = member(world, PRODUCT)
+    with failing("sync", "*nodes.conf*", hold=hold):
+        target = member(world, PRODUCT)
+    build([source, target], [])
+    target.cmd("CLUSTER", "SETSLOT", slot, "IMPORTING", node_id(source))
+    source.cmd("CLUSTER", "SETSLOT", slot, "MIGRATING", node_id(target))
+    operator, writer, blocked = target.raw(), target.raw(), target.raw()
+    assert writer.command("ASKING") == blocked.command("ASKING") == b"OK"
+    blocked.send(encode("BLPOP", "b", 0))
+    wait_until(lambda: target.info("clients")["blocked_clients"] == "1", "it blocks")
+    hold.begin()
+    operator.send(encode("CLUSTER", "SETSLOT", slot, "NODE", node_id(target)))
+    hold.wait_caller()
+    writer.send(encode("RPUSH", "b", "x"))
+    assert not select.select([writer.socket, blocked.socket], [], [], 0.3)[0]
+    hold.end()
+    assert (operator.read(), writer.read(), blocked.read()) == (b"OK", 1, [b"b", b"x"])

@@ -149,9 +149,9 @@ pub enum ImportState {
         /// See above.
         agreed: bool,
     },
-    /// The slots were given, and masters are asked to agree.
+    /// The slots were given, and masters are asked to agree, or have agreed and the disk does not know it yet.
     Claiming,
-    /// The slots are this node's.
+    /// The slots are this node's, also after a crash.
     Won,
     /// It came to nothing, or there is no such move.
     Gone,
@@ -318,7 +318,12 @@ impl Cluster {
         match self.moves.incoming.get(id) {
             None => ImportState::Gone,
             Some(import) if import.fate == Fate::Lost => ImportState::Gone,
-            Some(import) if import.fate == Fate::Won => ImportState::Won,
+            Some(import) if import.fate == Fate::Won => {
+                match import.slots.iter().any(|slot| self.is_unsaved(slot)) {
+                    true => ImportState::Claiming,
+                    false => ImportState::Won,
+                }
+            }
             Some(import) if import.claim.is_some() => ImportState::Claiming,
             // A claim begins with this node's own word, if that counts.
             Some(import) => ImportState::Copying {

@@ -144,6 +144,12 @@ impl Cluster {
         let line = format!("nodes.conf could not be written (attempt {})", token.0);
         self.log(LogLevel::Warning, line);
         self.retry_save = Some(self.now.mono + RETRY_MS);
+        self.view_version += 1;
+    }
+
+    /// Whether a slot is this node's in memory, but not yet on disk.
+    pub(crate) fn is_unsaved(&self, slot: u16) -> bool {
+        self.owner_of(slot) == Some(self.me) && !self.face.slots.contains(slot)
     }
 
     /// Runs of slots with one owner, in ascending order.

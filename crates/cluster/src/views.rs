@@ -349,18 +349,20 @@ impl Cluster {
             })
         };
         let mut owner = vec![0u16; usize::from(SLOTS)];
+        let mut held: Option<SlotSet> = None;
         for (ix, (from, to)) in self.owned_ranges() {
-            let place = place_of(ix);
-            // A claim of this node counts from when the disk knows it.
-            for slot in from..=to {
-                if ix != self.me || self.face.slots.contains(slot) {
-                    owner[usize::from(slot)] = place;
+            owner[usize::from(from)..=usize::from(to)].fill(place_of(ix));
+            // A claim of this node counts from when the disk knows it. Commands wait for that, unless the disk has failed.
+            for slot in (from..=to).filter(|slot| ix == self.me && self.is_unsaved(*slot)) {
+                if self.retry_save.is_none() {
+                    held.get_or_insert_default().insert(slot);
+                } else {
+                    owner[usize::from(slot)] = 0;
                 }
             }
         }
         let migrating = self.migrating.iter().map(|(slot, ix)| (*slot, place_of(*ix))).collect();
         let importing = self.importing.keys().copied().collect();
-        let mut held: Option<SlotSet> = None;
         for (slots, waits) in self.withheld() {
             for slot in slots.iter().filter(|slot| self.owner_of(*slot) == Some(self.me)) {
                 if waits {

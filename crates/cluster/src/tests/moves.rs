@@ -195,10 +195,11 @@ fn a_target_copies_claims_and_serves() {
     bench.input(Input::Persisted { token });
     assert_eq!(told(&bench).len(), 2);
     bench.receive(other, &two(), &MoveMessage::Agreed { id: name, epoch: 8 }.body());
-    assert_eq!(state(&bench), ImportState::Won);
+    assert_eq!(state(&bench), ImportState::Claiming);
     assert!(!bench.machine.serves(5500), "not before that is on disk");
     let (token, ..) = bench.persists.last().cloned().expect("saved");
     bench.input(Input::Persisted { token });
+    assert_eq!(state(&bench), ImportState::Won);
     assert!(bench.machine.serves(5500) && bench.machine.epochs().1 == 8);
     let news = &bench.sent.last().expect("everybody is told").1.header;
     assert!(news.slots.contains(5500) && news.config_epoch == 8);

@@ -183,9 +183,9 @@ fn operations_and_their_refusals() {
     bench.drain();
 }
 
-/// Whoever has published the routes before would go on refusing the slot.
+/// Each change is news: whoever has published the routes before would go on with the old ones.
 #[test]
-fn that_a_claim_has_reached_the_disk_is_news_for_the_routes() {
+fn commands_wait_until_a_claim_is_on_disk_or_the_disk_has_failed() {
     let mut bench = ready();
     bench.instant_disk = false;
     for order in [SetSlot::Importing(id(b'1')), SetSlot::Node(id(b'5'))] {
@@ -194,11 +194,18 @@ fn that_a_claim_has_reached_the_disk_is_news_for_the_routes() {
     }
     bench.machine.set_down(false);
     let (query, keys) = (Query::default(), Keys { here: 1, missing: 0 });
-    assert_eq!(routed(&bench, &[5001], query, keys), "CLUSTERDOWN Hash slot not served");
-    let before = bench.machine.view_version();
+    let waits = |bench: &Bench| bench.machine.routes(EndpointType::Ip).is_held(5001);
+    assert!(waits(&bench));
     let (token, ..) = bench.persists.last().cloned().expect("saved");
-    bench.input(Input::Persisted { token });
-    assert!(bench.machine.view_version() > before);
-    bench.machine.set_down(false);
-    assert_eq!(routed(&bench, &[5001], query, keys), "serve");
+    for (input, answer) in [
+        (Input::PersistFailed { token }, "CLUSTERDOWN Hash slot not served"),
+        (Input::Persisted { token }, "serve"),
+    ] {
+        let before = bench.machine.view_version();
+        bench.input(input);
+        assert!(bench.machine.view_version() > before);
+        bench.machine.set_down(false);
+        assert!(!waits(&bench));
+        assert_eq!(routed(&bench, &[5001], query, keys), answer);
+    }
 }
