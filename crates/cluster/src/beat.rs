@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::api::ConnId;
 use crate::bus::{
-    Beat, Body, CANDIDATE, EXTENSIONS, Extension, FORCE_ACK, Gossip, Header, IpText, OURS, PAUSED,
-    RETURNS, VIEWS, encode,
+    Beat, Body, CANDIDATE, EXTENSIONS, Extension, FORCE_ACK, Gossip, Header, IpText, OPEN_SLOTS,
+    OURS, PAUSED, RETURNS, VIEWS, encode,
 };
 use crate::election::Election;
 use crate::flags::Flags;
@@ -46,6 +46,7 @@ impl Cluster {
         self.watch_nodes();
         self.handover_timeout();
         self.tend_moves();
+        self.tell_of_open_slots();
         if self.me().is_replica() {
             self.follow_masters_master();
             self.consider_migration();
@@ -145,6 +146,9 @@ impl Cluster {
         }
         if self.returns.is_some() {
             message_flags |= RETURNS;
+        }
+        if self.open_until.is_some() {
+            message_flags |= OPEN_SLOTS;
         }
         Header {
             port: me.port,

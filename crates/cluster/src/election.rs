@@ -20,6 +20,8 @@ const HANDOVER_MS: u64 = 5000;
 const PAUSE_MS: u64 = 2 * HANDOVER_MS;
 /// Time between the elections of shards whose masters have failed together.
 const STAGGER_MS: u64 = 50;
+/// Votes are still waited for when somebody else is after the same ones: so long at least, and by lot up to so much longer.
+const RIVAL_MS: (u64, u64) = (100, 500);
 
 /// What a replica has done to replace its master.
 #[derive(Debug, Default)]
@@ -29,8 +31,8 @@ pub(crate) enum Election {
     Idle,
     /// The vote is going to be asked for at `at`; by who is known to be the best, from `earliest` on.
     Waiting { at: MonoMs, earliest: MonoMs, rank: usize },
-    /// Votes were asked for in `epoch`; `at` is when the election was due.
-    Asked { at: MonoMs, epoch: u64, voters: BTreeSet<Ix> },
+    /// Votes were asked for in `epoch`; `at` is when the election was due. With a rival it begins anew at `again`.
+    Asked { at: MonoMs, epoch: u64, voters: BTreeSet<Ix>, again: Option<MonoMs> },
     /// It did not succeed; nothing new before `until`.
     Lost { until: MonoMs },
 }
@@ -108,6 +110,12 @@ impl Cluster {
 
     /// One look at the election, at the end of every call.
     pub(crate) fn election_step(&mut self) {
+        if let Election::Asked { again: Some(again), voters, .. } = &self.election
+            && self.now.mono >= *again
+            && voters.len() <= self.size / 2
+        {
+            self.election = Election::Idle;
+        }
         if !self.may_replace() {
             let (now, ms) = (self.now.mono, self.election_ms());
             match self.election {
@@ -129,7 +137,7 @@ impl Cluster {
                 let (at, earliest, rank) = (*at, *earliest, *rank);
                 self.wait_for_election(at, earliest, rank);
             }
-            Election::Asked { at, epoch, voters } => {
+            Election::Asked { at, epoch, voters, .. } => {
                 let (at, epoch, votes) = (*at, *epoch, voters.len());
                 if votes > self.size / 2 {
                     self.won(epoch);
@@ -163,7 +171,7 @@ impl Cluster {
         self.wait_for_election(now + delay, now + self.stagger_ms(), rank);
     }
 
-    /// Two who ask in the same moment ask for the same epoch, and at most one gets it; the other waits for four time-outs. Who
+    /// Two who ask in the same moment ask for the same epoch, and at most one gets it; the other has to ask again. Who
     /// hears of its master's failure first knows of no other one, and goes at once; all others go by their masters' names.
     /// Source: valkey#1018.
     fn stagger_ms(&self) -> u64 {
@@ -232,7 +240,7 @@ impl Cluster {
         self.current_epoch += 1;
         let epoch = self.current_epoch;
         self.log(LogLevel::Warning, format!("Starting a failover election for epoch {epoch}."));
-        self.election = Election::Asked { at, epoch, voters: BTreeSet::new() };
+        self.election = Election::Asked { at, epoch, voters: BTreeSet::new(), again: None };
         // An empty master answers, so nobody takes it for failed.
         let bytes = self.auth_request(epoch, self.ordered() || self.facts.master_is_empty);
         self.changed(true);
@@ -249,6 +257,16 @@ impl Cluster {
             && counts
         {
             voters.insert(sender);
+        }
+    }
+
+    /// Somebody else has asked for votes in some epoch, or has won it. If that `rules_out` the one of this node's election,
+    /// waiting for four time-outs, as Redis does, is of no use.
+    pub(crate) fn note_rival(&mut self, rules_out: impl FnOnce(u64) -> bool) {
+        if let Election::Asked { epoch, again: again @ None, .. } = &mut self.election
+            && rules_out(*epoch)
+        {
+            *again = Some(self.now.mono + RIVAL_MS.0 + self.prng.below(RIVAL_MS.1));
         }
     }
 
@@ -273,7 +291,7 @@ impl Cluster {
             Ok(master) => {
                 let now = self.now.mono;
                 let node = self.node_mut(master);
-                node.voted = Some(now);
+                (node.voted, node.voted_for) = (Some(now), Some(sender));
                 node.voted_at_epoch = node.config_epoch;
                 let epoch = header.current_epoch;
                 self.last_vote_epoch = epoch;
@@ -320,8 +338,9 @@ impl Cluster {
         }
         let again = self.options.node_timeout.saturating_mul(2);
         let node = self.node(master);
-        // One that has become master anew since then has a failure of its own. Redis refuses here, too.
-        let same = node.config_epoch == node.voted_at_epoch;
+        // One that has become master anew since then has a failure of its own, and the same replica can't win twice. Redis
+        // refuses these, too.
+        let same = node.config_epoch == node.voted_at_epoch && node.voted_for != Some(sender);
         if same && node.voted.is_some_and(|at| self.now.mono.since(at) < again) {
             return Err(format!(
                 "can't vote about this master before {again} milliseconds have passed"
@@ -423,6 +442,8 @@ impl Cluster {
         };
         if self.now.mono > ends {
             self.log(LogLevel::Warning, "Manual failover timed out.");
+            // Its election must not stand in the way of the one that follows the master's end.
+            self.election = Election::Idle;
             self.end_handover();
         }
     }

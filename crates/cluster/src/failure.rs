@@ -15,12 +15,14 @@ impl Cluster {
 
     /// A master whose process has ended: its side closed the connections, and for `cluster-crash-grace` none
     /// could be opened anew. Silence proves nothing, and takes `cluster-node-timeout`. Masters that nobody could
-    /// replace are left to that, too: so they may be started again without having failed.
+    /// replace are left to that, too: so they may be started again without having failed. So are those with open
+    /// slots: a replica in their place would take the keys that have left for missing.
     pub(crate) fn is_proven_dead(&self, ix: Ix) -> bool {
         let (now, grace, node) = (self.now.mono, self.options.crash_grace, self.node(ix));
         let heir = |(_, heir): (Ix, &Node)| !heir.doubtful() && !heir.flags.has(Flags::NOFAILOVER);
         grace > 0
             && node.slots > 0
+            && !node.has_open_slots
             && node.inbound.is_none()
             && node.link.is_none_or(|link| !link.up)
             && node.broken.is_some_and(|at| now.since(at) >= grace)
@@ -127,9 +129,16 @@ impl Cluster {
         } else {
             return;
         };
-        let line = format!("Clear FAIL state for node {}: {what}", self.named(ix));
-        self.log(LogLevel::Notice, line);
-        self.node_mut(ix).flags.clear(Flags::FAIL);
-        self.changed(false);
+        self.clear_fail(ix, what);
+    }
+
+    /// A node has not failed any more, if it had; `why` goes to the log.
+    pub(crate) fn clear_fail(&mut self, ix: Ix, why: &str) {
+        if self.node(ix).failed() {
+            let line = format!("Clear FAIL state for node {}: {why}", self.named(ix));
+            self.log(LogLevel::Notice, line);
+            self.node_mut(ix).flags.clear(Flags::FAIL);
+            self.changed(false);
+        }
     }
 }

@@ -95,6 +95,8 @@ pub struct Cluster {
     pub(crate) held: VecDeque<(PersistToken, Promise)>,
     pub(crate) next_token: u64,
     pub(crate) retry_save: Option<MonoMs>,
+    /// Until when others are told that slots are open here.
+    pub(crate) open_until: Option<MonoMs>,
     pub(crate) judge: bool,
     pub(crate) view_version: u64,
     pub(crate) next_cron: MonoMs,
@@ -150,6 +152,7 @@ impl Cluster {
             held: VecDeque::new(),
             next_token: 1,
             retry_save: None,
+            open_until: None,
             judge: true,
             view_version: 1,
             next_cron: now.mono,

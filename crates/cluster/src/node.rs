@@ -54,6 +54,10 @@ pub(crate) struct Node {
     pub voted: Option<MonoMs>,
     /// Its config epoch then.
     pub voted_at_epoch: u64,
+    /// That replica.
+    pub voted_for: Option<Ix>,
+    /// It says that slots move from or to it key by key.
+    pub has_open_slots: bool,
     pub repl_offset: u64,
     /// Since when it has slots and no working replica.
     pub orphaned: Option<MonoMs>,
@@ -96,6 +100,8 @@ impl Node {
             promoted_at: None,
             voted: None,
             voted_at_epoch: 0,
+            voted_for: None,
+            has_open_slots: false,
             repl_offset: 0,
             orphaned: None,
             reports: BTreeMap::new(),

@@ -13,6 +13,8 @@ use crate::slots::SLOTS;
 
 /// How long a forgotten node stays forgotten.
 const FORGET_MS: u64 = 60_000;
+/// For so long after its last open slot a master is taken to be between two of them.
+const OPEN_MS: u64 = 500;
 
 /// What CLUSTER SETSLOT orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +76,7 @@ impl Cluster {
         self.begin(now);
         self.blacklist.insert(*id, now.mono + FORGET_MS);
         self.remove_node(ix);
+        self.changed(true);
         self.finish();
         Ok(())
     }
@@ -172,7 +175,7 @@ impl Cluster {
     /// CLUSTER SETSLOT; `keys` is how many keys this node holds in the slot.
     pub fn set_slot(&mut self, now: Now, slot: u16, to: SetSlot, keys: u64) -> Result<(), Refused> {
         if self.me().is_replica() {
-            return refuse("You can use SETSLOT only with masters.");
+            return refuse("Please use SETSLOT only with masters.");
         }
         if slot >= SLOTS {
             return refuse("Invalid or out of range slot");
@@ -209,10 +212,28 @@ impl Cluster {
                 self.importing.remove(&slot);
             }
         }
-        // Keys leave as soon as these are answered, and a restart must know where to.
-        self.changed(matches!(to, SetSlot::Migrating(_) | SetSlot::Importing(_)));
+        // Keys leave as soon as it is answered, and a restart must know where to. Of a new owner that one tells it.
+        self.changed(!matches!(to, SetSlot::Node(_)));
+        self.tell_of_open_slots();
         self.finish();
         Ok(())
+    }
+
+    /// Whether slots are on their way from or to this node key by key.
+    pub fn has_open_slots(&self) -> bool {
+        !self.migrating.is_empty() || !self.importing.is_empty()
+    }
+
+    /// Everybody hears when this node begins to have open slots ([`OPEN_SLOTS`](crate::bus::OPEN_SLOTS)), and when that is over.
+    pub(crate) fn tell_of_open_slots(&mut self) {
+        let now = self.now.mono;
+        let is_news = match self.has_open_slots() {
+            true => self.open_until.replace(now + OPEN_MS).is_none(),
+            false => self.open_until.take_if(|until| now >= *until).is_some(),
+        };
+        if is_news {
+            self.pong_to_all();
+        }
     }
 
     fn other_side(&self, slot: u16, to: SetSlot, id: &NodeId) -> Result<Ix, Refused> {

@@ -7,8 +7,8 @@ use stdx::ViewAddrs;
 use crate::api::{ConnId, FollowWhy, LogLevel, Output};
 use crate::beat::Tells;
 use crate::bus::{
-    Beat, Body, EXTENSIONS, Extension, Gossip, Header, IpText, Message, MoveMessage, OURS, PAUSED,
-    RETURNS, VIEWS, WELCOME,
+    Beat, Body, EXTENSIONS, Extension, Gossip, Header, IpText, Message, MoveMessage, OPEN_SLOTS,
+    OURS, PAUSED, RETURNS, VIEWS, WELCOME,
 };
 use crate::flags::Flags;
 use crate::id::NodeId;
@@ -55,6 +55,7 @@ impl Cluster {
             }
             Body::AuthRequest => {
                 if let Some(sender) = sender {
+                    self.note_rival(|epoch| header.current_epoch == epoch);
                     self.consider_vote(sender, &header);
                 }
             }
@@ -94,6 +95,7 @@ impl Cluster {
         node.data_received = Some(now);
         node.repl_offset = header.offset;
         node.understands |= header.message_flags & (EXTENSIONS | OURS);
+        node.has_open_slots = header.message_flags & (OURS | OPEN_SLOTS) == OURS | OPEN_SLOTS;
         if header.master.is_none() && header.config_epoch > node.config_epoch {
             node.config_epoch = header.config_epoch;
             self.note_unclaimed(sender, &header.slots);
@@ -103,6 +105,9 @@ impl Cluster {
             self.master_paused(sender, header.offset);
         }
         self.note_candidate(sender, header);
+        if header.master.is_none() {
+            self.note_rival(|epoch| header.config_epoch >= epoch);
+        }
     }
 
     fn heartbeat(

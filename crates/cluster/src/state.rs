@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use stdx::MonoMs;
 
 use crate::api::LogLevel;
-use crate::bus::{Header, OURS};
+use crate::bus::{Header, MoveMessage, OURS};
 use crate::flags::Flags;
 use crate::machine::Cluster;
 use crate::node::{Ix, Node};
@@ -82,6 +82,7 @@ impl Cluster {
         };
         if self.nodes.iter().filter(lets).count() > self.size / 2 {
             self.returns = None;
+            self.tell_of_return();
             return true;
         }
         let (at, wait) = returns.next.unwrap_or((now, ASK_MS.0));
@@ -106,13 +107,19 @@ impl Cluster {
         {
             return false;
         }
-        if self.node(sender).failed() {
-            let line = format!("Clear FAIL state for node {}: it is back.", self.named(sender));
-            self.log(LogLevel::Notice, line);
-            self.node_mut(sender).flags.clear(Flags::FAIL);
-            self.changed(false);
-        }
+        self.clear_fail(sender, "it is back.");
         true
+    }
+
+    /// Tells those who were not asked that this master serves again. They would take it for failed, and the cluster for down,
+    /// for two time-outs.
+    fn tell_of_return(&mut self) {
+        let unasked = |(ix, node): &(&Ix, &Node)| {
+            **ix != self.me && !node.votes() && node.understands & OURS != 0
+        };
+        let others: Vec<Ix> = self.nodes.iter().filter(unasked).map(|(ix, _)| *ix).collect();
+        let body = MoveMessage::Returned { id: self.me().id }.body();
+        others.into_iter().for_each(|ix| self.send_to(ix, &body));
     }
 
     pub(crate) fn note_welcome(&mut self, by: Ix) {

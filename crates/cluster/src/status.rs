@@ -63,8 +63,12 @@ impl Cluster {
     }
 
     /// Where this master's working replicas are, those first that have most of its data. Without those that are
-    /// not to become masters unless a person says so (`cluster-replica-no-failover`).
+    /// not to become masters unless a person says so (`cluster-replica-no-failover`). None while slots are open: replicas
+    /// do not know of that.
     pub fn heirs(&self) -> Vec<(String, u16)> {
+        if self.has_open_slots() {
+            return Vec::new();
+        }
         let heir = |node: &&Node| {
             node.master == Some(self.me)
                 && !node.doubtful()

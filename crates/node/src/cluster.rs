@@ -425,6 +425,30 @@ impl Node {
         }
     }
 
+    /// Where somebody has to go whose wait ends because a key has left with its slot.
+    pub(crate) fn redirect_served(
+        &self,
+        worker: &crate::Worker,
+        keys: &keyspace::Keys<'_>,
+        blocked: &crate::block::Blocked,
+    ) -> Option<commands::CommandError> {
+        let routes = worker.routes.as_deref().filter(|routes| routes.any_moving())?;
+        let WaitFor::Keys { block, .. } = &blocked.what else { return None };
+        let missing = block.keys.iter().filter(|key| keys.view(key).is_none()).count();
+        let client =
+            self.clients.get(blocked.client).filter(|_| block.on_removal && missing > 0)?;
+        let found = cluster::Keys { here: block.keys.len() - missing, missing };
+        // Who waits for a slot that is on its way here has said ASKING.
+        let query = Query { asking: true, tls: self.uses_tls(&client), ..Query::default() };
+        let slots = block.keys.iter().map(|key| key_hash_slot(key));
+        match routes.decide(slots, query, || found) {
+            cluster::Decision::Refuse(redirect) => {
+                Some(self.redirection(routes, &client, redirect))
+            }
+            cluster::Decision::Serve => None,
+        }
+    }
+
     /// A connection's side of the cluster: TLS or not. Its own address tells by which port it came.
     pub(crate) fn uses_tls(&self, client: &crate::ClientInfo) -> bool {
         let tls_port = self.settings.load().config.tls_port;

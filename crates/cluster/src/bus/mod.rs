@@ -53,6 +53,8 @@ pub const PAUSED: u8 = 1;
 pub const FORCE_ACK: u8 = 2;
 /// In the same place: the sender understands extensions.
 pub const EXTENSIONS: u8 = 4;
+/// In the same byte, between nodes of our kind: slots move key by key from or to this master. Its replicas do not know which.
+pub const OPEN_SLOTS: u8 = 8;
 /// In the same byte, between nodes of our kind: this master helps nobody else to the slots of the one that it
 /// answers, which has asked with [`RETURNS`].
 pub const WELCOME: u8 = 0x10;

@@ -1,4 +1,4 @@
-//! What nodes of our kind say to each other when slots move in one piece.
+//! What nodes of our kind say to each other when slots move in one piece, or stay where they were.
 //!
 //! It travels as messages for modules: others take those of unknown modules for nothing, and are not sent
 //! them anyway.
@@ -39,6 +39,8 @@ pub(crate) enum MoveMessage {
     Offer { id: NodeId, slots: SlotSet },
     /// The answer, if it cannot.
     Declined { id: NodeId, why: String },
+    /// To those who have no vote: a majority lets the sender, `id`, serve its slots again.
+    Returned { id: NodeId },
 }
 
 impl MoveMessage {
@@ -51,6 +53,7 @@ impl MoveMessage {
             MoveMessage::Copying { id, .. } => (4, id),
             MoveMessage::Offer { id, .. } => (5, id),
             MoveMessage::Declined { id, .. } => (6, id),
+            MoveMessage::Returned { id } => (7, id),
         };
         let mut data = id.bytes().to_vec();
         match self {
@@ -65,7 +68,7 @@ impl MoveMessage {
             | MoveMessage::Copying { slots, .. }
             | MoveMessage::Offer { slots, .. } => data.extend_from_slice(slots.bytes()),
             MoveMessage::Declined { why, .. } => data.extend_from_slice(why.as_bytes()),
-            MoveMessage::Unknown { .. } => {}
+            MoveMessage::Unknown { .. } | MoveMessage::Returned { .. } => {}
         }
         Body::Module { module: MODULE, kind, data }
     }
@@ -94,6 +97,7 @@ impl MoveMessage {
                 let why = String::from_utf8_lossy(&rest[..rest.len().min(WHY_MAX)]);
                 Some(MoveMessage::Declined { id, why: why.into_owned() })
             }
+            7 if rest.is_empty() => Some(MoveMessage::Returned { id }),
             _ => None,
         }
     }
@@ -118,12 +122,13 @@ mod tests {
             MoveMessage::Unknown { id },
             MoveMessage::Copying { id, slots: slots.clone() },
             MoveMessage::Offer { id, slots },
+            MoveMessage::Returned { id },
         ];
         for message in all {
             let Body::Module { module, kind, data } = message.body() else { panic!("a module's") };
             assert_eq!(MoveMessage::of(module, kind, &data), Some(message));
             assert_eq!(MoveMessage::of(module + 1, kind, &data), None);
-            assert_eq!(MoveMessage::of(module, 7, &data), None);
+            assert_eq!(MoveMessage::of(module, 8, &data), None);
             assert_eq!(MoveMessage::of(module, kind, &data[..data.len() - 1]), None);
             assert_eq!(MoveMessage::of(module, kind, &[&data[..], b"x"].concat()), None);
         }

@@ -1,7 +1,7 @@
 //! A process that has ended is found out by its connections.
 
 use super::{Bench, header_of, id};
-use crate::bus::{Beat, Body};
+use crate::bus::{Beat, Body, OPEN_SLOTS, OURS};
 use crate::{ConnId, Flags, Input, Output};
 
 /// This node, 1 and 2 are masters; 3 is a replica of 1; 2 has none.
@@ -69,4 +69,33 @@ fn one_that_is_back_or_that_nobody_could_replace_is_left_to_the_time_out() {
     bench.receive(conn, &header, &super::beat(Beat::Ping));
     refuse_all(&mut bench, 2000);
     assert!(flags(&bench, b'2').has(Flags::PFAIL));
+}
+
+#[test]
+fn so_is_one_with_open_slots() {
+    let (mut bench, one, _) = linked();
+    let mut header = header_of(id(b'1'), 1, (5001..=10_000).collect());
+    header.message_flags |= OURS | OPEN_SLOTS;
+    bench.receive(one, &header, &super::beat(Beat::Pong));
+    bench.input(Input::Closed { conn: one });
+    refuse_all(&mut bench, 1000);
+    assert!(!flags(&bench, b'1').has(Flags::PFAIL));
+}
+
+#[test]
+fn open_slots_are_told_once_for_many() {
+    let (mut bench, one, _) = linked();
+    bench.sent.clear();
+    for slot in 0..3 {
+        for order in [crate::SetSlot::Migrating(id(b'1')), crate::SetSlot::Stable] {
+            bench.machine.set_slot(bench.now, slot, order, 0).expect("allowed");
+            bench.run_ms(100);
+        }
+    }
+    bench.run_ms(600);
+    let news = bench.sent.iter().filter(|(conn, message)| {
+        *conn == one && matches!(message.body, Body::Heartbeat { beat: Beat::Pong, .. })
+    });
+    let told: Vec<u8> = news.map(|(_, news)| news.header.message_flags & OPEN_SLOTS).collect();
+    assert_eq!(told, [OPEN_SLOTS, 0]);
 }

@@ -4,10 +4,10 @@ use super::{Bench, THREE, beat, header_of, id};
 use crate::bus::{Beat, Body, FORCE_ACK};
 use crate::{Facts, FailoverKind, Flags, FollowWhy, Input, LogLevel, Output, SlotSet};
 
-/// A request of node 7 for the place of node 1.
-fn request(bench: &mut Bench, epoch: u64, forced: bool) {
+/// A request of a replica for the place of node 1.
+fn request(bench: &mut Bench, by: u8, epoch: u64, forced: bool) {
     let conn = bench.accept(90 + epoch);
-    let mut header = header_of(id(b'7'), 1, (5001..=10_000).collect());
+    let mut header = header_of(id(by), 1, (5001..=10_000).collect());
     header.current_epoch = epoch;
     header.master = Some(id(b'1'));
     header.flags = Flags::REPLICA;
@@ -22,12 +22,13 @@ fn votes(bench: &Bench) -> Vec<u64> {
 
 #[test]
 fn a_vote_waits_for_the_disk_and_is_given_once() {
-    let mut bench = Bench::new(THREE);
+    let sibling = format!("{} 10.0.0.9:7000@17000 slave {} 0 0 1 connected\n", id(b'8'), id(b'1'));
+    let mut bench = Bench::new(&(sibling + THREE));
     bench.run_ms(200);
     bench.connect_all();
     bench.instant_disk = false;
     bench.persists.clear();
-    request(&mut bench, 8, true);
+    request(&mut bench, b'7', 8, true);
     assert_eq!(votes(&bench), [] as [u64; 0]);
     let (token, text, sync) = bench.persists.last().cloned().expect("saved");
     assert!(sync && text.contains("\nvars currentEpoch 8 lastVoteEpoch 8 voted "), "{text}");
@@ -43,20 +44,22 @@ fn a_vote_waits_for_the_disk_and_is_given_once() {
     bench.input(Input::Persisted { token });
     assert_eq!(votes(&bench), [8]);
     bench.instant_disk = true;
-    request(&mut bench, 8, true);
-    request(&mut bench, 7, true);
-    // The same master again, too soon.
-    request(&mut bench, 9, true);
+    request(&mut bench, b'7', 8, true);
+    request(&mut bench, b'7', 7, true);
+    // Another replica of the same master, too soon.
+    request(&mut bench, b'8', 9, true);
     assert_eq!(votes(&bench), [8]);
     bench.run_ms(4100);
     for _ in 0..4 {
         bench.run_ms(100);
         bench.connect_all();
     }
-    request(&mut bench, 10, false);
+    request(&mut bench, b'7', 10, false);
     assert_eq!(votes(&bench), [8], "its master is up");
-    request(&mut bench, 11, true);
+    request(&mut bench, b'7', 11, true);
     assert_eq!(votes(&bench), [8, 11]);
+    request(&mut bench, b'7', 12, true);
+    assert_eq!(votes(&bench), [8, 11, 12], "the same replica may ask again");
 }
 
 /// This node is a replica of 1; 2 and 3 are masters.
@@ -150,6 +153,51 @@ fn who_knows_of_another_failed_master_lets_its_replica_go_first() {
     assert!(!has_asked(&bench));
     bench.run_ms(100);
     assert!(has_asked(&bench));
+}
+
+/// The epochs in which votes were asked for.
+fn elections(bench: &Bench) -> Vec<u64> {
+    let requests = bench.sent.iter().filter(|(_, message)| message.body == Body::AuthRequest);
+    let mut epochs: Vec<u64> = requests.map(|(_, message)| message.header.current_epoch).collect();
+    epochs.dedup();
+    epochs
+}
+
+/// CLUSTER FAILOVER FORCE was said, and nobody has voted. 8 is a replica of 2.
+fn in_election() -> Bench {
+    let other = format!("{} 10.0.0.9:7000@17000 slave {} 0 0 2 connected\n", id(b'8'), id(b'2'));
+    let mut bench = Bench::new(&(other + REPLICA));
+    bench.machine.set_facts(Facts { has_data: true, followed: 1, ..Facts::default() });
+    bench.run_ms(200);
+    bench.connect_all();
+    bench.machine.failover(bench.now, FailoverKind::Force).expect("accepted");
+    bench.run_ms(1000);
+    assert_eq!(elections(&bench), [4]);
+    bench
+}
+
+#[test]
+fn who_has_met_a_rival_for_its_epoch_asks_again() {
+    let winner = header_of(id(b'2'), 4, (5001..=10_000).collect());
+    let (sender, master) = (id(b'8'), Some(id(b'2')));
+    let rival = crate::bus::Header { sender, master, config_epoch: 2, ..winner.clone() };
+    for (header, body) in [(winner, beat(Beat::Pong)), (rival, Body::AuthRequest)] {
+        let mut bench = in_election();
+        let conn = bench.accept(1);
+        bench.receive(conn, &header, &body);
+        bench.run_ms(700);
+        assert_eq!(elections(&bench), [4, 5]);
+    }
+}
+
+#[test]
+fn a_handover_that_failed_does_not_delay_the_failover() {
+    let mut bench = in_election();
+    bench.run_ms(4200);
+    bench.connect_all();
+    let (conn, three) = (bench.accept(1), header_of(id(b'3'), 3, (10_001..=16_383).collect()));
+    bench.receive(conn, &three, &Body::Fail(id(b'1')));
+    assert_eq!(bench.machine.epochs().0, 5);
 }
 
 #[test]

@@ -132,6 +132,10 @@ fn who_is_not_to_become_master_is_no_heir() {
     };
     let (nodes, vars) = THREE.split_once("vars").expect("whole");
     let (willing, unwilling) = (line('8', "slave"), line('9', "slave,nofailover"));
-    let bench = Bench::new(&format!("{nodes}{willing}{unwilling}vars{vars}"));
+    let mut bench = Bench::new(&format!("{nodes}{willing}{unwilling}vars{vars}"));
+    for open in [100, 6000] {
+        assert_eq!(bench.machine.heirs(), []);
+        bench.machine.set_slot(bench.now, open, crate::SetSlot::Stable, 0).expect("allowed");
+    }
     assert_eq!(bench.machine.heirs(), [("10.0.0.8".to_string(), 7000)]);
 }

@@ -24,7 +24,8 @@ impl Node {
         };
         let Run::Data(run) = command.run else { return Served::Not };
         let args = args.as_args();
-        if let Some(error) = self.refuse_served(worker, blocked, command, &args) {
+        let refusal = self.refuse_served(worker, blocked, command, &args);
+        if let Some(error) = refusal.or_else(|| self.redirect_served(worker, keys, blocked)) {
             bump(&worker.stats.commands[command.index].rejected, 1);
             self.stats.count_error(error.text());
             reply.error_bytes(error.bytes());

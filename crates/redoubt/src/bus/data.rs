@@ -55,6 +55,8 @@ fn act(shared: &Arc<Shared>, output: Output) {
         Output::PauseWrites { pause, ms } => node.pause_for_handover(pause, ms),
         Output::ResumeWrites => node.resume_after_handover(),
         Output::SlotsLost { slots, delete } => {
+            // Deleting may take long.
+            node.redirect_blocked();
             let mut breaks = Breaks::new();
             node.slots_lost(&slots, delete, &mut || breaks.take(node));
             if delete {

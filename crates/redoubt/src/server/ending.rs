@@ -95,6 +95,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
             return;
         }
     }
+    super::handover::save_cluster_config(node);
     let patience = timeout.min(waiting.saturating_sub(mono().since(begun)));
     // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
     if node.hold_writes_for_shutdown(number, !how.now && patience > 0) {

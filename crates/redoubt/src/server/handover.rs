@@ -34,16 +34,14 @@ const SAVE_MS: u64 = 1000;
 /// How often it looks.
 const LOOK: Duration = Duration::from_millis(2);
 
+const OPEN_SLOTS: &str = "Slots are being moved key by key, and no replica knows of it: none is asked to take over. Start this node again, then run --cluster fix.";
+
 /// Hands over to a replica. True if this node is not the master any more when it returns.
 pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
     if !shared.node.cluster.is_on() {
         return run_with_sentinels(&shared.node, number, until);
     }
-    let is_replica = run_in_cluster(shared, number, until);
-    if is_replica {
-        save_role(&shared.node);
-    }
-    is_replica
+    run_in_cluster(shared, number, until)
 }
 
 /// Whom to ask in a cluster, in this order.
@@ -59,8 +57,11 @@ fn heirs(node: &Node) -> Vec<(String, u16)> {
     heirs
 }
 
-/// Waits for `nodes.conf`, which is written in its own time: the next start must not be that of a master.
-fn save_role(node: &Node) {
+/// Waits for `nodes.conf`, which is written in its own time: the next start must know this node's role and slots.
+pub fn save_cluster_config(node: &Node) {
+    if !node.cluster.is_on() {
+        return;
+    }
     node.call_cluster(|machine, now| machine.save_config(now));
     let until = node.host.now().mono() + SAVE_MS;
     while node.drive_cluster(|machine, _| machine.unsaved().is_some())
@@ -73,6 +74,9 @@ fn save_role(node: &Node) {
 fn run_in_cluster(shared: &Arc<Shared>, number: u64, mut until: MonoMs) -> bool {
     let node = &shared.node;
     let now = || node.host.now().mono();
+    if node.drive_cluster(|machine, _| machine.has_open_slots()) {
+        crate::log::write(NOTICE, OPEN_SLOTS);
+    }
     for (host, port) in heirs(node) {
         // Who is asked too late, or after SHUTDOWN ABORT, would take over all the same.
         if now() >= until || !node.shutdown.is_wanted(number) {

@@ -206,7 +206,7 @@ pub fn reset(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 /// CLUSTER SETSLOT slot IMPORTING|MIGRATING|NODE node | STABLE
 pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.node.call_cluster(|machine, _| machine.is_replica()) {
-        return Err(CommandError::new("ERR You can use SETSLOT only with masters."));
+        return Err(CommandError::new("ERR Please use SETSLOT only with masters."));
     }
     let slot = slot(args.at(2))?;
     let known = |word: &str| args.is(3, word) && args.len() == 5;
