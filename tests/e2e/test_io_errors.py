@@ -426,3 +426,82 @@ def test_commands_wait_while_a_slot_s_new_owner_is_written_down(world, failing):
     assert not select.select([writer.socket, blocked.socket], [], [], 0.3)[0]
     hold.end()
     assert (operator.read(), writer.read(), blocked.read()) == (b"OK", 1, [b"b", b"x"])
+
+
+def test_a_file_that_is_turned_off_gets_no_later_write(world, failing):
+    """Also where the answer has not waited for the disk to the end."""
+    hold = Hold(world)
+    with failing("sync", "*.incr.aof", hold=hold):
+        node = world.server(PRODUCT, "appendonly yes")
+    hold.begin()
+    node.cmd("SET", "before", 1)
+    hold.wait_caller()
+    node.cmd("CONFIG", "SET", "appendonly", "no")
+    node.cmd("FLUSHALL")
+    hold.end()
+    wait_until(lambda: not any(".incr.aof" in os.path.realpath(fd) for fd in Path(f"/proc/{node.pid}/fd").iterdir()), "it is closed")
+    node.kill9()
+    node.start()
+    assert node.cmd("GET", "before") == "1"
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_file_that_is_turned_off_has_all_earlier_writes(world, kind):
+    node = world.server(kind, "appendonly yes", "appendfsync always")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 100_000)
+    client = node.raw()
+    client.send(encode("SET", "before", 1) + encode("CONFIG", "SET", "appendonly", "no"))
+    assert client.read() == client.read() == b"OK"
+    node.kill9()
+    node.start()
+    assert node.cmd("GET", "before") == "1"
+
+
+def test_the_stream_behind_a_full_sync_does_not_wait_for_the_old_file(world, failing):
+    """Nor does the node count as one without a file meanwhile."""
+    hold, master = Hold(world), world.server(PRODUCT, "repl-diskless-sync-delay 0")
+    with failing("sync", "*.1.incr.aof", hold=hold):
+        node = world.server(PRODUCT, "appendonly yes")
+    master.cmd("SET", "new", 1)
+    hold.begin()
+    node.cmd("SET", "old", 1)
+    hold.wait_caller()
+    node.cmd("REPLICAOF", "127.0.0.1", master.port)
+    node.wait_link_up()
+    master.cmd("INCR", "new")
+    wait_until(lambda: node.cmd("GET", "new") == "2", "the stream is applied")
+    assert persistence(node)["aof_enabled"] == "1"
+    node.cmd("REPLICAOF", "NO", "ONE")
+    node.cmd("INCR", "new")
+    assert "Errors trying to SHUTDOWN" in text(node.raw().command("SHUTDOWN"))
+    hold.end()
+    wait_persistence(node, aof_rewrite_in_progress=0, aof_pending_rewrite=0)
+    assert [path.name for path in node.dir.glob("appendonlydir/temp-*")] == []
+    node.restart()
+    assert node.cmd("MGET", "old", "new") == [None, "3"]
+
+
+def test_lastsave_does_not_tell_of_a_bgsave_that_waits_behind_a_save(world, failing):
+    hold = Hold(world)
+    with failing("sync", "*temp-*.rdb", hold=hold):
+        node = world.server(PRODUCT, "threads 2")
+    clients = [node.raw() for _ in range(4)]
+    before = clients[0].command("LASTSAVE")
+    time.sleep(1.1)
+    hold.begin()
+    clients[0].send(encode("SAVE"))
+    hold.wait_caller()
+    for client in clients[1:]:
+        client.send(encode("PING"))
+    other = next(client for client in clients if client.socket in select.select([c.socket for c in clients], [], [], PATIENCE)[0])
+    other.read()
+    for words in (["DEBUG", "POPULATE", 20], ["CONFIG", "SET", "rdb-key-save-delay", 50_000]):
+        other.command(*words)
+    other.send(encode("BGSAVE"))
+    time.sleep(0.2)
+    hold.end()
+    other.read()
+    wait_until(lambda: other.command("LASTSAVE") != before, "it is saved", every=0.001)
+    node.kill9()
+    node.start()
+    assert node.cmd("DBSIZE") == 20

@@ -185,10 +185,14 @@ impl Node {
     }
 
     /// Counts the replicas that are good enough for `min-replicas-to-write`.
-    pub fn refresh_good_replicas(&self, now: MonoMs) {
+    pub(crate) fn count_good_replicas(&self, now: MonoMs) -> usize {
         let lag = u64::from(self.settings.load().config.min_replicas_max_lag);
-        let good = self.repl.watermarks().map_or(0, |marks| marks.good_replicas(now, lag));
-        self.role.good_replicas.store(good, Ordering::Relaxed);
+        self.repl.watermarks().map_or(0, |marks| marks.good_replicas(now, lag))
+    }
+
+    /// Keeps that count for the writes that come.
+    pub fn refresh_good_replicas(&self, now: MonoMs) {
+        self.role.good_replicas.store(self.count_good_replicas(now), Ordering::Relaxed);
     }
 
     pub(crate) fn drain_master(

@@ -113,6 +113,8 @@ impl Node {
             && !self.role.link_up.load(Relaxed)
             && !config.replica_serve_stale_data
             && !flags.contains(Flags::STALE)
+            // INFO and ROLE know it a moment sooner.
+            && self.repl.link().link_state() != replication::LinkState::Connected
         {
             return Admission::refuse(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
@@ -308,9 +310,12 @@ impl Node {
         if let Some(refusal) = self.role.guard.refuse_as_outdone() {
             return Some(refusal);
         }
-        if config.min_replicas_to_write > 0
+        let wanted = config.min_replicas_to_write as usize;
+        if wanted > 0
             && config.min_replicas_max_lag > 0
-            && self.role.good_replicas.load(Relaxed) < config.min_replicas_to_write as usize
+            && self.role.good_replicas.load(Relaxed) < wanted
+            // One may have come since they were counted.
+            && self.count_good_replicas(self.host.now().mono()) < wanted
         {
             return Some(CommandError::new("NOREPLICAS Not enough good replicas to write."));
         }

@@ -158,7 +158,10 @@ fn background(node: &Node) {
         state.last_bgsave_ok.store(result.is_ok(), Relaxed);
     }
     match result {
-        Ok(()) => crate::log::write(NOTICE, "Background saving terminated with success"),
+        Ok(()) => {
+            crate::log::write(NOTICE, "Background saving terminated with success");
+            state.last_save.store(node.host.now().unix().secs(), Relaxed);
+        }
         Err(why) => crate::log::write(WARNING, &format!("Background saving error: {why}")),
     }
     state.bgsave_running.store(false, Relaxed);
@@ -171,7 +174,12 @@ pub fn temp_file() -> PathBuf {
 
 /// Writes the data set to `dbfilename` in `dir`, by way of a file beside it.
 pub fn save_to_file(node: &Node) -> Result<(), String> {
-    save_unless(node, &watch_for_full_sync(node), &|| {})
+    save_unless(node, &watch_for_full_sync(node), &|| {})?;
+    // Who has said BGSAVE meanwhile takes a new LASTSAVE for the end of that.
+    if !node.persistence.bgsave_running.load(Relaxed) {
+        node.persistence.last_save.store(node.host.now().unix().secs(), Relaxed);
+    }
+    Ok(())
 }
 
 /// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
@@ -203,7 +211,6 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool, begun: &dyn Fn()) -> Res
         Ok(dirty) => {
             state.flushes_saved.fetch_max(flushes, Relaxed);
             state.dirty_at_save.store(dirty, Relaxed);
-            state.last_save.store(node.host.now().unix().secs(), Relaxed);
             state.last_bgsave_ok.store(true, Relaxed);
             crate::log::write(NOTICE, "DB saved on disk");
             Ok(())

@@ -71,7 +71,7 @@ pub struct FileBatch {
     pub end: u64,
     /// Every effect of the stream before this offset is in these pieces or was taken before.
     pub stream_offset: u64,
-    /// Where the history stands behind the last of them; `None` while there is no backlog.
+    /// Where the history stands behind the last of them; `None` while there is no backlog, and once the file has ended.
     pub history: Option<HistoryMark>,
     /// Since the last batch the file has got exactly the bytes that the stream has got (with `#+` and
     /// its words for a keepalive, `#-` and a number for so many bytes of messages).

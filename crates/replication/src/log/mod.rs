@@ -359,7 +359,12 @@ impl Log {
         self.change(|inner| inner.file.open());
     }
 
-    /// The append-only file wants no more records.
+    /// The append-only file gets what was recorded until now, and nothing more.
+    pub fn end_file(&self) {
+        self.change(|inner| inner.file.wanted = false);
+    }
+
+    /// The append-only file wants no more records; what it has not taken is dropped.
     pub fn close_file(&self) {
         let garbage = self.change(|inner| inner.file.close());
         drop(garbage);
@@ -400,7 +405,8 @@ impl Log {
         }
         out.stream_offset = inner.store.end();
         out.verbatim = !std::mem::take(&mut inner.file.differs) && inner.active;
-        out.history = inner.active.then(|| HistoryMark {
+        // Behind the file's end the history goes on without it, or is that of other data.
+        out.history = (inner.active && inner.file.wanted).then(|| HistoryMark {
             replid: inner.ids.replid,
             offset: inner.store.end(),
             stream_db: inner.selected_db.unwrap_or(0),

@@ -30,8 +30,9 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 pub enum AofTask {
     /// `appendonly yes` at run time: is there a folder to write into?
     Start(Sender<Result<(), String>>),
-    /// `appendonly no`.
-    Stop,
+    /// The file has ended: what it has still to get is written and synced. A new one is cut only behind this, for its
+    /// rewrite waits for `Prepare`.
+    Stop(Sender<()>),
     /// The node's role has changed, and perhaps its history with it: the file says so at once.
     Tell,
     /// A rewrite is about to begin: everything that its cut needs is made.
@@ -179,6 +180,7 @@ impl AofControl {
     pub fn turn_off(&self, node: &Node) {
         let _syncing = lock(&self.syncing);
         self.call_off();
+        node.log.end_file();
         node.set_aof_state(AofState::Off);
     }
 

@@ -155,8 +155,6 @@ impl Pen {
         let bare = self.node.file_lag() == 0;
         self.node.log.take_file(&mut batch, spare, notes);
         let FileBatch { mut pieces, end, stream_offset, history, verbatim, cut } = batch;
-        // A full sync turns the file off and does not wait for this pen: the history may be that of other data by now.
-        let history = history.filter(|_| self.node.aof.state() != AofState::Off);
         self.differs |= !verbatim;
         if !pieces.is_empty() {
             // After commands the question of a WAIT is likely, by which replicas would be ahead of the file.

@@ -1,7 +1,8 @@
 //! Turning the append-only file on and off, beginning its rewrites, and closing it before the end.
 
-use super::{AofTask, Files, lock};
+use super::{AofTask, Files, STALL, lock};
 use crate::log::{NOTICE, WARNING};
+use crate::os::mpsc::{Receiver, channel};
 use crate::server::host::Tools;
 use crate::server::snapshot::Job;
 use node::{AofState, ShutdownHow};
@@ -63,7 +64,8 @@ impl Tools {
     pub fn set_appendonly(&self, on: bool) -> Result<(), String> {
         if !on {
             *lock(&self.aof.switch) = Some(false);
-            self.stop_aof();
+            // Not for good: this is also the way out when the disk hangs.
+            let _ = self.stop_aof().recv_timeout(STALL);
             return Ok(());
         }
         self.aof.ask(AofTask::Start).map_err(|why| {
@@ -92,30 +94,27 @@ impl Tools {
         }
     }
 
-    /// `appendonly no`, or a full synchronization that replaces everything.
-    pub fn stop_aof(&self) {
+    /// `appendonly no`, or a full synchronization that replaces everything. The file gets no later write. What is returned
+    /// tells when it has all earlier ones.
+    pub fn stop_aof(&self) -> Receiver<()> {
         let (node, _switch) = (&self.shared().node, lock(&self.aof.switch));
         self.aof.turn_off(node);
         node.aof.scheduled.store(false, Ordering::Relaxed);
-        self.aof.task(AofTask::Stop);
+        let (done, is_done) = channel();
+        self.aof.task(AofTask::Stop(done));
+        is_done
     }
 
     /// After a full synchronization: a file of the new data, begun by a rewrite, if `appendonly` says so and there is none.
     pub fn restart_aof(&self) {
         let node = &self.shared().node;
-        let is_due = |set_to: Option<bool>| {
-            set_to.unwrap_or_else(|| node.settings.load().config.appendonly)
-                && node.aof.state() == AofState::Off
-        };
-        if !is_due(*lock(&self.aof.switch)) {
+        let switch = lock(&self.aof.switch);
+        let is_wanted = switch.unwrap_or_else(|| node.settings.load().config.appendonly);
+        if !is_wanted || node.aof.state() != AofState::Off {
             return;
         }
-        // The old file is closed when this returns. If the folder can't be made, the rewrite says so, and is tried again.
-        let _ = self.aof.ask(AofTask::Start);
-        let switch = lock(&self.aof.switch);
-        if is_due(*switch) {
-            self.await_first_base(&switch);
-        }
+        // The stream does not wait for the disk. If the folder can't be made, the rewrite says so, and is tried again.
+        self.await_first_base(&switch);
         drop(switch);
         node.set_file_gate();
     }

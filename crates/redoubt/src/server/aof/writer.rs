@@ -237,7 +237,10 @@ impl Writer {
             AofTask::Start(answer) => {
                 let _ = answer.send(self.files.make_dir());
             }
-            AofTask::Stop => self.stop(),
+            AofTask::Stop(done) => {
+                self.stop();
+                let _ = done.send(());
+            }
             AofTask::Tell => self.pen().tell_history(),
             AofTask::Prepare(answer) => {
                 self.ahead = None;
@@ -523,10 +526,6 @@ impl Writer {
 
     /// `appendonly no`: what was recorded is written, then nothing more.
     fn stop(&mut self) {
-        if self.node.aof.state() != AofState::Off {
-            // Turned on again before this came.
-            return;
-        }
         self.turn();
         if let Err(error) = self.sync() {
             crate::log::write(
