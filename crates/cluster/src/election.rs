@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use stdx::MonoMs;
 
 use crate::api::{LogLevel, Output};
-use crate::bus::{Body, FORCE_ACK, Header, encode};
+use crate::bus::{Body, FORCE_ACK, Header, OURS, encode};
 use crate::flags::Flags;
 use crate::machine::{Cluster, EPOCH_MAX};
 use crate::node::{Ix, Node};
@@ -20,8 +20,10 @@ const HANDOVER_MS: u64 = 5000;
 const PAUSE_MS: u64 = 2 * HANDOVER_MS;
 /// Time between the elections of shards whose masters have failed together.
 const STAGGER_MS: u64 = 50;
-/// Votes are still waited for when somebody else is after the same ones: so long at least, and by lot up to so much longer.
-const RIVAL_MS: (u64, u64) = (100, 500);
+/// Who has lost its epoch to another node asks again within so long, by lot: there may be more losers.
+const LOST_MS: u64 = 500;
+/// Who may have lost it waits for votes at least so much longer.
+const DOUBT_MS: u64 = 1000;
 
 /// What a replica has done to replace its master.
 #[derive(Debug, Default)]
@@ -260,14 +262,25 @@ impl Cluster {
         }
     }
 
-    /// Somebody else has asked for votes in some epoch, or has won it. If that `rules_out` the one of this node's election,
-    /// waiting for four time-outs, as Redis does, is of no use.
-    pub(crate) fn note_rival(&mut self, rules_out: impl FnOnce(u64) -> bool) {
-        if let Election::Asked { epoch, again: again @ None, .. } = &mut self.election
-            && rules_out(*epoch)
-        {
-            *again = Some(self.now.mono + RIVAL_MS.0 + self.prng.below(RIVAL_MS.1));
-        }
+    /// Another node has asked for votes in epoch `theirs`, or `has_won` it. If that spoils this node's election, waiting for
+    /// four time-outs, as Redis does, is of no use.
+    pub(crate) fn note_rival(&mut self, theirs: u64, has_won: bool) {
+        let Election::Asked { at, epoch, again, .. } = &mut self.election else { return };
+        let now = self.now.mono;
+        let wait = if has_won && theirs == *epoch {
+            self.prng.below(LOST_MS)
+        } else if theirs == *epoch || (has_won && theirs > *epoch) {
+            // Votes may still be on their way, and redis-server gives none twice.
+            if self.nodes.values().any(|node| node.votes() && node.understands & OURS == 0) {
+                return;
+            }
+            // What has passed tells how slow the disks are.
+            let least = DOUBT_MS + 4 * now.since(*at);
+            least + self.prng.below(least)
+        } else {
+            return;
+        };
+        *again = Some(again.map_or(now + wait, |again| again.min(now + wait)));
     }
 
     fn won(&mut self, epoch: u64) {

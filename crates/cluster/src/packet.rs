@@ -55,7 +55,7 @@ impl Cluster {
             }
             Body::AuthRequest => {
                 if let Some(sender) = sender {
-                    self.note_rival(|epoch| header.current_epoch == epoch);
+                    self.note_rival(header.current_epoch, false);
                     self.consider_vote(sender, &header);
                 }
             }
@@ -106,7 +106,7 @@ impl Cluster {
         }
         self.note_candidate(sender, header);
         if header.master.is_none() {
-            self.note_rival(|epoch| header.config_epoch >= epoch);
+            self.note_rival(header.config_epoch, true);
         }
     }
 

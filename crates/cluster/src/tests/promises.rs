@@ -1,7 +1,7 @@
 //! Votes, requests for votes and epochs reach the disk before the wire.
 
 use super::{Bench, THREE, beat, header_of, id};
-use crate::bus::{Beat, Body, FORCE_ACK};
+use crate::bus::{Beat, Body, FORCE_ACK, OURS};
 use crate::{Facts, FailoverKind, Flags, FollowWhy, Input, LogLevel, Output, SlotSet};
 
 /// A request of a replica for the place of node 1.
@@ -171,29 +171,44 @@ fn in_election() -> Bench {
     bench.run_ms(200);
     bench.connect_all();
     bench.machine.failover(bench.now, FailoverKind::Force).expect("accepted");
-    bench.run_ms(1000);
+    bench.drain();
     assert_eq!(elections(&bench), [4]);
     bench
 }
 
 #[test]
-fn who_has_met_a_rival_for_its_epoch_asks_again() {
-    let winner = header_of(id(b'2'), 4, (5001..=10_000).collect());
-    let (sender, master) = (id(b'8'), Some(id(b'2')));
-    let rival = crate::bus::Header { sender, master, config_epoch: 2, ..winner.clone() };
-    for (header, body) in [(winner, beat(Beat::Pong)), (rival, Body::AuthRequest)] {
+fn who_has_lost_its_epoch_asks_again() {
+    let mut bench = in_election();
+    let (conn, winner) = (bench.accept(1), header_of(id(b'2'), 4, (5001..=10_000).collect()));
+    bench.receive(conn, &winner, &beat(Beat::Pong));
+    bench.run_ms(600);
+    assert_eq!(elections(&bench), [4, 5]);
+}
+
+#[test]
+fn votes_that_may_be_split_are_waited_for_and_asked_again_of_who_gives_them_again() {
+    for (voters, asked) in [(0, &[4][..]), (OURS, &[4, 5])] {
         let mut bench = in_election();
         let conn = bench.accept(1);
-        bench.receive(conn, &header, &body);
-        bench.run_ms(700);
-        assert_eq!(elections(&bench), [4, 5]);
+        for (digit, epoch) in [(b'1', 1), (b'2', 2), (b'3', 3)] {
+            let mut master = header_of(id(digit), epoch, SlotSet::new());
+            master.message_flags |= voters;
+            bench.receive(conn, &master, &Body::AuthAck);
+        }
+        let mut rival = header_of(id(b'8'), 2, (5001..=10_000).collect());
+        (rival.master, rival.current_epoch) = (Some(id(b'2')), 4);
+        bench.receive(conn, &rival, &Body::AuthRequest);
+        bench.run_ms(950);
+        assert_eq!(elections(&bench), [4]);
+        bench.run_ms(1100);
+        assert_eq!(elections(&bench), asked);
     }
 }
 
 #[test]
 fn a_handover_that_failed_does_not_delay_the_failover() {
     let mut bench = in_election();
-    bench.run_ms(4200);
+    bench.run_ms(5200);
     bench.connect_all();
     let (conn, three) = (bench.accept(1), header_of(id(b'3'), 3, (10_001..=16_383).collect()));
     bench.receive(conn, &three, &Body::Fail(id(b'1')));
