@@ -124,8 +124,7 @@ fn judge_node(c: &mut Core, m: &mut Master, which: &Which) {
     if *which == Which::Master {
         // A master that says it is a replica serves nobody.
         if node.role == Role::Replica {
-            // One that follows a replica of its own that calls itself master has handed over, and
-            // whoever led that is gone.
+            // Nobody is going to put one right that follows a replica of its own.
             let grace = if planned::left_behind(m) { 0 } else { 2 * c.periods.info };
             down |= c.io.due(node.role_at, m.down_after + grace);
         }

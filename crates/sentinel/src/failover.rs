@@ -14,7 +14,7 @@ use crate::link::Pending;
 use crate::model::{Cause, Failover, Master, Node, Plan, Reconf, ReplicaKey, Role, Term};
 use crate::timing::{
     DESYNC_MS, EPOCH_MAX, FAST_INFO_FOR_MS, FAST_INFO_MS, LEADER_PAUSE_MAX_MS, LIVE_ANSWER_WAIT_MS,
-    LIVE_OFFSET_WAIT_MS, RANK_STEP_MS, RECONF_SETTLE_MS,
+    LIVE_OFFSET_WAIT_MS, RANK_STEP_MS, RECONF_SETTLE_MS, SLOW_DISK_MS,
 };
 use crate::{planned, poverty, select, switch, vote};
 
@@ -341,8 +341,8 @@ fn step_wait_start(c: &mut Core, m: &mut Master) {
         // Whoever has not answered within a few round trips will not vote for us in time. Before
         // it could be asked our own disk had its turn, then comes its own.
         let rtt = m.peers.values().map(|p| c.links[&p.link].rtt).max().unwrap_or(0);
-        let patience = (4 * (rtt + RANK_STEP_MS) + 3 * c.disk.latency).clamp(200, 2000);
-        let waiting = !c.io.due(term.since, patience);
+        let patience = (4 * (rtt + RANK_STEP_MS)).min(2000) + 3 * c.disk.latency.min(SLOW_DISK_MS);
+        let waiting = !c.io.due(term.since, patience.max(200));
         let coming = m
             .peers
             .values()

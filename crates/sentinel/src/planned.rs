@@ -202,14 +202,12 @@ pub(crate) fn dismiss(c: &mut Core, m: &mut Master) {
     node.may_be_old_master = false;
 }
 
-/// True when the master follows one of its replicas, and that one calls itself master: it has
-/// handed over, and nobody has told.
+/// True when the master follows one of its replicas: it has handed over, and nobody has told; or it had taken over, and was
+/// restarted before its file knew that.
 pub(crate) fn left_behind(m: &Master) -> bool {
     let named = m.node.master_host.as_deref();
     m.node.role == Role::Replica
         && named.is_some_and(|host| {
-            m.replicas
-                .values()
-                .any(|node| node.role == Role::Master && node.addr.is(host, m.node.master_port))
+            m.replicas.values().any(|node| node.addr.is(host, m.node.master_port))
         })
 }

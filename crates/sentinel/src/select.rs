@@ -9,6 +9,8 @@
 
 use std::cmp::Ordering;
 
+use stdx::MonoMs;
+
 use crate::core::Core;
 use crate::info::Facts;
 use crate::link::Pending;
@@ -178,6 +180,7 @@ pub(crate) fn is_best_left(c: &Core, m: &Master) -> bool {
 
 /// A replica that was started while the master was gone waits for `down-after-milliseconds` from its start: for so many ms more.
 /// Its file may be old, and the others may be about to start as well, however long they have all been away.
+/// One that had lost its link while the master still answered waits as long from the master's end: it lacks what that one's file has.
 pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     let link = &c.links[&m.node.link];
     if m.node.s_down.is_none() || link.cmd.is_up() || node.held_back {
@@ -188,7 +191,9 @@ pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
         secs.unsigned_abs().saturating_mul(1000).saturating_add(c.now().since(at))
     });
     let left = m.down_after.saturating_sub(c.now().since(link.last_ok).min(up_ms));
-    (facts.never_linked && left > 0).then_some(left)
+    // INFO counts whole seconds.
+    let was_unlinked = |at: MonoMs| node.master_link_down_ms > at.since(link.last_ok) + 1000;
+    ((facts.never_linked || node.info_at.is_some_and(was_unlinked)) && left > 0).then_some(left)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {

@@ -123,6 +123,7 @@ fn fresh_node(c: &mut Core, node: Node, role: Role) -> Node {
         may_be_old_master: node.may_be_old_master && role == Role::Replica,
         role_at: if kept_role { node.role_at } else { now },
         told_at: node.told_at,
+        handing_over: node.handing_over,
         views: node.views,
         ..Node::new(node.addr, node.link, role, now)
     }

@@ -16,6 +16,8 @@ pub const LIVE_ANSWER_WAIT_MS: u64 = 1000;
 pub const RECONF_SETTLE_MS: u64 = 50;
 /// What each rank waits beyond a round trip before it starts a failover.
 pub const RANK_STEP_MS: u64 = 20;
+/// Elections allow for a disk that takes up to so long for a write. One that took longer has stalled, and is quick again.
+pub const SLOW_DISK_MS: u64 = 1500;
 /// A lost link is tried again at once, then at this pace.
 pub const RETRY_MS: u64 = 250;
 /// An attempt to connect that is not answered is replaced by a new one.

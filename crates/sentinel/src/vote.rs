@@ -12,7 +12,9 @@ use crate::core::Core;
 use crate::down::owed_for;
 use crate::link::Pending;
 use crate::model::{Cause, Failover, Following, Master};
-use crate::timing::{DESYNC_MS, EPOCH_MAX, LEADER_DEAD_MS, LEADER_SILENT_MS, RANK_STEP_MS};
+use crate::timing::{
+    DESYNC_MS, EPOCH_MAX, LEADER_DEAD_MS, LEADER_SILENT_MS, RANK_STEP_MS, SLOW_DISK_MS,
+};
 
 /// Asks every peer for its opinion, or for its vote while we are a candidate.
 pub(crate) fn ask(c: &mut Core, m: &mut Master) {
@@ -225,7 +227,7 @@ pub(crate) fn start_delay(c: &mut Core, m: &Master) -> u64 {
         return c.prng.below(100);
     }
     let rtt = agreeing.iter().map(|(_, p)| c.links[&p.link].rtt).max().unwrap_or(0);
-    let step = rtt.min(1000) + RANK_STEP_MS + c.disk.latency.min(200);
+    let step = rtt.min(1000) + RANK_STEP_MS + c.disk.latency.min(SLOW_DISK_MS);
     let rank = agreeing.iter().filter(|(key, _)| **key < c.myid).count() as u64;
     rank * step
 }

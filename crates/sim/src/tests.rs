@@ -332,6 +332,27 @@ fn restart_within_the_grace_is_left_alone() {
     }
 }
 
+/// Replicas that had long been without their link lack what the master's file has: it gets `down-after` to come back.
+#[test]
+fn replicas_without_a_link_wait_for_the_master() {
+    for (seed, comes_back) in (1..=10).flat_map(|seed| [(seed, true), (seed, false)]) {
+        let mut world = world(WorldOptions { seed, down_after: 5000, ..Default::default() });
+        for replica in 1..world.options.nodes {
+            world.cut_both(0, replica);
+        }
+        world.run_ms(13_000);
+        world.crash(0, true);
+        world.run_ms(3500);
+        assert_eq!(world.switches, 0, "{}", world.log_text());
+        if comes_back {
+            world.restart(0, true);
+        }
+        world.run_ms(2500);
+        assert_eq!(world.switches, u64::from(!comes_back), "{}", world.log_text());
+        no_violations(&world);
+    }
+}
+
 /// Proof of death needs the other side's word: a host that vanishes silently takes down-after.
 #[test]
 fn silent_death_takes_down_after() {
@@ -465,6 +486,19 @@ fn slow_disks_do_not_stop_the_election() {
         let mut world = world(WorldOptions { seed, disk_us, ..Default::default() });
         world.crash(0, true);
         assert!(world.run_until(5000, |w| w.switches == 1), "{}", world.log_text());
+        no_violations(&world);
+    }
+}
+
+/// Nor are votes split again and again where a write takes a second.
+#[test]
+fn very_slow_disks_need_few_elections() {
+    for seed in 1..=40 {
+        let disk_us = (900_000, 1_200_000);
+        let mut world = world(WorldOptions { seed, disk_us, ..Default::default() });
+        world.run_ms(20_000);
+        world.crash(0, true);
+        assert!(world.run_until(6000, |w| w.switches == 1), "{}", world.log_text());
         no_violations(&world);
     }
 }
@@ -722,4 +756,19 @@ fn a_planned_switch_wants_a_majority() {
         assert_eq!(count(&world, "+failover-state-send-failover"), 0, "{}", world.log_text());
         no_violations(&world);
     }
+}
+
+/// The new master has died before its file knew of its role: it follows the old one, which follows it.
+#[test]
+fn two_that_follow_each_other_take_down_after() {
+    let mut world = world(WorldOptions { down_after: 1000, ..Default::default() });
+    world.ask_to_lead(0, 0);
+    assert!(world.run_until(2000, |w| w.switches == 1), "{}", world.log_text());
+    world.run_ms(100);
+    let heir = (1..world.options.nodes).find(|node| world.is_master(*node)).expect("promoted");
+    world.crash(heir, true);
+    world.options.forgetful = true;
+    world.restart(heir, true);
+    assert_eq!((world.follows(heir), world.follows(0)), (Some(0), Some(heir)));
+    assert!(world.run_until(4000, |w| w.switches == 2), "{}", world.log_text());
 }

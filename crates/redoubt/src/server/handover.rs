@@ -126,9 +126,11 @@ fn run_with_sentinels(node: &Node, number: u64, until: MonoMs) -> bool {
         // It may have handed over a moment ago, and still have clients to send on.
         await_end(node, number, until);
     }
+    // What is acknowledged without a replica that follows is lost in the failover to come.
+    let is_alone = || node.repl.master().online_replicas().is_empty();
     let mut asked: Vec<Vec<u8>> = Vec::new();
     while now() < until && node.shutdown.is_wanted(number) {
-        if node.is_replica() || node.repl.master().replica_count() == 0 {
+        if node.is_replica() || is_alone() {
             break;
         }
         let Some(channel) = sentinels(node).into_iter().find(|name| !asked.contains(name)) else {
@@ -144,9 +146,7 @@ fn run_with_sentinels(node: &Node, number: u64, until: MonoMs) -> bool {
         let patience = until.min(now() + ASK_MS);
         let open = || now() < patience && node.shutdown.is_wanted(number);
         while open() && !node.failover.is_running() && !node.is_replica() {
-            // What is acknowledged without a replica is lost in the failover that follows.
-            let is_alone = node.repl.master().replica_count() == 0;
-            if is_alone || node.pubsub.listeners(Topic::Channel, &channel) == 0 {
+            if is_alone() || node.pubsub.listeners(Topic::Channel, &channel) == 0 {
                 break;
             }
             node.shutdown.wait(LOOK);
