@@ -383,7 +383,7 @@ fn answer(
         Ask::SetRepl => {
             let bits = match (args.len(), args.front()) {
                 (1, Some(value)) => as_number(lua, value).map_or(0, to_integer),
-                _ => return Err(raise::table("ERR redis.set_repl() requires two arguments.")),
+                _ => return Err(raise::table("ERR redis.set_repl() requires one argument.")),
             };
             if bits & !(api::REPL_AOF | api::REPL_REPLICA) != 0 {
                 return Err(raise::table(

@@ -276,19 +276,13 @@ pub(super) fn may_start(
     if !flags.no_writes {
         if node.is_replica() && config.replica_read_only && !from_master {
             return Err(CommandError::new(
-                "READONLY Can not run script with write flag on readonly replica.",
+                "READONLY Can not run script with write flag on readonly replica",
             ));
         }
         if let Some(error) =
             node.refuse_writes(config).filter(|_| !from_master && !node.is_replica())
         {
-            if error.text().starts_with("MISCONF") {
-                return Err(CommandError::new(
-                    "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. \
-                     Writable scripts are blocked. Use 'no-writes' flag for read only scripts.",
-                ));
-            }
-            return Err(error);
+            return Err(for_writable_script(error));
         }
         if read_only {
             return Err(CommandError::new(
@@ -302,4 +296,20 @@ pub(super) fn may_start(
         ));
     }
     Ok(())
+}
+
+/// A refusal of writes in the words that a script with flags gets. Source: redis 7.0 `script.c:scriptPrepareForRun`.
+fn for_writable_script(refusal: CommandError) -> CommandError {
+    const BLOCKED: &str = "but it's currently unable to persist to disk. \
+        Writable scripts are blocked. Use 'no-writes' flag for read only scripts.";
+    const RDB: &str = "MISCONF Redis is configured to save RDB snapshots,";
+    if let Some(reason) = refusal.text().strip_prefix("MISCONF Errors writing to the AOF file: ") {
+        return CommandError::owned(format!(
+            "MISCONF Redis is configured to persist data to AOF, {BLOCKED} AOF error: {reason}"
+        ));
+    }
+    match refusal.text().starts_with(RDB) {
+        true => CommandError::owned(format!("{RDB} {BLOCKED}")),
+        false => refusal,
+    }
 }

@@ -320,7 +320,7 @@ impl Brain {
                     ticket,
                     bytes: reply.since(mark).to_vec(),
                     on_failure: (!is_vote)
-                        .then_some("ERR Failed to save config file. Please check server logs."),
+                        .then_some("ERR Failed to save config file. Check server logs."),
                     protocol: reply.protocol(),
                 };
                 reply.rewind(mark);

@@ -64,7 +64,7 @@ fn errors_say_where() {
             "return redis.set_repl(9)",
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         ),
-        ("return redis.set_repl()", "ERR redis.set_repl() requires two arguments."),
+        ("return redis.set_repl()", "ERR redis.set_repl() requires one argument."),
         (
             "return redis.acl_check_cmd('gett', 'x')",
             "ERR Invalid command passed to redis.acl_check_cmd()",

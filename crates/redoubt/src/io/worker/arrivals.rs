@@ -134,7 +134,7 @@ impl EventLoop {
 }
 
 /// Why a new connection is not served, if it is not.
-/// Source: redis 7.0 `networking.c:clientAcceptHandler`.
+/// Source: redis 7.2 `networking.c:clientAcceptHandler`.
 fn refusal(node: &Node, config: &config::Config, peer: Option<SocketAddr>) -> Option<&'static str> {
     if node.clients.len() >= config.maxclients as usize {
         return Some("-ERR max number of clients reached\r\n");
@@ -154,7 +154,7 @@ fn refusal(node: &Node, config: &config::Config, peer: Option<SocketAddr>) -> Op
              accessible from internet if you do so. Use CONFIG REWRITE to make this change permanent. 2) Alternatively \
              you can just disable the protected mode by editing the Redis configuration file, and setting the protected \
              mode option to 'no', and then restarting the server. 3) If you started the server manually just for \
-             testing, restart it with the '--protected-mode no' option. 4) Setup a an authentication password for the \
+             testing, restart it with the '--protected-mode no' option. 4) Set up an authentication password for the \
              default user. NOTE: You only need to do one of the above things in order for the server to start accepting \
              connections from the outside.\r\n",
         );
