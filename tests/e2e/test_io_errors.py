@@ -428,6 +428,15 @@ def test_commands_wait_while_a_slot_s_new_owner_is_written_down(world, failing):
     assert (operator.read(), writer.read(), blocked.read()) == (b"OK", 1, [b"b", b"x"])
 
 
+def wait_closed(node):
+    def is_open():
+        with contextlib.suppress(FileNotFoundError):
+            return any(".incr.aof" in os.readlink(fd) for fd in Path(f"/proc/{node.pid}/fd").iterdir())
+        return True
+
+    wait_until(lambda: not is_open(), "the append-only file is closed")
+
+
 def test_a_file_that_is_turned_off_gets_no_later_write(world, failing):
     """Also where the answer has not waited for the disk to the end."""
     hold = Hold(world)
@@ -439,7 +448,7 @@ def test_a_file_that_is_turned_off_gets_no_later_write(world, failing):
     node.cmd("CONFIG", "SET", "appendonly", "no")
     node.cmd("FLUSHALL")
     hold.end()
-    wait_until(lambda: not any(".incr.aof" in os.path.realpath(fd) for fd in Path(f"/proc/{node.pid}/fd").iterdir()), "it is closed")
+    wait_closed(node)
     node.kill9()
     node.start()
     assert node.cmd("GET", "before") == "1"
@@ -455,6 +464,21 @@ def test_a_file_that_is_turned_off_has_all_earlier_writes(world, kind):
     node.kill9()
     node.start()
     assert node.cmd("GET", "before") == "1"
+
+
+def test_so_it_has_while_a_rewrite_begins(world):
+    """The transaction keeps the rewrite from its cut, and its write the file's thread from the new part."""
+    node = world.server(PRODUCT, "appendonly yes", "appendfsync always")
+    node.cmd("DEBUG", "AOF-FLUSH-SLEEP", 500_000)
+    first, second = node.raw(), node.raw()
+    first.send(b"BGREWRITEAOF\r\nMULTI\r\nDEBUG SLEEP 0.3\r\nSET a 1\r\nEXEC\r\n")
+    time.sleep(0.5)
+    second.send(encode("SET", "b", 1) + encode("CONFIG", "SET", "appendonly", "no"))
+    assert second.read() == second.read() == b"OK"
+    wait_closed(node)
+    node.kill9()
+    node.start()
+    assert node.cmd("GET", "b") == "1"
 
 
 def test_the_stream_behind_a_full_sync_does_not_wait_for_the_old_file(world, failing):

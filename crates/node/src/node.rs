@@ -34,6 +34,8 @@ pub struct Role {
     pub link_up: AtomicBool,
     /// Replicas that are online and whose lag is good enough (`min-replicas-to-write`).
     pub good_replicas: AtomicUsize,
+    /// The PSYNC runs by which the former master makes this node a master, and itself its replica.
+    pub(crate) is_taking_over: AtomicBool,
     /// Moves on with every change of role and with every pause, under all stripe locks: a command
     /// that was admitted before has to be judged again.
     pub era: AtomicU64,

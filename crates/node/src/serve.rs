@@ -187,7 +187,9 @@ impl Node {
     /// Counts the replicas that are good enough for `min-replicas-to-write`.
     pub(crate) fn count_good_replicas(&self, now: MonoMs) -> usize {
         let lag = u64::from(self.settings.load().config.min_replicas_max_lag);
-        self.repl.watermarks().map_or(0, |marks| marks.good_replicas(now, lag))
+        // Read first: when it is over, the replica has its mark.
+        let coming = usize::from(self.role.is_taking_over.load(Ordering::Acquire));
+        self.repl.watermarks().map_or(0, |marks| marks.good_replicas(now, lag)).max(coming)
     }
 
     /// Keeps that count for the writes that come.

@@ -142,11 +142,19 @@ pub const SYNC: Command<NodeFn> = Command::new(
 
 fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let asks_to_take_over = args.len() > 3 && args.is(0, "psync") && args.is(3, "failover");
-    if asks_to_take_over && !cx.node.repl.master().is_replica(ConnId(cx.session.id())) {
-        let now = cx.worker.now.mono();
-        let who = cx.session.info.line(now.0, "psync");
-        cx.node.take_over(now, args.at(1), &who).map_err(CommandError::new)?;
+    if !asks_to_take_over || cx.node.repl.master().is_replica(ConnId(cx.session.id())) {
+        return attach(cx, args);
     }
+    let (node, now) = (cx.node, cx.worker.now.mono());
+    let who = cx.session.info.line(now.0, "psync");
+    node.role.is_taking_over.store(node.is_replica(), Ordering::Release);
+    let taken = node.take_over(now, args.at(1), &who).map_err(CommandError::new);
+    let result = taken.and_then(|()| attach(cx, args));
+    node.role.is_taking_over.store(false, Ordering::Release);
+    result
+}
+
+fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if let Some(why) = cx.node.put_sync_off(cx, args) {
         return Err(CommandError::new(why));
     }

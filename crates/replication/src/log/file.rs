@@ -89,6 +89,8 @@ pub struct FileCut {
     pub end: u64,
     /// Stream offset there.
     pub stream_offset: u64,
+    /// The present file held all data, and what follows the cut follows it without a gap.
+    pub is_whole: bool,
 }
 
 #[derive(Debug, Default)]
@@ -172,7 +174,8 @@ impl FileLane {
         }
         self.tell_messages();
         self.seal();
-        self.cut = Some(FileCut { pieces_before: self.pieces.len(), end: self.end, stream_offset });
+        let (pieces_before, is_whole) = (self.pieces.len(), self.whole);
+        self.cut = Some(FileCut { pieces_before, end: self.end, stream_offset, is_whole });
         self.selected_db = None;
         Vec::new()
     }
@@ -181,7 +184,8 @@ impl FileLane {
     pub(super) fn start_over(&mut self, stream_offset: u64) -> Vec<FilePiece> {
         self.open = Vec::new();
         (self.pending, self.messages, self.differs) = (0, 0, true);
-        self.cut = Some(FileCut { pieces_before: 0, end: self.end, stream_offset });
+        self.cut =
+            Some(FileCut { pieces_before: 0, end: self.end, stream_offset, is_whole: false });
         self.restarted = true;
         self.selected_db = None;
         std::mem::take(&mut self.pieces)

@@ -361,7 +361,7 @@ impl Log {
 
     /// The append-only file gets what was recorded until now, and nothing more.
     pub fn end_file(&self) {
-        self.change(|inner| inner.file.wanted = false);
+        self.change(|inner| (inner.file.wanted, inner.file.whole) = (false, false));
     }
 
     /// The append-only file wants no more records; what it has not taken is dropped.

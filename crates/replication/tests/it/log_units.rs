@@ -437,7 +437,7 @@ fn a_cut_begins_a_new_file_that_selects_anew() {
     set(&log, 0, "b");
     let mut batch = FileBatch::default();
     log.take_file(&mut batch, Vec::new(), true);
-    assert_eq!(batch.cut, Some(FileCut { pieces_before: 1, end, stream_offset }));
+    assert_eq!(batch.cut, Some(FileCut { pieces_before: 1, end, stream_offset, is_whole: false }));
     assert!(
         batch.stream_offset > stream_offset,
         "a sync of the old file does not speak for the new one"

@@ -30,8 +30,8 @@ const SPARE_MAX: usize = 4 << 20;
 enum Step {
     /// A batch that is to be written. It ends at this file position and stream offset of the log.
     Write { batch: Batch, end: u64, stream_offset: u64 },
-    /// A new incremental file begins: that is for the file's thread.
-    Cut,
+    /// A new incremental file begins: that is for the file's thread. See [`FileCut::is_whole`].
+    Cut { is_whole: bool },
 }
 
 /// How far the log is written.
@@ -126,7 +126,12 @@ impl Pen {
 
     /// A new file is to begin.
     pub fn is_at_cut(&self) -> bool {
-        matches!(self.steps.front(), Some(Step::Cut))
+        matches!(self.steps.front(), Some(Step::Cut { .. }))
+    }
+
+    /// The same, and the present one could go on just as well.
+    pub fn is_at_cut_of_whole_file(&self) -> bool {
+        matches!(self.steps.front(), Some(Step::Cut { is_whole: true }))
     }
 
     /// The new file that was due has begun.
@@ -162,13 +167,13 @@ impl Pen {
         }
         let seen = history.map_or_else(|| self.node.log.offset(), |history| history.offset);
         self.node.aof.seen_offset.store(seen, Relaxed);
-        if let Some(FileCut { pieces_before, end, stream_offset }) = cut {
+        if let Some(FileCut { pieces_before, end, stream_offset, is_whole }) = cut {
             let rest = pieces.split_off(pieces_before.min(pieces.len()));
             if !pieces.is_empty() {
                 let batch = Batch { pieces, history: None, verbatim: false };
                 self.steps.push_back(Step::Write { batch, end, stream_offset });
             }
-            self.steps.push_back(Step::Cut);
+            self.steps.push_back(Step::Cut { is_whole });
             pieces = rest;
         }
         if !pieces.is_empty() || cut.is_some() || (notes && self.history_is_due(history)) {

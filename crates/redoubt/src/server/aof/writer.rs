@@ -339,12 +339,17 @@ impl Writer {
         self.cut_failed = None;
         let state = self.node.aof.state();
         let waits = state == AofState::WaitRewrite;
+        let goes_on = match state {
+            AofState::On => self.pen().has_part_to_spare(),
+            // It has ended since the cut, whose rewrite is called off: it gets what came until then.
+            AofState::Off | AofState::WaitRewrite => self.pen().is_at_cut_of_whole_file(),
+        };
+        if goes_on {
+            self.pen().cut_done();
+            return Ok(());
+        }
         let mut folder = None;
         let made = match state {
-            AofState::On if self.pen().has_part_to_spare() => {
-                self.pen().cut_done();
-                return Ok(());
-            }
             AofState::On => self.begin_next_part().map(|next| {
                 folder = Some(next.folder);
                 Some(next.part)
