@@ -142,6 +142,11 @@ impl Cluster {
             );
             self.log(LogLevel::Notice, line);
             self.become_replica(master, FollowWhy::Heir);
+            if was_master {
+                // Who still takes it for a master gives it no vote.
+                self.changed(true);
+                self.promise(crate::save::Promise::PongToAll);
+            }
         }
     }
 

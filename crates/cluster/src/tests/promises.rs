@@ -341,6 +341,8 @@ fn a_master_hands_over() {
     let won = header_of(id(b'7'), 8, (0..=5000).collect());
     bench.receive(conn, &won, &beat(Beat::Pong));
     assert!(bench.other.contains(&Output::ResumeWrites) && bench.machine.is_replica());
+    let told = bench.sent.iter().filter(|(_, news)| news.header.master == Some(id(b'7')));
+    assert_eq!(told.count(), 3, "everybody hears of its new role");
     assert!(
         bench.other.iter().any(
             |o| matches!(o, Output::SlotsLost { delete: false, slots } if slots.len() == 5001)
