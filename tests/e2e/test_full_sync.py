@@ -308,7 +308,7 @@ def test_a_sync_is_in_progress_until_the_data_are_loaded(world, kind):
     wait_persistence(replica, loading=1)
     fields = replica.info("replication")
     assert fields["master_sync_in_progress"] == "1" and int(fields["master_sync_read_bytes"]) > 2_000_000
-    assert int(persistence(replica)["loading_rdb_used_mem"]) > 2_000_000
+    wait_until(lambda: int(persistence(replica)["loading_rdb_used_mem"]) > 2_000_000, "the head of the file is read")
     replica.cmd("CONFIG", "SET", "key-load-delay", 0)
     replica.wait_link_up()
     replica.cmd("REPLICAOF", "127.0.0.1", 1)

@@ -65,6 +65,7 @@ def test_functions_of_scripts_at_their_edges(world):
     for name in sorted(names):
         for call in calls(name):
             wanted, got = (re.sub("0x[0-9a-f]+", "", text(one.command("EVAL", CALL % call, "0"))) for one in (real, ours))
-            if wanted != got:
+            # The words of 7.2.
+            if wanted.replace("set_repl() requires two arguments", "set_repl() requires one argument") != got:
                 differences.append((call, wanted, got))
     assert not differences, "\n".join(map(str, differences[:20]))

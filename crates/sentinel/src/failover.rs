@@ -382,15 +382,19 @@ fn step_select_replica(c: &mut Core, m: &mut Master) {
     if select::awaits_load(c, m) && !c.io.due(term.since, m.down_after) {
         return;
     }
-    match select::choose(c, m) {
+    let best = select::choose(c, m);
+    // An operator knows that the master does not come back.
+    let judged = best.as_ref().filter(|_| term.cause == Cause::Down);
+    let waits = judged.and_then(|key| select::unlinked_waits(c, m, &m.replicas[key]));
+    match best.filter(|_| waits.is_none()) {
         Some(key) => become_send_replicaof_no_one(c, m, key),
         None => {
             become_idle_aborted(c, m, "-failover-abort-no-good-slave");
             if select::is_best_left(c, m) {
                 poverty::confirm(c, m);
             }
-            let ripe_in =
-                m.replicas.values().filter_map(|node| select::too_soon_by(c, m, node)).min();
+            let too_soon = m.replicas.values().filter_map(|node| select::too_soon_by(c, m, node));
+            let ripe_in = too_soon.chain(waits).min();
             // Another one may be back before that.
             let delay = back_off(c, m).min(ripe_in.unwrap_or(u64::MAX));
             retry_after(c, m, delay);

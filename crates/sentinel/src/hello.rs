@@ -10,7 +10,7 @@ use crate::api::LogLevel;
 use crate::conf::valid_runid;
 use crate::core::Core;
 use crate::link::{Owner, Pending};
-use crate::model::{Master, Named, Peer};
+use crate::model::{Failover, Master, Named, Peer};
 use crate::timing::EPOCH_MAX;
 use crate::{failover, switch, vote};
 
@@ -91,8 +91,10 @@ fn epoch(text: &str) -> Option<u64> {
 /// Sends hellos about `m` on all links where one is due.
 pub(crate) fn publish_due(c: &mut Core, m: &mut Master) {
     let period = c.periods.publish;
+    // A master that hands over holds PUBLISH back, and with it a FAILOVER ABORT behind it.
+    let holds = matches!(m.failover, Failover::HandOver { .. });
     let Master { node, replicas, peers, .. } = m;
-    let nodes = std::iter::once(node).chain(replicas.values_mut());
+    let nodes = (!holds).then_some(node).into_iter().chain(replicas.values_mut());
     let mut to: Vec<_> = nodes.map(|n| (n.link, &mut n.last_publish)).collect();
     to.extend(peers.values_mut().map(|p| (p.link, &mut p.last_publish)));
     let now = c.now();

@@ -176,7 +176,8 @@ pub(crate) fn step(c: &mut Core, m: &mut Master) {
         // Should it still be at it, it is the master again at once: nobody has announced another,
         // unless a later leader has. An error does no harm.
         if term.failover_epoch >= vote::latest_epoch(c, m) {
-            c.send(m.node.link, Pending::Ignored, &["FAILOVER", "ABORT"]);
+            let abort: &[&str] = &["FAILOVER", "ABORT"];
+            c.send_all(m.node.link, &[(Pending::Ignored, abort), (Pending::Info, &["INFO"])]);
         }
         become_idle_aborted(c, m, "-failover-abort-slave-timeout");
         return retry_later(c, m);
@@ -206,8 +207,10 @@ pub(crate) fn dismiss(c: &mut Core, m: &mut Master) {
 /// restarted before its file knew that.
 pub(crate) fn left_behind(m: &Master) -> bool {
     let named = m.node.master_host.as_deref();
+    // While it asks that one to take over, it may still take its role back.
+    let is_over = |node: &Node| node.role == Role::Master || m.node.handing_over != Some(true);
     m.node.role == Role::Replica
         && named.is_some_and(|host| {
-            m.replicas.values().any(|node| node.addr.is(host, m.node.master_port))
+            m.replicas.values().any(|node| is_over(node) && node.addr.is(host, m.node.master_port))
         })
 }

@@ -144,7 +144,9 @@ fn may_fix(c: &mut Core, m: &Master, key: &ReplicaKey, agreed: bool) -> bool {
     // Left over from the last switch: the leader has missed it, or is gone.
     let leftover = match &m.previous {
         Some((old, told_by)) => {
-            node.master_host.as_deref().is_some_and(|h| old.is(h, node.master_port))
+            let follows_old =
+                node.master_host.as_deref().is_some_and(|h| old.is(h, node.master_port));
+            (follows_old || old.same(&node.addr))
                 && told_by.as_ref().is_none_or(|leader| vote::is_silent(c, m, leader))
         }
         None => false,

@@ -9,8 +9,6 @@
 
 use std::cmp::Ordering;
 
-use stdx::MonoMs;
-
 use crate::core::Core;
 use crate::info::Facts;
 use crate::link::Pending;
@@ -180,7 +178,6 @@ pub(crate) fn is_best_left(c: &Core, m: &Master) -> bool {
 
 /// A replica that was started while the master was gone waits for `down-after-milliseconds` from its start: for so many ms more.
 /// Its file may be old, and the others may be about to start as well, however long they have all been away.
-/// One that had lost its link while the master still answered waits as long from the master's end: it lacks what that one's file has.
 pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     let link = &c.links[&m.node.link];
     if m.node.s_down.is_none() || link.cmd.is_up() || node.held_back {
@@ -191,9 +188,17 @@ pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
         secs.unsigned_abs().saturating_mul(1000).saturating_add(c.now().since(at))
     });
     let left = m.down_after.saturating_sub(c.now().since(link.last_ok).min(up_ms));
+    (facts.never_linked && left > 0).then_some(left)
+}
+
+/// A replica that had lost its link while the master still answered lacks what the master's file has. So the master gets
+/// `down-after-milliseconds` to come back, also if its death is proven: so many ms more.
+pub(crate) fn unlinked_waits(c: &Core, m: &Master, node: &Node) -> Option<u64> {
+    let link = &c.links[&m.node.link];
     // INFO counts whole seconds.
-    let was_unlinked = |at: MonoMs| node.master_link_down_ms > at.since(link.last_ok) + 1000;
-    ((facts.never_linked || node.info_at.is_some_and(was_unlinked)) && left > 0).then_some(left)
+    let was_unlinked = node.master_link_down_ms > node.info_at?.since(link.last_ok) + 1000;
+    let left = m.down_after.saturating_sub(c.now().since(link.last_ok));
+    (was_unlinked && !link.cmd.is_up() && !node.held_back && left > 0).then_some(left)
 }
 
 fn is_fit(c: &Core, m: &Master, node: &Node) -> bool {

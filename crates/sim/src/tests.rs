@@ -335,7 +335,7 @@ fn restart_within_the_grace_is_left_alone() {
 /// Replicas that had long been without their link lack what the master's file has: it gets `down-after` to come back.
 #[test]
 fn replicas_without_a_link_wait_for_the_master() {
-    for (seed, comes_back) in (1..=10).flat_map(|seed| [(seed, true), (seed, false)]) {
+    for (seed, then) in (1..=30).zip(["restart", "nothing", "order"].into_iter().cycle()) {
         let mut world = world(WorldOptions { seed, down_after: 5000, ..Default::default() });
         for replica in 1..world.options.nodes {
             world.cut_both(0, replica);
@@ -344,11 +344,13 @@ fn replicas_without_a_link_wait_for_the_master() {
         world.crash(0, true);
         world.run_ms(3500);
         assert_eq!(world.switches, 0, "{}", world.log_text());
-        if comes_back {
-            world.restart(0, true);
+        match then {
+            "restart" => world.restart(0, true),
+            "order" => drop(world.command(0, &["SENTINEL", "FAILOVER", "mymaster"])),
+            _ => {}
         }
-        world.run_ms(2500);
-        assert_eq!(world.switches, u64::from(!comes_back), "{}", world.log_text());
+        world.run_ms(if then == "order" { 300 } else { 2500 });
+        assert_eq!(world.switches, u64::from(then != "restart"), "{}", world.log_text());
         no_violations(&world);
     }
 }
