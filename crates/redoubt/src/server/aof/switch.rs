@@ -64,7 +64,7 @@ impl Tools {
     pub fn set_appendonly(&self, on: bool) -> Result<(), String> {
         if !on {
             *lock(&self.aof.switch) = Some(false);
-            // Not for good: this is also the way out when the disk hangs.
+            // The wait has a limit: this is also the way out when the disk hangs.
             let _ = self.stop_aof().recv_timeout(STALL);
             return Ok(());
         }
