@@ -170,7 +170,7 @@ class Process:
                 return False
             # A server that asks for a password or waits for its master is up; one that loads is not yet.
             return isinstance(reply, bytes) or (isinstance(reply, RespError) and not reply.startswith("LOADING"))
-        wait_until(ready, f"{self.name} answers")
+        wait_until(ready, f"{self.name} answers", timeout)
 
     @property
     def pid(self):
@@ -253,6 +253,17 @@ class Process:
         if proto == 3:
             connection.command("HELLO", "3")
         return connection
+
+    def on_two_workers(self):
+        """Two connections, of which one is served while the other holds its worker up. For a node that has no others."""
+        first = self.raw()
+        assert first.command("DEBUG", "ACTIVE-WORKERS", 2) == b"OK"
+        # The next one goes to the worker that has the fewest, and one whose end is not yet seen still counts.
+        wait_until(lambda: b"connected_clients:1\r" in first.command("INFO", "clients"), "the others have gone")
+        second = self.raw()
+        # The worker that accepts it may be the one that is held up.
+        assert second.command("PING") == b"PONG"
+        return first, second
 
     def client(self, **options):
         """A redis-py client, with the node's password."""

@@ -151,7 +151,8 @@ def test_the_commands_of_a_file_are_in_no_statistics(world, kind):
     node = world.server(kind, "appendonly yes", "slowlog-log-slower-than 0")
     for _ in range(100):
         node.cmd("INCR", "n")
-    node.restart()
+    node.stop()
+    node.start()
     assert "cmdstat_incr" not in node.info("commandstats")
     assert "INCR" not in str(node.cmd("SLOWLOG", "GET", -1))
     assert node.cmd("GET", "n") == "100"

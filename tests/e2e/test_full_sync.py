@@ -266,8 +266,7 @@ def test_flushall_during_a_save_empties_the_file(world):
 @pytest.mark.parametrize("saver", [0, 1])
 def test_a_script_that_holds_up_a_save_can_be_killed(world, saver):
     node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 50", "rdb-key-save-delay 30000")
-    both = [node.raw(), node.raw()]
-    assert [one.command("PING") for one in both] == [b"PONG"] * 2
+    both = node.on_two_workers()
     both[saver].send(encode("SAVE"))
     time.sleep(0.1)
     endless_script(node, both[1 - saver])
@@ -303,8 +302,9 @@ def test_what_a_killed_process_has_half_written_is_removed(world):
 def test_a_sync_is_in_progress_until_the_data_are_loaded(world, kind):
     master = world.server(PRODUCT, "rdbcompression no")
     master.cmd("DEBUG", "POPULATE", 1000, "key", 2000)
-    replica = world.server(kind, f"replicaof 127.0.0.1 {master.port}", "key-load-delay 100000",
-                           "loading-process-events-interval-bytes 1024")
+    replica = world.server(kind, "key-load-delay 100000", "loading-process-events-interval-bytes 1024")
+    # Only now: one that loads already does not count as started.
+    replica.cmd("REPLICAOF", "127.0.0.1", master.port)
     wait_persistence(replica, loading=1)
     fields = replica.info("replication")
     assert fields["master_sync_in_progress"] == "1" and int(fields["master_sync_read_bytes"]) > 2_000_000
@@ -331,7 +331,7 @@ def test_nothing_behind_the_answer_to_bgsave_is_in_its_file(world):
     """Another client's SAVE keeps the snapshot's thread busy."""
     node = world.server(PRODUCT, "threads 2", "rdb-key-save-delay 200000")
     node.cmd("DEBUG", "POPULATE", 50)
-    saver, client = node.raw(), node.raw()
+    saver, client = node.on_two_workers()
     saver.send(encode("SAVE"))
     wait_until(lambda: any(node.dir.glob("temp-*.rdb")), "that has begun")
     client.send(encode("CONFIG", "SET", "rdb-key-save-delay", 0) + encode("BGSAVE") + encode("FLUSHDB"))

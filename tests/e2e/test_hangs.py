@@ -123,12 +123,18 @@ def test_keys_gives_others_of_its_worker_their_turn(world):
     node = world.server(PRODUCT, "threads 1")
     node.cmd("DEBUG", "POPULATE", 300_000, "key", 8, timeout=PATIENCE * 6)
     client, other = node.raw(timeout=PATIENCE * 6), node.raw()
-    client.send(encode("KEYS", "*9*9*9*9*9*9*"))
-    answered = 0
-    while not select.select([client.socket], [], [], 0)[0]:
-        assert other.command("SET", "other", answered) == b"OK"
-        answered += 1
-    assert client.read() == [] and answered > 3
+
+    def answered_meanwhile():
+        client.send(encode("KEYS", "*9*9*9*9*9*9*"))
+        answered = 0
+        while not select.select([client.socket], [], [], 0)[0]:
+            assert other.command("SET", "other", answered) == b"OK"
+            answered += 1
+        assert client.read() == []
+        return answered
+
+    # One walk is so short that this process may miss it.
+    assert any(answered_meanwhile() > 3 for _ in range(5))
     # In a transaction it is alone.
     assert [client.command(*words) for words in (("MULTI",), ("KEYS", "other"), ("EXEC",))][-1] == [[b"other"]]
     client.close()

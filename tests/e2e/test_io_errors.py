@@ -118,7 +118,7 @@ def test_what_follows_a_gap_does_not_join_the_parts_in_force(world, failing):
     with failing("sync", "*incr*", hold=hold):
         replica = world.server(PRODUCT, "appendonly yes", "appendfsync always", "replica-aof-memory-max 100000", f"replicaof 127.0.0.1 {master.port}")
     replica.wait_link_up()
-    wait_persistence(replica, aof_pending_rewrite=0, aof_rewrite_in_progress=0)
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0, aof_rewrite_in_progress=0)
     hold.begin()
     master.cmd("SET", "before", 1)
     hold.wait_caller()
@@ -150,7 +150,7 @@ def test_a_file_that_is_turned_on_as_a_load_begins_gets_all_of_it(world, failing
     hold.end()
     assert operator.read() == b"OK"
     replica.wait_link_up()
-    wait_persistence(replica, aof_pending_rewrite=0, aof_rewrite_in_progress=0)
+    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0, aof_rewrite_in_progress=0)
     master.kill9()
     replica.args = ["--appendonly", "yes"]
     replica.restart()
@@ -266,10 +266,8 @@ def test_of_two_rewrites_that_are_asked_for_at_once_one_starts(world, failing):
     hold = Hold(world)
     with failing("mkdir", "*appendonlydir", hold=hold):
         node = world.server(PRODUCT, "threads 2", "appendonly yes", "rdb-key-save-delay 100000")
-    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
     node.cmd("DEBUG", "POPULATE", 30)
-    both = [node.raw(), node.raw()]
-    assert [one.command("PING") for one in both] == [b"PONG"] * 2
+    both = node.on_two_workers()
     hold.begin()
     for one in both:
         one.send(encode("BGREWRITEAOF"))
@@ -316,10 +314,9 @@ def test_what_flushall_has_removed_does_not_come_back_after_shutdown_nosave(worl
     hold = Hold(world)
     with failing("open", "*/temp-*.rdb", hold=hold):
         node = world.server(PRODUCT, "threads 2", "save 3600 1")
-    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
     node.cmd("SET", "k", 1)
     node.cmd("SAVE")
-    flusher, ender = node.raw(), node.raw()
+    flusher, ender = node.on_two_workers()
     hold.begin()
     flusher.send(encode("FLUSHALL"))
     hold.wait_caller()
@@ -394,16 +391,36 @@ def test_a_reload_reads_the_file_that_it_has_written(world, failing):
     hold = Hold(world)
     with failing("open", "*/temp-[0-9]*.rdb", hold=hold):
         node = world.server(PRODUCT, "threads 2", "enable-protected-configs yes", "dbfilename old.rdb")
-    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
     for command in ("SAVE", "CONFIG SET dbfilename new.rdb", "SET k 1"):
         node.cmd(*command.split())
-    reloader, admin = node.raw(), node.raw()
+    reloader, admin = node.on_two_workers()
     hold.begin()
     reloader.send(encode("DEBUG", "RELOAD"))
     hold.wait_caller()
     assert admin.command("CONFIG", "SET", "dbfilename", "old.rdb") == b"OK"
     hold.end()
     assert [reloader.read(), admin.command("GET", "k")] == [b"OK", b"1"]
+
+
+def test_a_master_that_is_back_during_a_slow_promotion_acknowledges_nothing(world, failing):
+    """By itself it holds writes for two seconds only."""
+    hold = Hold(world)
+    with failing("sync", "*/data1-*/*", hold=hold):
+        group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=60_000, failover_timeout=600_000, data_lines=["save 3600 1"])
+    old, heir = group.data
+    old.cmd("SET", "k", 1)
+    same_data(old, heir)
+    old.cmd("SAVE")
+    wait_until((old.dir / "redoubt-watched").exists, "it knows that sentinels watch")
+    hold.begin()
+    old.kill9()
+    hold.wait_caller()
+    writer = old.start().raw()
+    writer.send(encode("SET", "k", 2))
+    assert not select.select([writer.socket], [], [], 3)[0]
+    hold.end()
+    assert group.wait_converged() is heir
+    assert b"OK" not in writer.read_all()
 
 
 def test_commands_wait_while_a_slot_s_new_owner_is_written_down(world, failing):

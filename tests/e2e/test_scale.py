@@ -103,8 +103,7 @@ def test_a_waiter_that_has_gone_takes_no_element(world, behind):
 
 def test_a_transaction_serves_who_began_to_wait_just_before(world):
     node = world.server(PRODUCT, "threads 2")
-    node.cmd("DEBUG", "ACTIVE-WORKERS", 2)
-    pusher, waiter = node.raw(), node.raw()
+    pusher, waiter = node.on_two_workers()
     for _ in range(25):
         # A long one, so that it takes a while to find its stripes.
         pusher.send(encode("MULTI") + encode("RPUSH", "q", 1) + encode("EXISTS", "q") * 20_000)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from harness import PRODUCT, same_data, wait_until
+from harness import PRODUCT, encode, same_data, wait_until
 
 KINDS = [PRODUCT] if PRODUCT == "redis" else [PRODUCT, "redis"]
 
@@ -227,9 +227,12 @@ def test_signal_waits_too(world, kind):
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_replica_that_reads_nothing_holds_no_save_up(world, kind):
     """Its full sync is given up when the master ends; before that, saving says that it has to wait."""
-    master = world.server(kind, "save 3600 1", "repl-diskless-sync yes", name="master")
+    master = world.server(kind, "save 3600 1", "repl-diskless-sync yes", "rdbcompression no", name="master")
     master.cmd("DEBUG", "POPULATE", "4000", "key", "10000")
-    stuck = say(master, "PSYNC", "?", "-1")
+    # Without this the snapshot would go into a file, which holds nothing up.
+    stuck = say(master, "REPLCONF", "capa", "eof")
+    assert stuck.read() == b"OK"
+    stuck.send(encode("PSYNC", "?", "-1"))
     assert stuck.read().startswith(b"FULLRESYNC")
     master.cmd("SET", "last words", 1)
     for command in ("SAVE", "BGSAVE"):
@@ -261,8 +264,7 @@ def test_a_signal_is_called_off(world, kind):
     node = world.server(kind, name="node")
     node.cmd("DEBUG", "PAUSE-CRON", "1")
     node.send_signal(15)
-    time.sleep(0.2)
-    assert node.cmd("SHUTDOWN", "ABORT") == "OK"
+    wait_until(lambda: node.cmd("SHUTDOWN", "ABORT") == "OK", "the signal has come")
     node.cmd("DEBUG", "PAUSE-CRON", "0")
     time.sleep(0.2)
     assert node.cmd("PING") == "PONG"
