@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use stdx::Prng;
 
 use super::Setting;
-use super::probe::{Latencies, Probe, Sleeper};
+use super::probe::{Latencies, Probe, Sleeper, Stolen};
 use super::report::{Bound, Report, Row};
 use crate::server::{Program, Server};
 use crate::wire::{Client, encode};
@@ -40,6 +40,7 @@ pub struct Seen {
     latencies: Latencies,
     /// The longest time for which the machine has kept a thread waiting that has nothing to do with the server.
     pause_ms: f64,
+    stolen_percent: f64,
     /// How long it took.
     pub seconds: f64,
     /// The most memory beyond that before it.
@@ -154,6 +155,8 @@ pub fn add_latencies(
     }
     let what = format!("{name}: longest pause of a thread that only sleeps");
     report.add(Row::new(what, "ms", Some(redis.pause_ms), ours.pause_ms));
+    let what = format!("{name}: time that the machine's host took");
+    report.add(Row::new(what, "%", Some(redis.stolen_percent), ours.stolen_percent));
 }
 
 /// The longest time for which a step of the last snapshot has held a lock, microseconds; Redis has none.
@@ -234,6 +237,7 @@ pub fn under_probe(
         move |out: &mut Vec<u8>| request(&mut rng, out)
     })?;
     let sleeper = Sleeper::start();
+    let stolen = Stolen::so_far()?;
     std::thread::sleep(Duration::from_millis(500));
     let begun = Instant::now();
     let mut follower = match event {
@@ -282,5 +286,12 @@ pub fn under_probe(
     // Too short an event has no p99.9.
     std::thread::sleep(Duration::from_millis(500));
     let memory_percent = 100.0 * peak.saturating_sub(resident) as f64 / resident as f64;
-    Ok(Seen { latencies: probe.stop()?, pause_ms: sleeper.stop()?, seconds, memory_percent })
+    let stolen_percent = stolen.percent_since()?;
+    Ok(Seen {
+        latencies: probe.stop()?,
+        pause_ms: sleeper.stop()?,
+        stolen_percent,
+        seconds,
+        memory_percent,
+    })
 }

@@ -130,7 +130,10 @@ pub fn run(options: &Options) -> Result<()> {
     let (mut met, mut missed) = (0, 0);
     for (name, measure) in chosen {
         println!("bench: {name}");
-        let report = measure(&setting)?;
+        let stolen = probe::Stolen::so_far()?;
+        let mut report = measure(&setting)?;
+        let what = "time that the machine's host took, in the whole run";
+        report.add(report::Row::new(what, "%", None, stolen.percent_since()?));
         report.write()?;
         met += report.verdict().0;
         missed += report.verdict().1;

@@ -126,3 +126,28 @@ impl Sleeper {
         Ok(longest.as_secs_f64() * 1e3)
     }
 }
+
+/// The time that the host of a virtual machine has kept its cores waiting ("steal" in proc_stat(5)).
+pub struct Stolen {
+    ticks: u64,
+    of: u64,
+}
+
+impl Stolen {
+    /// Since the machine was started.
+    pub fn so_far() -> Result<Stolen> {
+        let stat = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
+        // user, nice, system, idle, iowait, irq, softirq, steal; what follows is part of those.
+        let all: Result<Vec<u64>, _> =
+            stat.split_whitespace().skip(1).take(8).map(str::parse).collect();
+        let all = all.context("the first line of /proc/stat")?;
+        Ok(Stolen { ticks: all.get(7).copied().unwrap_or(0), of: all.iter().sum() })
+    }
+
+    /// Percent of all cores' time since then.
+    pub fn percent_since(&self) -> Result<f64> {
+        let now = Stolen::so_far()?;
+        Ok(100.0 * now.ticks.saturating_sub(self.ticks) as f64
+            / now.of.saturating_sub(self.of).max(1) as f64)
+    }
+}
