@@ -176,6 +176,21 @@ def test_a_reload_never_leaves_half_of_the_data(world):
     assert "Terminating server after rdb file reading failure." in node.log()
 
 
+@pytest.mark.parametrize("cause", ["CONFIG SET stop-writes-on-bgsave-error yes", "REPLICAOF 127.0.0.1 1"])
+def test_writers_are_refused_in_redis_s_words(world, cause):
+    """A script with flags has words of its own, but only where it was admitted before the cause came."""
+    def refusals(kind):
+        node = world.server(kind, "save 3600 100000", "stop-writes-on-bgsave-error no")
+        (node.dir / "dump.rdb" / "in the way").mkdir(parents=True)
+        node.cmd("BGSAVE")
+        wait_until(lambda: node.info("persistence")["rdb_last_bgsave_status"] == "err", "the save fails")
+        client = node.raw()
+        scripts = [("EVAL", head + "redis.call('SET', 'k', 1)", 0) for head in ("", "#!lua\n")]
+        return [client.command(*words) for words in (["MULTI"], cause.split(), *scripts, ["EXEC"], *scripts, ["SET", "k", 1])]
+
+    assert refusals(PRODUCT) == refusals("redis")
+
+
 @pytest.mark.parametrize("kind", [PRODUCT])
 def test_failed_save_is_said_and_stops_writes(world, kind):
     """stop-writes-on-bgsave-error: once a background save failed, writes are refused until one succeeds."""

@@ -66,7 +66,7 @@ impl Node {
             return Admission::refuse("OOM command not allowed when used memory > 'maxmemory'.");
         }
         if (is_write || spec.name == "ping")
-            && let Some(error) = self.refuse_for_disk(config)
+            && let Some(error) = self.refuse_for_disk(config, Writer::Command)
         {
             return Admission::Refuse(error);
         }
@@ -187,7 +187,7 @@ impl Node {
             self.is_replica()
                 || !worker.has_room
                 || self.paused(worker.now.unix(), true)
-                || self.refuse_writes(&worker.settings.config).is_some()
+                || self.refuse_writes(&worker.settings.config, Writer::Command).is_some()
         };
         let flags_of = |command: CommandRef, args: &Args<'_>| match command.spec.flags {
             flags if !flags.contains(Flags::NO_MANDATORY_KEYS) => flags,
@@ -277,33 +277,42 @@ impl Node {
     }
 
     /// Why writes are refused at this moment, if they are.
-    pub(crate) fn refuse_writes(&self, config: &config::Config) -> Option<CommandError> {
+    pub(crate) fn refuse_writes(
+        &self,
+        config: &config::Config,
+        writer: Writer,
+    ) -> Option<CommandError> {
         let for_replicas = || self.refuse_for_replicas(config).filter(|_| !self.is_replica());
-        self.refuse_for_disk(config).or_else(for_replicas)
+        self.refuse_for_disk(config, writer).or_else(for_replicas)
     }
 
-    /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`.
-    fn refuse_for_disk(&self, config: &config::Config) -> Option<CommandError> {
+    /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`, `script.c:scriptPrepareForRun`.
+    fn refuse_for_disk(&self, config: &config::Config, writer: Writer) -> Option<CommandError> {
+        const UNABLE: &str = "but it's currently unable to persist to disk.";
+        const BLOCKED: &str =
+            "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.";
+        const DISABLED: &str = "Commands that may modify the data set are disabled, because this instance is configured to \
+            report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the \
+            Redis logs for details about the RDB error.";
         if config.stop_writes_on_bgsave_error
             && !config.save.is_empty()
             && !self.persistence.last_bgsave_ok.load(Relaxed)
         {
-            return Some(CommandError::new(
-                "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. \
-                 Commands that may modify the data set are disabled, because this instance is configured to report \
-                 errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check \
-                 the Redis logs for details about the RDB error.",
-            ));
+            let then = if writer == Writer::Script { BLOCKED } else { DISABLED };
+            let text =
+                format!("MISCONF Redis is configured to save RDB snapshots, {UNABLE} {then}");
+            return Some(CommandError::owned(text));
         }
         if let Some(refusal) = self.role.guard.refuse_as_empty(config) {
             return Some(refusal);
         }
-        if let Some(reason) = self.aof.error() {
-            return Some(CommandError::owned(format!(
-                "MISCONF Errors writing to the AOF file: {reason}"
-            )));
-        }
-        None
+        let reason = self.aof.error()?;
+        Some(CommandError::owned(match writer {
+            Writer::Command => format!("MISCONF Errors writing to the AOF file: {reason}"),
+            Writer::Script => format!(
+                "MISCONF Redis is configured to persist data to AOF, {UNABLE} {BLOCKED} AOF error: {reason}"
+            ),
+        }))
     }
 
     fn refuse_for_replicas(&self, config: &config::Config) -> Option<CommandError> {
@@ -321,6 +330,14 @@ impl Node {
         }
         None
     }
+}
+
+/// Who wants to write: Redis refuses each in other words.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writer {
+    Command,
+    /// One with flags, which is refused before it starts.
+    Script,
 }
 
 pub(super) enum Admission {

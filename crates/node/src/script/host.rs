@@ -3,6 +3,7 @@
 
 use super::share::Shared;
 use super::{Running, Script};
+use crate::exec::Writer;
 use crate::registry::{CommandRef, registry};
 use crate::{Node, Session, Worker};
 use acl::Context;
@@ -97,7 +98,7 @@ impl ScriptHost<'_, '_> {
             if node.is_replica() && config.replica_read_only {
                 return Err(text("READONLY You can't write against a read only replica."));
             }
-            if let Some(error) = node.refuse_writes(config) {
+            if let Some(error) = node.refuse_writes(config, Writer::Command) {
                 return Err(error.bytes().to_vec());
             }
         }
@@ -279,10 +280,11 @@ pub(super) fn may_start(
                 "READONLY Can not run script with write flag on readonly replica",
             ));
         }
-        if let Some(error) =
-            node.refuse_writes(config).filter(|_| !from_master && !node.is_replica())
+        if let Some(error) = node
+            .refuse_writes(config, Writer::Script)
+            .filter(|_| !from_master && !node.is_replica())
         {
-            return Err(for_writable_script(error));
+            return Err(error);
         }
         if read_only {
             return Err(CommandError::new(
@@ -296,20 +298,4 @@ pub(super) fn may_start(
         ));
     }
     Ok(())
-}
-
-/// A refusal of writes in the words that a script with flags gets. Source: redis 7.0 `script.c:scriptPrepareForRun`.
-fn for_writable_script(refusal: CommandError) -> CommandError {
-    const BLOCKED: &str = "but it's currently unable to persist to disk. \
-        Writable scripts are blocked. Use 'no-writes' flag for read only scripts.";
-    const RDB: &str = "MISCONF Redis is configured to save RDB snapshots,";
-    if let Some(reason) = refusal.text().strip_prefix("MISCONF Errors writing to the AOF file: ") {
-        return CommandError::owned(format!(
-            "MISCONF Redis is configured to persist data to AOF, {BLOCKED} AOF error: {reason}"
-        ));
-    }
-    match refusal.text().starts_with(RDB) {
-        true => CommandError::owned(format!("{RDB} {BLOCKED}")),
-        false => refusal,
-    }
 }

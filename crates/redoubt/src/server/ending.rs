@@ -14,7 +14,7 @@ use super::host::Tools;
 use crate::log::{NOTICE, WARNING};
 use crate::os::time::{Duration, Instant};
 use config::{Config, ShutdownFlags};
-use node::ShutdownHow;
+use node::{Node, ShutdownHow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use stdx::MonoMs;
@@ -32,6 +32,8 @@ const HAND_OVER_MS: u64 = 4500;
 const WAITING_MS: u64 = 5000;
 /// So long others are waited for even where saving needs all the rest.
 const WAITING_LEAST_MS: u64 = 1500;
+/// How long the disk may take for `nodes.conf`.
+const NODES_CONF_MS: u64 = 1000;
 
 /// Who wants the process to end.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,7 +97,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
             return;
         }
     }
-    super::handover::save_cluster_config(node);
+    save_cluster_config(node);
     let patience = timeout.min(waiting.saturating_sub(mono().since(begun)));
     // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
     if node.hold_writes_for_shutdown(number, !how.now && patience > 0) {
@@ -185,6 +187,20 @@ fn waiting_ms(tools: &Tools, config: &Config, how: ShutdownHow) -> u64 {
         );
     }
     WHOLE_MS.saturating_sub(saving).clamp(WAITING_LEAST_MS, WAITING_MS)
+}
+
+/// Waits for `nodes.conf`, which is written in its own time: the next start must know this node's role and slots.
+fn save_cluster_config(node: &Node) {
+    if !node.cluster.is_on() {
+        return;
+    }
+    node.call_cluster(|machine, now| machine.save_config(now));
+    let until = node.host.now().mono() + NODES_CONF_MS;
+    while node.drive_cluster(|machine, _| machine.unsaved().is_some())
+        && node.host.now().mono() < until
+    {
+        node.shutdown.wait(LOOK);
+    }
 }
 
 fn report_replicas(tools: &Tools) {

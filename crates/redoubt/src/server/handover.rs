@@ -29,8 +29,6 @@ const ASK_MS: u64 = 1200;
 const ANSWER_MS: u64 = 1000;
 /// How long news of the bus are waited for when no replica is left, ms.
 const GONE_MS: u64 = 300;
-/// How long the disk may take for `nodes.conf`, ms.
-const SAVE_MS: u64 = 1000;
 /// How often it looks.
 const LOOK: Duration = Duration::from_millis(2);
 
@@ -55,20 +53,6 @@ fn heirs(node: &Node) -> Vec<(String, u16)> {
     // The others are not left out: the bus may know a replica by another address.
     heirs.sort_by_key(|(host, port)| !online.contains(&(host.clone(), i64::from(*port))));
     heirs
-}
-
-/// Waits for `nodes.conf`, which is written in its own time: the next start must know this node's role and slots.
-pub fn save_cluster_config(node: &Node) {
-    if !node.cluster.is_on() {
-        return;
-    }
-    node.call_cluster(|machine, now| machine.save_config(now));
-    let until = node.host.now().mono() + SAVE_MS;
-    while node.drive_cluster(|machine, _| machine.unsaved().is_some())
-        && node.host.now().mono() < until
-    {
-        node.shutdown.wait(LOOK);
-    }
 }
 
 fn run_in_cluster(shared: &Arc<Shared>, number: u64, mut until: MonoMs) -> bool {

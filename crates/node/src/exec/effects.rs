@@ -1,0 +1,138 @@
+//! Behind a command's run, under its locks: what it has read and changed goes to the log, the gate and who listens.
+
+use crate::registry::CommandRef;
+use crate::stats::bump;
+use crate::tracking::Own;
+use crate::{Node, Session, Worker};
+use commands::{Effect, Flags, keys_of};
+use keyspace::{Keys, StripeMask};
+use replication::Targets;
+use resp::Args;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// What a keyspace event or an invalidation counts for in [`Worker::pushed_bytes`], beside its key.
+const EVENT_BYTES: usize = 64;
+
+impl Node {
+    /// Notes for a connection in tracking mode which keys it has read; their stripes are held. (Only
+    /// MEMORY USAGE names a key and does not hold its stripe; nobody caches its answer.)
+    #[cold]
+    pub(super) fn remember_reads(
+        &self,
+        client: u64,
+        keys: &mut Keys<'_>,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) {
+        let held = keys.held().mask();
+        for (at, _) in keys_of(command.spec, args).unwrap_or_default() {
+            let stripe = self.keyspace.stripe_of(args.at(at));
+            if held.has(stripe) {
+                self.tracking.remember(stripe, args.at(at), client);
+            }
+        }
+    }
+
+    /// After one command's run: what it changed goes where it belongs. `alone`: see [`Node::collect`].
+    #[allow(clippy::too_many_arguments)]
+    pub(super) fn settle(
+        &self,
+        worker: &mut Worker,
+        mut own: Own<'_>,
+        keys: &mut Keys<'_>,
+        args: &Args<'_>,
+        effect: &Effect,
+        from_master: bool,
+        alone: bool,
+    ) {
+        let dirty = keys.changes.dirty;
+        if dirty == 0 && keys.changes.is_quiet() {
+            return;
+        }
+        keys.changes.dirty = 0;
+        bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
+        if self.records(from_master) {
+            // Keys whose time has come go everywhere, whatever a script says of its own effects.
+            let effect = if worker.targets == Targets::NONE { &Effect::None } else { effect };
+            self.collect(worker, keys.db, args, dirty, &keys.changes.implied, effect, alone);
+        }
+        if keys.changes.is_quiet() {
+            return;
+        }
+        let mut changes = std::mem::take(&mut keys.changes);
+        if !changes.events.is_empty() || changes.flushed || !changes.modified.is_empty() {
+            self.before_push(worker);
+            let events = changes.events.iter().map(|event| event.key.len());
+            let names = events.chain(changes.modified.iter().map(|key| key.len()));
+            worker.pushed_bytes += EVENT_BYTES + names.map(|len| len + EVENT_BYTES).sum::<usize>();
+        }
+        if !changes.events.is_empty() {
+            self.publish_events(worker.settings.notify, &changes.events, own.id, own.after);
+        }
+        if changes.flushed {
+            if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {
+                let flushes = self.persistence.flushes.fetch_add(1, Relaxed) + 1;
+                if !worker.settings.config.save.is_empty() {
+                    self.persistence.flushes_owed.store(flushes, Relaxed);
+                }
+            }
+            self.spoil_imports();
+            self.all_keys_changed(&mut own);
+        }
+        if !changes.modified.is_empty() {
+            let keys = std::mem::take(&mut changes.modified);
+            self.keys_changed(keys, &mut own, &mut worker.changed);
+        }
+        if !changes.ready.is_empty() {
+            worker.ready.extend(changes.ready.drain(..));
+        }
+        if !changes.trash.is_empty() || !changes.tables.is_empty() {
+            // At once: what waited for the end of a pipeline or script would count against `maxmemory`.
+            self.host.free(changes.trash, changes.tables);
+        }
+    }
+
+    /// Under `appendfsync always` a reply waits for what it shows: a stripe remembers its last
+    /// write, and whoever reads in it depends on that.
+    #[cold]
+    pub(super) fn note_gate(
+        &self,
+        worker: &mut Worker,
+        keys: &mut Keys<'_>,
+        before: u64,
+        flags: Flags,
+    ) {
+        let wrote = worker.gate_position > before;
+        let mask = keys.held().mask();
+        let mut seen = 0;
+        for stripe in mask.iter() {
+            let data = keys.held().stripe(stripe);
+            if wrote {
+                data.last_write = worker.gate_position;
+            }
+            seen = seen.max(data.last_write);
+        }
+        if mask == StripeMask::default() && flags.contains(Flags::WALKS.union(Flags::READONLY)) {
+            // It has been in all of them.
+            seen = self.log.file_position();
+        }
+        worker.read_position = worker.read_position.max(seen);
+    }
+
+    /// Puts what the command did on the log, under its locks. `command`: see [`Node::append_record`].
+    pub(super) fn append_effects(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        command: Option<&Args<'_>>,
+        from_master: bool,
+    ) {
+        if from_master {
+            if session.multi.is_none() {
+                self.append_verbatim(worker, session.db);
+            }
+        } else if let Some(position) = self.append_record(worker, command) {
+            session.last_write = position;
+        }
+    }
+}
