@@ -269,6 +269,17 @@ def test_a_replica_that_stands_still(world):
         replica.resume()
 
 
+def test_nobody_is_asked_to_lead_while_the_only_replica_awaits_its_sync(world):
+    """What the master acknowledged while it waited for a leader would reach nobody."""
+    group = world.group([PRODUCT], [PRODUCT] * 3, down_after=60_000, data_lines=["repl-diskless-sync-delay 600"])
+    master, = group.data
+    world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")
+    wait_until(lambda: master.info("replication")["connected_slaves"] == "1", "it has asked")
+    wait_until(lambda: len(master.cmd("PUBSUB", "CHANNELS", "__sentinel__:handover:*")) == 3, "all could be asked")
+    stop(master)
+    assert "Asking a sentinel" not in master.log()
+
+
 def test_a_replica_that_dies_in_between(world):
     group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=60_000)
     master, replica = group.data

@@ -1,6 +1,7 @@
 """Sentinel where things meet: which replica is chosen, several masters at once, names beside addresses."""
 
 import random
+import re
 import time
 
 import pytest
@@ -68,6 +69,22 @@ def test_a_detached_replica_is_not_taken_for_promoted(world, priority):
     master, plain, detached, sentinel = trio(world, f"replica-priority {priority}")
     detached.cmd("REPLICAOF", "NO", "ONE")
     write_with_a_copy(master, plain)
+    master.kill9()
+    assert successor(sentinel, master) == plain.port
+
+
+@pytest.mark.redoubt_only
+def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(world):
+    """It may take over too late, when the master serves again."""
+    master, plain, target, sentinel = trio(world)
+    master.cmd("ACL", "SETUSER", "default", "-failover")
+    sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED")
+    sentinel.wait_log("-failover-abort-refused")
+    target.cmd("REPLICAOF", "NO", "ONE")
+    write_with_a_copy(master, plain)
+    master.cmd("CONFIG", "RESETSTAT")
+    # The second one comes when the answer to the first is there.
+    wait_until(lambda: re.search(r"^calls=([2-9]|\d\d)", master.info("commandstats").get("cmdstat_ping", "")), "the sentinel has asked since")
     master.kill9()
     assert successor(sentinel, master) == plain.port
 

@@ -31,6 +31,7 @@ const PURPOSES: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
 struct Pause {
+    since: i64,
     /// For writes.
     until: i64,
     /// For everything; 0 if writes alone are held back.
@@ -68,6 +69,16 @@ impl Pauses {
         causes.iter().enumerate().all(|(at, cause)| in_force(cause) == (at == purpose as usize))
     }
 
+    /// Holds writes for `ms` from now, if that is longer and a pause for this purpose is in force, but for no more than
+    /// `longest_ms` in all. Nothing was admitted meanwhile, so this needs no stripe.
+    pub(crate) fn prolong(&self, purpose: PauseFor, now: UnixMs, ms: i64, longest_ms: i64) {
+        let mut causes = lock(&self.causes);
+        if let Some(pause) = causes[purpose as usize].as_mut().filter(|pause| now.0 < pause.until) {
+            pause.until = pause.until.max((now.0 + ms).min(pause.since + longest_ms));
+            self.publish(&causes);
+        }
+    }
+
     #[cold]
     fn hold_stream(&self, now: UnixMs, write: bool) -> bool {
         let causes = lock(&self.causes);
@@ -88,9 +99,10 @@ impl Node {
             cause.take_if(|pause| pause.until <= now.0);
         }
         let slot = &mut causes[purpose as usize];
-        let old = slot.unwrap_or(Pause { until: 0, all_until: 0 });
+        let old = slot.unwrap_or(Pause { since: now.0, until: 0, all_until: 0 });
         let until = until.max(old.until);
-        *slot = Some(Pause { until, all_until: if writes_only { old.all_until } else { until } });
+        let all_until = if writes_only { old.all_until } else { until };
+        *slot = Some(Pause { until, all_until, ..old });
         self.pauses.publish(&causes);
         self.role.era.fetch_add(1, Ordering::AcqRel);
     }
@@ -132,13 +144,27 @@ mod tests {
         let pauses = Pauses::default();
         let mut causes = [None; PURPOSES];
         assert!(!pauses.in_force(UnixMs(0), true));
-        causes[PauseFor::Failover as usize] = Some(Pause { until: i64::MAX, all_until: 0 });
-        causes[PauseFor::Client as usize] = Some(Pause { until: 100, all_until: 100 });
+        causes[PauseFor::Failover as usize] =
+            Some(Pause { since: 0, until: i64::MAX, all_until: 0 });
+        causes[PauseFor::Client as usize] = Some(Pause { since: 0, until: 100, all_until: 100 });
         pauses.publish(&causes);
         assert!(pauses.in_force(UnixMs(99), false) && pauses.in_force(UnixMs(99), true));
         assert!(!pauses.in_force(UnixMs(100), false) && pauses.in_force(UnixMs(100), true));
         causes[PauseFor::Failover as usize] = None;
         pauses.publish(&causes);
         assert!(!pauses.in_force(UnixMs(100), true));
+    }
+
+    #[test]
+    fn only_a_pause_in_force_is_prolonged_and_not_for_ever() {
+        let pauses = Pauses::default();
+        let prolong = |at| {
+            pauses.prolong(PauseFor::Doubt, UnixMs(at), 20, 50);
+            pauses.writes_until.load(Ordering::Acquire)
+        };
+        assert_eq!(prolong(0), 0);
+        lock(&pauses.causes)[PauseFor::Doubt as usize] =
+            Some(Pause { since: 0, until: 20, all_until: 0 });
+        assert_eq!([10, 30, 29, 45, 50].map(prolong), [30, 30, 49, 50, 50]);
     }
 }

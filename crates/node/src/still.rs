@@ -18,6 +18,10 @@ const PERIOD_MS: u64 = 100;
 const STILL_MS: u64 = 1500;
 /// How long writes wait.
 const DOUBT_MS: i64 = 2000;
+/// The same while a sentinel says that there is a successor. It may never get so far as to name it.
+const LONGEST_DOUBT_MS: i64 = 10_000;
+/// How it says that: the message of a PING (`warn_old_master` in the crate `sentinel`).
+pub(crate) const REPLACED: &[u8] = b"__sentinel__:replaced";
 
 impl Node {
     /// Every thread says this before it takes up new work.
@@ -76,5 +80,10 @@ impl Node {
         self.pause(PauseFor::Doubt, now.unix(), now.unix().0 + DOUBT_MS, true);
         let told = "Writes wait until the sentinels have had time to name another master.";
         self.host.log(3, &format!("{why} {told}"));
+    }
+
+    /// A sentinel has said [`REPLACED`]: writes that wait go on waiting.
+    pub(crate) fn prolong_doubt(&self, now: UnixMs) {
+        self.pauses.prolong(PauseFor::Doubt, now, DOUBT_MS, LONGEST_DOUBT_MS);
     }
 }

@@ -116,7 +116,9 @@ pub(crate) fn become_wait_start(c: &mut Core, m: &mut Master, cause: Cause) {
     m.following = None;
     m.confirmation = None;
     m.peers.values_mut().for_each(|p| p.asked_at = None);
-    m.voted_in_vain = m.leader_epoch > m.config_epoch;
+    // Where the master has gone on, whoever was promoted in that epoch lacks its later writes.
+    let went_on = m.voted_at.is_some_and(|at| c.links[&m.node.link].last_served > at);
+    m.voted_in_vain = m.leader_epoch > m.config_epoch && !went_on;
     vote::cast(c, m, failover_epoch, &c.myid.clone());
     let token = c.persist();
     m.failover = Failover::WaitStart { term: Term { failover_epoch, cause, since: now }, token };

@@ -138,6 +138,8 @@ pub(crate) struct Link {
     awaited: u64,
     /// The last acceptable reply to PING.
     pub last_ok: MonoMs,
+    /// The last `+PONG`: a master that loads is alive, too, but takes no writes.
+    pub last_served: MonoMs,
     /// The last reply to PING of any kind.
     pub last_pong: MonoMs,
     /// Since when PING is answered with errors that keep it from its work, as -MISCONF.
@@ -186,6 +188,7 @@ impl Link {
             settled: 0,
             awaited: 0,
             last_ok: now,
+            last_served: now,
             last_pong: now,
             erring: None,
             shut_out: false,

@@ -90,6 +90,7 @@ impl Sentinel {
             durable: (conf.config_epoch, conf.addr),
             leader: None,
             leader_epoch: conf.leader_epoch,
+            voted_at: None,
             voted_in_vain: false,
             failover: Failover::Idle,
             failover_start_time: None,
@@ -476,6 +477,7 @@ fn sweep(c: &mut Core, m: &mut Master, away: u64) {
         }
         vote::ask(c, m);
         reconf::mend(c, m);
+        reconf::warn_old_master(c, m);
     }
     let after = (m.failover.clone(), m.o_down, m.node.s_down, m.node.addr.clone());
     // What one step has changed may make others due: they come at once, in a call of their own.

@@ -127,6 +127,8 @@ pub(crate) struct Node {
     pub live_info: bool,
     /// Last time that SLAVEOF was sent outside a failover.
     pub told_at: Option<MonoMs>,
+    /// Last time that it was told that it has been replaced.
+    pub warned_at: Option<MonoMs>,
     /// When it became known in its present part.
     pub added_at: MonoMs,
     /// When it last came back from being down, or was found.
@@ -183,6 +185,7 @@ impl Node {
             live_asked: false,
             live_info: false,
             told_at: None,
+            warned_at: None,
             added_at: now,
             up_since: now,
             may_be_old_master: true,
@@ -439,7 +442,9 @@ pub(crate) struct Master {
     /// Whom this sentinel voted for, and in which epoch.
     pub leader: Option<String>,
     pub leader_epoch: u64,
-    /// Before its own election it has voted in another one, which has brought no configuration.
+    /// When that vote was given, if by this process.
+    pub voted_at: Option<MonoMs>,
+    /// Before its own election it has voted in another one, which has brought no configuration, and since which the master has not served.
     pub voted_in_vain: bool,
     pub failover: Failover,
     /// No failover starts before this plus twice the failover time-out.

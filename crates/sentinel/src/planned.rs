@@ -26,7 +26,9 @@ use crate::failover::{become_idle_aborted, become_send_replicaof_no_one, retry_l
 use crate::info::{Facts, Which};
 use crate::link::Pending;
 use crate::model::{Cause, Failover, Master, Node, Plan, ReplicaKey, Role, Term};
-use crate::timing::{CATCH_UP_MS, FAST_INFO_FOR_MS, HAND_OVER_INFO_MS, HAND_OVER_MS};
+use crate::timing::{
+    CATCH_UP_MS, FAST_INFO_FOR_MS, FAST_INFO_MS, HAND_OVER_INFO_MS, HAND_OVER_MS, RELINK_MS,
+};
 use crate::{failover, select, vote};
 
 const REFUSED: &str = "-failover-abort-refused";
@@ -88,6 +90,12 @@ pub(crate) fn select(c: &mut Core, m: &mut Master) {
     let Failover::SelectReplica { term } = m.failover else { return };
     let now = c.now();
     let Some(key) = choose(c, m).filter(|_| m.node.s_down.is_none()) else {
+        // Just behind a switch they are on their way, and lack what the new master has acknowledged.
+        if m.previous.is_some() && m.node.s_down.is_none() && !c.io.due(m.node.added_at, RELINK_MS)
+        {
+            m.replicas.values_mut().for_each(|node| node.fast_info_until = now + FAST_INFO_FOR_MS);
+            return c.io.wake_at(now + FAST_INFO_MS);
+        }
         return unfit(c, m, term, "-failover-abort-no-good-slave");
     };
     let node = &m.replicas[&key];

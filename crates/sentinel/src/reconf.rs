@@ -18,7 +18,7 @@ use crate::core::Core;
 use crate::failover::send_replicaof;
 use crate::info::Facts;
 use crate::link::{Owner, Pending};
-use crate::model::{Confirmation, Master, Named, Node, Reconf, ReplicaKey, Role};
+use crate::model::{Confirmation, Failover, Master, Named, Node, Reconf, ReplicaKey, Role};
 use crate::timing::FAST_INFO_FOR_MS;
 use crate::{down, vote};
 
@@ -39,6 +39,32 @@ const ANSWER_MS: u64 = 200;
 const REPEAT_MS: u64 = 1000;
 /// A peer that was not heard for so long does not count as present.
 const PRESENT_MS: u64 = 5000;
+/// The message of a PING which tells a master that it has a successor. redis-server only echoes it.
+const REPLACED: &str = "__sentinel__:replaced";
+/// How often that is said.
+const WARN_MS: u64 = 500;
+
+/// A Redoubt master that is back holds writes for two seconds. Slow disks can keep the sentinels longer from telling it
+/// whom to follow, and what it acknowledged meanwhile would be lost: so it is told to go on holding them.
+pub(crate) fn warn_old_master(c: &mut Core, m: &mut Master) {
+    let ordered =
+        matches!(m.failover, Failover::WaitPromotion { .. }) || m.failover.promoted().is_some();
+    let handed_over = m.failover.term().is_some_and(|term| term.cause.is_planned());
+    // While its successor is down, an old master may be the next choice.
+    let switched = m.failover.is_idle() && m.node.s_down.is_none();
+    let former = m
+        .replicas
+        .values_mut()
+        .filter(|n| switched && n.may_be_old_master && n.role == Role::Master);
+    for node in (ordered && !handed_over).then_some(&mut m.node).into_iter().chain(former) {
+        if c.links[&node.link].cmd.is_up() && node.warned_at.is_none_or(|at| c.io.due(at, WARN_MS))
+        {
+            node.warned_at = Some(c.now());
+            c.io.wake_at(c.now() + WARN_MS);
+            c.send(node.link, Pending::Ignored, &["PING", REPLACED]);
+        }
+    }
+}
 
 /// Looks at all replicas of `m` and puts right what may be put right.
 pub(crate) fn mend(c: &mut Core, m: &mut Master) {

@@ -191,13 +191,13 @@ pub(crate) fn too_soon_by(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     (facts.never_linked && left > 0).then_some(left)
 }
 
-/// A replica that had lost its link while the master still answered lacks what the master's file has. So the master gets
+/// A replica that had lost its link while the master still served lacks what the master's file has. So the master gets
 /// `down-after-milliseconds` to come back, also if its death is proven: so many ms more.
 pub(crate) fn unlinked_waits(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     let link = &c.links[&m.node.link];
     // INFO counts whole seconds.
-    let was_unlinked = node.master_link_down_ms > node.info_at?.since(link.last_ok) + 1000;
-    let left = m.down_after.saturating_sub(c.now().since(link.last_ok));
+    let was_unlinked = node.master_link_down_ms > node.info_at?.since(link.last_served) + 1000;
+    let left = m.down_after.saturating_sub(c.now().since(link.last_served));
     (was_unlinked && !link.cmd.is_up() && !node.held_back && left > 0).then_some(left)
 }
 

@@ -47,6 +47,8 @@ pub const AWAY_MS: u64 = 100;
 pub const FAST_INFO_MS: u64 = 50;
 /// How long that pace is kept.
 pub const FAST_INFO_FOR_MS: u64 = 1000;
+/// So long after a switch the next planned one waits for a replica to have its link.
+pub const RELINK_MS: u64 = 2000;
 /// How long a planned switch holds the master's writes while the replica catches up.
 pub const CATCH_UP_MS: u64 = 2000;
 /// How much longer the leader of a planned switch waits to hear that it was made.

@@ -153,6 +153,7 @@ impl DataNode {
         let words: Vec<&str> = lower.iter().map(String::as_str).collect();
         match words.as_slice() {
             ["ping"] => reply.simple("PONG"),
+            ["ping", _] => reply.text(&args[1]),
             ["multi"] => {
                 self.sessions.entry(conn).or_default().multi = Some(Vec::new());
                 reply.ok();

@@ -355,6 +355,21 @@ fn replicas_without_a_link_wait_for_the_master() {
     }
 }
 
+/// The best one is waited for, not passed over for one that has a link and less.
+#[test]
+fn the_best_replica_may_be_the_one_without_a_link() {
+    for seed in 1..=10 {
+        let mut world = world(WorldOptions { seed, down_after: 5000, ..Default::default() });
+        world.cut_both(0, 1);
+        world.run_ms(13_000);
+        world.crash(0, true);
+        world.set_offset(1, world.offset(2) + 1000);
+        assert!(world.run_until(7000, |w| w.switches == 1), "{}", world.log_text());
+        assert!(world.is_master(1), "{}", world.log_text());
+        no_violations(&world);
+    }
+}
+
 /// Proof of death needs the other side's word: a host that vanishes silently takes down-after.
 #[test]
 fn silent_death_takes_down_after() {
@@ -739,6 +754,24 @@ fn the_leader_of_a_planned_switch_dies() {
         world.run_ms(10_000);
         world.restart(host, true);
         await_peace(&mut world, 20_000);
+        no_violations(&world);
+    }
+}
+
+/// An order that comes just behind a switch is carried out without loss, too.
+#[test]
+fn a_second_order_at_once_is_a_planned_switch() {
+    const ORDER: &[&str] = &["SENTINEL", "FAILOVER", "mymaster"];
+    for seed in 1..=20 {
+        let mut world = world(WorldOptions { seed, ..Default::default() });
+        world.command(0, ORDER);
+        assert!(world.run_until(2000, |w| w.switches == 1), "{}", world.log_text());
+        let until = world.now + 2_000_000;
+        while !world.command(0, ORDER).contains("OK") && world.now < until {
+            world.run_until_us(world.now + 100);
+        }
+        assert!(world.run_until(3000, |w| w.switches == 2), "{}", world.log_text());
+        assert_eq!(count(&world, "+failover-state-send-failover"), 2, "{}", world.log_text());
         no_violations(&world);
     }
 }

@@ -36,7 +36,12 @@ fn ping(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.reply.bulk(args.get(1).unwrap_or_default());
     } else {
         match args.get(1) {
-            Some(message) => cx.reply.bulk(message),
+            Some(message) => {
+                if message == crate::still::REPLACED {
+                    cx.node.prolong_doubt(cx.worker.now.unix());
+                }
+                cx.reply.bulk(message);
+            }
             None => cx.reply.simple("PONG"),
         }
     }
