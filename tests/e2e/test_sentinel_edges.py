@@ -74,13 +74,18 @@ def test_a_detached_replica_is_not_taken_for_promoted(world, priority):
 
 
 @pytest.mark.redoubt_only
-def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(world):
+@pytest.mark.parametrize("new_history", [False, True])
+def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(world, new_history):
     """It may take over too late, when the master serves again."""
     master, plain, target, sentinel = trio(world)
     master.cmd("ACL", "SETUSER", "default", "-failover")
     sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED")
     sentinel.wait_log("-failover-abort-refused")
     target.cmd("REPLICAOF", "NO", "ONE")
+    if new_history:
+        # As behind FAILOVER ABORT.
+        master.client().pipeline().execute_command("REPLICAOF", "127.0.0.1", 1).execute_command("REPLICAOF", "NO", "ONE").execute()
+        wait_until(lambda: plain.info("replication")["master_replid"] == master.info("replication")["master_replid"], "it follows")
     write_with_a_copy(master, plain)
     master.cmd("CONFIG", "RESETSTAT")
     # The second one comes when the answer to the first is there.

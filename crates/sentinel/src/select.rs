@@ -133,7 +133,12 @@ fn was_detached(m: &Master, node: &Node) -> bool {
         return true;
     }
     let facts = Facts::of(node);
-    !m.voted_in_vain && m.replicas.values().any(|other| facts.has_left_before(other))
+    // A master that has given up a switch, or was restarted, goes on under another history, too.
+    let went_on = |other: &Node| {
+        facts.has_left_before(other)
+            || (other.role == Role::Replica && facts.has_left_beside(other))
+    };
+    !m.voted_in_vain && m.replicas.values().any(went_on)
 }
 
 /// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that
