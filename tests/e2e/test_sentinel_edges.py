@@ -90,7 +90,13 @@ def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(worl
     master.cmd("CONFIG", "RESETSTAT")
     # The second one comes when the answer to the first is there.
     wait_until(lambda: re.search(r"^calls=([2-9]|\d\d)", master.info("commandstats").get("cmdstat_ping", "")), "the sentinel has asked since")
+    sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 600_000, "crash-grace", 0)
     master.kill9()
+    # Nor does an attempt that comes to nothing make it so.
+    mark = sentinel.log_mark()
+    sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED")
+    sentinel.wait_log("-failover-abort", mark)
+    sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 1000)
     assert successor(sentinel, master) == plain.port
 
 

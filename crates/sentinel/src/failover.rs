@@ -116,9 +116,6 @@ pub(crate) fn become_wait_start(c: &mut Core, m: &mut Master, cause: Cause) {
     m.following = None;
     m.confirmation = None;
     m.peers.values_mut().for_each(|p| p.asked_at = None);
-    // Where the master has gone on, whoever was promoted in that epoch lacks its later writes.
-    let went_on = m.voted_at.is_some_and(|at| c.links[&m.node.link].last_served > at);
-    m.voted_in_vain = m.leader_epoch > m.config_epoch && !went_on;
     vote::cast(c, m, failover_epoch, &c.myid.clone());
     let token = c.persist();
     m.failover = Failover::WaitStart { term: Term { failover_epoch, cause, since: now }, token };
@@ -156,6 +153,7 @@ fn become_wait_promotion(c: &mut Core, m: &mut Master) {
     };
     assert!(term.failover_epoch >= vote::latest_epoch(c, m), "a later epoch ends this failover");
     let now = c.now();
+    m.promotable_since.get_or_insert(now);
     let node = m.replicas.get_mut(&chosen).expect("the chosen replica stays known");
     // While waiting, its role is asked for again and again, not once a second.
     node.fast_info_until = now + m.failover_timeout;
@@ -245,6 +243,7 @@ pub(crate) fn become_idle(m: &mut Master) {
     m.start_at = None;
     m.retry_at = None;
     m.elections_lost = 0;
+    m.promotable_since = None;
     m.following = None;
     m.confirmation = None;
 }

@@ -442,10 +442,9 @@ pub(crate) struct Master {
     /// Whom this sentinel voted for, and in which epoch.
     pub leader: Option<String>,
     pub leader_epoch: u64,
-    /// When that vote was given, if by this process.
-    pub voted_at: Option<MonoMs>,
-    /// Before its own election it has voted in another one, which has brought no configuration, and since which the master has not served.
-    pub voted_in_vain: bool,
+    /// Since when a leader may have promoted a replica without a configuration to show for it: this sentinel has voted for
+    /// another, or given the order itself. Forgotten when the master has gone on serving: that replica lacks its later writes.
+    pub promotable_since: Option<MonoMs>,
     pub failover: Failover,
     /// No failover starts before this plus twice the failover time-out.
     pub failover_start_time: Option<MonoMs>,

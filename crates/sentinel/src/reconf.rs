@@ -17,7 +17,7 @@ use crate::api::LogLevel;
 use crate::core::Core;
 use crate::failover::send_replicaof;
 use crate::info::Facts;
-use crate::link::{Owner, Pending};
+use crate::link::{LinkId, Owner, Pending};
 use crate::model::{Confirmation, Failover, Master, Named, Node, Reconf, ReplicaKey, Role};
 use crate::timing::FAST_INFO_FOR_MS;
 use crate::{down, vote};
@@ -52,10 +52,10 @@ pub(crate) fn warn_old_master(c: &mut Core, m: &mut Master) {
     let handed_over = m.failover.term().is_some_and(|term| term.cause.is_planned());
     // While its successor is down, an old master may be the next choice.
     let switched = m.failover.is_idle() && m.node.s_down.is_none();
-    let former = m
-        .replicas
-        .values_mut()
-        .filter(|n| switched && n.may_be_old_master && n.role == Role::Master);
+    let is_back = |n: &Node| n.may_be_old_master && n.role == Role::Master && !is_stranger(m, n);
+    let back: Vec<LinkId> =
+        m.replicas.values().filter(|n| switched && is_back(n)).map(|n| n.link).collect();
+    let former = m.replicas.values_mut().filter(|n| back.contains(&n.link));
     for node in (ordered && !handed_over).then_some(&mut m.node).into_iter().chain(former) {
         if c.links[&node.link].cmd.is_up() && node.warned_at.is_none_or(|at| c.io.due(at, WARN_MS))
         {

@@ -138,7 +138,8 @@ fn was_detached(m: &Master, node: &Node) -> bool {
         facts.has_left_before(other)
             || (other.role == Role::Replica && facts.has_left_beside(other))
     };
-    !m.voted_in_vain && m.replicas.values().any(went_on)
+    let may_be_chosen = m.promotable_since.is_some_and(|since| node.role_at >= since);
+    !may_be_chosen && m.replicas.values().any(went_on)
 }
 
 /// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that
@@ -202,7 +203,7 @@ pub(crate) fn unlinked_waits(c: &Core, m: &Master, node: &Node) -> Option<u64> {
     let link = &c.links[&m.node.link];
     // INFO counts whole seconds.
     let was_unlinked = node.master_link_down_ms > node.info_at?.since(link.last_served) + 1000;
-    let left = m.down_after.saturating_sub(c.now().since(link.last_served));
+    let left = m.down_after.saturating_sub(c.now().since(link.last_ok));
     (was_unlinked && !link.cmd.is_up() && !node.held_back && left > 0).then_some(left)
 }
 

@@ -144,7 +144,11 @@ pub(crate) fn cast(c: &mut Core, m: &mut Master, epoch: u64, candidate: &str) {
     assert!(epoch <= c.current_epoch, "no vote in an epoch that has not come");
     m.leader = Some(candidate.to_string());
     m.leader_epoch = epoch;
-    m.voted_at = Some(c.now());
+    let served = c.links[&m.node.link].last_served;
+    m.promotable_since.take_if(|since| served > *since);
+    if candidate != c.myid {
+        m.promotable_since.get_or_insert(c.now());
+    }
     c.persist();
     let payload = format!("{candidate} {epoch}");
     c.event(LogLevel::Warning, "+vote-for-leader", &payload, m.notification_script.as_deref());

@@ -34,10 +34,10 @@ fn orders(listed: bool, other: &str) -> Vec<Vec<String>> {
             };
             bench.reply(gateway, &reply);
         }
-        orders.extend(
-            sent.into_iter()
-                .filter(|words| matches!(words[0].as_str(), "SLAVEOF" | "REPLICAOF" | "MULTI")),
-        );
+        orders.extend(sent.into_iter().filter(|words| match words[0].as_str() {
+            "PING" => words.len() > 1,
+            name => matches!(name, "SLAVEOF" | "REPLICAOF" | "MULTI"),
+        }));
     }
     orders
 }
@@ -54,7 +54,8 @@ fn who_only_has_a_replicas_address_is_left_alone() {
 #[test]
 fn who_was_a_replica_is_put_right() {
     // It has left its master; or follows the same history by another address.
-    assert!(!orders(false, &info("master", 'b', 'b', "")).is_empty());
+    let told = orders(false, &info("master", 'b', 'b', ""));
+    assert!(["PING", "SLAVEOF"].iter().all(|name| told.iter().any(|words| words[0] == *name)));
     let elsewhere = "master_host:10.7.0.1\r\nmaster_port:6379\r\nmaster_link_status:up\r\n";
     assert!(!orders(true, &info("slave", 'b', 'a', elsewhere)).is_empty());
 }
