@@ -170,6 +170,7 @@ def test_clients_are_listed_named_and_killed(node):
     assert node.cmd("CLIENT", "KILL", "ID", fields["id"]) == 1
     assert victim.read_all() == b""
     first = node.raw()
+    assert first.command("PING") == b"PONG"
     assert node.cmd("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "no") >= 1
     assert first.read_all() == b""
 

@@ -227,7 +227,9 @@ def test_ten_thousand_idle_connections(world):
 
 def test_maxclients(world):
     node = world.server(PRODUCT, "maxclients 20")
-    crowd = [node.raw() for _ in range(20)]
+    crowd = [node.raw()]
+    wait_until(lambda: b"connected_clients:1\r" in crowd[0].command("INFO", "clients"), "the others have gone")
+    crowd += [node.raw() for _ in range(19)]
     for connection in crowd:
         assert connection.command("PING") == b"PONG"
     extra = Raw("127.0.0.1", node.port)

@@ -248,6 +248,8 @@ def test_valkeys_words(cluster):
 def test_a_node_dies_while_it_copies(cluster, victim):
     """The slots stay with the source, the copy goes away, and the next try succeeds."""
     keys = keys_in(KILLED, 200)
+    for key in keys:
+        cluster.source.cmd("SET", key, value_of(key))
     cluster.slow_source(True)
     name = cluster.move(KILLED)
     wait_until(lambda: status(cluster.target, name)["copied_keys"] > 0, "it is under way")
