@@ -127,6 +127,8 @@ fn become_select_replica(c: &mut Core, m: &mut Master) {
     };
     assert!(c.is_durable(token), "the epoch is on disk before anyone was asked");
     let now = c.now();
+    // Nobody else leads in this epoch.
+    m.promotable_since.take_if(|since| *since >= term.since);
     c.master_event(LogLevel::Warning, "+elected-leader", m, "");
     if crash_if(c, FAIL_AFTER_ELECTION) {
         return;

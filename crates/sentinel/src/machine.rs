@@ -469,6 +469,7 @@ fn sweep(c: &mut Core, m: &mut Master, away: u64) {
     reconf::ask_kind(c, m);
     if c.tilt.is_none() {
         down::judge(c, m);
+        vote::note_outlived(c, m);
         failover::start_if_due(c, m);
         failover::step(c, m, away);
         if c.dead {

@@ -442,8 +442,8 @@ pub(crate) struct Master {
     /// Whom this sentinel voted for, and in which epoch.
     pub leader: Option<String>,
     pub leader_epoch: u64,
-    /// Since when a leader may have promoted a replica without a configuration to show for it: this sentinel has voted for
-    /// another, or given the order itself. Forgotten when the master has gone on serving: that replica lacks its later writes.
+    /// Since when a leader may have promoted a replica without a configuration to show for it: this sentinel has voted in an
+    /// election that it has not won, or has given the order itself.
     pub promotable_since: Option<MonoMs>,
     pub failover: Failover,
     /// No failover starts before this plus twice the failover time-out.

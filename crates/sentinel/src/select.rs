@@ -135,8 +135,8 @@ fn was_detached(m: &Master, node: &Node) -> bool {
     let facts = Facts::of(node);
     // A master that has given up a switch, or was restarted, goes on under another history, too.
     let went_on = |other: &Node| {
-        facts.has_left_before(other)
-            || (other.role == Role::Replica && facts.has_left_beside(other))
+        let has_more = other.role == Role::Replica && Some(offset_of(other)) >= facts.second_offset;
+        facts.has_left_before(other) || (has_more && facts.has_left_beside(other))
     };
     let may_be_chosen = m.promotable_since.is_some_and(|since| node.role_at >= since);
     !may_be_chosen && m.replicas.values().any(went_on)

@@ -13,7 +13,8 @@ use crate::down::owed_for;
 use crate::link::Pending;
 use crate::model::{Cause, Failover, Following, Master};
 use crate::timing::{
-    DESYNC_MS, EPOCH_MAX, LEADER_DEAD_MS, LEADER_SILENT_MS, RANK_STEP_MS, SLOW_DISK_MS,
+    DESYNC_MS, EPOCH_MAX, LEADER_DEAD_MS, LEADER_SILENT_MS, RANK_STEP_MS, SERVES_AFTER_MS,
+    SLOW_DISK_MS,
 };
 
 /// Asks every peer for its opinion, or for its vote while we are a candidate.
@@ -144,14 +145,19 @@ pub(crate) fn cast(c: &mut Core, m: &mut Master, epoch: u64, candidate: &str) {
     assert!(epoch <= c.current_epoch, "no vote in an epoch that has not come");
     m.leader = Some(candidate.to_string());
     m.leader_epoch = epoch;
-    let served = c.links[&m.node.link].last_served;
-    m.promotable_since.take_if(|since| served > *since);
-    if candidate != c.myid {
-        m.promotable_since.get_or_insert(c.now());
-    }
+    // Who stands himself may lose, and never hear to whom.
+    m.promotable_since.get_or_insert(c.now());
     c.persist();
     let payload = format!("{candidate} {epoch}");
     c.event(LogLevel::Warning, "+vote-for-leader", &payload, m.notification_script.as_deref());
+}
+
+/// Elections are past once the master has gone on serving: whoever they have promoted lacks its later writes.
+pub(crate) fn note_outlived(c: &Core, m: &mut Master) {
+    let served = c.links[&m.node.link].last_served;
+    if m.node.s_down.is_none() && served > m.node.up_since + SERVES_AFTER_MS {
+        m.promotable_since.take_if(|since| served > *since);
+    }
 }
 
 /// Votes that this sentinel has heard for `candidate` in `epoch`, its own included.
