@@ -88,8 +88,8 @@ def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(worl
         wait_until(lambda: plain.info("replication")["master_replid"] == master.info("replication")["master_replid"], "it follows")
     write_with_a_copy(master, plain)
     master.cmd("CONFIG", "RESETSTAT")
-    # The last one comes when the answer before it is there, and the master has been known for more than two seconds.
-    wait_until(lambda: re.search(r"^calls=([4-9]|\d\d)", master.info("commandstats").get("cmdstat_ping", "")), "the sentinel has asked since")
+    # One comes every second; the master has to be seen serving for more than two.
+    wait_until(lambda: re.search(r"^calls=([5-9]|\d\d)", master.info("commandstats").get("cmdstat_ping", "")), "the sentinel has asked since")
     sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 600_000, "crash-grace", 0)
     master.kill9()
     # Nor does an attempt that comes to nothing make it so.

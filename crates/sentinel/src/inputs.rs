@@ -174,9 +174,7 @@ impl Sentinel {
         let Core { links, io, .. } = &mut self.c;
         let link = links.get_mut(&id).expect("the reply came on it");
         link.pong(now, sent, good);
-        if alive {
-            link.last_served = now;
-        }
+        link.note_served(now, alive);
         link.shut_out = value.is_error("NOAUTH");
         link.ping_awaited(io);
         if link.owner == Owner::Peer {

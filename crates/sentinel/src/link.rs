@@ -19,7 +19,7 @@ use crate::api::{CloseReason, ConnId, LinkPurpose};
 use crate::hello::{HELLO_CHANNEL, REQUEST_CHANNEL};
 use crate::io::Io;
 use crate::model::{MasterId, ReplicaKey};
-use crate::timing::{CONNECT_WAIT_MS, PENDING_MAX, RETRY_MS, SILENT_RECYCLE_MS};
+use crate::timing::{BREAK_MS, CONNECT_WAIT_MS, PENDING_MAX, RETRY_MS, SILENT_RECYCLE_MS};
 
 /// Names a link inside the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,6 +140,8 @@ pub(crate) struct Link {
     pub last_ok: MonoMs,
     /// The last `+PONG`: a master that loads is alive, too, but takes no writes.
     pub last_served: MonoMs,
+    /// The first of those that have come without a break.
+    pub serving_since: Option<MonoMs>,
     /// The last reply to PING of any kind.
     pub last_pong: MonoMs,
     /// Since when PING is answered with errors that keep it from its work, as -MISCONF.
@@ -189,6 +191,7 @@ impl Link {
             awaited: 0,
             last_ok: now,
             last_served: now,
+            serving_since: None,
             last_pong: now,
             erring: None,
             shut_out: false,
@@ -307,6 +310,15 @@ impl Link {
                 Pending::Ping { sent } => Some(*sent),
                 _ => None,
             });
+        }
+    }
+
+    /// Goes with [`Link::pong`]; `served` if the answer is `+PONG`.
+    pub fn note_served(&mut self, now: MonoMs, served: bool) {
+        self.serving_since.take_if(|_| !served || now.since(self.last_served) > BREAK_MS);
+        if served {
+            self.last_served = now;
+            self.serving_since.get_or_insert(now);
         }
     }
 

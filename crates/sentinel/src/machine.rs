@@ -91,6 +91,7 @@ impl Sentinel {
             leader: None,
             leader_epoch: conf.leader_epoch,
             promotable_since: (conf.leader_epoch > conf.config_epoch).then_some(now),
+            has_served: false,
             failover: Failover::Idle,
             failover_start_time: None,
             failover_delay_logged: None,
@@ -378,6 +379,9 @@ impl Sentinel {
         self.c.current_epoch = self.c.current_epoch.max(heard);
         for m in self.masters.values_mut() {
             m.leader_epoch = m.leader_epoch.max(heard);
+            if heard > m.config_epoch {
+                m.promotable_since = self.c.first_contact;
+            }
         }
         self.c.persist();
         self.c.touch_all = true;

@@ -445,6 +445,8 @@ pub(crate) struct Master {
     /// Since when a leader may have promoted a replica without a configuration to show for it: this sentinel has voted in an
     /// election that it has not won, or has given the order itself.
     pub promotable_since: Option<MonoMs>,
+    /// When the master was last up, it was so for long enough to take writes.
+    pub has_served: bool,
     pub failover: Failover,
     /// No failover starts before this plus twice the failover time-out.
     pub failover_start_time: Option<MonoMs>,

@@ -136,10 +136,9 @@ fn was_detached(m: &Master, node: &Node) -> bool {
     // A master that has given up a switch, or was restarted, goes on under another history, too.
     let went_on = |other: &Node| {
         let has_more = other.role == Role::Replica && Some(offset_of(other)) >= facts.second_offset;
-        facts.has_left_before(other) || (has_more && facts.has_left_beside(other))
+        facts.has_left_before(other) || (m.has_served && has_more && facts.has_left_beside(other))
     };
-    let may_be_chosen = m.promotable_since.is_some_and(|since| node.role_at >= since);
-    !may_be_chosen && m.replicas.values().any(went_on)
+    m.promotable_since.is_none() && m.replicas.values().any(went_on)
 }
 
 /// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that

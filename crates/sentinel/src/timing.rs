@@ -47,6 +47,8 @@ pub const AWAY_MS: u64 = 100;
 pub const FAST_INFO_MS: u64 = 50;
 /// How long that pace is kept.
 pub const FAST_INFO_FOR_MS: u64 = 1000;
+/// So long between two answers to PING, which goes out every second, is a break in a node's service.
+pub const BREAK_MS: u64 = 1500;
 /// A master that is back answers at once, but holds writes for so long, and may be found to have lost its data.
 pub const SERVES_AFTER_MS: u64 = 2000;
 /// So long after a switch the next planned one waits for a replica to have its link.

@@ -5,6 +5,7 @@
 //! `sentinelGetLeader`.
 
 use resp::Value;
+use stdx::MonoMs;
 
 use crate::api::LogLevel;
 use crate::conf::valid_runid;
@@ -145,7 +146,7 @@ pub(crate) fn cast(c: &mut Core, m: &mut Master, epoch: u64, candidate: &str) {
     assert!(epoch <= c.current_epoch, "no vote in an epoch that has not come");
     m.leader = Some(candidate.to_string());
     m.leader_epoch = epoch;
-    // Who stands himself may lose, and never hear to whom.
+    // Also its own vote: a candidate may lose, and never hear who has won.
     m.promotable_since.get_or_insert(c.now());
     c.persist();
     let payload = format!("{candidate} {epoch}");
@@ -154,10 +155,13 @@ pub(crate) fn cast(c: &mut Core, m: &mut Master, epoch: u64, candidate: &str) {
 
 /// Elections are past once the master has gone on serving: whoever they have promoted lacks its later writes.
 pub(crate) fn note_outlived(c: &Core, m: &mut Master) {
-    let served = c.links[&m.node.link].last_served;
-    if m.node.s_down.is_none() && served > m.node.up_since + SERVES_AFTER_MS {
-        m.promotable_since.take_if(|since| served > *since);
+    if m.node.s_down.is_some() {
+        return;
     }
+    let link = &c.links[&m.node.link];
+    let is_long_ago = |since: MonoMs| link.last_served > since + SERVES_AFTER_MS;
+    m.has_served = link.serving_since.is_some_and(is_long_ago) && is_long_ago(m.node.up_since);
+    m.promotable_since.take_if(|since| m.has_served && is_long_ago(*since));
 }
 
 /// Votes that this sentinel has heard for `candidate` in `epoch`, its own included.

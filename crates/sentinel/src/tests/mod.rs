@@ -7,6 +7,7 @@ mod conf;
 mod garbage;
 mod links;
 mod moved;
+mod outlived;
 mod planned;
 mod poverty;
 mod strangers;

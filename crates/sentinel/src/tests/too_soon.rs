@@ -1,7 +1,7 @@
 //! Replicas that had no link when their master went.
 
 use super::{Bench, MYID};
-use crate::{CloseReason, ConnectError, Input, LinkPurpose};
+use crate::{CloseReason, ConnId, ConnectError, Input, LinkPurpose};
 
 const MASTER: &str = "10.0.0.1:6379";
 const DOWN_AFTER_MS: u64 = 30_000;
@@ -10,8 +10,8 @@ fn has_said(bench: &Bench, event: &str) -> bool {
     bench.logged().iter().any(|line| line.starts_with(event))
 }
 
-#[test]
-fn it_is_chosen_when_the_master_is_down_by_redis_s_rule() {
+/// A sentinel that decides alone, and its connections to a master and its replica.
+fn pair() -> (Bench, ConnId, ConnId) {
     let mut bench = Bench::new(&format!(
         "sentinel monitor mymaster 10.0.0.1 6379 1\n\
          sentinel down-after-milliseconds mymaster {DOWN_AFTER_MS}\nsentinel myid {MYID}\n"
@@ -19,6 +19,12 @@ fn it_is_chosen_when_the_master_is_down_by_redis_s_rule() {
     let master = bench.connect(MASTER);
     bench.serve(master, "role:master\r\nslave0:ip=10.0.0.2,port=1\r\n");
     let replica = bench.connect("10.0.0.2:1");
+    (bench, master, replica)
+}
+
+#[test]
+fn it_is_chosen_when_the_master_is_down_by_redis_s_rule() {
+    let (mut bench, master, replica) = pair();
     let info = "role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\nmaster_link_status:down\r\n\
                 master_link_down_since_seconds:-1\r\nslave_repl_offset:500\r\nslave_priority:100\r\n";
     bench.serve(replica, info);
@@ -38,13 +44,7 @@ fn it_is_chosen_when_the_master_is_down_by_redis_s_rule() {
 /// It has taken no write since they lost their link, so there is nothing to wait for.
 #[test]
 fn a_master_that_dies_while_it_loads_is_not_waited_for() {
-    let mut bench = Bench::new(&format!(
-        "sentinel monitor mymaster 10.0.0.1 6379 1\n\
-         sentinel down-after-milliseconds mymaster {DOWN_AFTER_MS}\nsentinel myid {MYID}\n"
-    ));
-    let master = bench.connect(MASTER);
-    bench.serve(master, "role:master\r\nslave0:ip=10.0.0.2,port=1\r\n");
-    let replica = bench.connect("10.0.0.2:1");
+    let (mut bench, master, replica) = pair();
     let restarted = bench.now;
     let serve_replica = |bench: &mut Bench| {
         let info = format!(
