@@ -488,11 +488,20 @@ def test_a_new_replica_with_few_keys_of_its_own_says_nothing_of_the_master(world
     assert not any("+came-back-empty" in sentinel.log() for sentinel in group.sentinels)
 
 
-def test_in_a_cluster_a_new_address_of_an_empty_master_is_no_order_to_obey(world):
+@pytest.mark.parametrize("just_synced", [False, True])
+def test_in_a_cluster_a_new_address_of_an_empty_master_is_no_order_to_obey(world, just_synced):
     master, replica, *voters = members(world, *[PRODUCT] * 4, lines=["cluster-node-timeout 20000", "cluster-crash-grace 0"])
     build([master] + voters, [replica])
     master.cmd("SET", "{b}", 1)
-    same_data(master, replica)
+    if just_synced:  # the replica's own bus hears of that only at its next tick
+        replica.cmd("CLUSTER", "REPLICATE", node_id(voters[0]))
+        replica.wait_replica_of(voters[0])
+        replica.cmd("CLUSTER", "REPLICATE", node_id(master))
+
+    def has_all():
+        link = replica.info("replication")
+        return (link["master_port"], link["master_link_status"]) == (str(master.port), "up") and replica.cmd("DBSIZE") == 1
+    wait_until(has_all, "the replica has the key", every=0.001)
     master.port = free_port()
     master.args = ["--port", str(master.port)]
     quick_restart(master)

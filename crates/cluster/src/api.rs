@@ -143,7 +143,7 @@ pub enum Output {
         port: u16,
         /// Counts these orders; [`Facts::followed`] says which was carried out last.
         order: u64,
-        /// The data at hand are another master's: until they are replaced there is nothing to offer.
+        /// The data at hand are another master's: until they are replaced there is nothing to offer. Later orders do not repeat it.
         foreign: bool,
         /// How it comes to this.
         why: FollowWhy,

@@ -74,7 +74,7 @@ pub struct Cluster {
     pub(crate) pauses: u64,
     /// How often the data side was told whom to follow.
     pub(crate) follows: u64,
-    /// The data here are of another master than the one that is followed: not worth a vote.
+    /// The data here are of another master than the one that is followed, and the data side has not been told yet.
     pub(crate) foreign: bool,
     /// Messages of this kind are not taken in (DEBUG DROP-CLUSTER-PACKET-FILTER).
     pub(crate) deaf_to: Option<u16>,
@@ -224,7 +224,6 @@ impl Cluster {
     /// What the data side looks like.
     pub fn set_facts(&mut self, facts: Facts) {
         self.facts = facts;
-        self.foreign &= !self.has_copy();
     }
 
     /// Whether the data here are, or once were, those of the master that is followed now.

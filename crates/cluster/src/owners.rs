@@ -284,7 +284,8 @@ impl Cluster {
         if !master.ip.is_empty() {
             let (ip, port) = (master.ip.as_str().to_string(), master.port);
             self.follows += 1;
-            let (order, foreign) = (self.follows, self.foreign);
+            // Once: only the data side knows in time when they have been replaced.
+            let (order, foreign) = (self.follows, std::mem::take(&mut self.foreign));
             self.out.push_back(Output::Follow { ip, port, order, foreign, why });
         }
     }

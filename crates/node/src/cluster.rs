@@ -18,7 +18,7 @@ use cluster::{
 };
 use config::{ClusterEndpointType, Config};
 use keyspace::{EventClass, StripeMask, key_hash_slot};
-use replication::{LinkState, ReplicaOfOutcome};
+use replication::{LinkState, ReplicaOfOutcome, Whom};
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -320,13 +320,14 @@ impl Node {
     ) {
         let mut keys = self.all_keys();
         let now = self.host.now().mono();
-        if self.become_replica(now, ip, port, "cluster", foreign) == ReplicaOfOutcome::Started {
+        let whom = match why {
+            _ if foreign => Whom::Foreign,
+            FollowWhy::Ordered => Whom::Named,
+            FollowWhy::Heir => Whom::Heir,
+            FollowWhy::Same => Whom::Same,
+        };
+        if self.become_replica(now, ip, port, whom, "cluster") == ReplicaOfOutcome::Started {
             self.end_waits_for_role(&mut keys);
-        }
-        match why {
-            FollowWhy::Same if !foreign => self.repl.link().expect_same_data(),
-            FollowWhy::Heir if !foreign => self.repl.link().expect_heir(),
-            _ => {}
         }
         self.cluster.followed.store(order, Ordering::Release);
     }

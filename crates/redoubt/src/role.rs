@@ -204,7 +204,7 @@ pub fn doubt_later(node: &Arc<Node>) {
         match &home.configured {
             None => node.become_master(now, who),
             Some(master) => {
-                node.become_replica(now, &master.host, master.port, who, false);
+                node.become_replica(now, &master.host, master.port, replication::Whom::Named, who);
             }
         }
     });

@@ -38,7 +38,7 @@ pub use master::{
 };
 pub use replica::{
     CAME_BACK_EMPTY, Guard, LinkId, LinkState, LinkStatus, Place, ReplicaInput, ReplicaLink,
-    ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress,
+    ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress, Whom,
 };
 pub use replid::{ReplId, ReplIds};
 pub use watermarks::Watermarks;

@@ -3,7 +3,7 @@
 use crate::{After, AofState, Durability, Node, NodeCtx, NodeFn};
 use commands::args::timeout_ms;
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
-use replication::{ConnId, FailoverRequest, MasterInput, ReplicaOfOutcome};
+use replication::{ConnId, FailoverRequest, MasterInput, ReplicaOfOutcome, Whom};
 use resp::Args;
 use std::sync::atomic::Ordering;
 use stdx::UnixMs;
@@ -63,7 +63,7 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if let Some(position) = cx.node.append_record(cx.worker, None) {
         cx.session.last_write = position;
     }
-    match cx.node.become_replica(now, &host, port, &who, false) {
+    match cx.node.become_replica(now, &host, port, Whom::Named, &who) {
         ReplicaOfOutcome::Started => {
             cx.node.end_waits_for_role(cx.keys);
             cx.reply.ok();
@@ -367,21 +367,16 @@ impl Node {
         self.role_now_master(now, changed);
     }
 
-    /// Follows a master; `foreign`: the data here are another one's. All stripe locks are held.
+    /// Follows a master. All stripe locks are held.
     pub fn become_replica(
         &self,
         now: stdx::MonoMs,
         host: &str,
         port: u16,
+        whom: Whom,
         who: &str,
-        foreign: bool,
     ) -> ReplicaOfOutcome {
-        let mut link = self.repl.link();
-        let outcome = link.replicaof(now, host, port, who);
-        if foreign && outcome == ReplicaOfOutcome::Started {
-            link.disown_data();
-        }
-        drop(link);
+        let outcome = self.repl.link().replicaof(now, (host, port), whom, who);
         if outcome == ReplicaOfOutcome::Started {
             self.role_now_replica(now, host, port);
         }

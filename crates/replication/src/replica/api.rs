@@ -301,6 +301,19 @@ pub struct LinkStatus {
     pub held_back: bool,
 }
 
+/// Who the master is that a node is to follow. The guard against an empty one goes by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Whom {
+    /// One that somebody has named on purpose: whatever it has is what was wanted.
+    Named,
+    /// The same, and the data here are not its data: nothing to take its place with, until it has sent its own.
+    Foreign,
+    /// One that has taken the last one's place in a cluster.
+    Heir,
+    /// The last one, perhaps at another address.
+    Same,
+}
+
 /// What a REPLICAOF did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaOfOutcome {

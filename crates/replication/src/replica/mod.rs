@@ -40,7 +40,7 @@ use stdx::{MonoMs, Prng, ViewAddrs};
 
 pub use api::{
     CAME_BACK_EMPTY, Guard, LinkId, LinkState, LinkStatus, Place, ReplicaInput, ReplicaOfOutcome,
-    ReplicaOptions, ReplicaOutput, SyncProgress,
+    ReplicaOptions, ReplicaOutput, SyncProgress, Whom,
 };
 
 use crate::event::{LogLine, format_addr};
@@ -268,7 +268,13 @@ impl ReplicaLink {
     /// straddles the change of role. `who` describes the client, for the log.
     ///
     /// Source: redis 7.0 `replication.c:replicaofCommand`, `replicationSetMaster`.
-    pub fn replicaof(&mut self, now: MonoMs, host: &str, port: u16, who: &str) -> ReplicaOfOutcome {
+    pub fn replicaof(
+        &mut self,
+        now: MonoMs,
+        (host, port): (&str, u16),
+        whom: Whom,
+        who: &str,
+    ) -> ReplicaOfOutcome {
         if self.is_following(host, port) && self.empty_refused == 0 && !self.keeps_data {
             self.notice(
                 "REPLICAOF would result into synchronization with the master we are already \
@@ -277,7 +283,13 @@ impl ReplicaLink {
             return ReplicaOfOutcome::AlreadyConnected;
         }
         self.set_master(now, host, port);
-        self.named = Named::OnPurpose;
+        self.holds_copy &= whom != Whom::Foreign;
+        self.named = match (whom, self.named) {
+            // An order that is not carried out yet holds for the heir, too.
+            (Whom::Named | Whom::Foreign, _) | (Whom::Heir, Named::OnPurpose) => Named::OnPurpose,
+            (Whom::Heir, _) => Named::AsHeir,
+            (Whom::Same, named) => named,
+        };
         self.notice(format!(
             "REPLICAOF {} enabled (user request from '{who}')",
             format_addr(host, i64::from(port))
@@ -296,25 +308,9 @@ impl ReplicaLink {
         self.empty_refused > 0
     }
 
-    /// The master that is followed since now is the same one, at another address: it is not obeyed if it is empty.
-    pub fn expect_same_data(&mut self) {
-        self.named = Named::No;
-    }
-
-    /// The master that is followed since now has taken the last one's place, and nobody has named it on purpose.
-    pub fn expect_heir(&mut self) {
-        self.named = Named::AsHeir;
-    }
-
     /// Whether any master has answered since the start, if only that it loads.
     pub fn was_answered(&self) -> bool {
         self.was_answered
-    }
-
-    /// The data here are not those of the master that is followed since now: nothing to take its place with,
-    /// until it has sent its own.
-    pub fn disown_data(&mut self) {
-        self.holds_copy = false;
     }
 
     /// FAILOVER: this master becomes the replica of the node that is to take over, and asks it to.

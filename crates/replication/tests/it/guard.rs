@@ -1,6 +1,6 @@
 //! A master that comes back empty, and readers that fall behind too far.
 
-use replication::{Guard, ReplicaInput, ReplicaOptions, ReplicaOutput};
+use replication::{Guard, ReplicaInput, ReplicaOptions, ReplicaOutput, Whom};
 
 use crate::harness::{Replica, command, id, says, text};
 
@@ -129,14 +129,28 @@ fn a_master_that_steps_back_is_not_asked_for_its_data() {
 }
 
 #[test]
-fn an_heir_is_looked_at_only_if_it_has_no_history_at_all() {
-    for (offset, is_inspected) in [(0, true), (50, false)] {
+fn whether_another_history_is_looked_at_goes_by_the_orders_since_the_last_sync() {
+    use Whom::{Foreign, Heir, Named, Same};
+    let cases: [(&[Whom], u64, bool); 7] = [
+        (&[Same], 50, true),
+        (&[Heir], 0, true),
+        (&[Heir], 50, false),
+        (&[Heir, Same], 50, false),
+        (&[Named, Same], 0, false),
+        (&[Foreign, Same], 0, false),
+        (&[Foreign, Heir], 0, false),
+    ];
+    for (orders, offset, is_inspected) in cases {
         let mut r = cut_off(100);
-        r.link.expect_heir();
+        for (port, whom) in (1..).zip(orders) {
+            r.follow(port, *whom);
+        }
+        assert_eq!(r.link.copy_age_ms(r.now).is_none(), orders[0] == Foreign, "{orders:?}");
         r.up_to_psync();
         r.hear(format!("+FULLRESYNC {} {offset}\r\n", id('c')).as_bytes());
         let outputs = r.hear(b"$5\r\nREDIS");
-        assert_eq!(matches!(outputs.last(), Some(ReplicaOutput::Inspect { .. })), is_inspected);
+        let looks = matches!(outputs.last(), Some(ReplicaOutput::Inspect { .. }));
+        assert_eq!(looks, is_inspected, "{orders:?} at {offset}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use replication::{
     Chunk, ConnId, Cursor, JobId, Log, LogLine, MasterInput, MasterOptions, MasterOutput,
     MasterSide, Place, ReplId, ReplicaInput, ReplicaLink, ReplicaOptions, ReplicaOutput, Transport,
-    Watermarks,
+    Watermarks, Whom,
 };
 use resp::OwnedArgs;
 use stdx::{MonoMs, Prng};
@@ -230,7 +230,11 @@ impl Replica {
     }
 
     pub fn replicaof(&mut self) -> Vec<ReplicaOutput> {
-        self.link.replicaof(self.now, "10.0.0.1", 6379, "test");
+        self.follow(6379, Whom::Named)
+    }
+
+    pub fn follow(&mut self, port: u16, whom: Whom) -> Vec<ReplicaOutput> {
+        self.link.replicaof(self.now, ("10.0.0.1", port), whom, "test");
         self.outputs()
     }
 

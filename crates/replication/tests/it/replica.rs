@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use replication::{
     InfoSettings, LinkState, MasterOptions, MasterSide, Place, ReplicaInput, ReplicaOfOutcome,
-    ReplicaOptions, ReplicaOutput, Upstream, Watermarks,
+    ReplicaOptions, ReplicaOutput, Upstream, Watermarks, Whom,
 };
 use stdx::Prng;
 
@@ -445,11 +445,17 @@ fn silence_ends_every_state() {
 #[test]
 fn the_role_changes_at_run_time() {
     let mut r = in_sync(100);
-    assert_eq!(r.link.replicaof(r.now, "10.0.0.1", 6379, "x"), ReplicaOfOutcome::AlreadyConnected);
+    assert_eq!(
+        r.link.replicaof(r.now, ("10.0.0.1", 6379), Whom::Named, "x"),
+        ReplicaOfOutcome::AlreadyConnected
+    );
     r.outputs();
     r.take_lines();
     let old = r.link.link();
-    assert_eq!(r.link.replicaof(r.now, "10.0.0.9", 1, "x"), ReplicaOfOutcome::Started);
+    assert_eq!(
+        r.link.replicaof(r.now, ("10.0.0.9", 1), Whom::Named, "x"),
+        ReplicaOfOutcome::Started
+    );
     let outputs = r.outputs();
     assert_eq!(outputs[0], ReplicaOutput::Close { link: old });
     assert!(r.input(ReplicaInput::Data { link: old, bytes: b"late" }).is_empty());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use replication::{
     AppendRecord, Chunk, ConnId, Cursor, Guard, JobId, LinkId, LinkState, Log, MasterInput,
     MasterOptions, MasterOutput, MasterSide, OutputLimit, Part, Place, ReplId, ReplicaInput,
-    ReplicaLink, ReplicaOptions, ReplicaOutput, SnapshotMark, Transport, Watermarks,
+    ReplicaLink, ReplicaOptions, ReplicaOutput, SnapshotMark, Transport, Watermarks, Whom,
 };
 use resp::{Decoded, Decoder, Limits, OwnedArgs};
 use stdx::{MonoMs, Prng};
@@ -334,7 +334,7 @@ impl World {
     }
 
     fn replicaof(&mut self, at: usize, master: usize) {
-        self.nodes[at].link.replicaof(self.now, &master.to_string(), 1, "test");
+        self.nodes[at].link.replicaof(self.now, (&master.to_string(), 1), Whom::Named, "test");
         self.settle(at);
     }
 
