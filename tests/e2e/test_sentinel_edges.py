@@ -2,11 +2,12 @@
 
 import random
 import re
+import socket
 import time
 
 import pytest
 
-from harness import PRODUCT, wait_until
+from harness import PRODUCT, encode, wait_until
 
 
 def replica_of(world, master, *lines):
@@ -73,16 +74,41 @@ def test_a_detached_replica_is_not_taken_for_promoted(world, priority):
     assert successor(sentinel, master) == plain.port
 
 
+def take_over(replica):
+    """What a master says to its target at the end of a FAILOVER."""
+    place = replica.info("replication")
+    with socket.create_connection((replica.ip, replica.port)) as connection:
+        connection.sendall(encode("PSYNC", place["master_replid"], int(place["master_repl_offset"]) + 1, "FAILOVER"))
+        replica.wait_role("master")
+
+
+def kill_unnoticed(sentinel, master):
+    sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 600_000, "crash-grace", 0)
+    master.kill9()
+
+
+def vote_for_a_rival(sentinel, master):
+    """Of which the sentinel never hears again."""
+    rival = "f" * 40
+    assert sentinel.cmd("SENTINEL", "is-master-down-by-addr", master.ip, master.port, 100, rival)[1] == rival
+
+
+def let_it_notice(sentinel):
+    sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 1000, "failover-timeout", 3000)
+
+
 @pytest.mark.redoubt_only
-@pytest.mark.parametrize("new_history", [False, True])
-def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(world, new_history):
+@pytest.mark.parametrize("how", ["by hand", "by the switch", "and an election fails"])
+def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(world, how):
     """It may take over too late, when the master serves again."""
     master, plain, target, sentinel = trio(world)
     master.cmd("ACL", "SETUSER", "default", "-failover")
     sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED")
     sentinel.wait_log("-failover-abort-refused")
-    target.cmd("REPLICAOF", "NO", "ONE")
-    if new_history:
+    if how == "by hand":
+        target.cmd("REPLICAOF", "NO", "ONE")
+    else:
+        take_over(target)
         # As behind FAILOVER ABORT.
         master.client().pipeline().execute_command("REPLICAOF", "127.0.0.1", 1).execute_command("REPLICAOF", "NO", "ONE").execute()
         wait_until(lambda: plain.info("replication")["master_replid"] == master.info("replication")["master_replid"], "it follows")
@@ -90,14 +116,33 @@ def test_the_target_of_a_switch_that_was_given_up_is_not_taken_for_promoted(worl
     master.cmd("CONFIG", "RESETSTAT")
     # One comes every second; the master has to be seen serving for more than two.
     wait_until(lambda: re.search(r"^calls=([5-9]|\d\d)", master.info("commandstats").get("cmdstat_ping", "")), "the sentinel has asked since")
-    sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 600_000, "crash-grace", 0)
-    master.kill9()
+    kill_unnoticed(sentinel, master)
     # Nor does an attempt that comes to nothing make it so.
     mark = sentinel.log_mark()
     sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED")
     sentinel.wait_log("-failover-abort", mark)
-    sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 1000)
+    if how == "and an election fails":
+        vote_for_a_rival(sentinel, master)
+    let_it_notice(sentinel)
     assert successor(sentinel, master) == plain.port
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("was_target", [False, True])
+def test_the_choice_of_a_leader_that_is_gone_stands_though_another_replica_had_more(world, was_target):
+    """That leader may have named it to clients."""
+    master, plain, chosen, sentinel = trio(world)
+    if was_target:
+        take_over(chosen)
+    else:
+        chosen.cmd("CONFIG", "SET", "masteruser", "wrong", "masterauth", "wrong")
+        chosen.cmd("CLIENT", "KILL", "TYPE", "master")
+    write_with_a_copy(master, plain)
+    kill_unnoticed(sentinel, master)
+    vote_for_a_rival(sentinel, master)
+    chosen.cmd("REPLICAOF", "NO", "ONE")
+    let_it_notice(sentinel)
+    assert successor(sentinel, master) == chosen.port
 
 
 @pytest.mark.redoubt_only

@@ -354,6 +354,7 @@ impl Node {
             // It would be gone before the sentinels have had it write its role down.
             return Err("ERR PSYNC FAILOVER can't be sent to a node that shuts down.");
         }
+        self.role.guard.note_took_over();
         let changed = self.repl.link().take_over(who);
         self.role_now_master(now, changed);
         Ok(())

@@ -31,6 +31,7 @@ enum Told {
 pub struct MasterGuard {
     started_empty: AtomicBool,
     promoted: AtomicBool,
+    took_over: AtomicBool,
     told: AtomicU8,
     /// It was a replica that told: the data are there, and only that one is to be found and promoted.
     told_by_replica: AtomicBool,
@@ -56,6 +57,16 @@ impl MasterGuard {
         self.promoted.store(true, Release);
     }
 
+    /// It was its master's FAILOVER that made it one, and nobody has said REPLICAOF NO ONE since: no sentinel has promoted it.
+    pub fn took_over(&self) -> bool {
+        self.took_over.load(Acquire)
+    }
+
+    /// Its master hands the role over to it.
+    pub(crate) fn note_took_over(&self) {
+        self.took_over.store(true, Release);
+    }
+
     /// A Sentinel, or a replica that keeps its data, has told that it came back empty.
     #[inline]
     pub fn came_back_empty(&self) -> bool {
@@ -75,6 +86,7 @@ impl MasterGuard {
     /// REPLICAOF NO ONE.
     pub(crate) fn confirm(&self) {
         self.step(Told::Empty, Told::Confirmed);
+        self.took_over.store(false, Release);
         self.rival.store(0, Release);
     }
 
@@ -82,6 +94,7 @@ impl MasterGuard {
     pub(crate) fn forget(&self) {
         self.started_empty.store(false, Release);
         self.promoted.store(false, Release);
+        self.took_over.store(false, Release);
         self.told.store(Told::Nothing as u8, Release);
         self.told_by_replica.store(false, Release);
         self.rival.store(0, Release);

@@ -76,6 +76,8 @@ pub(crate) struct Facts {
     pub started_empty: bool,
     /// It has become a master since its start, as far as it tells.
     pub promoted: bool,
+    /// That was by its master's FAILOVER, not by a leader's order, as far as it tells.
+    pub took_over: bool,
     /// `uptime_in_seconds`
     pub uptime_secs: Option<i64>,
     /// `async_loading`: it loads its master's data beside its own.
@@ -147,6 +149,7 @@ impl Facts {
                 "aof_enabled" => has_aof = atoi(value) != 0,
                 "redoubt_started_empty" => facts.started_empty = atoi(value) != 0,
                 "redoubt_promoted" => facts.promoted = atoi(value) != 0,
+                "redoubt_took_over" => facts.took_over = atoi(value) != 0,
                 "uptime_in_seconds" => facts.uptime_secs = Some(atoi(value)),
                 "async_loading" => facts.loads_beside = atoi(value) != 0,
                 _ if is_db(key) => keys = keys.saturating_add(keys_of(value)),

@@ -120,7 +120,7 @@ fn was_left_behind(m: &Master, node: &Node) -> bool {
 }
 
 /// True if a replica was made a master by hand, beside one that went on: nobody follows it, and no leader
-/// would have chosen it; or there was no leader, and others have more of the history that it has left.
+/// would have chosen it; or no leader has, and others have more of the history that it has left.
 fn was_detached(m: &Master, node: &Node) -> bool {
     let follows = |other: &Node| {
         let host = other.master_host.as_deref().filter(|_| other.role == Role::Replica);
@@ -138,7 +138,7 @@ fn was_detached(m: &Master, node: &Node) -> bool {
         let has_more = other.role == Role::Replica && Some(offset_of(other)) >= facts.second_offset;
         facts.has_left_before(other) || (m.has_served && has_more && facts.has_left_beside(other))
     };
-    m.promotable_since.is_none() && m.replicas.values().any(went_on)
+    (m.promotable_since.is_none() || facts.took_over) && m.replicas.values().any(went_on)
 }
 
 /// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that

@@ -243,6 +243,9 @@ fn server(w: &mut Writer<'_, '_, '_>) {
     if w.cx.node.role.guard.was_promoted() {
         w.field("redoubt_promoted", 1);
     }
+    if w.cx.node.role.guard.took_over() {
+        w.field("redoubt_took_over", 1);
+    }
     if let Some(id) = w.cx.node.host.node_id() {
         w.field("redoubt_node_id", id);
     }
