@@ -3,6 +3,8 @@
 //!
 //! Replicas refuse such a master's data set (`replication/src/replica`), sentinels replace it (`sentinel/src/poverty.rs`).
 //! Until they have had the time to, writes wait ([`crate::still`]).
+//!
+//! How the node became a master is kept here too: sentinels read it in INFO when they choose (`sentinel/src/select.rs`).
 
 use crate::{ClientInfo, Node, NodeCtx};
 use commands::CommandError;

@@ -138,7 +138,9 @@ fn was_detached(m: &Master, node: &Node) -> bool {
         let has_more = other.role == Role::Replica && Some(offset_of(other)) >= facts.second_offset;
         facts.has_left_before(other) || (m.has_served && has_more && facts.has_left_beside(other))
     };
-    (m.promotable_since.is_none() || facts.took_over) && m.replicas.values().any(went_on)
+    // Behind an election it may be the choice of a leader that is gone, unless it tells that no leader's order made it a master.
+    let is_no_leaders_choice = m.promotable_since.is_none() || facts.took_over;
+    is_no_leaders_choice && m.replicas.values().any(went_on)
 }
 
 /// True if a replica without data must not be promoted: another node has them and can't be promoted itself, or one that
