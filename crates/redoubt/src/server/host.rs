@@ -1,6 +1,7 @@
 //! What the node asks of the process: clocks, files, snapshots, the end.
 
 use super::aof::{self, AofControl, AofTask};
+use super::cache::ReadOnce;
 use super::config_file::{self, ConfigFile};
 use super::cron::Trash;
 use super::load::{self, Expired, LoadHow, LoadReport};
@@ -25,7 +26,6 @@ use node::{
 };
 use replication::{ConnId, JobId, RdbFilter, Transport};
 use std::cell::Cell;
-use std::io::BufReader;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -300,7 +300,7 @@ impl Host for ProcessHost {
         };
         let result = File::open(&path)
             .map_err(|error| error.to_string())
-            .and_then(|file| load::load(node, BufReader::with_capacity(1 << 20, file), how));
+            .and_then(|file| load::load(node, ReadOnce::buffered(file), how));
         if let Err(why) = &result {
             crate::log::write(WARNING, &format!("DEBUG RELOAD: {why}"));
             if begun.get() {

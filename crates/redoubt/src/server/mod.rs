@@ -2,6 +2,7 @@
 
 mod aof;
 pub mod breaks;
+mod cache;
 pub mod config_file;
 pub mod cores;
 mod cron;
@@ -35,7 +36,6 @@ use host::{ProcessHost, ReplicationDriver, Tools};
 use load::{Expired, LoadHow, LoadReport};
 use node::{Mailbox, Node, NodeOptions, Worker, master_options, replica_options};
 use replication::{Log, MasterSide, ReplId, ReplicaLink, Watermarks};
-use std::io::BufReader;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -465,7 +465,7 @@ fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
         beside: None,
     };
     crate::log::write(NOTICE, "Loading RDB produced by an earlier run");
-    let report = load::load(node, BufReader::with_capacity(1 << 20, file), how).map_err(|why| {
+    let report = load::load(node, cache::ReadOnce::buffered(file), how).map_err(|why| {
         format!(
             "Fatal error loading the DB, check server logs. Exiting. {}: {why}. Restore a good copy of the file, or move it away to start empty.",
             path.display()

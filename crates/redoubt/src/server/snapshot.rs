@@ -5,6 +5,7 @@
 //! they change it is taken away after every few steps.
 
 use super::aof::{AofControl, AofTask, Files, NewBase, tail};
+use super::cache::{SyncedFile, Wanted};
 use super::cores::{self, Work};
 use super::host::Tools;
 use super::scrap;
@@ -146,7 +147,7 @@ fn background(node: &Node) {
     let flushes = state.flushes.load(Relaxed);
     let is_replaced = watch_for_full_sync(node);
     let is_void = || state.flushes.load(Relaxed) != flushes || is_replaced();
-    let result = save_unless(node, &is_void, &|| node.note_save_begun());
+    let result = save_unless(node, Wanted::SomeDay, &is_void, &|| node.note_save_begun());
     // It may have failed before its cut.
     node.note_save_begun();
     let secs = (node.host.now().mono_us - started.mono_us) / 1_000_000;
@@ -174,7 +175,7 @@ pub fn temp_file() -> PathBuf {
 
 /// Writes the data set to `dbfilename` in `dir`, by way of a file beside it.
 pub fn save_to_file(node: &Node) -> Result<(), String> {
-    save_unless(node, &watch_for_full_sync(node), &|| {})?;
+    save_unless(node, Wanted::Soon, &watch_for_full_sync(node), &|| {})?;
     // Who has said BGSAVE meanwhile takes a new LASTSAVE for the end of that.
     if !node.persistence.bgsave_running.load(Relaxed) {
         node.persistence.last_save.store(node.host.now().unix().secs(), Relaxed);
@@ -190,7 +191,12 @@ pub fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
 }
 
 /// `begun` is called behind the cut.
-fn save_unless(node: &Node, is_void: &dyn Fn() -> bool, begun: &dyn Fn()) -> Result<(), String> {
+fn save_unless(
+    node: &Node,
+    wanted: Wanted,
+    is_void: &dyn Fn() -> bool,
+    begun: &dyn Fn(),
+) -> Result<(), String> {
     let settings = node.settings.load_full();
     // `CONFIG SET dir` is for the next save.
     let folder = crate::os::folder();
@@ -198,7 +204,7 @@ fn save_unless(node: &Node, is_void: &dyn Fn() -> bool, begun: &dyn Fn()) -> Res
     let temp = folder.join(temp_file());
     let state = &node.persistence;
     let flushes = state.flushes.load(Relaxed);
-    let result = write_file(node, &temp, is_void, begun).and_then(|dirty| {
+    let result = write_file(node, &temp, wanted, is_void, begun).and_then(|dirty| {
         state.renaming.store(true, SeqCst);
         let renamed = match is_void() {
             true => Err(io::Error::other("its data are gone")),
@@ -232,18 +238,19 @@ pub fn sync_folder_of(path: &Path) -> io::Result<()> {
 fn write_file(
     node: &Node,
     path: &Path,
+    wanted: Wanted,
     is_void: &dyn Fn() -> bool,
     begun: &dyn Fn(),
 ) -> io::Result<u64> {
     let in_steps = node.settings.load().config.rdb_save_incremental_fsync;
-    let file = SyncedFile::create(node, path, in_steps)?;
+    let file = SyncedFile::create(node, path, in_steps, wanted)?;
     let (how, mut dirty) = (RdbOf::default(), 0);
     let mut at_cut = || {
         dirty = node.dirty();
         None
     };
     let file = write_rdb_from(node, file, &how, is_void, &mut at_cut, &mut |_| begun())?;
-    file.file.sync_all().map(|()| dirty)
+    file.finish().map(|()| dirty)
 }
 
 // ---- the append-only file --------------------------------------------------------------------
@@ -308,14 +315,14 @@ pub fn write_base(
     at_cut: AtCut<'_>,
 ) -> io::Result<()> {
     let in_steps = node.settings.load().config.aof_rewrite_incremental_fsync;
-    let file = SyncedFile::create(node, path, in_steps)?;
+    let file = SyncedFile::create(node, path, in_steps, Wanted::SomeDay)?;
     let file = if rdb {
         let how = RdbOf { aof_base: true, ..RdbOf::default() };
         write_rdb_from(node, file, &how, give_up, at_cut, &mut |_| {})?
     } else {
         write_commands(node, file, give_up, at_cut)?
     };
-    file.file.sync_all()
+    file.finish()
 }
 
 /// The base without an RDB: every key as the commands that make it.
@@ -408,49 +415,7 @@ impl PassSink for CommandSink {
     }
 }
 
-/// Bytes between two syncs of a file that is being made. Source: redis 7.0
-/// `config.h:REDIS_AUTOSYNC_BYTES`.
-const SYNC_BYTES: u64 = 4 << 20;
-/// The same under `appendfsync always`, where clients' syncs wait behind each of them.
-const SYNC_BYTES_BESIDE_CLIENTS: u64 = 512 << 10;
-
-/// A file that goes to disk while it is written, so that the end of it is no burst.
-struct SyncedFile {
-    file: File,
-    /// Bytes between two syncs.
-    step: u64,
-    unsynced: u64,
-}
-
-impl SyncedFile {
-    fn create(node: &Node, path: &Path, in_steps: bool) -> io::Result<SyncedFile> {
-        let config = &node.settings.load().config;
-        let step = match config.appendfsync {
-            _ if !in_steps => u64::MAX,
-            config::AppendFsync::Always if config.appendonly => SYNC_BYTES_BESIDE_CLIENTS,
-            _ => SYNC_BYTES,
-        };
-        Ok(SyncedFile { file: File::create(path)?, step, unsynced: 0 })
-    }
-}
-
 impl Outlet for SyncedFile {}
-
-impl Write for SyncedFile {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.unsynced += written as u64;
-        if self.unsynced >= self.step {
-            self.unsynced = 0;
-            self.file.sync_data()?;
-        }
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
 
 /// What kind of RDB it is to be.
 #[derive(Default)]

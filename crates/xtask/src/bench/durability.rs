@@ -196,6 +196,8 @@ fn measure(program: &Program, keys: u64) -> Result<Figures> {
         _ => None,
     };
     let dir = String::from_utf8_lossy(dir.context("CONFIG GET dir")?).into_owned();
+    // Both read it from the page cache, where only one of them leaves it.
+    std::io::copy(&mut std::fs::File::open(format!("{dir}/dump.rdb"))?, &mut std::io::sink())?;
     let begun = Instant::now();
     let reader = Server::start(program, &[("dir", &dir)])?;
     let load_seconds = begun.elapsed().as_secs_f64();

@@ -9,12 +9,13 @@ use crate::log::{NOTICE, WARNING};
 use crate::os::fs::{File, OpenOptions};
 use crate::os::time::Instant;
 use crate::server::breaks::delay_load;
+use crate::server::cache::ReadOnce;
 use crate::server::load::{self, Expired, LoadHow};
 use node::{FileApplier, Node, Worker};
 use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, padding, unsynced};
 use persistence::rdb::begins_rdb;
 use std::cell::Cell;
-use std::io::{BufReader, Read, Seek};
+use std::io::{Read, Seek};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// What else looks like damage; see docs/backups.md.
@@ -143,11 +144,11 @@ impl Part<'_> {
         if !is_rdb {
             let end = self.end_of_data(&mut file).map_err(open)?;
             file.rewind().map_err(open)?;
-            let file = BufReader::with_capacity(1 << 20, file.take(end));
+            let file = ReadOnce::buffered(file).take(end);
             return self.commands(worker, tail, AofReader::new(file), end);
         }
         let size = file.metadata().map_err(open)?.len();
-        let file = BufReader::with_capacity(1 << 20, file);
+        let file = ReadOnce::buffered(file);
         crate::log::write(NOTICE, "Reading RDB base file on AOF loading...");
         let how = LoadHow {
             expired: Expired::Keep,

@@ -15,6 +15,7 @@ use super::{Helped, LinkDriver};
 use crate::log::{NOTICE, WARNING};
 use crate::os::fs::File;
 use crate::os::mpsc::{Sender, channel};
+use crate::server::cache::ReadOnce;
 use crate::server::load::{self, LoadHow, LoadReport};
 use crate::server::scrap;
 use crate::server::watched::is_watched;
@@ -22,7 +23,7 @@ use config::ReplDisklessLoad;
 use keyspace::DbStripe;
 use node::{AofState, Node, RestorePolicy};
 use replication::{Guard, LinkId, ReplicaInput};
-use std::io::{BufReader, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -491,7 +492,7 @@ fn replace_data(
 fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
     let mut loaded = replace_data(node, |node| {
         let file = File::open(&temp).map_err(|error| error.to_string())?;
-        load::load(node, BufReader::with_capacity(1 << 20, file), LoadHow::FROM_MASTER)
+        load::load(node, ReadOnce::buffered(file), LoadHow::FROM_MASTER)
     });
     let config = node.settings.load_full().config.clone();
     let path = config.dbfilename.as_path();
@@ -503,7 +504,10 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
             scrap::replace(&temp, path)?;
             return scrap::remove(path);
         }
-        File::open(&temp)?.sync_all()?;
+        let file = File::open(&temp)?;
+        file.sync_all()?;
+        // What was not on disk yet when it was read.
+        crate::io::sys::uncache(&file, file.metadata()?.len());
         scrap::replace(&temp, path)
     };
     if let Ok(data) = &mut loaded
