@@ -27,7 +27,7 @@ pub(crate) enum Stored {
     New,
     /// Over another string.
     Over,
-    /// In place of this collection, which may take long to free.
+    /// In place of this collection, which may take long to free, or of what a snapshot has left of a long string.
     Instead(Entry),
 }
 
@@ -223,21 +223,21 @@ impl DbStripe {
             && !table.reached(hash)
             && !entry.mark()
         {
-            // A collection is handed over by pointer, below.
-            settled = entry.is_str();
+            // A collection or a long string is handed over by pointer, below.
+            settled = entry.is_str() && !entry.is_bulky();
             if settled {
                 stripe.before_change(table.db_at_start, hash, entry);
             }
         }
-        let mut stored = if entry.is_str() {
+        let mut stored = if settled && entry.is_str() {
             entry.replace_str(value, true);
             Stored::Over
         } else {
             let mut fresh = Entry::new_str(key, value, old);
             fresh.set_mark(self.pass.is_some_and(|table| !table.reached(hash)));
-            let mut collection = std::mem::replace(entry, fresh);
-            collection.set_mark(false);
-            Stored::Instead(collection)
+            let mut gone = std::mem::replace(entry, fresh);
+            gone.set_mark(false);
+            Stored::Instead(gone)
         };
         entry.set_access(access);
         let at = match ttl {
@@ -249,10 +249,10 @@ impl DbStripe {
             entry.set_stamp(at);
             self.note_stamp(hash, old, at);
         }
-        if let Stored::Instead(collection) = &mut stored {
-            self.forget_fields(collection);
+        if let Stored::Instead(gone) = &mut stored {
+            self.forget_fields(gone);
             if let (Some(stripe), Some(table)) = (pass, &self.pass) {
-                stripe.before_removal(table.db_at_start, settled, collection, Fate::Dropped);
+                stripe.before_removal(table.db_at_start, settled, gone, Fate::Dropped);
             }
         }
         stored

@@ -214,7 +214,7 @@ pub enum Handed {
 pub struct TablePass {
     /// Database index at the start of the snapshot; SWAPDB may have moved the table since.
     pub db_at_start: usize,
-    /// Cursor of the next bucket; `None` when the table is done.
+    /// Where it goes on, perhaps in the midst of a bucket; `None` when the table is done.
     pub cursor: Option<u64>,
 }
 
@@ -625,27 +625,22 @@ impl StripePass {
             && let Some(TablePass { db_at_start, cursor: Some(mut cursor) }) = stripe.pass
         {
             while *left > 0 && self.open.is_empty() {
-                // A table that shrank may show entries again that were reached: they are skipped.
-                let start = cursor.reverse_bits();
-                let mut cost = 0;
-                let next = stripe.table.scan_mut(cursor, &mut |entry| {
-                    cost += VISIT_BYTES;
-                    if entry.mark() {
-                        entry.set_mark(false);
-                        return;
-                    }
+                let cost = |entry: &Entry| match entry.mark() {
+                    true => VISIT_BYTES,
+                    false => VISIT_BYTES + entry.mem_estimate(),
+                };
+                let stretch = stripe.table.stretch(cursor, *left, cost);
+                stripe.table.scan_mut(cursor, &mut |entry| {
                     let hash = hash_bytes(entry.key());
-                    if hash.reverse_bits() >= start {
-                        cost += entry.mem_estimate();
-                        self.meet(db_at_start, hash, entry, &mut met);
+                    match (stretch.has(hash), entry.mark()) {
+                        (false, _) => {}
+                        (true, true) => entry.set_mark(false),
+                        (true, false) => self.meet(db_at_start, hash, entry, &mut met),
                     }
                 });
-                *left = left.saturating_sub(cost.max(16));
-                let cursor_after = (next != 0).then_some(next);
-                stripe.pass = Some(TablePass { db_at_start, cursor: cursor_after });
-                if next == 0 {
-                    break;
-                }
+                *left = left.saturating_sub(stretch.cost.max(16));
+                stripe.pass = Some(TablePass { db_at_start, cursor: stretch.next() });
+                let Some(next) = stretch.next() else { break };
                 cursor = next;
             }
             met.flush(db_at_start, out);

@@ -52,6 +52,6 @@ pub use stream::{
     ConsumerNo, Pending, Stream, StreamConsumer, StreamEntry, StreamFields, StreamGroup, StreamId,
     StreamIter, StreamMeta, TrimTo, UNKNOWN_READ,
 };
-pub use table::{PrefetchHint, Table, TableEntry, TableIter};
+pub use table::{PrefetchHint, Stretch, Table, TableEntry, TableIter};
 pub use value::{StrRef, Value, ValueRef};
 pub use zset::{LexBound, LexRange, ScoreRange, ZAdd, Zset, ZsetIter};

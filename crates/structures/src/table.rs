@@ -58,6 +58,32 @@ mod tests;
 
 use bucket::{Chain, Piece};
 pub use segments::PrefetchHint;
+
+/// The entries of one bucket that have their turn: see [`Table::stretch`].
+#[derive(Clone, Copy, Debug)]
+pub struct Stretch {
+    /// The first of the bit-reversed hashes.
+    start: u64,
+    /// The cursor behind them; 0 at the table's end.
+    next: u64,
+    /// What they cost; after a table has shrunk perhaps more.
+    pub cost: usize,
+}
+
+impl Stretch {
+    /// False for what has had its turn, which a scan shows again, and for what has to wait.
+    #[inline]
+    pub fn has(&self, hash: u64) -> bool {
+        let at = hash.reverse_bits();
+        at >= self.start && self.next().is_none_or(|next| at < next.reverse_bits())
+    }
+
+    /// Where the walk goes on, unless it is through.
+    #[inline]
+    pub fn next(&self) -> Option<u64> {
+        (self.next != 0).then_some(self.next)
+    }
+}
 use segments::Segments;
 
 /// What a table holds: an owning pointer to something that knows its key.
@@ -427,6 +453,31 @@ impl<E: TableEntry> Table<E> {
         self.next_cursor(cursor)
     }
 
+    /// How far a walk gets from `cursor` with `budget`, where an entry takes `cost` of it: to the end of the bucket, or
+    /// behind the entry that uses it up. [`Table::scan`] at `cursor` shows these entries, and others.
+    pub fn stretch(&self, cursor: u64, budget: usize, cost: impl Fn(&E) -> usize) -> Stretch {
+        let mut whole = 0;
+        let next = self.scan(cursor, &mut |entry| whole += cost(entry));
+        let mut stretch = Stretch { start: cursor.reverse_bits(), next, cost: whole };
+        if whole <= budget {
+            return stretch;
+        }
+        let mut ahead: SmallVec<[(u64, usize); 16]> = SmallVec::new();
+        self.scan(cursor, &mut |entry| ahead.push((entry.hash().reverse_bits(), cost(entry))));
+        ahead.retain(|(at, _)| *at >= stretch.start);
+        ahead.sort_unstable();
+        stretch.cost = 0;
+        // No cursor lies between equal hashes.
+        for equal in ahead.chunk_by(|one, other| one.0 == other.0) {
+            if stretch.cost >= budget.max(1) {
+                stretch.next = equal[0].0.reverse_bits();
+                break;
+            }
+            stretch.cost += equal.iter().map(|(_, cost)| cost).sum::<usize>();
+        }
+        stretch
+    }
+
     /// The end of the interval of the bucket that `cursor` lies in.
     fn next_cursor(&self, cursor: u64) -> u64 {
         let low = (cursor & self.mask) as usize;
@@ -503,15 +554,14 @@ impl<E: TableEntry> Table<E> {
                 continue;
             }
             let Some(cursor) = watch.cursor else { return true };
-            // A table that shrank shows entries again that had their turn.
-            let (start, mut cost) = (cursor.reverse_bits(), COST_MIN);
-            let next = self.scan(cursor, &mut |entry| {
-                let at = entry.hash().reverse_bits();
-                if at >= start && !watch.knows(at, entry.key()) {
+            let (stretch, mut cost) = (self.stretch(cursor, left, E::copied_bytes), COST_MIN);
+            self.scan(cursor, &mut |entry| {
+                let hash = entry.hash();
+                if stretch.has(hash) && !watch.knows(hash.reverse_bits(), entry.key()) {
                     cost += f(entry);
                 }
             });
-            watch.cursor = (next != 0).then_some(next);
+            watch.cursor = stretch.next();
             left = left.saturating_sub(cost);
         }
         self.watch = Some(watch);

@@ -301,6 +301,7 @@ fn change(space: &Keyspace, prng: &mut Prng, now: i64) {
             space.hold(StripeMask::of(stripe)).stripe(stripe).evict(db, &key, false);
         }
         12 => drop(keys.peek(&key).is_some()),
+        13 => keys.set_string(&key, &vec![b'l'; prng.below(200_000) as usize], SetTtl::Keep),
         _ => change_value(&mut keys, &key, prng),
     }
 }
@@ -410,6 +411,30 @@ fn a_pass_in_parts_sees_the_state_at_its_start() {
     }
 }
 
+/// Of keys and elements.
+const ONE_BYTE_EACH: PassEncoder = PassEncoder {
+    entry: |out, _, _| out.bytes.write_all(b"e"),
+    frame: |_| PartsFrame::default(),
+    parts: |out, _, parts| parts(&mut |_| out.bytes.push(0)),
+};
+
+/// Walks the only stripe in steps of 32,000: what each has encoded.
+fn bytes_of_steps(space: &Keyspace) -> Vec<usize> {
+    let (mut held, mut steps) = (space.hold(space.all()), Vec::new());
+    loop {
+        let mut out = Vec::new();
+        let progress = held.stripe(0).pass_step(32_000, &mut out, &mut 0);
+        let encoded = out.iter().map(|handed| match handed {
+            Handed::Records { draft, .. } | Handed::Part { draft, .. } => draft.bytes.len(),
+            _ => 0,
+        });
+        steps.push(encoded.sum());
+        if progress != PassProgress::More {
+            return steps;
+        }
+    }
+}
+
 /// An encoder that makes one byte of a thousand does not make a step a thousand times as long.
 #[test]
 fn a_step_is_bounded_by_what_it_reads() {
@@ -421,25 +446,45 @@ fn a_step_is_bounded_by_what_it_reads() {
         k.set_or_new(b"set").unwrap().add(text.as_bytes(), &Limits::default());
     }
     drop(k);
-    let encoder = PassEncoder {
-        entry: |out, _, _| out.bytes.write_all(b"e"),
-        frame: |_| PartsFrame::default(),
-        parts: |out, _, parts| parts(&mut |_| out.bytes.push(0)),
-    };
-    assert!(space.begin_pass(None, encoder, || ()));
-    let (mut held, mut all, mut progress) = (space.hold(space.all()), 0, PassProgress::More);
-    while progress == PassProgress::More {
-        let mut out = Vec::new();
-        progress = held.stripe(0).pass_step(32_000, &mut out, &mut 0);
-        let encoded = out.iter().map(|handed| match handed {
-            Handed::Records { draft, .. } | Handed::Part { draft, .. } => draft.bytes.len(),
-            _ => 0,
-        });
-        let encoded: usize = encoded.sum();
-        assert!(encoded < 80, "{encoded} in one step");
-        all += encoded;
+    assert!(space.begin_pass(None, ONE_BYTE_EACH, || ()));
+    let steps = bytes_of_steps(&space);
+    assert!(steps.iter().all(|encoded| *encoded < 80), "{steps:?}");
+    assert_eq!(steps.iter().sum::<usize>(), 4000);
+}
+
+/// A bucket may hold a dozen values of a megabyte.
+#[test]
+fn a_step_copies_one_long_text_at_most() {
+    let (space, text) = (Keyspace::new(1, 1, StripeBy::Hash), vec![b'v'; 50_000]);
+    let mut k = keys(&space, 0, 0);
+    for n in 0..100u8 {
+        k.set_string(&[n], &text, SetTtl::Clear);
+        k.hash_or_new(b"hash").unwrap().set(&[n], &text, &Limits::default());
     }
-    assert_eq!(all, 4000);
+    drop(k);
+    assert!(space.begin_pass(None, ONE_BYTE_EACH, || ()));
+    let steps = bytes_of_steps(&space);
+    assert_eq!((steps.iter().max(), steps.iter().sum()), (Some(&1), 200));
+}
+
+#[test]
+fn a_long_string_that_goes_is_not_copied() {
+    let (space, text) = (Keyspace::new(1, 1, StripeBy::Hash), vec![b'v'; 100_000]);
+    for key in [b"deleted", b"changed"] {
+        keys(&space, 0, 0).set_string(key, &text, SetTtl::At(5000));
+    }
+    let expected = picture(&space);
+    assert!(space.begin_pass(None, ENCODER, || ()));
+    keys(&space, 0, 0).remove(b"deleted");
+    keys(&space, 0, 0).set_string(b"changed", b"new", SetTtl::Keep);
+    assert_eq!(keys(&space, 0, 0).expire_time(b"changed"), Some(Some(5000)));
+    let (mut out, mut sink) = (Vec::new(), Sink::default());
+    while space.hold(space.all()).stripe(0).pass_step(100, &mut out, &mut 0) == PassProgress::More {
+    }
+    assert!(matches!(out[..], [Handed::Value { .. }, Handed::Value { .. }]));
+    sink.add(&mut out);
+    assert!(sink.picture() == expected && space.end_pass() == PassProgress::Done);
+    no_trace(&space);
 }
 
 /// However big a value is, renaming it writes nothing, and the snapshot has it under its old name.

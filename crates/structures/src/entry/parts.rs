@@ -47,11 +47,10 @@ impl Entry {
         }
     }
 
-    /// True if freeing or copying the value is work beyond a few microseconds, by its form.
+    /// True if freeing or copying the value is work beyond a few microseconds.
     pub fn is_bulky(&self) -> bool {
         match self.value() {
-            ValueRef::Str(StrRef::Paged(_)) => true,
-            ValueRef::Str(_) => false,
+            ValueRef::Str(text) => text.len() > crate::paged::PAGE_SIZE,
             ValueRef::List(list) => list.encoding() == "quicklist",
             ValueRef::Stream(stream) => {
                 stream.nodes().len() > 1 || stream.groups().next().is_some()
