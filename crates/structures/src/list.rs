@@ -6,7 +6,7 @@
 //! leave a single packed node of at most half the limit.
 //!
 //! Copies share their nodes, so a copy of a big list costs a pointer for each node. The nodes at the
-//! ends, which change all the time, are copied instead.
+//! ends, which change all the time, are copied instead, unless they are one long element.
 //!
 //! Nodes are not compressed in memory; `list-compress-depth` is accepted and has no effect.
 //!

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::items::{Field, ScoredMember, SetMember};
+use crate::paged::PAGE_SIZE;
 use crate::parts::{Part, PartsHead};
 use crate::size::{SAMPLES, sum_by_samples};
 use crate::table::Table;
@@ -50,10 +51,12 @@ impl Entry {
     /// True if freeing or copying the value is work beyond a few microseconds.
     pub fn is_bulky(&self) -> bool {
         match self.value() {
-            ValueRef::Str(text) => text.len() > crate::paged::PAGE_SIZE,
+            ValueRef::Str(text) => text.len() > PAGE_SIZE,
             ValueRef::List(list) => list.encoding() == "quicklist",
             ValueRef::Stream(stream) => {
-                stream.nodes().len() > 1 || stream.groups().next().is_some()
+                stream.nodes().len() > 1
+                    || stream.groups().next().is_some()
+                    || stream.mem_estimate() > PAGE_SIZE
             }
             ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) => self.goes_in_parts(),
         }

@@ -108,6 +108,10 @@ impl Node {
         }
         let mut pack = Listpack::new();
         pack.push_back(text);
+        // Nothing is pushed beside so long an element, and a snapshot must not have to copy it.
+        if text.len() > BYTES[BYTES.len() - 1] {
+            return Node::packed(pack);
+        }
         Node { len: 1, body: Body::Own(pack) }
     }
 

@@ -19,7 +19,7 @@ struct Sizes {
 }
 
 const SIZES: Sizes = Sizes { elements: 5_000_000, fields: 1_000_000, bytes: 512 << 20 };
-/// Bytes of the string that one request fills in.
+/// Bytes of the string that one request fills in; also of the longest strings that are not in pages.
 const PIECE: u64 = 1 << 20;
 
 const EVENTS: &[(Event, &str)] = &[
@@ -41,7 +41,8 @@ pub fn run(setting: &Setting) -> Result<Report> {
         "big-values",
         format!(
             "A sorted set and a list of {} elements, a hash of {} fields, a string of {} MiB; one client changes them in turn, \
-             2000 times a second, each request timed from when it was due. Memory is the resident set.",
+             2000 times a second, each request timed from when it was due. Beside them the string's bytes once more, in strings of 1 MiB. \
+             Memory is the resident set.",
             sizes.elements,
             sizes.fields,
             sizes.bytes >> 20
@@ -103,6 +104,9 @@ fn fill(server: &Server, sizes: Sizes) -> Result<()> {
         (0..PIECE).map(|at| if at % 64 < 32 { rng.next_u64() as u8 } else { 0 }).collect();
     send(sizes.bytes / PIECE, 1, &mut |n, out| {
         encode(&[&b"SETRANGE"[..], b"string", (n * PIECE).to_string().as_bytes(), &piece], out);
+    })?;
+    send(sizes.bytes / PIECE, 1, &mut |n, out| {
+        encode(&[&b"SET"[..], format!("piece:{n}").as_bytes(), &piece], out);
     })
 }
 

@@ -191,3 +191,17 @@ fn a_copy_is_not_watched_and_a_dropped_watch_gives_its_bytes_back() {
         assert_eq!(held.load(Ordering::Relaxed), 0);
     }
 }
+
+#[test]
+fn a_copy_shares_one_long_element() {
+    let (text, limits) = (vec![b'v'; 100_000], Limits::default());
+    let (mut list, mut stream) = (List::new(), Stream::new());
+    list.push_back(&text, &limits);
+    list.push_front(&text, &limits);
+    stream.append(crate::StreamId { ms: 1, seq: 0 }, &[b"f", &text], &limits);
+    for value in [Value::List(Box::new(list)), Value::Stream(stream)] {
+        let entry = Entry::new(b"key", value, None);
+        assert!(entry.copies_share() && entry.is_bulky());
+        assert_eq!(entry.clone().unshared_bytes(), 0);
+    }
+}
