@@ -11,7 +11,8 @@
 //!
 //! How an old state is handed over, so that neither a write nor a step of the pass does work that
 //! grows with the value:
-//! - Small entries are encoded, as a [`Draft`]: nothing is compressed under a lock.
+//! - Small entries are encoded, as a [`Draft`]: nothing is compressed under a lock. They may have a megabyte, so a step
+//!   may end in the midst of a bucket.
 //! - Big sets, hashes and sorted sets get a *watch* (`structures::Entry::begin_parts`), which copies
 //!   out what changes, and which the pass works off in parts. One that a writer has opened is next in its
 //!   stripe, wherever it lies: the sooner it is written, the less is copied out.

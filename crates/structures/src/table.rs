@@ -458,6 +458,9 @@ impl<E: TableEntry> Table<E> {
     pub fn stretch(&self, cursor: u64, budget: usize, cost: impl Fn(&E) -> usize) -> Stretch {
         let mut whole = 0;
         let next = self.scan(cursor, &mut |entry| whole += cost(entry));
+        // Else half of a snapshot's time is spent waiting for memory: the next entries and the bucket behind them are fetched
+        // while these are encoded.
+        self.prefetch_bucket(self.scan(next, &mut |entry| prefetch(entry.address())));
         let mut stretch = Stretch { start: cursor.reverse_bits(), next, cost: whole };
         if whole <= budget {
             return stretch;
