@@ -52,6 +52,12 @@ pub(crate) fn limit(config: &Config) -> u64 {
     if bytes == 0 { 0 } else { bytes.max(LIMIT_MIN) }
 }
 
+/// What the allocator has given a connection's buffers beyond their capacity: up to a quarter more.
+fn slack_of(client: &ClientInfo) -> u64 {
+    let capacities = [&client.input_bytes, &client.output_bytes].map(|bytes| bytes.load(Relaxed));
+    capacities.iter().map(|&bytes| stdx::class_size(bytes as usize) as u64 - bytes).sum()
+}
+
 impl Node {
     /// Takes note of what a connection holds: bytes of its read and write buffers, and of the
     /// arguments that wait. True if that may have made it too much for all of them.
@@ -131,7 +137,7 @@ impl Node {
             let last = client.last_command.load(Relaxed) as usize;
             let command = registry().by_index.get(last).map_or("NULL", |entry| entry.spec.name);
             self.host.log(2, &format!("Evicting client: {}", client.line(now, command)));
-            lock(&self.client_memory.going).push((client.id, bytes));
+            lock(&self.client_memory.going).push((client.id, bytes + slack_of(&client)));
             self.client_memory.evicted.fetch_add(1, Relaxed);
             self.kill_client(&client);
             // Its memory is as good as free.
