@@ -319,6 +319,8 @@ impl Session {
             for (name, value) in super::INITIAL_CONFIG {
                 client.expect_ok(&["CONFIG", "SET", name, value])?;
             }
+            // A pause of the machine may have put something there while it was still on.
+            client.expect_ok(&["SLOWLOG", "RESET"])?;
             let users = client.call(&["ACL", "USERS"])?;
             for user in users.elements().unwrap_or_default().iter().filter_map(Value::bytes) {
                 if user != b"default" {
