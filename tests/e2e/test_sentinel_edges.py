@@ -220,6 +220,17 @@ def test_a_peer_calls_the_master_by_its_name(world):
     assert "+switch-master" not in sentinel.log()
 
 
+def test_a_switch_that_it_has_told_of_outlives_its_shutdown(world):
+    old, new = world.server(PRODUCT), world.server(PRODUCT)
+    sentinel = watching(world, f"sentinel monitor mymaster {old.ip} {old.port} 2")
+    for epoch, master in enumerate([new, old] * 5, 1):
+        hello = f"127.0.0.1,1,{'a' * 40},{epoch},mymaster,{master.ip},{master.port},{epoch}"
+        sentinel.raw().send(encode("PUBLISH", "__sentinel__:hello", hello) + encode("SHUTDOWN"))
+        wait_until(lambda: not sentinel.alive(), "it has ended")
+        assert f"sentinel monitor mymaster {master.ip} {master.port} 2" in sentinel.config_text()
+        sentinel.restart()
+
+
 def test_it_starts_again_after_names_were_switched_off(world):
     master = world.server(PRODUCT)
     replica_of(world, master, "replica-announce-ip localhost")

@@ -378,8 +378,8 @@ mod tests {
             Instant::now(),
         );
         let disk = crate::io::disk::Disk::new("unused".into());
-        let host =
-            SentinelHost::new(ProcessHost(Arc::new(tools)), Arc::new(Ending::new(disk, &config)));
+        let ending = Ending::new(disk, (std::sync::mpsc::channel().0, Arc::clone(&waker)), &config);
+        let host = SentinelHost::new(ProcessHost(Arc::new(tools)), Arc::new(ending));
         let text =
             format!("sentinel myid {}\nsentinel monitor mymaster 127.0.0.1 1 2\n", "b".repeat(40));
         let conf = SentinelConf::parse(text.as_bytes()).expect("a good file");

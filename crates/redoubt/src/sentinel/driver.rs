@@ -34,6 +34,8 @@ pub enum News {
     Resolved(String, Option<IpAddr>),
     /// A child process may have ended.
     ChildEnded,
+    /// The process ends, and is to be told when all that the machine has asked for is on its way.
+    Ending(Sender<()>),
 }
 
 /// What an output has brought about at once.
@@ -174,6 +176,11 @@ impl Driver {
             News::Resolved(host, addr) => {
                 self.names.done(&host, &self.news_sender, &self.waker);
                 self.input(Input::Resolved { host: &host, addr });
+            }
+            News::Ending(done) => {
+                self.carry_out();
+                // Its wait has a limit.
+                let _ = done.send(());
             }
             News::ChildEnded => {
                 for (id, exit) in self.scripts.ended() {

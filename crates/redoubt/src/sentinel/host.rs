@@ -13,16 +13,19 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 use structures::Entry;
 
-/// How long the end of the process waits for the disk.
+/// How long the end of the process waits for the driver, and for the disk.
 const LAST_WRITE: Duration = Duration::from_secs(3);
 
 /// Ends the process in an orderly way.
 pub struct Ending {
     disk: Arc<Disk<sentinel::PersistToken>>,
+    /// The way to the driver.
+    news: Sender<News>,
+    waker: Arc<Waker>,
     /// Files that go with the process.
     pidfile: Option<PathBuf>,
     socket: Option<PathBuf>,
@@ -31,18 +34,34 @@ pub struct Ending {
 
 impl Ending {
     /// The end of a process with this configuration.
-    pub fn new(disk: Arc<Disk<sentinel::PersistToken>>, config: &Config) -> Ending {
+    pub fn new(
+        disk: Arc<Disk<sentinel::PersistToken>>,
+        (news, waker): (Sender<News>, Arc<Waker>),
+        config: &Config,
+    ) -> Ending {
         Ending {
             disk,
+            news,
+            waker,
             pidfile: config.pidfile.non_empty_path().map(PathBuf::from),
             socket: config.unixsocket.non_empty_path().map(PathBuf::from),
             begun: AtomicBool::new(false),
         }
     }
 
+    fn tell_driver(&self, news: News) {
+        // The driver lives as long as the process.
+        let _ = self.news.send(news);
+        let _ = self.waker.wake();
+    }
+
     fn end(&self) -> ! {
         crate::log::write(WARNING, "User requested shutdown...");
-        // A vote that was given out is on disk already; this is for the rest.
+        // A vote that was given out is on disk already; this is for the rest. Clients hear of a new master before
+        // the driver has asked for the write.
+        let (done, is_done) = channel();
+        self.tell_driver(News::Ending(done));
+        let _ = is_done.recv_timeout(LAST_WRITE);
         self.disk.settle(LAST_WRITE);
         if let Some(path) = &self.pidfile {
             crate::log::write(NOTICE, "Removing the pid file.");
@@ -59,11 +78,7 @@ impl Ending {
 }
 
 /// SIGTERM and SIGINT end the process, a second SIGINT at once; SIGCHLD is news for the driver.
-pub fn spawn_signals(
-    ending: Arc<Ending>,
-    news: Sender<News>,
-    waker: Arc<Waker>,
-) -> Result<(), String> {
+pub fn spawn_signals(ending: Arc<Ending>) -> Result<(), String> {
     let wanted = [SIGTERM, SIGINT, SIGHUP, SIGPIPE, SIGCHLD];
     let mut signals =
         signal_hook::iterator::Signals::new(wanted).map_err(|error| format!("signals: {error}"))?;
@@ -73,9 +88,7 @@ pub fn spawn_signals(
                 SIGTERM => "SIGTERM",
                 SIGINT => "SIGINT",
                 SIGCHLD => {
-                    // The driver lives as long as the process.
-                    let _ = news.send(News::ChildEnded);
-                    let _ = waker.wake();
+                    ending.tell_driver(News::ChildEnded);
                     continue;
                 }
                 _ => continue,

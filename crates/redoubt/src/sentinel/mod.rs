@@ -100,7 +100,9 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
 
     let disk = Disk::new(source.path.clone());
     let tools = Arc::new(tools(file, &driver_waker, started));
-    let ending = Arc::new(Ending::new(Arc::clone(&disk), &config));
+    let (news_sender, news) = channel::<News>();
+    let to_driver = (news_sender.clone(), Arc::clone(&driver_waker));
+    let ending = Arc::new(Ending::new(Arc::clone(&disk), to_driver, &config));
     let host = SentinelHost::new(ProcessHost(Arc::clone(&tools)), Arc::clone(&ending));
     let now = host.now();
     let node = Arc::new(node(&config, mailbox, Box::new(host)));
@@ -124,7 +126,6 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
 
     crate::log::write_in_background()?;
     crate::io::sys::keep_descriptors_private();
-    let (news_sender, news) = channel::<News>();
     let mut machine =
         sentinel::Sentinel::new(brain::machine_time(now), conf, machine_options(&config));
     let views = &config.announce_view;
@@ -144,7 +145,7 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
             let _ = waker.wake();
         }
     })?;
-    host::spawn_signals(ending, news_sender.clone(), Arc::clone(&driver_waker))?;
+    host::spawn_signals(ending)?;
     let source = conf::source_address(&config)?;
     let links = Links::new(config.tls_replication.then(|| Arc::clone(&shared)));
     let news = (news_sender, news);
