@@ -427,6 +427,8 @@ def test_twins_on_one_volume_are_told_which_variable_to_set(world, containers):
 
 def as_user(container, uid):
     """What `user:` does in a compose file."""
+    closed = [str(folder) for folder in (ROOT, *ROOT.parents) if not folder.stat().st_mode & 0o001]
+    assert not closed, f"user {uid} can't reach the checkout: chmod o+x {' '.join(closed)}"
     container.prefix = ["setpriv", "--reuid", str(uid), "--regid", str(uid), "--clear-groups", "--pdeathsig", "KILL"]
     return container
 
