@@ -20,6 +20,7 @@ def fill_big(client):
         pipe.hset("hash", mapping={f"field:{n}": f"value:{n}" * 3 for n in range(start, start + 5000)})
         pipe.sadd("set", *[f"member:{n}" for n in range(start, start + 5000)])
         pipe.rpush("list", *[f"element:{n}" for n in range(start, start + 5000)])
+    pipe.hset("hash", mapping={f"long:{n}": f"word {n} " * 10_000 for n in range(4)})
     for start in range(0, MEMBERS, 5000):
         pipe.zadd("zset", {f"member:{n}": n % 977 + n / 7 for n in range(start, start + 5000)})
     for n in range(2000):
@@ -53,6 +54,8 @@ class Changes:
 
     def rare(self):
         self.once("SPOP", "set:popped", FIELDS - 10)
+        self.once("HSET", "hash", "long:0", "WORD 0 " * 10_000)
+        self.once("HDEL", "hash", "long:1")
         for name in ("hash", "set", "zset"):
             self.once("DEL", f"{name}:dropped")
             self.once("RENAME", f"{name}:renamed", f"{name}:moved")

@@ -30,7 +30,7 @@ pub use evict::Candidate;
 pub use fields::ExpiredFields;
 pub use keys::{ExpireRule, KeyOptions, Keys, WrongType, effort_to_free};
 pub use slots::SLOTS;
-pub use snapshot::{Handed, HeldBytes, PassEncoder, PassProgress, SlotBits, TablePass};
+pub use snapshot::{Handed, HeldBytes, PassEncoder, PassProgress, SlotBits, TablePass, ValuePart};
 pub use stdx::key_hash_slot;
 pub use stripe::{
     DueKeys, Held, Keyspace, KeyspaceStats, Place, STRIPES_MAX, StripeBy, StripeData, StripeMask,

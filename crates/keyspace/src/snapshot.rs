@@ -16,7 +16,8 @@
 //! - Big sets, hashes and sorted sets get a *watch* (`structures::Entry::begin_parts`), which copies
 //!   out what changes, and which the pass works off in parts. One that a writer has opened is next in its
 //!   stripe, wherever it lies: the sooner it is written, the less is copied out.
-//! - Long strings, big lists and streams share their pages and nodes with the copy that is handed over.
+//! - Long strings, big lists and streams share their pages and nodes with the copy that is handed over; so do hashes the
+//!   long values of their fields.
 //! - What goes for good (DEL, expiry, eviction, overwriting) is handed over by pointer, watch and all;
 //!   the command sees a stub in its place.
 //! - FLUSHALL, FLUSHDB and SWAPDB hand whole tables over.
@@ -35,7 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use stdx::{Draft, Relieve, key_hash_slot};
 use structures::hash::hash_bytes;
-use structures::{Entry, PartsFrame, PartsHead, SomeParts};
+use structures::{Entry, LongField, PartsFrame, PartsHead, SomeParts};
 
 /// How entries are written, in the form that the snapshot's sink wants.
 #[derive(Clone, Copy)]
@@ -74,10 +75,10 @@ impl PassEncoder {
             self.open_watch(entry, (0, 0), &Arc::default());
         }
         loop {
-            let (mut draft, mut left) = (Draft::default(), Draft::FULL);
-            let done = self.part_step(entry, &mut left, &mut draft);
-            put(draft)?;
-            if done {
+            let part = self.part_step(entry, &mut { Draft::FULL });
+            let last = part.last;
+            put(self.complete(part))?;
+            if last {
                 return Ok(());
             }
         }
@@ -94,6 +95,20 @@ impl PassEncoder {
         put(draft)
     }
 
+    /// The bytes of a part, with what was left to be copied without a lock.
+    pub fn complete(&self, part: ValuePart) -> Draft {
+        let ValuePart { mut draft, long, frame, last } = part;
+        if !long.is_empty() {
+            (self.parts)(&mut draft, &frame, &mut |encode| {
+                long.iter().for_each(|field| encode(field.part()));
+            });
+        }
+        if last {
+            draft.bytes.extend_from_slice(&frame.behind);
+        }
+        draft
+    }
+
     /// Appends a small entry.
     #[inline]
     fn append(&self, out: &mut Draft, entry: &Entry) {
@@ -105,31 +120,38 @@ impl PassEncoder {
         entry.begin_parts(PartsHead { id, db, begun: false, frame, held });
     }
 
-    /// Writes the next part of a watched value, with what stands before the first and behind the last. Its cost is taken
-    /// off `left`. True if that was all.
-    fn part_step(&self, entry: &mut Entry, left: &mut usize, out: &mut Draft) -> bool {
-        let Some(head) = entry.parts_head() else { return true };
-        let frame = Arc::clone(&head.frame);
+    /// The next part of a watched value. Its cost is taken off `left`.
+    fn part_step(&self, entry: &mut Entry, left: &mut usize) -> ValuePart {
+        let head = entry.parts_head().expect("the caller has opened or found a watch");
+        let (frame, mut draft) = (Arc::clone(&head.frame), Draft::default());
         if !std::mem::replace(&mut head.begun, true) {
-            out.bytes.extend_from_slice(&frame.before);
+            draft.bytes.extend_from_slice(&frame.before);
         }
-        let (budget, mut done) = (*left, false);
-        (self.parts)(out, &frame, &mut |encode| {
-            done = entry.parts_step(budget, &mut |part| {
+        let (budget, mut last, mut long) = (*left, false, Vec::new());
+        (self.parts)(&mut draft, &frame, &mut |encode| {
+            last = entry.parts_step(budget, &mut long, &mut |part| {
                 encode(part);
                 let cost = VISIT_BYTES + part.bytes();
                 *left = left.saturating_sub(cost);
                 cost
             });
         });
-        if done {
-            out.bytes.extend_from_slice(&frame.behind);
-        } else {
+        if !last || !long.is_empty() {
             // Also if it went for empty buckets.
             *left = 0;
         }
-        done
+        ValuePart { draft, long, frame, last }
     }
+}
+
+/// Some elements of a big set, hash or sorted set, for [`PassEncoder::complete`].
+pub struct ValuePart {
+    /// What is encoded already.
+    draft: Draft,
+    long: Vec<LongField>,
+    frame: Arc<PartsFrame>,
+    /// The value is complete with it.
+    pub last: bool,
 }
 
 /// Bytes held for the snapshot, counted as long as this lives.
@@ -192,10 +214,8 @@ pub enum Handed {
     Part {
         /// The database.
         db: usize,
-        /// The bytes.
-        draft: Draft,
-        /// The entry is complete.
-        last: bool,
+        /// The elements.
+        part: ValuePart,
     },
     /// As `Value`, of the entry that is being written in parts: its rest, which comes before all else.
     Rest {
@@ -498,11 +518,12 @@ impl StripePass {
 
     /// Writes all that is left of a watched value: it goes where this stripe does not find it.
     fn finish(&self, db: usize, entry: &mut Entry, begun: bool) -> Handed {
-        let (mut draft, mut left) = (Draft::default(), usize::MAX);
-        while !self.encoder.part_step(entry, &mut left, &mut draft) {}
+        let part = self.encoder.part_step(entry, &mut { usize::MAX });
+        debug_assert!(part.last, "no value uses up that budget");
         if begun {
-            return Handed::Part { db, draft, last: true };
+            return Handed::Part { db, part };
         }
+        let draft = self.encoder.complete(part);
         let held = self.counted(draft.memory() as u64);
         Handed::Records { db, draft, held }
     }
@@ -593,9 +614,9 @@ impl StripePass {
                 self.common.close(entry);
                 continue;
             }
-            let mut draft = Draft::default();
-            let last = self.encoder.part_step(entry, left, &mut draft);
-            out.push(Handed::Part { db, draft, last });
+            let part = self.encoder.part_step(entry, left);
+            let last = part.last;
+            out.push(Handed::Part { db, part });
             if last {
                 self.common.watches.fetch_sub(1, Ordering::Relaxed);
                 self.common.write_in(NOWHERE);

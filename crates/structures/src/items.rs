@@ -1,14 +1,18 @@
 //! The entries of the tables inside big collections: a member of a set or sorted set, and a field
-//! of a hash with its value. Each is one allocation behind one pointer.
+//! of a hash with its value. Each is one allocation behind one pointer; only a field's long value lies apart, where copies
+//! share it.
 //!
 //! Sizes: a set member takes 1 byte beside its text, a sorted set member 9 (its score), a field
 //! 3 beside field and value, and 8 more if it expires; texts of 255 bytes and more take an 8-byte length. The size of the
 //! allocation is always the size class of what is in it, so nothing has to remember it.
 
+use crate::paged::PAGE_SIZE;
 use crate::size::class_size;
 use crate::table::TableEntry;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::mem::ManuallyDrop;
 use std::ptr::{self, NonNull};
+use std::sync::Arc;
 
 /// First length that does not fit a length byte; the byte then holds this value as a mark.
 const LONG: usize = 255;
@@ -194,16 +198,21 @@ impl<const PRE: usize> TableEntry for Member<PRE> {
 /// Invariant: the allocation begins with a flags byte. Short form: field length and value length
 /// in one byte each. With `FLAG_LONG`: 7 unused bytes and both lengths as `u64`. Then, with
 /// `FLAG_TIMED`, the time as `i64`, not aligned; then field and value. All of it is initialised, and
-/// its layout is `layout` of exactly this size.
+/// its layout is `layout` of exactly this size. With `FLAG_SHARED` the bytes in the value's place are those of a [`Shared`],
+/// not aligned, which this field owns.
 pub(crate) struct Field(NonNull<u8>);
+
+/// A value of more than a page: a snapshot takes it by pointer.
+type Shared = Arc<[u8]>;
 
 const FLAG_LONG: u8 = 1;
 const FLAG_TIMED: u8 = 2;
+const FLAG_SHARED: u8 = 4;
 const SHORT_HEAD: usize = 3;
 const LONG_HEAD: usize = 24;
 const TIME: usize = 8;
 
-// SAFETY: plain bytes owned by this handle alone, without interior mutability.
+// SAFETY: plain bytes owned by this handle alone, without interior mutability, and perhaps a `Shared`, which is `Send` and `Sync`.
 unsafe impl Send for Field {}
 // SAFETY: as above; a shared handle gives read access only.
 unsafe impl Sync for Field {}
@@ -221,24 +230,48 @@ impl Field {
 
     /// A field with its value and its time.
     pub(crate) fn with_time(field: &[u8], value: &[u8], time: Option<i64>) -> Field {
-        let head = Self::head(field.len(), value.len(), time.is_some());
-        let ptr = allocate(head + field.len() + value.len());
+        if value.len() > PAGE_SIZE {
+            return Field::sharing(field, Shared::from(value), time);
+        }
+        // SAFETY: a slice can be read for its length; the flag is not set.
+        unsafe { Field::build(field, (value.as_ptr(), value.len()), time, 0) }
+    }
+
+    #[cold]
+    fn sharing(field: &[u8], value: Shared, time: Option<i64>) -> Field {
+        let value = ManuallyDrop::new(value);
+        let bytes = (ptr::from_ref(&value).cast::<u8>(), size_of::<Shared>());
+        // SAFETY: these are the bytes of a `Shared` that is not dropped here.
+        unsafe { Field::build(field, bytes, time, FLAG_SHARED) }
+    }
+
+    /// # Safety
+    /// `len` bytes at `value` can be read. `shared` is 0, or `FLAG_SHARED` if they are a [`Shared`] that the caller gives up.
+    #[inline]
+    unsafe fn build(
+        field: &[u8],
+        (value, len): (*const u8, usize),
+        time: Option<i64>,
+        shared: u8,
+    ) -> Field {
+        let head = Self::head(field.len(), len, time.is_some());
+        let ptr = allocate(head + field.len() + len);
         let mut new = Field(ptr);
-        new.write_head(field.len(), value.len(), time);
+        new.write_head(field.len(), len, time, shared);
         // SAFETY: field and value lie behind the head, within the allocation, without overlap.
         unsafe {
             let at = ptr.as_ptr().add(head);
             ptr::copy_nonoverlapping(field.as_ptr(), at, field.len());
-            ptr::copy_nonoverlapping(value.as_ptr(), at.add(field.len()), value.len());
+            ptr::copy_nonoverlapping(value, at.add(field.len()), len);
         }
         new
     }
 
     /// Writes the head for these lengths and this time, which must have the allocation's size.
-    fn write_head(&mut self, field: usize, value: usize, time: Option<i64>) {
+    fn write_head(&mut self, field: usize, value: usize, time: Option<i64>, shared: u8) {
         let base = self.0.as_ptr();
         let head = Self::head(field, value, time.is_some());
-        let flags = if time.is_some() { FLAG_TIMED } else { 0 };
+        let flags = shared | if time.is_some() { FLAG_TIMED } else { 0 };
         // SAFETY: `head` bytes at the start belong to the head; the `u64`s are aligned to 8, the
         // time is written unaligned in the last 8 bytes of the head.
         unsafe {
@@ -254,7 +287,29 @@ impl Field {
         }
     }
 
-    /// Length of head, field and value.
+    #[inline]
+    fn flags(&self) -> u8 {
+        // SAFETY: the allocation begins with the flags (invariant).
+        unsafe { *self.0.as_ptr() }
+    }
+
+    /// True if the value lies apart: a copy of the field takes no time that grows with it.
+    #[inline]
+    pub(crate) fn is_shared(&self) -> bool {
+        self.flags() & FLAG_SHARED != 0
+    }
+
+    /// The value, if it lies apart. The count of its owners does not include what is returned.
+    #[inline]
+    fn shared(&self) -> Option<ManuallyDrop<Shared>> {
+        self.is_shared().then(|| {
+            let (head, field, _) = self.lengths();
+            // SAFETY: with this flag a `Shared` lies behind the field (invariant).
+            unsafe { ptr::read_unaligned(self.0.as_ptr().add(head + field).cast()) }
+        })
+    }
+
+    /// Length of head, field and what stands in the value's place.
     #[inline]
     fn lengths(&self) -> (usize, usize, usize) {
         // SAFETY: the allocation begins with at least three initialised bytes (invariant).
@@ -286,6 +341,10 @@ impl Field {
     /// The field's value.
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
+        if let Some(shared) = self.shared() {
+            // SAFETY: this field is one of the owners while it is borrowed, and nobody writes there.
+            return unsafe { &*Arc::as_ptr(&shared) };
+        }
         let (head, field, value) = self.lengths();
         // SAFETY: the value lies behind the field (invariant).
         unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(head + field), value) }
@@ -294,14 +353,19 @@ impl Field {
     /// The field's time.
     #[inline]
     pub(crate) fn time(&self) -> Option<i64> {
-        // SAFETY: the allocation begins with the flags; with `FLAG_TIMED` the last 8 bytes of the
-        // head are the time (invariant).
-        unsafe {
-            if *self.0.as_ptr() & FLAG_TIMED == 0 {
-                return None;
-            }
-            let (head, ..) = self.lengths();
-            Some(ptr::read_unaligned(self.0.as_ptr().add(head - TIME).cast::<i64>()))
+        if self.flags() & FLAG_TIMED == 0 {
+            return None;
+        }
+        let (head, ..) = self.lengths();
+        // SAFETY: with this flag the last 8 bytes of the head are the time (invariant).
+        Some(unsafe { ptr::read_unaligned(self.0.as_ptr().add(head - TIME).cast::<i64>()) })
+    }
+
+    /// A copy with this time.
+    fn retimed(&self, time: Option<i64>) -> Field {
+        match self.shared() {
+            Some(shared) => Field::sharing(self.field(), Shared::clone(&shared), time),
+            None => Field::with_time(self.field(), self.value(), time),
         }
     }
 
@@ -309,9 +373,9 @@ impl Field {
     pub(crate) fn set_time(&mut self, time: Option<i64>) {
         if self.time().is_some() == time.is_some() {
             let (_, field, value) = self.lengths();
-            self.write_head(field, value, time);
+            self.write_head(field, value, time, self.flags() & FLAG_SHARED);
         } else {
-            *self = Field::with_time(self.field(), self.value(), time);
+            *self = self.retimed(time);
         }
     }
 
@@ -320,11 +384,12 @@ impl Field {
         let (head, field, old) = self.lengths();
         let same_class = class_size(head + field + old) == class_size(head + field + value.len());
         let time = self.time();
-        if Self::head(field, value.len(), time.is_some()) != head || !same_class {
+        let apart = self.is_shared() || value.len() > PAGE_SIZE;
+        if Self::head(field, value.len(), time.is_some()) != head || !same_class || apart {
             *self = Field::with_time(self.field(), value, time);
             return;
         }
-        self.write_head(field, value.len(), time);
+        self.write_head(field, value.len(), time, 0);
         // SAFETY: the new value ends within the same size class, so within the allocation.
         unsafe {
             let at = self.0.as_ptr().add(head + field);
@@ -335,18 +400,21 @@ impl Field {
     /// Bytes requested from the allocator.
     pub(crate) fn mem_usage(&self) -> usize {
         let (head, field, value) = self.lengths();
-        class_size(head + field + value)
+        // Two counts stand before a shared value.
+        let apart = self.shared().map_or(0, |text| class_size(2 * size_of::<usize>() + text.len()));
+        class_size(head + field + value) + apart
     }
 }
 
 impl Clone for Field {
     fn clone(&self) -> Field {
-        Field::with_time(self.field(), self.value(), self.time())
+        self.retimed(self.time())
     }
 }
 
 impl Drop for Field {
     fn drop(&mut self) {
+        drop(self.shared().map(ManuallyDrop::into_inner));
         let (head, field, value) = self.lengths();
         // SAFETY: allocated with this layout (invariant), not used afterwards.
         unsafe { dealloc(self.0.as_ptr(), layout(head + field + value)) };
@@ -400,7 +468,7 @@ mod tests {
         for field_len in [0, 1, 10, 255, 256, 3000] {
             let name = vec![b'f'; field_len];
             let mut field = Field::new(&name, b"first");
-            for len in [5, 0, 6, 255, 256, 70000, 254, 255, 3] {
+            for len in [5, 0, 6, 255, 256, 70000, 70001, 16, 65536, 65537, 254, 255, 3] {
                 let value = vec![len as u8; len];
                 field.set_value(&value);
                 assert_eq!(field.field(), name);
@@ -408,6 +476,24 @@ mod tests {
             }
         }
         assert_eq!(Field::new(b"0123456789", b"0123456789").mem_usage(), 24);
+    }
+
+    #[test]
+    fn copies_share_a_long_value_and_change_apart() {
+        let long = vec![b'v'; PAGE_SIZE + 1];
+        for name in [&b"f"[..], &[b'f'; 300]] {
+            let mut field = Field::new(name, &long);
+            let copy = field.clone();
+            for time in [Some(1), Some(2), None] {
+                field.set_time(time);
+                assert_eq!((field.time(), copy.time()), (time, None));
+                assert!(ptr::eq(field.value(), copy.value()));
+            }
+            assert!(field.mem_usage() > long.len());
+            field.set_value(&vec![b'w'; long.len()]);
+            assert_eq!((copy.field(), copy.value()), (name, &long[..]));
+            assert_eq!(copy.shared().map(|text| Arc::strong_count(&text)), Some(1));
+        }
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub use limits::Limits;
 pub use list::{List, ListIter, ListNode, ListNodeOwned};
 pub use listpack::{Corrupt, Listpack, ListpackIter};
 pub use paged::{PAGE_SIZE, PagedStr};
-pub use parts::{Part, PartsFrame, PartsHead, SomeParts};
+pub use parts::{LongField, Part, PartsFrame, PartsHead, SomeParts};
 pub use set::{Set, SetIter, SetRepr};
 pub use size::class_size;
 pub use stream::{

@@ -14,6 +14,7 @@
 //! A watch that is dropped before it is through takes what it had with it. Whoever opened it counts,
 //! and gives the snapshot up: better none than a wrong one.
 
+use crate::items::Field;
 use crate::table::TableEntry;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -50,6 +51,22 @@ impl Part<'_> {
             Part::Member(member) | Part::Scored { member, .. } => member.len(),
             Part::Field { field, value, .. } => field.len() + value.len(),
         }
+    }
+}
+
+impl<'a> From<&'a Field> for Part<'a> {
+    fn from(entry: &'a Field) -> Part<'a> {
+        Part::Field { field: entry.field(), value: entry.value(), time: entry.time() }
+    }
+}
+
+/// A field that shares its long value with the hash, and can be read without a lock.
+pub struct LongField(pub(crate) Field);
+
+impl LongField {
+    /// As it was when it was handed out.
+    pub fn part(&self) -> Part<'_> {
+        Part::from(&self.0)
     }
 }
 

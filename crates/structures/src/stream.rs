@@ -370,9 +370,9 @@ impl Stream {
         true
     }
 
-    /// Removes a group.
-    pub fn remove_group(&mut self, name: &[u8]) -> Option<StreamGroup> {
-        self.0.groups.remove(name).map(Arc::unwrap_or_clone)
+    /// Removes a group; true if it was there.
+    pub fn remove_group(&mut self, name: &[u8]) -> bool {
+        self.0.groups.remove(name).is_some()
     }
 }
 

@@ -133,6 +133,7 @@ fn change(entry: &mut Entry, model: &mut Model, prng: &mut Prng, limits: &Limits
         if remove {
             assert_eq!(hash.remove(&part), model.parts.remove(&part).is_some());
         } else {
+            let value = if prng.chance(2) { vec![b'l'; 70_000] } else { value };
             hash.set(&part, &value, limits);
             model.parts.insert(part, value);
         }

@@ -25,7 +25,9 @@ fn head(out: &mut Vec<u8>, entry: &Entry) {
 fn part(out: &mut Vec<u8>, part: Part<'_>) {
     let line = match part {
         Part::Member(member) => format!("E {member:?}\n"),
-        Part::Field { field, value, time } => format!("E {field:?} {value:?} {time:?}\n"),
+        Part::Field { field, value, time } => {
+            format!("E {field:?} {} {} {time:?}\n", value.len(), hash_bytes(value))
+        }
         Part::Scored { member, score } => format!("E {member:?} {score}\n"),
     };
     out.extend_from_slice(line.as_bytes());
@@ -100,7 +102,8 @@ pub(crate) use at_one_go;
 /// The database and the bytes of what a pass has handed out.
 pub(crate) fn bytes_of(encoder: &PassEncoder, handed: Handed) -> (usize, Vec<u8>) {
     match handed {
-        Handed::Records { db, draft, .. } | Handed::Part { db, draft, .. } => (db, draft.bytes),
+        Handed::Records { db, draft, .. } => (db, draft.bytes),
+        Handed::Part { db, part } => (db, encoder.complete(part).bytes),
         Handed::Value { db, mut entry, .. }
         | Handed::Copy { db, mut entry, .. }
         | Handed::Rest { db, mut entry, .. } => {
@@ -125,7 +128,7 @@ impl Sink {
     fn add(&mut self, out: &mut Vec<Handed>) {
         for handed in out.drain(..) {
             match handed {
-                Handed::Part { db, last, .. } => {
+                Handed::Part { db, part: ValuePart { last, .. } } => {
                     assert!(self.in_value.is_none_or(|open| open == db));
                     self.in_value = (!last).then_some(db);
                     self.write(handed);
@@ -209,6 +212,9 @@ fn change_value(keys: &mut Keys<'_>, key: &[u8], prng: &mut Prng) {
                 match prng.below(8) {
                     0 | 1 => drop(hash.remove(&element)),
                     2 => drop(hash.set_time(&element, Some(number as i64 + 100_000))),
+                    3 if prng.chance(20) => {
+                        hash.set(&element, &element.repeat(33_000), &limits);
+                    }
                     _ => drop(hash.set(&element, &vec![b'v'; number as usize], &limits)),
                 }
                 keys.fields_changed(key);
@@ -425,7 +431,8 @@ fn bytes_of_steps(space: &Keyspace) -> Vec<usize> {
         let mut out = Vec::new();
         let progress = held.stripe(0).pass_step(32_000, &mut out, &mut 0);
         let encoded = out.iter().map(|handed| match handed {
-            Handed::Records { draft, .. } | Handed::Part { draft, .. } => draft.bytes.len(),
+            Handed::Records { draft, .. } => draft.bytes.len(),
+            Handed::Part { part, .. } => part.draft.bytes.len(),
             _ => 0,
         });
         steps.push(encoded.sum());
@@ -465,6 +472,18 @@ fn a_step_copies_one_long_text_at_most() {
     assert!(space.begin_pass(None, ONE_BYTE_EACH, || ()));
     let steps = bytes_of_steps(&space);
     assert_eq!((steps.iter().max(), steps.iter().sum()), (Some(&1), 200));
+}
+
+#[test]
+fn no_step_copies_the_long_value_of_a_field() {
+    let (space, text) = (Keyspace::new(1, 1, StripeBy::Hash), vec![b'v'; 100_000]);
+    for n in 0..10u8 {
+        keys(&space, 0, 0).hash_or_new(b"hash").unwrap().set(&[n], &text, &Limits::default());
+    }
+    assert!(space.begin_pass(None, ONE_BYTE_EACH, || ()));
+    keys(&space, 0, 0).hash_or_new(b"hash").unwrap().remove(&[3]);
+    let steps = bytes_of_steps(&space);
+    assert!(steps.len() >= 10 && steps.iter().all(|encoded| *encoded == 0), "{steps:?}");
 }
 
 #[test]
@@ -514,7 +533,7 @@ fn a_renamed_value_is_finished_where_it_went() {
         let progress = held.stripe(stripe).pass_step(3000, &mut out, &mut count);
         drop(held);
         assert!(out.iter().all(|handed| match handed {
-            Handed::Part { draft, .. } => draft.bytes.len() < 4000,
+            Handed::Part { part, .. } => part.draft.bytes.len() < 4000,
             _ => false,
         }));
         sink.add(&mut out);

@@ -309,7 +309,7 @@ fn values_in_parts() {
         loop {
             let mut done = false;
             let mut step = |encode: &mut dyn FnMut(Part<'_>)| {
-                done = entry.parts_step(500, &mut |part| {
+                done = entry.parts_step(500, &mut Vec::new(), &mut |part| {
                     encode(part);
                     part.bytes()
                 });

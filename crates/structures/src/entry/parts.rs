@@ -3,7 +3,7 @@
 use super::*;
 use crate::items::{Field, ScoredMember, SetMember};
 use crate::paged::PAGE_SIZE;
-use crate::parts::{Part, PartsHead};
+use crate::parts::{LongField, Part, PartsHead};
 use crate::size::{SAMPLES, sum_by_samples};
 use crate::table::Table;
 
@@ -123,15 +123,24 @@ impl Entry {
     }
 
     /// Hands out elements as they were when the watch began, each once, in a step of about `budget`;
-    /// `f` returns what an element cost. True when that was all: the watch is closed.
-    pub fn parts_step(&mut self, budget: usize, f: &mut dyn FnMut(Part<'_>) -> usize) -> bool {
+    /// `f` returns what an element cost. Fields with more than 64 KiB go to `long` instead, and cost their bytes.
+    /// True when that was all: the watch is closed.
+    pub fn parts_step(
+        &mut self,
+        budget: usize,
+        long: &mut Vec<LongField>,
+        f: &mut dyn FnMut(Part<'_>) -> usize,
+    ) -> bool {
         if let Some(table) = self.set_mut().and_then(crate::Set::table_mut) {
             return table.watch_step(budget, &mut |member| f(Part::Member(member.text())));
         }
         if let Some(table) = self.hash_mut().and_then(Hash::table_mut) {
             return table.watch_step(budget, &mut |entry| {
-                let (field, value, time) = (entry.field(), entry.value(), entry.time());
-                f(Part::Field { field, value, time })
+                if !entry.is_shared() {
+                    return f(Part::from(entry));
+                }
+                long.push(LongField(entry.clone()));
+                entry.value().len()
             });
         }
         if let Some(big) = self.zset_mut().and_then(Zset::big_mut) {

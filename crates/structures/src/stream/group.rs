@@ -7,6 +7,7 @@
 use super::id::StreamId;
 use super::idmap::IdMap;
 use crate::size::class_size;
+use std::sync::Arc;
 
 /// The number of entries that a group has read, where it is unknown.
 pub const UNKNOWN_READ: i64 = -1;
@@ -37,6 +38,42 @@ pub struct StreamConsumer {
     pending: IdMap<()>,
 }
 
+/// Places of consumers, some of them free, in runs that copies share: a change behind a snapshot's cut copies one run.
+#[derive(Clone, Default)]
+struct Places(Vec<Arc<Vec<Option<StreamConsumer>>>>);
+
+/// Places in every run but the last.
+const RUN: usize = 128;
+
+impl Places {
+    fn get(&self, place: u32) -> Option<&StreamConsumer> {
+        self.0[place as usize / RUN][place as usize % RUN].as_ref()
+    }
+
+    fn slot(&mut self, place: u32) -> &mut Option<StreamConsumer> {
+        &mut Arc::make_mut(&mut self.0[place as usize / RUN])[place as usize % RUN]
+    }
+
+    /// Adds a free place.
+    fn grow(&mut self) -> u32 {
+        if self.0.last().is_none_or(|run| run.len() == RUN) {
+            self.0.push(Arc::default());
+        }
+        let full = self.0.len() - 1;
+        let run = Arc::make_mut(&mut self.0[full]);
+        run.push(None);
+        u32::try_from(full * RUN + run.len() - 1).expect("fewer consumers than memory holds")
+    }
+
+    fn mem_usage(&self) -> usize {
+        let places: usize = self.0.iter().map(|run| run.capacity()).sum();
+        let heads = self.0.len() * class_size(2 * size_of::<usize>() + size_of::<Vec<()>>());
+        places * size_of::<Option<StreamConsumer>>()
+            + heads
+            + self.0.capacity() * size_of::<usize>()
+    }
+}
+
 /// A group of consumers.
 ///
 /// Invariant: an ID is in the pending set of exactly the consumer that `pending` names.
@@ -47,8 +84,7 @@ pub struct StreamGroup {
     /// How many entries were read, [`UNKNOWN_READ`] if that is not known.
     pub entries_read: i64,
     pending: IdMap<Pending>,
-    /// Places, some of them free.
-    consumers: Vec<Option<StreamConsumer>>,
+    consumers: Places,
     /// Places in the order of names.
     order: Vec<u32>,
     /// The other places.
@@ -79,7 +115,7 @@ impl StreamGroup {
             last_id,
             entries_read,
             pending: IdMap::default(),
-            consumers: Vec::new(),
+            consumers: Places::default(),
             order: Vec::new(),
             free: Vec::new(),
         }
@@ -87,7 +123,7 @@ impl StreamGroup {
 
     fn find(&self, name: &[u8]) -> Result<usize, usize> {
         self.order.binary_search_by(|&place| {
-            self.consumers[place as usize].as_ref().map_or(&[][..], |c| &c.name).cmp(name)
+            self.consumers.get(place).map_or(&[][..], |c| &c.name).cmp(name)
         })
     }
 
@@ -98,7 +134,7 @@ impl StreamGroup {
 
     /// The consumers in the order of their names.
     pub fn consumers(&self) -> impl Iterator<Item = &StreamConsumer> {
-        self.order.iter().filter_map(|&place| self.consumers[place as usize].as_ref())
+        self.order.iter().filter_map(|&place| self.consumers.get(place))
     }
 
     /// The place of the consumer of this name.
@@ -111,7 +147,7 @@ impl StreamGroup {
     /// # Panics
     /// If the consumer was removed.
     pub fn consumer(&self, no: ConsumerNo) -> &StreamConsumer {
-        self.consumers[no.0 as usize].as_ref().expect("a consumer that is there")
+        self.consumers.get(no.0).expect("a consumer that is there")
     }
 
     /// A consumer, to set its times.
@@ -119,7 +155,7 @@ impl StreamGroup {
     /// # Panics
     /// If the consumer was removed.
     pub fn consumer_mut(&mut self, no: ConsumerNo) -> &mut StreamConsumer {
-        self.consumers[no.0 as usize].as_mut().expect("a consumer that is there")
+        self.consumers.slot(no.0).as_mut().expect("a consumer that is there")
     }
 
     /// Adds a consumer that was never active; `None` if there is one of this name.
@@ -131,11 +167,8 @@ impl StreamGroup {
             active_time: -1,
             pending: IdMap::default(),
         };
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.consumers.push(None);
-            u32::try_from(self.consumers.len() - 1).expect("fewer consumers than memory holds")
-        });
-        self.consumers[place as usize] = Some(consumer);
+        let place = self.free.pop().unwrap_or_else(|| self.consumers.grow());
+        *self.consumers.slot(place) = Some(consumer);
         self.order.insert(at, place);
         Some(ConsumerNo(place))
     }
@@ -144,7 +177,7 @@ impl StreamGroup {
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let at = self.find(name).ok()?;
         let place = self.order.remove(at);
-        let consumer = self.consumers[place as usize].take()?;
+        let consumer = self.consumers.slot(place).take()?;
         for id in consumer.pending.ids() {
             self.pending.remove(id);
         }
@@ -199,9 +232,8 @@ impl StreamGroup {
     pub(super) fn mem_usage(&self) -> usize {
         let consumers: usize =
             self.consumers().map(|c| class_size(c.name.len()) + c.pending.mem_usage()).sum();
-        let slab = self.consumers.capacity() * size_of::<Option<StreamConsumer>>();
         let order = (self.order.capacity() + self.free.capacity()) * size_of::<u32>();
-        self.pending.mem_usage() + consumers + slab + order
+        self.pending.mem_usage() + consumers + self.consumers.mem_usage() + order
     }
 }
 

@@ -235,6 +235,24 @@ fn pending_entries_belong_to_one_consumer() {
 }
 
 #[test]
+fn a_copy_of_a_group_shares_the_consumers_that_have_not_changed() {
+    let mut group = StreamGroup::new(StreamId::ZERO, 0);
+    let add = |n| group.add_consumer(format!("c{n:04}").as_bytes(), n).unwrap();
+    let places: Vec<_> = (0..1000).map(add).collect();
+    let copy = group.clone();
+    group.consumer_mut(places[500]).seen_time = -1;
+    let shared = places.iter().filter(|no| std::ptr::eq(group.consumer(**no), copy.consumer(**no)));
+    assert!((800..1000).contains(&shared.count()));
+    assert_eq!(group.remove_consumer(b"c0999"), Some(0));
+    for name in [b"a", b"z"] {
+        group.add_consumer(name, -2).unwrap();
+    }
+    assert!(copy.consumers().map(|consumer| consumer.seen_time).eq(0..1000));
+    let changed = [-2].into_iter().chain(0..500).chain([-1]).chain(501..999).chain([-2]);
+    assert!(group.consumers().map(|consumer| consumer.seen_time).eq(changed));
+}
+
+#[test]
 fn what_was_read_is_counted_where_that_is_possible() {
     let mut stream = Stream::new();
     let limits = Limits::default();

@@ -188,7 +188,7 @@ const DESTROY: Command<DataFn> = Command::new(
     |ctx, args| {
         let key = args.at(2);
         let stream = ctx.keys.stream_mut(key)?.ok_or(NO_KEY)?;
-        let removed = stream.remove_group(args.at(3)).is_some();
+        let removed = stream.remove_group(args.at(3));
         ctx.reply.integer(i64::from(removed));
         if removed {
             changed(ctx, "xgroup-destroy", key);

@@ -177,9 +177,9 @@ impl Walk<'_> {
 
     fn take(&mut self, handed: Handed) -> io::Result<()> {
         match handed {
-            Handed::Part { db, draft, last } => {
-                self.in_value = !last;
-                self.put(db as u64, draft)
+            Handed::Part { db, part } => {
+                self.in_value = !part.last;
+                self.put(db as u64, self.encoder.complete(part))
             }
             Handed::Rest { db, entry, held } => {
                 self.in_value = false;

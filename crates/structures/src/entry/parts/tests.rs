@@ -140,7 +140,7 @@ fn check(prng: &mut Prng, kind: u64, held: &Arc<AtomicU64>) {
         }
         assert_eq!(entry.parts_head().map(|head| head.id), Some(7));
         let live = state(&entry);
-        let done = entry.parts_step(budget, &mut |part| {
+        let done = entry.parts_step(budget, &mut Vec::new(), &mut |part| {
             let (name, rest) = shown(part);
             let cost = name.len() + rest.len();
             assert!(got.insert(name, rest).is_none(), "an element came twice");
