@@ -37,9 +37,10 @@ const EVENTS: &[(Event, &str)] = &[
 
 /// What came of one event.
 pub struct Seen {
-    latencies: Latencies,
+    /// The client's waits.
+    pub latencies: Latencies,
     /// The longest time for which the machine has kept a thread waiting that has nothing to do with the server.
-    pause_ms: f64,
+    pub pause_ms: f64,
     stolen_percent: f64,
     /// How long it took.
     pub seconds: f64,

@@ -15,6 +15,7 @@ mod memory;
 mod neighbour;
 mod probe;
 mod report;
+mod shapes;
 mod stalls;
 mod survey;
 mod sync;
@@ -31,7 +32,7 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of throughput, commands, survey, memory, growth, stalls, sync, durability, big-values, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of throughput, commands, survey, memory, growth, stalls, sync, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (throughput) or runs (failover).
     #[arg(long)]
@@ -74,6 +75,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("sync", sync::run),
     ("durability", durability::run),
     ("big-values", big_values::run),
+    ("shapes", shapes::run),
     ("aof", aof::run),
     ("failover", failover::run),
     ("cluster", cluster::run),
