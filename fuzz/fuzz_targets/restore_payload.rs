@@ -4,7 +4,7 @@
 
 use commands::testkit::Kit;
 use libfuzzer_sys::fuzz_target;
-use persistence::crc64::crc64;
+use structures::crc64::crc64;
 use persistence::dump::{dump_payload, restore_payload};
 use persistence::rdb::{DecodeOptions, EncodeOptions};
 use structures::{Hash, Value, ValueRef};

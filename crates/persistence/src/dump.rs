@@ -11,12 +11,12 @@ use std::fmt;
 
 use structures::{Value, ValueRef};
 
-use crate::crc64::crc64;
 use crate::rdb::{
     DecodeOptions, Decoded, EncodeOptions, OP_FUNCTION_PRE_GA, OP_FUNCTION2, RdbError, Scratch,
     Source, VERSION_READ_MAX, VERSION_VALKEY, decode_value, encode_value, push_string, type_in,
     version_for,
 };
+use structures::crc64::crc64;
 
 /// Two bytes of version, eight of checksum.
 const FOOTER: usize = 10;

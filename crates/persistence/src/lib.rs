@@ -11,10 +11,9 @@
 //! - [`aof`]: the manifest, the commands with their checksums, values as commands.
 //! - [`dump`]: `DUMP`/`RESTORE` and `FUNCTION DUMP`/`RESTORE` payloads.
 //! - [`transfer`]: what surrounds an RDB on a replication link.
-//! - [`lzf`], [`crc64`]: the two codecs that the formats need.
+//! - [`lzf`]: the compression of strings.
 
 pub mod aof;
-pub mod crc64;
 pub mod dump;
 pub mod lzf;
 pub mod rdb;

@@ -8,10 +8,11 @@
 //! Two rules hold everywhere:
 //! - One allocation per thing where it can be done, asked for in the allocator's own size classes
 //!   ([`class_size`]), so that growing inside a class is free and nothing is lost to rounding.
-//! - `unsafe` lives in `alloc`, `pack`, `table`, `items`, `thin`, `entry` and `zset/big` only. The other
+//! - `unsafe` lives in `alloc`, `crc64`, `pack`, `table`, `items`, `thin`, `entry` and `zset/big` only. The other
 //!   collections and the sorted set's tree are safe code.
 
 mod alloc;
+pub mod crc64;
 mod due;
 mod elem;
 mod entry;

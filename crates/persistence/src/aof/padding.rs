@@ -9,8 +9,8 @@
 //! told that this batch is safe; [`torn_batch`] finds it.
 
 use super::seal::{PREFIX, Seal};
-use crate::crc64::Crc64;
 use std::io::{self, Read, Seek, SeekFrom};
+use structures::crc64::Crc64;
 
 /// Bytes of a line. Lines begin at multiples of it.
 const LINE: usize = 64;

@@ -11,7 +11,7 @@ use resp::Args;
 use super::history::{History, stream_command, stream_messages};
 use super::padding::is_padding;
 use super::seal::{PREFIX, Seal};
-use crate::crc64::Crc64;
+use structures::crc64::Crc64;
 
 /// Bytes asked from the input at once, at least.
 const CHUNK: usize = 128 * 1024;

@@ -9,7 +9,7 @@
 //!
 //! Redis 7 skips lines that begin with `#` (`aof.c:loadSingleAppendOnlyFile`), up to 127 bytes.
 
-use crate::crc64::crc64;
+use structures::crc64::crc64;
 
 /// How the line begins.
 pub const PREFIX: &[u8] = b"#CRC:";

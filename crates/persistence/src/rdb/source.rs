@@ -9,7 +9,8 @@ use std::io::{self, Read};
 
 use super::codes::{ENC_INT8, ENC_INT16, ENC_INT32, ENC_LZF};
 use super::error::{RdbError, RdbErrorKind};
-use crate::{crc64::Crc64, lzf};
+use crate::lzf;
+use structures::crc64::Crc64;
 
 /// Bytes asked from the input at once. Fits the second-level cache.
 const BUFFER: usize = 128 * 1024;

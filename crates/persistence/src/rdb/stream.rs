@@ -12,7 +12,7 @@ use super::codes::*;
 use super::encode::{
     Access, EncodeOptions, Sink, push_int, push_length, push_string, put_key_record,
 };
-use crate::crc64::Crc64;
+use structures::crc64::Crc64;
 
 /// Bytes collected before the writer gets them.
 const BUFFER: usize = 64 * 1024;

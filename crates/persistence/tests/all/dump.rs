@@ -1,6 +1,5 @@
 //! `DUMP` and `RESTORE` payloads and whole files, against a real server.
 
-use persistence::crc64::crc64;
 use persistence::dump::{
     FunctionRestoreError, RestoreError, dump_payload, function_dump_payload,
     function_restore_payload, restore_payload,
@@ -8,6 +7,7 @@ use persistence::dump::{
 use persistence::rdb::{Access, DecodeOptions, EncodeOptions, RdbStream};
 use stdx::Prng;
 use structures::Limits;
+use structures::crc64::crc64;
 
 use crate::model::{Model, as_ref, every_form, random, read};
 use crate::old::{listpack, string, ziplist};

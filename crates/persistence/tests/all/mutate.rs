@@ -213,7 +213,7 @@ fn damaged_payloads_end_in_a_value_or_error() {
         let mut body = seed[9..].to_vec();
         mutate(&mut prng, &mut body);
         body.extend_from_slice(&[10, 0]);
-        let crc = persistence::crc64::crc64(&body);
+        let crc = structures::crc64::crc64(&body);
         body.extend_from_slice(&crc.to_le_bytes());
         match restore_payload(&body, &DecodeOptions::default()) {
             Ok(mut value) => {
@@ -251,7 +251,7 @@ fn damaged_payloads_fare_as_in_a_real_server() {
         mutate(&mut prng, &mut body);
         body.insert(0, code);
         body.extend_from_slice(&[10, 0]);
-        let crc = persistence::crc64::crc64(&body);
+        let crc = structures::crc64::crc64(&body);
         body.extend_from_slice(&crc.to_le_bytes());
         let theirs = server.run(&[b"RESTORE", b"k", b"0", &body, b"REPLACE"]);
         match (restore_payload(&body, &options), theirs == Reply::Status("OK".into())) {

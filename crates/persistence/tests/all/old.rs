@@ -1,8 +1,8 @@
 //! Files as older and newer versions of Redis wrote them, laid out by hand: ziplists, zipmaps,
 //! quicklists of ziplists, versions without a checksum, opcodes and types of versions 11 and 12.
 
-use persistence::crc64::crc64;
 use persistence::rdb::{RdbErrorKind, ReadOptions};
+use structures::crc64::crc64;
 
 use crate::model::{Content, Model, hash_of, read, read_in_steps, texts, zset_of};
 use crate::server::RealServer;

@@ -79,7 +79,7 @@ fn the_form_of_redis_5() {
     body.extend_from_slice(&[2, 2, 0, 1, 1, b'g', 2, 0, 0, 0]);
     let payload = |mut body: Vec<u8>| {
         body.extend_from_slice(&9u16.to_le_bytes());
-        let crc = persistence::crc64::crc64(&body);
+        let crc = structures::crc64::crc64(&body);
         body.extend_from_slice(&crc.to_le_bytes());
         body
     };
@@ -107,7 +107,7 @@ fn contradictions_are_refused() {
         let mut bad = body.to_vec();
         bad[at..at + to.len()].copy_from_slice(to);
         bad.extend_from_slice(&10u16.to_le_bytes());
-        let crc = persistence::crc64::crc64(&bad);
+        let crc = structures::crc64::crc64(&bad);
         bad.extend_from_slice(&crc.to_le_bytes());
         restored(&bad)
     };

@@ -18,7 +18,6 @@ use crate::os::time::Instant;
 use keyspace::{PassEncoder, SlotBits};
 use node::{AofState, Export, Node};
 use persistence::aof::{History, Seal};
-use persistence::crc64::Crc64;
 use persistence::rdb::{EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_FIELD_TIMES};
 use replication::{ConnId, HistoryMark, JobId, RdbFilter, SnapshotMark, Transport};
 use sink::{Outlet, PassSink};
@@ -27,6 +26,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
+use structures::crc64::Crc64;
 use walk::{abandon, walk};
 
 mod aside;

@@ -3,8 +3,8 @@
 //! The file lies in the working directory, and has no name any more once it is open.
 
 use crate::os::fs::{File, OpenOptions};
-use persistence::crc64::crc64;
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use structures::crc64::crc64;
 
 /// A queue of pieces, each with its database.
 pub struct Spill {

@@ -8,11 +8,11 @@ use crate::io::sys;
 use crate::log::WARNING;
 use crate::os::fs::{File, OpenOptions};
 use persistence::aof::{History, Seal, padding, seal, unsynced};
-use persistence::crc64::Crc64;
 use replication::{FilePiece, HistoryMark};
 use std::io::{ErrorKind, IoSlice, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
+use structures::crc64::Crc64;
 
 /// Room is made for so many batches like the last one, within these bounds: in bytes. Writers wait meanwhile.
 const BATCHES_AHEAD: u64 = 8;
