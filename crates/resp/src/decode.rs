@@ -6,26 +6,22 @@
 //!
 //! Source: protocol/resp-and-clients.md section 2, checked against redis-server 7.0.15.
 
-use crate::encode::{head_len, is_head};
+use crate::encode::head_len;
 use crate::inline::split_args;
-
-/// What lies before an argument of no byte, were its length written with one digit or with two, as a number that
-/// ends with zero bytes; and before the first one, were there none.
-const HEAD_OF_0: u64 = u64::from_be_bytes(*b"\r\n$0\r\n\0\0");
-const HEADS_OF_0: u64 = u64::from_be_bytes(*b"*0\r\n$0\r\n");
-const HEAD_OF_00: u64 = u64::from_be_bytes(*b"\r\n$00\r\n\0");
 
 /// A request's arguments, as ranges of one buffer.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
     buffer: &'a [u8],
     ranges: &'a [(u32, u32)],
+    /// Where [`Args::encoded`] begins.
+    encoded_at: Option<u32>,
 }
 
 impl<'a> Args<'a> {
     /// Arguments that lie at `ranges` (start, end) of `buffer`.
     pub fn new(buffer: &'a [u8], ranges: &'a [(u32, u32)]) -> Args<'a> {
-        Args { buffer, ranges }
+        Args { buffer, ranges, encoded_at: None }
     }
 
     /// How many arguments there are, the command's name included.
@@ -60,7 +56,7 @@ impl<'a> Args<'a> {
 
     /// The arguments from `from` on.
     pub fn tail(&self, from: usize) -> Args<'a> {
-        Args { buffer: self.buffer, ranges: &self.ranges[from.min(self.ranges.len())..] }
+        Args::new(self.buffer, &self.ranges[from.min(self.ranges.len())..])
     }
 
     /// True if argument `index` is there and equals `word`, letters of either case.
@@ -68,53 +64,11 @@ impl<'a> Args<'a> {
         self.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
     }
 
-    /// The whole request as [`encode_command`](crate::encode_command) writes it, if these bytes lie around the
-    /// arguments already: nearly every client sends them so.
+    /// The whole request as [`encode_command`](crate::encode_command) writes it, if the decoder has found it so: nearly
+    /// every client sends these very bytes.
+    #[inline]
     pub fn encoded(&self) -> Option<&'a [u8]> {
-        let (&(first, mut end), others) = self.ranges.split_first()?;
-        let from = self.starts_at(first as usize, (end - first) as usize)?;
-        for &(start, next_end) in others {
-            self.is_between(end, start, next_end - start).then_some(())?;
-            end = next_end;
-        }
-        let end = end as usize;
-        (self.buffer.get(end..end + 2)? == b"\r\n").then(|| &self.buffer[from..end + 2])
-    }
-
-    /// Where the request begins, if just its own head and that of the first argument, which has `len` bytes and lies at `first`,
-    /// come before that.
-    #[inline]
-    fn starts_at(&self, first: usize, len: usize) -> Option<usize> {
-        if self.len() < 10 && len < 10 {
-            let from = first.checked_sub(8)?;
-            let heads = u64::from_be_bytes(*self.buffer.get(from..first)?.first_chunk()?);
-            return (heads == HEADS_OF_0 + ((self.len() as u64) << 48) + ((len as u64) << 16))
-                .then_some(from);
-        }
-        let from = first.checked_sub(head_len(self.len()) + head_len(len))?;
-        let at = is_head(self.buffer, from, b'*', self.len())?;
-        is_head(self.buffer, at, b'$', len).map(|_| from)
-    }
-
-    /// Whether just the end of one argument and the head of the next, of `len` bytes, lie between these places. Every write
-    /// with a replica or an append-only file asks this, so short heads are looked at as one number.
-    #[inline]
-    fn is_between(&self, end: u32, start: u32, len: u32) -> bool {
-        let (end, start, len) = (end as usize, start as usize, len as usize);
-        let before = start.checked_sub(8).and_then(|at| self.buffer.get(at..start)?.first_chunk());
-        match before.map(|bytes| u64::from_be_bytes(*bytes)) {
-            Some(bytes) if len < 10 => {
-                start == end + 6 && bytes << 16 == HEAD_OF_0 + ((len as u64) << 32)
-            }
-            Some(bytes) if len < 100 => {
-                let digits = (((len / 10) << 8) | (len % 10)) as u64;
-                start == end + 7 && bytes << 8 == HEAD_OF_00 + (digits << 24)
-            }
-            _ => {
-                self.buffer.get(end..end + 2) == Some(b"\r\n")
-                    && is_head(self.buffer, end + 2, b'$', len) == Some(start)
-            }
-        }
+        self.buffer.get(self.encoded_at? as usize..self.ranges.last()?.1 as usize + 2)
     }
 
     /// How many bytes the request has as [`encode_command`](crate::encode_command) writes it.
@@ -125,7 +79,7 @@ impl<'a> Args<'a> {
 
     /// The first `count` arguments, if there are so many.
     pub fn head(&self, count: usize) -> Option<Args<'a>> {
-        Some(Args { ranges: self.ranges.get(..count)?, ..*self })
+        Some(Args::new(self.buffer, self.ranges.get(..count)?))
     }
 
     /// A copy that owns its bytes.
@@ -212,7 +166,7 @@ impl OwnedArgs {
 
     /// The same arguments, borrowed.
     pub fn as_args(&self) -> Args<'_> {
-        Args { buffer: &self.buffer, ranges: &self.ranges }
+        Args::new(&self.buffer, &self.ranges)
     }
 
     /// Bytes held on the heap.
@@ -320,7 +274,21 @@ struct Ahead {
     ranges_end: usize,
     /// Its end in the buffer.
     end: usize,
-    is_inline: bool,
+    /// What was added to its ranges.
+    shift: u32,
+    form: Form,
+}
+
+/// How a request was written.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Form {
+    /// As [`encode_command`](crate::encode_command) does it.
+    Exact,
+    /// With other bytes where those of a line's end are skipped. (Numbers are taken in one spelling only.)
+    #[default]
+    Loose,
+    /// As words on a line.
+    Inline,
 }
 
 impl Batch {
@@ -341,8 +309,9 @@ impl Batch {
         let request = &self.requests[index];
         let start = if index == 0 { 0 } else { self.requests[index - 1].ranges_end };
         Args {
-            buffer: if request.is_inline { &self.inline } else { buffer },
+            buffer: if request.form == Form::Inline { &self.inline } else { buffer },
             ranges: &self.ranges[start..request.ranges_end],
+            encoded_at: (request.form == Form::Exact).then_some(request.shift),
         }
     }
 
@@ -366,10 +335,10 @@ impl Batch {
     }
 
     #[inline]
-    fn push(&mut self, ranges: &[(u32, u32)], shift: usize, end: usize, is_inline: bool) {
+    fn push(&mut self, ranges: &[(u32, u32)], shift: usize, end: usize, form: Form) {
         let shift = shift as u32; // Batches do not begin a request beyond `BATCH_BYTES`.
         self.ranges.extend(ranges.iter().map(|&(start, end)| (start + shift, end + shift)));
-        self.requests.push(Ahead { ranges_end: self.ranges.len(), end, is_inline });
+        self.requests.push(Ahead { ranges_end: self.ranges.len(), end, shift, form });
     }
 }
 
@@ -388,7 +357,7 @@ pub struct Decoder {
     announced: usize,
     /// The bytes of an inline request, unquoted; empty for the multibulk form.
     inline: Vec<u8>,
-    is_inline: bool,
+    form: Form,
 }
 
 impl Decoder {
@@ -400,7 +369,11 @@ impl Decoder {
     /// The arguments of the request that [`Decoder::decode`] has just returned from `buffer`.
     #[inline]
     pub fn args<'a>(&'a self, buffer: &'a [u8]) -> Args<'a> {
-        Args { buffer: if self.is_inline { &self.inline } else { buffer }, ranges: &self.ranges }
+        Args {
+            buffer: if self.form == Form::Inline { &self.inline } else { buffer },
+            ranges: &self.ranges,
+            encoded_at: (self.form == Form::Exact).then_some(0),
+        }
     }
 
     /// Cuts whole requests off the front of `buffer`, at most `most` of them; none if the first
@@ -421,7 +394,7 @@ impl Decoder {
                 Ok(Decoded::Incomplete) => break,
                 Ok(Decoded::Nothing { consumed }) => {
                     start += consumed;
-                    batch.push(&[], 0, start, false);
+                    batch.push(&[], 0, start, Form::Loose);
                 }
                 // Ranges end at 4 GiB; counted from its own start the request fits.
                 Ok(Decoded::Request { consumed })
@@ -430,9 +403,12 @@ impl Decoder {
                     break;
                 }
                 Ok(Decoded::Request { consumed }) => {
-                    let shift = if self.is_inline { batch.add_inline(&self.inline) } else { start };
+                    let shift = match self.form {
+                        Form::Inline => batch.add_inline(&self.inline),
+                        Form::Exact | Form::Loose => start,
+                    };
                     start += consumed;
-                    batch.push(&self.ranges, shift, start, self.is_inline);
+                    batch.push(&self.ranges, shift, start, self.form);
                     clear_ranges(&mut self.ranges);
                 }
                 Err(_) if !batch.is_empty() => break,
@@ -492,7 +468,7 @@ impl Decoder {
                 return Ok(Decoded::Nothing { consumed: next });
             }
             self.ranges.clear();
-            self.is_inline = false;
+            self.form = if buffer[next - 1] == b'\n' { Form::Exact } else { Form::Loose };
             self.missing = count as u64;
             (self.position, self.announced) = (next, 0);
         }
@@ -524,6 +500,9 @@ impl Decoder {
             let (Ok(from), Ok(to)) = range else {
                 return Err(ProtocolError::new("request beyond 4 GiB"));
             };
+            if buffer[start - 1] != b'\n' || buffer[end..end + 2] != *b"\r\n" {
+                self.form = Form::Loose;
+            }
             self.ranges.push((from, to));
             self.missing -= 1;
             self.position = end + 2;
@@ -542,7 +521,7 @@ impl Decoder {
         if words.is_empty() {
             return Ok(Decoded::Nothing { consumed: newline + 1 });
         }
-        self.is_inline = true;
+        self.form = Form::Inline;
         self.inline.clear();
         self.ranges.clear();
         for word in &words {
@@ -696,6 +675,10 @@ mod tests {
             assert_eq!(decoder.args(text.as_bytes()).encoded(), Some(text.as_bytes()));
         }
         let odd = [
+            "*1\rX$1\r\na\r\n",
+            "*1\r\n$1\rXa\r\n",
+            "*1\r\n$-0\r\n\r\n",
+            "*1\r\n$+1\r\na\r\n",
             "GET a\r\n",
             "*1\r\n$1\r\naXY",
             "*01\r\n$1\r\na\r\n",
@@ -716,6 +699,20 @@ mod tests {
         let owned = OwnedArgs::from_parts(&["*2\r\n$3\r\n", "GET", "\r\n$1\r\n", "k", "\r\n"]);
         assert_eq!(owned.as_args().encoded(), None);
         assert_eq!(owned.as_args().tail(1).encoded(), None);
+    }
+
+    #[test]
+    fn each_request_of_a_batch_has_its_own_encoding() {
+        let exact = "*2\r\n$1\r\na\r\n$1\r\nb\r\n";
+        let requests = [exact, "GET a\r\n", exact, "*0\r\n", "*1\r\n$1\r\naXY", exact];
+        let (bytes, mut batch) = (requests.concat().into_bytes(), Batch::default());
+        Decoder::new().decode_ahead(&bytes, &Limits::default(), 9, &mut batch).unwrap();
+        for (at, request) in requests.into_iter().enumerate() {
+            let args = batch.args(at, &bytes);
+            assert_eq!(args.encoded(), (request == exact).then_some(exact.as_bytes()));
+            assert_eq!(args.tail(1).encoded(), None);
+            assert_eq!(args.head(1).and_then(|head| head.encoded()), None);
+        }
     }
 
     /// As `run`, a batch at a time.

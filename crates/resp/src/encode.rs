@@ -42,25 +42,3 @@ pub(crate) fn head_len(n: usize) -> usize {
         _ => n.ilog10() as usize + 4,
     }
 }
-
-/// Where the bytes go on behind this very head, if it stands at `at`.
-#[inline]
-pub(crate) fn is_head(bytes: &[u8], at: usize, mark: u8, n: usize) -> Option<usize> {
-    let rest = bytes.get(at..)?;
-    let digit = |n: usize| b'0' + n as u8;
-    if n < 10 {
-        (*rest.first_chunk()? == [mark, digit(n), b'\r', b'\n']).then_some(at + 4)
-    } else if n < 100 {
-        let head = [mark, digit(n / 10), digit(n % 10), b'\r', b'\n'];
-        (*rest.first_chunk()? == head).then_some(at + 5)
-    } else {
-        is_long_head(rest, mark, n).then(|| at + head_len(n))
-    }
-}
-
-fn is_long_head(bytes: &[u8], mark: u8, n: usize) -> bool {
-    let mut digits = itoa::Buffer::new();
-    let rest = bytes.strip_prefix(&[mark]);
-    let rest = rest.and_then(|rest| rest.strip_prefix(digits.format(n).as_bytes()));
-    rest.is_some_and(|rest| rest.starts_with(b"\r\n"))
-}
