@@ -1,9 +1,11 @@
 """Under `appendfsync always` nobody hears of a write that a crash could still undo: not by a push either."""
 
 import resource
+import select
 import socket
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -194,3 +196,25 @@ def test_a_reader_that_has_waited_sees_only_what_is_on_disk(world):
     assert reader.read()
     node.restart()
     assert node.cmd("XLEN", "x") == 1
+
+
+@pytest.mark.redoubt_only
+def test_replies_at_the_gate_go_along_to_another_worker(world):
+    """Busy writers are nearly always there: if they could not move, the choice of how many workers serve would come to nothing."""
+    node = world.server(PRODUCT, *ALWAYS)
+    admin, writer = node.on_two_workers()
+
+    def sockets_of_workers():
+        polls = [path.read_text() for path in Path(f"/proc/{node.pid}/fdinfo").iterdir()]
+        return [poll.count("tfd:") for poll in polls if "tfd:" in poll]
+
+    admin.command("DEBUG", "AOF-FLUSH-SLEEP", 5_000_000)
+    before = sockets_of_workers()
+    writer.send(WRITE)
+    wait_until(lambda: b"cmd=set" in admin.command("CLIENT", "LIST"), "it has written")
+    admin.send(encode("DEBUG", "ACTIVE-WORKERS", 1))
+    wait_until(lambda: sockets_of_workers() != before, "it has moved")
+    assert not select.select([writer.socket], [], [], 0)[0], "its reply still waits"
+    assert writer.read() == b"OK"
+    node.restart()
+    assert node.cmd("GET", "k") == "new"

@@ -2,7 +2,7 @@
 //!
 //! A sync that begins as soon as the last one has ended takes along whoever happens to wait. Those who were just
 //! answered miss it by microseconds, and wait for two. So if writers are known to come back at once, the file's thread
-//! waits for them a little. On a slow disk it waits for all of them. On a fast one it waits for three fifths: the others are
+//! waits for them a little. On a slow disk it waits for all of them. On a fast one it waits for two fifths: the others are
 //! served while the sync runs. A single writer, and writers that take their time, are never waited for.
 
 use crate::Node;
@@ -96,7 +96,7 @@ impl SyncGroup {
             true if self.resting.load(Relaxed) > 0 => 0,
             // The mean may be a little high, and nobody else is going to come.
             true => writers.min(served.saturating_add(self.waiting())),
-            false => writers * 3 / 5,
+            false => writers * 2 / 5,
         };
         if wanted < 2 {
             return None;
@@ -135,8 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn a_fast_disk_waits_for_three_fifths() {
-        assert_eq!(learnt(50, 100, 200), (true, vec![30]));
+    fn a_fast_disk_waits_for_two_fifths() {
+        assert_eq!(learnt(50, 100, 200), (true, vec![20]));
     }
 
     #[test]

@@ -25,6 +25,8 @@ const CLEARLY_SHORT: f64 = 0.3;
 const WORK_OF_ONE: f64 = 1.2;
 /// Share of its time that a worker without an idle moment runs or waits for a core.
 const SATURATED: f64 = 0.95;
+/// The same under `appendfsync always`, where even such a worker has all its clients at the gate now and then.
+const SATURATED_WITH_SYNCS: f64 = 0.85;
 /// Idle time of the machine for each core that the workers keep busy, below which more workers could
 /// only take cores from their clients.
 const WORTH_A_TRIAL: f64 = 0.15;
@@ -50,6 +52,8 @@ pub struct Window {
     pub waited: f64,
     /// Cores of the machine that nobody used.
     pub idle: f64,
+    /// Replies waited for syncs of the append-only file.
+    pub has_syncs: bool,
 }
 
 /// More workers are being tried.
@@ -134,9 +138,11 @@ impl Balancer {
         }
         let needed = (busy / WORK_OF_ONE).ceil() as usize;
         let wanted = busy / (1.0 - waited.min(0.99));
+        let has_syncs = self.recent.iter().all(|window| window.has_syncs);
+        let saturated = if has_syncs { SATURATED_WITH_SYNCS } else { SATURATED };
         if waited > SHORT_OF_CORES && needed < self.active && now >= self.no_less_until {
             self.serve_with(needed.max(1));
-        } else if wanted > SATURATED * self.active as f64
+        } else if wanted > saturated * self.active as f64
             && self.active < self.workers
             && mean(|w| w.idle) > WORTH_A_TRIAL * busy
             && now >= self.no_more_until
@@ -216,7 +222,7 @@ mod tests {
             (1.0 / client_us).min(active as f64 / worker_us).min(2.0 / (client_us + worker_us));
         let waited = if active == 1 { 0.03 } else { 0.3 };
         let idle = 2.0 - rate * (client_us + worker_us);
-        Window { rate: rate * 1e6, busy: rate * worker_us, waited, idle }
+        Window { rate: rate * 1e6, busy: rate * worker_us, waited, idle, has_syncs: false }
     }
 
     #[test]
@@ -276,6 +282,7 @@ mod tests {
             busy: active as f64,
             waited: 0.01,
             idle: (8 - active) as f64,
+            has_syncs: false,
         });
         assert_eq!(seen[8], 600);
     }
@@ -290,8 +297,20 @@ mod tests {
             busy: active as f64,
             waited: 0.01,
             idle: (8 - active) as f64,
+            has_syncs: false,
         });
         assert_eq!(balancer.active, 8);
+    }
+
+    #[test]
+    fn a_worker_that_rests_only_for_syncs_gets_help() {
+        for has_syncs in [false, true] {
+            let (seen, _) = drive(&mut Balancer::new(2), 0, 600, |active| match active {
+                1 => Window { rate: 520e3, busy: 0.89, waited: 0.01, idle: 0.6, has_syncs },
+                _ => Window { rate: 600e3, busy: 1.12, waited: 0.33, idle: 0.3, has_syncs },
+            });
+            assert!(seen[1 + usize::from(has_syncs)] > 500, "{seen:?}");
+        }
     }
 
     #[test]
@@ -329,6 +348,7 @@ mod tests {
                 busy: active.min(2) as f64,
                 waited: if over > 0.0 { 0.4 } else { 0.05 },
                 idle: 2_usize.saturating_sub(active) as f64,
+                has_syncs: false,
             }
         });
         assert_eq!(balancer.active, 2);

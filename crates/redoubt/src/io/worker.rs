@@ -339,7 +339,7 @@ impl EventLoop {
         if !self.again.is_empty()
             || !self.accept_again.is_empty()
             || self.pump_again
-            || self.gate_open
+            || (self.gate_open && !self.gated.is_empty())
             || self.shared.node.mailboxes[self.worker.index].is_signalled()
         {
             return Duration::ZERO;

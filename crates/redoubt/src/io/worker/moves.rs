@@ -2,14 +2,14 @@
 //!
 //! Only a connection that nothing hangs on is moved: no request half read or waiting, no reply on
 //! its way, no subscription, no transaction. A message to it that comes to the worker that it has
-//! left is sent on.
+//! left is sent on. Replies at the gate go along: under `appendfsync always` a busy writer is hardly ever without them.
 
 use super::EventLoop;
 use crate::io::balance::{Balancer, WINDOW_MS, Window};
 use crate::io::conn::{Conn, Script};
 use crate::io::sys;
 use crate::os::mio::Token;
-use node::{Message, Node};
+use node::{Message, Node, Worker};
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -43,7 +43,8 @@ impl Watcher {
     }
 
     /// Number of workers that are to serve from now on.
-    fn look(&mut self, node: &Node, pulses: &[Pulse], now_us: u64) -> usize {
+    fn look(&mut self, node: &Node, pulses: &[Pulse], worker: &Worker) -> usize {
+        let now_us = worker.now.mono_us;
         let sum = |of: fn(&Pulse) -> &AtomicU64| {
             pulses.iter().map(|pulse| of(pulse).load(Ordering::Relaxed)).sum::<u64>()
         };
@@ -68,6 +69,7 @@ impl Watcher {
             busy: ran / seconds,
             waited: if waited > 0.0 { waited / (ran + waited) } else { 0.0 },
             idle: seen.idle_ms.saturating_sub(last.idle_ms) as f64 / 1e3 / seconds,
+            has_syncs: worker.gates_reads,
         };
         self.balancer.step(now_us / 1000, window)
     }
@@ -121,7 +123,7 @@ impl EventLoop {
         pulse.ran.store(ran, Ordering::Relaxed);
         pulse.waited.store(waited, Ordering::Relaxed);
         if let Some(watcher) = &mut self.watcher {
-            let active = watcher.look(&self.shared.node, &moves.pulses, self.worker.now.mono_us);
+            let active = watcher.look(&self.shared.node, &moves.pulses, &self.worker);
             moves.active.store(active, Ordering::Relaxed);
         }
         self.move_conns();
@@ -146,6 +148,7 @@ impl EventLoop {
         for at in movable.into_iter().take(surplus) {
             self.give_away(at, self.shared.handover.least_loaded());
         }
+        self.gated.retain(|at| self.conns.contains(*at));
     }
 
     fn give_away(&mut self, at: usize, target: usize) {
@@ -178,6 +181,9 @@ impl EventLoop {
             let id = conn.session.id();
             let at = self.conns.insert(conn);
             self.by_client.insert(id, at);
+            if self.conns[at].gated.is_some() {
+                self.gated.push(at);
+            }
             if self.conns[at].stream.register(self.poll.registry(), Token(at)).is_err() {
                 self.close(at);
             } else {
@@ -199,7 +205,7 @@ impl EventLoop {
     }
 }
 
-/// True if nothing hangs on the connection but its socket and its settings.
+/// True if nothing hangs on the connection but its socket, its settings and what it has at the gate.
 fn may_move(conn: &Conn) -> bool {
     let session = &conn.session;
     let plain = !session.is_replica
@@ -208,12 +214,13 @@ fn may_move(conn: &Conn) -> bool {
         && session.multi.is_none()
         && session.watch.is_none()
         && session.info.tracking.load(Ordering::Relaxed) == 0;
-    let idle = !conn.is_stopped()
+    let idle = !conn.closing
+        && session.waiting.is_none()
+        && conn.held.is_none()
         && !conn.in_round
-        && conn.pending_output() == 0
+        && conn.pending_output() == conn.gated.as_ref().map_or(0, |gated| gated.len())
         // It stands on this worker's list; the next one would never put it on its own, and leave replies of scripts unsent.
         && !conn.unsent
-        && conn.gated.is_none()
         && conn.input.is_empty()
         && matches!(conn.script, Script::None);
     plain && idle && conn.feed.is_none()
