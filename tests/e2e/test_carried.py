@@ -12,11 +12,11 @@ pytestmark = pytest.mark.redoubt_only
 class Switch:
     """A master and its replica; one worker, so that all commands go over one connection."""
 
-    def __init__(self, world, *lines):
+    def __init__(self, world, *lines, leader="sentinel-a-cmd", new="redoubt"):
         self.old = world.server("redoubt", "threads 1", *lines)
-        self.new = world.server("redoubt", f"replicaof {self.old.ip} {self.old.port}", *lines)
+        self.new = world.server(new, f"replicaof {self.old.ip} {self.old.port}", *lines)
         self.new.wait_link_up()
-        self.leader = self.client("CLIENT SETNAME sentinel-a-cmd", "SET first 1", "WAIT 1 0")
+        self.leader = self.client(f"CLIENT SETNAME {leader}", "SET first 1", "WAIT 1 0")
 
     def client(self, *lines):
         client = self.old.raw()
@@ -67,3 +67,45 @@ def test_scripts_of_those_who_may_do_everything(world):
     switch.carry((low, f"EVAL {script} 0"), (free, f"EVALSHA {hashlib.sha1(script.encode()).hexdigest()} 0"))
     assert free.read() == 1
     assert switch.new.cmd("GET", "k") == "1"
+
+
+@pytest.mark.parametrize("new", ["redoubt", "redis"])
+def test_a_failover_by_hand_fails_no_held_write(world, new):
+    switch = Switch(world, leader="operator", new=new)
+    single, pipeline, transaction, script = switch.client("SELECT 3"), switch.client(), switch.client(), switch.client()
+    switch.carry(
+        (single, "INCR a"),
+        (pipeline, "INCR b", "INCR b"),
+        (transaction, "MULTI", "INCR c", "INCR c", "EXEC"),
+        (script, "EVAL return(redis.call('incr','d')) 0"),
+    )
+    assert [single.read(), pipeline.read(), pipeline.read(), script.read()] == [1, 1, 2, 1]
+    assert text([transaction.read() for _ in range(4)]) == ["OK", "QUEUED", "QUEUED", [1, 2]]
+    assert switch.new.cmd("MGET", "a", "b", "c", "d") == [None, "2", "2", "1"]
+    assert switch.new.client(db=3).get("a") == "1"
+    for client in (single, pipeline, transaction, script):
+        assert client.command("PING") == b"PONG"
+        assert client.command("INCR", "later").startswith("READONLY ")
+
+
+def test_a_held_write_does_not_stay_on_a_writable_replica(world):
+    switch = Switch(world, "replica-read-only no", leader="operator")
+    client = switch.client()
+    switch.carry((client, "INCR k"))
+    assert client.read() == 1
+    assert switch.new.cmd("GET", "k") == "1"
+
+
+def test_by_hand_what_cannot_be_carried_finds_a_replica(world):
+    switch = Switch(world, leader="operator")
+    selects, able = switch.client("MULTI", "SELECT 5", "SET a 1"), switch.client("CLIENT CAPA redirect")
+    switch.carry((selects, "EXEC"), (able, "SET b 1"))
+    assert "READONLY " in selects.read()
+    assert able.read().startswith("REDIRECT ")
+
+
+def test_by_hand_nothing_is_carried_with_a_login_that_may_only_replicate(world):
+    switch = Switch(world, "user copy on >x +psync +replconf +ping", "masteruser copy", "masterauth x", leader="operator")
+    client = switch.client()
+    switch.carry((client, "SET k 1"))
+    assert client.read().startswith("READONLY ")

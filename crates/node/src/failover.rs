@@ -4,8 +4,8 @@
 //! [`ReplicaLink`](replication::ReplicaLink)'s. Here both are put together with the stripe locks and
 //! the pause: writes stop under all locks, so the log's end stands still; when the replica has
 //! acknowledged it, this node becomes its replica, again under all locks, and asks it to take over.
-//! Until it has answered, writes stay held; then they find a replica (`-READONLY`), or, if the
-//! target refused, the master that this node is again.
+//! Until it has answered, writes stay held; then the new master runs them, or, if the
+//! target refused, the master that this node is again. Clients stay, and their next writes find a replica (`-READONLY`).
 //!
 //! When a sentinel leads, clients can find the new master only once it has been announced. So writes
 //! stay held until the sentinel's SLAVEOF says that it has, or for [`LINGER_MS`] at most; those that
@@ -26,6 +26,9 @@ use stdx::MonoMs;
 const NOTICE_SECS: i64 = 10;
 /// Longest time for the new master to be announced.
 const LINGER_MS: u64 = 1000;
+/// Without a sentinel: longest time for carrying what held clients have sent. One that sends without a break has to learn
+/// of the new role, too.
+const CARRY_MS: u64 = 1000;
 /// How often held commands are looked for meanwhile.
 const FORWARD_MS: u64 = 2;
 /// From the announcement on every client goes with its next reply; who has asked for nothing for so
@@ -44,6 +47,8 @@ pub struct Failover {
     in_progress: AtomicBool,
     /// A sentinel leads.
     led: AtomicBool,
+    /// None does, and what was held is carried to the new master until this monotonic time, ms.
+    carries_until: AtomicU64,
     /// It is done; clients have to hear of it yet.
     lingering: AtomicBool,
     /// The sentinel has announced the new master.
@@ -75,6 +80,11 @@ impl Failover {
     /// The role has changed for good; only clients have not heard of it yet.
     pub fn is_lingering(&self) -> bool {
         self.lingering.load(Ordering::Acquire)
+    }
+
+    /// One that no sentinel leads has just made this node a replica, and what it held is for the new master.
+    pub fn carries(&self, now: MonoMs) -> bool {
+        now.0 < self.carries_until.load(Ordering::Acquire)
     }
 
     /// A sentinel has told this node whom to follow: the new master is announced.
@@ -194,6 +204,11 @@ impl Node {
         let _held = self.keyspace.hold(self.keyspace.all());
         self.repl.master().failover_done();
         if !self.failover.led.load(Ordering::Acquire) {
+            // Otherwise the new master may refuse them, which would cost clients their connections.
+            if self.logs_in_freely() {
+                let until = self.host.now().mono() + CARRY_MS;
+                self.failover.carries_until.store(until.0, Ordering::Release);
+            }
             self.tell_moving();
             return self.end_failover();
         }

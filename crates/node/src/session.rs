@@ -156,6 +156,8 @@ pub struct Session {
     pub asking: bool,
     /// It brings the keys of slots that are copied to this node: nothing is judged.
     pub importing: bool,
+    /// A FAILOVER that no sentinel led has held it: its writes are held on, to be run by the new master.
+    pub is_carried: bool,
     /// Prefixes of keys that are tracked in BCAST mode.
     pub prefixes: BTreeSet<Vec<u8>>,
     /// CLIENT CAPA, HELLO … said by a replica: REPLCONF in progress.
@@ -225,6 +227,7 @@ impl Session {
             caching: false,
             asking: false,
             importing: false,
+            is_carried: false,
             prefixes: BTreeSet::new(),
             is_replica: false,
             is_monitor: false,

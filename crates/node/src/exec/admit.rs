@@ -83,8 +83,8 @@ impl Node {
             return Admission::Refuse(error);
         }
         if is_write && replica && config.replica_read_only {
-            if self.failover.in_progress() {
-                // Whether this node stays a replica is told in a moment.
+            if self.failover.in_progress() || session.is_carried {
+                // Whether this node stays a replica is told in a moment; then its master may run it.
                 return Admission::Held;
             }
             return Admission::refuse("READONLY You can't write against a read only replica.");
@@ -143,6 +143,9 @@ impl Node {
         if (is_replica || session.is_monitor) && (may_replicate || flags.contains(Flags::READONLY))
         {
             return Admission::refuse("ERR Replica can't interact with the keyspace");
+        }
+        if replica && may_replicate && session.is_carried {
+            return Admission::Held;
         }
         let now = worker.now.unix();
         if !is_replica && self.paused(now, true) {

@@ -141,6 +141,8 @@ pub struct EventLoop {
     gated: Vec<usize>,
     /// Some of them need not wait any more.
     gate_open: bool,
+    /// Some session may have [`Session::is_carried`] set.
+    is_carrying: bool,
     /// When the present turn of the loop began, monotonic us.
     turn_began_us: u64,
     /// A clock that stands still while this worker is at work, us.
@@ -187,6 +189,7 @@ impl EventLoop {
             script_reply: Vec::new(),
             gated: Vec::new(),
             gate_open: false,
+            is_carrying: false,
             turn_began_us: 0,
             idle_us: 0,
             spare: None,
@@ -260,6 +263,7 @@ impl EventLoop {
             self.flush_unsent();
             self.run_scripts();
             self.housekeeping();
+            self.carry_on();
             self.run_scripts();
             self.after_round();
             self.flush_unsent();

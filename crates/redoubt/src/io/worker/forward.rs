@@ -1,5 +1,5 @@
 //! The clients of a master that has handed its role over: their held commands are carried to the
-//! new master, its replies back, and then they go.
+//! new master, its replies back, and then, if a sentinel has led, they go.
 //!
 //! A client that lost its connection with a command under way would have to report an error, as
 //! nobody can know whether the command was run. These were not run: so they are, where the master is
@@ -60,14 +60,41 @@ impl EventLoop {
         }
         jobs.sort_by_key(|job| job.carried.has_script);
         let worker = self.worker.index;
+        let clients = jobs.iter().map(|job| self.by_client[&job.client]).collect();
         let spawned = crate::os::thread::Builder::new().name("forward".into()).spawn({
             let shared = Arc::clone(&self.shared);
             move || carry(&shared, worker, &host, port, &jobs)
         });
         if let Err(error) = spawned {
-            // Their clients are cut off in a moment, as all others.
             crate::log::write(crate::log::WARNING, &format!("starting a thread: {error}"));
+            self.end(clients);
         }
+    }
+
+    /// Behind a FAILOVER that no sentinel has led: carries what held clients have under way, to the end of their pipelines and
+    /// transactions. What cannot be carried is answered here, as by any replica.
+    pub(super) fn carry_on(&mut self) {
+        let (node, now) = (&self.shared.node, self.worker.now);
+        if !self.is_carrying || node.paused(now.unix(), true) {
+            return;
+        }
+        let carries = node.failover.carries(now.mono());
+        if carries {
+            self.forward_held(false);
+        }
+        self.is_carrying = false;
+        let mut done = Vec::new();
+        for (at, conn) in self.conns.iter_mut().filter(|(_, conn)| conn.session.is_carried) {
+            let has_more =
+                conn.is_stopped() || conn.session.multi.is_some() || !conn.input.is_empty();
+            if carries && has_more && conn.held.is_none() {
+                self.is_carrying = true;
+            } else {
+                conn.session.is_carried = false;
+                done.push(at);
+            }
+        }
+        done.into_iter().for_each(|at| self.retry(at));
     }
 
     /// Held commands inside MULTI that need no master.

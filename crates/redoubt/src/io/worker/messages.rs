@@ -223,6 +223,12 @@ impl EventLoop {
     pub(super) fn resume(&mut self) {
         let held: Vec<usize> =
             self.conns.iter().filter(|(_, conn)| conn.held.is_some()).map(|(at, _)| at).collect();
+        let failover = &self.shared.node.failover;
+        // One that runs may end before they are judged.
+        if failover.is_running() || failover.carries(self.worker.now.mono()) {
+            held.iter().for_each(|at| self.conns[*at].session.is_carried = true);
+            self.is_carrying = true;
+        }
         for at in held {
             self.retry(at);
         }

@@ -210,6 +210,7 @@ fn may_move(conn: &Conn) -> bool {
     let session = &conn.session;
     let plain = !session.is_replica
         && !session.is_monitor
+        && !session.is_carried
         && session.subscriptions() == 0
         && session.multi.is_none()
         && session.watch.is_none()
