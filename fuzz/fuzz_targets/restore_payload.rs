@@ -4,9 +4,9 @@
 
 use commands::testkit::Kit;
 use libfuzzer_sys::fuzz_target;
-use structures::crc64::crc64;
 use persistence::dump::{dump_payload, restore_payload};
 use persistence::rdb::{DecodeOptions, EncodeOptions};
+use structures::crc64::crc64;
 use structures::{Hash, Value, ValueRef};
 
 /// Commands for a key of each type: the whole of it first, then changes at both ends and in the middle.
