@@ -11,12 +11,12 @@
 //!
 //! How an old state is handed over, so that neither a write nor a step of the pass does work that
 //! grows with the value:
-//! - Small entries are encoded, as a [`Draft`]: nothing is compressed under a lock. They may have a megabyte, so a step
+//! - Small entries are encoded, as a [`Draft`]: nothing is compressed under a lock. They may have 64 KiB, so a step
 //!   may end in the midst of a bucket.
 //! - Big sets, hashes and sorted sets get a *watch* (`structures::Entry::begin_parts`), which copies
 //!   out what changes, and which the pass works off in parts. One that a writer has opened is next in its
 //!   stripe, wherever it lies: the sooner it is written, the less is copied out.
-//! - Long strings, big lists and streams share their pages and nodes with the copy that is handed over; so do hashes the
+//! - Long strings, big lists and streams share their bytes, pages and nodes with the copy that is handed over; so do hashes the
 //!   long values of their fields.
 //! - What goes for good (DEL, expiry, eviction, overwriting) is handed over by pointer, watch and all;
 //!   the command sees a stub in its place.
@@ -201,13 +201,13 @@ pub enum Handed {
         /// Counts it while it waits.
         held: HeldBytes,
     },
-    /// A copy of an entry that shares its pages or nodes with the original, for [`PassEncoder::in_pieces`].
+    /// A copy of an entry that shares its bytes, pages or nodes with the original, for [`PassEncoder::in_pieces`].
     Copy {
         /// The database.
         db: usize,
         /// The copy.
         entry: Entry,
-        /// None at first. Who has it counts from time to time what the original has let go of.
+        /// Who has it counts from time to time what the original has let go of: [`Entry::unshared_bytes`].
         held: HeldBytes,
     },
     /// The next bytes of an entry that is written in parts: nothing else may come between them.
@@ -392,7 +392,10 @@ impl StripePass {
     }
 
     fn copy_of(&self, db: usize, entry: &Entry) -> Handed {
-        Handed::Copy { db, entry: entry.clone(), held: self.counted(0) }
+        let entry = entry.clone();
+        // Nodes are too many to be looked at under a lock.
+        let held = self.counted(if entry.is_str() { entry.unshared_bytes() as u64 } else { 0 });
+        Handed::Copy { db, entry, held }
     }
 
     /// Puts the state of an entry without a watch aside, before it changes.

@@ -17,7 +17,7 @@
 //!
 //! Strings: a canonical integer is kept as such in the slot; key and value of up to
 //! [`EMBED_MAX`] bytes together are embedded; up to [`RAW_MAX`] the string is an allocation of its
-//! own; beyond that it is paged.
+//! own; beyond that it is paged, and so is one above [`RECOPIED_MAX`] that has grown, or changed beside a snapshot.
 
 use crate::elem::int_text;
 use crate::size::{CLASSES, class_index, class_size};
@@ -525,7 +525,7 @@ impl Entry {
 }
 
 impl Clone for Entry {
-    /// A deep copy, with stamp, access field and marks, and in the same encoding.
+    /// A copy that changes apart, with stamp, access field and marks, and in the same encoding.
     fn clone(&self) -> Entry {
         let grown = self.head().flags & GROWN != 0;
         let content = match self.value() {
@@ -533,7 +533,11 @@ impl Clone for Entry {
             ValueRef::Str(StrRef::Bytes(bytes)) if self.kind() == Kind::Embedded => {
                 Content::Embedded(bytes, grown)
             }
-            ValueRef::Str(StrRef::Bytes(bytes)) => Content::Raw(ThinStr::from_slice(bytes), grown),
+            ValueRef::Str(StrRef::Bytes(_)) => {
+                // SAFETY: bytes that are not embedded are those of a `ThinStr` in the slot (invariant).
+                let own = unsafe { &*self.at::<ThinStr>(self.shape().slot_at()) };
+                Content::Raw(own.clone(), grown)
+            }
             ValueRef::Str(StrRef::Paged(paged)) => Content::Paged(Box::new(paged.clone())),
             ValueRef::List(list) => Content::List(list.clone()),
             ValueRef::Set(set) => Content::Set(set.clone()),

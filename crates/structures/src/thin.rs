@@ -1,39 +1,46 @@
 //! A byte vector behind one pointer: length and capacity stand before the bytes.
 //!
 //! For string values that are too big to stand inside their key's entry. `Vec<u8>` in a box would
-//! cost one more allocation and 8 bytes more.
+//! cost one more allocation and 8 bytes more. Copies share the bytes until one of them is changed, so that
+//! a snapshot takes a string by pointer.
 
 use crate::size::class_size;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::ptr::{self, NonNull};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 
 #[repr(C)]
 struct Head {
-    len: usize,
+    len: u32,
     /// Bytes that fit behind the head.
-    capacity: usize,
+    capacity: u32,
+    /// Handles that point here.
+    owners: AtomicUsize,
 }
 
 const HEAD: usize = size_of::<Head>();
 
-/// Owned bytes with room to grow.
+/// Bytes with room to grow, less than 4 GiB of them.
 ///
 /// Invariant: points to a [`Head`] with `capacity` bytes behind it, allocated as
-/// `layout(capacity)`, the first `len` of them initialised, `len <= capacity`.
+/// `layout(capacity)`, the first `len` of them initialised, `len <= capacity`. While there
+/// are several owners, nothing but their number changes.
 pub(crate) struct ThinStr(NonNull<Head>);
 
-// SAFETY: plain bytes owned by this handle alone, without interior mutability.
+// SAFETY: plain bytes that only their sole owner changes or frees; owners are counted atomically.
 unsafe impl Send for ThinStr {}
 // SAFETY: as above; a shared handle gives read access only.
 unsafe impl Sync for ThinStr {}
 
-fn layout(capacity: usize) -> Layout {
-    Layout::from_size_align(HEAD + capacity, 8).expect("a string in memory is below isize::MAX")
+fn layout(capacity: u32) -> Layout {
+    Layout::from_size_align(HEAD + capacity as usize, 8)
+        .expect("a string in memory is below isize::MAX")
 }
 
 /// The capacity that comes with the size class for `n` bytes.
-fn round(n: usize) -> usize {
-    class_size(HEAD + n) - HEAD
+fn round(n: usize) -> u32 {
+    u32::try_from(class_size(HEAD + n) - HEAD).expect("longer strings are in pages")
 }
 
 impl ThinStr {
@@ -45,7 +52,7 @@ impl ThinStr {
         let ptr = unsafe { alloc(layout) }.cast::<Head>();
         let Some(ptr) = NonNull::new(ptr) else { handle_alloc_error(layout) };
         // SAFETY: the allocation is big enough and aligned for a head.
-        unsafe { ptr.write(Head { len: 0, capacity }) };
+        unsafe { ptr.write(Head { len: 0, capacity, owners: AtomicUsize::new(1) }) };
         ThinStr(ptr)
     }
 
@@ -68,7 +75,21 @@ impl ThinStr {
 
     /// Number of bytes.
     pub(crate) fn len(&self) -> usize {
-        self.head().len
+        self.head().len as usize
+    }
+
+    fn capacity(&self) -> usize {
+        self.head().capacity as usize
+    }
+
+    /// A copy has the same bytes. If not, all that former copies have read lies before what is written now.
+    fn is_shared(&self) -> bool {
+        self.head().owners.load(Acquire) > 1
+    }
+
+    /// True if it can be changed, and have `len` bytes, without being copied.
+    pub(crate) fn changes_in_place(&self, len: usize) -> bool {
+        len <= self.capacity() && !self.is_shared()
     }
 
     /// The bytes.
@@ -79,19 +100,25 @@ impl ThinStr {
 
     /// The bytes, writable.
     pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as in `bytes`; `self` is borrowed exclusively.
+        self.reserve(self.len());
+        // SAFETY: as in `bytes`; `self` is the sole owner now, and borrowed exclusively.
         unsafe { std::slice::from_raw_parts_mut(self.data(), self.len()) }
     }
 
-    /// Makes room for `capacity` bytes in all.
-    pub(crate) fn reserve(&mut self, capacity: usize) {
-        let old = self.head().capacity;
-        if capacity <= old {
+    /// Makes room for `capacity` bytes in all, of which this handle is the sole owner.
+    fn reserve(&mut self, capacity: usize) {
+        if self.is_shared() {
+            let mut own = ThinStr::with_capacity(capacity.max(self.len()));
+            own.extend(self.bytes());
+            *self = own;
             return;
         }
-        let capacity = round(capacity);
+        if capacity <= self.capacity() {
+            return;
+        }
+        let (old, capacity) = (self.head().capacity, round(capacity));
         let layout_new = layout(capacity);
-        // SAFETY: allocated with `layout(old)` (invariant); the new size is not zero.
+        // SAFETY: allocated with `layout(old)` (invariant), and nobody else's; the new size is not zero.
         let ptr = unsafe { realloc(self.0.as_ptr().cast(), layout(old), layout_new.size()) };
         self.0 = NonNull::new(ptr.cast()).unwrap_or_else(|| handle_alloc_error(layout_new));
         // SAFETY: the head was moved along and is ours.
@@ -100,7 +127,7 @@ impl ThinStr {
 
     /// Makes room for `len` bytes and, if that takes an allocation, for as many again, up to `most`.
     pub(crate) fn make_room(&mut self, len: usize, most: usize) {
-        if len > self.head().capacity {
+        if len > self.capacity() {
             self.reserve((2 * len).min(most).max(len));
         }
     }
@@ -109,11 +136,11 @@ impl ThinStr {
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
         let len = self.len();
         self.reserve(len + bytes.len());
-        // SAFETY: `len + bytes.len()` bytes fit (reserved); `bytes` is borrowed from elsewhere, as
+        // SAFETY: `len + bytes.len()` bytes fit and are ours (reserved); `bytes` is borrowed from elsewhere, as
         // `self` is borrowed exclusively.
         unsafe {
             ptr::copy_nonoverlapping(bytes.as_ptr(), self.data().add(len), bytes.len());
-            self.0.as_mut().len = len + bytes.len();
+            self.0.as_mut().len = (len + bytes.len()) as u32;
         }
     }
 
@@ -124,37 +151,47 @@ impl ThinStr {
             return;
         }
         self.reserve(len);
-        // SAFETY: `len` bytes fit (reserved); those behind the old length are overwritten by zeros
+        // SAFETY: `len` bytes fit and are ours (reserved); those behind the old length are overwritten by zeros
         // before they count as initialised.
         unsafe {
             ptr::write_bytes(self.data().add(old), 0, len - old);
-            self.0.as_mut().len = len;
+            self.0.as_mut().len = len as u32;
         }
     }
 
-    /// Replaces the content if it fits without wasting more than half; false if not.
+    /// Replaces the content if it fits without wasting more than half, and no copy has it; false if not.
     pub(crate) fn replace(&mut self, bytes: &[u8]) -> bool {
-        let capacity = self.head().capacity;
-        if bytes.len() > capacity || bytes.len() < capacity / 2 {
+        if !self.changes_in_place(bytes.len()) || bytes.len() < self.capacity() / 2 {
             return false;
         }
-        // SAFETY: `bytes` fits, and is borrowed from elsewhere (`self` is borrowed exclusively).
+        // SAFETY: `bytes` fits, and is borrowed from elsewhere (`self` is the sole owner, and borrowed exclusively).
         unsafe {
             ptr::copy_nonoverlapping(bytes.as_ptr(), self.data(), bytes.len());
-            self.0.as_mut().len = bytes.len();
+            self.0.as_mut().len = bytes.len() as u32;
         }
         true
     }
 
-    /// Bytes requested from the allocator.
+    /// Bytes requested from the allocator; shared ones count in full.
     pub(crate) fn mem_usage(&self) -> usize {
-        HEAD + self.head().capacity
+        HEAD + self.capacity()
+    }
+}
+
+impl Clone for ThinStr {
+    fn clone(&self) -> ThinStr {
+        // Each owner takes memory, so their number can't overflow.
+        self.head().owners.fetch_add(1, Relaxed);
+        ThinStr(self.0)
     }
 }
 
 impl Drop for ThinStr {
     fn drop(&mut self) {
-        // SAFETY: allocated with this layout (invariant), not used afterwards.
+        if self.is_shared() && self.head().owners.fetch_sub(1, AcqRel) > 1 {
+            return;
+        }
+        // SAFETY: allocated with this layout (invariant); this was the last owner.
         unsafe { dealloc(self.0.as_ptr().cast(), layout(self.head().capacity)) };
     }
 }
@@ -183,5 +220,30 @@ mod tests {
         let same = vec![7; text.len()];
         assert!(text.replace(&same));
         assert_eq!(text.bytes(), same);
+    }
+
+    #[test]
+    fn no_change_reaches_a_copy_that_another_thread_reads_and_drops() {
+        let changes: [fn(&mut ThinStr); 4] = [
+            |text| text.bytes_mut()[0] ^= 1,
+            |text| text.extend(b"x"),
+            |text| text.grow_to(text.len() + 1),
+            |text| _ = text.replace(&vec![text.bytes()[0] ^ 1; text.len()]),
+        ];
+        let mut text = ThinStr::from_slice(&[0; 100]);
+        let (copies, to_check) = std::sync::mpsc::sync_channel::<(ThinStr, Vec<u8>)>(1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                to_check.into_iter().for_each(|(copy, was)| assert!(copy.bytes() == was))
+            });
+            for change in changes.iter().cycle().take(10_000) {
+                let copy = text.clone();
+                assert!(std::ptr::eq(copy.bytes(), text.bytes()));
+                copies.send((copy, text.bytes().to_vec())).unwrap();
+                change(&mut text);
+            }
+            drop(copies);
+        });
+        assert!(text.len() == 5100 && !text.is_shared());
     }
 }

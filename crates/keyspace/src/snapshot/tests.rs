@@ -5,7 +5,7 @@ use crate::{ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, SetTtl, Stripe
 use std::collections::BTreeMap;
 use std::io::Write;
 use stdx::{Prng, UnixMs};
-use structures::{Limits, Part, Value, ValueRef};
+use structures::{Limits, Part, StrRef, Value, ValueRef};
 
 /// Of each key: its head, and its elements in order of their bytes.
 type Picture = BTreeMap<(usize, Vec<u8>), (String, Vec<Vec<u8>>)>;
@@ -248,9 +248,11 @@ fn change_value(keys: &mut Keys<'_>, key: &[u8], prng: &mut Prng) {
             }
             ("string", _) | ("none", _) => {
                 if keys.peek(key).is_none() {
-                    keys.set_string(key, &vec![b's'; 1_100_000], SetTtl::Clear);
+                    let len = [100_000, 300_000, 1_100_000][number as usize % 3];
+                    keys.set_string(key, &vec![b's'; len], SetTtl::Clear);
+                    break;
                 }
-                let at = prng.below(1_300_000) as usize;
+                let at = prng.below(keys.peek(key).unwrap().str_len() as u64 * 33 / 32) as usize;
                 keys.write(key).unwrap().write_str_at(at, &element);
             }
             _ => unreachable!(),
@@ -459,7 +461,7 @@ fn a_step_is_bounded_by_what_it_reads() {
     assert_eq!(steps.iter().sum::<usize>(), 4000);
 }
 
-/// A bucket may hold a dozen values of a megabyte.
+/// A bucket may hold a dozen values of 64 KiB.
 #[test]
 fn a_step_copies_one_long_text_at_most() {
     let (space, text) = (Keyspace::new(1, 1, StripeBy::Hash), vec![b'v'; 50_000]);
@@ -501,6 +503,36 @@ fn a_long_string_that_goes_is_not_copied() {
     while space.hold(space.all()).stripe(0).pass_step(100, &mut out, &mut 0) == PassProgress::More {
     }
     assert!(matches!(out[..], [Handed::Value { .. }, Handed::Value { .. }]));
+    sink.add(&mut out);
+    assert!(sink.picture() == expected && space.end_pass() == PassProgress::Done);
+    no_trace(&space);
+}
+
+/// Pages of a cache, say, whose time is renewed at each hit.
+#[test]
+fn neither_the_pass_nor_a_new_time_copies_a_long_string() {
+    let (space, text) = (Keyspace::new(1, 1, StripeBy::Hash), vec![b'v'; 500_000]);
+    let address = |entry: &Entry| match entry.value() {
+        ValueRef::Str(StrRef::Bytes(bytes)) => bytes.as_ptr(),
+        _ => panic!("not a string in one piece"),
+    };
+    for key in [b"renewed", b"resting"] {
+        keys(&space, 0, 0).set_string(key, &text, SetTtl::Clear);
+    }
+    let expected = picture(&space);
+    assert!(space.begin_pass(None, ENCODER, || ()));
+    keys(&space, 0, 0).set_expire(b"renewed", Some(5000));
+    // A SET would make it the snapshot's alone, and no key may be evicted for that.
+    assert!(space.snapshot_held() >= 500_000);
+    let (mut out, mut sink) = (Vec::new(), Sink::default());
+    while space.hold(space.all()).stripe(0).pass_step(100, &mut out, &mut 0) == PassProgress::More {
+    }
+    for handed in &out {
+        let Handed::Copy { entry, .. } = handed else { panic!("it was encoded under the lock") };
+        let mut keys = keys(&space, 0, 0);
+        assert_eq!(address(entry), address(keys.peek(entry.key()).unwrap()));
+        keys.set_string(entry.key(), &vec![b'w'; text.len()], SetTtl::Clear);
+    }
     sink.add(&mut out);
     assert!(sink.picture() == expected && space.end_pass() == PassProgress::Done);
     no_trace(&space);

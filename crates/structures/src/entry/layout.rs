@@ -11,6 +11,9 @@ use stdx::{I64_MAX_LEN, parse_i64};
 pub(super) const EMBED_MAX: usize = 1024;
 /// Longest string in one piece; longer ones are paged.
 pub(super) const RAW_MAX: usize = 1 << 20;
+/// A longer one goes into pages when a change has to copy it anyway: from then on none copies more than a page. Less than a
+/// third of these pages is unused.
+pub(super) const RECOPIED_MAX: usize = 2 * crate::paged::PAGE_SIZE;
 /// Longest string that Redis calls `embstr`.
 /// Source: redis `object.c:OBJ_ENCODING_EMBSTR_SIZE_LIMIT`.
 pub(super) const EMBSTR_MAX: usize = 44;

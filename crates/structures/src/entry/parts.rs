@@ -41,9 +41,8 @@ impl Entry {
     /// one, a stream a pointer for every 4 KiB or 100 entries.
     pub fn copies_share(&self) -> bool {
         match self.value() {
-            ValueRef::Str(StrRef::Paged(_)) => true,
             ValueRef::List(list) => list.encoding() == "quicklist",
-            ValueRef::Stream(_) => self.is_bulky(),
+            ValueRef::Str(_) | ValueRef::Stream(_) => self.is_bulky(),
             _ => false,
         }
     }
@@ -77,7 +76,7 @@ impl Entry {
     }
 
     /// Of a copy that shared its memory ([`Entry::copies_share`]): the bytes of the pages and nodes that nobody else has
-    /// any more. It looks at each of them.
+    /// any more. It looks at each of them. A string in one piece counts in full: the next write may leave all of it to the copy.
     pub fn unshared_bytes(&self) -> usize {
         match self.value() {
             ValueRef::Str(StrRef::Paged(text)) => text.unshared_bytes(),

@@ -165,13 +165,13 @@ impl Entry {
             Kind::Raw => {
                 // SAFETY: an entry of this kind holds a `ThinStr` in its slot (invariant).
                 let own = unsafe { &mut *self.at::<ThinStr>(shape.slot_at()) };
-                if len > RAW_MAX {
+                if len > RAW_MAX || (len > RECOPIED_MAX && !own.changes_in_place(len)) {
                     let mut paged = Box::new(PagedStr::from_bytes(own.bytes()));
                     paged.grow_to(len);
                     self.replace(Content::Paged(paged), stamp);
                 } else if len > own.len() {
                     if more {
-                        own.make_room(len, RAW_MAX);
+                        own.make_room(len, RECOPIED_MAX);
                     }
                     own.grow_to(len);
                 }

@@ -38,7 +38,8 @@ fn random_len(prng: &mut Prng) -> usize {
         4 => prng.between(240, 270),
         5 => prng.between(900, 1100),
         6 => prng.below(20_000),
-        _ if prng.chance(97) => 3,
+        _ if prng.chance(94) => 3,
+        _ if prng.chance(50) => prng.between(120_000, 140_000),
         _ => prng.between((1 << 20) - 3, (1 << 20) + 70_000),
     }) as usize
 }
@@ -154,7 +155,9 @@ fn behaves_as_its_parts() {
         let mut entry = Entry::new_str(&model.key, &model.text, stamp);
         for _ in 0..2_000 {
             model.check(&entry);
+            let copy = prng.chance(30).then(|| (entry.clone(), model.text.clone()));
             entry = change(entry, &mut model, &mut prng);
+            assert!(copy.is_none_or(|(copy, text)| text_of(&copy) == text));
             if model.text.len() > 3 << 20 {
                 model.text.clear();
                 entry.replace_str(b"", true);
@@ -165,6 +168,22 @@ fn behaves_as_its_parts() {
             Value::Str(text) => assert!(text == model.text),
             _ => panic!("not a string"),
         }
+    }
+}
+
+#[test]
+fn a_long_string_goes_into_pages_only_when_it_is_copied_anyway() {
+    let is_paged = |entry: &Entry| matches!(entry.value(), ValueRef::Str(StrRef::Paged(_)));
+    for (len, is_long) in [(100_000, false), (300_000, true)] {
+        let mut entry = Entry::new_str(b"k", &vec![b'v'; len], None);
+        entry.write_str_at(5, b"x");
+        assert!(!is_paged(&entry));
+        let _copy = entry.clone();
+        entry.write_str_at(5, b"y");
+        assert_eq!(is_paged(&entry), is_long);
+        let mut grown = Entry::new_str(b"k", b"", None);
+        (0..len / 1000).for_each(|_| _ = grown.append_str(&[b'v'; 1000]));
+        assert_eq!(is_paged(&grown), is_long);
     }
 }
 
