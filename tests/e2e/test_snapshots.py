@@ -29,6 +29,9 @@ def fill_big(client):
     # Some text that can be compressed, some that can not.
     pipe.set("text", b"some words " * 150_000)
     pipe.set("noise", random.Random(3).randbytes(3 << 20))
+    # In one piece, which a snapshot shares.
+    for n in range(6):
+        pipe.set(f"page:{n}", f"page {n} " * (10_000 if n < 3 else 50_000))
     for name in ("hash", "set", "zset"):
         pipe.copy(name, f"{name}:dropped")
         pipe.copy(name, f"{name}:renamed")
@@ -56,6 +59,11 @@ class Changes:
         self.once("SPOP", "set:popped", FIELDS - 10)
         self.once("HSET", "hash", "long:0", "WORD 0 " * 10_000)
         self.once("HDEL", "hash", "long:1")
+        for n in (0, 3):
+            self.once("SETRANGE", f"page:{n}", 5, "changed")
+            self.once("APPEND", f"page:{n + 1}", "more")
+            self.once("EXPIRE", f"page:{n + 2}", 100_000)
+            self.once("SET", f"page:{n + 2}", "PAGE X " * (10_000 if n < 3 else 50_000))
         for name in ("hash", "set", "zset"):
             self.once("DEL", f"{name}:dropped")
             self.once("RENAME", f"{name}:renamed", f"{name}:moved")
@@ -222,6 +230,17 @@ def test_what_is_written_behind_bgsave_is_not_in_it(world, kind):
     node.kill9()
     node.start()
     assert node.cmd("GET", "x") == "before"
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_what_is_written_behind_a_rewrite_is_not_in_a_file_that_is_off(world, kind):
+    node = world.server(kind)
+    with node.client().pipeline(transaction=False) as pipe:
+        pipe.set("x", "before").execute_command("BGREWRITEAOF")
+        pipe.set("x", "after").execute()
+    wait_until(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0", "the rewrite ends")
+    (base,) = (node.dir / "appendonlydir").glob("*.base.rdb")
+    assert b"before" in base.read_bytes()
 
 
 @pytest.mark.parametrize("diskless", ["yes", "no"])

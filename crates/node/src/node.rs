@@ -89,6 +89,8 @@ pub struct Persistence {
     pub renaming: AtomicBool,
     /// A background save that has not begun yet.
     pub due_save: crate::DueSave,
+    /// The same for a rewrite while the append-only file is off.
+    pub due_rewrite: crate::DueSave,
     /// Seconds that the last one took, -1 never.
     pub last_bgsave_secs: AtomicI64,
     /// The same for the last one or the last snapshot for replicas, which may have gone at their pace.
@@ -293,6 +295,7 @@ impl Node {
                 replacements: AtomicU64::new(0),
                 renaming: AtomicBool::new(false),
                 due_save: crate::DueSave::default(),
+                due_rewrite: crate::DueSave::default(),
                 last_bgsave_secs: AtomicI64::new(-1),
                 last_snapshot_secs: AtomicI64::new(-1),
                 bgsave_started: AtomicI64::new(0),

@@ -80,7 +80,7 @@ pub struct Waiting {
     pub is_silenced: bool,
     /// It has said SHUTDOWN, and takes the end of its connection for that of the process.
     pub is_for_shutdown: bool,
-    /// It has said BGSAVE, and is answered in a moment.
+    /// It has said BGSAVE or BGREWRITEAOF, and is answered in a moment.
     pub is_for_save: bool,
     /// The command, which counts as called when the wait is over, and the microseconds that it ran before.
     pub(crate) uncounted: Option<(CommandRef, u64)>,

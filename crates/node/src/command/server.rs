@@ -53,11 +53,7 @@ pub const BGSAVE: Command<NodeFn> = Command::new(
             cx.reply.simple("Background saving scheduled");
             return Ok(After::Done);
         }
-        if cx.node.block_on_save(cx.worker.index, cx.session) {
-            return Ok(After::Blocked);
-        }
-        cx.reply.simple(crate::bgsave::STARTED);
-        Ok(After::Done)
+        Ok(cx.node.persistence.due_save.answer_when_begun(cx, "Background saving started"))
     },
 );
 
@@ -68,8 +64,11 @@ pub const BGREWRITEAOF: Command<NodeFn> = Command::new(
         .doc("O(1)", "Rewrites the append-only file in the background."),
     |cx, _| {
         let answer = cx.node.host.bgrewriteaof(cx.in_exec).map_err(CommandError::owned)?;
-        cx.reply.simple(answer);
-        Ok(After::Done)
+        if cx.in_exec {
+            cx.reply.simple(answer);
+            return Ok(After::Done);
+        }
+        Ok(cx.node.persistence.due_rewrite.answer_when_begun(cx, answer))
     },
 );
 

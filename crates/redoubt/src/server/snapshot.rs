@@ -147,9 +147,9 @@ fn background(node: &Node) {
     let flushes = state.flushes.load(Relaxed);
     let is_replaced = watch_for_full_sync(node);
     let is_void = || state.flushes.load(Relaxed) != flushes || is_replaced();
-    let result = save_unless(node, Wanted::SomeDay, &is_void, &|| node.note_save_begun());
+    let result = save_unless(node, Wanted::SomeDay, &is_void, &|| state.due_save.note_begun(node));
     // It may have failed before its cut.
-    node.note_save_begun();
+    state.due_save.note_begun(node);
     let secs = (node.host.now().mono_us - started.mono_us) / 1_000_000;
     state.last_bgsave_secs.store(secs as i64, Relaxed);
     state.last_snapshot_secs.store(secs as i64, Relaxed);
@@ -260,7 +260,9 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     control.asked.store(false, Relaxed);
     let rdb = node.settings.load().config.aof_use_rdb_preamble;
     let temp = Files::new(&node.settings.load().config).temp_base();
+    let due = &node.persistence.due_rewrite;
     let mut cut = || {
+        due.note_begun(node);
         if node.persistence.loading.load(SeqCst) {
             // A full sync calls a rewrite off only if the file was on when its load began.
             control.call_off();
@@ -283,6 +285,8 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
         .make_dir()
         .map_err(io::Error::other)
         .and_then(|()| write_base(node, &temp, rdb, &give_up, &mut cut));
+    // It may have failed before its cut.
+    due.note_begun(node);
     let result = match result {
         Ok(()) => {
             crate::log::write(

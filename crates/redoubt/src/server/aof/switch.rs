@@ -56,6 +56,9 @@ impl Tools {
         aof.rewrites.fetch_add(1, Ordering::Relaxed);
         aof.rewrite_started.store(node.host.now().unix().secs(), Ordering::Relaxed);
         crate::log::write(NOTICE, "Background append only file rewriting started");
+        if aof.state() == AofState::Off {
+            node.persistence.due_rewrite.set();
+        }
         self.snapshot(Job::Rewrite(self.aof.begin_generation()));
         true
     }
