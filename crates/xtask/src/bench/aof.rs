@@ -3,8 +3,8 @@
 use anyhow::Result;
 
 use super::Setting;
-use super::load::{Kind, Requests};
-use super::neighbour::{Neighbour, SetLoad, Way};
+use super::bare::{Bare, SetLoad, Way};
+use super::load::Kind;
 use super::report::{Bound, Report, Row, median, median_ratio};
 use super::throughput::{CLIENTS, drive};
 use crate::server::{Program, Server};
@@ -18,10 +18,6 @@ const POLICIES: &[Policy] = &[
     (&[("appendonly", "yes"), ("appendfsync", "everysec")], "everysec", [0.95, 0.95]),
     (&[("appendonly", "yes"), ("appendfsync", "always")], "always", [0.7, 0.8]),
 ];
-
-/// What a neighbour does for each of the policies with a file, and for how many of the clients at a time. Under `always`
-/// they are two groups, the fewest of which one can be served during the other's sync.
-const NEIGHBOURS: [(Way, usize); 2] = [(Way::EverySecond, CLIENTS), (Way::Always, CLIENTS / 2)];
 
 /// Depths, and the requests of a round.
 const PIPELINES: [(usize, u64); 2] = [(1, 200_000), (16, 2_000_000)];
@@ -50,17 +46,21 @@ pub fn run(setting: &Setting) -> Result<Report> {
     let one: &[(&str, &str)] = if setting.product { &[("threads", "1")] } else { &[] };
     let servers =
         [start(&setting.redis, &[])?, start(&setting.ours, &[])?, start(&setting.ours, one)?];
-    let neighbour = Neighbour::new()?;
-    for (at, (pipeline, requests)) in PIPELINES.into_iter().enumerate() {
+    let load = |(pipeline, requests): (usize, u64)| SetLoad {
+        clients: CLIENTS,
+        pipeline,
+        requests: requests / scale,
+    };
+    let our_rate = |load: SetLoad| -> Result<f64> {
+        Ok(drive(&servers[1][0], Kind::Set, keys, load.pipeline, load.requests)?.0)
+    };
+    // The work of a request shows where there are many to a read.
+    let bare = Bare::as_fast_as(our_rate, load(PIPELINES[1]))?;
+    for (at, load) in PIPELINES.map(load).into_iter().enumerate() {
+        // Single requests keep the client busier than a worker: ours then lets one serve, too.
+        let bare = if load.pipeline == 1 { Bare { workers: 1, ..bare } } else { bare };
         let mut rates = [(); 3].map(|()| vec![Vec::new(); POLICIES.len()]);
-        let load = SetLoad {
-            clients: CLIENTS,
-            pipeline,
-            requests: requests / scale,
-            keys,
-            value_bytes: 64,
-        };
-        let mut shares_beside = [Vec::new(), Vec::new()];
+        let mut bare_rates = vec![Vec::new(); 1 + Way::ALL.len()];
         for round in 0..rounds {
             // What is compared runs close together, and none has the same place in every round.
             for group in in_turn(servers.len(), round / POLICIES.len() + round) {
@@ -68,27 +68,19 @@ pub fn run(setting: &Setting) -> Result<Report> {
                     // What the last one has left for the disk is not this one's work.
                     rustix::fs::sync();
                     let server = &servers[group][policy];
-                    let rate = drive(server, Kind::Set, keys, pipeline, load.requests)?.0;
+                    let rate = drive(server, Kind::Set, keys, load.pipeline, load.requests)?.0;
                     rates[group][policy].push(rate);
                 }
             }
-            for (shares, (way, clients)) in shares_beside.iter_mut().zip(NEIGHBOURS) {
+            for turn in in_turn(bare_rates.len(), round) {
                 rustix::fs::sync();
-                let alone = drive(&servers[1][0], Kind::Set, keys, pipeline, load.requests)?.0;
-                shares.push(
-                    neighbour.rate_beside(&servers[1][0], load, way, clients * pipeline)? / alone,
-                );
+                let way = turn.checked_sub(1).map(|way| Way::ALL[way].0);
+                bare_rates[turn].push(bare.rate(way, load)?);
             }
         }
         add_rows(&mut report, at, "", [&rates[0], &rates[1]]);
         add_rows(&mut report, at, ", `threads 1`", [&rates[0], &rates[2]]);
-        for (shares, (_, name, _)) in shares_beside.iter().zip(&POLICIES[1..]) {
-            let what = format!(
-                "SET, pipeline {pipeline}, no file, a neighbour writes as for {name}: share of the rate"
-            );
-            report.add(Row::new(what, "x", None, median(shares)));
-        }
-        add_one_group(&mut report, &neighbour, load, median(&rates[1][0]))?;
+        add_bare_rows(&mut report, load.pipeline, &bare_rates);
     }
     let slow = |program| on_slow_disk(program, keys, 30_000 / scale);
     let what = "SET, pipeline 1, always, each write to the file 5 ms longer";
@@ -115,27 +107,14 @@ fn add_rows(report: &mut Report, pipeline_at: usize, remark: &str, rates: [&[Vec
     }
 }
 
-/// The other way under `always`: all clients share each sync. Then nobody is served while it runs, and this is left of
-/// `rate`, that without a file, even if the server does nothing more.
-fn add_one_group(
-    report: &mut Report,
-    neighbour: &Neighbour,
-    load: SetLoad,
-    rate: f64,
-) -> Result<()> {
-    let round = load.clients * load.pipeline;
-    let mut source = Requests::new(Kind::Set, load.keys, load.value_bytes);
-    let (work, sync) =
-        (round as f64 / rate, neighbour.time_of_sync(&mut source, round)?.as_secs_f64());
-    let what = format!("SET, pipeline {}, one sync for all clients", load.pipeline);
-    report.add(Row::new(format!("{what}: its time"), "us", None, sync * 1e6));
-    report.add(Row::new(
-        format!("{what}: share of the rate, at most"),
-        "x",
-        None,
-        work / (work + sync),
-    ));
-    Ok(())
+/// What is left of a bare server's rate. `rates`: without a file, then for each of [`Way::ALL`], by round.
+fn add_bare_rows(report: &mut Report, pipeline: usize, rates: &[Vec<f64>]) {
+    let what = |name| format!("SET, pipeline {pipeline}, bare server, {name}");
+    report.add(Row::new(what("no file"), "thousand/s", None, median(&rates[0]) / 1e3));
+    for ((_, name), with_file) in Way::ALL.into_iter().zip(&rates[1..]) {
+        let share = median_ratio(with_file, &rates[0]);
+        report.add(Row::new(format!("{}: share of the rate", what(name)), "x", None, share));
+    }
 }
 
 /// Thousand SETs a second on a disk as slow as one across a network: there all depends on how many share a sync.

@@ -4,6 +4,7 @@
 //! project has promised stands beside its bound. Results go to `target/bench`.
 
 mod aof;
+mod bare;
 mod big_values;
 mod cluster;
 mod commands;
@@ -12,7 +13,6 @@ mod failover;
 mod growth;
 mod load;
 mod memory;
-mod neighbour;
 mod probe;
 mod report;
 mod shapes;

@@ -35,6 +35,18 @@ const SHAPES: &[Shape] = &[
         write: "EXPIRE ? 99999",
     },
     Shape {
+        what: "strings that have grown to 512 KiB",
+        keys: 512,
+        fill: ("for n = 1, 128 do redis.call('APPEND', k, text) end", 4 << 10),
+        write: "SETRANGE ? 5 x",
+    },
+    Shape {
+        what: "strings of 1 MiB that are changed in place",
+        keys: 256,
+        fill: ("redis.call('SET', k, text)", MIB),
+        write: "SETRANGE ? 5 x",
+    },
+    Shape {
         what: "packed hashes of 500 fields",
         keys: 10_000,
         fill: ("for n = 1, 500 do redis.call('HSET', k, n, text) end", 20),
