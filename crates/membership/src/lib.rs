@@ -1,0 +1,1 @@
+//! The group record of synchronous replication, and the protocol that changes it.
