@@ -5,13 +5,14 @@ pub use stdx::class_size;
 /// Number of classes that have an index: 8 to 2048 bytes.
 pub(crate) const CLASS_COUNT: usize = 28;
 
-/// Sizes of the indexed classes.
+/// Sizes of the indexed classes. The first eight indexes step by 8 bytes, so with an allocator that steps by 16, two
+/// of them share a size.
 pub(crate) const CLASSES: [u16; CLASS_COUNT] = {
     let mut sizes = [0u16; CLASS_COUNT];
     let (mut i, mut n) = (0, 1);
     while i < CLASS_COUNT {
         sizes[i] = class_size(n) as u16;
-        n = sizes[i] as usize + 1;
+        n = if n < 64 { n + 8 } else { sizes[i] as usize + 1 };
         i += 1;
     }
     sizes
