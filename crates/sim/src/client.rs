@@ -32,11 +32,28 @@ impl Connection {
         Ok(Connection { stream, parser: ReplyParser::new() })
     }
 
+    /// Asks for the ROLE, as the Sentinel client protocol requires after connecting.
+    pub fn is_master(&mut self) -> bool {
+        let reply = self.call(&["ROLE"]).unwrap_or(Value::Null);
+        reply.as_array().and_then(|parts| parts.first()?.as_str()) == Some("master")
+    }
+
     /// Sends a command and waits for its reply.
     pub fn call(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<Value> {
-        let (mut request, mut buffer) = (Vec::new(), [0; 1024]);
-        resp::encode_command(&mut request, words);
-        self.stream.write_all(&request)?;
+        self.send(&[words])?;
+        self.receive()
+    }
+
+    /// Sends commands in one write.
+    pub fn send<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> io::Result<()> {
+        let mut request = Vec::new();
+        commands.iter().for_each(|words| resp::encode_command(&mut request, words.as_ref()));
+        self.stream.write_all(&request)
+    }
+
+    /// Waits for the next reply.
+    pub fn receive(&mut self) -> io::Result<Value> {
+        let mut buffer = [0; 1024];
         loop {
             if let Some(reply) = self.parser.next().expect("the server sends valid RESP") {
                 return Ok(reply);
@@ -58,6 +75,41 @@ pub enum Route {
     Cluster,
     /// It uses this node only.
     Node(HostId),
+}
+
+/// Whom a client asks for the master.
+pub(crate) struct Directory {
+    pub route: Route,
+    /// Host names.
+    contacts: Vec<String>,
+}
+
+impl Directory {
+    pub fn new(world: &World, route: Route) -> Directory {
+        let contacts = match route {
+            Route::Sentinels => world.sentinels(),
+            Route::Cluster => world.nodes(),
+            Route::Node(host) => vec![host],
+        };
+        Directory { route, contacts: contacts.iter().map(|host| world.sim.name(*host)).collect() }
+    }
+
+    pub fn discover(&self, prng: &mut Prng, timeout_ms: u64) -> Option<SocketAddr> {
+        let resolve = |name: &str, port| os::net::resolve(name, port).ok()?.next();
+        let contact = &self.contacts[prng.below(self.contacts.len() as u64) as usize];
+        if self.route != Route::Sentinels {
+            return resolve(contact, NODE_PORT);
+        }
+        let mut sentinel = Connection::open(resolve(contact, SENTINEL_PORT)?, timeout_ms).ok()?;
+        let reply = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", group::NAME]).ok()?;
+        let [host, port] = reply.as_array()? else { return None };
+        resolve(host.as_str()?, port.as_str()?.parse().ok()?)
+    }
+}
+
+/// The address in a MOVED error.
+pub(crate) fn moved_to(error: &[u8]) -> Option<SocketAddr> {
+    str::from_utf8(error.strip_prefix(b"MOVED ")?).ok()?.split(' ').nth(1)?.parse().ok()
 }
 
 /// Where the reply of [`World::send`] arrives.
@@ -117,16 +169,10 @@ impl World {
 
     /// Starts clients, each on its own host, that append to and read these lists.
     pub fn add_clients(&mut self, count: usize, route: Route, keys: &[impl ToString]) {
-        let contacts = match route {
-            Route::Sentinels => self.sentinels(),
-            Route::Cluster => self.nodes(),
-            Route::Node(host) => vec![host],
-        };
         for _ in 0..count {
             let host = self.add(Program::Client, "");
             let client = Client {
-                route,
-                contacts: contacts.iter().map(|host| self.sim.name(*host)).collect(),
+                directory: Directory::new(self, route),
                 keys: keys.iter().map(ToString::to_string).collect(),
                 masters: vec![None; keys.len()],
                 connections: BTreeMap::new(),
@@ -145,9 +191,7 @@ impl World {
 }
 
 struct Client {
-    route: Route,
-    /// Host names to start from.
-    contacts: Vec<String>,
+    directory: Directory,
     keys: Vec<String>,
     /// The presumed master of each key.
     masters: Vec<Option<SocketAddr>>,
@@ -163,7 +207,11 @@ impl Client {
         loop {
             os::thread::sleep(Duration::from_micros(self.prng.between(100, 100_000)));
             let key = self.prng.below(self.keys.len() as u64) as usize;
-            let Some(addr) = self.masters[key].or_else(|| self.discover()) else { continue };
+            let Some(addr) = self.masters[key]
+                .or_else(|| self.directory.discover(&mut self.prng, CLIENT_TIMEOUT_MS))
+            else {
+                continue;
+            };
             self.masters[key] = self.request(addr, key);
             if self.masters[key].is_none() {
                 self.connections.remove(&addr);
@@ -174,29 +222,13 @@ impl Client {
         }
     }
 
-    fn discover(&mut self) -> Option<SocketAddr> {
-        let resolve = |name: &str, port| os::net::resolve(name, port).ok()?.next();
-        let contact = &self.contacts[self.prng.below(self.contacts.len() as u64) as usize];
-        if self.route != Route::Sentinels {
-            return resolve(contact, NODE_PORT);
-        }
-        let mut sentinel =
-            Connection::open(resolve(contact, SENTINEL_PORT)?, CLIENT_TIMEOUT_MS).ok()?;
-        let reply = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", group::NAME]).ok()?;
-        let [host, port] = reply.as_array()? else { return None };
-        resolve(host.as_str()?, port.as_str()?.parse().ok()?)
-    }
-
     /// Does one operation, and returns where the next one on this key should go.
     fn request(&mut self, addr: SocketAddr, key: usize) -> Option<SocketAddr> {
         let connection = match self.connections.entry(addr) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let mut connection = Connection::open(addr, CLIENT_TIMEOUT_MS).ok()?;
-                // The Sentinel client protocol requires this check.
-                if self.route == Route::Sentinels
-                    && connection.call(&["ROLE"]).ok()?.as_array()?.first()?.as_str()? != "master"
-                {
+                if self.directory.route == Route::Sentinels && !connection.is_master() {
                     return None;
                 }
                 entry.insert(connection)
@@ -209,9 +241,7 @@ impl Client {
         let reply = connection.call(&words).ok()?;
         self.history.borrow_mut().complete(id, now_us(), Outcome::of(&reply));
         match &reply {
-            Value::Error(text) => {
-                str::from_utf8(text.strip_prefix(b"MOVED ")?).ok()?.split(' ').nth(1)?.parse().ok()
-            }
+            Value::Error(text) => moved_to(text),
             _ => Some(addr),
         }
     }

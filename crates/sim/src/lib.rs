@@ -22,6 +22,7 @@
 //! | [`loss`] | the writes that asynchronous replication may lose |
 //! | [`chaos`] | random faults |
 //! | [`group`], [`cluster`], [`storage`] | set-ups, each with its scenarios and random runs |
+//! | [`sync`] | groups and clusters under `replication-mode sync`, held to linearizability |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -32,6 +33,7 @@ pub mod group;
 pub mod history;
 mod report;
 pub mod storage;
+pub mod sync;
 pub mod traffic;
 mod world;
 

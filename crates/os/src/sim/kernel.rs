@@ -50,18 +50,50 @@ pub(super) struct Process {
     pub exit_code: Option<i32>,
 }
 
+/// The oscillator behind all clocks of a host.
+#[derive(Default)]
+pub(super) struct Oscillator {
+    /// The simulation's time and the host's when the rate last changed.
+    base_us: (u64, u64),
+    drift_ppm: i64,
+}
+
+impl Oscillator {
+    pub fn read_us(&self, now_us: u64) -> u64 {
+        let passed_us = now_us - self.base_us.0;
+        (self.base_us.1 + passed_us)
+            .saturating_add_signed(passed_us as i64 * self.drift_ppm / 1_000_000)
+    }
+
+    /// The simulated time in which it advances by `local_us`.
+    pub fn duration_us(&self, local_us: u64) -> u64 {
+        match self.drift_ppm {
+            0 => local_us,
+            ppm => local_us.saturating_mul(1_000_000).div_ceil((1_000_000 + ppm) as u64),
+        }
+    }
+
+    pub fn set_drift(&mut self, now_us: u64, drift_ppm: i64) {
+        assert!(drift_ppm > -1_000_000, "a clock must advance");
+        *self = Oscillator { base_us: (now_us, self.read_us(now_us)), drift_ppm };
+    }
+}
+
 pub(super) struct Host {
     pub name: String,
     pub ip: IpAddr,
     pub process: Option<Process>,
     pub disk: Disk,
     pub powered: bool,
+    pub oscillator: Oscillator,
+    /// A reading of the oscillator.
     pub suspended_at_us: Option<u64>,
     /// Total time in suspend, which the monotonic clock has missed.
     pub suspended_us: u64,
     pub wall_offset_us: i64,
     pub extra_delay_us: u64,
     pub tapped: bool,
+    pub sent_bytes: u64,
 }
 
 pub(super) struct Kernel {
@@ -104,6 +136,10 @@ impl Kernel {
 
     pub fn here(&mut self) -> &mut Host {
         &mut self.hosts[self.host]
+    }
+
+    pub fn local_us(&self, host: HostId) -> u64 {
+        self.hosts[host].oscillator.read_us(self.now_us)
     }
 
     pub fn process(&mut self) -> Option<&mut Process> {

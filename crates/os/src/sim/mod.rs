@@ -154,11 +154,13 @@ impl Simulation {
             process: None,
             disk: Disk::default(),
             powered: true,
+            oscillator: Default::default(),
             suspended_at_us: None,
             suspended_us: 0,
             wall_offset_us: 0,
             extra_delay_us: 0,
             tapped: false,
+            sent_bytes: 0,
         });
         hosts.len() - 1
     }
@@ -312,7 +314,7 @@ impl Simulation {
     /// Suspends the whole host: it drops packets, and its monotonic clock stops.
     pub fn suspend(&mut self, host: HostId) {
         if self.is_alive(host) {
-            let now_us = self.now_us();
+            let now_us = self.kernel().local_us(host);
             self.stop(host);
             self.host(host).suspended_at_us.get_or_insert(now_us);
         }
@@ -323,7 +325,7 @@ impl Simulation {
         self.process(host, |process| process.stopped = false);
         let kernel = &mut *self.kernel();
         if let Some(since_us) = kernel.hosts[host].suspended_at_us.take() {
-            kernel.hosts[host].suspended_us += kernel.now_us - since_us;
+            kernel.hosts[host].suspended_us += kernel.local_us(host) - since_us;
         }
         kernel.wake_deferred(host);
     }
@@ -331,6 +333,17 @@ impl Simulation {
     /// Steps the host's wall clock.
     pub fn step_clock(&mut self, host: HostId, by_us: i64) {
         self.host(host).wall_offset_us += by_us;
+    }
+
+    /// Makes all clocks of the host run fast or slow by this many parts per million.
+    pub fn set_drift(&mut self, host: HostId, ppm: i64) {
+        let now_us = self.now_us();
+        self.host(host).oscillator.set_drift(now_us, ppm);
+    }
+
+    /// The payload that the host has written to sockets.
+    pub fn sent_bytes(&self, host: HostId) -> u64 {
+        self.host(host).sent_bytes
     }
 
     /// The host's disk. Release it before the next call to the simulation.

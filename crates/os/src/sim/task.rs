@@ -67,7 +67,10 @@ pub(super) fn wait(deadline_us: u64) {
     }
     if deadline_us != u64::MAX {
         let (me, left_us) = (current(), deadline_us.saturating_sub(monotonic_us()));
-        with(|kernel| kernel.wake_at(me, kernel.now_us.saturating_add(left_us)));
+        with(|kernel| {
+            let left_us = kernel.here().oscillator.duration_us(left_us);
+            kernel.wake_at(me, kernel.now_us.saturating_add(left_us));
+        });
     }
     let yielder = YIELDER.get();
     // SAFETY: `Kernel::task` is set only while a coroutine runs. Each coroutine stores its own yielder
@@ -140,19 +143,21 @@ impl WaitList {
 }
 
 pub fn boottime_us() -> u64 {
-    with(|kernel| START_UPTIME_US + kernel.now_us)
+    with(|kernel| START_UPTIME_US + kernel.local_us(kernel.host))
 }
 
 pub fn monotonic_us() -> u64 {
     with(|kernel| {
         let host = &kernel.hosts[kernel.host];
-        START_UPTIME_US + host.suspended_at_us.unwrap_or(kernel.now_us) - host.suspended_us
+        START_UPTIME_US + host.suspended_at_us.unwrap_or(kernel.local_us(kernel.host))
+            - host.suspended_us
     })
 }
 
 pub fn unix_us() -> u64 {
     with(|kernel| {
-        (START_UNIX_US + kernel.now_us).saturating_add_signed(kernel.here().wall_offset_us)
+        (START_UNIX_US + kernel.local_us(kernel.host))
+            .saturating_add_signed(kernel.here().wall_offset_us)
     })
 }
 

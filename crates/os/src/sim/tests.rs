@@ -145,6 +145,20 @@ fn a_killed_process_flushes_nothing() {
 }
 
 #[test]
+fn drift_changes_the_rate_of_a_clock_without_a_jump() {
+    let mut sim = hosts(1);
+    let lead_us = |sim: &Simulation| {
+        sim.on(SERVER, sys::boottime_us) as i64 - sim.on(CLIENT, sys::boottime_us) as i64
+    };
+    sim.set_drift(SERVER, 10_000);
+    sim.run(1_000_000);
+    sim.set_drift(SERVER, -20_000);
+    assert_eq!(lead_us(&sim), 10_000);
+    sim.run(2_000_000);
+    assert_eq!(lead_us(&sim), -10_000);
+}
+
+#[test]
 fn each_clock_reacts_to_its_own_faults() {
     let mut sim = hosts(1);
     let clocks = || (sys::monotonic_us(), sys::boottime_us(), SystemTime::now());

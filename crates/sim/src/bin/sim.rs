@@ -1,9 +1,9 @@
 //! Runs random seeds of the simulator on all cores, replays one, or prints simulated figures.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // The runner is outside the worlds.
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use sim::group::figures::{Times, plain_failover};
-use sim::{Report, World, cluster, group, median, storage, traffic};
+use sim::{Report, World, cluster, group, median, storage, sync, traffic};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -22,13 +22,22 @@ struct Arguments {
     /// Run durability and replication without sentinels.
     #[arg(long, group = "setup")]
     data: bool,
+    /// Run `replication-mode sync` and check that the clients' history is linearizable.
+    #[arg(long, group = "setup", value_name = "TOPOLOGY")]
+    sync: Option<sync::Topology>,
+    /// Run the seeds of --sync in async mode, where many must fail.
+    #[arg(long = "async", requires = "sync")]
+    is_async: bool,
+    /// Print all traffic of an idle cluster of whole nodes, in both replication modes.
+    #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u8).range(6..))]
+    sync_traffic: Option<u8>,
     /// Print the timings of Sentinel failovers.
     #[arg(long, group = "setup")]
     timings: bool,
     /// Print the bus traffic of a cluster of this size.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u16).range(6..=16384))]
     traffic: Option<u16>,
-    /// The node timeout for --traffic.
+    /// The node timeout for --traffic and --sync-traffic.
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(100..))]
     timeout: u64,
     /// The number of seeds.
@@ -48,7 +57,7 @@ struct Arguments {
     jobs: Option<std::num::NonZero<usize>>,
 }
 
-type Run = fn(u64) -> World;
+type Run<'a> = &'a (dyn Fn(u64) -> World + Sync + std::panic::RefUnwindSafe);
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -57,10 +66,18 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let (flag, run): (&str, Run) = match arguments {
-        Arguments { cluster: true, .. } => (" --cluster", cluster::chaos::run),
-        Arguments { moves: true, .. } => (" --moves", cluster::moves::run),
-        Arguments { data: true, .. } => (" --data", storage::chaos::run),
-        _ => ("", group::chaos::run),
+        Arguments { cluster: true, .. } => (" --cluster", &cluster::chaos::run),
+        Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
+        Arguments { data: true, .. } => (" --data", &storage::chaos::run),
+        Arguments { sync: Some(topology), is_async, .. } => {
+            let name = topology.to_possible_value().expect("no topology is hidden");
+            let (mode, flag) =
+                if is_async { (sync::Mode::Async, " --async") } else { (sync::Mode::Sync, "") };
+            (&format!(" --sync {}{flag}", name.get_name()), &move |seed| {
+                sync::run(&sync::Options { mode, ..sync::Options::new(topology, seed) })
+            })
+        }
+        _ => ("", &group::chaos::run),
     };
     let mut is_clean = true;
     if let Some(nodes) = arguments.traffic {
@@ -69,6 +86,11 @@ fn main() -> ExitCode {
                 "{nodes} nodes, replicas {replicas}: {:?}",
                 traffic::measure(nodes.into(), replicas, arguments.timeout)
             );
+        }
+    } else if let Some(nodes) = arguments.sync_traffic {
+        for mode in [sync::Mode::Async, sync::Mode::Sync] {
+            let bytes = sync::idle_traffic(nodes.into(), arguments.timeout, mode);
+            println!("{mode:?}: {bytes} bytes per node and second");
         }
     } else if arguments.timings {
         print_timings(arguments.seeds);

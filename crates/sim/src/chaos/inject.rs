@@ -48,8 +48,6 @@ impl<'a> Injector<'a> {
             self.backups.insert(any, world.backup(any));
         }
         (self.chaos.allows)(world, fault, host).then(|| {
-            world.report.count(&format!("fault: {fault:?}"), 1);
-            world.note(format!("fault: {fault:?}"));
             self.inject(world, fault, host);
             fault
         })
@@ -72,7 +70,9 @@ impl<'a> Injector<'a> {
         });
     }
 
-    fn inject(&mut self, world: &mut World, fault: Fault, host: HostId) {
+    pub fn inject(&mut self, world: &mut World, fault: Fault, host: HostId) {
+        world.report.count(&format!("fault: {fault:?}"), 1);
+        world.note(format!("fault: {fault:?}"));
         match fault {
             Fault::Kill
             | Fault::PowerCut
@@ -110,6 +110,10 @@ impl<'a> Injector<'a> {
                 self.later(world, move |world| world.resume(host));
             }
             Fault::OneWayPartition | Fault::Partition => self.partition(world, fault, host),
+            Fault::Isolation => {
+                world.partition(&[host], &world.servers());
+                self.later(world, move |world| world.heal(&[host], &world.servers()));
+            }
             Fault::Reset if world.prng.chance(30) => world.reset_connections(host),
             Fault::Reset => (0..world.prng.between(1, 6)).for_each(|_| world.break_connection()),
             Fault::SlowNetwork => {
@@ -128,6 +132,17 @@ impl<'a> Injector<'a> {
                 self.later(world, move |world| {
                     world.disk_faults(host, |faults| faults.free_bytes = None)
                 });
+            }
+            Fault::FailingFsync => {
+                world.disk_faults(host, |faults| faults.sync_fails = true);
+                excuse_failed_start(world, host);
+                self.later(world, move |world| {
+                    world.disk_faults(host, |faults| faults.sync_fails = false)
+                });
+            }
+            Fault::ClockDrift => {
+                let ppm = pick(&mut world.prng, &[-20_000, -500, 500, 20_000]);
+                world.drift_clock(host, ppm);
             }
             Fault::ClockStep => {
                 let by_ms = world.prng.below(200_000) as i64 - 100_000;
@@ -214,9 +229,10 @@ fn restore_data(world: &mut World, host: HostId, mut backup: Disk) {
     world.restore(host, backup);
 }
 
-/// A server may refuse to start on a full disk.
+/// A server may refuse to start on a full or failing disk.
 fn excuse_failed_start(world: &mut World, host: HostId) {
-    if world.sim.disk(host).faults.free_bytes.is_some() && !world.is_loaded(host) {
+    let faults = world.sim.disk(host).faults.clone();
+    if (faults.free_bytes.is_some() || faults.sync_fails) && !world.is_loaded(host) {
         world.allow_exit(host, 1);
     }
 }

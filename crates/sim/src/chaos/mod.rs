@@ -4,7 +4,7 @@ mod inject;
 
 use crate::loss::{LAG_US, Window};
 use crate::{Hardware, HostId, World};
-use inject::Injector;
+pub(crate) use inject::Injector;
 use os::sim::DiskFaults;
 use std::collections::BTreeSet;
 use stdx::Prng;
@@ -30,6 +30,8 @@ pub enum Fault {
     OneWayPartition,
     /// They are lost in both directions. Some hosts may reach both sides.
     Partition,
+    /// A host is cut off from all other servers, but not from clients.
+    Isolation,
     /// Some connections break, or all of one host.
     Reset,
     /// A host's packets are delayed.
@@ -38,6 +40,10 @@ pub enum Fault {
     StalledDisk,
     /// A disk is full.
     FullDisk,
+    /// Every fsync of a disk fails.
+    FailingFsync,
+    /// All clocks of a host run up to 2 % fast or slow, for good.
+    ClockDrift,
     /// A wall clock steps by up to 100 s, for good.
     ClockStep,
     /// A host restarts at an unused address.
@@ -191,7 +197,8 @@ impl Chaos {
     }
 }
 
-fn repair_all(world: &mut World) {
+/// Ends every fault except those of clocks, and starts every server.
+pub(crate) fn repair_all(world: &mut World) {
     world.note("the faults end".into());
     world.heal_all();
     for host in world.servers() {

@@ -113,7 +113,7 @@ fn one_migration(world: &mut World, node_timeout: u64) {
     let reply = migrate(world, &ranges, at_source, target);
     world.report.count("migrations begun", 1);
     let wanted = Step::ALL.get(world.prng.below(8) as usize).copied();
-    let reached = run_to_step(world, source, target, wanted.unwrap_or(Step::Copying))
+    let reached = run_to_step(world, source, target, wanted.unwrap_or(Step::Copying), 4000)
         .filter(|_| wanted.is_some());
     if let Some(step) = reached {
         world.report.count(&format!("migrations interrupted: {step:?}"), 1);
@@ -161,6 +161,7 @@ pub fn run_to_step(
     source: HostId,
     target: HostId,
     wanted: Step,
+    bound_ms: u64,
 ) -> Option<Step> {
     let give_requests = world.checks.bus.give_requests;
     let step = |world: &World| {
@@ -175,6 +176,6 @@ pub fn run_to_step(
             _ => return None,
         })
     };
-    world.run_until(4000, |world| step(world) >= Some(wanted));
+    world.run_until(bound_ms, |world| step(world) >= Some(wanted));
     step(world)
 }

@@ -88,7 +88,7 @@ fn masters_that_voted_for_a_successor_refuse_a_claim_of_its_slots() {
     world.run_ms(2000);
     migrate(&mut world, &[(4000, 5200)], None, target);
     assert_eq!(
-        moves::run_to_step(&mut world, source, target, Step::Claiming),
+        moves::run_to_step(&mut world, source, target, Step::Claiming, 4000),
         Some(Step::Claiming)
     );
     world.kill(source);

@@ -96,7 +96,10 @@ impl Options {
                 world.write_config(host, &text);
             }
         }
-        world.watch_selections(self.down_after);
+        // In sync mode the in-sync set decides, and the audit of the history checks the result.
+        if !self.config.contains("replication-mode sync") {
+            world.watch_selections(self.down_after);
+        }
         world
     }
 

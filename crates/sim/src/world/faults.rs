@@ -61,6 +61,12 @@ impl World {
         self.sim.step_clock(host, by_ms * 1000);
     }
 
+    /// Makes all clocks of the host run fast or slow.
+    pub fn drift_clock(&mut self, host: HostId, ppm: i64) {
+        self.disturb(host, &format!("drifts by {ppm} ppm"));
+        self.sim.set_drift(host, ppm);
+    }
+
     /// An atomic snapshot of the disk.
     pub fn backup(&self, host: HostId) -> Disk {
         self.sim.disk(host).clone()
@@ -70,6 +76,7 @@ impl World {
     pub fn restore(&mut self, host: HostId, mut backup: Disk) {
         assert!(!self.sim.is_alive(host), "the disk is in use");
         self.disturb(host, "gets another disk");
+        self.machines[host].disk_replaced_us = self.now_us();
         backup.faults = DiskFaults::default();
         *self.sim.disk(host) = backup;
     }

@@ -6,6 +6,7 @@ use cluster::Cluster;
 use commands::digest::{self, Digest};
 use keyspace::{ExpireRule, KeyOptions, Keys, MemoryPolicy};
 use node::Node;
+use resp::info::Fields;
 use sentinel::{MasterStatus, Sentinel, Status};
 use server::io::worker::Shared;
 use server::sentinel::Brain;
@@ -82,6 +83,13 @@ impl World {
     pub fn position(&self, host: HostId) -> Option<(String, u64)> {
         self.node(host, |node| (node.log().ids().replid.to_string(), node.log().offset()))
             .filter(|_| self.is_loaded(host))
+    }
+
+    /// The fields of INFO replication; none unless [`Self::data`] can look.
+    pub fn replication(&self, host: HostId) -> Fields {
+        let section =
+            self.data(host, |node| node.status(|name| name == "Replication").sections.pop());
+        section.flatten().map(|(_, fields)| fields).unwrap_or_default()
     }
 
     /// The number of keys.

@@ -57,6 +57,10 @@ pub(crate) struct Machine {
     pub disturbed_us: u64,
     /// When processes were killed here or lost power.
     pub crashes_us: Vec<u64>,
+    /// When a process last ended by itself.
+    pub exited_us: u64,
+    /// When the disk was last wiped or restored.
+    pub disk_replaced_us: u64,
     /// Those of the latest process.
     pub transitions: Vec<(Transition, u64)>,
     expected_exit: i32,
@@ -80,6 +84,8 @@ impl World {
             started_us: 0,
             disturbed_us: 0,
             crashes_us: Vec::new(),
+            exited_us: 0,
+            disk_replaced_us: 0,
             transitions: Vec::new(),
             expected_exit: 0,
         });
@@ -148,6 +154,7 @@ impl World {
 
     pub(super) fn exited(&mut self, host: HostId, code: i32) {
         self.disturb(host, &format!("exits with code {code}"));
+        self.machines[host].exited_us = self.now_us();
         if code != 0 && code != self.machines[host].expected_exit {
             self.violation(format!("{} exited with code {code}", self.sim.name(host)));
         }

@@ -1,9 +1,16 @@
 //! The operations of all clients, and their audit against the final data.
 //!
 //! Each key is a list, and each append adds the number of its operation. The final list therefore gives
-//! the order of all surviving writes, and no search for a linearization is needed.
+//! the order of all surviving writes, and no search for a linearization is needed. Queues and expiring
+//! values get their order in the same way: the transaction that writes one also appends to its list.
 
-use crate::World;
+mod expiry;
+mod queue;
+#[cfg(test)]
+mod tests;
+mod transactions;
+
+use crate::{HostId, World};
 use resp::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,6 +25,10 @@ pub enum Request {
     Append,
     /// LRANGE of the end of the list.
     Read,
+    /// A pop from the list's queue, to which every append to the list also pushes.
+    Pop,
+    /// GET of the list's value, which every append to the list also sets, with a TTL.
+    Get,
 }
 
 /// What a client learned.
@@ -31,7 +42,27 @@ pub enum Outcome {
     Appended(usize),
     /// The list ends with these elements.
     Read(Vec<usize>),
+    /// The result of a pop or GET.
+    Found(Option<usize>),
 }
+
+/// The number of an operation in a reply. Anything else gives a number that no operation has.
+pub(crate) fn number(item: &Value) -> usize {
+    item.as_i64().map_or(usize::MAX, |number| number as usize)
+}
+
+/// The key of a list's queue or expiring value.
+pub(crate) fn companion(list: &str) -> String {
+    format!("{list}:data")
+}
+
+/// The TTL of the value that an operation sets; `None` for one that outlasts every run.
+pub(crate) fn ttl_ms(id: usize) -> Option<usize> {
+    (!id.is_multiple_of(4)).then_some(10 + id * 37 % 300)
+}
+
+/// The final lists and queues, by key.
+pub type Data = BTreeMap<String, Vec<usize>>;
 
 impl Outcome {
     /// Interprets a reply.
@@ -49,7 +80,6 @@ impl Outcome {
             "READONLY",
             "TRYAGAIN",
         ];
-        let number = |item: &Value| item.as_i64().map_or(usize::MAX, |number| number as usize);
         match reply {
             Value::Int(_) => Outcome::Appended(number(reply)),
             Value::Array(items) => Outcome::Read(items.iter().map(number).collect()),
@@ -68,6 +98,8 @@ pub struct Operation {
     pub key: String,
     /// What was asked.
     pub request: Request,
+    /// The number of the first operation of its transaction or script; otherwise its own.
+    pub transaction: usize,
     /// When it was sent.
     pub invoked_us: u64,
     /// When the reply arrived; `u64::MAX` without one.
@@ -91,8 +123,59 @@ pub struct Audit {
     pub stale: Vec<Operation>,
     /// Reads that saw an append which did not survive.
     pub dirty: Vec<Operation>,
+    /// Pops whose element was delivered again, or is still queued.
+    pub doubled: Vec<Operation>,
+    /// Operations that fit no single order of all keys. Only sought if nothing else is wrong.
+    pub unordered: Vec<Operation>,
     /// What not even asynchronous replication allows: invented, refused, duplicated or reordered writes.
     pub corrupt: Vec<String>,
+}
+
+impl Audit {
+    /// Describes the first finding, unless the history is linearizable.
+    pub fn anomaly(&self) -> Option<String> {
+        let kinds = [
+            ("lost writes", &self.lost),
+            ("stale reads", &self.stale),
+            ("reads of writes that vanished", &self.dirty),
+            ("doubled deliveries", &self.doubled),
+            ("operations out of order", &self.unordered),
+        ];
+        self.corrupt.first().cloned().or_else(|| {
+            let (kind, found) = kinds.into_iter().find(|(_, found)| !found.is_empty())?;
+            Some(format!("{} {kind}, first {:?}", found.len(), found[0]))
+        })
+    }
+}
+
+/// The newest version that replies have shown to any client, as time passes.
+#[derive(Default)]
+struct Floor {
+    /// Arrival times with versions.
+    shown: BTreeSet<(u64, usize)>,
+    version: usize,
+}
+
+impl Floor {
+    fn show(&mut self, op: &Operation, version: usize) {
+        self.shown.insert((op.completed_us, version));
+    }
+
+    /// The version that `op` must at least see. Call it in the order of invocation.
+    fn before(&mut self, op: &Operation) -> usize {
+        while let Some(&(at_us, version)) = self.shown.first()
+            && at_us <= op.invoked_us
+        {
+            self.version = version.max(self.version);
+            self.shown.pop_first();
+        }
+        self.version
+    }
+}
+
+/// For each element, the length of the list that ends with it.
+fn lengths(list: &[usize]) -> BTreeMap<usize, usize> {
+    list.iter().copied().zip(1..).collect()
 }
 
 impl History {
@@ -109,12 +192,15 @@ impl History {
             server,
             key: key.into(),
             request,
+            transaction: id,
             invoked_us: now_us,
             completed_us: u64::MAX,
             outcome: Outcome::Unknown,
         });
         match request {
             Request::Append => (id, vec!["RPUSH".into(), key.into(), id.to_string()]),
+            Request::Pop => (id, vec!["LPOP".into(), companion(key)]),
+            Request::Get => (id, vec!["GET".into(), companion(key)]),
             Request::Read => {
                 (id, vec!["LRANGE".into(), key.into(), format!("-{READ_LENGTH}"), "-1".into()])
             }
@@ -132,8 +218,42 @@ impl History {
         recent.any(|op| matches!(op.outcome, Outcome::Appended(_)))
     }
 
-    /// Checks the operations on one key against its final list.
-    fn audit(&self, key: &str, list: &[usize], audit: &mut Audit) {
+    /// Accepts a loss at `at_us`: what began earlier may be undone. Refusals still bind.
+    pub fn forgive(&mut self, at_us: u64) {
+        for op in self.0.iter_mut().filter(|op| op.invoked_us < at_us) {
+            if op.outcome != Outcome::Refused {
+                (op.completed_us, op.outcome) = (u64::MAX, Outcome::Unknown);
+            }
+        }
+    }
+
+    fn keys(&self) -> BTreeSet<&str> {
+        self.0.iter().map(|op| op.key.as_str()).collect()
+    }
+
+    fn on_key(&self, key: &str) -> impl Iterator<Item = (usize, &Operation)> {
+        self.0.iter().enumerate().filter(move |(_, op)| op.key == key)
+    }
+
+    /// Checks all operations against data that was read after the last reply.
+    pub fn audit(&self, data: &Data) -> Audit {
+        let mut audit = Audit::default();
+        for key in self.keys() {
+            self.audit_list(key, &data[key], &mut audit);
+            if !audit.corrupt.is_empty() {
+                return audit;
+            }
+            self.audit_expiry(key, &data[key], &mut audit);
+            if let Some(queue) = data.get(&companion(key)) {
+                self.audit_queue(key, &data[key], queue, &mut audit);
+            }
+        }
+        self.audit_transactions(data, &mut audit);
+        audit
+    }
+
+    /// Checks the appends and reads of one key against its final list.
+    fn audit_list(&self, key: &str, list: &[usize], audit: &mut Audit) {
         // For each element, the length of the list that ends with it.
         let mut lengths = BTreeMap::new();
         for (at, id) in list.iter().enumerate() {
@@ -145,20 +265,14 @@ impl History {
                 audit.corrupt.push(format!("{key} has {id} at index {at}: {op:?}"));
             }
         }
-        // Lengths that replies have shown, by arrival time, until later operations begin.
-        let (mut shown, mut floor) = (BTreeSet::<(u64, usize)>::new(), 0);
-        for (id, op) in self.0.iter().enumerate().filter(|(_, op)| op.key == key) {
-            while let Some(&(_, length)) =
-                shown.first().filter(|(at_us, _)| *at_us <= op.invoked_us)
-            {
-                floor = length.max(floor);
-                shown.pop_first();
-            }
+        let mut shown = Floor::default();
+        for (id, op) in self.on_key(key) {
+            let floor = shown.before(op);
             if lengths.get(&id).is_some_and(|length| *length <= floor) {
                 audit.corrupt.push(format!("{key} has {id} before an earlier write"));
             }
             let length = match &op.outcome {
-                Outcome::Unknown | Outcome::Refused => continue,
+                Outcome::Unknown | Outcome::Refused | Outcome::Found(_) => continue,
                 Outcome::Appended(_) => {
                     audit.acknowledged += 1;
                     lengths.get(&id).copied()
@@ -172,9 +286,9 @@ impl History {
             };
             match (op.request, length) {
                 (Request::Append, None) => audit.lost.push(op.clone()),
-                (Request::Read, None) => audit.dirty.push(op.clone()),
+                (_, None) => audit.dirty.push(op.clone()),
                 (Request::Read, Some(length)) if length < floor => audit.stale.push(op.clone()),
-                (_, Some(length)) => drop(shown.insert((op.completed_us, length))),
+                (_, Some(length)) => shown.show(op, length),
             }
         }
     }
@@ -186,20 +300,33 @@ impl World {
     pub fn audit(&mut self) -> Audit {
         self.stop_clients();
         let keys: BTreeSet<String> =
-            self.history.borrow().0.iter().map(|op| op.key.clone()).collect();
-        let mut audit = Audit::default();
+            self.history.borrow().keys().into_iter().map(String::from).collect();
+        let mut data = Data::new();
         for key in keys {
-            let named = || {
-                self.sentinels().into_iter().find_map(|host| crate::group::named_master(self, host))
-            };
-            let owner = crate::cluster::serving(self, stdx::key_hash_slot(key.as_bytes())).pop();
-            let master = owner.or_else(named).or_else(|| self.masters().pop());
+            let master = self.master_of(&key);
             match master.map(|master| Outcome::of(&self.must(master, &["LRANGE", &key, "0", "-1"])))
             {
-                Some(Outcome::Read(list)) => self.history.borrow().audit(&key, &list, &mut audit),
-                _ => self.violation(format!("no master serves {key}")),
+                Some(Outcome::Read(list)) => drop(data.insert(key, list)),
+                _ => {
+                    self.violation(format!("no master serves {key}"));
+                    return Audit::default();
+                }
             }
         }
+        self.audit_against(&data)
+    }
+
+    /// The node that should serve a key, once the servers agree.
+    pub(crate) fn master_of(&self, key: &str) -> Option<HostId> {
+        let named =
+            || self.sentinels().into_iter().find_map(|host| crate::group::named_master(self, host));
+        let owner = crate::cluster::serving(self, stdx::key_hash_slot(key.as_bytes())).pop();
+        owner.or_else(named).or_else(|| self.masters().pop())
+    }
+
+    /// Like [`Self::audit`], with data that the caller has read.
+    pub(crate) fn audit_against(&mut self, data: &Data) -> Audit {
+        let audit = self.history.borrow().audit(data);
         self.report.count("acknowledged writes", audit.acknowledged as u64);
         self.report.count("acknowledged writes lost", audit.lost.len() as u64);
         self.report.count("reads that were stale", audit.stale.len() as u64);
@@ -208,44 +335,5 @@ impl World {
             self.violation(first.clone());
         }
         audit
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Outcome::{Appended, Read, Refused, Unknown};
-    use super::{Audit, History, Outcome, Request};
-
-    /// Lost, stale, dirty and corrupt, for operations that start 10 µs apart and take `duration_us`.
-    fn findings(duration_us: u64, outcomes: &[Outcome], list: &[usize]) -> [usize; 4] {
-        let (mut history, mut audit) = (History::default(), Audit::default());
-        for (at_us, outcome) in (0..).step_by(10).zip(outcomes) {
-            let request = if matches!(outcome, Read(_)) { Request::Read } else { Request::Append };
-            let (id, _) = history.invoke(at_us, ([10, 0, 0, 1], 1).into(), "k", request);
-            history.complete(id, at_us + duration_us, outcome.clone());
-        }
-        history.audit("k", list, &mut audit);
-        [audit.lost.len(), audit.stale.len(), audit.dirty.len(), audit.corrupt.len()]
-    }
-
-    #[test]
-    fn linearizable_histories_pass() {
-        assert_eq!(
-            findings(5, &[Appended(1), Unknown, Unknown, Refused, Read(vec![0])], &[0, 2]),
-            [0; 4]
-        );
-        assert_eq!(findings(50, &[Appended(2), Appended(1), Read(vec![])], &[1, 0]), [0; 4]);
-    }
-
-    #[test]
-    fn each_anomaly_is_found() {
-        assert_eq!(findings(5, &[Appended(1), Appended(1)], &[1]), [1, 0, 0, 0]);
-        assert_eq!(findings(5, &[Appended(1), Read(vec![])], &[0]), [0, 1, 0, 0]);
-        assert_eq!(findings(5, &[Unknown, Read(vec![0]), Read(vec![])], &[0]), [0, 1, 0, 0]);
-        assert_eq!(findings(5, &[Unknown, Read(vec![0])], &[]), [0, 0, 1, 0]);
-        assert_eq!(findings(5, &[Refused], &[0]), [0, 0, 0, 1]);
-        assert_eq!(findings(5, &[Unknown], &[0, 0]), [0, 0, 0, 1]);
-        assert_eq!(findings(5, &[], &[7]), [0, 0, 0, 1]);
-        assert_eq!(findings(5, &[Appended(2), Appended(1)], &[1, 0]), [0, 0, 0, 1]);
     }
 }
