@@ -136,7 +136,7 @@ def on_a_terminal(words):
     """All that a program prints to a terminal."""
     pid, terminal = pty.fork()
     if pid == 0:
-        os.execv(words[0], words)
+        os.execve(words[0], words, {**os.environ, "TERM": "xterm"})
     printed = b""
     while True:
         try:

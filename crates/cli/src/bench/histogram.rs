@@ -1,77 +1,74 @@
 //! Latencies counted in buckets of 8 microseconds, from 16 milliseconds on with three significant
 //! digits: what redis-benchmark's numbers are rounded to.
 
-use std::collections::BTreeMap;
+/// Longer latencies count as this one, a day.
+const MICROS_MAX: u64 = 86_400_000_000;
 
 /// Counts of latencies in microseconds.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Histogram {
-    counts: BTreeMap<u64, u64>,
-    total: u64,
+    counts: hdrhistogram::Histogram<u64>,
+    /// For an exact mean.
     sum: u64,
 }
 
-/// The highest latency that shares a bucket with `micros`.
-pub fn bucket(micros: u64) -> u64 {
-    let bits = u64::BITS - micros.leading_zeros();
-    let low = bits.saturating_sub(11).max(3);
-    micros | ((1 << low) - 1)
+impl Default for Histogram {
+    fn default() -> Histogram {
+        let counts = hdrhistogram::Histogram::new_with_bounds(8, MICROS_MAX, 3);
+        Histogram { counts: counts.expect("the bounds are valid"), sum: 0 }
+    }
 }
 
 impl Histogram {
+    /// The highest latency that shares a bucket with `micros`.
+    pub fn bucket(&self, micros: u64) -> u64 {
+        self.counts.highest_equivalent(micros)
+    }
+
     /// Counts one latency.
     pub fn add(&mut self, micros: u64) {
-        *self.counts.entry(bucket(micros)).or_insert(0) += 1;
-        self.total += 1;
+        self.counts.saturating_record(micros);
         self.sum = self.sum.saturating_add(micros);
     }
 
     /// Adds all that another one has counted.
     pub fn merge(&mut self, other: &Histogram) {
-        for (value, count) in &other.counts {
-            *self.counts.entry(*value).or_insert(0) += count;
-        }
-        self.total += other.total;
+        self.counts += &other.counts;
         self.sum = self.sum.saturating_add(other.sum);
     }
 
     /// How many have been counted.
     pub fn total(&self) -> u64 {
-        self.total
+        self.counts.len()
     }
 
     /// The mean in microseconds; 0 of none.
     pub fn mean(&self) -> f64 {
-        if self.total == 0 { 0.0 } else { self.sum as f64 / self.total as f64 }
+        self.sum as f64 / self.total().max(1) as f64
     }
 
     /// The low end of the smallest's bucket; 0 of none.
     pub fn min(&self) -> u64 {
-        self.counts.keys().next().map_or(0, |value| value & !7)
+        self.counts.min()
     }
 
     /// The greatest; 0 of none.
     pub fn max(&self) -> u64 {
-        self.counts.keys().next_back().copied().unwrap_or(0)
+        self.at_percentile(100.0).0
     }
 
     /// The latency that `percent` of all do not exceed, and how many do not.
     pub fn at_percentile(&self, percent: f64) -> (u64, u64) {
-        let wanted =
-            ((percent / 100.0 * self.total as f64).ceil() as u64).clamp(1, self.total.max(1));
-        let mut seen = 0;
-        for (value, count) in &self.counts {
-            seen += count;
-            if seen >= wanted {
-                return (*value, seen);
-            }
+        if self.counts.is_empty() {
+            return (0, 0);
         }
-        (self.max(), self.total)
+        let micros = self.bucket(self.counts.value_at_percentile(percent));
+        (micros, self.count_up_to(micros))
     }
 
-    /// How many do not exceed `micros`.
+    /// How many lie in the buckets up to that of `micros`.
     pub fn count_up_to(&self, micros: u64) -> u64 {
-        self.counts.range(..=micros).map(|(_, count)| count).sum()
+        self.counts.count_between(0, micros)
     }
 }
 
@@ -98,8 +95,8 @@ mod tests {
 
     #[test]
     fn buckets_keep_three_digits() {
-        for micros in [0, 1, 2047, 2048, 4097, 1_000_003, u64::MAX] {
-            let top = bucket(micros);
+        for micros in [0, 1, 2047, 2048, 4097, 1_000_003, MICROS_MAX] {
+            let top = Histogram::default().bucket(micros);
             assert!(top >= micros && (top - micros) as f64 <= micros as f64 / 1000.0 + 7.0);
         }
         assert_eq!(Histogram::default().at_percentile(50.0), (0, 0));

@@ -1,7 +1,7 @@
 //! Results in redis-benchmark's forms: whole, quiet, CSV.
 
 use super::engine::{Measured, Node};
-use super::histogram::{Histogram, bucket};
+use super::histogram::Histogram;
 use super::options::Options;
 use super::suite::Test;
 
@@ -121,7 +121,7 @@ fn percentiles(all: &Histogram) -> String {
 fn cumulative(all: &Histogram) -> String {
     let (mut text, mut step, mut before) = (String::new(), 100_u64, None);
     loop {
-        let top = bucket(step);
+        let top = all.bucket(step);
         let count = all.count_up_to(top);
         if before != Some(count) {
             let percent = 100.0 * count as f64 / all.total().max(1) as f64;

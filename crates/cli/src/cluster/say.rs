@@ -3,8 +3,10 @@
 //! What cannot be printed is dropped. Whoever read the output may have left, as `head` does; a move
 //! of slots that is under way is brought to its end all the same.
 
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, BufRead};
 use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::shell::emit;
 
@@ -62,117 +64,73 @@ pub fn confirm(question: &str) -> bool {
     ask(&format!("{question} (type 'yes' to accept): ")).as_deref() == Some("yes")
 }
 
-/// Least time between two pictures of a bar.
-const FRAME: Duration = Duration::from_millis(100);
-/// Characters of a full bar.
-const WIDTH: usize = 30;
-
 /// How far long work has come: a bar on a terminal; elsewhere the caller prints its lines.
 pub struct Progress {
-    unit: &'static str,
-    total: usize,
-    done: usize,
+    bar: ProgressBar,
     keys: usize,
-    began: Instant,
-    drawn: Option<Instant>,
-    bar: bool,
-    /// Work that is done sooner has no bar.
-    patience: Duration,
+    /// When the bar appears; `None` if standard output cannot show one.
+    show_at: Option<Instant>,
 }
 
 impl Progress {
     /// Work of `total` units, such as slots.
     pub fn new(unit: &'static str, total: usize) -> Progress {
-        let bar = io::stdout().is_terminal();
-        let (began, patience) = (Instant::now(), Duration::ZERO);
-        Progress { unit, total, done: 0, keys: 0, began, drawn: None, bar, patience }
+        Progress::after(Duration::ZERO, unit, total as u64)
     }
 
     /// As [`Progress::new`], for work that is often short. A total of 0 is not known.
     pub fn of_long(unit: &'static str, total: u64) -> Progress {
-        let total = usize::try_from(total).unwrap_or(usize::MAX);
-        Progress { patience: Duration::from_millis(500), ..Progress::new(unit, total) }
+        Progress::after(Duration::from_millis(500), unit, total)
     }
 
-    /// Makes room for a line; the bar comes back below it.
+    fn after(delay: Duration, unit: &'static str, total: u64) -> Progress {
+        let template = match total {
+            0 => "{pos} {prefix}",
+            _ => "[{bar:30}] {pos} of {len} {prefix}{msg}, {eta} left",
+        };
+        let style = ProgressStyle::with_template(template).expect("the template is valid");
+        let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::hidden())
+            .with_style(style.progress_chars("#."))
+            .with_prefix(unit);
+        let show_at = (!ProgressDrawTarget::stdout().is_hidden()).then(|| Instant::now() + delay);
+        Progress { bar, keys: 0, show_at }
+    }
+
+    /// Erases the bar so that a line can be printed. The next [`Progress::add`] draws it again.
     pub fn clear(&mut self) {
-        if self.drawn.take().is_some() {
-            plain("\r\x1b[K");
+        if !self.bar.is_hidden() {
+            let style = self.bar.style();
+            self.bar.set_style(ProgressStyle::with_template("").expect("the template is valid"));
+            self.bar.force_draw();
+            self.bar.set_draw_target(ProgressDrawTarget::hidden());
+            self.bar.set_style(style);
         }
     }
 
     /// True if there is a bar, which lines would tear.
     pub fn has_bar(&self) -> bool {
-        self.bar
+        self.show_at.is_some()
     }
 
     /// So many units are done, and so many keys moved with them.
     pub fn add(&mut self, units: usize, keys: usize) {
-        self.done += units;
-        self.keys += keys;
-        let due = match self.drawn {
-            Some(drawn) => drawn.elapsed() >= FRAME || self.done == self.total,
-            None => self.began.elapsed() >= self.patience,
-        };
-        if self.bar && due {
-            self.drawn = Some(Instant::now());
-            plain(&format!("\r\x1b[K{}", self.line(self.began.elapsed())));
+        if self.bar.is_hidden() && self.show_at.is_some_and(|at| at <= Instant::now()) {
+            self.bar.set_draw_target(ProgressDrawTarget::stdout());
         }
-    }
-
-    fn line(&self, took: Duration) -> String {
-        if self.total == 0 {
-            return format!("{} {}", self.done, self.unit);
+        if keys > 0 {
+            self.keys += keys;
+            self.bar.set_message(format!(", {} keys", self.keys));
         }
-        let full = WIDTH * self.done.min(self.total) / self.total.max(1);
-        let mut line = format!(
-            "[{}{}] {} of {} {}",
-            "#".repeat(full),
-            ".".repeat(WIDTH - full),
-            self.done,
-            self.total,
-            self.unit
-        );
-        if self.keys > 0 {
-            line += &format!(", {} keys", self.keys);
-        }
-        if self.done > 0 && self.done < self.total && took.as_secs() > 0 {
-            let left = took.as_secs_f64() * (self.total - self.done) as f64 / self.done as f64;
-            line += &format!(", {} s left", left.ceil());
-        }
-        line
+        self.bar.inc(units as u64);
     }
 }
 
 impl Drop for Progress {
-    /// What comes next begins on a line of its own.
+    /// Leaves the bar on the screen, on a line of its own.
     fn drop(&mut self) {
-        if self.drawn.is_some() {
+        if !self.bar.is_hidden() {
+            self.bar.abandon();
             plain("\n");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bar_tells_what_is_done_and_what_is_left() {
-        let mut progress = Progress::new("slots", 200);
-        progress.bar = false;
-        let none = format!("[{}] 0 of 200 slots", ".".repeat(30));
-        assert_eq!(progress.line(Duration::from_secs(9)), none);
-        progress.add(50, 7);
-        let part =
-            format!("[{}{}] 50 of 200 slots, 7 keys, 30 s left", "#".repeat(7), ".".repeat(23));
-        assert_eq!(progress.line(Duration::from_secs(10)), part);
-        progress.add(150, 0);
-        let all = format!("[{}] 200 of 200 slots, 7 keys", "#".repeat(30));
-        assert_eq!(progress.line(Duration::from_secs(10)), all);
-        let mut unknown = Progress::of_long("bytes", 0);
-        unknown.add(50, 0);
-        assert_eq!(unknown.line(Duration::from_secs(10)), "50 bytes");
-        assert!(unknown.drawn.is_none(), "too soon");
     }
 }
