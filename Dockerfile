@@ -21,7 +21,7 @@ ENV PATH=/usr/local/bin:/usr/bin:/bin
 WORKDIR /data
 VOLUME /data
 USER 999:999
-EXPOSE 6379 26379
+EXPOSE 6379 6400 26379
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s CMD ["/usr/local/bin/redoubt", "healthcheck"]
 ENTRYPOINT ["/usr/local/bin/redoubt", "container"]
@@ -37,7 +37,7 @@ WORKDIR /data
 VOLUME /data
 # The user of the common image: its volumes open without a chown.
 USER 999:999
-EXPOSE 6379 26379
+EXPOSE 6379 6400 26379
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s CMD ["/usr/local/bin/redoubt", "healthcheck"]
 ENTRYPOINT ["/usr/local/bin/redoubt", "container"]

@@ -5,16 +5,15 @@
 //! of the image.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // This is where sockets, files, clocks and threads live.
 
+mod allocator;
 mod check;
 mod check_config;
+mod completions;
 mod container;
 mod program;
+mod subcommands;
 
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: structures::SmallSteps<tikv_jemallocator::Jemalloc> =
-    structures::SmallSteps(tikv_jemallocator::Jemalloc);
 
 fn main() -> ExitCode {
     program::main()

@@ -1,8 +1,8 @@
 //! Which program this is called as, and its command line.
 
-use crate::check_config;
 use crate::container;
 use crate::container::env::Environment;
+use crate::subcommands;
 use config::{Action, CommandLine, Loaded};
 use os::sys;
 use server::data::config_file::{self, Composed, ConfigFile};
@@ -35,71 +35,24 @@ pub fn main() -> ExitCode {
         None => (String::new(), Vec::new()),
     };
     match first.as_str() {
-        "server" => server(rest, false),
-        "check-aof" => crate::check::aof::main(&rest),
-        "check-rdb" => crate::check::rdb::main(&rest),
-        "sentinel" => server(rest, true),
-        "container" => container::main(rest),
-        "healthcheck" => container::healthcheck(rest),
-        "variables" => container::print_variables(),
-        "check-config" => check_config::main(rest),
-        "--version" | "-v" | "version" => {
+        "--version" | "-v" | "-V" | "version" => {
             println!("redoubt {} (Redis {VERSION})", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
         }
-        "" | "--help" | "-h" | "help" => {
-            print!("{HELP}");
-            if first.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        "help" if rest.len() == 1 && !rest[0].as_bytes().starts_with(b"-") => {
+            subcommands::run(&rest[0].to_string_lossy(), vec!["--help".into()])
         }
-        other => {
-            if let Some(code) = cli::dispatch(other, rest) {
-                return code;
-            }
-            eprintln!("redoubt: there is no subcommand '{other}'. `redoubt --help` lists them.");
-            ExitCode::from(2)
+        "--help" | "-h" | "help" => subcommands::print_help(),
+        "" => {
+            subcommands::print_help();
+            ExitCode::FAILURE
         }
+        name => subcommands::run(name, rest),
     }
 }
 
-const HELP: &str = "\
-Redoubt: a Redis-compatible data store with built-in failover.
-
-Usage: redoubt SUBCOMMAND [arguments]
-
-A local group:
-  up        start one master, two replicas and three sentinels, with a live view
-  status    show roles, replication lag and sentinel state
-  kill, pause, resume, start NODE
-            act on one node of the group
-  down      stop the group
-
-Any deployment:
-  doctor    diagnose a running group through its sentinels or nodes
-
-Single programs:
-  server    a data server; arguments as redis-server's: [FILE|-] [--directive value ...]
-  sentinel  a sentinel; arguments as redis-sentinel's: FILE [--directive value ...]
-  check-config
-            validate a configuration: FILE [--sentinel] [--directive value ...]
-  cli       a client; arguments as redis-cli's: [-h HOST] [-p PORT] [-a PASSWORD] [COMMAND ...]
-  benchmark a load generator; arguments as redis-benchmark's: [-t TESTS] [-n REQUESTS] [-c CLIENTS] [COMMAND ...]
-  check-aof check or repair an AOF: [--fix|--truncate-to-timestamp TIME] FILE;
-            --plain PART prints its commands without checksums, to be edited or piped
-  check-rdb check an RDB file: FILE
-
-In a container:
-  container [redis-server|redis-sentinel] [arguments]
-            the image's entrypoint: as above, and configured by environment variables as well
-  healthcheck [PORT]
-            check that the container's server responds
-  variables lists the environment variables that `container` understands
-
-Called through a link named redis-server, redis-sentinel, redis-cli, redis-benchmark, redis-check-aof or
-redis-check-rdb it is that program. The same names with valkey- work too.
-`redoubt SUBCOMMAND --help` shows details.
-";
-
-fn server(args: Vec<std::ffi::OsString>, sentinel: bool) -> ExitCode {
+/// Runs a data server or a sentinel outside a container.
+pub fn server(args: Vec<std::ffi::OsString>, sentinel: bool) -> ExitCode {
     let args: Vec<Vec<u8>> = args.into_iter().map(OsStringExt::into_vec).collect();
     node(&args, sentinel, None)
 }
@@ -286,8 +239,9 @@ fn prepare(
     }
     server::log::use_system_log(&loaded.config);
     container::log_notes(&loaded);
-    if environment.is_some() && !line.sentinel {
+    if let Some(environment) = environment.filter(|_| !line.sentinel) {
         container::explain_protected_mode(&loaded);
+        container::find_role(&mut loaded.config, environment).map_err(in_environment)?;
     }
     if loaded.config.daemonize
         && let Err(error) = os::sys::daemonize()

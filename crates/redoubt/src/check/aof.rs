@@ -14,6 +14,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+pub const HELP: &str = "\
+Usage: redoubt check-aof [OPTION] FILE
+
+Checks an AOF. FILE is its manifest or one of its files. Stop the server before a repair.
+
+  --fix                         truncate the AOF at the first error, after asking
+  --truncate-to-timestamp TIME  drop the commands after this Unix time (needs aof-timestamp-enabled)
+  --plain                       print one file's commands without checksums, to be edited or piped
+";
+
 const USAGE: &str =
     "Usage: redis-check-aof [--fix|--truncate-to-timestamp $timestamp] <file.manifest|file.aof>";
 

@@ -9,6 +9,12 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 use std::process::ExitCode;
 
+pub const HELP: &str = "\
+Usage: redoubt check-rdb FILE
+
+Checks an RDB file without changing it. Exit status: 0 valid, 1 damaged or unreadable.
+";
+
 /// Runs the command.
 pub fn main(args: &[OsString]) -> ExitCode {
     let [file] = args else {

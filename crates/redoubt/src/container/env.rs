@@ -17,6 +17,7 @@ use table::{Becomes, NUMBERS, SENTINEL_DIRECTIVES, VARIABLES};
 use values::{Value, both_given, redis_name, secret};
 
 mod imported;
+mod roles;
 mod table;
 mod values;
 
@@ -67,6 +68,7 @@ impl Environment {
     ) -> Result<Environment, String> {
         let (empty, vars): (BTreeMap<_, _>, BTreeMap<_, _>) =
             vars.into_iter().partition(|(_, value)| value.is_empty());
+        roles::check_mode(&vars)?;
         let mut env = Environment::default();
         for row in all_variables() {
             if let Some(value) = values::find(&vars, row.name, read, &mut env.warnings)? {
@@ -75,6 +77,10 @@ impl Environment {
         }
         for (name, value) in &vars {
             if !name.starts_with("REDOUBT_") || is_known(name) || is_service_link(name, value) {
+                continue;
+            }
+            // The router reads its own variables, and services may share one block of them.
+            if name.starts_with("REDOUBT_ROUTER_") {
                 continue;
             }
             let (target, text) = match (target(name), name.strip_suffix("_FILE")) {
@@ -145,7 +151,8 @@ impl Environment {
             || self.unknown.iter().any(|name| name.starts_with("REDIS_SENTINEL_"))
             || self.mounted_file(true).is_some()
             || self.directives.iter().any(|(_, target, _)| matches!(target, Target::Sentinel(..)));
-        speaks_of_sentinel && self.get("REDIS_REPLICATION_MODE").is_none()
+        speaks_of_sentinel
+            && self.get("REDIS_REPLICATION_MODE").or(self.get("REDOUBT_SENTINELS")).is_none()
     }
 
     /// Whether a variable gives the password that clients of this kind of node need.
@@ -179,17 +186,7 @@ impl Environment {
     /// A variable whose value can't be understood.
     pub fn data_lines(&self) -> Result<Vec<EnvLine>, String> {
         let mut lines = Lines::default();
-        let is_replica = match self.get("REDIS_REPLICATION_MODE").map(str::to_ascii_lowercase) {
-            None => false,
-            Some(mode) if mode == "master" || mode == "primary" => false,
-            Some(mode) if mode == "replica" || mode == "slave" => true,
-            Some(mode) => {
-                return Err(format!(
-                    "REDIS_REPLICATION_MODE={mode}: it must be master, replica or slave."
-                ));
-            }
-        };
-        if is_replica {
+        if self.is_replica()? {
             let host = self.get("REDIS_MASTER_HOST").unwrap_or(MASTER_HOST);
             let port = self.get("REDIS_MASTER_PORT_NUMBER").unwrap_or(MASTER_PORT);
             lines.add("REDIS_MASTER_HOST", &["replicaof", host, port]);
@@ -372,6 +369,8 @@ impl Environment {
     fn add_directives(&self, lines: &mut Lines, set: Option<&str>) -> Result<(), String> {
         for (variable, target, value) in &self.directives {
             match (target, set) {
+                // Sentinels learn the mode from the data nodes.
+                (Target::Ordinary(row), Some(_)) if row.name == "replication-mode" => {}
                 // Lines of `save` add up.
                 (Target::Ordinary(row), _) if row.name == "save" && !value.is_empty() => {
                     lines.add(variable, &["save", ""]);

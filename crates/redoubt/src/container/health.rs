@@ -12,6 +12,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
+pub const HELP: &str = "\
+Usage: redoubt healthcheck [PORT]
+
+Exits with 0 if the container's data server, sentinel or router answers and is not loading, and
+with 1 otherwise. Without PORT, the address follows from the container's command and variables.
+";
+
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(4);
 const REPLY_BYTES_MAX: usize = 64 << 10;
@@ -22,6 +29,8 @@ struct Target {
     addr: SocketAddr,
     /// Only TLS is spoken there: that it accepts has to be enough.
     tls: bool,
+    /// A router forwards PING, and holds it while there is no master.
+    is_router: bool,
 }
 
 /// Runs `redoubt healthcheck [PORT]`.
@@ -29,7 +38,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let target = match args.as_slice() {
         [] => of_container(),
         [port] => match port.to_str().and_then(|port| port.parse().ok()) {
-            Some(port) => Ok(Target { addr: loopback(port), tls: false }),
+            Some(port) => Ok(Target { addr: loopback(port), tls: false, is_router: false }),
             None => Err("usage: redoubt healthcheck [PORT]".to_string()),
         },
         _ => Err("usage: redoubt healthcheck [PORT]".to_string()),
@@ -84,8 +93,10 @@ fn target_of(
     environment: &Environment,
     read: &dyn Fn(&std::path::Path) -> Option<Vec<u8>>,
 ) -> Result<Target, String> {
-    let Plan::Node { sentinel, args } = plan(words, environment.is_sentinel()) else {
-        return Err("the container runs another program".into());
+    let (sentinel, args) = match plan(words, environment.is_sentinel()) {
+        Plan::Node { sentinel, args } => (sentinel, args),
+        Plan::Own { name: "router", args } => return Ok(router_target(&args)),
+        _ => return Err("the container runs another program".into()),
     };
     let line = config::CommandLine::parse(&args, sentinel);
     let file = line
@@ -112,7 +123,23 @@ fn target_of(
         .max_by_key(|ip| (ip.is_loopback(), ip.is_ipv4()))
         .filter(|_| !config.bind.iter().any(|word| word.contains('*') || word == "0.0.0.0"))
         .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    Ok(Target { addr: SocketAddr::new(ip, port), tls })
+    Ok(Target { addr: SocketAddr::new(ip, port), tls, is_router: false })
+}
+
+/// Where a router listens. It is running, so its arguments are valid.
+fn router_target(args: &[Vec<u8>]) -> Target {
+    fn value<T: std::str::FromStr>(args: &[Vec<u8>], option: &str) -> Option<T> {
+        let args = args.iter().filter_map(|arg| str::from_utf8(arg).ok());
+        let words = args.flat_map(|arg| arg.split(['=', ',']));
+        words.skip_while(|word| *word != option).nth(1)?.parse().ok()
+    }
+    let (port, tls) = match value(args, "--port").unwrap_or(6400) {
+        0 => (value(args, "--tls-port").unwrap_or_default(), true),
+        port => (port, false),
+    };
+    // Connecting to an unspecified address reaches the loopback interface of its family.
+    let ip = value(args, "--bind").unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    Target { addr: SocketAddr::new(ip, port), tls, is_router: true }
 }
 
 /// Asks once.
@@ -123,7 +150,9 @@ fn ask(target: &Target) -> Result<String, String> {
         return Ok("accepts TLS connections".into());
     }
     let mut client = net::Client::new(stream, REPLY_BYTES_MAX);
-    client.send(&["PING"]).map_err(fail)?;
+    client
+        .send(if target.is_router { &["ROUTER", "PING"][..] } else { &["PING"] })
+        .map_err(fail)?;
     judge(&client.receive_raw().map_err(fail)?)
 }
 
@@ -165,6 +194,9 @@ mod tests {
         assert_eq!(target("redis-server --bind 10.0.0.1", &[], ""), "10.0.0.1:6379 false");
         assert_eq!(target("--bind 10.0.0.1 127.0.0.1", &[], ""), "127.0.0.1:6379 false");
         assert_eq!(target("--port 0 --tls-port 6390", &[], ""), "127.0.0.1:6390 true");
+        assert_eq!(target("router --sentinel a:1", &[], ""), "127.0.0.1:6400 false");
+        assert_eq!(target("redoubt router --port=1 --bind ::1", &[], ""), "[::1]:1 false");
+        assert_eq!(target("router --port 0 --tls-port 2", &[], ""), "127.0.0.1:2 true");
         assert_eq!(target("sh", &[], ""), "the container runs another program");
     }
 

@@ -10,7 +10,8 @@ mod cluster;
 pub mod env;
 mod existing;
 pub mod folder;
-mod health;
+pub mod health;
+mod join;
 mod privileges;
 mod volume;
 mod words;
@@ -28,7 +29,20 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 use words::Plan;
 
-pub use health::main as healthcheck;
+pub const HELP: &str = "\
+Usage: redoubt container [server|sentinel] [FILE] [--DIRECTIVE VALUE ...]
+       redoubt container SUBCOMMAND|PROGRAM [ARGUMENT ...]
+
+The image's entry point. Runs a data server or a sentinel that is also configured by environment
+variables (see `redoubt variables`), another subcommand such as `router`, or any other program.
+Without a command, the variables decide between a data server and a sentinel.
+";
+
+pub const VARIABLES_HELP: &str = "\
+Usage: redoubt variables
+
+Lists the environment variables that `redoubt container` reads.
+";
 
 /// Holds the lock of the data folder.
 static FOLDER_LOCK: OnceLock<File> = OnceLock::new();
@@ -45,12 +59,14 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     };
     match words::plan(&words, environment.is_sentinel()) {
         Plan::Node { sentinel, args } => crate::program::node(&args, sentinel, Some(&environment)),
-        Plan::Own { name: "healthcheck", args } => health::main(os_strings(args)),
-        Plan::Own { name: "variables", .. } => print_variables(),
-        Plan::Own { name: "check-aof", args } => crate::check::aof::main(&os_strings(args)),
-        Plan::Own { name: "check-rdb", args } => crate::check::rdb::main(&os_strings(args)),
         Plan::Own { name, args } => {
-            cli::dispatch(name, os_strings(args)).unwrap_or(ExitCode::FAILURE)
+            if let ("router" | "console", Some(user)) = (name, environment.run_as())
+                && let Err(why) = privileges::drop_without_volume(user)
+            {
+                eprintln!("Fatal error: {why}");
+                return ExitCode::FAILURE;
+            }
+            crate::subcommands::run(name, os_strings(args))
         }
         Plan::Other(words) => run_other(words),
     }
@@ -62,6 +78,7 @@ pub fn print_variables() -> ExitCode {
         println!("{:<40} {}", row.name, row.doc.replace('`', ""));
     }
     println!("{:<40} Any directive of the configuration.", "REDOUBT_<DIRECTIVE>");
+    println!("{:<40} The router's secrets; see `redoubt router --help`.", "REDOUBT_ROUTER_<NAME>");
     println!("{:<40} Any REDIS_ variable; PRIMARY may replace MASTER.", "VALKEY_<NAME>");
     println!("{:<40} A file that holds the variable's value.", "<VARIABLE>_FILE");
     ExitCode::SUCCESS
@@ -173,6 +190,17 @@ pub fn settle(
         cluster::create(loaded.config.clone(), nodes, replicas);
     }
     Ok(Container { node_id: (!sentinel).then_some(claim.id) })
+}
+
+/// Takes a data node's initial role from its sentinels or its cluster, if the variables ask for that.
+pub fn find_role(config: &mut Config, environment: &Environment) -> Result<(), String> {
+    if let Some(sentinels) = environment.sentinels_to_ask()? {
+        config.replicaof = join::group::find_master(&sentinels, config)?;
+    }
+    match environment.cluster_to_join()? {
+        Some((nodes, replicas)) => join::shard::join(config, nodes, replicas),
+        None => Ok(()),
+    }
 }
 
 /// A node that can't write to its folder. Left with its save points it would fail at each of them, and

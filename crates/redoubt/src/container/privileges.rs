@@ -14,15 +14,23 @@ const BITNAMI_USER: (u32, u32) = (1001, 0);
 /// Deep enough for the AOF files in a node's directory below a custom `dir`.
 const DEPTH_MAX: usize = 8;
 
-/// Sets umask 0077 and, if running as root, becomes `user` (`UID:GID`). `base` is the data volume.
-pub fn drop_to(user: &str, base: &Path, config: &Config) -> Result<(), String> {
+/// Sets umask 0077, and returns the IDs in `user` (`UID:GID`) if the process has to switch to them.
+fn prepare(user: &str) -> Result<Option<(u32, u32)>, String> {
     let id = |text: &str| text.parse().ok().filter(|&id| id != u32::MAX);
     let user = user.split_once(':').and_then(|(uid, gid)| id(uid).zip(id(gid)));
     let user = user.ok_or("REDOUBT_RUN_AS must be a numeric UID:GID, such as 999:999.")?;
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    if !rustix::process::geteuid().is_root() || user.0 == 0 {
-        return Ok(());
-    }
+    Ok((rustix::process::geteuid().is_root() && user.0 != 0).then_some(user))
+}
+
+/// [`drop_to`] for a server that stores nothing.
+pub fn drop_without_volume(user: &str) -> Result<(), String> {
+    prepare(user)?.map_or(Ok(()), |(uid, gid)| switch_user(uid, gid))
+}
+
+/// Sets umask 0077 and, if running as root, becomes `user` (`UID:GID`). `base` is the data volume.
+pub fn drop_to(user: &str, base: &Path, config: &Config) -> Result<(), String> {
+    let Some(user) = prepare(user)? else { return Ok(()) };
     // The server can rewrite its `dir`, so root only acts on paths that the image fixes.
     let (root, (uid, gid)) = match volume::bitnami_dirs(true).find(|dir| dir == base) {
         Some(dir) => (dir, BITNAMI_USER),
@@ -46,6 +54,10 @@ pub fn drop_to(user: &str, base: &Path, config: &Config) -> Result<(), String> {
         // A read-only mount stays as it is; claiming the directory reports what cannot be written.
         let _ = take_over(rustix::fs::CWD, root.as_os_str(), (uid, gid), &is_ours, DEPTH_MAX);
     }
+    switch_user(uid, gid)
+}
+
+fn switch_user(uid: u32, gid: u32) -> Result<(), String> {
     // SAFETY: setgroups reads no memory for an empty list, and the other calls take only integers.
     let failed = unsafe {
         libc::setgroups(0, std::ptr::null()) != 0

@@ -44,6 +44,9 @@ pub fn plan(words: &[Vec<u8>], sentinel_by_environment: bool) -> Plan {
                 || first == b"/run.sh" && sentinel_by_environment,
             args,
         },
+        b"router" if first == name => Plan::Own { name: "router", args },
+        b"console" if first == name => Plan::Own { name: "console", args },
+        b"doctor" if first == name => Plan::Own { name: "doctor", args },
         b"variables" => Plan::Own { name: "variables", args },
         b"healthcheck" => Plan::Own { name: "healthcheck", args },
         b"redoubt" => match plan(rest, sentinel_by_environment) {

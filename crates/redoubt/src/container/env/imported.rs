@@ -135,20 +135,25 @@ impl Environment {
         if !self.is_yes("REDIS_CLUSTER_CREATOR")? {
             return Ok(None);
         }
-        let replicas = self.get("REDIS_CLUSTER_REPLICAS").unwrap_or("1").parse();
-        let replicas = replicas.map_err(|_| "REDIS_CLUSTER_REPLICAS must be a whole number.")?;
-        let port = if self.is_yes("REDIS_TLS_ENABLED")? {
-            "REDIS_TLS_PORT_NUMBER"
-        } else {
-            "REDIS_PORT_NUMBER"
-        };
-        let port = self.get(port).unwrap_or(MASTER_PORT);
+        let port = self.cluster_port()?;
         let with_port =
             |node: &str| if node.contains(':') { node.into() } else { format!("{node}:{port}") };
-        Ok(Some((self.list("REDIS_NODES").map(with_port).collect(), replicas)))
+        Ok(Some((self.list("REDIS_NODES").map(with_port).collect(), self.cluster_replicas()?)))
     }
 
-    fn list(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn cluster_replicas(&self) -> Result<u16, String> {
+        let replicas = self.get("REDIS_CLUSTER_REPLICAS").unwrap_or("1").parse();
+        replicas.map_err(|_| "REDIS_CLUSTER_REPLICAS must be a whole number.".into())
+    }
+
+    /// The port of the entries of `REDIS_NODES` that name none.
+    pub(super) fn cluster_port(&self) -> Result<&str, String> {
+        let tls = self.is_yes("REDIS_TLS_ENABLED")?;
+        let variable = if tls { "REDIS_TLS_PORT_NUMBER" } else { "REDIS_PORT_NUMBER" };
+        Ok(self.get(variable).unwrap_or(MASTER_PORT))
+    }
+
+    pub(super) fn list(&self, name: &str) -> impl Iterator<Item = &str> {
         self.get(name).unwrap_or_default().split([',', ';']).flat_map(str::split_whitespace)
     }
 }

@@ -271,6 +271,16 @@ pub static IMPORTED: &[Variable] = &[
         "Sets `cluster-preferred-endpoint-type`.",
     ),
     row(
+        "REDOUBT_CLUSTER_JOIN",
+        Becomes::Special,
+        "`yes` on every node, instead of a creator: each takes its place by the order of REDIS_NODES, also after losing its volume.",
+    ),
+    row(
+        "REDOUBT_SENTINELS",
+        Becomes::Special,
+        "Sentinels, as `host` or `host:port`. A data node waits for a majority of them and starts in the role that they name.",
+    ),
+    row(
         "REDOUBT_RUN_AS",
         Becomes::Special,
         "`UID:GID` to switch to after a start as root; also sets umask 0077. The `drop-in` image sets `999:999`.",

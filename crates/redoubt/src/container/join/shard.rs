@@ -1,0 +1,240 @@
+//! `REDOUBT_CLUSTER_JOIN`: every node places itself in the cluster. Consecutive nodes of the list
+//! form a shard.
+//!
+//! Each step follows from what the nodes report now, so an interrupted formation resumes, and the
+//! same rules place an added node or one that lost its volume. Invariants:
+//!
+//! - A node takes slots only if every listed node answers and none knows an owner for them.
+//! - A node that has slots, or whose master has slots, is never given another role.
+//! - A node is forgotten only if it has no slots and a new node answers under its host name.
+
+use super::{Dialer, ask_all, retry, show};
+use cluster::{ConfNode, Flags, NodeId, NodesConf, SLOTS};
+use config::{Config, HostPort};
+use server::log::{self, NOTICE};
+use std::net::ToSocketAddrs;
+
+pub const VARIABLE: &str = "REDOUBT_CLUSTER_JOIN";
+
+/// One node's CLUSTER NODES.
+struct View {
+    own: ConfNode,
+    nodes: Vec<ConfNode>,
+}
+
+impl View {
+    fn parse(text: &[u8]) -> Option<View> {
+        let file = [text, b"\nvars currentEpoch 0 lastVoteEpoch 0\n"].concat();
+        let conf = NodesConf::parse(&file).ok()??;
+        Some(View { own: conf.myself()?.clone(), nodes: conf.nodes })
+    }
+
+    fn find(&self, id: NodeId) -> Option<&ConfNode> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// The master of this node's shard, if it has slots.
+    fn slot_owner(&self) -> Option<&ConfNode> {
+        self.find(self.own.master.unwrap_or(self.own.id)).filter(|node| !node.slots.is_empty())
+    }
+}
+
+/// What to do next. Numbers are positions in the list of nodes.
+#[derive(Debug, PartialEq)]
+enum Step {
+    Meet { node: usize, bus_port: u16 },
+    TakeSlots(u16, u16),
+    Replicate { node: usize, master: NodeId },
+    Forget { node: usize, id: NodeId },
+}
+
+/// The next steps of node `me`: none when it is in place, or else the reason to wait.
+fn plan(views: &[Result<View, String>], me: usize, shard_size: usize) -> Result<Vec<Step>, String> {
+    let view = |node: usize| views[node].as_ref().map_err(|error| format!("waiting for {error}"));
+    let mine = view(me)?;
+    let reachable = || (0..views.len()).filter_map(|node| Some((node, view(node).ok()?)));
+    let meetings: Vec<_> = reachable()
+        .filter(|(_, other)| mine.find(other.own.id).is_none())
+        .map(|(node, other)| Step::Meet { node, bus_port: other.own.bus_port })
+        .collect();
+    if !meetings.is_empty() {
+        return Ok(meetings);
+    }
+
+    let shard = me / shard_size;
+    let members = shard * shard_size..(shard + 1) * shard_size;
+    let is_live = |id| reachable().any(|(_, other)| other.own.id == id);
+    let known = || reachable().flat_map(|(at, view)| view.nodes.iter().map(move |node| (at, node)));
+    let predecessors: Vec<_> = known()
+        .filter(|(_, node)| node.hostname == mine.own.hostname && !is_live(node.id))
+        .collect();
+    if let Some((_, owner)) = predecessors.iter().find(|(_, node)| !node.slots.is_empty()) {
+        return Err(format!(
+            "waiting for a replica to take over the slots of {}, which had this host name",
+            owner.id
+        ));
+    }
+
+    if mine.own.slots.is_empty() && mine.own.master.is_none() {
+        let follow = |master| Ok(vec![Step::Replicate { node: me, master }]);
+        if let Some(owner) = members.clone().find_map(|node| view(node).ok()?.slot_owner()) {
+            return match is_live(owner.id) {
+                true => follow(owner.id),
+                false => Err(format!("waiting for the shard's master {}", owner.id)),
+            };
+        }
+        // A member that does not answer may have slots.
+        members.clone().try_for_each(|node| view(node).map(drop))?;
+        let first = &view(members.start)?.own;
+        let leader = first.master.unwrap_or(first.id);
+        if leader != mine.own.id {
+            return follow(leader);
+        }
+        let bound = |shard| (usize::from(SLOTS) * shard / (views.len() / shard_size)) as u16;
+        let (from, to) = (bound(shard), bound(shard + 1) - 1);
+        if known().flat_map(|(_, node)| &node.slots).all(|&(start, end)| end < from || start > to) {
+            (0..views.len()).try_for_each(|node| view(node).map(drop))?;
+            return Ok(vec![Step::TakeSlots(from, to)]);
+        }
+    }
+
+    let master = mine.own.master.unwrap_or(mine.own.id);
+    let replace = |&(node, old): &(usize, &ConfNode)| {
+        if !old.flags.has(Flags::FAIL) && !old.flags.has(Flags::PFAIL) && old.connected {
+            return Err(format!("waiting for {}, which had this host name, to fail", old.id));
+        }
+        // A master without slots is never failed over, so its replicas have to be moved.
+        Ok(match view(node)?.own.master == Some(old.id) {
+            true => Step::Replicate { node, master },
+            false => Step::Forget { node, id: old.id },
+        })
+    };
+    predecessors.iter().map(replace).collect()
+}
+
+/// Joins the cluster in the background.
+pub fn join(config: &Config, nodes: Vec<HostPort>, replicas: u16) -> Result<(), String> {
+    let shard_size = usize::from(replicas) + 1;
+    if !config.cluster_enabled {
+        return Err(format!("{VARIABLE} needs cluster mode and the list REDIS_NODES."));
+    }
+    if !nodes.len().is_multiple_of(shard_size) || nodes.len() < 3 * shard_size {
+        return Err(format!(
+            "{VARIABLE}: REDIS_NODES has {} nodes, which do not make three or more shards of \
+             {shard_size} (REDIS_CLUSTER_REPLICAS={replicas}).",
+            nodes.len()
+        ));
+    }
+    let hostname = config.cluster_announce_hostname.to_str();
+    let own: Vec<_> = (0..nodes.len()).filter(|&node| nodes[node].host == hostname).collect();
+    let [me] = own[..] else {
+        return Err(format!(
+            "{VARIABLE}: REDIS_CLUSTER_ANNOUNCE_HOSTNAME ({hostname:?}) must appear once in REDIS_NODES."
+        ));
+    };
+    let login = config.requirepass.non_empty().into_iter().map(<[u8]>::to_vec).collect();
+    let dialer = Dialer::new(config, config.tls_cluster, login)?;
+    std::thread::spawn(move || {
+        // The server does not listen yet.
+        std::thread::sleep(super::RETRY_DELAY);
+        retry(VARIABLE, || {
+            let steps = plan(&ask_all(&nodes, |node| look(&dialer, node)), me, shard_size)?;
+            let sent = steps.iter().map(|step| execute(&dialer, &nodes, me, step));
+            let sent: Vec<_> = sent.map(|result| result.unwrap_or_else(|error| error)).collect();
+            if sent.is_empty() { Ok(()) } else { Err(sent.join("; ")) }
+        });
+        log::write(NOTICE, &format!("{VARIABLE}: this node has its place in the cluster"));
+    });
+    Ok(())
+}
+
+fn look(dialer: &Dialer, node: &HostPort) -> Result<View, String> {
+    match dialer.call(node, &["CLUSTER", "NODES"])?.as_bytes().and_then(View::parse) {
+        Some(view) if view.own.hostname == node.host => Ok(view),
+        // A cached DNS record can lead to any node, also one of another cluster.
+        Some(view) => Err(format!("{}: it announces the name {:?}", show(node), view.own.hostname)),
+        None => Err(format!("{}: unexpected reply", show(node))),
+    }
+}
+
+/// Returns a description for the log.
+fn execute(dialer: &Dialer, nodes: &[HostPort], me: usize, step: &Step) -> Result<String, String> {
+    let (target, command) = match *step {
+        Step::Meet { node, bus_port } => {
+            let HostPort { host, port } = &nodes[node];
+            let address = (host.as_str(), *port).to_socket_addrs().into_iter().flatten().next();
+            let ip = address.ok_or_else(|| format!("{host} does not resolve"))?.ip();
+            (me, format!("CLUSTER MEET {ip} {port} {bus_port}"))
+        }
+        Step::TakeSlots(from, to) => (me, format!("CLUSTER ADDSLOTSRANGE {from} {to}")),
+        Step::Replicate { node, master } => (node, format!("CLUSTER REPLICATE {master}")),
+        Step::Forget { node, id } => (node, format!("CLUSTER FORGET {id}")),
+    };
+    dialer.call(&nodes[target], &command.split(' ').collect::<Vec<_>>())?;
+    Ok(if target == me { command } else { format!("{command} on {}", nodes[target].host) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: usize) -> NodeId {
+        NodeId::parse(format!("{number:040}").as_bytes()).unwrap()
+    }
+
+    /// Six nodes that agree. A role is slots, `^N` for a replica of N, or `-`. A seventh role is that
+    /// of a dead node with the host name of node 0.
+    fn cluster(roles: &str) -> Vec<Result<View, String>> {
+        let view = |me| {
+            let line = |(n, role): (usize, &str)| {
+                let flag = if n == me {
+                    "myself,"
+                } else if n == 6 {
+                    "fail,"
+                } else {
+                    ""
+                };
+                let state = match role.strip_prefix('^') {
+                    Some(master) => format!("slave {master:0>40} 0 0 0 connected"),
+                    None => format!("master - 0 0 0 connected {}", role.trim_matches('-')),
+                };
+                format!("{} 127.0.0.1:1@2,host-{} {flag}{state}\n", id(n), n % 6)
+            };
+            let text: String = roles.split(' ').enumerate().map(line).collect();
+            Ok(View::parse(text.as_bytes()).unwrap())
+        };
+        (0..6).map(view).collect()
+    }
+
+    #[test]
+    fn an_interrupted_formation_resumes() {
+        let views = cluster("0-5460 - - ^2 - -");
+        assert_eq!(plan(&views, 0, 2), Ok(vec![]));
+        assert_eq!(plan(&views, 1, 2), Ok(vec![Step::Replicate { node: 1, master: id(0) }]));
+        assert_eq!(plan(&views, 2, 2), Ok(vec![Step::TakeSlots(5461, 10921)]));
+        assert_eq!(plan(&views, 4, 2), Ok(vec![Step::TakeSlots(10922, 16383)]));
+    }
+
+    #[test]
+    fn no_slots_are_taken_while_a_node_is_silent_or_they_have_an_owner() {
+        let mut views = cluster("- - - - - -");
+        views[5] = Err("host-5".into());
+        assert_eq!(plan(&views, 0, 2), Err("waiting for host-5".into()));
+        assert_eq!(plan(&cluster("0-99 ^0 100-16383 ^2 - -"), 4, 2), Ok(vec![]));
+    }
+
+    #[test]
+    fn a_master_that_lost_its_volume_waits_then_follows_then_forgets() {
+        assert!(plan(&cluster("- ^6 - - - - 0-5460"), 0, 2).is_err());
+        let follow = Step::Replicate { node: 0, master: id(1) };
+        assert_eq!(plan(&cluster("- 0-5460 - - - - -"), 0, 2), Ok(vec![follow]));
+        let forget = (0..6).map(|node| Step::Forget { node, id: id(6) }).collect();
+        assert_eq!(plan(&cluster("^1 0-5460 - - - - -"), 0, 2), Ok(forget));
+    }
+
+    #[test]
+    fn the_replica_of_a_lost_master_without_slots_is_moved() {
+        let steps = plan(&cluster("- ^6 0-16383 - - - -"), 0, 2).unwrap();
+        assert!(steps.contains(&Step::Replicate { node: 1, master: id(0) }));
+    }
+}
