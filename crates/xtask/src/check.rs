@@ -8,7 +8,7 @@
 //! |---|---|
 //! | downloads | the build of the product |
 //! | end-to-end tests | at the lowest priority, what depends on no clock: lints and the other builds |
-//! | rolling upgrades, containers | unit tests, simulator, differential test, storm |
+//! | rolling upgrades, containers, packages | unit tests, simulator, differential test, storm |
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -126,7 +126,7 @@ pub fn test(options: &Options) -> Result<()> {
             }
         },
         || {
-            if any(&[E2e, Diff, Storm, Upgrade, Containers]) {
+            if any(&[E2e, Diff, Storm, Upgrade, Packages, Containers]) {
                 is_built = tally.prepare("build", parts::build_product);
             }
         },
@@ -150,7 +150,7 @@ pub fn test(options: &Options) -> Result<()> {
             }
         },
     );
-    side_by_side(|| run(&[Upgrade, Containers]), || run(&[Unit, Sim, Diff, Storm]));
+    side_by_side(|| run(&[Upgrade, Containers, Packages]), || run(&[Unit, Sim, Diff, Storm]));
     if tier == Tier::Quick {
         println!("\nThis was the quick tier. `cargo xtask test --extra` runs the rest.");
     }

@@ -15,7 +15,7 @@ mod suite;
 
 use crate::parts::Tier;
 use crate::run::{self, Counts};
-use crate::{newer, paths, python, release, summary};
+use crate::{conda, newer, paths, python, release, summary};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -57,12 +57,12 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
     run_against(command.args(&options.pytest), &options.against)
 }
 
-/// The tests of a tier, except the rolling upgrades.
+/// The tests of a tier, except the rolling upgrades and those of the packages.
 pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
     let markers = match tier {
         Tier::Quick => "not full",
-        Tier::Extra => "full and not upgrade",
-        Tier::Full => "not upgrade",
+        Tier::Extra => "full and not upgrade and not packages",
+        Tier::Full => "not upgrade and not packages",
     };
     run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
 }
@@ -71,6 +71,14 @@ pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
 pub fn run_upgrades(released: &Path) -> Result<(Counts, bool)> {
     let mut command = pytest()?;
     command.args(["-m", "upgrade", "-n", "2"]).env(release::VARIABLE, released);
+    run_against(&mut command, "redoubt")
+}
+
+/// The tests of the packages in the directory `dist`, and of the binary that `cargo install` built.
+pub fn run_packages(dist: &Path, installed: Option<&Path>) -> Result<(Counts, bool)> {
+    let mut command = pytest()?;
+    command.args(["-m", "packages"]).env("E2E_DIST", dist);
+    command.envs(installed.map(|binary| ("E2E_CARGO_INSTALLED", binary)));
     run_against(&mut command, "redoubt")
 }
 
@@ -94,6 +102,8 @@ pub fn pytest_with_peers(tier: Tier) -> Result<Command> {
     let mut command = pytest()?;
     if newer::missing().is_none() {
         command.env("E2E_NEWER", newer::install()?);
+        let path = conda::kubernetes_tools(tier)?.into_iter().chain(search_path());
+        command.env("PATH", std::env::join_paths(path)?);
     }
     if tier != Tier::Quick {
         libs::environment(&mut command, &python_environment()?)?;
@@ -164,6 +174,9 @@ pub fn install_tools() -> Result<()> {
         ("npm", "npm"),
         ("prometheus-redis-exporter", "prometheus-redis-exporter"),
         ("tclsh", "tcl"),
+        ("promtool", "prometheus"),
+        ("chromium", "chromium"),
+        ("dpkg-shlibdeps", "dpkg-dev"),
     ];
     let mut packages: Vec<&str> =
         tools.iter().filter(|(tool, _)| !have(tool)).map(|(_, package)| *package).collect();

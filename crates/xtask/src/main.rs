@@ -5,7 +5,9 @@
 
 mod bench;
 mod check;
+mod conda;
 mod diff;
+mod dist;
 mod docker;
 mod e2e;
 mod fuzz;
@@ -43,6 +45,8 @@ enum Task {
     Tidy,
     /// Seeds of the simulator: `sim [--cluster] [--seeds N] [--seconds N] [--seed S [--log]]`.
     Sim(sim::Options),
+    /// Builds the tarball and the Debian package in target/dist.
+    Dist(dist::Options),
     /// Runs the fuzz targets.
     Fuzz(fuzz::Options),
     /// Measures beside redis-server: throughput, memory, growth, sync, failover.
@@ -79,6 +83,7 @@ fn main() -> ExitCode {
         Task::Test(options) => check::test(&options),
         Task::Tidy => tidy::run(),
         Task::Sim(options) => sim::run(&options),
+        Task::Dist(options) => dist::run(&options).map(drop),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Diff(options) => diff::run(&options).map(drop),

@@ -1,12 +1,11 @@
 //! Servers that are newer than Debian's, from conda-forge: the yardsticks for what Redis 7.0 does not have.
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Result, bail};
 
 use crate::server::Program;
-use crate::{e2e, paths, run};
+use crate::{conda, e2e, paths};
 
 /// What tests call it, its package and program, its version.
 const SERVERS: &[(&str, &str, &str)] = &[
@@ -28,14 +27,7 @@ pub fn install() -> Result<PathBuf> {
     }
     let home = paths::target().join("newer-servers");
     for (name, package, version) in SERVERS {
-        let stamp = home.join(name).join(format!("installed-{version}"));
-        if !stamp.exists() {
-            let _ = std::fs::remove_dir_all(home.join(name));
-            let mut create = Command::new("micromamba");
-            create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
-            run::must(create.arg(home.join(name)).arg(format!("{package}={version}")))?;
-            std::fs::write(stamp, "")?;
-        }
+        conda::install(&home.join(name), package, version)?;
     }
     Ok(home)
 }

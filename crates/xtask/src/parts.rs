@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use clap::ValueEnum;
 
 use crate::run::{self, Counts, cargo};
-use crate::{diff, docker, e2e, newer, paths, python, release, storm, summary, tidy};
+use crate::{diff, dist, docker, e2e, newer, paths, python, release, storm, summary, tidy};
 
 /// Newer servers for the differential test, and a filter on its grammar.
 const NEWER_YARDSTICKS: &[(&str, Option<&str>)] =
@@ -51,6 +51,8 @@ pub enum Part {
     Storm,
     /// Rolling upgrades from the last release (full tier).
     Upgrade,
+    /// The tarball, the Debian package and `cargo install --git`, outside the checkout (full tier).
+    Packages,
     /// The image and the examples, with a Docker engine (full tier).
     Containers,
 }
@@ -67,7 +69,7 @@ impl Part {
         match self {
             Format | Tidy | Python | Clippy => tier != Tier::Extra,
             Unit | Sim | E2e | Diff => true,
-            Storm | Upgrade | Containers => tier != Tier::Quick,
+            Storm | Upgrade | Packages | Containers => tier != Tier::Quick,
         }
     }
 
@@ -79,7 +81,7 @@ impl Part {
             Ok((Counts::default(), true))
         };
         match self {
-            Python | E2e | Upgrade | Containers if !python::is_available() => {
+            Python | E2e | Upgrade | Packages | Containers if !python::is_available() => {
                 skip("needs python3 with its venv module")
             }
             Diff if !e2e::have("redis-server") => {
@@ -107,6 +109,14 @@ impl Part {
                     release::VARIABLE
                 )),
             },
+            Packages if !e2e::have("dpkg-shlibdeps") => skip("needs Debian's dpkg-dev"),
+            Packages => {
+                let binary = Some(paths::redoubt_binary());
+                let out = Some(paths::target().join("dist-under-test"));
+                let packages =
+                    dist::run(&dist::Options { binary, out, fast: true, no_deb: false })?;
+                e2e::run_packages(&packages, dist::install_from_git()?.as_deref())
+            }
             Containers => match docker::run()? {
                 docker::Outcome::Ran(counts, succeeded) => Ok((counts, succeeded)),
                 docker::Outcome::Skipped(why) => skip(&why),

@@ -1,0 +1,35 @@
+//! Programs from conda-forge that the tests need and Debian lacks.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::parts::Tier;
+use crate::{paths, run};
+
+/// Installs a package in `prefix`, unless that version is there.
+pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
+    let stamp = prefix.join(format!("installed-{version}"));
+    if !stamp.exists() {
+        let _ = std::fs::remove_dir_all(prefix);
+        let mut create = Command::new("micromamba");
+        create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
+        run::must(create.arg(prefix).arg(format!("{package}={version}")))?;
+        std::fs::write(stamp, "")?;
+    }
+    Ok(())
+}
+
+/// Installs what the tests of the Helm chart need in this tier. Returns directories for `PATH`.
+pub fn kubernetes_tools(tier: Tier) -> Result<Vec<PathBuf>> {
+    let mut packages = vec![("kubernetes-helm", "4.2.0")];
+    if tier != Tier::Quick {
+        packages.extend([("kubernetes-server", "1.34.3"), ("etcd", "3.4.16")]);
+    }
+    let bin = |(package, version)| {
+        let prefix = paths::target().join("tools").join(package);
+        install(&prefix, package, version).map(|()| prefix.join("bin"))
+    };
+    packages.into_iter().map(bin).collect()
+}
