@@ -360,6 +360,12 @@ directives! {
         max_new_connections_per_cycle: u32 = "max-new-connections-per-cycle", int(1, 1000), "10", Runtime, 0, "Connections accepted per event loop iteration (since 7.4).";
         max_new_tls_connections_per_cycle: u32 = "max-new-tls-connections-per-cycle", int(1, 1000), "1", Runtime, 0, "TLS connections accepted per event loop iteration (since 7.4).";
     }
+    "HTTP endpoint" {
+        http_port: u16 = "http-port", int(0, 65535), "0", AtStart, 0, "TCP port for metrics and probes; 0 = none (Redoubt only, see monitoring.md).";
+        http_bind: Vec<String> = "http-bind", Kind::Words("addresses"), "127.0.0.1 -::1", AtStart, 0, "Addresses of that port, written as in `bind` (Redoubt only).";
+        http_tls: bool = "http-tls", BOOL, "no", AtStart, 0, "Serve HTTPS on that port, with the `tls-*` settings (Redoubt only).";
+        http_allowed_hosts: Vec<String> = "http-allowed-hosts", Kind::Words("names, `*.suffix` or `*`"), "", AtStart, 0, "Domain names under which `/metrics` may be requested; IP addresses and names without a dot always work (Redoubt only).";
+    }
     "TLS" {
         tls_port: u16 = "tls-port", int(0, 65535), "0", Runtime, 0, "TCP port for TLS; 0 = none.";
         tls_cert_file: Text = "tls-cert-file", UNSET, "", Runtime, VOLATILE, "Certificate, PEM.";

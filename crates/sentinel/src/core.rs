@@ -61,6 +61,7 @@ pub(crate) struct Core {
     next_link: u64,
     next_master: u64,
     pub scripts: Scripts,
+    pub history: crate::history::History,
     pub disk: Disk,
     /// Since when TILT lasts.
     pub tilt: Option<MonoMs>,
@@ -117,6 +118,7 @@ impl Core {
             next_link: 1,
             next_master: 1,
             scripts: Scripts::default(),
+            history: Default::default(),
             disk: Disk {
                 next: 1,
                 dirty: false,
@@ -248,6 +250,7 @@ impl Core {
         payload: String,
         views: Vec<ViewPayload>,
     ) {
+        crate::history::record(self, m, name, &payload);
         self.event_in_views(level, name, &payload, views, m.notification_script.as_deref());
     }
 

@@ -67,6 +67,7 @@ pub(crate) fn start_if_due(c: &mut Core, m: &mut Master) {
 pub(crate) fn decline(c: &mut Core, m: &mut Master, why: String) {
     if m.declined.as_ref() != Some(&why) {
         c.log(LogLevel::Warning, format!("Not failing over '{}': {why}", m.name));
+        crate::history::record(c, m, "declined", &why);
         m.declined = Some(why);
     }
 }

@@ -58,6 +58,7 @@ mod down;
 mod facts;
 mod failover;
 mod hello;
+mod history;
 mod identity;
 mod info;
 mod inputs;
@@ -88,6 +89,7 @@ pub use api::{
 };
 pub use conf::{ConfError, OrdinaryLine, ScriptLine, SentinelConf, words_before_comment};
 pub use hello::{HELLO_CHANNEL, Hello, REQUEST_CHANNEL};
+pub use history::FailoverStats;
 pub use identity::GROUP_MARK;
 pub use machine::Sentinel;
 pub use question::Question;

@@ -162,6 +162,7 @@ impl Sentinel {
         self.release_instances(&mut m);
         self.c.release_link(m.node.link);
         self.c.names.remove(&m.id);
+        self.c.history.groups.remove(&m.id);
     }
 
     /// Forgets the replicas and sentinels of `m`.

@@ -67,6 +67,7 @@ fn switch_event(c: &mut Core, m: &Master, to: &Addr) {
     let payload = text(Seen::default());
     let views = c.in_views(m, &payload, &text);
     let script = m.notification_script.as_deref();
+    crate::history::record(c, m, "+switch-master", &payload);
     c.event_in_views(LogLevel::Warning, "+switch-master", &payload, views, script);
 }
 

@@ -156,6 +156,7 @@ pub(crate) fn cast(c: &mut Core, m: &mut Master, epoch: u64, candidate: &str) {
     m.promotable_since.get_or_insert(c.now());
     c.persist();
     let payload = format!("{candidate} {epoch}");
+    crate::history::record(c, m, "+vote-for-leader", &payload);
     c.event(LogLevel::Warning, "+vote-for-leader", &payload, m.notification_script.as_deref());
 }
 

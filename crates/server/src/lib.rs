@@ -6,6 +6,7 @@
 pub mod bus;
 mod crash;
 pub mod data;
+mod http;
 pub mod io;
 pub mod log;
 pub mod sentinel;

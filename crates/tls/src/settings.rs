@@ -102,6 +102,13 @@ pub struct ClientOptions {
 #[derive(Clone, Debug)]
 pub struct ServerSettings(pub(crate) Arc<ServerConfig>);
 
+impl ServerSettings {
+    /// For a server that drives rustls itself.
+    pub fn rustls_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.0)
+    }
+}
+
 /// How connections to servers are made.
 #[derive(Clone, Debug)]
 pub struct ClientSettings(pub(crate) Arc<ClientConfig>);

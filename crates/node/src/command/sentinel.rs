@@ -42,6 +42,7 @@ pub const SENTINEL: Command<NodeFn> = Command::container(
         &GET_MASTER,
         &GET_PRIMARY,
         &HELP,
+        &HISTORY,
         &INFO_CACHE,
         &IS_MASTER_DOWN,
         &IS_PRIMARY_DOWN,
@@ -80,6 +81,8 @@ const GET_MASTER: Command<NodeFn> =
     sub("sentinel|get-master-addr-by-name", 3, "2.8.4", "Reports the address of a master.");
 const GET_PRIMARY: Command<NodeFn> =
     sub("sentinel|get-primary-addr-by-name", 3, "8.0.0", "Reports the address of a master.");
+const HISTORY: Command<NodeFn> =
+    sub("sentinel|history", -3, "7.4.0", "Shows recent failover events (Redoubt only).");
 const INFO_CACHE: Command<NodeFn> =
     sub("sentinel|info-cache", -3, "3.2.0", "Shows the last INFO of masters and replicas.");
 const IS_MASTER_DOWN: Command<NodeFn> = sub(

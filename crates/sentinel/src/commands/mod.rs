@@ -5,6 +5,7 @@
 //! `sentinelPublishCommand`; the names with `primary` are Valkey 8's.
 
 mod change;
+mod history;
 mod show;
 
 use resp::Reply;
@@ -21,7 +22,7 @@ use crate::{failover, planned, select, vote};
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
 /// Subcommands with their number of words, the command included; negative: at least so many.
-const ARITY: [(&str, i32); 25] = [
+const ARITY: [(&str, i32); 26] = [
     ("ckquorum", 3),
     ("config", -4),
     ("debug", -2),
@@ -30,6 +31,7 @@ const ARITY: [(&str, i32); 25] = [
     ("get-master-addr-by-name", 3),
     ("get-primary-addr-by-name", 3),
     ("help", 2),
+    ("history", -3),
     ("info-cache", -3),
     ("is-master-down-by-addr", 6),
     ("is-primary-down-by-addr", 6),
@@ -154,6 +156,7 @@ impl Sentinel {
             "master" | "primary" => self.show_master(&args[2], reply),
             "replicas" | "slaves" => self.show_replicas(&args[2], reply),
             "sentinels" => self.show_sentinels(&args[2], reply),
+            "history" => self.show_history(&args[2..], reply),
             "myid" => reply.text(&self.c.myid),
             "info-cache" => self.show_info_cache(&args[2..], reply),
             "pending-scripts" => self.show_scripts(reply),

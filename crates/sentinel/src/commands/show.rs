@@ -270,7 +270,7 @@ fn head(
     ]
 }
 
-fn write_map(reply: &mut Reply, fields: &Fields) {
+pub(super) fn write_map(reply: &mut Reply, fields: &Fields) {
     reply.map(fields.len());
     for (name, value) in fields {
         reply.text(name);
@@ -321,6 +321,8 @@ const HELP: &[&str] = &[
     "    Let a replica take over although the master is not down.",
     "FLUSHCONFIG",
     "    Write settings and state to the sentinel's file now.",
+    "HISTORY <master-name> [<after-id>]",
+    "    Show the recent failover events of a master.",
     "INFO-CACHE <master-name>",
     "    Show the cached INFO replies of the master and its replicas.",
     "IS-MASTER-DOWN-BY-ADDR <ip> <port> <current-epoch> <runid>",

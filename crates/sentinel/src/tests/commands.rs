@@ -148,7 +148,7 @@ fn errors_and_small_replies() {
     check(&mut bench, "sentinel help x", &wrong("help"));
     check(&mut bench, "sentinel myid", &format!("$40\r\n{MYID}\r\n"));
     assert!(bench.command(&["sentinel", "help"]).starts_with(
-        "*43\r\n+SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n+CKQUORUM"
+        "*45\r\n+SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n+CKQUORUM"
     ));
     assert!(
         bench.command(&["sentinel", "debug"]).starts_with("*26\r\n$11\r\nINFO-PERIOD\r\n$1\r\n5")

@@ -171,6 +171,7 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
     if let Some(bus) = bus {
         bus.spawn(&shared)?;
     }
+    crate::http::start(&shared, None)?;
 
     // The data is loaded by a thread of its own. When that takes long, clients are served
     // meanwhile (-LOADING); when not, the first one finds everything there.
@@ -396,10 +397,11 @@ fn shown_port(config: &Config) -> u16 {
 
 /// As many files as `maxclients` needs, or fewer clients.
 pub fn raise_limits(config: &mut Config) {
-    let wanted = u64::from(config.maxclients) + SPARE_FILES;
+    let spare = SPARE_FILES + crate::http::descriptors(config);
+    let wanted = u64::from(config.maxclients) + spare;
     let got = sys::raise_open_files(wanted);
     if got < wanted {
-        let fits = got.saturating_sub(SPARE_FILES).max(1);
+        let fits = got.saturating_sub(spare).max(1);
         crate::log::write(
             WARNING,
             &format!(

@@ -23,11 +23,12 @@ pub const HANDSHAKE_MS: u64 = 10_000;
 pub struct Tls {
     server: ArcSwapOption<ServerSettings>,
     client: ArcSwapOption<ClientSettings>,
+    http: ArcSwapOption<ServerSettings>,
 }
 
 /// True if something of this configuration needs TLS.
 fn is_wanted(config: &Config) -> bool {
-    config.tls_port != 0 || config.tls_replication || config.tls_cluster
+    config.tls_port != 0 || config.tls_replication || config.tls_cluster || config.http_tls
 }
 
 /// True for directives that [`Tls::configure`] reads.
@@ -45,8 +46,11 @@ impl Tls {
             self.client.store(None);
             return Ok(());
         }
-        match Settings::new(&options(config), &Disk(PathBuf::new()), seconds) {
-            Ok(settings) => {
+        let load = |options| Settings::new(&options, &Disk(PathBuf::new()), seconds);
+        let for_http = || config.http_tls.then(|| load(http_options(config))).transpose();
+        match load(options(config)).and_then(|settings| Ok((settings, for_http()?))) {
+            Ok((settings, http)) => {
+                self.http.store(http.map(|settings| settings.server.into()));
                 for note in &settings.notes {
                     crate::log::write(WARNING, note);
                 }
@@ -73,6 +77,11 @@ impl Tls {
             Some(settings) => Channel::accept(settings),
             None => Err(io::Error::other("TLS is not configured")),
         }
+    }
+
+    /// The settings of the HTTP endpoint.
+    pub fn for_http(&self) -> Option<ServerSettings> {
+        self.http.load().as_deref().cloned()
     }
 
     /// The side of a client.
@@ -125,6 +134,15 @@ fn is_nothing(error: &io::Error) -> bool {
 /// Seconds of the monotonic clock.
 fn seconds() -> u64 {
     sys::monotonic_us() / 1_000_000
+}
+
+/// Probes have no client certificate, so the endpoint requires one per path, not in the handshake.
+fn http_options(config: &Config) -> ServerOptions {
+    let mut options = options(config);
+    if options.auth_clients == ClientAuth::Required {
+        options.auth_clients = ClientAuth::Optional;
+    }
+    options
 }
 
 fn options(config: &Config) -> ServerOptions {
@@ -183,8 +201,11 @@ pub fn problems(config: &Config) -> Vec<(&'static str, String)> {
     if problems.is_empty()
         && let Err(why) = Settings::new(&options, &disk, seconds)
     {
-        let wants =
-            [(config.tls_port != 0, "tls-port"), (config.tls_replication, "tls-replication")];
+        let wants = [
+            (config.tls_port != 0, "tls-port"),
+            (config.tls_replication, "tls-replication"),
+            (config.http_tls, "http-tls"),
+        ];
         let name = wants.iter().find(|(wants, _)| *wants).map_or("tls-cluster", |(_, name)| name);
         problems.push((name, why));
     }

@@ -140,6 +140,7 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
     node.load_users_at_start(&loaded.users)?;
     node.settle_password(loaded.password_wins);
     brain.users_loaded();
+    crate::http::start(&shared, Some(&brain))?;
     disk.spawn(secret::holds_secret, {
         let (news, waker) = (news_sender.clone(), Arc::clone(&driver_waker));
         move |token, result| {

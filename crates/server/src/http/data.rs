@@ -1,0 +1,110 @@
+//! The probes and metrics of a data node.
+
+use node::{Node, Status};
+use role::Transition;
+use web::endpoint::Probe;
+use web::metrics::Metrics;
+
+/// The sections that do not wait for a script.
+const WITHOUT_STRIPES: [&str; 6] =
+    ["Server", "Replication", "CPU", "Commandstats", "Errorstats", "Cluster"];
+
+fn text(status: &Status, field: &str) -> String {
+    status.get(field).map(ToString::to_string).unwrap_or_default()
+}
+
+/// Why sync mode keeps this node from serving.
+fn sync_blocker(status: &Status) -> Option<String> {
+    let is_blocked =
+        text(status, "replication_mode") == "sync" && text(status, "sync_state") == "blocked";
+    is_blocked.then(|| text(status, "sync_reason"))
+}
+
+pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
+    if let Some(why) = node.why_unavailable() {
+        return Err(why.into());
+    }
+    let status = node.status(|section| section == "Replication");
+    let is_master = text(&status, "role") == "master";
+    let require = |holds: bool, why: &str| if holds { Ok(()) } else { Err(why.to_owned()) };
+    let is_linked = is_master || text(&status, "master_link_status") == "up";
+    match probe {
+        Probe::Master => {
+            require(is_master, "replica")?;
+            sync_blocker(&status).map_or(Ok(()), Err)?;
+            // That is how an isolated master looks.
+            require(node.why_writes_held() != Some("too-few-replicas"), "too-few-replicas")
+        }
+        _ if node.is_shutting_down() => Err("shutting-down".into()),
+        Probe::Replica => require(!is_master, "master").and(require(is_linked, "link-down")),
+        Probe::Ready if text(&status, "replication_mode") == "sync" => {
+            require(text(&status, "sync_member") == "1", "not-member")
+        }
+        Probe::Ready => require(is_linked, "link-down"),
+    }
+}
+
+pub fn metrics(node: &Node, out: &mut Metrics) {
+    let is_busy = node.has_busy_script();
+    let status = node.status(|section| !is_busy || WITHOUT_STRIPES.contains(&section));
+    let (shard, cluster_info) = node.cluster_summary().unzip();
+    out.add_status(&status.sections, shard.as_deref());
+    out.add_info_text(&cluster_info.unwrap_or_default());
+
+    let config = &node.shared_settings().config;
+    // Like redis_exporter, report empty databases, but only the usual ones.
+    let usual = if config.cluster_enabled { 1 } else { config.databases.min(16) };
+    for db in (0..usual).map(|index| format!("db{index}")) {
+        if !is_busy && status.get(&db).is_none() {
+            out.add_database(&db, 0.0, 0.0);
+        }
+    }
+    for (name, value) in [
+        ("redis_config_maxclients", f64::from(config.maxclients)),
+        ("redis_config_maxmemory", config.maxmemory as f64),
+        ("redis_config_io_threads", f64::from(config.io_threads)),
+    ] {
+        out.gauge(name, "The directive's value.", &[], value);
+    }
+
+    let held = sync_blocker(&status).filter(|_| text(&status, "role") == "master");
+    let held = held.as_deref().or_else(|| node.why_writes_held());
+    let help = "Whether this master holds or refuses writes, and why.";
+    out.flag("redoubt_writes_held", help, &[("reason", held.unwrap_or(""))], held.is_some());
+    let transitions = node.role().transitions();
+    for (change, kinds) in [
+        ("promoted", &[Transition::Promoted, Transition::TookOver][..]),
+        ("repointed", &[Transition::Repointed]),
+    ] {
+        let counts = transitions.iter().filter(|(kind, _)| kinds.contains(kind));
+        let count = counts.map(|(_, count)| count).sum::<u64>() as f64;
+        let help = "Times that this replica became the master, or got another one.";
+        out.counter("redoubt_role_changes_total", help, &[("change", change)], count);
+    }
+    latencies(node, out);
+}
+
+fn latencies(node: &Node, out: &mut Metrics) {
+    let (length, newest) = node.slowlog_summary();
+    let (id, usec) = newest.unwrap_or_default();
+    out.gauge("redis_slowlog_length", "Entries in the slow log.", &[], length as f64);
+    out.gauge("redis_slowlog_last_id", "ID of the newest slow log entry.", &[], id as f64);
+    let help = "Duration of the newest slow log entry.";
+    out.gauge("redis_last_slow_execution_duration_seconds", help, &[], usec as f64 / 1e6);
+    for (event, (time, ms)) in node.latency_spikes() {
+        let labels = [("event_name", event)];
+        out.gauge("redis_latency_spike_last", "Unix time of the last spike.", &labels, time as f64);
+        let help = "Duration of the last spike.";
+        out.gauge("redis_latency_spike_duration_seconds", help, &labels, ms as f64 / 1e3);
+    }
+    for latency in node.command_latencies() {
+        let below = |bound: u64| -> u64 {
+            latency.buckets.iter().take_while(|(top, _)| *top < bound).map(|(_, calls)| calls).sum()
+        };
+        // Every command has the same bounds, so that their buckets can be summed.
+        let buckets =
+            (0..=10).map(|power| 4u64.pow(power)).map(|bound| (bound as f64, below(bound)));
+        let (labels, totals) = ([("cmd", latency.command)], (latency.usec as f64, below(u64::MAX)));
+        out.histogram("redis_commands_latencies_usec", "Execution time.", &labels, buckets, totals);
+    }
+}
