@@ -1,1 +1,34 @@
-//! The group record of synchronous replication, and the protocol that changes it.
+//! Decides who is master and whose acknowledgement a write needs under `replication-mode sync`.
+//!
+//! Each group has one [`Record`]. *Voters* (sentinels, or some nodes of a cluster) store it, and data nodes change it by
+//! Paxos. **Every member of the last committed record, and of each later proposal, holds every acknowledged write.**
+//!
+//! | part | job |
+//! |---|---|
+//! | [`Vote`], [`Proposer`], [`Ledger`] | The rules that safety depends on. They read no clock, and are model-checked |
+//! | [`Agent`] | When a data node campaigns, and what a master proposes |
+//! | [`Voters`] | The votes of one process, and the roster that it relays between data nodes |
+//! | [`Exchange`] | Who talks to whom in a cluster |
+//!
+//! A voter sends a [`Poll`] and a node a [`Report`]. Both carry the sender's whole state, so messages may be lost, repeated
+//! or reordered. `docs/internals/sync.md` explains the protocol.
+
+mod agent;
+mod exchange;
+mod ledger;
+mod message;
+mod proposer;
+mod record;
+mod trouble;
+mod vote;
+mod voters;
+
+pub use agent::{Agent, Facts, Service};
+pub use exchange::{Envelope, Exchange, Peer};
+pub use ledger::{Export, Import, Ledger, Moves, Slots};
+pub use message::{Order, Poll, Report, Summary, decode, encode};
+pub use proposer::{Journal, Proposer};
+pub use record::{Ballot, Id, Member, Record, Seat, Stamp, VOTERS_MIN};
+pub use trouble::Trouble;
+pub use vote::{Request, Vote};
+pub use voters::{Voter, Voters};

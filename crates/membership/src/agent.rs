@@ -1,0 +1,272 @@
+//! A data node's part in its group. The timers here affect availability only: [`Proposer`] refuses what is unsafe.
+
+mod election;
+mod members;
+mod seats;
+mod status;
+
+pub use status::Service;
+
+use crate::{Ballot, Id, Moves, Order, Poll, Proposer, Record, Report, Summary, Trouble};
+use election::Election;
+use members::Members;
+use std::collections::BTreeMap;
+use stdx::{MonoMs, Prng};
+
+/// The state of the node, read before each step.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// See [`Member::incarnation`](crate::Member::incarnation).
+    pub incarnation: Id,
+    /// The replication ID.
+    pub history: String,
+    /// The tenure that wrote the end of the log, and the offset.
+    pub position: (Ballot, u64),
+    /// A full sync is replacing the data.
+    pub is_loading: bool,
+    /// `replica-priority`
+    pub priority: u32,
+    /// Why it cannot be a member as a replica.
+    pub unfit: Option<&'static str>,
+    /// It follows no master.
+    pub is_master: bool,
+    /// Replies wait for the last step's [`Agent::awaited`].
+    pub is_serving: bool,
+    /// It is handing over or shutting down, and should not campaign.
+    pub is_leaving: bool,
+    /// The offsets that connected replicas have acknowledged, by incarnation.
+    pub acks: BTreeMap<Id, u64>,
+    /// `replication-mode sync`
+    pub wants_sync: bool,
+    /// `sync-min-copies`; 0 for `auto`.
+    pub min_copies: u32,
+    /// `sync-ack-timeout`
+    pub ack_timeout_ms: u64,
+    /// Why no first record may be written.
+    pub obstacle: Option<Trouble>,
+    /// Why the journal cannot be saved.
+    pub disk_error: Option<String>,
+    /// Seconds since 1970. A new generation starts here, to outrank those that nobody present remembers.
+    pub unix_secs: u64,
+    /// In a cluster, the nodes that should be voters. All sentinels should.
+    pub wanted_voters: Option<Vec<String>>,
+    /// The cluster has found the record's master failed.
+    pub master_has_failed: bool,
+    /// Slots and migrations.
+    pub moves: Moves,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Agent {
+    proposer: Proposer,
+    prng: Prng,
+    now: MonoMs,
+    started: MonoMs,
+    facts: Facts,
+    /// The last poll of each reachable voter, by name.
+    polls: BTreeMap<String, Poll>,
+    /// The last poll of each reachable voter of another group.
+    foreign: BTreeMap<String, Poll>,
+    /// The other nodes, by incarnation.
+    roster: BTreeMap<Id, Summary>,
+    summary: Summary,
+    election: Election,
+    members: Members,
+}
+
+/// How long a condition has held.
+#[derive(Clone, Copy, Debug, Default)]
+struct Since(Option<MonoMs>);
+
+impl Since {
+    fn track(&mut self, now: MonoMs, holds: bool) {
+        self.0 = self.0.or(Some(now)).filter(|_| holds);
+    }
+
+    fn at_least(self, now: MonoMs, ms: u64) -> bool {
+        self.0.is_some_and(|since| now.since(since) >= ms)
+    }
+}
+
+impl Agent {
+    /// A node that has loaded its data.
+    pub fn new(now: MonoMs, proposer: Proposer, prng: Prng) -> Agent {
+        Agent {
+            proposer,
+            prng,
+            now,
+            started: now,
+            facts: Facts::default(),
+            polls: BTreeMap::new(),
+            foreign: BTreeMap::new(),
+            roster: BTreeMap::new(),
+            summary: Summary::default(),
+            election: Election::default(),
+            members: Members::default(),
+        }
+    }
+
+    /// The state of the protocol.
+    pub fn proposer(&self) -> &Proposer {
+        &self.proposer
+    }
+
+    /// The newest record, unless the group is known to be asynchronous.
+    pub fn record(&self) -> Option<&Record> {
+        let is_on = self.proposer.committed().is_some_and(|record| record.is_on);
+        self.proposer.newest().filter(|record| is_on || record.is_on)
+    }
+
+    /// Whether this node needs a tenure to serve. A master that is switching the mode on does not, until the commit.
+    pub fn is_bound(&self) -> bool {
+        self.group().is_some()
+            || self
+                .record()
+                .is_some_and(|record| record.ballot.owner != self.proposer.me().incarnation)
+    }
+
+    fn group(&self) -> Option<Id> {
+        self.proposer
+            .committed()
+            .filter(|record| record.is_on)
+            .and(self.record())
+            .map(|record| record.group)
+    }
+
+    /// Whether the node takes part in the protocol.
+    pub fn is_active(&self) -> bool {
+        self.facts.wants_sync || self.record().is_some()
+    }
+
+    /// Takes a voter's poll, and returns its order if that is still valid.
+    pub fn handle_poll(&mut self, poll: Poll) -> Option<Order> {
+        let group =
+            poll.committed.as_ref().filter(|record| record.is_on).map(|record| record.group);
+        if self.group().zip(group).is_some_and(|(ours, its)| ours != its) {
+            let order = poll.order.filter(|order| *order == Order::AcceptLoss);
+            self.polls.remove(&poll.from);
+            self.foreign.insert(poll.from.clone(), poll);
+            return order;
+        }
+        self.foreign.remove(&poll.from);
+        self.proposer.handle_vote(&poll.vote);
+        poll.committed.iter().for_each(|record| self.proposer.learn(record));
+        let order = poll.order.filter(|_| self.is_current(&poll));
+        self.polls.insert(poll.from.clone(), poll);
+        order
+    }
+
+    /// Whether a voter speaks of the master that this node knows.
+    fn is_current(&self, poll: &Poll) -> bool {
+        poll.committed.as_ref().map_or(Ballot::default(), |record| record.ballot)
+            == self.proposer.floor()
+    }
+
+    /// Forgets the voters that cannot be reached any more.
+    pub fn retain_voters(&mut self, is_reachable: impl Fn(&str) -> bool) {
+        self.polls.retain(|name, _| is_reachable(name));
+        self.foreign.retain(|name, _| is_reachable(name));
+    }
+
+    /// The node has become a replica.
+    pub fn resign(&mut self) {
+        self.proposer.resign();
+        self.election.chosen_until = None;
+    }
+
+    /// Does what is due.
+    pub fn step(&mut self, now: MonoMs, facts: Facts) {
+        let pause = now.since(self.now);
+        (self.now, self.facts) = (now, facts);
+        if self.facts.incarnation != self.proposer.me().incarnation {
+            self.proposer.reincarnate(self.facts.incarnation);
+        }
+        self.merge_rosters();
+        self.tend_election();
+        self.tend_members(pause);
+        let summary = self.summarize();
+        if summary != self.summary {
+            self.summary = Summary { serial: summary.serial + 1, ..summary };
+        }
+    }
+
+    /// Whether a change is under way that the next step may complete.
+    pub fn is_busy(&self) -> bool {
+        self.members.is_busy() || self.election.is_busy(self.now)
+    }
+
+    fn merge_rosters(&mut self) {
+        if self.polls.values().all(|poll| poll.to != self.proposer.me().name) {
+            self.polls.values().take(1).for_each(|poll| self.proposer.rename(&poll.to));
+        }
+        let mut newest: BTreeMap<Id, &Summary> = BTreeMap::new();
+        for summary in self.polls.values().flat_map(|poll| &poll.roster) {
+            let entry = newest.entry(summary.member.incarnation).or_insert(summary);
+            *entry = std::cmp::max_by_key(*entry, summary, |summary| summary.serial);
+        }
+        newest.remove(&self.facts.incarnation);
+        self.roster = newest.into_iter().map(|(id, summary)| (id, summary.clone())).collect();
+        for journal in self.roster.values().filter_map(|summary| summary.sealed.as_ref()) {
+            // A seal blocks elections until it is complete, so an outsider must not start one.
+            if self.proposer.newest().is_some_and(|record| record.has_node(journal.node))
+                || self.proposer.is_sealed()
+            {
+                self.proposer.handle_seal(journal);
+            } else {
+                self.proposer.see_ballot(journal.seal);
+            }
+        }
+    }
+
+    fn summarize(&self) -> Summary {
+        let (proposer, facts) = (&self.proposer, &self.facts);
+        let members = self.record().into_iter().flat_map(|record| &record.members);
+        let lost =
+            members.filter(|member| member.node == proposer.me().node && !proposer.holds(member));
+        let sees_vacancy = self.election.vacant.0.is_some();
+        let is_moving =
+            self.leader().is_some() && !sees_vacancy && facts.position.0 == self.summary.position.0;
+        Summary {
+            member: proposer.me().clone(),
+            serial: self.summary.serial,
+            covers: proposer.covers().collect(),
+            lost: lost.filter(|_| !facts.is_loading).map(|member| member.incarnation).collect(),
+            known: proposer.floor(),
+            tenure: proposer.tenure(),
+            history: facts.history.clone(),
+            position: if is_moving || self.record().is_none() {
+                self.summary.position
+            } else {
+                facts.position
+            },
+            priority: Some(facts.priority).filter(|_| facts.unfit.is_none()),
+            sees_vacancy,
+            is_chosen: self.election.chosen_until.is_some(),
+            sealed: (proposer.journal().seal > proposer.floor())
+                .then(|| proposer.journal().clone()),
+        }
+    }
+
+    /// The master of the committed record, if this node or a voter hears it.
+    pub fn leader(&self) -> Option<&Summary> {
+        self.roster
+            .values()
+            .chain([&self.summary])
+            .find(|summary| summary.tenure >= Some(self.proposer.floor()))
+    }
+
+    /// What to tell the voters. Proposals and seals are left out unless `is_saved` says that the journal has them on disk.
+    pub fn report(&self, is_saved: bool) -> Report {
+        let sealed = self.summary.sealed.clone().filter(|_| is_saved);
+        Report {
+            summary: Summary { sealed, ..self.summary.clone() },
+            group: self.group(),
+            committed: self.proposer.committed().cloned(),
+            request: self.proposer.request().filter(|_| is_saved),
+            is_active: self.is_active(),
+            trouble: self.trouble(),
+            callers: Vec::new(),
+        }
+    }
+}

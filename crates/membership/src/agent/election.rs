@@ -1,0 +1,255 @@
+//! When a node tries to become master.
+//!
+//! Any member may win. Candidates take turns only so that they do not outbid each other, and the longest log goes first so
+//! that the others can follow it without a full sync.
+
+use super::{Agent, Since};
+use crate::{Ballot, Ledger, Member, Record, Request, Summary, VOTERS_MIN};
+use std::cmp::Reverse;
+use stdx::MonoMs;
+
+/// How long a candidate waits for the other members' offsets.
+const OFFSETS_MS: u64 = 150;
+/// The head start of each candidate over the next, and of an attempt in progress over a new one.
+const TURN_MS: u64 = 400;
+/// How long the target of a switchover keeps trying.
+const CHOSEN_MS: u64 = 3000;
+/// Time for every running node to turn up: replicas reconnect once a second.
+const GATHER_MS: u64 = 1500;
+
+#[derive(Debug, Default)]
+pub(super) struct Election {
+    pub vacant: Since,
+    pub chosen_until: Option<MonoMs>,
+    /// Since when the members, but not the voters, can be reached.
+    sealable: Since,
+    all_lost: Since,
+    /// The last rival's ballot, and when it has had its time.
+    rival: (Ballot, MonoMs),
+    attempts: u32,
+}
+
+impl Election {
+    pub fn is_busy(&self, now: MonoMs) -> bool {
+        self.vacant.0.is_some() && !self.vacant.at_least(now, TURN_MS)
+    }
+}
+
+impl Agent {
+    /// Makes this member campaign at once, although the group has a master.
+    pub fn choose(&mut self, now: MonoMs) {
+        self.election.chosen_until = Some(now + CHOSEN_MS);
+    }
+
+    /// Starts a new generation with this node's data and the voters that it can reach.
+    pub fn accept_loss(&mut self) {
+        self.polls.append(&mut self.foreign);
+        let known = self.polls.values().filter_map(|poll| poll.committed.as_ref());
+        let group =
+            known.max_by_key(|record| record.stamp()).or(self.record()).map(|record| record.group);
+        for poll in self.polls.values() {
+            self.proposer.see_ballot(poll.vote.promised);
+            poll.newest().iter().for_each(|record| self.proposer.see_ballot(record.ballot));
+        }
+        let ledger = self.record().map(|record| record.ledger.clone()).unwrap_or_default();
+        self.found(group, ledger, true);
+    }
+
+    fn found(&mut self, group: Option<u64>, ledger: Ledger, accepts_loss: bool) {
+        let (group, voters) =
+            (group.unwrap_or_else(|| self.prng.next_u64()), self.available_seats());
+        let contents = Record {
+            group,
+            voters,
+            ledger,
+            min_copies: self.facts.min_copies,
+            ..Record::default()
+        };
+        if !contents.voters.is_empty() {
+            self.proposer.found(self.facts.unix_secs, accepts_loss, contents);
+        }
+    }
+
+    /// Whether a replica should stop acknowledging, so that the old master's log stops growing during an election.
+    pub fn is_fenced(&self) -> bool {
+        self.election.vacant.0.is_some() && self.has_quorum() && self.is_member()
+    }
+
+    /// Whether this node holds the data of a member of the newest record.
+    pub fn is_member(&self) -> bool {
+        self.record()
+            .is_some_and(|record| record.members.iter().any(|member| self.proposer.holds(member)))
+    }
+
+    pub(super) fn tend_election(&mut self) {
+        let Some(record) = self.record().cloned() else {
+            self.election = Election::default();
+            return self.write_first_record();
+        };
+        self.observe(&record);
+        let is_outbid =
+            Some(self.proposer.highest()) > self.proposer.attempt().or(self.proposer.tenure());
+        let is_free = is_outbid && self.now >= self.election.rival.1;
+        if self.proposer.tenure().is_some() && is_free && !self.is_member() {
+            return self.proposer.resign();
+        }
+        let is_wanted = self.proposer.tenure().is_some()
+            || self.election.vacant.0.is_some()
+            || self.election.chosen_until.is_some();
+        if !is_wanted && matches!(self.proposer.request(), Some(Request::Promise(_))) {
+            return self.proposer.resign();
+        }
+        if self.proposer.read().is_some() {
+            return self.propose_master(&record);
+        }
+        if !self.has_turn(&record) {
+            return;
+        }
+        let is_sealing = self.proposer.attempt().is_some() && self.proposer.request().is_none();
+        if self.election.sealable.at_least(self.now, GATHER_MS)
+            && (is_free || !(is_outbid || is_sealing))
+        {
+            self.election.sealable = Since::default();
+            self.proposer.seal(self.available_seats());
+        } else if (is_free || (!is_outbid && self.is_stuck()))
+            && self.has_quorum()
+            && !self.proposer.is_sealed()
+        {
+            self.election.attempts += 1;
+            self.proposer.campaign();
+        }
+    }
+
+    /// A seal has interrupted this master's proposal.
+    fn is_stuck(&self) -> bool {
+        self.proposer.attempt().is_none() && !self.proposer.journal().proposed.is_empty()
+    }
+
+    fn write_first_record(&mut self) {
+        let agreeing = self.polls.values().filter(|poll| poll.is_master).count();
+        let is_master = self.facts.is_master && (self.in_cluster() || agreeing == self.polls.len());
+        let is_due =
+            self.facts.wants_sync && is_master && self.now.since(self.started) >= GATHER_MS;
+        if is_due && self.facts.obstacle.is_none() && self.available_seats().len() >= VOTERS_MIN {
+            self.found(self.proposer.newest().map(|record| record.group), Ledger::default(), false);
+        }
+    }
+
+    fn observe(&mut self, record: &Record) {
+        let (now, leads) = (self.now, self.proposer.tenure().is_some());
+        let is_vacant = !leads && self.lacks_master();
+        let is_present = |member: &Member| self.nodes().any(|node| node.member.node == member.node);
+        let is_sealable = (self.proposer.is_sealed() || !self.has_quorum())
+            && self.available_seats().len() >= VOTERS_MIN
+            && record.members.iter().all(is_present);
+        let is_lost = record.members.iter().all(|member| self.is_lost(member));
+        let (highest, election) = (self.proposer.highest(), &mut self.election);
+        election.vacant.track(now, is_vacant);
+        election.sealable.track(now, is_sealable);
+        election.all_lost.track(now, is_lost);
+        election.chosen_until.take_if(|until| leads || *until <= now);
+        if highest == self.proposer.floor() {
+            (election.rival, election.attempts) = ((highest, now), 0);
+        } else if highest != election.rival.0 {
+            let wait = TURN_MS << (election.attempts + u32::from(leads)).min(4);
+            election.rival = (highest, now + wait + self.prng.below(wait));
+        }
+    }
+
+    /// This node and all that a voter hears.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Summary> {
+        self.roster.values().chain([&self.summary])
+    }
+
+    fn is_lost(&self, member: &Member) -> bool {
+        self.nodes()
+            .any(|node| node.member.node == member.node && node.lost.contains(&member.incarnation))
+            && !self.nodes().any(|node| node.holds(member))
+    }
+
+    fn master_is_down(&self) -> bool {
+        let down =
+            || self.polls.values().filter(|poll| poll.master_is_down && self.is_current(poll));
+        self.facts.master_has_failed || down().any(|poll| down().count() >= poll.quorum)
+    }
+
+    fn lacks_master(&self) -> bool {
+        let committed = self.proposer.committed().filter(|record| record.is_on);
+        let Some(master) = committed.and_then(Record::master) else { return true };
+        let has_resigned = |node: &Summary| {
+            let is_it = node.member.node == master.node
+                || (self.in_cluster() && node.member.name == master.name);
+            is_it && node.known >= self.proposer.floor()
+        };
+        self.master_is_down() || (self.leader().is_none() && self.nodes().any(has_resigned))
+    }
+
+    fn has_turn(&self, record: &Record) -> bool {
+        let (now, election) = (self.now, &self.election);
+        if self.facts.disk_error.is_some() {
+            return false;
+        }
+        if self.proposer.tenure().is_some() || election.chosen_until.is_some() {
+            return self.is_member();
+        }
+        if !self.is_member() {
+            let rank =
+                record.members.iter().position(|member| member.node == self.proposer.me().node);
+            return rank.is_some_and(|rank| {
+                election.all_lost.at_least(now, GATHER_MS + rank as u64 * TURN_MS)
+            });
+        }
+        let is_candidate = |node: &Summary| {
+            let was_master = record.master().is_none_or(|master| node.holds(master));
+            node.tenure.is_none()
+                && (node.priority.is_some() || was_master)
+                && record.members.iter().any(|member| node.holds(member))
+        };
+        let merit = |node: &Summary| {
+            let is_running = record.has_incarnation(node.member.incarnation);
+            (
+                node.is_chosen,
+                is_running,
+                node.position.1,
+                node.priority.map(Reverse),
+                node.member.incarnation,
+            )
+        };
+        let (me, rivals) =
+            (self.summarize(), || self.roster.values().filter(|node| is_candidate(node)));
+        let mut wait = rivals().filter(|node| merit(node) > merit(&me)).count() as u64 * TURN_MS;
+        if rivals().any(|node| !node.sees_vacancy) {
+            wait += OFFSETS_MS;
+        }
+        // A file may have been rolled back unnoticed, so a restarted node gives the others time to bring more.
+        let is_absent = |member: &Member| self.nodes().all(|node| node.member.node != member.node);
+        if !record.has_incarnation(me.member.incarnation) && record.members.iter().any(is_absent) {
+            wait += self.polls.values().map(|poll| poll.down_after_ms).max().unwrap_or(0);
+        }
+        is_candidate(&me) && !self.facts.is_leaving && election.vacant.at_least(now, wait)
+    }
+
+    fn propose_master(&mut self, record: &Record) {
+        let is_usable = |member: &&Member| {
+            let is_down =
+                member.incarnation == self.proposer.floor().owner && self.master_is_down();
+            let is_heard =
+                |node: &Summary| node.holds(member) && !(is_down && node.tenure.is_some());
+            self.proposer.holds(member)
+                || self.facts.acks.contains_key(&member.incarnation)
+                || self.roster.values().any(is_heard)
+        };
+        let usable: Vec<&Member> = record.members.iter().filter(is_usable).collect();
+        let lost: Vec<&Member> =
+            record.members.iter().filter(|member| self.is_lost(member)).collect();
+        let best = self.nodes().max_by_key(|node| (node.position, node.priority.map(Reverse)));
+        let best = best.map(|node| node.member.clone()).unwrap_or_default();
+        // Below the minimum nothing is written, so absent members stay complete and are worth keeping.
+        let keeps_all = usable.len() < record.minimum();
+        if !self.proposer.claim(|member| keeps_all || usable.contains(&member))
+            && !self.proposer.salvage(&best, |member| lost.contains(&member))
+        {
+            self.proposer.resign();
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! What a master proposes: which replicas join and leave the in-sync set, and changed settings.
+
+use super::{Agent, Since};
+use crate::{Id, Member, Record};
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::MonoMs;
+
+/// Three members for this long raise the automatic minimum to two.
+const THREE_MS: u64 = 60_000;
+/// A replica that was too slow waits this long before it rejoins, doubled each time up to eight times as long.
+const READMIT_MS: u64 = 500;
+/// A longer pause between two steps means that the master itself has stalled.
+const STALL_MS: u64 = 300;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Joining {
+    #[default]
+    No,
+    /// Replies wait for it from the end of this step.
+    Awaited,
+    /// Every reply that did not wait for it lies before this offset.
+    Until(u64),
+}
+
+#[derive(Debug, Default)]
+struct Replica {
+    /// An offset that it has yet to acknowledge, and since when.
+    owes: (u64, MonoMs),
+    was_linked: bool,
+    is_late: bool,
+    joining: Joining,
+    /// How often it was too slow.
+    strikes: u32,
+    readmit_at: MonoMs,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    replicas: BTreeMap<Id, Replica>,
+    three: Since,
+    /// Since when an awaited member is late.
+    pub stalled: Since,
+    /// Since when a voter is missing.
+    pub voter_absent: Since,
+    is_busy: bool,
+}
+
+impl Members {
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    pub fn is_late(&self, member: &Member) -> bool {
+        self.replicas.get(&member.incarnation).is_some_and(|replica| replica.is_late)
+    }
+}
+
+impl Agent {
+    /// The replicas whose acknowledgement a reply needs.
+    pub fn awaited(&self) -> BTreeSet<Id> {
+        let joining =
+            self.members.replicas.iter().filter(|(_, replica)| replica.joining != Joining::No);
+        self.proposer
+            .awaited()
+            .map(|member| member.incarnation)
+            .chain(joining.map(|(id, _)| *id))
+            .collect()
+    }
+
+    /// The members that this master can hand over to, best first.
+    pub fn successors(&self) -> Vec<Id> {
+        let is_member = |id| {
+            self.proposer
+                .committed()
+                .into_iter()
+                .chain(self.record())
+                .all(|record| record.has_incarnation(id))
+        };
+        let members = self.roster.values().filter(|node| {
+            is_member(node.member.incarnation) && !self.members.is_late(&node.member)
+        });
+        let ranked: BTreeSet<(u32, Id)> =
+            members.filter_map(|node| Some((node.priority?, node.member.incarnation))).collect();
+        ranked.into_iter().map(|(_, id)| id).collect()
+    }
+
+    pub(super) fn tend_members(&mut self, pause_ms: u64) {
+        let committed = self.proposer.committed().filter(|_| self.proposer.tenure().is_some());
+        let Some(mut next) = committed.filter(|_| self.facts.is_serving).cloned() else {
+            self.members = Members::default();
+            return;
+        };
+        self.watch_replicas(&next, pause_ms);
+        let is_stalled = self.proposer.awaited().any(|member| self.members.is_late(member));
+        self.members.stalled.track(self.now, is_stalled);
+        let nodes: BTreeSet<Id> = next.members.iter().map(|member| member.node).collect();
+        self.members.three.track(self.now, nodes.len() >= 3 && !is_stalled);
+
+        next.had_three |= self.members.three.at_least(self.now, THREE_MS);
+        next.min_copies = self.facts.min_copies;
+        next.ledger.advance(&self.facts.moves);
+        next.is_on = self.facts.wants_sync || next.ledger.partners().next().is_some();
+        self.choose_members(&mut next);
+        self.choose_voters(&mut next);
+        if self.has_quorum() {
+            self.proposer.amend(|record| *record = next);
+        }
+    }
+
+    fn watch_replicas(&mut self, record: &Record, pause_ms: u64) {
+        let members: BTreeSet<Id> =
+            self.proposer.awaited().map(|member| member.incarnation).collect();
+        let is_short = self.copies() < record.minimum();
+        let may_add = self.has_quorum() && self.facts.disk_error.is_none();
+        let (now, facts, end) = (self.now, &self.facts, self.facts.position.1);
+        let replicas = &mut self.members.replicas;
+        replicas.retain(|id, _| members.contains(id) || facts.acks.contains_key(id));
+        for id in members.iter().chain(facts.acks.keys()) {
+            replicas.entry(*id).or_insert(Replica { owes: (end, now), ..Replica::default() });
+        }
+        self.members.is_busy = false;
+        for (id, replica) in replicas {
+            if pause_ms > STALL_MS {
+                replica.owes.1 = now.min(replica.owes.1 + (pause_ms - STALL_MS));
+            }
+            let (acked, lag_ms) = (facts.acks.get(id).copied(), now.since(replica.owes.1));
+            let has_paid = acked >= Some(replica.owes.0);
+            let is_slow = !has_paid && lag_ms >= facts.ack_timeout_ms;
+            if has_paid {
+                replica.owes = (end, now);
+            }
+            if is_slow
+                && !replica.is_late
+                && (members.contains(id) || replica.joining != Joining::No)
+            {
+                replica.readmit_at = now + (READMIT_MS << replica.strikes.min(3));
+                replica.strikes = replica.strikes.saturating_add(1);
+            }
+            replica.was_linked |= acked.is_some();
+            replica.is_late = is_slow || (replica.was_linked && acked.is_none());
+            let is_eligible =
+                may_add && self.roster.get(id).is_some_and(|node| node.priority.is_some());
+            let keeps_up = has_paid
+                && lag_ms <= pause_ms.max(facts.ack_timeout_ms / 4)
+                && now >= replica.readmit_at;
+            replica.joining = match replica.joining {
+                _ if members.contains(id) || replica.is_late || !is_eligible => Joining::No,
+                Joining::No if keeps_up || (has_paid && is_short) => Joining::Awaited,
+                Joining::Awaited => Joining::Until(end),
+                joining => joining,
+            };
+            self.members.is_busy |= replica.joining != Joining::No;
+        }
+    }
+
+    fn choose_members(&self, record: &mut Record) {
+        let has_caught_up = |id: &Id, replica: &Replica| matches!(replica.joining, Joining::Until(offset) if self.facts.acks.get(id) >= Some(&offset));
+        for (id, _) in
+            self.members.replicas.iter().filter(|(id, replica)| has_caught_up(id, replica))
+        {
+            let Some(node) = self.roster.get(id) else { continue };
+            let is_predecessor = |member: &Member| {
+                let is_running = member.incarnation == self.facts.incarnation
+                    || self.facts.acks.contains_key(&member.incarnation);
+                member.node == node.member.node && !is_running
+            };
+            record.members.retain(|member| !is_predecessor(member));
+            record.members.push(node.member.clone());
+        }
+        let is_unfit = |member: &Member| {
+            self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
+        };
+        let rules: [&dyn Fn(&Member) -> bool; 2] =
+            [&|member| self.members.is_late(member), &is_unfit];
+        for must_leave in rules {
+            if record.members.iter().filter(|member| !must_leave(member)).count()
+                >= record.minimum()
+            {
+                record.members.retain(|member| !must_leave(member));
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Keeps the voter list in step with the voters that exist.
+
+use super::Agent;
+use crate::{Id, Record, Seat, VOTERS_MIN};
+
+/// More voters only make commits slower.
+const VOTERS_MAX: usize = 9;
+/// A missing sentinel that nobody replaces loses its seat after this long.
+const ABSENT_MS: u64 = 600_000;
+
+impl Agent {
+    pub(super) fn in_cluster(&self) -> bool {
+        self.facts.wanted_voters.is_some()
+    }
+
+    pub(super) fn hears(&self, voter: Id) -> bool {
+        self.polls.values().any(|poll| poll.vote.id == voter && !poll.cannot_save)
+    }
+
+    pub(super) fn has_quorum(&self) -> bool {
+        self.record().is_some_and(|record| record.is_quorum(|id| self.hears(id)))
+    }
+
+    /// The reachable voters that may be listed.
+    pub(super) fn available_seats(&self) -> Vec<Seat> {
+        let is_wanted =
+            |name| self.facts.wanted_voters.as_ref().is_none_or(|names| names.contains(name));
+        let mut seats: Vec<Seat> = Vec::new();
+        for poll in self.polls.values().filter(|poll| !poll.cannot_save && is_wanted(&poll.from)) {
+            // One voter may be heard under two addresses.
+            if seats.len() < VOTERS_MAX && seats.iter().all(|seat| seat.id != poll.vote.id) {
+                seats.push(Seat { name: poll.from.clone(), id: poll.vote.id });
+            }
+        }
+        seats
+    }
+
+    /// Lists every available voter. Missing ones keep their seats until others take them.
+    pub(super) fn choose_voters(&mut self, record: &mut Record) {
+        let mut seats = self.available_seats();
+        let is_taken =
+            |old: &Seat| seats.iter().any(|seat| seat.id == old.id || seat.name == old.name);
+        let mut missing: Vec<Seat> =
+            record.voters.iter().filter(|seat| !is_taken(seat)).cloned().collect();
+        self.members.voter_absent.track(self.now, !missing.is_empty());
+        let size = match &self.facts.wanted_voters {
+            Some(names) => {
+                missing.sort_by_key(|seat| !names.contains(&seat.name));
+                names.len()
+            }
+            None if self.members.voter_absent.at_least(self.now, ABSENT_MS) => 0,
+            None => record.voters.len(),
+        };
+        let available = seats.len();
+        missing.truncate(size.max(VOTERS_MIN).saturating_sub(available));
+        seats.extend(missing);
+        seats.sort();
+        if seats != record.voters && available > seats.len() / 2 {
+            record.next_voters = seats;
+        }
+    }
+}

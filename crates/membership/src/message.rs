@@ -1,0 +1,128 @@
+//! What voters and data nodes tell each other, as JSON.
+
+use crate::{Ballot, Id, Journal, Member, Record, Request, Trouble, Vote};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// Far above a record with the most fragmented slots.
+const BYTES_MAX: usize = 16 << 20;
+
+/// What the other data nodes learn about a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// Who it is.
+    pub member: Member,
+    /// Orders the summaries of one incarnation.
+    pub serial: u64,
+    /// The incarnations whose acknowledged writes it holds.
+    pub covers: Vec<Id>,
+    /// Its incarnations in the newest record whose writes it may lack.
+    pub lost: Vec<Id>,
+    /// The ballot of the newest record that it knows to be committed.
+    pub known: Ballot,
+    /// The ballot under which it is master.
+    pub tenure: Option<Ballot>,
+    /// Its replication ID.
+    pub history: String,
+    /// The tenure that wrote the end of its log, and the offset. Kept current only while the master's place is vacant.
+    pub position: (Ballot, u64),
+    /// Its `replica-priority`; `None` if it cannot be a member as a replica.
+    pub priority: Option<u32>,
+    /// It thinks that the group needs a master.
+    pub sees_vacancy: bool,
+    /// It is the target of a switchover.
+    pub is_chosen: bool,
+    /// Its journal, while it is sealed.
+    pub sealed: Option<Journal>,
+}
+
+impl Summary {
+    /// Whether this node holds everything that a member has acknowledged.
+    pub fn holds(&self, member: &Member) -> bool {
+        member.node == self.member.node && self.covers.contains(&member.incarnation)
+    }
+}
+
+/// From a data node to a voter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// For the roster.
+    pub summary: Summary,
+    /// The group of its newest record.
+    pub group: Option<Id>,
+    /// The newest record that it knows to be committed.
+    pub committed: Option<Record>,
+    /// What it wants.
+    pub request: Option<Request>,
+    /// It is in sync mode, or is asked to be.
+    pub is_active: bool,
+    /// What keeps it from serving or from being a member.
+    pub trouble: Option<Trouble>,
+    /// Addresses of nodes that have tried to replicate from it.
+    pub callers: Vec<String>,
+}
+
+/// An operator's command, passed on by a sentinel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// To the master: hand over to another member.
+    HandOver,
+    /// To a member: take over without the master's help.
+    TakeOver,
+    /// Start a new generation with the data at hand.
+    AcceptLoss,
+}
+
+/// From a voter to a data node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Poll {
+    /// The voter's address or cluster ID.
+    pub from: String,
+    /// The node's, as the voter knows it.
+    pub to: String,
+    /// The voter's state on disk.
+    pub vote: Vote,
+    /// Its last attempt to save failed.
+    pub cannot_save: bool,
+    /// The newest record that it knows to be committed.
+    pub committed: Option<Record>,
+    /// The other nodes that it hears.
+    pub roster: Vec<Summary>,
+    /// It takes this node for the master.
+    pub is_master: bool,
+    /// It cannot use the master of `committed`.
+    pub master_is_down: bool,
+    /// How many voters must say so.
+    pub quorum: usize,
+    /// How long to wait for a node that may have better data.
+    pub down_after_ms: u64,
+    /// Void once a ballot above that of `committed` has won.
+    pub order: Option<Order>,
+}
+
+impl Poll {
+    /// The voter's newest record.
+    pub fn newest(&self) -> Option<&Record> {
+        self.committed.iter().chain(&self.vote.accepted).max_by_key(|record| record.stamp())
+    }
+}
+
+/// The text of a message or state file.
+pub fn encode(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all maps have text keys")
+}
+
+/// Reads [`encode`]'s text.
+///
+/// # Errors
+/// What is wrong with it, and where.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    if bytes.len() > BYTES_MAX {
+        return Err(format!("it is longer than {BYTES_MAX} bytes"));
+    }
+    serde_json::from_slice(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))
+        .map_err(|error| error.to_string())
+}

@@ -1,0 +1,341 @@
+//! The Paxos proposer of a data node.
+//!
+//! ```text
+//!          campaign, seal             a quorum has promised,             claim
+//!   Idle ------------------> Reading ---- or all have sealed ----> Read --------> Writing
+//!    ^ |                                                                           ^  |
+//!    | +---------------------------- amend, found ---------------------------------+  |
+//!    +------------------------------ a quorum has accepted ---------------------------+
+//! ```
+//!
+//! Only a member proposes, and only itself as master. That makes a fence unnecessary: the old master cannot remove the
+//! winner any more, so it waits for an acknowledgement that stops with the promotion.
+//!
+//! The caller keeps these rules:
+//!
+//! 1. The [`Journal`]'s proposals and seal are on disk before anybody hears of them.
+//! 2. A master acknowledges only what all of [`Proposer::awaited`] have applied.
+//! 3. Before it proposes a new member, it starts to wait for it and then sees it reach the end of the log.
+//! 4. A node follows only a master whose tenure is at least [`Proposer::floor`].
+
+use crate::{Ballot, Id, Member, Record, Request, Seat, Vote};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A node's durable state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Journal {
+    /// See [`Member::node`].
+    pub node: Id,
+    /// The newest record that it knows to be committed.
+    pub committed: Option<Record>,
+    /// Its own proposals since then.
+    pub proposed: Vec<Record>,
+    /// It builds on no record below this ballot, unless all members seal again.
+    pub seal: Ballot,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Phase {
+    Idle,
+    Reading { ballot: Ballot, promised: BTreeSet<Id> },
+    Sealing { ballot: Ballot, voters: Vec<Seat>, sealed: BTreeMap<Id, Vec<Record>> },
+    Writing { record: Box<Record>, accepted: BTreeSet<Id> },
+}
+
+/// See the module's documentation.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Proposer {
+    journal: Journal,
+    me: Member,
+    /// Earlier incarnations whose acknowledged writes this one has loaded from a complete file.
+    stands_in_for: Vec<Id>,
+    newest: Option<Record>,
+    highest: Ballot,
+    phase: Phase,
+    tenure: Option<Ballot>,
+}
+
+impl Proposer {
+    /// A node that has just started.
+    pub fn new(journal: Journal, incarnation: Id, stands_in_for: Vec<Id>) -> Proposer {
+        let records = journal.committed.iter().chain(&journal.proposed);
+        let newest = records.max_by_key(|record| record.stamp()).cloned();
+        Proposer {
+            me: Member { node: journal.node, incarnation, name: String::new() },
+            highest: newest.as_ref().map_or(journal.seal, |record| record.ballot.max(journal.seal)),
+            journal,
+            stands_in_for,
+            newest,
+            phase: Phase::Idle,
+            tenure: None,
+        }
+    }
+
+    /// What belongs on disk.
+    pub fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// This incarnation.
+    pub fn me(&self) -> &Member {
+        &self.me
+    }
+
+    /// Sets [`Member::name`].
+    pub fn rename(&mut self, name: &str) {
+        name.clone_into(&mut self.me.name);
+    }
+
+    /// The newest record that is known to be committed.
+    pub fn committed(&self) -> Option<&Record> {
+        self.journal.committed.as_ref()
+    }
+
+    /// The newest record heard of, committed or not.
+    pub fn newest(&self) -> Option<&Record> {
+        self.newest.as_ref()
+    }
+
+    /// The highest ballot heard of.
+    pub fn highest(&self) -> Ballot {
+        self.highest
+    }
+
+    /// The ballot under which this node is master.
+    pub fn tenure(&self) -> Option<Ballot> {
+        self.tenure
+    }
+
+    /// The lowest tenure that this node may follow.
+    pub fn floor(&self) -> Ballot {
+        self.committed().map_or(Ballot::default(), |record| record.ballot)
+    }
+
+    /// The incarnations whose acknowledged writes this node holds.
+    pub fn covers(&self) -> impl Iterator<Item = Id> {
+        self.stands_in_for.iter().copied().chain([self.me.incarnation])
+    }
+
+    /// Whether this node holds everything that a member has acknowledged.
+    pub fn holds(&self, member: &Member) -> bool {
+        member.node == self.me.node && self.covers().any(|id| id == member.incarnation)
+    }
+
+    /// The other members of every record that a successor may find.
+    pub fn awaited(&self) -> impl Iterator<Item = &Member> {
+        let records = self.journal.committed.iter().chain(&self.journal.proposed);
+        records
+            .flat_map(|record| &record.members)
+            .filter(|member| member.incarnation != self.me.incarnation)
+    }
+
+    /// The ballot of the attempt or proposal in progress.
+    pub fn attempt(&self) -> Option<Ballot> {
+        match &self.phase {
+            Phase::Idle => None,
+            Phase::Reading { ballot, .. } | Phase::Sealing { ballot, .. } => Some(*ballot),
+            Phase::Writing { record, .. } => Some(record.ballot),
+        }
+    }
+
+    /// What to ask the voters.
+    pub fn request(&self) -> Option<Request> {
+        match &self.phase {
+            Phase::Idle | Phase::Sealing { .. } => None,
+            Phase::Reading { ballot, .. } => Some(Request::Promise(*ballot)),
+            Phase::Writing { record, .. } => Some(Request::Accept(record.clone())),
+        }
+    }
+
+    /// True while the voters of the newest record cannot help this node.
+    pub fn is_sealed(&self) -> bool {
+        self.newest().is_some_and(|record| record.ballot < self.journal.seal)
+    }
+
+    /// The node's data was discarded or damaged.
+    pub fn reincarnate(&mut self, incarnation: Id) {
+        self.me.incarnation = incarnation;
+        self.stands_in_for.clear();
+        self.resign();
+    }
+
+    /// Ends the tenure and any attempt for good.
+    pub fn resign(&mut self) {
+        (self.tenure, self.phase) = (None, Phase::Idle);
+    }
+
+    /// Takes note of a ballot, so that the next one is higher.
+    pub fn see_ballot(&mut self, ballot: Ballot) {
+        self.highest = self.highest.max(ballot);
+    }
+
+    fn see(&mut self, record: &Record) {
+        self.see_ballot(record.ballot);
+        record.update(&mut self.newest);
+    }
+
+    /// Takes a voter's durable state.
+    pub fn handle_vote(&mut self, vote: &Vote) {
+        self.see_ballot(vote.promised);
+        vote.accepted.iter().for_each(|record| self.see(record));
+        match &mut self.phase {
+            Phase::Reading { ballot, promised } if vote.promised == *ballot => {
+                promised.insert(vote.id);
+            }
+            Phase::Writing { record, accepted } if vote.accepted.as_ref() == Some(record) => {
+                accepted.insert(vote.id);
+                if record.is_quorum(|id| accepted.contains(&id)) {
+                    let record = record.clone();
+                    self.learn(&record);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes a record that is known to be committed.
+    pub fn learn(&mut self, committed: &Record) {
+        self.see(committed);
+        if !committed.update(&mut self.journal.committed) {
+            return;
+        }
+        self.journal.proposed.retain(|record| record.stamp() > committed.stamp());
+        let is_own = matches!(&self.phase, Phase::Writing { record, .. } if **record == *committed);
+        self.tenure =
+            (is_own && committed.is_on && committed.master().is_some()).then_some(committed.ballot);
+        if self.attempt() <= Some(committed.ballot) {
+            self.phase = Phase::Idle;
+        }
+    }
+
+    fn next_ballot(&mut self) -> Ballot {
+        self.highest.epoch = self.highest.epoch.saturating_add(1);
+        self.highest.owner = self.me.incarnation;
+        self.highest
+    }
+
+    /// Starts to read the record from its voters.
+    pub fn campaign(&mut self) {
+        self.phase = Phase::Reading { ballot: self.next_ballot(), promised: BTreeSet::new() };
+    }
+
+    /// Starts to read the record from all its members instead, in order to move it to other voters. Only members propose,
+    /// so between them they know every record.
+    pub fn seal(&mut self, voters: Vec<Seat>) {
+        let ballot = self.next_ballot();
+        self.journal.seal = ballot;
+        let sealed = BTreeMap::from([(self.me.node, self.journal.proposed.clone())]);
+        self.phase = Phase::Sealing { ballot, voters, sealed };
+    }
+
+    /// Takes the durable journal of a node that has sealed, and joins its seal if that is higher.
+    pub fn handle_seal(&mut self, other: &Journal) {
+        other.committed.iter().for_each(|record| self.learn(record));
+        other.proposed.iter().for_each(|record| self.see(record));
+        self.see_ballot(other.seal);
+        if other.seal > self.journal.seal.max(self.floor()) {
+            (self.journal.seal, self.phase) = (other.seal, Phase::Idle);
+        } else if let Phase::Sealing { ballot, sealed, .. } = &mut self.phase
+            && other.seal == *ballot
+        {
+            sealed.insert(other.node, other.proposed.clone());
+        }
+    }
+
+    /// The record to build on, once no lower ballot can commit a newer one.
+    pub fn read(&self) -> Option<&Record> {
+        let newest = self.newest().filter(|record| Some(record.ballot) < self.attempt())?;
+        let is_read = match &self.phase {
+            Phase::Reading { promised, .. } => {
+                !self.is_sealed() && newest.is_quorum(|id| promised.contains(&id))
+            }
+            Phase::Sealing { sealed, .. } => {
+                let committed = self.committed().map(Record::stamp);
+                let open =
+                    sealed.values().flatten().filter(|record| Some(record.stamp()) > committed);
+                let records = open.chain(self.committed()).chain([newest]);
+                records
+                    .flat_map(|record| &record.members)
+                    .all(|member| sealed.contains_key(&member.node))
+            }
+            Phase::Idle | Phase::Writing { .. } => false,
+        };
+        is_read.then_some(newest)
+    }
+
+    /// Version 0 of the attempt's ballot, with the contents that were read.
+    fn successor(&self) -> Option<Record> {
+        let mut record = Record { ballot: self.attempt()?, version: 0, ..self.read()?.clone() };
+        if let Phase::Sealing { voters, .. } = &self.phase {
+            (record.voters, record.next_voters) = (voters.clone(), Vec::new());
+        }
+        Some(record)
+    }
+
+    /// Proposes this node as master, with the other members for which `keep` holds. False unless the record has been read
+    /// and this node holds a member's data.
+    pub fn claim(&mut self, keep: impl Fn(&Member) -> bool) -> bool {
+        let is_member = |record: &Record| record.members.iter().any(|member| self.holds(member));
+        let Some(mut record) = self.successor().filter(is_member) else { return false };
+        record.members.retain(|member| !self.holds(member) && keep(member));
+        record.members.insert(0, self.me.clone());
+        self.write(record);
+        true
+    }
+
+    /// Proposes `best` as the only member and announces possible loss. False unless the record has been read and each
+    /// member's node has said that this incarnation `is_lost`.
+    pub fn salvage(&mut self, best: &Member, is_lost: impl Fn(&Member) -> bool) -> bool {
+        let is_due =
+            |record: &Record| record.has_node(self.me.node) && record.members.iter().all(&is_lost);
+        let Some(record) = self.successor().filter(is_due) else { return false };
+        self.write(Record {
+            members: vec![best.clone()],
+            loss_epoch: record.ballot.epoch,
+            ..record
+        });
+        true
+    }
+
+    /// Proposes the next version, if this master has none in progress and `change` changes something. To replace voters,
+    /// `change` sets `next_voters`; the version after that completes the replacement.
+    pub fn amend(&mut self, change: impl FnOnce(&mut Record)) -> bool {
+        let is_free = self.tenure == Some(self.highest)
+            && self.phase == Phase::Idle
+            && self.journal.proposed.is_empty();
+        let Some(old) = self.committed().filter(|_| is_free) else { return false };
+        let mut record = old.clone();
+        change(&mut record);
+        if !old.next_voters.is_empty() {
+            (record.voters, record.next_voters) = (old.next_voters.clone(), Vec::new());
+        }
+        let is_changed = record != *old;
+        if is_changed {
+            self.write(Record { version: record.version + 1, ..record });
+        }
+        is_changed
+    }
+
+    /// Starts a new generation, at least `generation`, with this node as the only member. Nothing is read, so this promises
+    /// nothing about earlier writes.
+    pub fn found(&mut self, generation: u64, accepts_loss: bool, contents: Record) {
+        self.highest.generation = self.highest.generation.saturating_add(1).max(generation);
+        let ballot = self.next_ballot();
+        let loss_epoch = if accepts_loss { ballot.epoch } else { 0 };
+        self.write(Record {
+            ballot,
+            version: 0,
+            members: vec![self.me.clone()],
+            is_on: true,
+            loss_epoch,
+            ..contents
+        });
+    }
+
+    fn write(&mut self, record: Record) {
+        self.see(&record);
+        self.journal.proposed.push(record.clone());
+        self.phase = Phase::Writing { record: Box::new(record), accepted: BTreeSet::new() };
+    }
+}
