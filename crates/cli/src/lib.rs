@@ -15,7 +15,9 @@ use std::process::ExitCode;
 mod bench;
 mod cluster;
 mod doctor;
+mod drill;
 mod shell;
+mod sync_status;
 pub mod up;
 
 pub use bench::main as main_benchmark;
@@ -26,6 +28,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     ("cli", "run commands from arguments, standard input or a prompt"),
     ("benchmark", "benchmark a server"),
     ("doctor", "diagnose a running Sentinel or replication group"),
+    ("drill", "inject faults into a throw-away group and count the lost writes"),
     ("up", "start a master, replicas and sentinels on this machine and watch them"),
     ("status", "show the state of a running `up` as a table or JSON"),
     ("kill", "kill nodes of a running `up` (kill -9)"),
@@ -41,6 +44,7 @@ pub fn dispatch(name: &str, args: Vec<OsString>) -> Option<ExitCode> {
         "cli" => main_cli(args),
         "benchmark" => main_benchmark(args),
         "doctor" => doctor::main(args),
+        "drill" => drill::main(args),
         "up" => up::main(args),
         "status" => up::status(args),
         "kill" => up::kill(args),

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::group::{Group, Stop};
 use super::plan::SLOTS;
 use super::say;
-use crate::shell::answer::Answer;
 
 /// What a check has found.
 #[derive(Debug, Default)]
@@ -37,10 +36,11 @@ pub fn info(group: &mut Group) -> Result<(), Stop> {
     for &index in &masters {
         let replicas = group.replicas_of(index);
         let member = &mut group.members[index];
-        let keys = match member.ask(&["DBSIZE"])? {
-            Answer::Integer(keys) => keys,
-            _ => 0,
-        };
+        // A blocked master in sync mode would not answer DBSIZE.
+        let info = member.ask(&["INFO", "keyspace"])?;
+        let info = String::from_utf8_lossy(info.text().unwrap_or_default());
+        let count = |line: &str| line.strip_prefix("db0:keys=")?.split(',').next()?.parse().ok();
+        let keys: u64 = info.lines().find_map(count).unwrap_or(0);
         all += keys;
         say::plain(&format!(
             "{} ({}...) -> {keys} keys | {} slots | {replicas} slaves.\n",

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::group::{Call, Group, Member, Stop, contains, stop};
 use super::options::host_and_port;
 use super::plan::{self, Allocation};
-use super::{check, say};
+use super::{check, say, sync};
 use crate::shell::answer::Answer;
 
 /// Between two looks at nodes that are getting to know each other.
@@ -52,7 +52,8 @@ pub fn run(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         follow(&mut group, replica, master)?;
     }
     wait_until_it_serves(&mut group)?;
-    match check::check(&group, true, false).is_well() {
+    sync::wait_for_copies(&mut group)?;
+    match check::check(&group, true, false).is_well() & sync::check(&group) {
         true => Ok(()),
         false => Err(Stop::Said),
     }

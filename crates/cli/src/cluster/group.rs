@@ -6,6 +6,7 @@ use super::say;
 use crate::shell::Options;
 use crate::shell::answer::Answer;
 use crate::shell::tool::{Failure, Tool};
+use crate::sync_status::SyncStatus;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -69,6 +70,8 @@ pub struct Member {
     pub tool: Tool,
     /// All nodes as it sees them.
     pub view: Vec<Node>,
+    /// Its report on sync mode.
+    pub sync: Option<SyncStatus>,
 }
 
 impl Member {
@@ -84,7 +87,7 @@ impl Member {
             return Err(stop(format!("[ERR] Node {address} is not configured as a cluster node.")));
         }
         let node = Node { host: host.to_owned(), port, ..Node::default() };
-        let mut member = Member { node, tool, view: Vec::new() };
+        let mut member = Member { node, tool, view: Vec::new(), sync: None };
         member.refresh()?;
         Ok(member)
     }
@@ -99,6 +102,9 @@ impl Member {
         };
         let (host, port) = (self.node.host.clone(), self.node.port);
         self.node = Node { host, port, ..own.clone() };
+        let info = self.ask(&["INFO", "replication"])?;
+        self.sync =
+            SyncStatus::from_info(&String::from_utf8_lossy(info.text().unwrap_or_default()));
         Ok(())
     }
 

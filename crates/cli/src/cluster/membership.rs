@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::group::{Call, Group, Member, Stop, stop};
 use super::options::host_and_port;
-use super::{check, create, say};
+use super::{check, create, say, sync};
 use crate::shell::answer::Answer;
 
 /// How long a newcomer may take to become known to all before the command ends all the same.
@@ -41,6 +41,11 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         said => said,
     })?;
     create::must_be_empty(&mut newcomer)?;
+    if master.is_none() && newcomer.sync.is_none() && sync::is_used(&group) {
+        return Err(stop(format!(
+            "[ERR] The cluster uses sync mode and {new} does not. Start it with `replication-mode sync`."
+        )));
+    }
     if call.cluster.dry_run {
         say::plain(&match master {
             Some(master) => format!("Would add {new} as a replica of {}.\n", group.address(master)),
@@ -63,6 +68,8 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         create::follow(&mut group, last, master)?;
     }
     settle(&mut group)?;
+    sync::wait_for_copies(&mut group)?;
+    sync::check(&group);
     say::good("[OK] New node added correctly.");
     Ok(())
 }

@@ -24,6 +24,7 @@ mod options;
 mod plan;
 mod reshard;
 pub(crate) mod say;
+mod sync;
 mod transfer;
 
 use group::{Call, Group, Stop};
@@ -36,7 +37,7 @@ redoubt cli --cluster COMMAND: manage a cluster, as redis-cli --cluster does
 
   create HOST:PORT ...           create a cluster from empty nodes
       --cluster-replicas N           replicas of each master (default 0)
-  check HOST:PORT                check slot coverage and agreement between nodes
+  check HOST:PORT                check slot coverage, agreement between nodes, and copies in sync mode
       --cluster-search-multiple-owners
   info HOST:PORT                 keys, slots and replicas of each master
   fix HOST:PORT                  finish interrupted migrations, assign uncovered slots
@@ -145,7 +146,7 @@ fn dispatch(call: &Call<'_>) -> Result<(), Stop> {
         "check" => {
             check::info(&mut group)?;
             let search = call.cluster.search_multiple_owners;
-            match check::check(&group, true, search).is_well() {
+            match check::check(&group, true, search).is_well() & sync::check(&group) {
                 true => Ok(()),
                 false => Err(Stop::Said),
             }

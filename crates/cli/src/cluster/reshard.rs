@@ -6,7 +6,7 @@ use super::options::address;
 use super::plan::{self, SLOTS, Transfer, Weighed};
 use super::say::{self, Progress};
 use super::transfer::{Existing, Interrupt, TOGETHER, move_slots};
-use super::{check, program};
+use super::{check, program, sync};
 
 /// Runs `reshard`.
 pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<(), Stop> {
@@ -39,7 +39,8 @@ pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<
     let interrupt = Interrupt::watch();
     let mut progress = Progress::new("slots", moves.len());
     let mut done = 0;
-    for part in moves.chunk_by(|a, b| a.1 == b.1).flat_map(|moves| moves.chunks(TOGETHER)) {
+    let step_size = step_size(group);
+    for part in moves.chunk_by(|a, b| a.1 == b.1).flat_map(|moves| moves.chunks(step_size)) {
         if interrupt.has_come() {
             drop(progress);
             let ids = |list: &[usize]| -> Vec<String> {
@@ -76,6 +77,11 @@ fn interrupted((done, all): (usize, usize), again: &str) -> Stop {
     ))
 }
 
+/// How many slots move together.
+fn step_size(group: &Group) -> usize {
+    if sync::is_used(group) { sync::SLOTS_PER_MIGRATION } else { TOGETHER }
+}
+
 /// Moves a few slots; where that fails, says how they can be closed.
 fn step_by_step(
     call: &Call<'_>,
@@ -83,6 +89,9 @@ fn step_by_step(
     step: (&[u16], usize, usize),
     shown: bool,
 ) -> Result<usize, Stop> {
+    if sync::is_used(group) {
+        return sync::move_slots(group, step, shown);
+    }
     let existing = if call.cluster.replace { Existing::Replace } else { Existing::Refuse };
     move_slots(call, group, step, existing, shown).inspect_err(|_| {
         eprintln!(
@@ -208,7 +217,7 @@ pub fn rebalance(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Resul
         }
         let moves = plan::take_slots(&[&group.members[from].node.slots], slots);
         let mut progress = Progress::new("slots", moves.len());
-        for part in moves.chunks(TOGETHER) {
+        for part in moves.chunks(step_size(group)) {
             if interrupt.has_come() {
                 drop(progress);
                 let again = format!("{} cli --cluster rebalance {}", program(), place(words));

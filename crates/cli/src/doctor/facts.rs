@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::sync_status::SyncStatus;
+
 /// Why an address could not be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
@@ -40,6 +42,16 @@ impl NodeFacts {
     /// A field of INFO, or nothing.
     pub fn field(&self, name: &str) -> &str {
         self.info.get(name).map_or("", String::as_str)
+    }
+
+    /// Its report on sync mode.
+    pub fn sync(&self) -> Option<SyncStatus> {
+        SyncStatus::from_fields(|name| self.info.get(name).map(String::as_str))
+    }
+
+    /// Whether sync mode is in force.
+    pub fn is_sync(&self) -> bool {
+        self.field("replication_mode") == "sync"
     }
 
     /// True for a node that says it is a master.

@@ -13,6 +13,7 @@ const BUS_OFFSET: u32 = 10_000;
 /// Everything that is wrong with a group, worst first.
 pub fn findings(group: &Group) -> Vec<Finding> {
     let mut found = Found(super::reported::findings(group));
+    found.0.extend(super::sync::findings(group));
     reachability(group, &mut found);
     masters(group, &mut found);
     replication(group, &mut found);
@@ -96,6 +97,10 @@ fn masters(group: &Group, found: &mut Found) {
             found.add(Grade::Broken, "No node reports the master role: all writes fail.");
         }
         [] | [_] => {}
+        several if asked(group).filter(|node| node.is_master()).all(NodeFacts::is_sync) => found.add(
+            Grade::Broken,
+            format!("Several nodes report the master role: {}. In one sync group, only one of them acknowledges writes.", several.join(", ")),
+        ),
         several => found.add(
             Grade::Broken,
             format!(
@@ -426,8 +431,17 @@ fn is_loopback(host: &str) -> bool {
 fn safety(group: &Group, found: &mut Found) {
     for node in asked(group) {
         let value = |name: &str| node.config.get(name).map(String::as_str);
-        if node.is_master() {
-            if value("save") == Some("") && value("appendonly") == Some("no") {
+        let is_volatile = value("save") == Some("") && value("appendonly") == Some("no");
+        if node.is_master() && node.is_sync() {
+            if is_volatile {
+                let text = format!(
+                    "The master at {} has no persistence: the data is lost if all copies stop together.",
+                    node.addr
+                );
+                found.add(Grade::Advice, text);
+            }
+        } else if node.is_master() {
+            if is_volatile {
                 found.add(
                     Grade::Risk,
                     format!(

@@ -34,6 +34,10 @@ pub struct Login {
     pub password: Option<String>,
     /// Password of the sentinels; where it is missing the nodes' is tried.
     pub sentinel_password: Option<String>,
+    /// User of the sentinels.
+    pub sentinel_user: Option<String>,
+    /// Set if the members use TLS.
+    pub tls: Option<tls::ClientSettings>,
 }
 
 /// Asks these addresses and everybody that they name. One group for each master that the sentinels
@@ -165,9 +169,9 @@ enum Asked {
 }
 
 fn ask(addr: &str, login: &Login, sentinel: bool, scan_keys: u64) -> Asked {
-    let mut link = match Link::connect(addr) {
+    let mut link = match Link::connect(addr, login) {
         Ok(link) => link,
-        Err(why) => return Asked::Nobody(Trouble::Unreachable(why)),
+        Err(why) => return Asked::Nobody(Trouble::Unreachable(why.to_string())),
     };
     match link.introduce(login, sentinel) {
         Ok(server) if server.is_sentinel => match ask_sentinel(&mut link, addr, &server.run_id) {
@@ -316,10 +320,14 @@ pub(super) struct Link {
 }
 
 impl Link {
-    fn connect(addr: &str) -> Result<Link, String> {
-        let plain = |error: std::io::Error| error.to_string();
-        let stream = net::Stream::connect(addr.to_socket_addrs().map_err(plain)?, PATIENCE);
-        Ok(Link { client: net::Client::new(stream.map_err(plain)?, REPLY_MAX) })
+    fn connect(addr: &str, login: &Login) -> std::io::Result<Link> {
+        let mut stream = net::Stream::connect(addr.to_socket_addrs()?, PATIENCE)?;
+        if let Some(settings) = &login.tls {
+            let host =
+                addr.rsplit_once(':').map_or(addr, |(host, _)| host).trim_matches(['[', ']']);
+            stream.start_tls(tls::Channel::connect(settings, host)?)?;
+        }
+        Ok(Link { client: net::Client::new(stream, REPLY_MAX) })
     }
 
     /// Logs in if that is asked for.
@@ -328,15 +336,26 @@ impl Link {
         let open = !matches!(first, Value::Error(_));
         let info = match first {
             Value::Error(text) if text.starts_with(b"NOAUTH") => {
-                let own = login.sentinel_password.as_ref().filter(|_| sentinel);
-                let mut tried =
-                    own.into_iter().chain(&login.password).chain(&login.sentinel_password);
+                // An address from the command line may be of either kind.
+                let mut logins = [
+                    (&login.user, &login.password),
+                    (&login.sentinel_user, &login.password),
+                    (&login.sentinel_user, &login.sentinel_password),
+                    (&login.user, &login.sentinel_password),
+                ]
+                .to_vec();
+                if sentinel {
+                    logins = vec![logins[2], logins[1]];
+                }
+                logins.dedup();
+                let mut tried = logins
+                    .into_iter()
+                    .filter_map(|(user, password)| Some((user.as_deref(), password.as_ref()?)));
                 let refused = String::from_utf8_lossy(&text).into_owned();
                 loop {
-                    let Some(password) = tried.next() else {
+                    let Some((user, password)) = tried.next() else {
                         return Err(Trouble::Password(refused));
                     };
-                    let user = login.user.as_deref().filter(|_| !sentinel);
                     let words = match user {
                         Some(user) => vec!["AUTH", user, password.as_str()],
                         None => vec!["AUTH", password.as_str()],

@@ -8,6 +8,7 @@ mod judge;
 mod look;
 mod migration;
 mod reported;
+mod sync;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -15,7 +16,10 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use facts::{Grade, Group};
-use look::Login;
+pub use look::Login;
+
+/// How many keys of a Redis or Valkey master [`diagnose`] checks.
+const QUICK_SCAN_KEYS: u64 = 10_000;
 
 /// Diagnose a running Sentinel or replication group.
 ///
@@ -57,6 +61,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         user: options.user,
         password: options.password.or_else(|| std::env::var("REDISCLI_AUTH").ok()),
         sentinel_password: options.sentinel_pass,
+        ..Login::default()
     };
     let groups = look::look(&options.addresses, &login, options.scan_keys);
     let mut worst = None;
@@ -76,10 +81,31 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// The findings as data: the group's name, `broken`, `risk` or `advice`, and the text.
+pub fn diagnose(addresses: &[String], login: &Login) -> Vec<(String, &'static str, String)> {
+    let mut all = Vec::new();
+    for group in look::look(addresses, login, QUICK_SCAN_KEYS) {
+        for finding in judge::findings(&group) {
+            let grade = match finding.grade {
+                Grade::Broken => "broken",
+                Grade::Risk => "risk",
+                Grade::Advice => "advice",
+            };
+            all.push((group.name.clone(), grade, finding.text));
+        }
+    }
+    all
+}
+
 /// Prints one group; returns its worst finding's grade.
 fn report(group: &Group) -> Option<Grade> {
     let name = if group.name.is_empty() { "The nodes" } else { group.name.as_str() };
-    println!("{name}: {} data node(s), {} sentinel(s)", group.nodes.len(), group.sentinels.len());
+    let mode = sync::summary(group).map(|text| format!(", {text}")).unwrap_or_default();
+    println!(
+        "{name}: {} data node(s), {} sentinel(s){mode}",
+        group.nodes.len(),
+        group.sentinels.len()
+    );
     let findings = judge::findings(group);
     for finding in &findings {
         let grade = match finding.grade {

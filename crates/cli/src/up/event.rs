@@ -36,29 +36,16 @@ pub fn unix_now() -> UnixMs {
 
 /// `2026-01-31T23:59:59.123Z`
 pub fn date_and_time(unix_ms: i64) -> String {
-    let (year, month, day) = civil_date(unix_ms.div_euclid(86_400_000));
-    format!("{year:04}-{month:02}-{day:02}T{}Z", time_of_day(unix_ms))
+    format!("{:.3}", timestamp(unix_ms))
 }
 
 /// `23:59:59.123`, UTC.
 pub fn time_of_day(unix_ms: i64) -> String {
-    let ms = unix_ms.rem_euclid(86_400_000);
-    format!("{:02}:{:02}:{:02}.{:03}", ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000)
+    timestamp(unix_ms).strftime("%H:%M:%S%.3f").to_string()
 }
 
-/// Year, month and day of a count of days since 1970-01-01. The calendar repeats every 400 years
-/// of 146097 days; a year is counted from March, so that the leap day is its last.
-fn civil_date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+fn timestamp(unix_ms: i64) -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(unix_ms).unwrap_or_default()
 }
 
 #[cfg(test)]

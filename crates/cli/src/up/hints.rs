@@ -27,6 +27,7 @@ pub fn lines(snapshot: &Snapshot) -> Vec<String> {
     }
     lines.push(format!("redis-cli -p {node} set greeting hello"));
     lines.push(format!("{program} cli -p {sentinel} sentinel get-master-addr-by-name {name}"));
+    lines.extend(router_line(snapshot));
     lines.push(python(snapshot));
     lines.push(format!("{program} kill{dir} master   # a replica takes over"));
     lines.push(format!("{program} status{dir}   # show the current roles"));
@@ -53,6 +54,7 @@ fn cluster_lines(snapshot: &Snapshot) -> Vec<String> {
     if snapshot.password {
         lines.push("export REDISCLI_AUTH='the password'   # for all lines below".into());
     }
+    lines.extend(router_line(snapshot));
     lines.extend([
         format!("redis-cli -c -p {port} set greeting hello"),
         format!("{program} cli --cluster check 127.0.0.1:{port}"),
@@ -67,6 +69,13 @@ fn cluster_lines(snapshot: &Snapshot) -> Vec<String> {
         format!("{program} down{dir}   # stop everything, keep the data"),
     ]);
     lines
+}
+
+fn router_line(snapshot: &Snapshot) -> Option<String> {
+    let port = snapshot.router.as_ref()?.port;
+    Some(format!(
+        "redis-cli -p {port} incr visits   # the router's port never changes with a failover"
+    ))
 }
 
 /// A client that asks the sentinels where the master is.

@@ -13,10 +13,15 @@ pub const PATIENCE: Duration = Duration::from_millis(1000);
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// Connects to a port of this machine and authenticates.
-pub fn connect(port: u16, password: Option<&str>) -> io::Result<Client> {
+/// Connects to a port of this machine.
+pub fn open(port: u16) -> io::Result<Client> {
     let stream = Stream::connect([(Ipv4Addr::LOCALHOST, port).into()], PATIENCE)?;
-    let mut client = Client::new(stream, REPLY_BYTES_MAX);
+    Ok(Client::new(stream, REPLY_BYTES_MAX))
+}
+
+/// Connects and authenticates.
+pub fn connect(port: u16, password: Option<&str>) -> io::Result<Client> {
+    let mut client = open(port)?;
     if let Some(password) = password {
         client.call_ok(&["AUTH", password])?;
     }

@@ -20,6 +20,7 @@ mod layout;
 mod leftovers;
 mod link;
 mod model;
+mod notices;
 mod options;
 mod plan;
 mod snapshot;
@@ -36,8 +37,13 @@ use options::UpOptions;
 use supervisor::Show;
 
 pub(crate) use hints::program;
+pub(crate) use link::{info_fields, map_fields};
+pub(crate) use options::parse as parse_options;
+pub(crate) use plan::random_id;
 pub use spawn::{CHILD_SUBCOMMAND, child_main};
+pub(crate) use spawn::{child_command, own_program};
 pub use steer::{down, kill, pause, resume, start, status};
+pub(crate) use supervisor::{last_lines, status_text};
 
 /// How long `--detach` waits until everything is up.
 const DETACH_PATIENCE: Duration = Duration::from_secs(90);

@@ -12,6 +12,8 @@ use super::snapshot::{
 use super::state::{Kind, MemberRecord};
 use super::watch::{Address, NodeFacts, SentinelFacts, Update};
 
+mod readiness;
+
 /// Events kept for the view.
 const EVENTS_MAX: usize = 1000;
 /// Events in a snapshot.
@@ -42,6 +44,8 @@ pub struct Member {
     pub node: Option<NodeFacts>,
     /// What it said last, if it is a sentinel.
     pub sentinel: Option<SentinelFacts>,
+    /// Whether it knew a master when it last answered, if it is the router.
+    pub routes: Option<bool>,
     /// Its run id, if it is a sentinel: kept while it is silent or down.
     pub id: Option<String>,
     /// Its last vote: run id and epoch.
@@ -51,7 +55,7 @@ pub struct Member {
 impl Member {
     /// How its process is.
     pub fn state(&self) -> MemberState {
-        let answers = self.node.is_some() || self.sentinel.is_some();
+        let answers = self.node.is_some() || self.sentinel.is_some() || self.routes.is_some();
         let stopped = || self.record.process.is_some_and(|process| process.is_stopped());
         match (&self.child, &self.end) {
             (Some(_), _) if stopped() => MemberState::Paused,
@@ -71,6 +75,7 @@ impl Member {
     pub fn forget(&mut self) {
         self.node = None;
         self.sentinel = None;
+        self.routes = None;
         self.answered = false;
     }
 }
@@ -85,6 +90,8 @@ pub struct Model {
     pub events: VecDeque<Event>,
     /// When everything was up for the first time, in milliseconds since 1970, UTC.
     pub ready_at: Option<i64>,
+    /// The URL of the web console.
+    pub console: Option<String>,
 }
 
 impl Model {
@@ -98,11 +105,12 @@ impl Model {
             answered: false,
             node: None,
             sentinel: None,
+            routes: None,
             id: None,
             vote: None,
         };
         let members = plan.state.members.iter().map(member).collect();
-        Model { plan, members, events: VecDeque::new(), ready_at: None }
+        Model { plan, members, events: VecDeque::new(), ready_at: None, console: None }
     }
 
     /// Adds to the time line.
@@ -146,6 +154,12 @@ impl Model {
                 self.take_sentinel(member, facts);
                 Vec::new()
             }
+            Update::Router { member, routes } => {
+                let member = &mut self.members[member];
+                member.routes = routes.filter(|_| member.child.is_some());
+                member.answered |= member.routes.is_some();
+                Vec::new()
+            }
             Update::Event { member, channel, payload } => {
                 if channel == "+vote-for-leader"
                     && let Some((id, epoch)) = payload.split_once(' ')
@@ -169,6 +183,9 @@ impl Model {
             let old = self.members[index].node.as_ref();
             texts.extend(self.change_text(old, new));
             texts.extend(self.opinion_texts(old, new));
+            let sync =
+                |facts: &NodeFacts| Some(format!("sync mode: {}", facts.sync.as_ref()?.summary()));
+            texts.extend(sync(new).filter(|_| sync(new) != old.and_then(sync)));
         }
         let member = &mut self.members[index];
         member.answered |= facts.is_some();
@@ -289,87 +306,6 @@ impl Model {
         self.members[index].node.as_ref().is_some_and(|facts| facts.role == "master")
     }
 
-    /// What a cluster lacks.
-    fn missing_in_cluster(&self) -> Vec<String> {
-        let lack = |member: &Member| {
-            let state = member.state();
-            let (MemberState::Running, Some(facts)) = (state, &member.node) else {
-                return Some(state.word().to_owned());
-            };
-            let cluster = facts.cluster.as_ref()?;
-            if cluster.known < self.members.len() {
-                Some(format!("knows {} of {} nodes", cluster.known, self.members.len()))
-            } else if !cluster.serves {
-                Some("is not serving".into())
-            } else if let Some(port) = cluster.down.first() {
-                Some(format!("sees {} as down", self.port_name(*port)))
-            } else {
-                (facts.role != "master" && !facts.link_up).then(|| "link to its master".into())
-            }
-        };
-        let named = |member: &Member| Some(format!("{}: {}", member.record.name, lack(member)?));
-        self.members.iter().filter_map(named).collect()
-    }
-
-    /// What is not as it should be.
-    fn missing(&self, master: Option<usize>) -> Vec<String> {
-        if self.plan.state.cluster {
-            return self.missing_in_cluster();
-        }
-        let mut missing = Vec::new();
-        let sentinels = self.of_kind(Kind::Sentinel).count() as u64;
-        let replicas = self.of_kind(Kind::Node).count() as u64 - 1;
-        if master.is_none() {
-            missing.push("a master that the sentinels agree on".into());
-        }
-        for (index, member) in self.members.iter().enumerate() {
-            let name = &member.record.name;
-            let state = member.state();
-            if state != MemberState::Running {
-                missing.push(format!("{name}: {}", state.word()));
-                continue;
-            }
-            if let Some(facts) = &member.node {
-                missing.extend(self.missing_in_node(index, facts, master));
-            }
-            let Some(facts) = &member.sentinel else { continue };
-            let at = facts.master.as_ref().and_then(|address| self.node_at(address));
-            if at != master {
-                missing.push(format!("{name}: reports a different master"));
-            } else if facts.flags.len() > 1 {
-                missing.push(format!("{name}: {}", facts.flags[1..].join(" ")));
-            } else if (facts.sentinels.len() as u64) < sentinels - 1 {
-                let count = facts.sentinels.len();
-                missing.push(format!("{name}: knows {count} of {} other sentinels", sentinels - 1));
-            } else if facts.replicas < replicas {
-                missing.push(format!("{name}: knows {} of {replicas} replicas", facts.replicas));
-            } else if down_count(facts) > 0 {
-                missing.push(format!("{name}: sees {} as down", others(down_count(facts))));
-            }
-        }
-        missing
-    }
-
-    fn missing_in_node(
-        &self,
-        index: usize,
-        facts: &NodeFacts,
-        master: Option<usize>,
-    ) -> Option<String> {
-        let name = &self.members[index].record.name;
-        if Some(index) == master {
-            return (facts.role != "master").then(|| format!("{name}: is not yet a master"));
-        }
-        let follows = facts.follows.as_ref().and_then(|address| self.node_at(address));
-        if facts.role == "master" {
-            Some(format!("{name}: is a master too"))
-        } else if follows != master {
-            Some(format!("{name}: follows a different master"))
-        } else {
-            (!facts.link_up).then(|| format!("{name}: link to the master"))
-        }
-    }
-
     /// The members' names by port and by run id, for [`shorten`].
     pub fn names(&self) -> BTreeMap<String, String> {
         let mut names = BTreeMap::new();
@@ -399,6 +335,11 @@ impl Model {
             cluster: self.plan.state.cluster,
             nodes: self.of_kind(Kind::Node).map(|index| self.node_status(index)).collect(),
             sentinels: self.of_kind(Kind::Sentinel).map(|i| self.sentinel_status(i)).collect(),
+            router: self.of_kind(Kind::Router).next().map(|index| MemberStatus {
+                config: String::new(),
+                ..self.member_status(&self.members[index])
+            }),
+            console: self.console.clone(),
             events: self
                 .events
                 .iter()
@@ -459,6 +400,7 @@ impl Model {
             }),
             link_down_seconds: replica.and_then(|facts| facts.link_down_s).filter(|s| *s >= 0),
             offset: facts.map(|facts| facts.offset),
+            sync: facts.and_then(|facts| facts.sync.clone()),
             lag_bytes: account.map(|(bytes, _)| bytes),
             lag_seconds: account.map(|(_, seconds)| seconds),
             connected_replicas: facts.map(|facts| facts.replicas.len()),
@@ -498,6 +440,7 @@ impl Model {
             known_sentinels: facts.map(|facts| facts.sentinels.len() as u64),
             known_replicas: facts.map(|facts| facts.replicas),
             down: facts.map(down_count),
+            sync: facts.and_then(|facts| facts.sync.clone()),
         }
     }
 
@@ -507,10 +450,6 @@ impl Model {
             None => id.chars().take(8).collect(),
         }
     }
-}
-
-fn others(count: u64) -> String {
-    if count == 1 { "another one".into() } else { format!("{count} others") }
 }
 
 /// Replicas and other sentinels that a sentinel takes for down.

@@ -14,6 +14,8 @@ pub const DEFAULT_DIR: &str = "redoubt-data";
 pub const DEFAULT_BASE_PORT: u16 = 6379;
 /// First port of the sentinels when nothing else is said.
 pub const DEFAULT_SENTINEL_PORT: u16 = 26379;
+/// The router's default port.
+pub const DEFAULT_ROUTER_PORT: u16 = 6400;
 
 /// Start a master, replicas and sentinels on this machine, or a cluster, and watch them.
 ///
@@ -31,6 +33,15 @@ pub struct UpOptions {
     #[arg(long, conflicts_with_all = ["sentinels", "quorum", "failover_timeout", "sentinel_port"])]
     #[serde(default)]
     pub cluster: bool,
+    /// Use `replication-mode sync`, which loses no acknowledged write. The directory keeps the mode
+    #[arg(long)]
+    pub sync: bool,
+    /// Also start a router: one address for clients that know neither Sentinel nor Cluster
+    #[arg(long)]
+    pub router: bool,
+    /// Port of the router; ports in use are skipped [default: 6400]
+    #[arg(long, value_name = "PORT", requires = "router", value_parser = clap::value_parser!(u16).range(1..))]
+    pub router_port: Option<u16>,
     /// Number of masters of a cluster [default: 3]
     #[arg(long, value_name = "N", requires = "cluster")]
     #[arg(value_parser = clap::value_parser!(u16).range(3..=50))]
@@ -92,6 +103,7 @@ Examples:
   redoubt up                                       master, 2 replicas, 3 sentinels, live view
   redoubt up --down-after 500 --detach             in the background, with quick failovers
   redoubt up --cluster                             3 masters that share the keys, 3 replicas
+  redoubt up --sync --router                       no lost writes, behind one address
   redoubt status                                   what is going on
   redoubt kill master                              and watch a replica take over
   redoubt start node-1                             it comes back as a replica
@@ -115,7 +127,7 @@ pub struct StatusOptions {
 /// Which nodes a command is about.
 #[derive(Clone, Debug, Parser)]
 pub struct NodeOptions {
-    /// Names as `redoubt status` prints them (node-1, sentinel-2), ports, or `master` for the node
+    /// Names as `redoubt status` prints them (node-1, sentinel-2, router), ports, or `master` for the node
     /// that is the master now
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,

@@ -12,9 +12,13 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 
 use super::conf::ConfFile;
-use super::layout::{self, Layout, write_private};
-use super::options::{DEFAULT_BASE_PORT, DEFAULT_SENTINEL_PORT, UpOptions};
+use super::layout::{self, Layout};
+use super::options::{DEFAULT_BASE_PORT, DEFAULT_ROUTER_PORT, DEFAULT_SENTINEL_PORT, UpOptions};
 use super::state::{Kind, MemberRecord, State};
+
+mod writer;
+
+use writer::Writer;
 
 /// The name under which the sentinels watch the master.
 pub const MASTER_NAME: &str = "mymaster";
@@ -25,8 +29,6 @@ const DEFAULT_MASTERS: u16 = 3;
 const DEFAULT_CLUSTER_REPLICAS: u16 = 1;
 /// The port of the cluster's bus lies so far above a node's port.
 const BUS_PORT: u16 = 10_000;
-const DEFAULT_DOWN_AFTER_MS: u64 = 5000;
-const DEFAULT_FAILOVER_TIMEOUT_MS: u64 = 10_000;
 
 /// What is to be started; its configuration files are written.
 pub struct Plan {
@@ -48,7 +50,10 @@ pub struct Plan {
 pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
     let in_dir = |error: io::Error| format!("{}: {error}", layout.dir.display());
     layout.create().map_err(in_dir)?;
-    let old = State::load(&layout).map_err(|error| error.to_string())?;
+    let mut old = State::load(&layout).map_err(|error| error.to_string())?;
+    if let Some(old) = &mut old {
+        old.members.retain(|member| member.kind != Kind::Router);
+    }
     let files = read_files(&layout, old.as_ref()).map_err(in_dir)?;
     let password = match &options.password {
         Some(password) => Some(check_password(password)?),
@@ -65,10 +70,21 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
     let bind = choose_bind(options, old.as_ref(), password.is_some())?;
     let ip = choose_ip(options, old.as_ref(), &bind);
     let mut notes = Vec::new();
-    let members = match cluster {
+    let mut members = match cluster {
         true => choose_cluster(options, old.as_ref(), &bind, &mut notes)?,
         false => choose_members(options, old.as_ref(), &bind, &mut notes)?,
     };
+    if options.router {
+        let mut taken: BTreeSet<u16> = members.iter().map(|member| member.port).collect();
+        if cluster {
+            taken.extend(members.iter().map(|member| member.port + BUS_PORT));
+        }
+        let (name, first) =
+            (Kind::Router.word(), options.router_port.unwrap_or(DEFAULT_ROUTER_PORT));
+        let port = free_port(first, None, name, &bind, &mut taken, &mut notes)?;
+        layout::create_private(&layout.member(name)).map_err(in_dir)?;
+        members.push(MemberRecord { name: name.into(), kind: Kind::Router, port, process: None });
+    }
     let found = find_master(old.as_ref(), &files);
     let master = found.as_ref().map_or(0, |found| found.index);
     let state = State {
@@ -87,10 +103,7 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
 
 /// Path of a member's configuration file.
 pub fn conf_path(layout: &Layout, member: &MemberRecord) -> std::path::PathBuf {
-    layout.member(&member.name).join(match member.kind {
-        Kind::Node => "node.conf",
-        Kind::Sentinel => "sentinel.conf",
-    })
+    layout.member(&member.name).join(member.kind.word()).with_extension("conf")
 }
 
 /// Path of a member's log file.
@@ -205,7 +218,7 @@ fn choose_members(
     ] {
         let old: Vec<&MemberRecord> =
             old.into_iter().flat_map(|old| &old.members).filter(|m| m.kind == kind).collect();
-        let word = if kind == Kind::Node { "node" } else { "sentinel" };
+        let word = kind.word();
         let count =
             wanted.map_or(if old.is_empty() { default.into() } else { old.len() }, usize::from);
         if count < old.len() {
@@ -225,6 +238,11 @@ fn choose_members(
         }
     }
     let sentinels = members.iter().filter(|m| m.kind == Kind::Sentinel).count();
+    if options.sync && sentinels < 3 {
+        return Err(format!(
+            "--sync needs at least 3 sentinels, not {sentinels}: add --sentinels 3"
+        ));
+    }
     if options.quorum.is_some_and(|quorum| usize::from(quorum) > sentinels) {
         return Err(format!("a quorum cannot be larger than the number of sentinels, {sentinels}"));
     }
@@ -333,227 +351,8 @@ fn find_master(old: Option<&State>, files: &[ConfFile]) -> Option<FoundMaster> {
     })
 }
 
-struct Writer<'a> {
-    layout: &'a Layout,
-    options: &'a UpOptions,
-    state: &'a State,
-    old: Option<&'a State>,
-    master: usize,
-}
-
-impl Writer<'_> {
-    fn write_all(
-        &self,
-        files: &[ConfFile],
-        config_epoch: u64,
-        password: Option<&str>,
-    ) -> Result<(), String> {
-        for (index, member) in self.state.members.iter().enumerate() {
-            // A member added to an old folder has no file: nodes and sentinels are matched by name.
-            let old = self
-                .old
-                .and_then(|old| old.members.iter().position(|m| m.name == member.name))
-                .and_then(|at| files.get(at))
-                .filter(|conf| **conf != ConfFile::default());
-            let mut conf = old.cloned().unwrap_or_else(|| fresh(member, self.state.cluster));
-            let dir = self.layout.member(&member.name);
-            self.common(&mut conf, member, &dir, password);
-            match member.kind {
-                Kind::Node if self.state.cluster => self.cluster_node(&mut conf, password),
-                Kind::Node => self.node(&mut conf, index, password),
-                Kind::Sentinel => self.sentinel(&mut conf, config_epoch, password),
-            }
-            let path = conf_path(self.layout, member);
-            layout::create_private(&dir)
-                .and_then(|()| write_private(&path, &conf.text()))
-                .map_err(|error| format!("{}: {error}", path.display()))?;
-        }
-        Ok(())
-    }
-
-    fn common(
-        &self,
-        conf: &mut ConfFile,
-        member: &MemberRecord,
-        dir: &std::path::Path,
-        password: Option<&str>,
-    ) {
-        conf.set("port", &[&member.port.to_string()]);
-        let bind: Vec<&str> = self.state.bind.iter().map(String::as_str).collect();
-        conf.set("bind", &bind);
-        conf.set("dir", &[&dir.to_string_lossy()]);
-        conf.set("pidfile", &[&dir.join("pid").to_string_lossy()]);
-        conf.set("logfile", &[""]);
-        conf.set("daemonize", &["no"]);
-        if let Some(new) = password.filter(|_| self.options.password.is_some()) {
-            // A rewritten file also holds the old password's hash.
-            let is_other = conf.get("requirepass").is_none_or(|old| old != [new]);
-            let rule = format!(">{new}");
-            conf.edit_words(|words| {
-                let is_default = words.get(..2).is_some_and(|first| first == ["user", "default"]);
-                if is_default {
-                    words.retain(|word| {
-                        word != "nopass"
-                            && *word != rule
-                            && !(is_other && word.starts_with(['#', '>']))
-                    });
-                    words.push(rule.clone());
-                }
-                is_default
-            });
-        }
-        if let Some(password) = password {
-            conf.set("requirepass", &[password]);
-        }
-    }
-
-    fn node(&self, conf: &mut ConfFile, index: usize, password: Option<&str>) {
-        conf.remove("slaveof");
-        if index == self.master {
-            conf.remove("replicaof");
-        } else {
-            let port = self.state.members[self.master].port.to_string();
-            conf.set("replicaof", &[&self.state.ip, &port]);
-        }
-        self.any_node(conf, password);
-        self.announce(conf, "replica-announce-ip");
-    }
-
-    /// Who is master of what, and who follows whom, stands in the node's own `nodes.conf`.
-    fn cluster_node(&self, conf: &mut ConfFile, password: Option<&str>) {
-        conf.set("cluster-enabled", &["yes"]);
-        if self.options.down_after.is_some() || conf.get("cluster-node-timeout").is_none() {
-            let timeout = self.options.down_after.unwrap_or(DEFAULT_DOWN_AFTER_MS);
-            conf.set("cluster-node-timeout", &[&timeout.to_string()]);
-        }
-        self.any_node(conf, password);
-        self.announce(conf, "cluster-announce-ip");
-    }
-
-    fn any_node(&self, conf: &mut ConfFile, password: Option<&str>) {
-        if let Some(password) = password {
-            conf.set("masterauth", &[password]);
-        }
-        if let Some(threads) = self.options.threads {
-            conf.set("threads", &[&threads.to_string()]);
-        }
-    }
-
-    fn sentinel(&self, conf: &mut ConfFile, config_epoch: u64, password: Option<&str>) {
-        self.follow_moved_addresses(conf);
-        let named = |directive: &str| format!("sentinel {directive} {MASTER_NAME}");
-        let sentinels = self.state.members.iter().filter(|m| m.kind == Kind::Sentinel).count();
-        let before = conf.get(&named("monitor"));
-        let quorum = match (self.options.quorum, &before) {
-            (Some(quorum), _) => quorum.to_string(),
-            (None, Some(before)) if before.len() == 3 => before[2].clone(),
-            _ => (sentinels / 2 + 1).to_string(),
-        };
-        let ip = self.state.ip.as_str();
-        let port = self.state.members[self.master].port.to_string();
-        let knows_master = before.as_ref().is_some_and(|b| b[..2.min(b.len())] == [ip, &port]);
-        conf.set(&named("monitor"), &[ip, &port, &quorum]);
-        // A sentinel with an id of its own is known not to have lost its state: it may vote at once,
-        // so that a failover works from the first second of a new set-up.
-        if before.is_none()
-            && conf.get("sentinel myid").is_none()
-            && let Some(id) = random_id()
-        {
-            conf.set("sentinel myid", &[&id]);
-        }
-        if before.is_some() && !knows_master {
-            self.catch_up(conf, config_epoch);
-        }
-        for (directive, asked, default) in [
-            ("down-after-milliseconds", self.options.down_after, DEFAULT_DOWN_AFTER_MS),
-            ("failover-timeout", self.options.failover_timeout, DEFAULT_FAILOVER_TIMEOUT_MS),
-        ] {
-            if asked.is_some() || before.is_none() {
-                conf.set(&named(directive), &[&asked.unwrap_or(default).to_string()]);
-            }
-        }
-        if let Some(password) = password {
-            conf.set(&named("auth-pass"), &[password]);
-        }
-        self.announce(conf, "sentinel announce-ip");
-    }
-
-    /// For a sentinel that missed the last failover: the master is another one than it knew.
-    fn catch_up(&self, conf: &mut ConfFile, config_epoch: u64) {
-        let named = |directive: &str| format!("sentinel {directive} {MASTER_NAME}");
-        conf.set(&named("config-epoch"), &[&config_epoch.to_string()]);
-        conf.remove(&named("known-replica"));
-        conf.remove(&named("known-slave"));
-        for (index, member) in self.state.members.iter().enumerate() {
-            if member.kind == Kind::Node && index != self.master {
-                let port = member.port.to_string();
-                conf.push(format!("{} {} {port}", named("known-replica"), self.state.ip));
-            }
-        }
-    }
-
-    /// Puts the present addresses where a sentinel noted down those of the last run.
-    fn follow_moved_addresses(&self, conf: &mut ConfFile) {
-        let Some(old) = self.old else { return };
-        conf.edit_words(|words| {
-            let known = words.len() >= 5
-                && words[0].eq_ignore_ascii_case("sentinel")
-                && words[1].to_ascii_lowercase().starts_with("known-");
-            if !known || words[3] != old.ip {
-                return false;
-            }
-            let Some(before) = old.members.iter().find(|m| m.port.to_string() == words[4]) else {
-                return false;
-            };
-            let Some(now) = self.state.members.iter().find(|m| m.name == before.name) else {
-                return false;
-            };
-            let changed = now.port != before.port || old.ip != self.state.ip;
-            if changed {
-                words[3] = self.state.ip.clone();
-                words[4] = now.port.to_string();
-            }
-            changed
-        });
-    }
-
-    /// Loopback needs no announcing; any other address may not be the one that a peer sees.
-    fn announce(&self, conf: &mut ConfFile, directive: &str) {
-        if self.state.ip.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
-            conf.remove(directive);
-        } else {
-            conf.set(directive, &[&self.state.ip]);
-        }
-    }
-}
-
-/// The first form of a file: what `up` does not set at every start.
-fn fresh(member: &MemberRecord, cluster: bool) -> ConfFile {
-    let name = &member.name;
-    let mut conf = ConfFile::parse(&format!(
-        "# {name} of `redoubt up`: an ordinary configuration file, yours to change.\n\
-         # At each start, `up` sets port, bind, dir, pidfile, logfile, daemonize and, where there\n\
-         # is one, the password; {}.\n\
-         # Log lines go to {}.log beside this file.",
-        match member.kind {
-            Kind::Node if cluster => "and cluster-enabled",
-            Kind::Node => "and the node's master (replicaof)",
-            Kind::Sentinel => "and the master's address",
-        },
-        match member.kind {
-            Kind::Node => "node",
-            Kind::Sentinel => "sentinel",
-        }
-    ));
-    if member.kind == Kind::Node {
-        conf.push("# Replicas need not wait for others to join the same full sync.");
-        conf.push("repl-diskless-sync-delay 0");
-    }
-    conf
-}
-
 /// Forty random hexadecimal digits; `None` without a random source, and the sentinel makes its own.
-fn random_id() -> Option<String> {
+pub fn random_id() -> Option<String> {
     use std::io::Read;
     let mut bytes = [0u8; 20];
     std::fs::File::open("/dev/urandom").ok()?.read_exact(&mut bytes).ok()?;

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::event::Event;
+use crate::sync_status::{SyncStatus, VoterStatus};
 
 /// How a member's process is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +73,12 @@ pub struct Snapshot {
     pub nodes: Vec<NodeStatus>,
     /// Sentinels.
     pub sentinels: Vec<SentinelStatus>,
+    /// The router, with `--router`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub router: Option<MemberStatus>,
+    /// The URL of the web console, with `--console`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console: Option<String>,
     /// The last events, oldest first.
     pub events: Vec<Event>,
 }
@@ -91,7 +98,7 @@ pub struct MemberStatus {
     pub state: MemberState,
     /// How it ended, if it did.
     pub end: Option<String>,
-    /// Configuration file.
+    /// Configuration file; empty for the router.
     pub config: String,
     /// Log file.
     pub log: String,
@@ -127,6 +134,9 @@ pub struct NodeStatus {
     /// Its place in the cluster, if it is in one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterPlace>,
+    /// Its report on sync mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync: Option<SyncStatus>,
 }
 
 /// What a node of a cluster says of itself and the others.
@@ -183,6 +193,9 @@ pub struct SentinelStatus {
     pub known_replicas: Option<u64>,
     /// Other sentinels and replicas that it takes for down.
     pub down: Option<u64>,
+    /// Its report on sync mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync: Option<VoterStatus>,
 }
 
 /// A vote for a leader of a failover.

@@ -19,7 +19,8 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use super::layout::append_private;
-use super::state::Kind;
+use super::plan::{self, Plan};
+use super::state::{Kind, MemberRecord};
 
 /// The hidden subcommand behind [`child_main`].
 pub const CHILD_SUBCOMMAND: &str = "up-child";
@@ -30,31 +31,51 @@ const SECRET_VARIABLES: [&str; 2] = [PASSWORD_VARIABLE, "REDISCLI_AUTH"];
 /// A place for the password that the list of processes does not show.
 pub const PASSWORD_VARIABLE: &str = "REDOUBT_PASSWORD";
 
-/// Starts a member with its configuration file; what it prints is added to its log file.
-pub fn spawn(kind: Kind, conf: &Path, log: &Path) -> io::Result<Child> {
-    let output = append_private(log)?;
-    let mut command = Command::new(own_program());
-    command.arg(CHILD_SUBCOMMAND).arg(std::process::id().to_string());
-    let (variable, role) = match kind {
+/// Starts a member in its directory.
+pub fn spawn(plan: &Plan, member: &MemberRecord) -> io::Result<Child> {
+    let mut command = child_command(&plan::log_path(&plan.layout, member))?;
+    let (variable, role) = match member.kind {
         Kind::Node => (PROGRAM_VARIABLES[0], "server"),
         Kind::Sentinel => (PROGRAM_VARIABLES[1], "sentinel"),
+        Kind::Router => return spawn_router(command, plan, member.port),
     };
     match std::env::var_os(variable) {
         Some(program) => command.arg(program),
         None => command.arg(own_program()).arg(role),
     };
+    command.arg(plan::conf_path(&plan.layout, member)).spawn()
+}
+
+fn spawn_router(mut command: Command, plan: &Plan, port: u16) -> io::Result<Child> {
+    command.arg(own_program()).args(["router", "--port", &port.to_string()]);
+    for ip in &plan.state.bind {
+        command.args(["--bind", ip]);
+    }
+    let (flag, kind) =
+        if plan.state.cluster { ("--cluster", Kind::Node) } else { ("--sentinel", Kind::Sentinel) };
+    for seed in plan.state.members.iter().filter(|member| member.kind == kind) {
+        command.args([flag, &format!("127.0.0.1:{}", seed.port)]);
+    }
+    command.env("REDOUBT_ROUTER_PASSWORD", plan.password.as_deref().unwrap_or_default()).spawn()
+}
+
+/// A command that runs its further arguments in the directory of `log`, appends their output to it, and ends with the
+/// calling thread.
+pub fn child_command(log: &Path) -> io::Result<Command> {
+    let output = append_private(log)?;
+    let mut command = Command::new(own_program());
+    command.arg(CHILD_SUBCOMMAND).arg(std::process::id().to_string());
     for variable in SECRET_VARIABLES {
         command.env_remove(variable);
     }
     command
-        .arg(conf)
-        .current_dir(conf.parent().unwrap_or(Path::new(".")))
+        .current_dir(log.parent().unwrap_or(Path::new(".")))
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output)
-        // Ctrl-C is for `up`, which then stops the members in order.
-        .process_group(0)
-        .spawn()
+        // Ctrl-C is for the parent, which then stops its children in order.
+        .process_group(0);
+    Ok(command)
 }
 
 /// The file of the running program; still good when that file has been replaced since.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::{Layout, write_private};
 
-/// Which of the two programs a member is.
+/// Which program a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -20,6 +20,19 @@ pub enum Kind {
     Node,
     /// A sentinel.
     Sentinel,
+    /// The router. It has no files but its log, and belongs to one run.
+    Router,
+}
+
+impl Kind {
+    /// The word in the names of members and their files.
+    pub fn word(self) -> &'static str {
+        match self {
+            Kind::Node => "node",
+            Kind::Sentinel => "sentinel",
+            Kind::Router => "router",
+        }
+    }
 }
 
 /// One process of this machine, past or present.
@@ -124,7 +137,7 @@ pub struct State {
     /// The nodes are a cluster; there are no sentinels.
     #[serde(default)]
     pub cluster: bool,
-    /// Nodes, then sentinels.
+    /// Nodes, then sentinels, then the router.
     pub members: Vec<MemberRecord>,
 }
 

@@ -159,8 +159,9 @@ fn find<'a>(snapshot: &'a Snapshot, name: &str) -> Option<(&'a MemberStatus, Str
             return Some((&node.member, role));
         }
     }
-    let sentinel = snapshot.sentinels.iter().find(|sentinel| sentinel.member.name == name)?;
-    Some((&sentinel.member, String::new()))
+    let mut rest =
+        snapshot.sentinels.iter().map(|sentinel| &sentinel.member).chain(&snapshot.router);
+    Some((rest.find(|member| member.name == name)?, String::new()))
 }
 
 /// Runs `redoubt down` with the arguments after the subcommand.

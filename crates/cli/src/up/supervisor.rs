@@ -8,7 +8,7 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ use super::spawn;
 use super::state::{Kind, ProcessId, State};
 use super::view::{Action, View};
 use super::watch::{self, Target, Update};
-use super::{hints, leftovers};
+use super::{hints, leftovers, link, notices};
 
 mod cluster;
 mod orders;
@@ -108,6 +108,8 @@ struct Supervisor {
     stops: u32,
     /// A member that ended before everything was up: what to tell.
     failure: Option<String>,
+    /// `--sync` was given.
+    wants_sync: bool,
     drawn: Instant,
 }
 
@@ -139,6 +141,7 @@ pub fn run(options: &UpOptions, show: Show) -> Result<ExitCode, String> {
         cluster: Cluster::default(),
         stops: 0,
         failure: None,
+        wants_sync: options.sync,
         drawn: Instant::now(),
     };
     supervisor.save();
@@ -184,6 +187,9 @@ fn start_watchers(plan: &Plan, to: &Sender<Message>) {
         match record.kind {
             Kind::Node => {
                 std::thread::spawn(move || watch::watch_node(&target, sink_1));
+            }
+            Kind::Router => {
+                std::thread::spawn(move || watch::watch_router(&target, sink_1));
             }
             Kind::Sentinel => {
                 let (sink_2, target_2) = (sink(), target.clone());
@@ -292,14 +298,19 @@ impl Supervisor {
                 };
                 let all = self.model.of_kind(Kind::Node).all(in_step);
                 if all || since.elapsed() > START_PATIENCE {
-                    let sentinels: Vec<usize> = self.model.of_kind(Kind::Sentinel).collect();
-                    sentinels.into_iter().for_each(|index| self.spawn_or_fail(index));
+                    let rest: Vec<usize> = self
+                        .model
+                        .of_kind(Kind::Sentinel)
+                        .chain(self.model.of_kind(Kind::Router))
+                        .collect();
+                    rest.into_iter().for_each(|index| self.spawn_or_fail(index));
                     self.phase = Phase::Settling(Instant::now(), false);
                 }
             }
             Phase::Settling(since, said) => {
                 let snapshot = self.model.snapshot();
-                if snapshot.ready && !self.awaits_roles(&snapshot) {
+                if !self.request_sync(&snapshot) && snapshot.ready && !self.awaits_roles(&snapshot)
+                {
                     self.phase = Phase::Up;
                     self.announce(&snapshot);
                 } else if !said && since.elapsed() > SLOW_START {
@@ -310,6 +321,21 @@ impl Supervisor {
             }
             Phase::Up => {}
         }
+    }
+
+    /// A group that was once switched to async mode ignores the directive in its files, so `--sync` has to ask its
+    /// masters. True if one was asked.
+    fn request_sync(&self, snapshot: &Snapshot) -> bool {
+        let mut has_asked = false;
+        for node in &snapshot.nodes {
+            if self.wants_sync && node.role_text() == "master" && node.sync.is_none() {
+                // After a failure the next round asks again.
+                let _ = link::connect(node.member.port, self.model.plan.password.as_deref())
+                    .and_then(|mut link| link.call(&["CONFIG", "SET", "replication-mode", "sync"]));
+                has_asked = true;
+            }
+        }
+        has_asked
     }
 
     /// The line that says that everything is up, and what to type now.
@@ -338,6 +364,9 @@ impl Supervisor {
         self.model.ready_at = Some(event.at);
         self.model.note(event);
         self.print(line);
+        for notice in notices::of(snapshot) {
+            self.print(&notice.text);
+        }
         self.print("try it from another shell:");
         for hint in hints::lines(snapshot) {
             self.print(&format!("  {hint}"));
@@ -352,9 +381,7 @@ impl Supervisor {
 
     fn spawn(&mut self, index: usize) -> Result<(), String> {
         let record = self.model.members[index].record.clone();
-        let layout = &self.model.plan.layout;
-        let (conf, log) = (plan::conf_path(layout, &record), plan::log_path(layout, &record));
-        let child = spawn::spawn(record.kind, &conf, &log)
+        let child = spawn::spawn(&self.model.plan, &record)
             .map_err(|error| format!("cannot start {}: {error}", record.name))?;
         let pid = child.id();
         let member = &mut self.model.members[index];
@@ -469,7 +496,7 @@ impl Supervisor {
     }
 
     fn key(&mut self, key: KeyEvent) {
-        let count = self.model.members.len();
+        let count = self.model.members.len() - self.model.of_kind(Kind::Router).count();
         let Some(action) = self.view.as_mut().and_then(|view| view.key(key, count)) else {
             return self.draw(true);
         };
@@ -496,7 +523,7 @@ impl Supervisor {
 }
 
 /// How a process ended, in words.
-fn status_text(status: ExitStatus) -> String {
+pub fn status_text(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(0), _) => "ended".into(),
         (Some(code), _) => format!("exited with code {code}"),
@@ -515,7 +542,8 @@ fn status_text(status: ExitStatus) -> String {
     }
 }
 
-fn last_lines(path: &PathBuf) -> String {
+/// The end of a log, indented for an error message.
+pub fn last_lines(path: &Path) -> String {
     let text = std::fs::read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();

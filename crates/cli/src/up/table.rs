@@ -3,8 +3,8 @@
 use comfy_table::{Table, presets};
 
 use super::event::date_and_time;
-use super::layout;
 use super::snapshot::{Snapshot, pid_text};
+use super::{layout, notices};
 
 /// Events below the tables.
 const EVENTS_SHOWN: usize = 8;
@@ -25,9 +25,14 @@ pub fn text(snapshot: &Snapshot) -> String {
     } else {
         out.push_str(&format!("ready:  no, waiting for {}\n", snapshot.waiting_for.join("; ")));
     }
+    for notice in notices::of(snapshot) {
+        out.push_str(&format!("{}\n", notice.text));
+    }
     let dir = layout::display(snapshot.dir.as_ref());
     out.push_str(&format!("dir:    {dir}, up is pid {}\n\n", snapshot.pid));
     let mut header = vec!["NODE", "ADDRESS", "PID", "PROCESS", "ROLE", "LINK", "OFFSET", "BEHIND"];
+    let is_sync = snapshot.nodes.iter().any(|node| node.sync.is_some());
+    header.extend(is_sync.then_some("SYNC"));
     if snapshot.cluster {
         header.extend(["EPOCH", "SLOTS"]);
     }
@@ -43,6 +48,9 @@ pub fn text(snapshot: &Snapshot) -> String {
             node.offset_text(),
             node.lag_text(),
         ];
+        if is_sync {
+            row.push(node.sync.as_ref().map_or("-".into(), |sync| sync.summary()));
+        }
         if snapshot.cluster {
             row.extend([node.epoch_text(), node.place_text()]);
         }

@@ -15,6 +15,7 @@ use super::event::{Event, time_of_day};
 use super::hints;
 use super::layout;
 use super::model::shorten;
+use super::notices;
 use super::snapshot::{MemberState, NodeStatus, SentinelStatus, Snapshot, pid_text};
 use super::supervisor::Message;
 
@@ -143,17 +144,22 @@ fn paint(
     let area = frame.area();
     // The time line keeps a few lines whatever happens; the tables scroll when they have to.
     let tables = if snapshot.cluster { 1 } else { 2 };
-    let for_tables = area.height.saturating_sub(2 + 4) / tables;
+    let notices = notice_lines(snapshot, area);
+    let head_height = 1 + notices.len() as u16;
+    let for_tables = area.height.saturating_sub(head_height + 1 + 4) / tables;
     let height = |rows: usize| (rows as u16 + 2).min(for_tables.max(3));
     let [head, nodes, sentinels, line, foot] = Layout::vertical([
-        Constraint::Length(1),
+        Constraint::Length(head_height),
         Constraint::Length(height(snapshot.nodes.len())),
         Constraint::Length(if snapshot.cluster { 0 } else { height(snapshot.sentinels.len()) }),
         Constraint::Min(1),
         Constraint::Length(1),
     ])
     .areas(area);
-    frame.render_widget(Paragraph::new(head_line(snapshot, stopping)), head);
+    frame.render_widget(
+        Paragraph::new([vec![head_line(snapshot, stopping)], notices].concat()),
+        head,
+    );
     let count = snapshot.nodes.len();
     paint_nodes(frame, nodes, snapshot, Some(state.selected).filter(|index| *index < count));
     if !snapshot.cluster {
@@ -201,6 +207,24 @@ fn head_line(snapshot: &Snapshot, stopping: bool) -> Line<'static> {
         Style::new().fg(Color::DarkGray),
     ));
     Line::from(spans)
+}
+
+/// The notices, wrapped at spaces, in at most a third of the screen.
+fn notice_lines(snapshot: &Snapshot, area: Rect) -> Vec<Line<'static>> {
+    let mut lines = Vec::new();
+    for notice in notices::of(snapshot) {
+        let style = if notice.is_warning { Style::new().fg(Color::Yellow) } else { Style::new() };
+        let mut line = String::new();
+        for word in notice.text.split_inclusive(' ') {
+            if line.len() + word.trim_end().len() > usize::from(area.width) {
+                lines.push(Line::styled(std::mem::take(&mut line), style));
+            }
+            line += word;
+        }
+        lines.push(Line::styled(line, style));
+    }
+    lines.truncate(usize::from(area.height / 3));
+    lines
 }
 
 fn keys_line(width: u16) -> Line<'static> {
@@ -400,7 +424,7 @@ fn event_line(event: &Event, names: &BTreeMap<String, String>) -> Line<'static> 
     let text = shorten(&event.text, names);
     let word = text.split(' ').next().unwrap_or_default();
     let color = match word {
-        "+odown" | "+tilt" => Color::Red,
+        "+odown" | "+tilt" | "+sync-blocked" | "+possible-loss" => Color::Red,
         _ if word.starts_with("-failover-abort") => Color::Red,
         "+switch-master" | "ready:" => Color::Green,
         "+sdown" | "+try-failover" | "+failover-end-for-timeout" => Color::Yellow,

@@ -12,9 +12,10 @@ use net::Client;
 use resp::Value;
 
 use super::conf::ConfFile;
-use super::link::{connect, info_fields, map_fields};
+use super::link::{connect, info_fields, map_fields, open};
 use super::plan::MASTER_NAME;
 use crate::cluster::nodes::{self, Node};
+use crate::sync_status::{SyncStatus, VoterStatus};
 
 /// Between two questions to the same member.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -49,6 +50,8 @@ pub struct NodeFacts {
     pub replicas: Vec<ReplicaFacts>,
     /// What it says of its cluster, if it is in one.
     pub cluster: Option<ClusterFacts>,
+    /// Its report on sync mode.
+    pub sync: Option<SyncStatus>,
 }
 
 /// What a node of a cluster says of itself and the others.
@@ -104,6 +107,8 @@ pub struct SentinelFacts {
     pub sentinels: Vec<PeerFacts>,
     /// How many of the replicas it takes for down.
     pub replicas_down: u64,
+    /// Its report on sync mode.
+    pub sync: Option<VoterStatus>,
 }
 
 /// What a sentinel says of another one.
@@ -124,6 +129,8 @@ pub enum Update {
     Node { member: usize, facts: Option<NodeFacts> },
     /// A sentinel has answered, or not (`None`).
     Sentinel { member: usize, facts: Option<SentinelFacts> },
+    /// The router has said whether it knows where to send commands, or has not answered (`None`).
+    Router { member: usize, routes: Option<bool> },
     /// A sentinel has published an event.
     Event { member: usize, channel: String, payload: String },
 }
@@ -170,6 +177,21 @@ pub fn watch_sentinel(target: &Target, sink: impl Sink) {
         Ok(facts)
     };
     poll(target, ask, |facts| sink(Update::Sentinel { member, facts }));
+}
+
+/// Watches the router until the sink is closed. It gets no login, which would wait for a master.
+pub fn watch_router(target: &Target, sink: impl Sink) {
+    let mut link = None;
+    loop {
+        link = link.or_else(|| open(target.port).ok());
+        let reply = link.as_mut().and_then(|link| link.call(&["ROUTER", "PING"]).ok());
+        link = link.filter(|_| reply.is_some());
+        let routes = reply.map(|reply| reply.as_str() == Some("PONG"));
+        if !sink(Update::Router { member: target.member, routes }) {
+            return;
+        }
+        std::thread::sleep(PERIOD);
+    }
 }
 
 fn poll<T>(
@@ -296,6 +318,7 @@ fn node_facts(info: &str) -> NodeFacts {
             .filter_map(|n| field(&format!("slave{n}")).map(replica_facts))
             .collect(),
         cluster: None,
+        sync: SyncStatus::from_fields(field),
         role,
     }
 }
@@ -352,6 +375,7 @@ fn sentinel_facts(
         config_epoch: number("config-epoch"),
         current_epoch: number("config-epoch"),
         quorum: number("quorum"),
+        sync: VoterStatus::from_fields(|name| fields.get(name).copied()),
         replicas: number("num-slaves"),
         sentinels: peers.as_array().unwrap_or_default().iter().map(peer_facts).collect(),
         replicas_down: replicas.as_array().unwrap_or_default().iter().filter(down).count() as u64,

@@ -9,6 +9,7 @@ use crate::up::event::Event;
 use crate::up::layout;
 use crate::up::snapshot::{MemberState, Snapshot};
 use crate::up::spawn;
+use crate::up::state::Kind;
 
 /// What is kept of the cluster.
 #[derive(Default)]
@@ -54,7 +55,7 @@ impl Supervisor {
         let facts = members.iter().filter_map(|m| m.node.as_ref()?.cluster.as_ref());
         if facts.clone().any(|facts| facts.known > 1 || !facts.slots.is_empty()) {
             self.phase = Phase::Settling(Instant::now(), false);
-        } else if facts.count() == members.len() {
+        } else if facts.count() == self.model.of_kind(Kind::Node).count() {
             self.phase = Phase::Forming;
             match self.start_manager() {
                 Ok(manager) => self.cluster.manager = Some(manager),
@@ -77,8 +78,8 @@ impl Supervisor {
         let log = layout::append_private(&plan.layout.dir.join("create.log"))?;
         let mut command = Command::new(spawn::own_program());
         command.args(["cli", "--cluster", "create"]);
-        command.args(self.model.members.iter().map(|member| {
-            let (ip, port) = (&plan.state.ip, member.record.port);
+        command.args(self.model.of_kind(Kind::Node).map(|index| {
+            let (ip, port) = (&plan.state.ip, self.model.members[index].record.port);
             format!("{ip}:{port}")
         }));
         command.arg("--cluster-replicas").arg(plan.cluster_replicas.to_string());

@@ -33,6 +33,7 @@ fn snapshot() -> Snapshot {
         lag_seconds: (!master).then_some(1),
         connected_replicas: Some(if master { 2 } else { 0 }),
         cluster: None,
+        sync: None,
     };
     let sentinel = |n: u16| SentinelStatus {
         member: member(&format!("sentinel-{n}"), 26378 + n, MemberState::Running),
@@ -48,6 +49,7 @@ fn snapshot() -> Snapshot {
         known_sentinels: Some(2),
         known_replicas: Some(2),
         down: Some(0),
+        sync: None,
     };
     let mut paused = node("node-3", 6381, false);
     paused.member.state = MemberState::Paused;
@@ -64,6 +66,8 @@ fn snapshot() -> Snapshot {
         cluster: false,
         nodes: vec![node("node-1", 6379, true), node("node-2", 6380, false), paused],
         sentinels: (1..=3).map(sentinel).collect(),
+        router: None,
+        console: None,
         events: Vec::new(),
     }
 }
@@ -86,6 +90,23 @@ fn picture_of(snapshot: &Snapshot, width: u16, height: u16, state: &mut ViewStat
     let buffer = terminal.backend().buffer().clone();
     let row = |y| (0..width).map(|x| buffer[(x, y)].symbol().to_owned()).collect::<String>();
     (0..height).map(|y| row(y).trim_end().to_owned()).collect()
+}
+
+#[test]
+fn a_blocked_master_shows_its_whole_remedy() {
+    let mut snapshot = snapshot();
+    snapshot.nodes[0].sync = crate::sync_status::SyncStatus::from_info(
+        "role:master\nreplication_mode:sync\nsync_state:blocked\nsync_copies:1\nsync_reason:too-few-copies\n\
+         sync_detail:One of two copies is left.\nsync_remedy:Start a replica, or run CONFIG SET sync-min-copies 1.",
+    );
+    let lines = picture_of(&snapshot, 80, 24, &mut ViewState::default());
+    let expected = [
+        "sync:   node-1 1 copy, blocked",
+        "node-1 refuses writes (too-few-copies). One of two copies is left. Start a",
+        "replica, or run CONFIG SET sync-min-copies 1.",
+    ];
+    assert_eq!(lines[1..4], expected);
+    assert!(lines.iter().any(|line| line.contains("sentinel-3")));
 }
 
 #[test]
