@@ -10,6 +10,7 @@ from sync_support import (
     PERSISTENCE, RECOVERY, SYNC, Ledger, kill_all, others, redoubt, replication, sentinel_lines, start_all,
     sync_group, wait_fields, wait_healthy, wipe,
 )
+from test_compose import Compose
 
 pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 
@@ -105,6 +106,29 @@ def test_everything_restarts_from_complete_files(world, nodes, persistence, stop
     master.start()
     wait_fields(wait_healthy(group), sync_possible_loss_epoch=0)
     ledger.verify()
+
+
+def test_containers_on_one_volume_restart_at_swapped_and_at_new_addresses(world):
+    compose = world.background(Compose(world, REDOUBT_REPLICATION_MODE="sync"))
+
+    def count():
+        healthy = {b"sync_state:ok", b"sync_copies:2", b"sync_possible_loss_epoch:0"}
+        wait_until(lambda: healthy <= set(compose.wait_master().cmd("INFO").split()), "both are in sync", RECOVERY)
+        return compose.incr()
+
+    compose.up()
+    assert count() == 1
+    compose.redis.stop(signal.SIGKILL)
+    compose.wait_master(but=compose.redis)
+    compose.redis.start()
+    assert count() == 2
+    compose.down()
+    compose.up([*compose.hosts[1::-1], *compose.hosts[2:]])
+    assert count() == 3
+    compose.down()
+    compose.move()
+    compose.up()
+    assert count() == 4
 
 
 @pytest.mark.parametrize("persistence", ["memory", "everysec"])

@@ -142,7 +142,7 @@ def test_authentication(world, scheme):
     assert_fails_over([master, replica], sentinels)
     for process in world.processes:
         assert "-secret" not in process.log()
-        assert all(b"-secret" not in file.read_bytes() for file in process.dir.glob("redoubt-sync*"))
+        assert all(b"-secret" not in file.read_bytes() for file in process.dir.glob("redoubt-*"))
 
 
 def test_tls(world, certs):

@@ -147,7 +147,13 @@ pub fn delete(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
             group.tell(index, &["CLUSTER", "REPLICATE", &master])?;
             group.members[index].node.master = Some(master);
         }
-        group.tell(index, &["CLUSTER", "FORGET", &node.id])?;
+        // Gossip may have made it forget the node already.
+        let member = &mut group.members[index];
+        if let Answer::Error(text) = member.tool.ask(&[b"CLUSTER", b"FORGET", node.id.as_bytes()])?
+            && !text.starts_with(b"ERR Unknown node")
+        {
+            return Err(member.refused(&text));
+        }
     }
     if let Some(gone) = gone {
         say::heading(">>> Sending CLUSTER RESET SOFT to the deleted node.");

@@ -4,13 +4,17 @@ from django.conf import settings
 from django.core.cache import cache
 from django.http import JsonResponse
 from django.urls import path
+from redis import Redis
 from redis.sentinel import Sentinel
 
 from .tasks import add
 
-sentinel = Sentinel(settings.SENTINELS, socket_timeout=1)
-# Looks up the master anew whenever it connects.
-master = sentinel.master_for(settings.MASTER_NAME, **settings.SOCKET_OPTIONS)
+if hasattr(settings, "REDIS_URL"):
+    sentinel, master = None, Redis.from_url(settings.REDIS_URL)
+else:
+    sentinel = Sentinel(settings.SENTINELS, socket_timeout=1)
+    # Looks up the master anew whenever it connects.
+    master = sentinel.master_for(settings.MASTER_NAME, **settings.SOCKET_OPTIONS)
 
 
 def cached(request):
@@ -26,7 +30,8 @@ def task(request):
 
 def counter(request):
     """Counts in a key of our own, and says who is master."""
-    return JsonResponse({"count": master.incr("counter"), "master": sentinel.discover_master(settings.MASTER_NAME)})
+    address = sentinel.discover_master(settings.MASTER_NAME) if sentinel else settings.REDIS_URL
+    return JsonResponse({"count": master.incr("counter"), "master": address})
 
 
 urlpatterns = [path("cached", cached), path("task", task), path("counter", counter)]
