@@ -19,7 +19,7 @@ mod options;
 mod pipe;
 mod prompt;
 pub(crate) mod render;
-mod secure;
+pub(crate) mod secure;
 mod session;
 pub(crate) mod tool;
 mod watch;

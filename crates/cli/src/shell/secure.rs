@@ -60,12 +60,14 @@ fn settings(options: ClientOptions) -> Result<ClientSettings, String> {
     Ok(settings)
 }
 
-fn system_trust() -> Vec<String> {
+/// The files in which the system may keep its trusted certificates.
+pub fn system_trust() -> Vec<String> {
     let named = std::env::var("SSL_CERT_FILE").ok();
     named.into_iter().chain(SYSTEM_TRUST.map(str::to_owned)).collect()
 }
 
-struct Disk;
+/// Reads certificates from the file system.
+pub struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &str) -> Result<Vec<u8>, String> {

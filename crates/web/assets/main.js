@@ -1,0 +1,86 @@
+// Polls the server, and draws the login form or the page that the URL's fragment names.
+
+import { closeDialog } from "./actions.js";
+import { LoginNeeded, call, logIn, logOut, messageOf } from "./api.js";
+import { addSamples } from "./charts.js";
+import { badge, byId, h, render, say } from "./dom.js";
+import { failoverPage } from "./failovers.js";
+import { health, overview } from "./overview.js";
+import { doctorPage, slowLogPage } from "./reports.js";
+
+/** @import {Failover, State} from "./api.js" */
+
+/** @type {State | undefined} */
+let state;
+/** @type {Failover[]} */
+let failovers = [];
+/** @type {import("./reports.js").SlowLog | undefined} */
+let slowLog;
+let problem = "";
+
+/** @type {{hash: string, title: string, content: (state: State) => import("./dom.js").Child[]}[]} */
+const PAGES = [
+  { hash: "#overview", title: "Overview", content: (state) => overview(state, failovers, draw) },
+  { hash: "#failovers", title: "Failovers", content: (state) => failoverPage(state, failovers) },
+  { hash: "#slowlog", title: "Slow log", content: (state) => slowLogPage(state, slowLog) },
+  { hash: "#doctor", title: "Doctor", content: () => doctorPage(draw) },
+];
+
+function draw() {
+  say("problem", problem && `${problem}${state ? " This is the last known state." : ""} Retrying…`);
+  byId("page").classList.toggle("stale", Boolean(problem));
+  if (!state) return ["tabs", "account", "page"].forEach((id) => byId(id).replaceChildren());
+  const page = PAGES.find(({ hash }) => hash === location.hash) ?? PAGES[0];
+  const [tone, word] = problem ? ["", "Disconnected"] : health(state);
+  document.title = `${word} · Redoubt console`;
+  render(byId("tabs"), PAGES.map((one) => h("a", { href: one.hash, "aria-current": one === page && "page" }, one.title)));
+  render(byId("account"), [
+    badge(tone, word),
+    state.user && h("span.muted", {}, state.user),
+    state.user && h("button", { onclick: logOut }, "Log out"),
+  ]);
+  render(byId("page"), page.content(state));
+}
+
+async function poll() {
+  let delay = 1000;
+  try {
+    const wanted = [call("state"), call("failovers"), location.hash === "#slowlog" ? call("slowlog") : slowLog];
+    const replies = /** @type {[State, Failover[], typeof slowLog]} */ (await Promise.all(wanted));
+    [state, failovers, slowLog] = replies;
+    addSamples(state);
+    problem = "";
+    // The server polls the members on each full second.
+    delay = 1200 - (state.time % 1000);
+  } catch (error) {
+    if (error instanceof LoginNeeded) return showLogin(error.message);
+    problem = messageOf(error);
+  }
+  setTimeout(poll, delay);
+  draw();
+}
+
+/** @param {string} why */
+function showLogin(why) {
+  [state, problem, document.title] = [undefined, "", "Redoubt console"];
+  closeDialog();
+  draw();
+  say("login-error", why);
+  const form = /** @type {HTMLFormElement} */ (byId("login"));
+  form.hidden = false;
+  form.querySelector("input")?.focus();
+  form.onsubmit = async (event) => {
+    event.preventDefault();
+    say("login-error", "");
+    try {
+      await logIn(Object.fromEntries(new FormData(form)));
+      // Nothing that the previous user saw stays in memory.
+      location.reload();
+    } catch (error) {
+      say("login-error", messageOf(error) || "Enter a password.");
+    }
+  };
+}
+
+addEventListener("hashchange", draw);
+poll();

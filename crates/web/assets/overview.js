@@ -1,0 +1,121 @@
+// The first page: health, charts and a panel for each group or shard.
+
+import { switchoverButton } from "./actions.js";
+import { charts, scopePicker } from "./charts.js";
+import { diagram, linkOf, opinion, sentinelCards, trouble } from "./diagram.js";
+import { badge, h, panel } from "./dom.js";
+import { latestFailover } from "./failovers.js";
+import { plural } from "./format.js";
+import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
+
+/** @import {Failover, Group, State} from "./api.js" */
+
+const TITLES = { sentinel: "Sentinel", cluster: "Cluster", replication: "Replication" };
+
+/**
+ * A group's replication mode as its master reports it, or else as a sentinel or replica does.
+ * @param {State} state
+ * @param {Group} group
+ */
+function modeOf(state, group) {
+  const live = [group.master, ...group.nodes].map((address) => state.members[address]).filter((node) => !trouble(node));
+  const hasMaster = !trouble(state.members[group.master]);
+  const info = (hasMaster ? live[0] : (live.find((node) => node?.info.sync_reason) ?? live[0]))?.info ?? {};
+  const views = group.views.map((view) => view.fields).filter((fields) => fields["replication-mode"] === "sync");
+  const view = views.find((fields) => fields["sync-reason"]) ?? views[0] ?? {};
+  const isSync = (info.replication_mode ?? view["replication-mode"]) === "sync";
+  const isBlocked = isSync && (!hasMaster || info.sync_state === "blocked");
+  // Only a sentinel knows why an election does not finish.
+  const [reason, detail, remedy] = ["reason", "detail", "remedy"].map((field) =>
+    view["sync-reason"] && (isBlocked || !info.sync_reason) ? view[`sync-${field}`] : info[`sync_${field}`],
+  );
+  return {
+    name: isSync ? "sync" : live.length ? "async" : "",
+    tone: isBlocked ? "bad" : reason || info.sync_state === "degraded" ? "warn" : isSync ? "good" : "",
+    copies: isSync && (info.sync_copies ?? view["sync-copies"]),
+    minimum: info.sync_min_copies,
+    pending: info.replication_mode_pending,
+    lossEpoch: Number(info.sync_possible_loss_epoch),
+    reason,
+    detail,
+    remedy,
+  };
+}
+
+/**
+ * The tone and word for the whole deployment.
+ * @param {State} state
+ */
+export function health(state) {
+  const serving = state.groups.filter((group) => state.layout === "replication" || group.views.length || group.slots.length);
+  const masters = serving.map((group) => state.members[group.master]);
+  if (masters.some((master) => trouble(master) && !master?.is_denied)) return ["bad", "Master unavailable"];
+  if (state.layout === "cluster" && slotCount(serving) < SLOTS) return ["bad", "Slots unassigned"];
+  if (masters.some((master) => master?.info.cluster_state === "fail")) return ["bad", "Cluster down"];
+  if (serving.some((group) => modeOf(state, group).tone === "bad")) return ["bad", "Writes blocked"];
+  const isDegraded = state.groups.some(
+    (group) =>
+      trouble(state.members[group.master]) ||
+      state.members[group.master]?.follows ||
+      modeOf(state, group).tone === "warn" ||
+      group.nodes.some((node) => node !== group.master && linkOf(state, group, node)[0] !== "good") ||
+      group.views.some((view) => view.down.length || opinion(state, group, view)[0] !== "good"),
+  );
+  return isDegraded ? ["warn", "Degraded"] : ["good", "Healthy"];
+}
+
+/**
+ * @param {State} state
+ * @param {Group} group
+ * @param {number} index
+ */
+function groupPanel(state, group, index) {
+  const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
+  const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
+  const notes = [
+    group.slots.length > 0 && plural(slotCount([group]), "slot"),
+    copies && `${copies} in-sync ${copies === "1" ? "copy" : "copies"}${minimum ? `, minimum ${minimum}` : ""}`,
+  ];
+  return panel(
+    group.name,
+    [
+      group.slots.length > 0 && h(`i.swatch.${colorOf(index)}`),
+      name && badge(tone, name),
+      h("small.muted", {}, notes.filter(Boolean).join(" · ")),
+      switchoverButton(state, group),
+    ],
+    reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
+    lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
+    diagram(state, group),
+  );
+}
+
+/**
+ * @param {State} state
+ * @param {Failover[]} failovers
+ * @param {() => void} redraw
+ */
+export function overview(state, failovers, redraw) {
+  const totals = Object.entries({
+    shard: state.groups.filter((group) => group.slots.length).length,
+    "data node": state.groups.flatMap((group) => group.nodes).length,
+    sentinel: new Set(state.groups.flatMap((group) => group.views.map((view) => view.sentinel))).size,
+  });
+  const summary = totals.filter(([, total]) => total).map(([noun, total]) => plural(total, noun));
+  const groups = state.groups.map((group, index) => {
+    const nodes = groupPanel(state, group, index);
+    if (!group.views.length) return nodes;
+    const quorum = group.views.find((view) => view.is_up)?.fields.quorum;
+    const cards = h("div.stack", {}, sentinelCards(state, group));
+    return h("div.watched", {}, nodes, panel("Sentinels", [quorum && h("small.muted", {}, `quorum ${quorum}`)], cards));
+  });
+  const hasControl = Object.values(state.members).some((member) => member?.process);
+  return [
+    h("header", {}, h("h1", {}, TITLES[state.layout]), h("span.muted", {}, summary.join(" · ")), scopePicker(state, redraw)),
+    state.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of members. Some are not polled."),
+    charts(state, redraw),
+    ...(state.layout === "cluster" ? [slotPanel(state), h("div.shards", {}, groups)] : groups),
+    latestFailover(failovers),
+    h("small.muted", {}, `Select a member to see its details${hasControl ? ", or to kill, pause or start it" : ""}.`),
+  ];
+}

@@ -1,0 +1,119 @@
+//! The web console: a page, and a JSON API that polls a group or cluster as an ordinary client.
+//!
+//! The console has no password of its own. Each session connects with its user's credentials, so the nodes enforce the ACLs.
+
+mod actions;
+mod api;
+mod assets;
+mod link;
+mod report;
+mod session;
+mod timeline;
+mod topology;
+mod watch;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+
+pub use link::{Credentials, split_address};
+pub use report::ClusterNode;
+
+use crate::{Listen, guard, serve};
+
+/// The console's port unless another is given.
+pub const DEFAULT_PORT: u16 = 8379;
+
+/// Runs `doctor` on some members.
+pub type Doctor = fn(&[String], &Credentials, Option<&tls::ClientSettings>) -> Vec<Finding>;
+
+/// What the console shows.
+pub struct Target {
+    /// Members from which the others are discovered, as `host:port`.
+    pub seeds: Vec<String>,
+    /// Connect to members with TLS.
+    pub tls: Option<tls::ClientSettings>,
+    /// Admit only local browsers while the nodes need no password.
+    pub protected_mode: bool,
+    /// The source of findings.
+    pub doctor: Doctor,
+    /// The supervisor of the members' processes, if there is one.
+    pub control: Option<Arc<dyn Control>>,
+}
+
+/// A finding of `doctor`.
+#[derive(Serialize)]
+pub struct Finding {
+    /// The group or shard.
+    pub group: String,
+    /// `broken`, `risk` or `advice`.
+    pub grade: &'static str,
+    /// What is wrong and what to do.
+    pub text: String,
+}
+
+/// A supervised process.
+#[derive(Clone, Debug, Serialize)]
+pub struct Process {
+    /// Such as `node-1`.
+    pub name: String,
+    /// `host:port`, as it is announced.
+    pub address: String,
+    /// Such as `running`, `paused` or `killed`.
+    pub state: String,
+    /// Otherwise it is a data node.
+    pub is_sentinel: bool,
+}
+
+/// What can be done to a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Action {
+    /// SIGKILL
+    Kill,
+    /// SIGSTOP
+    Pause,
+    /// SIGCONT
+    Resume,
+    /// Start it again.
+    Start,
+}
+
+/// A supervisor of processes. Its methods may block.
+pub trait Control: Send + Sync {
+    /// All processes, running or not.
+    fn processes(&self) -> Vec<Process>;
+
+    /// Returns a sentence for the user either way.
+    fn act(&self, action: Action, name: &str) -> Result<String, String>;
+}
+
+/// Serves the console on a new thread and returns its URL.
+pub fn start(listen: Listen, target: Target) -> Result<String, String> {
+    let scheme = if listen.tls.is_some() { "https" } else { "http" };
+    let routes = api::routes(session::Sessions::new(target)).merge(assets::routes());
+    let routes = guard::same_origin(routes, &listen.allowed_hosts, "--allowed-hosts");
+    let addr = serve::spawn(listen, routes)?;
+    Ok(match addr.ip().is_unspecified() {
+        true => format!("{scheme}://localhost:{}/", addr.port()),
+        false => format!("{scheme}://{addr}/"),
+    })
+}
+
+/// Why a request failed, in words for the page.
+#[derive(Debug, PartialEq)]
+enum Error {
+    Login(String),
+    Forbidden(String),
+    Conflict(String),
+    Unavailable(String),
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn unix_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+}

@@ -1,0 +1,113 @@
+//! Logins, and the rule for who is admitted.
+//!
+//! The token travels in a header, not in a cookie: browsers send a cookie to every port of a host.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+
+use super::link::{Credentials, Failure, Kind};
+use super::watch::{Member, Members, Watch};
+use super::{Error, Target, actions, lock};
+use crate::Peer;
+
+/// One more login ends the session that was idle longest.
+const SESSIONS_MAX: usize = 16;
+const EXPIRE_AFTER: Duration = Duration::from_secs(30 * 60);
+
+pub struct Session {
+    pub watch: Arc<Watch>,
+    /// The nodes' last answer to whether this user may stop them. It decides while none is running.
+    pub may_control: Mutex<Option<bool>>,
+}
+
+pub struct Sessions {
+    anonymous: Arc<Session>,
+    /// With the time of last use.
+    by_token: Mutex<HashMap<String, (Arc<Session>, Instant)>>,
+}
+
+impl Sessions {
+    pub fn new(target: Target) -> Sessions {
+        let watch = Watch::new(Arc::new(target), Credentials::default());
+        let first = Arc::clone(&watch);
+        // Discover the members while the seeds are known to be up.
+        std::thread::spawn(move || first.members());
+        let anonymous = Arc::new(Session { watch, may_control: Mutex::default() });
+        Sessions { anonymous, by_token: Mutex::default() }
+    }
+
+    /// Returns a token if the nodes accept the credentials.
+    pub fn log_in(&self, peer: Peer, credentials: Credentials) -> Result<String, Error> {
+        let watch = Watch::new(Arc::clone(&self.anonymous.watch.target), credentials);
+        watch.learn_from(&self.anonymous.watch);
+        let session = Session { watch, may_control: Mutex::default() };
+        let members = session.admit(peer)?;
+        self.anonymous.watch.learn_from(&session.watch);
+        if session.watch.target.control.is_some() {
+            actions::check_control(&session, &members);
+        }
+        let mut random = [0; 32];
+        os::sys::fill_random(&mut random);
+        let token = BASE64_URL_SAFE_NO_PAD.encode(random);
+        let mut sessions = lock(&self.by_token);
+        if sessions.len() >= SESSIONS_MAX {
+            let oldest = sessions.values().map(|(_, used)| *used).min();
+            sessions.retain(|_, (_, used)| Some(*used) != oldest);
+        }
+        sessions.insert(token.clone(), (Arc::new(session), Instant::now()));
+        Ok(token)
+    }
+
+    pub fn log_out(&self, token: &str) {
+        lock(&self.by_token).remove(token);
+    }
+
+    pub fn find(&self, token: Option<&str>) -> Result<Arc<Session>, Error> {
+        let mut sessions = lock(&self.by_token);
+        sessions.retain(|_, (_, used)| used.elapsed() < EXPIRE_AFTER);
+        let Some(token) = token else { return Ok(Arc::clone(&self.anonymous)) };
+        let ended = || Error::Login("The session has ended.".into());
+        let (session, used) = sessions.get_mut(token).ok_or_else(ended)?;
+        *used = Instant::now();
+        Ok(Arc::clone(session))
+    }
+}
+
+impl Session {
+    /// The members' reports, if a data node vouches for this session.
+    ///
+    /// Sentinels cannot vouch, because they often have no password. While no data node answers, their last answers count.
+    pub fn admit(&self, peer: Peer) -> Result<Members, Error> {
+        let members = self.watch.members();
+        let is_anonymous = self.watch.credentials.is_anonymous();
+        if is_anonymous && members.values().any(|member| member.needs_login) {
+            return Err(Error::Login(String::new()));
+        }
+        let denial = |member: &Member| match &member.failure {
+            Some(Failure::Denied(why)) => Some(Error::Login(why.clone())),
+            _ => None,
+        };
+        let nodes = || members.values().filter(|member| member.kind == Some(Kind::Node));
+        let any_answers = nodes().any(|node| node.is_up() || denial(node).is_some());
+        let vouches = |node: &Member| if any_answers { node.is_up() } else { node.has_answered() };
+        // An open node accepts any password, so it vouches only if no node needs one.
+        let needs_login = nodes().any(|node| node.needs_login);
+        if !nodes().any(|node| vouches(node) && node.needs_login == needs_login) {
+            let failure = members.values().find_map(|member| member.failure.as_ref());
+            let why = failure.map_or("none is known", Failure::text);
+            let silence = Error::Unavailable(format!("No data node answers: {why}."));
+            return Err(members.values().find_map(denial).unwrap_or(silence));
+        }
+        if self.watch.target.protected_mode && !needs_login && !peer.is_local() {
+            return Err(Error::Forbidden(
+                "The nodes have no password, so the console admits only local browsers. Set a password, or start \
+                 the console with --protected-mode no."
+                    .into(),
+            ));
+        }
+        Ok(members)
+    }
+}

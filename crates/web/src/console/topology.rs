@@ -1,0 +1,346 @@
+//! Arranges the members' reports into groups, for the page. `crates/web/assets/api.js` has the same types.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::Process;
+use super::link::{Failure, Kind};
+use super::report::{ClusterNode, Report, View};
+use super::timeline::{self, Failover};
+use super::watch::{Member, Members};
+use crate::replies::Record;
+
+const FAILOVERS_MAX: usize = 50;
+/// The INFO fields that the page uses, by prefix.
+const SHOWN_FIELDS: [&str; 16] = [
+    "cluster_state",
+    "role",
+    "run_id",
+    "redis_version",
+    "redoubt_version",
+    "valkey_version",
+    "uptime_in_seconds",
+    "connected_clients",
+    "used_memory",
+    "maxmemory",
+    "loading",
+    "instantaneous_ops",
+    "total_commands",
+    "master_",
+    "replication_mode",
+    "sync_",
+];
+/// Left out of the latency, which they would dominate on a quiet node.
+const HOUSEKEEPING: [&str; 9] =
+    ["info", "ping", "replconf", "psync", "slowlog", "cluster", "auth", "config", "role"];
+
+#[derive(Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Layout {
+    Sentinel,
+    Cluster,
+    Replication,
+}
+
+#[derive(Serialize)]
+pub struct Topology {
+    pub layout: Layout,
+    pub groups: Vec<Group>,
+    members: BTreeMap<String, Summary>,
+    migrations: Vec<Record>,
+}
+
+/// A master with its replicas: a Sentinel group or a shard.
+#[derive(Default, Serialize)]
+pub struct Group {
+    pub name: String,
+    pub master: String,
+    pub nodes: BTreeSet<String>,
+    pub views: Vec<SentinelView>,
+    slots: Vec<(u16, u16)>,
+}
+
+#[derive(Serialize)]
+pub struct SentinelView {
+    pub sentinel: String,
+    pub is_up: bool,
+    pub master: String,
+    /// The members that this sentinel cannot reach.
+    down: Vec<String>,
+    /// SENTINEL MASTER
+    fields: Record,
+    has_history: bool,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    is_sentinel: bool,
+    error: Option<String>,
+    is_denied: bool,
+    process: Option<Process>,
+    time: i64,
+    info: Record,
+    follows: Option<String>,
+    lag: Option<i64>,
+    keys: f64,
+    calls: f64,
+    usec: f64,
+}
+
+/// The members, with one address for each process: a seed such as `localhost` is often listed under another.
+pub struct Directory<'a> {
+    members: &'a Members,
+    by_run_id: BTreeMap<&'a str, &'a String>,
+}
+
+impl<'a> Directory<'a> {
+    pub fn new(members: &'a Members) -> Self {
+        let named = |by: fn(&Report) -> Vec<(String, Kind)>| -> BTreeSet<String> {
+            members
+                .values()
+                .flat_map(|member| by(&member.report))
+                .map(|(address, _)| address)
+                .collect()
+        };
+        let (announced, listed) = (named(Report::announced), named(Report::neighbors));
+        let mut ranked: Vec<_> =
+            members.iter().filter(|(_, member)| member.has_answered()).collect();
+        ranked.sort_by_key(|(address, member)| {
+            (member.process.is_some(), announced.contains(*address), listed.contains(*address))
+        });
+        let by_run_id =
+            ranked.iter().map(|(address, member)| (member.report.info.get("run_id"), *address));
+        Directory { members, by_run_id: by_run_id.collect() }
+    }
+
+    fn canonical(&self, address: &str) -> String {
+        let run_id = self.members.get(address).map(|member| member.report.info.get("run_id"));
+        run_id.and_then(|id| self.by_run_id.get(id)).map_or(address, |best| best).to_owned()
+    }
+
+    pub fn distinct(&self) -> impl Iterator<Item = (&'a String, &'a Member)> {
+        self.members.iter().filter(|(address, _)| self.canonical(address) == **address)
+    }
+
+    /// The sentinels' views by group.
+    fn views(&self) -> BTreeMap<&'a str, Vec<(&'a String, &'a Member, &'a View)>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (address, member) in self.distinct() {
+            for view in &member.report.views {
+                groups.entry(view.master.get("name")).or_default().push((address, member, view));
+            }
+        }
+        groups
+    }
+
+    fn upstream(&self, address: &str) -> Option<String> {
+        Some(self.canonical(&self.members.get(address)?.report.upstream()?))
+    }
+
+    fn sentinel_group(&self, name: &str, views: &[(&String, &Member, &View)]) -> Group {
+        let address = |entry: &Record| self.canonical(&entry.address());
+        let any_is_up = views.iter().any(|(_, member, _)| member.is_up());
+        let current = views.iter().filter(|(_, member, _)| member.is_up() == any_is_up);
+        let current = current.map(|(_, _, view)| *view);
+        let newest = current.clone().max_by_key(|view| view.master.int("config-epoch"));
+        let peers = current.clone().flat_map(|view| &view.sentinels).map(address);
+        let sentinels: BTreeSet<_> =
+            peers.chain(views.iter().map(|(own, ..)| (*own).clone())).collect();
+        let views = sentinels.into_iter().map(|sentinel| {
+            let member = self.members.get(&sentinel).filter(|member| member.is_up());
+            let view = member.and_then(|member| member.report.view(name));
+            let entries = view.into_iter().flat_map(|view| view.nodes().chain(&view.sentinels));
+            SentinelView {
+                sentinel,
+                is_up: view.is_some(),
+                master: view.map(|view| address(&view.master)).unwrap_or_default(),
+                down: entries.filter(|entry| entry.has_flag("s_down")).map(address).collect(),
+                fields: view.map(|view| view.master.clone()).unwrap_or_default(),
+                has_history: view.is_some_and(|view| view.has_history),
+            }
+        });
+        Group {
+            name: name.into(),
+            master: newest.map(|view| address(&view.master)).unwrap_or_default(),
+            nodes: current.flat_map(View::nodes).map(address).collect(),
+            views: views.collect(),
+            slots: Vec::new(),
+        }
+    }
+
+    /// The best-informed node's table: that with the highest epochs, then the most nodes and replicas.
+    fn cluster_table(&self) -> &'a [ClusterNode] {
+        let tables = self.members.values().filter(|member| !member.report.cluster.is_empty());
+        let best = tables.max_by_key(|member| {
+            let table = member.report.cluster.iter();
+            let replicas = table.clone().filter(|node| node.master.is_some()).count();
+            (member.is_up(), table.clone().map(|node| node.epoch).max(), table.len(), replicas)
+        });
+        best.map_or(&[], |member| &member.report.cluster)
+    }
+
+    fn shards(&self, table: &[ClusterNode]) -> Vec<Group> {
+        let masters = table.iter().filter(|node| node.master.is_none() && !node.slots.is_empty());
+        let mut masters: Vec<_> = masters.collect();
+        masters.sort_by_key(|master| master.slots[0]);
+        let shard = |(index, master): (usize, &&ClusterNode)| {
+            let nodes =
+                table.iter().filter(|node| *node.master.as_ref().unwrap_or(&node.id) == master.id);
+            Group {
+                name: format!("Shard {}", index + 1),
+                master: self.canonical(&master.address),
+                nodes: nodes.map(|node| self.canonical(&node.address)).collect(),
+                slots: master.slots.clone(),
+                views: Vec::new(),
+            }
+        };
+        masters.iter().enumerate().map(shard).collect()
+    }
+
+    fn migrations(&self, table: &[ClusterNode]) -> Vec<Record> {
+        let mut all = BTreeMap::new();
+        for report in
+            self.members.values().filter(|member| member.is_up()).map(|member| &member.report)
+        {
+            for migration in &report.migrations {
+                // Both ends report it, and the target counts the keys.
+                if migration.get("operation") == "import" || !all.contains_key(migration.get("id"))
+                {
+                    all.insert(migration.get("id").to_owned(), migration.clone());
+                }
+            }
+            for (slot, source, dest) in report.cluster.iter().flat_map(|node| &node.open_slots) {
+                let slot = slot.to_string();
+                let fields = [
+                    ("slots", &*slot),
+                    ("source", source),
+                    ("dest", dest),
+                    ("state", "key by key"),
+                ];
+                all.insert(slot.clone(), fields.into_iter().collect());
+            }
+        }
+        let mut all: Vec<Record> = all.into_values().collect();
+        for (_, id) in all
+            .iter_mut()
+            .flat_map(|one| &mut one.0)
+            .filter(|(name, _)| ["source", "dest"].contains(&name.as_str()))
+        {
+            if let Some(node) = table.iter().find(|node| node.id == *id) {
+                *id = self.canonical(&node.address);
+            }
+        }
+        all.sort_by_key(|one| {
+            Reverse(one.int("end_time").filter(|&end| end > 0).unwrap_or(i64::MAX))
+        });
+        all
+    }
+
+    /// Puts each node that no sentinel or shard lists with the master at the top of its replication chain.
+    fn add_remaining(&self, groups: &mut Vec<Group>, name: &str) {
+        for (address, member) in self.distinct() {
+            if member.kind != Some(Kind::Node)
+                || groups.iter().any(|group| group.nodes.contains(address))
+            {
+                continue;
+            }
+            // Nodes can follow each other in a circle.
+            let chain = std::iter::successors(Some(address.clone()), |node| self.upstream(node));
+            let master = chain.take(self.members.len() + 1).last().unwrap_or_default();
+            match groups.iter_mut().find(|group| group.nodes.contains(&master)) {
+                Some(group) => drop(group.nodes.insert(address.clone())),
+                None => {
+                    let nodes = [address.clone(), master.clone()].into();
+                    groups.push(Group { name: name.into(), master, nodes, ..Group::default() });
+                }
+            }
+        }
+    }
+
+    fn summary(&self, address: &str, member: &Member) -> Summary {
+        let info = &member.report.info;
+        let follows = self.upstream(address);
+        let master = follows.as_ref().and_then(|master| self.members.get(master));
+        let master = master.filter(|master| {
+            master.is_up() && master.report.info.get("master_replid") == info.get("master_replid")
+        });
+        let offsets = master
+            .and_then(|master| master.report.info.int("master_repl_offset"))
+            .zip(info.int("slave_repl_offset"));
+        let sum = |prefix: &str, field: &str| -> f64 {
+            let lines = info.0.iter().filter(|(name, _)| {
+                let command = name.strip_prefix(prefix).and_then(|rest| rest.split('|').next());
+                command.is_some_and(|command| !HOUSEKEEPING.contains(&command))
+            });
+            lines
+                .filter_map(|(_, line)| Record::from_list(line).int(field))
+                .fold(0.0, |sum, value| sum + value as f64)
+        };
+        let is_shown = |name: &String| SHOWN_FIELDS.iter().any(|prefix| name.starts_with(prefix));
+        let failure = member.failure.as_ref();
+        Summary {
+            is_sentinel: member.kind == Some(Kind::Sentinel),
+            error: (!member.is_up()).then(|| failure.map_or("no answer", Failure::text).to_owned()),
+            is_denied: matches!(failure, Some(Failure::Denied(_))),
+            process: member.process.clone(),
+            time: member.report.time,
+            info: info.0.iter().filter(|(name, _)| is_shown(name)).collect(),
+            follows,
+            lag: offsets.map(|(master, own)| master.saturating_sub(own).max(0)),
+            keys: sum("db", "keys"),
+            calls: sum("cmdstat_", "calls"),
+            usec: sum("cmdstat_", "usec"),
+        }
+    }
+}
+
+impl Topology {
+    pub fn new(members: &Members) -> Topology {
+        let directory = Directory::new(members);
+        let (views, table) = (directory.views(), directory.cluster_table());
+        let (layout, mut groups, remaining) = if !table.is_empty() {
+            (Layout::Cluster, directory.shards(table), "No slots")
+        } else if !views.is_empty() {
+            let groups = views.iter().map(|(name, views)| directory.sentinel_group(name, views));
+            (Layout::Sentinel, groups.collect(), "Not monitored")
+        } else {
+            (Layout::Replication, Vec::new(), "Replication")
+        };
+        directory.add_remaining(&mut groups, remaining);
+        let members = directory
+            .distinct()
+            .map(|(address, member)| (address.clone(), directory.summary(address, member)));
+        Topology {
+            layout,
+            groups,
+            members: members.collect(),
+            migrations: directory.migrations(table),
+        }
+    }
+}
+
+/// The recent failovers of all groups, newest first.
+pub fn failovers(members: &Members) -> Vec<Failover> {
+    let directory = Directory::new(members);
+    let mut all = Vec::new();
+    for (group, views) in directory.views() {
+        let peers = views.iter().flat_map(|(_, _, view)| &view.sentinels);
+        let ids: Record =
+            peers.map(|peer| (peer.get("runid").to_owned(), peer.address())).collect();
+        let name = |address_or_id: &str| {
+            let address = directory
+                .canonical(ids.0.get(address_or_id).map_or(address_or_id, |address| address));
+            let process = members.get(&address).and_then(|member| member.process.as_ref());
+            process.map_or(address, |process| process.name.clone())
+        };
+        let events = views.iter().flat_map(|(sentinel, _, view)| {
+            view.events.iter().map(|event| (sentinel.as_str(), event.as_ref()))
+        });
+        all.extend(timeline::merge(group, events.collect(), &name));
+    }
+    all.sort_by_key(|failover| Reverse(failover.started));
+    all.truncate(FAILOVERS_MAX);
+    all
+}

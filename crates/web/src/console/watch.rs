@@ -1,0 +1,216 @@
+//! Discovers the members and polls each on its own thread, so that a hung one delays no other.
+//!
+//! Polling stops when no browser has asked for a while, and resumes with the next request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use super::link::{Credentials, Failure, Kind, Link, TIMEOUT, split_address};
+use super::report::{Report, overhear_sentinel};
+use super::{Process, Target, lock, unix_ms};
+
+pub const MEMBERS_MAX: usize = 256;
+const INTERVAL_MS: i64 = 1000;
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+/// A connection outlives a change of password, so the console logs in again this often.
+const RELOGIN_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub struct Member {
+    /// Unknown for a seed that has not answered.
+    pub kind: Option<Kind>,
+    /// The last report. It is kept while the member is unreachable, and dropped when it refuses the login.
+    pub report: Arc<Report>,
+    pub failure: Option<Failure>,
+    pub needs_login: bool,
+    pub process: Option<Process>,
+    listed_at: Instant,
+    poller: Poller,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Poller {
+    Stopped,
+    Starting,
+    Running,
+}
+
+impl Member {
+    pub fn is_up(&self) -> bool {
+        self.failure.is_none() && self.has_answered()
+    }
+
+    pub fn has_answered(&self) -> bool {
+        self.report.time != 0
+    }
+}
+
+/// By address.
+pub type Members = BTreeMap<String, Member>;
+
+struct State {
+    members: Members,
+    asked_at: Instant,
+    overheard_at: Option<Instant>,
+}
+
+pub struct Watch {
+    pub target: Arc<Target>,
+    pub credentials: Credentials,
+    state: Mutex<State>,
+    polled: Condvar,
+}
+
+impl Watch {
+    pub fn new(target: Arc<Target>, credentials: Credentials) -> Arc<Watch> {
+        let state = State { members: Members::new(), asked_at: Instant::now(), overheard_at: None };
+        Arc::new(Watch { target, credentials, state: Mutex::new(state), polled: Condvar::new() })
+    }
+
+    /// Takes over the addresses that another watch has found, since the seeds may be down by now.
+    pub fn learn_from(self: &Arc<Self>, other: &Watch) {
+        let known = lock(&other.state).members.clone();
+        let mut state = lock(&self.state);
+        known.iter().for_each(|(address, member)| self.list(&mut state, address, member.kind));
+    }
+
+    /// The latest reports. Waits for members that are being polled for the first time.
+    pub fn members(self: &Arc<Self>) -> Members {
+        let processes = self.target.control.as_ref().map(|control| control.processes());
+        let mut state = lock(&self.state);
+        state.asked_at = Instant::now();
+        let stopped = state.members.iter().filter(|(_, member)| member.poller == Poller::Stopped);
+        let stopped: Vec<_> = stopped.map(|(address, _)| address.clone()).collect();
+        for address in stopped.iter().chain(&self.target.seeds) {
+            self.list(&mut state, address, None);
+        }
+        for process in processes.into_iter().flatten() {
+            let kind = if process.is_sentinel { Kind::Sentinel } else { Kind::Node };
+            self.list(&mut state, &process.address, Some(kind));
+            if let Some(member) = state.members.get_mut(&process.address) {
+                member.process = Some(process);
+            }
+        }
+        let is_starting = |state: &mut State| {
+            state.members.values().any(|member| member.poller == Poller::Starting)
+        };
+        let waited = self.polled.wait_timeout_while(state, 2 * TIMEOUT, is_starting);
+        waited.unwrap_or_else(PoisonError::into_inner).0.members.clone()
+    }
+
+    pub fn connect(&self, address: &str, kind: Option<Kind>) -> Result<Link, Failure> {
+        Link::open(address, kind, &self.credentials, self.target.tls.as_ref())
+    }
+
+    /// Notes that an address belongs to the group, and has it polled.
+    fn list(self: &Arc<Self>, state: &mut State, address: &str, kind: Option<Kind>) {
+        let is_full = state.members.len() >= MEMBERS_MAX && !state.members.contains_key(address);
+        if is_full || split_address(address).is_none() {
+            return;
+        }
+        let member = state.members.entry(address.into()).or_insert_with(|| Member {
+            kind,
+            report: Arc::default(),
+            failure: None,
+            needs_login: false,
+            process: None,
+            listed_at: Instant::now(),
+            poller: Poller::Stopped,
+        });
+        member.kind = member.kind.or(kind);
+        member.listed_at = Instant::now();
+        if member.poller == Poller::Stopped {
+            let (watch, address) = (Arc::downgrade(self), address.to_owned());
+            match spawn(move || poll_until_idle(&watch, &address)) {
+                Ok(()) => member.poller = Poller::Starting,
+                Err(error) => member.failure = Some(error.into()),
+            }
+        }
+    }
+
+    /// The member, unless its poller should stop.
+    fn due(&self, address: &str) -> Option<Member> {
+        let mut state = lock(&self.state);
+        let is_idle = state.asked_at.elapsed() > IDLE_AFTER;
+        // If its whole kind is gone, its address is the way back.
+        let kind = state.members.get(address)?.kind;
+        let has_peer = state
+            .members
+            .iter()
+            .any(|(other, member)| other != address && member.kind == kind && member.is_up());
+        let member = state.members.get_mut(address)?;
+        if is_idle {
+            member.poller = Poller::Stopped;
+        } else if has_peer && member.listed_at.elapsed() > FORGET_AFTER {
+            state.members.remove(address);
+        } else {
+            return Some(member.clone());
+        }
+        None
+    }
+
+    /// Polls once, and returns the connection if it is still usable.
+    fn poll(self: &Arc<Self>, address: &str, last: &Member, link: Option<Link>) -> Option<Link> {
+        let link = link.filter(|link| link.opened.elapsed() < RELOGIN_AFTER);
+        let result = link
+            .map_or_else(|| self.connect(address, last.kind), Ok)
+            .and_then(|mut link| Ok((Report::collect(&mut link, address, &last.report)?, link)));
+        let mut state = lock(&self.state);
+        self.polled.notify_all();
+        let member = state.members.get_mut(address)?;
+        member.poller = Poller::Running;
+        member.failure = result.as_ref().err().cloned();
+        if let Some(Failure::Denied(_)) = member.failure {
+            member.report = Arc::default();
+            member.needs_login = true;
+        }
+        let (report, link) = result.ok()?;
+        let neighbors = report.neighbors();
+        let may_have_sentinels =
+            report.cluster.is_empty() && report.info.int("pubsub_channels") > Some(0);
+        member.kind = Some(link.kind);
+        member.needs_login = link.needs_login;
+        member.report = Arc::new(report);
+        for (address, kind) in neighbors {
+            self.list(&mut state, &address, Some(kind));
+        }
+        if may_have_sentinels {
+            self.find_sentinel(&mut state, address);
+        }
+        Some(link)
+    }
+
+    fn find_sentinel(self: &Arc<Self>, state: &mut State, node: &str) {
+        let has_one = state.members.values().any(|member| member.kind == Some(Kind::Sentinel));
+        if has_one || state.overheard_at.is_some_and(|at| at.elapsed() < RELOGIN_AFTER) {
+            return;
+        }
+        state.overheard_at = Some(Instant::now());
+        let (watch, node) = (Arc::clone(self), node.to_owned());
+        // A later poll tries again.
+        let _ = spawn(move || {
+            let link = watch.connect(&node, Some(Kind::Node)).ok();
+            if let Some(address) = link.and_then(overhear_sentinel) {
+                watch.list(&mut lock(&watch.state), &address, Some(Kind::Sentinel));
+            }
+        });
+    }
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    std::thread::Builder::new().name("console-poll".into()).spawn(work).map(drop)
+}
+
+fn poll_until_idle(watch: &Weak<Watch>, address: &str) {
+    let mut link = None;
+    while let Some(watch) = watch.upgrade()
+        && let Some(member) = watch.due(address)
+    {
+        link = watch.poll(address, &member, link);
+        drop(watch);
+        // All members are polled at the same instant, so that their offsets can be compared.
+        std::thread::sleep(Duration::from_millis((INTERVAL_MS - unix_ms() % INTERVAL_MS) as u64));
+    }
+}
