@@ -24,6 +24,13 @@ impl Slots {
         self.0.is_empty()
     }
 
+    /// Whether a slot is in both sets.
+    pub fn meets(&self, other: &Slots) -> bool {
+        let mut rest = self.clone();
+        rest.remove(other);
+        rest != *self
+    }
+
     /// Adds the slots of `other`.
     pub fn add(&mut self, other: &Slots) {
         self.0.extend(&other.0);
@@ -94,7 +101,8 @@ pub struct Ledger {
     pub contests: u64,
 }
 
-/// What a master's cluster machine knows about slots.
+/// What a master's cluster machine knows about slots. `export` and `imports` end with their ballot, even if the same node
+/// wins the next one: another master may have decided them in between.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Moves {
     /// The slots that the bus gives this node.
@@ -129,10 +137,15 @@ impl Ledger {
 
     fn advance_export(&mut self, moves: &Moves) {
         let Some(export) = self.export.clone() else {
-            self.export.clone_from(&moves.export);
-            return moves.export.iter().for_each(|export| self.gone.add(&export.slots));
+            // The bus may still route slots here that an earlier export has given away.
+            let is_owned = |export: &Export| !self.gone.meets(&export.slots);
+            self.export = moves.export.clone().filter(is_owned);
+            return self.export.iter().for_each(|export| self.gone.add(&export.slots));
         };
-        let target = moves.records.get(&export.to).filter(|record| record.stamp() >= export.opened);
+        let target = moves
+            .records
+            .get(&export.to)
+            .filter(|record| record.stamp() >= export.opened || waived!(IgnoreOldTarget));
         let import = target
             .and_then(|record| record.ledger.imports.iter().find(|import| import.id == export.id));
         if import.is_some_and(|import| import.taken.is_some()) {
@@ -147,7 +160,7 @@ impl Ledger {
         self.imports.retain(|import| {
             let Some(taken) = import.taken else { return false };
             let knows_outcome = moves.records.get(&import.from).is_some_and(|source| {
-                source.stamp() > taken
+                (source.stamp() > taken || waived!(IgnoreOldSource))
                     && source.ledger.export.as_ref().is_none_or(|export| export.id != import.id)
             });
             !knows_outcome && !moves.vanished.contains(&import.from)
@@ -174,5 +187,53 @@ impl Ledger {
             .iter()
             .map(|export| &export.to)
             .chain(self.imports.iter().map(|import| &import.from))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Export, Ledger, Moves, Slots};
+    use stdx::Prng;
+
+    /// The canonical ranges of the slots `base + n`, for each bit `n`.
+    fn slots(base: u16, bits: u64) -> Slots {
+        let all: Vec<u16> = (0..64).filter(|n| bits >> n & 1 == 1).map(|n| base + n).collect();
+        Slots(all.chunk_by(|a, b| a + 1 == *b).map(|run| (run[0], run[run.len() - 1])).collect())
+    }
+
+    #[test]
+    fn slots_that_are_gone_are_not_exported_again() {
+        let mut ledger =
+            Ledger { owned: slots(0, 0b10), gone: slots(0, 0b01), ..Ledger::default() };
+        for (bits, is_exported) in [(0b11, false), (0b10, true)] {
+            let export = Export {
+                id: "id".into(),
+                slots: slots(0, bits),
+                to: "shard".into(),
+                opened: Default::default(),
+                contacts: Vec::new(),
+            };
+            ledger.advance(&Moves {
+                routed: slots(0, 0b11),
+                export: Some(export),
+                ..Moves::default()
+            });
+            assert_eq!(ledger.export.is_some(), is_exported);
+        }
+    }
+
+    #[test]
+    fn ranges_behave_like_a_bit_set() {
+        let mut prng = Prng::new(1);
+        let mut bits =
+            || (0..prng.below(12)).fold(0, |bits, _| bits ^ (u64::MAX >> prng.below(64)));
+        for base in [0, 16_320, u16::MAX - 63].repeat(1000) {
+            let (a, b) = (bits(), bits());
+            let (mut sum, mut rest, other) = (slots(base, a), slots(base, a), slots(base, b));
+            assert_eq!(sum.meets(&other), a & b != 0);
+            sum.add(&other);
+            rest.remove(&other);
+            assert_eq!((sum, rest), (slots(base, a | b), slots(base, a & !b)));
+        }
     }
 }

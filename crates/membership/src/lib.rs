@@ -13,10 +13,23 @@
 //! A voter sends a [`Poll`] and a node a [`Report`]. Both carry the sender's whole state, so messages may be lost, repeated
 //! or reordered. `docs/internals/sync.md` explains the protocol.
 
+/// False, except while the model checker shows what happens without this safety rule.
+macro_rules! waived {
+    ($rule:ident) => {{
+        #[cfg(test)]
+        let is_waived = crate::model::WAIVED.get() == Some(crate::model::Rule::$rule);
+        #[cfg(not(test))]
+        let is_waived = false;
+        is_waived
+    }};
+}
+
 mod agent;
 mod exchange;
 mod ledger;
 mod message;
+#[cfg(test)]
+mod model;
 mod proposer;
 mod record;
 mod trouble;

@@ -124,8 +124,12 @@ impl Proposer {
 
     /// The other members of every record that a successor may find.
     pub fn awaited(&self) -> impl Iterator<Item = &Member> {
-        let records = self.journal.committed.iter().chain(&self.journal.proposed);
-        records
+        let proposed = self.journal.proposed.iter().filter(|_| !waived!(AwaitProposed));
+        self.journal
+            .committed
+            .iter()
+            .filter(|_| !waived!(AwaitCommitted) || self.journal.proposed.is_empty())
+            .chain(proposed)
             .flat_map(|record| &record.members)
             .filter(|member| member.incarnation != self.me.incarnation)
     }
@@ -185,7 +189,7 @@ impl Proposer {
             }
             Phase::Writing { record, accepted } if vote.accepted.as_ref() == Some(record) => {
                 accepted.insert(vote.id);
-                if record.is_quorum(|id| accepted.contains(&id)) {
+                if record.is_quorum(|id| accepted.contains(&id)) || waived!(WriteToQuorum) {
                     let record = record.clone();
                     self.learn(&record);
                 }
@@ -248,7 +252,8 @@ impl Proposer {
         let newest = self.newest().filter(|record| Some(record.ballot) < self.attempt())?;
         let is_read = match &self.phase {
             Phase::Reading { promised, .. } => {
-                !self.is_sealed() && newest.is_quorum(|id| promised.contains(&id))
+                (!self.is_sealed() || waived!(KeepSeals))
+                    && (newest.is_quorum(|id| promised.contains(&id)) || waived!(ReadFromQuorum))
             }
             Phase::Sealing { sealed, .. } => {
                 let committed = self.committed().map(Record::stamp);
@@ -257,7 +262,7 @@ impl Proposer {
                 let records = open.chain(self.committed()).chain([newest]);
                 records
                     .flat_map(|record| &record.members)
-                    .all(|member| sealed.contains_key(&member.node))
+                    .all(|member| sealed.contains_key(&member.node) || waived!(SealAllMembers))
             }
             Phase::Idle | Phase::Writing { .. } => false,
         };
@@ -276,7 +281,9 @@ impl Proposer {
     /// Proposes this node as master, with the other members for which `keep` holds. False unless the record has been read
     /// and this node holds a member's data.
     pub fn claim(&mut self, keep: impl Fn(&Member) -> bool) -> bool {
-        let is_member = |record: &Record| record.members.iter().any(|member| self.holds(member));
+        let is_member = |record: &Record| {
+            record.members.iter().any(|member| self.holds(member)) || waived!(OnlyMembersClaim)
+        };
         let Some(mut record) = self.successor().filter(is_member) else { return false };
         record.members.retain(|member| !self.holds(member) && keep(member));
         record.members.insert(0, self.me.clone());
@@ -287,8 +294,10 @@ impl Proposer {
     /// Proposes `best` as the only member and announces possible loss. False unless the record has been read and each
     /// member's node has said that this incarnation `is_lost`.
     pub fn salvage(&mut self, best: &Member, is_lost: impl Fn(&Member) -> bool) -> bool {
-        let is_due =
-            |record: &Record| record.has_node(self.me.node) && record.members.iter().all(&is_lost);
+        let is_due = |record: &Record| {
+            record.has_node(self.me.node)
+                && (record.members.iter().all(&is_lost) || waived!(SalvageLast))
+        };
         let Some(record) = self.successor().filter(is_due) else { return false };
         self.write(Record {
             members: vec![best.clone()],
@@ -301,7 +310,7 @@ impl Proposer {
     /// Proposes the next version, if this master has none in progress and `change` changes something. To replace voters,
     /// `change` sets `next_voters`; the version after that completes the replacement.
     pub fn amend(&mut self, change: impl FnOnce(&mut Record)) -> bool {
-        let is_free = self.tenure == Some(self.highest)
+        let is_free = (self.tenure == Some(self.highest) || waived!(AmendUnchallenged))
             && self.phase == Phase::Idle
             && self.journal.proposed.is_empty();
         let Some(old) = self.committed().filter(|_| is_free) else { return false };

@@ -31,8 +31,9 @@ impl Vote {
                 self.promised = *ballot;
                 true
             }
-            Request::Accept(record) if record.ballot >= self.promised => {
+            Request::Accept(record) if record.ballot >= self.promised || waived!(KeepPromises) => {
                 self.promised = record.ballot;
+                self.accepted.take_if(|_| waived!(KeepNewestVersion));
                 record.update(&mut self.accepted)
             }
             _ => false,

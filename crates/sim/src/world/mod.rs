@@ -49,11 +49,11 @@ pub struct World {
     timers: BTreeMap<u64, Vec<Action>>,
 }
 
-/// The server holds no contended lock while it does I/O on data files, or on its `disk` threads.
+/// The server holds no contended lock while it does I/O on data files, or on `disk` and `sync` threads.
 /// Other files, such as those of CONFIG REWRITE inside MULTI, can be written under the stripe locks.
 fn is_concurrent_io(thread: &str, path: &Path) -> bool {
     let path = path.to_string_lossy();
-    matches!(thread, "disk" | "aof" | "snapshot")
+    matches!(thread, "disk" | "sync" | "aof" | "snapshot")
         || ["appendonly", ".aof", ".rdb", ".spill"].iter().any(|part| path.contains(part))
 }
 
