@@ -1,0 +1,133 @@
+# Prometheus alert rules for Redoubt. RedoubtDown expects "redoubt" in the name of the scrape job.
+groups:
+  - name: redoubt
+    rules:
+      - alert: RedoubtDown
+        expr: up{job=~".*redoubt.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+
+      - alert: RedoubtNotReady
+        expr: redoubt_ready == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Its /readyz gives the reason."
+
+      - alert: RedoubtWritesHeld
+        expr: redoubt_writes_held == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} holds or refuses writes: {{ $labels.reason }}."
+
+      - alert: RedoubtNoMaster
+        expr: sum by (shard) (redoubt_master{shard!=""}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Group or shard {{ $labels.shard }} has no master."
+
+      - alert: RedoubtSplitBrain
+        expr: sum by (shard) (redoubt_master{shard!=""}) > 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Group or shard {{ $labels.shard }} has several masters."
+
+      - alert: RedoubtReplicaLinkDown
+        expr: redis_master_link_up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no link to its master."
+
+      - alert: RedoubtReplicaLagging
+        expr: redis_connected_slave_lag_seconds{slave_state="online"} > 10 or redoubt_replica_lag_bytes{slave_state="online"} > 256 * 2^20
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replica {{ $labels.slave_ip }}:{{ $labels.slave_port }} is far behind."
+
+      - alert: RedoubtNoQuorum
+        expr: min without (message) (redis_sentinel_master_ckquorum_status) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} could not authorize a failover of {{ $labels.master_name }}. Run SENTINEL CKQUORUM."
+
+      - alert: RedoubtFailover
+        expr: max without (instance, pod) (increase(redoubt_failovers_total[5m])) > 0
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.master_name }} has a new master."
+
+      - alert: RedoubtFlapping
+        expr: max without (instance, pod) (increase(redoubt_failovers_total[30m])) > 3.5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.master_name }} changed its master more than three times in 30 minutes."
+
+      - alert: RedoubtSyncBlocked
+        expr: (redoubt_sync_problem{state="blocked"} and on (instance) redoubt_master == 1) or redoubt_sentinel_sync_problem
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Sync mode is blocked ({{ $labels.reason }}). {{ $labels.remedy }}"
+
+      - alert: RedoubtSingleCopy
+        expr: redoubt_sync_state{state="degraded"} == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the only in-sync copy."
+
+      - alert: RedoubtPossibleDataLoss
+        expr: max by (shard) (redoubt_sync_possible_loss_epoch) > max by (shard) (min_over_time(redoubt_sync_possible_loss_epoch[1d]))
+        labels: { severity: critical }
+        annotations:
+          summary: "Group or shard {{ $labels.shard }} resumed from a copy that may lack acknowledged writes."
+
+      - alert: RedoubtSlowCommits
+        expr: rate(redoubt_sync_commit_seconds_sum[5m]) / rate(redoubt_sync_commit_seconds_count[5m]) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Commits on {{ $labels.instance }} take over 50 ms."
+
+      - alert: RedoubtClusterDown
+        expr: redis_cluster_state == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reports the cluster as down."
+
+      - alert: RedoubtPersistenceFailing
+        expr: redis_rdb_last_bgsave_status == 0 or redis_aof_last_write_status == 0 or redis_aof_last_bgrewrite_status == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its RDB or AOF."
+
+      - alert: RedoubtMemoryNearLimit
+        expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of maxmemory and evicts nothing."
+
+      - alert: RedoubtClientsNearLimit
+        expr: redis_connected_clients / redis_config_maxclients > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of maxclients."
+
+      - alert: RedoubtRouterWithoutMaster
+        expr: redoubt_router_master_up == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Router {{ $labels.instance }} has no master."
