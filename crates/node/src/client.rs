@@ -128,6 +128,8 @@ pub struct ClientInfo {
     pub no_touch: AtomicBool,
     /// CLIENT CAPA redirect.
     pub capa_redirect: AtomicBool,
+    /// `HELLO 2 ROUTER`: the peer replays refused commands at the new master.
+    pub is_router: AtomicBool,
     /// How it tracks keys, the bits of [`Track`].
     pub tracking: AtomicU32,
     /// Number of the connection that gets its invalidations, 0 for itself.
@@ -192,6 +194,7 @@ impl ClientInfo {
             maint_no_endpoint: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             capa_redirect: AtomicBool::new(false),
+            is_router: AtomicBool::new(false),
             tracking: AtomicU32::new(0),
             redirect: AtomicU64::new(0),
             unix,

@@ -3,14 +3,47 @@
 //!
 //! Who said READONLY as well reads here. What touches no data (PING, SUBSCRIBE, plain EVAL) runs here, too.
 //! A client is told the address that it can reach: see `views.rs`.
+//!
+//! A router finds the master itself. It gets [`NOT_MASTER`] wherever another client's command would be forwarded, answered from
+//! stale data or cut off, and it keeps its connection. So it always knows what was not executed.
 
 use crate::Node;
 use crate::block::{Blocked, WaitFor};
 use crate::client::ClientInfo;
-use commands::Flags;
+use commands::{CommandError, Flags};
+use role::Writes;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// Routers compare the whole text, to tell it from a script's own error.
+pub(crate) const NOT_MASTER: &str =
+    "NOTMASTER This node is not serving as a master. The command was not executed.";
+
 impl Node {
+    /// `HELLO 2 ROUTER`, which needs neither a login nor a permission.
+    pub(crate) fn greet_router(&self, client: &ClientInfo) -> Result<(), CommandError> {
+        client.is_router.store(true, Relaxed);
+        if self.turns_routers_away() { Err(CommandError::new(NOT_MASTER)) } else { Ok(()) }
+    }
+
+    fn turns_routers_away(&self) -> bool {
+        self.is_replica() || matches!(self.role.writes(), Writes::Refuse(_))
+    }
+
+    /// The error for a router's command that belongs on the master.
+    #[inline]
+    pub(crate) fn refuse_router(&self, client: &ClientInfo, flags: Flags) -> Option<CommandError> {
+        let needs_master = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE | Flags::BLOCKING;
+        (client.is_router.load(Relaxed)
+            && flags.intersects(needs_master)
+            && self.turns_routers_away())
+        .then(|| CommandError::new(NOT_MASTER))
+    }
+
+    /// Whether the blocked client is a router.
+    pub(crate) fn is_router(&self, blocked: &Blocked) -> bool {
+        self.clients.get(blocked.client).is_some_and(|client| client.is_router.load(Relaxed))
+    }
+
     /// The error that sends a client to the master with a command of these flags, if it is to go there.
     /// (A cluster has redirections of its own.)
     /// Source: valkey 8.0 `server.c:processCommand`.
@@ -38,6 +71,9 @@ impl Node {
 
     /// As [`Node::redirect`], for a connection that waits for elements of a key.
     pub(crate) fn redirect_waiting(&self, blocked: &Blocked) -> Option<String> {
+        if self.is_router(blocked) {
+            return Some(NOT_MASTER.into());
+        }
         let WaitFor::Keys { command, .. } = &blocked.what else { return None };
         self.send_to_master(self.clients.get(blocked.client)?.as_ref(), command.spec.flags)
     }

@@ -196,6 +196,9 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         } else if args.is(at, "setname") && more >= 1 {
             name = Some(valid_name(args.at(at + 1))?);
             at += 2;
+        } else if args.is(at, "router") {
+            cx.node.greet_router(&cx.session.info)?;
+            at += 1;
         } else {
             return Err(CommandError::quoting(&[
                 b"ERR Syntax error in HELLO option '",

@@ -1,6 +1,7 @@
 //! What a change of role does to clients: notifications, blocked commands, closed connections.
 
 use crate::block::EndWait;
+use crate::redirect::NOT_MASTER;
 use crate::{ClientInfo, Message, Node, lock};
 use keyspace::Keys;
 use resp::{Protocol, Reply};
@@ -98,7 +99,9 @@ impl Node {
         let mut stranded = Vec::new();
         for blocked in self.blocking.all() {
             let waits = !matches!(blocked.what, crate::block::WaitFor::Shutdown);
-            if waits && self.end_wait_holding_all(keys, &blocked, EndWait::Gone) {
+            if waits && self.is_router(&blocked) {
+                self.end_wait_holding_all(keys, &blocked, EndWait::Redirect(NOT_MASTER.into()));
+            } else if waits && self.end_wait_holding_all(keys, &blocked, EndWait::Gone) {
                 stranded.push((blocked.worker, blocked.client));
             }
         }
