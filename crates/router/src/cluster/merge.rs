@@ -1,0 +1,172 @@
+//! Turns the replies to a plan's parts into the client's reply, or into the next plan.
+
+use super::database::{KeyNames, map_strings, replace};
+use super::global::{Purpose, Scan};
+use super::transaction::{self, Placement};
+use super::{Plan, SYNTAX, Scope};
+use crate::frame;
+use std::collections::BTreeSet;
+
+pub enum Merge {
+    /// The first reply stands for all.
+    First,
+    Strip(KeyNames),
+    /// Of integers, or element by element of arrays.
+    Sum,
+    Min,
+    /// MGET, with the position of each part's values.
+    Values(Vec<Vec<usize>>),
+    Union,
+    Concat,
+    Keys,
+    /// The sizes of nodes, then the names in the slots of numbered databases.
+    Size,
+    RandomKey,
+    Scan(Scan),
+    /// FLUSHDB's permission check.
+    MayFlush,
+    /// FLUSHDB has deleted a page and continues at this cursor.
+    Flushed {
+        cursor: u64,
+    },
+    /// These two hide cluster mode from clients that would switch to it.
+    Info,
+    Hello,
+    Transaction(Vec<Placement>),
+}
+
+pub enum Merged {
+    Reply(Vec<u8>),
+    Continue(Plan),
+    /// No reply would be truthful.
+    Unknown,
+}
+
+impl Merge {
+    /// `replies` has one entry for each part.
+    pub fn apply(
+        &self,
+        scope: Scope<'_>,
+        mut replies: Vec<Vec<u8>>,
+        is_write: bool,
+        random: u64,
+    ) -> Merged {
+        match self {
+            Merge::Transaction(placements) => {
+                let reply = transaction::merge(scope, placements, &replies);
+                return reply.map_or(Merged::Unknown, Merged::Reply);
+            }
+            Merge::MayFlush => {
+                replies.retain(|reply| frame::error(reply) != Some(SYNTAX.as_bytes()))
+            }
+            _ => {}
+        }
+        if !matches!(self, Merge::Strip(_))
+            && let Some(error) = replies.iter().find_map(|reply| frame::error(reply))
+        {
+            let is_partial = is_write && !replies.iter().all(|reply| frame::is_error(reply));
+            return Merged::Reply(if is_partial {
+                partial(error)
+            } else {
+                frame::error_reply(error)
+            });
+        }
+        self.combine(scope, replies, random).unwrap_or(Merged::Unknown)
+    }
+
+    /// `None` if a reply has an unexpected shape.
+    fn combine(&self, scope: Scope<'_>, mut replies: Vec<Vec<u8>>, random: u64) -> Option<Merged> {
+        let database = scope.database;
+        let strings =
+            || replies.iter().flat_map(|reply| frame::elements(reply)).filter_map(frame::string);
+        let keys = || strings().filter_map(|name| database.visible(name));
+        let scan = |purpose, cursor| Some(Merged::Continue(Scan::own(scope, purpose, cursor)));
+        let mut out = Vec::new();
+        match self {
+            Merge::First | Merge::Transaction(_) => out = replies.swap_remove(0),
+            Merge::Strip(names) => database.strip(*names, &replies[0], &mut out),
+            Merge::Sum => out = fold(&replies, i64::saturating_add)?,
+            Merge::Min => out = fold(&replies, i64::min)?,
+            Merge::Values(positions) => {
+                let mut values = vec![&[][..]; positions.iter().map(Vec::len).sum()];
+                for (positions, reply) in positions.iter().zip(&replies) {
+                    let mut elements = frame::elements(reply);
+                    for &position in positions {
+                        values[position] = elements.next()?;
+                    }
+                }
+                resp::push_array_len(&mut out, values.len());
+                values.iter().for_each(|value| out.extend_from_slice(value));
+            }
+            Merge::Union => out = frame::command(strings().collect::<BTreeSet<_>>()),
+            Merge::Concat => out = replies.concat(),
+            Merge::Keys => out = frame::command(keys()),
+            Merge::Size => {
+                let mut size = keys().count() as i64;
+                if database.0 == 0 {
+                    let sizes = replies.iter().filter_map(|reply| frame::integer(reply));
+                    size = sizes.fold(size - strings().count() as i64, i64::saturating_add);
+                }
+                out = integer(size.max(0));
+            }
+            Merge::RandomKey => {
+                let drawn =
+                    replies.iter().filter_map(|reply| database.visible(frame::string(reply)?));
+                let keys: Vec<_> = drawn.chain(keys()).collect();
+                if keys.is_empty() {
+                    return scan(Purpose::AnyKey, 0);
+                }
+                resp::push_bulk(
+                    &mut out,
+                    keys[stdx::Prng::new(random).below(keys.len() as u64) as usize],
+                );
+            }
+            Merge::Scan(step) => return step.merge(scope, &replies[0]),
+            Merge::MayFlush => return scan(Purpose::Flush, 0),
+            Merge::Flushed { cursor: 0 } => out = frame::OK.to_vec(),
+            Merge::Flushed { cursor } => return scan(Purpose::Flush, *cursor),
+            Merge::Info => {
+                let text =
+                    replace(frame::string(&replies[0])?, b"_mode:cluster", b"_mode:standalone");
+                resp::push_bulk(
+                    &mut out,
+                    &replace(&text, b"cluster_enabled:1", b"cluster_enabled:0"),
+                );
+                out[0] = replies[0][0];
+            }
+            Merge::Hello => {
+                map_strings(&replies[0], &mut out, |text| {
+                    (text == b"cluster").then_some(b"standalone")
+                });
+            }
+        }
+        Some(Merged::Reply(out))
+    }
+}
+
+/// The reply to a write that failed in some slots only. Any other error would mean that nothing was executed.
+pub fn partial(error: &[u8]) -> Vec<u8> {
+    frame::error_reply([b"PARTIAL The command was executed only in part: ", error].concat())
+}
+
+fn integer(value: i64) -> Vec<u8> {
+    format!(":{value}\r\n").into_bytes()
+}
+
+/// Combines the integers at equal positions of equally shaped replies, and takes everything else from the first.
+pub fn fold(replies: &[impl AsRef<[u8]>], combine: fn(i64, i64) -> i64) -> Option<Vec<u8>> {
+    let mut rests: Vec<&[u8]> = replies.iter().map(AsRef::as_ref).collect();
+    let mut out = Vec::new();
+    while !rests.first()?.is_empty() {
+        let tokens = rests.iter_mut().map(|rest| {
+            let header = frame::header(rest).ok()??;
+            rest.split_off(..header.len + header.payload)
+        });
+        let tokens: Vec<&[u8]> = tokens.collect::<Option<_>>()?;
+        match tokens.iter().filter_map(|token| frame::integer(token)).reduce(combine) {
+            Some(value) => out.extend(integer(value)),
+            None => out.extend_from_slice(tokens[0]),
+        }
+    }
+    Some(out)
+}

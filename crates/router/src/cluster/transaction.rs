@@ -1,0 +1,124 @@
+//! Transactions on a cluster. The router queues the commands itself, since their node is known only at EXEC.
+
+use super::database::KeyNames;
+use super::merge::{Merge, fold, partial};
+use super::{CROSSSLOT, Part, Plan, Route, Scope, route, unsupported};
+use crate::command::{Command, Kind};
+use crate::frame;
+use resp::{Args, OwnedArgs};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What `--split-transactions` may split.
+const SPLITTABLE: [&str; 9] =
+    ["set", "mset", "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist"];
+
+/// Where the results of one queued command are.
+pub struct Placement {
+    /// Indices of the plan's parts; the result is the next one of each.
+    parts: Vec<usize>,
+    names: KeyNames,
+}
+
+/// Refuses a command that cannot be part of a transaction.
+pub fn check(command: &Command) -> Result<(), String> {
+    match command.kind {
+        Kind::Plain | Kind::Script | Kind::Unknown | Kind::Unwatch => Ok(()),
+        _ => {
+            let name = command.spec.name.to_uppercase().replace('|', " ");
+            Err(unsupported(&format!("{name} inside MULTI")))
+        }
+    }
+}
+
+fn pieces(
+    scope: Scope<'_>,
+    command: &Command,
+    args: &Args<'_>,
+) -> Result<(Vec<Part>, KeyNames), String> {
+    Ok(match route(scope, command, args)? {
+        Route::Unchanged(slot) => (vec![Part::new(slot, args.iter())], KeyNames::None),
+        Route::Renamed(part, names) => (vec![part], names),
+        Route::FanOut(plan) => (plan.parts, KeyNames::None),
+    })
+}
+
+/// One MULTI ... EXEC for each slot.
+pub fn plan(
+    scope: Scope<'_>,
+    queued: &[(&Command, OwnedArgs)],
+    watched: Option<u16>,
+    may_split: bool,
+) -> Result<Plan, String> {
+    let commands = queued.iter().map(|(command, args)| pieces(scope, command, &args.as_args()));
+    let commands: Vec<_> = commands.collect::<Result<_, _>>()?;
+    let slots = commands.iter().flat_map(|(pieces, _)| pieces).filter_map(|piece| piece.slot);
+    let slots: BTreeSet<u16> = slots.chain(watched).collect();
+    let is_splittable =
+        || queued.iter().all(|(command, _)| SPLITTABLE.contains(&command.spec.name));
+    if slots.len() > 1 && !(may_split && watched.is_none() && is_splittable()) {
+        return Err(CROSSSLOT.into());
+    }
+    let mut parts: Vec<_> = slots.iter().map(|slot| Part::new(Some(*slot), ["MULTI"])).collect();
+    if parts.is_empty() {
+        parts.push(Part::new(None, ["MULTI"]));
+    }
+    let index_of: BTreeMap<u16, usize> = slots.into_iter().zip(0..).collect();
+    let append = |part: &mut Part, bytes: Vec<u8>| {
+        part.bytes.extend(bytes);
+        part.replies += 1;
+    };
+    let mut placements = Vec::new();
+    for (pieces, names) in commands {
+        let mut placement = Placement { parts: Vec::new(), names };
+        for piece in pieces {
+            let index = piece.slot.map_or(0, |slot| index_of[&slot]);
+            append(&mut parts[index], piece.bytes);
+            placement.parts.push(index);
+        }
+        placements.push(placement);
+    }
+    parts.iter_mut().for_each(|part| append(part, frame::command(["EXEC"])));
+    Ok(Plan { parts, merge: Merge::Transaction(placements) })
+}
+
+/// The frame that tells what became of MULTI ... EXEC: the first error if it was aborted, or else the reply to EXEC.
+/// `None` if the node refused MULTI and then ran commands one by one.
+pub fn outcome(replies: &[u8]) -> Option<&[u8]> {
+    if frame::is_error(replies) && !frame::frames(replies).all(frame::is_error) {
+        return None;
+    }
+    let last = frame::frames(replies).last()?;
+    frame::frames(replies)
+        .find(|reply| frame::is_error(last) && frame::is_error(reply))
+        .or(Some(last))
+}
+
+/// The reply to the client's EXEC.
+pub fn merge(scope: Scope<'_>, placements: &[Placement], replies: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let outcomes: Vec<_> = replies.iter().map(|replies| outcome(replies)).collect::<Option<_>>()?;
+    if let Some(error) = outcomes.iter().find_map(|outcome| frame::error(outcome)) {
+        return Some(if !outcomes.iter().all(|outcome| frame::is_error(outcome)) {
+            partial(error)
+        } else if error.starts_with(b"EXECABORT") {
+            frame::error_reply(error)
+        } else {
+            frame::error_reply([b"EXECABORT Transaction discarded because of: ", error].concat())
+        });
+    }
+    if frame::is_null(outcomes[0]) {
+        return Some(outcomes[0].to_vec());
+    }
+    let mut results: Vec<_> = outcomes.into_iter().map(frame::elements).collect();
+    let mut out = Vec::new();
+    resp::push_array_len(&mut out, placements.len());
+    for placement in placements {
+        let pieces = placement.parts.iter().map(|&part| results[part].next());
+        let pieces: Vec<_> = pieces.collect::<Option<_>>()?;
+        match (&pieces[..], pieces.iter().find_map(|piece| frame::error(piece))) {
+            ([only], _) => scope.database.strip(placement.names, only, &mut out),
+            (_, Some(error)) => out.extend(partial(error)),
+            (_, None) => out.extend(fold(&pieces, i64::saturating_add)?),
+        }
+    }
+    Some(out)
+}

@@ -1,0 +1,78 @@
+//! Entry points for the fuzz targets, which the unit tests also run on seeded input.
+
+use crate::session::{Context, Session, Settings};
+use crate::topology::{Node, Reports, parse_cluster_nodes};
+use std::net::SocketAddr;
+use stdx::MonoMs;
+
+/// Parses and merges a CLUSTER NODES reply.
+pub fn cluster_nodes(text: &str) {
+    let literal = |host: &str, port| Some(SocketAddr::new(host.parse().ok()?, port));
+    if let Some(nodes) = parse_cluster_nodes(text, [127, 0, 0, 1].into(), literal) {
+        let mut reports = Reports::default();
+        reports.update(MonoMs(0), "", nodes);
+        for &(slot, node) in reports.topology().masters() {
+            assert_eq!(reports.topology().owner(slot), Some(node));
+        }
+    }
+}
+
+/// A context whose masters have these ports and equal shares of the slots. More than one make a cluster.
+pub(crate) fn context(ports: &[u16]) -> Context {
+    let share = crate::topology::SLOTS / ports.len() as u16;
+    let nodes = ports.iter().zip(0..).map(|(&port, index)| Node {
+        slots: vec![index * share..=(index + 1) * share - 1],
+        ..Node::sole_master(([127, 0, 0, 1], port).into(), 1, false)
+    });
+    let mut reports = Reports::default();
+    reports.update(MonoMs(0), "", nodes.collect());
+    let settings = Settings {
+        is_cluster: ports.len() > 1,
+        splits_transactions: true,
+        databases: 2,
+        hold_timeout_ms: 10_000,
+        held_bytes_max: 1 << 20,
+        reply_bytes_max: 1 << 20,
+    };
+    let topology = reports.topology().clone();
+    Context {
+        now: MonoMs(10_000),
+        settings,
+        topology,
+        failover_at: None,
+        stats: Default::default(),
+    }
+}
+
+pub(crate) const HELLO: &str = "*2\r\n$4\r\nrole\r\n$6\r\nmaster\r\n";
+
+/// Drives a session. `;` separates events, and the first byte of each says what happens; the rest is what a peer sends.
+pub fn session(data: &[u8]) {
+    let ports: &mut [u16] = if data.first() == Some(&b'C') { &mut [1, 2] } else { &mut [1] };
+    let (mut cx, mut session) = (context(ports), Session::new(false));
+    for (event, bytes) in data.split(|&byte| byte == b';').filter_map(<[u8]>::split_first) {
+        let link = usize::from(*event).checked_rem(session.links.len());
+        match (event, link) {
+            (b'c', _) => session.input.extend(bytes),
+            (b'0' | b'1' | b'h' | b'i', Some(at)) => {
+                session.links[at].input.extend(if event.is_ascii_digit() {
+                    bytes
+                } else {
+                    HELLO.as_bytes()
+                });
+                session.receive(&cx, at);
+            }
+            (b'w', _) => session.links.iter_mut().for_each(|link| link.output = Default::default()),
+            (b'x' | b'y', Some(at)) => session.link_closed(&cx, at),
+            (b't', _) => cx.now = cx.now + 3000,
+            (b'f', _) => {
+                ports[0] ^= 4;
+                cx.topology = context(ports).topology;
+                session.topology_changed(&cx, true);
+            }
+            (b'e', _) => session.end_input(cx.now),
+            _ => {}
+        }
+        session.step(&cx);
+    }
+}

@@ -1,0 +1,205 @@
+//! Threads that ask sentinels or cluster nodes for the masters. Each has its own source, so a frozen one delays no other.
+
+use super::credentials::Credentials;
+use super::{lock, log, now};
+use crate::options::Options;
+use crate::topology::{Node, Reports, Topology, parse_cluster_nodes};
+use net::{Client, Stream};
+use resp::Value;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+/// A sentinel may delay its answer for a second during a failover.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(250);
+/// The pause between two questions, however often a refresh is requested.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const CLUSTER_THREADS: usize = 3;
+/// A thread moves on to another cluster node after this time, since its own may be cut off from the majority.
+const CLUSTER_TURN: Duration = Duration::from_secs(5);
+const REPLY_BYTES_MAX: usize = 16 << 20;
+const EVENTS: [&str; 5] = ["SUBSCRIBE", "+switch-master", "+promoted-slave", "+sdown", "-sdown"];
+
+type Source = (String, u16);
+
+pub struct Discovery {
+    credentials: Credentials,
+    reports: Mutex<Reports>,
+    /// The last error of each failing source, so that it is logged once.
+    errors: Mutex<BTreeMap<Source, String>>,
+    publish: Box<dyn Fn(Topology) + Send + Sync>,
+    threads: OnceLock<Vec<Thread>>,
+}
+
+/// The lowest address of a name, so that the choice is stable and prefers IPv4.
+fn resolve(host: &str, port: u16) -> Option<SocketAddr> {
+    (host, port).to_socket_addrs().ok()?.min()
+}
+
+impl Discovery {
+    /// `publish` gets each new topology, in order.
+    pub fn start(
+        options: &Options,
+        credentials: Credentials,
+        publish: impl Fn(Topology) + Send + Sync + 'static,
+    ) -> io::Result<Arc<Discovery>> {
+        let (reports, errors, threads) = Default::default();
+        let discovery = Arc::new(Discovery {
+            credentials,
+            reports,
+            errors,
+            publish: Box::new(publish),
+            threads,
+        });
+        let builder = || thread::Builder::new().name("discovery".into());
+        let mut threads = Vec::new();
+        for source in options.sentinel.clone() {
+            let (discovery, name) = (Arc::clone(&discovery), options.master.clone());
+            threads.push(builder().spawn(move || discovery.watch_sentinel(&source, &name))?);
+        }
+        for index in (0..CLUSTER_THREADS).filter(|_| !options.cluster.is_empty()) {
+            let (discovery, seeds) = (Arc::clone(&discovery), options.cluster.clone());
+            threads.push(builder().spawn(move || discovery.watch_cluster(index, &seeds))?);
+        }
+        discovery
+            .threads
+            .get_or_init(|| threads.iter().map(|handle| handle.thread().clone()).collect());
+        Ok(discovery)
+    }
+
+    /// Has the polling threads ask again now.
+    pub fn refresh(&self) {
+        self.threads.get().into_iter().flatten().for_each(Thread::unpark);
+    }
+
+    pub fn topology(&self) -> Topology {
+        lock(&self.reports).topology().clone()
+    }
+
+    /// A connection that has not logged in, and the address that it reached.
+    pub fn connect(&self, address: impl ToSocketAddrs) -> io::Result<(Client, SocketAddr)> {
+        let mut stream = Stream::connect(address.to_socket_addrs()?, TIMEOUT)?;
+        let peer = stream.peer().ok_or(ErrorKind::NotConnected)?;
+        if let Some(settings) = &self.credentials.for_nodes {
+            stream.start_tls(tls::Channel::connect(settings, &peer.ip().to_string())?)?;
+        }
+        Ok((Client::new(stream, REPLY_BYTES_MAX), peer))
+    }
+
+    fn log_in(&self, address: impl ToSocketAddrs) -> io::Result<(Client, SocketAddr)> {
+        let (mut client, peer) = self.connect(address)?;
+        if let Some(login) = &self.credentials.login
+            && client.call(login)?.is_error("WRONGPASS")
+        {
+            return Err(io::Error::other(
+                "it rejects REDOUBT_ROUTER_USER or REDOUBT_ROUTER_PASSWORD",
+            ));
+        }
+        Ok((client, peer))
+    }
+
+    fn report(&self, source: &Source, peer: SocketAddr, nodes: Vec<Node>) {
+        if lock(&self.errors).remove(source).is_some() {
+            log::notice(&format!("{} answers again", stdx::show_host_port(&source.0, source.1)));
+        }
+        let mut reports = lock(&self.reports);
+        if reports.update(now(), &peer.to_string(), nodes) {
+            (self.publish)(reports.topology().clone());
+        }
+    }
+
+    fn report_error(&self, source: &Source, error: &io::Error) {
+        let text = tls::error_text(error);
+        if lock(&self.errors).insert(source.clone(), text.clone()).as_ref() != Some(&text) {
+            let hint =
+                if text.starts_with("NOAUTH") { " Set REDOUBT_ROUTER_PASSWORD." } else { "" };
+            let source = stdx::show_host_port(&source.0, source.1);
+            log::warning(&format!("Cannot learn the master from {source}: {text}{hint}"));
+        }
+        thread::sleep(POLL);
+    }
+
+    fn watch_sentinel(&self, source: &Source, name: &str) {
+        while let Err(error) = self.follow_sentinel(source, name) {
+            self.report_error(source, &error);
+        }
+    }
+
+    /// Asks after each event, and regularly in case the router's user may not subscribe.
+    fn follow_sentinel(&self, source: &Source, name: &str) -> io::Result<()> {
+        let (mut client, peer) = self.log_in(source)?;
+        let (mut events, _) = self.log_in(peer)?;
+        events.send(&EVENTS)?;
+        events.set_timeout(POLL);
+        loop {
+            self.report(source, peer, vec![ask_sentinel(&mut client, name)?]);
+            match events.receive() {
+                Err(error) if error.kind() != ErrorKind::TimedOut => return Err(error),
+                _ => {}
+            }
+        }
+    }
+
+    /// The threads divide the seeds and the known nodes among themselves.
+    fn watch_cluster(&self, index: usize, seeds: &[Source]) {
+        for round in 0_usize.. {
+            let topology = self.topology();
+            let known = topology.nodes().map(|node| (node.ip().to_string(), node.port()));
+            let sources = seeds.iter().cloned().chain(known.filter(|node| !seeds.contains(node)));
+            let sources: Vec<_> = sources.skip(index).step_by(CLUSTER_THREADS).collect();
+            let Some(source) = round.checked_rem(sources.len()).map(|at| &sources[at]) else {
+                thread::sleep(POLL);
+                continue;
+            };
+            if let Err(error) = self.follow_node(source, seeds.contains(source)) {
+                self.report_error(source, &error);
+            }
+        }
+    }
+
+    fn follow_node(&self, source: &Source, is_seed: bool) -> io::Result<()> {
+        let ((mut client, peer), began) = (self.log_in(source)?, Instant::now());
+        while began.elapsed() < CLUSTER_TURN {
+            let reply = client.call_ok(&["CLUSTER", "NODES"])?;
+            let nodes =
+                reply.as_str().and_then(|text| parse_cluster_nodes(text, peer.ip(), resolve));
+            let nodes = nodes.ok_or_else(|| io::Error::other("its CLUSTER NODES is malformed"))?;
+            if nodes.iter().all(|node| node.slots.is_empty()) {
+                return Err(io::Error::other("it knows no node with slots"));
+            }
+            if !is_seed && !lock(&self.reports).knows_id(&nodes[0].id) {
+                return Err(io::Error::other("a node of another cluster has this address now"));
+            }
+            self.report(source, peer, nodes);
+            thread::sleep(POLL_MIN);
+            thread::park_timeout(POLL);
+        }
+        Ok(())
+    }
+}
+
+fn ask_sentinel(client: &mut Client, name: &str) -> io::Result<Node> {
+    // A failover's leader shows the new epoch beside the old address here, so the address comes from a second, later question.
+    let state = client.call_ok(&["SENTINEL", "MASTER", name])?;
+    let address = client.call_ok(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])?;
+    let field = |name| {
+        let mut pairs = state.as_array()?.chunks_exact(2);
+        pairs.find(|pair| pair[0].as_str() == Some(name))?[1].as_str()
+    };
+    let parse = || {
+        let mut address = address.as_array()?.iter().filter_map(Value::as_str);
+        let (host, port) = address.next().zip(address.next())?;
+        let is_down =
+            (field("ip")?, field("port")?) == (host, port) && field("flags")?.contains("s_down");
+        Some((host, port.parse().ok()?, field("config-epoch")?.parse().ok()?, is_down))
+    };
+    let (host, port, epoch, is_down) =
+        parse().ok_or_else(|| io::Error::other("its reply is malformed"))?;
+    let addr =
+        resolve(host, port).ok_or_else(|| io::Error::other(format!("cannot resolve {host}")))?;
+    Ok(Node::sole_master(addr, epoch, is_down))
+}

@@ -1,0 +1,326 @@
+//! The thread that serves all clients, and enforces the limits that they share.
+
+use super::client::{self, Client, Next, Shared};
+use super::credentials::Credentials;
+use super::discovery::Discovery;
+use super::socket::{self, Socket};
+use super::{log, now};
+use crate::options::Options;
+use crate::session::{Context, Session};
+use crate::topology::Topology;
+use mio::net::{TcpListener, TcpStream};
+use mio::{Events, Interest, Poll, Token, Waker};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use slab::Slab;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use stdx::MonoMs;
+use tls::{Channel, ServerSettings};
+
+const WAKER: Token = Token(usize::MAX);
+const LISTENER: Token = Token(usize::MAX - 1);
+const READ_BYTES: usize = 64 << 10;
+const TICK_MS: u64 = 1000;
+/// How long requests in flight may take after SIGTERM.
+const SHUTDOWN_MS: u64 = 3000;
+/// File descriptors that clients must leave to listeners, discovery and HTTP.
+const RESERVED_FILES: u64 = 64;
+
+enum Message {
+    Topology(Topology),
+    ShutDown,
+}
+
+struct Entry {
+    client: Client,
+    /// It is in [`EventLoop::ready`].
+    is_ready: bool,
+    /// It has had a turn since the last tick.
+    is_active: bool,
+    timer: Option<MonoMs>,
+    buffered_bytes: usize,
+}
+
+pub struct EventLoop<'a> {
+    pub cx: Context,
+    pub discovery: Arc<Discovery>,
+    options: &'a Options,
+    poll: Poll,
+    shared: Shared,
+    messages: mpsc::Receiver<Message>,
+    listeners: Vec<(TcpListener, Option<ServerSettings>)>,
+    clients: Slab<Entry>,
+    ready: Vec<usize>,
+    timers: BTreeSet<(MonoMs, usize)>,
+    buffered_bytes: usize,
+    open_files_max: u64,
+    exit_at: Option<MonoMs>,
+}
+
+fn listen(
+    options: &Options,
+    credentials: &Credentials,
+) -> io::Result<Vec<(TcpListener, Option<ServerSettings>)>> {
+    let all = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let ips = if options.bind.is_empty() { &all[..] } else { &options.bind };
+    let mut listeners = Vec::new();
+    for (port, tls) in [(options.port, &None), (options.tls_port, &credentials.for_clients)] {
+        for addr in ips.iter().filter(|_| port != 0).map(|ip| SocketAddr::new(*ip, port)) {
+            match socket::listen(addr) {
+                Ok(listener) => listeners.push((listener, tls.clone())),
+                // The host may have no IPv6.
+                Err(error)
+                    if options.bind.is_empty()
+                        && addr.is_ipv6()
+                        && error.kind() != ErrorKind::AddrInUse => {}
+                Err(error) => {
+                    return Err(io::Error::other(format!("cannot listen on {addr}: {error}")));
+                }
+            }
+        }
+    }
+    Ok(listeners)
+}
+
+impl<'a> EventLoop<'a> {
+    pub fn new(options: &'a Options, credentials: Credentials) -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let mut listeners = listen(options, &credentials)?;
+        for (listener, _) in &mut listeners {
+            poll.registry().register(listener, LISTENER, Interest::READABLE)?;
+            log::notice(&format!("Listening on {}", listener.local_addr()?));
+        }
+        let (waker, (sender, messages)) =
+            (Arc::new(Waker::new(poll.registry(), WAKER)?), mpsc::channel());
+        // Both fail only after the loop has ended.
+        let send = move |message| _ = (sender.send(message), waker.wake());
+        let (mut signals, on_signal) =
+            (signal_hook::iterator::Signals::new([SIGTERM, SIGINT])?, send.clone());
+        let watch_signals = move || signals.forever().for_each(|_| on_signal(Message::ShutDown));
+        std::thread::Builder::new().name("signals".into()).spawn(watch_signals)?;
+        Ok(EventLoop {
+            cx: Context {
+                now: now(),
+                settings: options.settings(),
+                topology: Topology::default(),
+                failover_at: None,
+                stats: Arc::default(),
+            },
+            shared: Shared {
+                registry: poll.registry().try_clone()?,
+                tls: credentials.for_nodes.clone(),
+                scratch: vec![0; READ_BYTES],
+                log: log::Throttle::default(),
+            },
+            discovery: Discovery::start(options, credentials, move |new| {
+                send(Message::Topology(new))
+            })?,
+            options,
+            poll,
+            messages,
+            listeners,
+            clients: Slab::new(),
+            ready: Vec::new(),
+            timers: BTreeSet::new(),
+            buffered_bytes: 0,
+            open_files_max: os::sys::raise_open_files(1 << 20),
+            exit_at: None,
+        })
+    }
+
+    pub fn run(&mut self) -> io::Result<()> {
+        let (mut events, mut turns, mut tick_at) = (Events::with_capacity(1024), Vec::new(), now());
+        while self.exit_at.is_none_or(|exit_at| self.cx.now < exit_at && !self.clients.is_empty()) {
+            let wake_at = self.timers.first().map_or(tick_at, |timer| timer.0.min(tick_at));
+            let timeout_ms = if self.ready.is_empty() { wake_at.since(self.cx.now) } else { 0 };
+            match self.poll.poll(&mut events, Some(Duration::from_millis(timeout_ms))) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                result => result?,
+            }
+            self.cx.now = now();
+            for event in &events {
+                let index = client::client_of(event.token());
+                if let Some(entry) = self.clients.get_mut(index) {
+                    entry.client.note(event);
+                    self.schedule(index);
+                }
+            }
+            let has_event = |token| events.iter().any(|event| event.token() == token);
+            if has_event(WAKER) {
+                self.take_messages();
+            }
+            while let Some(&(time, index)) = self.timers.first()
+                && time <= self.cx.now
+            {
+                self.set_timer(index, None);
+                self.schedule(index);
+            }
+            std::mem::swap(&mut turns, &mut self.ready);
+            turns.drain(..).for_each(|index| self.turn(index));
+            self.enforce_total();
+            // Last, so that a new client gets no event of one whose index it reuses. The tick retries after an error.
+            if has_event(LISTENER) || tick_at <= self.cx.now {
+                self.accept();
+            }
+            if tick_at <= self.cx.now {
+                tick_at = self.cx.now + TICK_MS;
+                self.tick();
+            }
+            self.cx.stats.clients.set(self.clients.len() as u64);
+            self.cx.stats.buffered_bytes.set(self.buffered_bytes as u64);
+        }
+        Ok(())
+    }
+
+    fn schedule(&mut self, index: usize) {
+        if !std::mem::replace(&mut self.clients[index].is_ready, true) {
+            self.ready.push(index);
+        }
+    }
+
+    fn set_timer(&mut self, index: usize, new: Option<MonoMs>) {
+        let old = std::mem::replace(&mut self.clients[index].timer, new);
+        if old != new {
+            if let Some(time) = old {
+                self.timers.remove(&(time, index));
+            }
+            self.timers.extend(new.map(|time| (time, index)));
+        }
+    }
+
+    fn turn(&mut self, index: usize) {
+        let entry = &mut self.clients[index];
+        (entry.is_ready, entry.is_active) = (false, true);
+        let next = entry.client.turn(&self.cx, &mut self.shared);
+        if std::mem::take(&mut entry.client.session.wants_refresh) {
+            self.discovery.refresh();
+        }
+        self.buffered_bytes -= entry.buffered_bytes;
+        entry.buffered_bytes = entry.client.session.buffered_bytes();
+        self.buffered_bytes += entry.buffered_bytes;
+        match next {
+            Next::Now => self.schedule(index),
+            Next::Later(time) => self.set_timer(index, time),
+            Next::Never => {
+                self.set_timer(index, None);
+                self.buffered_bytes -= self.clients.remove(index).buffered_bytes;
+            }
+        }
+    }
+
+    fn enforce_total(&mut self) {
+        while self.buffered_bytes > self.options.max_total_bytes
+            && let Some((index, entry)) =
+                self.clients.iter_mut().max_by_key(|(_, entry)| entry.buffered_bytes)
+        {
+            entry.client.session.exceed(&self.cx, "--max-total-bytes");
+            self.buffered_bytes -= std::mem::take(&mut entry.buffered_bytes);
+            self.schedule(index);
+        }
+    }
+
+    fn tick(&mut self) {
+        self.shared.log.tick();
+        for (_, entry) in &mut self.clients {
+            if !std::mem::take(&mut entry.is_active) {
+                entry.client.session.trim();
+            }
+        }
+    }
+
+    fn take_messages(&mut self) {
+        while let Ok(message) = self.messages.try_recv() {
+            match message {
+                Message::Topology(topology) => self.set_topology(topology),
+                Message::ShutDown => {
+                    log::notice("Shutting down after the requests in flight");
+                    self.exit_at.get_or_insert(self.cx.now + SHUTDOWN_MS);
+                    self.listeners.clear();
+                    self.for_each_client(|client, cx| client.shut_down(cx.now));
+                }
+            }
+        }
+    }
+
+    fn for_each_client(&mut self, action: impl Fn(&mut Client, &Context)) {
+        for index in self.clients.iter().map(|(index, _)| index).collect::<Vec<_>>() {
+            action(&mut self.clients[index].client, &self.cx);
+            self.schedule(index);
+        }
+    }
+
+    fn set_topology(&mut self, topology: Topology) {
+        let old = std::mem::replace(&mut self.cx.topology, topology);
+        let new = &self.cx.topology;
+        for (_, node) in old.masters().iter().filter(|master| !new.is_master(master.1)) {
+            log::notice(&format!("{node} is no longer a master"));
+            self.cx.failover_at = Some(self.cx.now);
+            self.cx.stats.master_changes.increment();
+        }
+        for &(_, node) in new.masters() {
+            if !old.is_master(node) {
+                log::notice(&format!("Routing to the master {node}"));
+            } else if new.is_down(node) && !old.is_down(node) {
+                log::warning(&format!("The master {node} is reported down"));
+            }
+        }
+        let has_new_owners = !new.has_same_owners(&old);
+        self.for_each_client(|client, cx| client.session.topology_changed(cx, has_new_owners));
+    }
+
+    fn accept(&mut self) {
+        for at in 0..self.listeners.len() {
+            loop {
+                match self.listeners[at].0.accept() {
+                    Ok((stream, peer)) => {
+                        if let Err(error) = self.admit(stream, peer, self.listeners[at].1.clone()) {
+                            self.shared.log.warning(format!("Refused a client: {error}"));
+                        }
+                    }
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                    Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
+                    Err(error) => {
+                        self.shared.log.warning(format!("Cannot accept clients: {error}"));
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    fn admit(
+        &mut self,
+        mut stream: TcpStream,
+        peer: SocketAddr,
+        tls: Option<ServerSettings>,
+    ) -> io::Result<()> {
+        let files_per_client = 1 + self.cx.topology.masters().len().max(1) as u64;
+        let by_files = self.open_files_max.saturating_sub(RESERVED_FILES) / files_per_client;
+        let (limit, name) =
+            (by_files, "the open file limit").min((self.options.maxclients.into(), "--maxclients"));
+        if self.clients.len() as u64 >= limit {
+            self.cx.stats.limit_closes.increment();
+            if tls.is_none() {
+                stream.write_all(b"-ERR max number of clients reached\r\n")?;
+            }
+            return Err(io::Error::other(format!("{name} allows {limit} clients")));
+        }
+        let (index, tls) =
+            (self.clients.vacant_key(), tls.as_ref().map(Channel::accept).transpose()?);
+        let socket = Socket::new(stream, tls, &self.shared.registry, client::token(index, 0))?;
+        let session =
+            Session::new(self.options.protected_mode && !peer.ip().to_canonical().is_loopback());
+        let client = Client::new(self.cx.now, index, peer, socket, session);
+        self.clients.insert(Entry {
+            client,
+            is_ready: false,
+            is_active: true,
+            timer: None,
+            buffered_bytes: 0,
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The command line. Secrets come from the environment, because arguments are visible to other users.
+
+use crate::session::Settings;
+use clap::{ArgAction, ArgGroup, Parser, value_parser};
+use std::net::IpAddr;
+use tls::ClientAuth;
+
+const ENVIRONMENT: &str = "Environment (or NAME_FILE, to read the value from a file):
+  REDOUBT_ROUTER_USER, REDOUBT_ROUTER_PASSWORD  Login to the sentinels, or for CLUSTER NODES. Clients log in as themselves
+  REDOUBT_ROUTER_TLS_KEY_PASSWORD               Password of --tls-key-file";
+
+/// One address that always reaches the master of a Sentinel group, or the shards of a cluster.
+#[derive(Parser)]
+#[command(name = "redoubt router", no_binary_name = true, args_override_self = true, after_help = ENVIRONMENT)]
+#[command(group(ArgGroup::new("source").required(true)))]
+pub struct Options {
+    /// A sentinel. Name all of them, by repeating the option or with commas
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address, group = "source")]
+    pub sentinel: Vec<(String, u16)>,
+    /// The name under which the sentinels monitor the master
+    #[arg(long, value_name = "NAME", default_value = "mymaster", conflicts_with = "cluster")]
+    pub master: String,
+    /// One or more nodes of a cluster; the others are discovered
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address, group = "source")]
+    pub cluster: Vec<(String, u16)>,
+    /// On a cluster, split a transaction by slot if it has only SET, MSET, DEL, UNLINK and expiry commands
+    #[arg(long)]
+    pub split_transactions: bool,
+    /// The number of databases on a cluster
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = value_parser!(u16).range(1..=1024))]
+    pub databases: u16,
+
+    /// The port for clients; 0 disables it
+    #[arg(long, default_value_t = 6400)]
+    pub port: u16,
+    /// Addresses to listen on [default: all]
+    #[arg(long, value_name = "IP", value_delimiter = ',', num_args = 1..)]
+    pub bind: Vec<IpAddr>,
+    /// Refuse remote clients while the nodes need no password
+    #[arg(long, value_name = "yes|no", default_value = "yes", value_parser = yes_no, action = ArgAction::Set)]
+    pub protected_mode: bool,
+
+    /// How long a request waits for a master
+    #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = value_parser!(u64).range(1..))]
+    pub hold_timeout: u64,
+    /// The most clients at a time
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parser!(u32).range(1..))]
+    pub maxclients: u32,
+    /// Limit on the unanswered requests of one client
+    #[arg(long, value_name = "BYTES", default_value = "600mb", value_parser = bytes)]
+    pub max_held_bytes: usize,
+    /// Limit on the buffered replies of one client
+    #[arg(long, value_name = "BYTES", default_value = "600mb", value_parser = bytes)]
+    pub max_reply_bytes: usize,
+    /// Limit on the buffers of all clients; beyond it, the largest client is disconnected
+    #[arg(long, value_name = "BYTES", default_value = "2gb", value_parser = bytes)]
+    pub max_total_bytes: usize,
+
+    /// The port for TLS clients
+    #[arg(long, value_name = "PORT", default_value_t = 0)]
+    pub tls_port: u16,
+    /// The router's certificate
+    #[arg(long, value_name = "FILE", requires = "tls_key_file")]
+    pub tls_cert_file: Option<String>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
+    pub tls_key_file: Option<String>,
+    /// The CA that signs the certificates of clients and nodes
+    #[arg(long, value_name = "FILE")]
+    pub tls_ca_cert_file: Option<String>,
+    /// Whether TLS clients need a certificate
+    #[arg(long, value_name = "yes|no|optional", default_value = "yes", value_parser = client_auth)]
+    pub tls_auth_clients: ClientAuth,
+    /// Use TLS to nodes and sentinels
+    #[arg(long, value_name = "yes|no", default_value = "no", value_parser = yes_no, action = ArgAction::Set)]
+    pub tls_upstream: bool,
+    /// The certificate for nodes and sentinels [default: --tls-cert-file]
+    #[arg(long, value_name = "FILE", requires = "tls_client_key_file")]
+    pub tls_client_cert_file: Option<String>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", requires = "tls_client_cert_file")]
+    pub tls_client_key_file: Option<String>,
+
+    /// The port for /metrics, /healthz and /readyz
+    #[arg(long, value_name = "PORT", default_value_t = 0)]
+    pub http_port: u16,
+    /// Addresses for it [default: --bind]
+    #[arg(long, value_name = "IP", value_delimiter = ',', num_args = 1..)]
+    pub http_bind: Vec<IpAddr>,
+    /// Serve it over TLS, with the router's certificate
+    #[arg(long, value_name = "yes|no", default_value = "no", value_parser = yes_no, action = ArgAction::Set)]
+    pub http_tls: bool,
+    /// Host names under which it may be reached
+    #[arg(long, value_name = "NAME", value_delimiter = ',', num_args = 1..)]
+    pub http_allowed_hosts: Vec<String>,
+}
+
+impl Options {
+    pub fn settings(&self) -> Settings {
+        Settings {
+            is_cluster: !self.cluster.is_empty(),
+            splits_transactions: self.split_transactions,
+            databases: self.databases,
+            hold_timeout_ms: self.hold_timeout,
+            held_bytes_max: self.max_held_bytes,
+            reply_bytes_max: self.max_reply_bytes,
+        }
+    }
+}
+
+fn address(text: &str) -> Result<(String, u16), &'static str> {
+    stdx::parse_host_port(text.trim()).ok_or("expected HOST:PORT, or [IPv6]:PORT")
+}
+
+fn yes_no(text: &str) -> Result<bool, &'static str> {
+    match &*text.to_ascii_lowercase() {
+        "yes" => Ok(true),
+        "no" => Ok(false),
+        _ => Err("expected yes or no"),
+    }
+}
+
+fn client_auth(text: &str) -> Result<ClientAuth, &'static str> {
+    match yes_no(text) {
+        Ok(true) => Ok(ClientAuth::Required),
+        Ok(false) => Ok(ClientAuth::No),
+        Err(_) if text.eq_ignore_ascii_case("optional") => Ok(ClientAuth::Optional),
+        Err(_) => Err("expected yes, no or optional"),
+    }
+}
+
+/// A smaller limit than 1mb would be reached before back-pressure applies.
+fn bytes(text: &str) -> Result<usize, &'static str> {
+    let text = text.to_ascii_lowercase();
+    let units = [("kb", 1 << 10), ("mb", 1 << 20), ("gb", 1 << 30), ("", 1)];
+    let size = units.iter().find_map(|(name, unit)| {
+        text.strip_suffix(name)?.parse::<usize>().ok()?.checked_mul(*unit)
+    });
+    size.filter(|size| *size >= 1 << 20)
+        .ok_or("expected a size of at least 1mb, such as 64mb or 2gb")
+}

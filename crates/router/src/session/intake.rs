@@ -1,0 +1,255 @@
+//! Takes the client's commands from the input and queues requests for them.
+
+mod cluster;
+
+use super::queue::{Completion, Finish, Traits};
+use super::state::ReplyMode;
+use super::{Context, Session};
+use crate::cluster::{Merge, Part, Plan};
+use crate::command::{self, Command, Kind};
+use crate::frame;
+use resp::{Args, Decoded, Limits, OwnedArgs};
+
+const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
+
+/// A command on its way into the queue.
+#[derive(Clone, Copy)]
+struct Call<'a> {
+    command: &'static Command,
+    args: Args<'a>,
+    traits: Traits,
+}
+
+impl Call<'_> {
+    fn change(&self) -> Option<(&'static Command, OwnedArgs)> {
+        Some((self.command, self.args.to_owned_args()))
+    }
+}
+
+impl Session {
+    pub(super) fn take_requests(&mut self, cx: &Context) {
+        if self.input.is_empty() {
+            return;
+        }
+        let (mut input, mut decoder) =
+            (std::mem::take(&mut self.input), std::mem::take(&mut self.decoder));
+        let limits = Limits { authenticated: !self.needs_login(), ..Limits::default() };
+        self.is_starved = false;
+        while !input.is_empty() && !self.is_closed && self.queue.has_room() && !self.is_congested()
+        {
+            match decoder.decode(&input, &limits) {
+                Ok(Decoded::Request { .. }) if !self.take(cx, decoder.args(&input)) => break,
+                Ok(Decoded::Request { consumed } | Decoded::Nothing { consumed }) => {
+                    input.consume(consumed)
+                }
+                // The limits depend on whether the client has to log in.
+                Ok(Decoded::Incomplete) if self.nodes_need_login.is_none() => {
+                    decoder.start_over();
+                    self.await_link();
+                }
+                Ok(Decoded::Incomplete) => {
+                    self.is_starved = true;
+                    break;
+                }
+                Err(error) => {
+                    self.close_after(Traits::LOCAL, &frame::error_reply(format!("ERR {error}")))
+                }
+            }
+        }
+        (self.input, self.decoder) = (input, decoder);
+    }
+
+    fn await_link(&mut self) {
+        self.queue.push(Traits::LOCAL, None, &[], 0, Finish::Relay);
+        self.queue.seal();
+    }
+
+    fn close_after(&mut self, traits: Traits, reply: &[u8]) {
+        self.queue.push_reply(traits, reply, Finish::Close);
+        self.queue.seal();
+    }
+
+    /// False if the command has to stay in the input for now.
+    fn take(&mut self, cx: &Context, args: Args<'_>) -> bool {
+        let command = command::find(&args);
+        if self.nodes_need_login.is_none() && command.kind != Kind::Local {
+            self.await_link();
+            return false;
+        }
+        if self.is_tunnel || (!cx.settings.is_cluster && self.needs_tunnel(command, &args)) {
+            return self.tunnel(cx, command, &args);
+        }
+        let call = Call { command, args, traits: self.traits(command, &args) };
+        let Traits { kind, may_block, .. } = call.traits;
+        let runs_alone =
+            may_block || kind.changes_state() || (kind == Kind::Global && cx.settings.is_cluster);
+        // Over a Sentinel group, EXEC travels with the commands that it ends.
+        if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
+            return false;
+        }
+        cx.stats.requests.increment();
+        if self.state.reply_mode == ReplyMode::Skip {
+            self.state.reply_mode = ReplyMode::On;
+        }
+        if let Some(transaction) = &mut self.state.transaction {
+            transaction.has_write |= command.is_write();
+            transaction.publishes |= publishes(command);
+        }
+        if let Err(error) = self.dispatch(cx, call) {
+            if let Some(transaction) = &mut self.state.transaction {
+                transaction.is_doomed = true;
+            }
+            self.answer(call, &frame::error_reply(error));
+        }
+        if runs_alone {
+            self.queue.seal();
+        }
+        true
+    }
+
+    fn traits(&self, command: &Command, args: &Args<'_>) -> Traits {
+        let is_silent = self.state.reply_mode != ReplyMode::On;
+        let traits = Traits { kind: command.kind, is_silent, ..Traits::LOCAL };
+        match &self.state.transaction {
+            Some(_) if command.kind.is_queued() => Traits { kind: Kind::Plain, ..traits },
+            Some(open) if command.kind == Kind::Exec => {
+                Traits { is_write: open.has_write, publishes: open.publishes, ..traits }
+            }
+            _ => Traits {
+                is_write: command.is_write(),
+                may_block: command.may_block(args),
+                publishes: publishes(command),
+                ..traits
+            },
+        }
+    }
+
+    /// The error is the client's reply.
+    fn dispatch(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
+        let Call { command, args, traits } = call;
+        match traits.kind {
+            _ if self.is_guarded && command.is_protected(&args) => return Err(LOCAL_ONLY.into()),
+            Kind::Local => return self.run_locally(cx, call),
+            // The node checks the permission but keeps replying, or else its replies could not be matched.
+            Kind::Reply if args.len() == 3 && (args.is(2, "off") || args.is(2, "skip")) => {
+                self.enqueue(
+                    traits,
+                    Part::new(None, ["CLIENT", "REPLY", "ON"]).into(),
+                    call.change(),
+                );
+            }
+            _ if cx.settings.is_cluster => return self.dispatch_to_cluster(cx, call),
+            _ => self.forward(call, None),
+        }
+        Ok(())
+    }
+
+    fn run_locally(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
+        match call.command.spec.name {
+            "quit" => self.close_after(call.traits, frame::OK),
+            "post" | "host:" => self.disconnect("it sent an HTTP request"),
+            _ if self.state.transaction.is_some() => {
+                return Err("ERR Command not allowed inside a transaction".into());
+            }
+            "router" if call.args.len() != 2 || !call.args.is(1, "ping") => {
+                return Err("ERR The only subcommand of ROUTER is PING".into());
+            }
+            "router" if cx.topology.live_masters().next().is_none() => {
+                return Err("MASTERDOWN The router knows no live master.".into());
+            }
+            "router" => self.answer(call, b"+PONG\r\n"),
+            // A node's redirections and notifications would lead the client away from the router.
+            _ => self.answer(call, frame::OK),
+        }
+        Ok(())
+    }
+
+    /// Queues the command as it is.
+    fn forward(&mut self, call: Call<'_>, slot: Option<u16>) {
+        let Call { args, traits, .. } = call;
+        let replies = match traits.kind {
+            Kind::Unsubscribe(topic) if args.len() == 1 => {
+                self.state.subscriptions.of(topic).len().max(1)
+            }
+            Kind::Subscribe(_) | Kind::Unsubscribe(_) => (args.len() - 1).max(1),
+            _ => 1,
+        };
+        let finish = self.finish(call);
+        match args.encoded() {
+            Some(bytes) => self.queue.push(traits, slot, bytes, replies, finish),
+            None => self.queue.push(traits, slot, &frame::command(args.iter()), replies, finish),
+        }
+    }
+
+    /// Queues the router's own reply, which changes the state as a node's would.
+    fn answer(&mut self, call: Call<'_>, reply: &[u8]) {
+        self.queue.push_reply(call.traits, reply, self.finish(call));
+    }
+
+    fn finish(&self, call: Call<'_>) -> Finish {
+        if call.traits.kind.changes_state() || self.state.transaction.is_some() {
+            Finish::Complete(Box::new(Completion { merge: Merge::First, change: call.change() }))
+        } else {
+            Finish::Relay
+        }
+    }
+
+    pub(super) fn enqueue(
+        &mut self,
+        traits: Traits,
+        plan: Plan,
+        change: Option<(&'static Command, OwnedArgs)>,
+    ) {
+        for part in plan.parts {
+            self.queue.push(traits, part.slot, &part.bytes, part.replies, Finish::Part);
+        }
+        let last = self.queue.numbers().end - 1;
+        self.queue[last].finish =
+            Finish::Complete(Box::new(Completion { merge: plan.merge, change }));
+    }
+
+    /// Whether replies can no longer be counted after this command.
+    fn needs_tunnel(&self, command: &Command, args: &Args<'_>) -> bool {
+        match command.kind {
+            Kind::Tunnel if self.needs_login() => false,
+            Kind::Tunnel => {
+                command.spec.name != "script|debug" || args.is(2, "yes") || args.is(2, "sync")
+            }
+            _ if self.state.transaction.is_none() => false,
+            // Inside MULTI, these add elements to EXEC's reply or omit some.
+            Kind::Subscribe(_) => args.len() > 1,
+            Kind::Unsubscribe(_) => args.len() > 2 || !self.state.subscriptions.is_empty(),
+            Kind::Reply => args.is(2, "off") || args.is(2, "skip"),
+            _ => false,
+        }
+    }
+
+    fn tunnel(&mut self, cx: &Context, command: &Command, args: &Args<'_>) -> bool {
+        if !self.is_tunnel {
+            if !self.queue.is_empty() {
+                return false;
+            }
+            let Some(link) = self.links.first_mut().filter(|link| link.is_ready()) else {
+                self.await_link();
+                return false;
+            };
+            self.output.extend(&std::mem::take(&mut link.input));
+            self.is_tunnel = true;
+            cx.stats.tunnels.increment();
+            if self.state.watch.is_some_and(|watch| watch.node.is_none())
+                || self.state.transaction.as_ref().is_some_and(|open| open.is_doomed)
+            {
+                self.disconnect("its transaction can no longer be aborted");
+            }
+        }
+        if self.is_guarded && command.is_protected(args) {
+            self.disconnect(LOCAL_ONLY);
+        }
+        self.links[0].output.extend(&frame::command(args.iter()));
+        true
+    }
+}
+
+fn publishes(command: &Command) -> bool {
+    matches!(command.spec.name, "publish" | "spublish")
+}

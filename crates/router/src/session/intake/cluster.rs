@@ -1,0 +1,153 @@
+//! Intake on a cluster, for the commands that depend on the connection's state. [`crate::cluster`] routes the others.
+
+use super::Call;
+use crate::cluster::database::KeyNames;
+use crate::cluster::{self, CROSSSLOT, Merge, Part, Plan, Route, transaction};
+use crate::command::{Kind, Topic};
+use crate::frame;
+use crate::session::queue::Finish;
+use crate::session::state::tracking_options;
+use crate::session::{Context, Pace, Session};
+use commands::Group;
+use resp::OwnedArgs;
+
+impl Session {
+    pub(super) fn dispatch_to_cluster(
+        &mut self,
+        cx: &Context,
+        call: Call<'_>,
+    ) -> Result<(), String> {
+        let Call { command, args, traits } = call;
+        if self.needs_login() && !matches!(traits.kind, Kind::Auth | Kind::Hello | Kind::Reset) {
+            return Err("NOAUTH Authentication required.".into());
+        }
+        cluster::check(command, &args)?;
+        match traits.kind {
+            Kind::Reset => self.forward(call, None),
+            _ if self.state.transaction.is_some() => return self.continue_transaction(cx, call),
+            Kind::Subscribe(Topic::Shard) | Kind::Unsubscribe(Topic::Shard) => {
+                self.shard_channels(call)
+            }
+            Kind::Subscribe(_) | Kind::Unsubscribe(_) => self.forward(call, None),
+            _ if self.state.is_resp2_subscriber() => return self.as_subscriber(call),
+            Kind::Auth | Kind::Setting | Kind::Reply => self.forward(call, None),
+            Kind::Hello => {
+                let plan = Plan { merge: Merge::Hello, ..Part::new(None, args.iter()).into() };
+                self.enqueue(traits, plan, call.change());
+            }
+            Kind::Select => {
+                let number = stdx::parse_i64(&args[1])
+                    .ok_or("ERR value is not an integer or out of range")?;
+                if !(0..cx.settings.databases.into()).contains(&number) {
+                    return Err("ERR DB index is out of range".into());
+                }
+                // The node checks the permission.
+                self.enqueue(traits, Part::new(None, ["SELECT", "0"]).into(), call.change());
+            }
+            Kind::Tracking => return self.track(call),
+            Kind::Caching if self.state.tracking.is_none() => self.forward(call, None),
+            Kind::Caching | Kind::Multi | Kind::Unwatch => self.answer(call, frame::OK),
+            Kind::Exec => return Err("ERR EXEC without MULTI".into()),
+            Kind::Discard => return Err("ERR DISCARD without MULTI".into()),
+            Kind::Wait if self.links.iter().any(|link| link.written_slot.is_some()) => {
+                let slots = self.links.iter().filter_map(|link| link.written_slot);
+                let parts = slots.map(|slot| Part::new(Some(slot), args.iter())).collect();
+                self.enqueue(traits, Plan { parts, merge: Merge::Min }, None);
+            }
+            _ => return self.route(cx, call),
+        }
+        Ok(())
+    }
+
+    fn route(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
+        let Call { command, args, traits } = call;
+        let watch = self.state.watch.filter(|_| traits.kind == Kind::Watch);
+        match cluster::route(self.scope(cx), command, &args)? {
+            Route::Unchanged(slot) | Route::Renamed(Part { slot, .. }, _)
+                if watch.is_some_and(|watch| watch.slot != slot) =>
+            {
+                return Err(CROSSSLOT.into());
+            }
+            Route::Unchanged(slot) => self.forward(call, slot),
+            // The errors of stream commands quote the key.
+            Route::Renamed(part, KeyNames::None)
+                if traits.kind == Kind::Plain && command.spec.group != Group::Stream =>
+            {
+                self.queue.push(traits, part.slot, &part.bytes, 1, Finish::Relay);
+            }
+            Route::Renamed(part, names) => {
+                self.enqueue(traits, Plan { merge: Merge::Strip(names), ..part.into() }, None)
+            }
+            Route::FanOut(plan) => self.enqueue(traits, plan, None),
+        }
+        Ok(())
+    }
+
+    fn continue_transaction(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
+        match call.command.kind {
+            Kind::Multi => self.answer(call, b"-ERR MULTI calls can not be nested\r\n"),
+            Kind::Watch => self.answer(call, b"-ERR WATCH inside MULTI is not allowed\r\n"),
+            Kind::Discard => self.answer(call, frame::OK),
+            Kind::Exec => {
+                let open = self.state.transaction.as_ref().filter(|open| !open.is_doomed);
+                let queued = open.map_or(&[][..], |open| &open.queued);
+                let watched = self.state.watch.and_then(|watch| watch.slot);
+                let plan = transaction::plan(
+                    self.scope(cx),
+                    queued,
+                    watched,
+                    cx.settings.splits_transactions,
+                )?;
+                self.enqueue(call.traits, plan, call.change());
+            }
+            _ => {
+                transaction::check(call.command)?;
+                self.answer(call, frame::QUEUED);
+            }
+        }
+        Ok(())
+    }
+
+    /// One part for each channel, in turn, so that the confirmations count up in order.
+    fn shard_channels(&mut self, call: Call<'_>) {
+        let part = |name: &[u8]| Part::new(Some(stdx::key_hash_slot(name)), [&call.args[0], name]);
+        let parts: Vec<_> = match call.args.len() {
+            1 => self.state.subscriptions.of(Topic::Shard).keys().map(|name| part(name)).collect(),
+            _ => call.args.tail(1).iter().map(part).collect(),
+        };
+        if parts.is_empty() {
+            return self.forward(call, None);
+        }
+        self.pace = Pace::Serial;
+        self.enqueue(call.traits, Plan { parts, merge: Merge::Concat }, call.change());
+    }
+
+    /// Only the links with subscriptions are in subscriber mode, so the router enforces it.
+    fn as_subscriber(&mut self, call: Call<'_>) -> Result<(), String> {
+        let name = call.command.spec.name;
+        if name != "ping" {
+            return Err(format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+            ));
+        }
+        self.answer(call, &frame::command([&b"pong"[..], call.args.get(1).unwrap_or_default()]));
+        Ok(())
+    }
+
+    fn track(&mut self, call: Call<'_>) -> Result<(), String> {
+        let mut words = OwnedArgs::from_parts(&call.args.iter().take(3).collect::<Vec<_>>());
+        for (name, value) in tracking_options(&call.args) {
+            match &name[..] {
+                b"redirect" => return Err(cluster::unsupported("CLIENT TRACKING with REDIRECT")),
+                // CLIENT CACHING and ASKING each apply to the very next command. Tracking every key is safe.
+                b"optin" | b"optout" => {}
+                _ => words.push(&name),
+            }
+            if let Some(prefix) = value {
+                words.push(&self.state.database.stored(prefix));
+            }
+        }
+        self.forward(Call { args: words.as_args(), ..call }, None);
+        Ok(())
+    }
+}

@@ -1,0 +1,304 @@
+//! A session's connections to nodes: which one a request takes, and when one is given up.
+
+use super::setup::Setup;
+use super::state::Writes;
+use super::{Context, HIGH_WATER, Pace, Session};
+use crate::buffer::Buffer;
+use crate::command::Topic;
+use crate::frame::Framer;
+use crate::replay::Status;
+use resp::Protocol;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use stdx::MonoMs;
+
+/// Time to connect and restore the client's state.
+const SETUP_MS: u64 = 5000;
+/// If any node will do, another is tried after this time.
+const HEDGE_MS: u64 = 100;
+/// How long a former master may be silent while it owes replies. After a switchover they are on their way.
+const GRACE_MS: u64 = 2000;
+/// The same if it was replaced because it is down.
+const DOWN_GRACE_MS: u64 = 100;
+
+/// The reply that a link expects next.
+#[derive(Clone, Copy)]
+pub(super) enum Expected {
+    Request { number: usize, frames_left: usize },
+    Setup(Setup),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Health {
+    Connecting,
+    Serving,
+    /// The node is reported down, but has no successor yet.
+    Suspect {
+        grace_ms: u64,
+    },
+    /// The link is dropped once no request is in flight on it.
+    Retired {
+        grace_ms: u64,
+    },
+    Broken,
+}
+
+pub struct Link {
+    /// Unique within the session, and never 0.
+    pub id: u32,
+    pub node: SocketAddr,
+    pub input: Buffer,
+    pub output: Buffer,
+    pub(super) health: Health,
+    /// When the node last sent something, or the health changed.
+    pub(super) heard_at: MonoMs,
+    pub(super) expected: VecDeque<Expected>,
+    pub(super) framer: Framer,
+    /// How much of the input the framer has seen.
+    pub(super) scanned: usize,
+    /// The client has got the start of the current frame.
+    pub(super) is_streaming: bool,
+    pub(super) has_served: bool,
+    pub(super) is_watching: bool,
+    /// The slot of the last write to a key, or 0 over a Sentinel group.
+    pub(super) written_slot: Option<u16>,
+    /// A redirection may lead to a node that the topology does not list as a master yet.
+    was_master: bool,
+}
+
+impl Link {
+    pub(super) fn is_ready(&self) -> bool {
+        matches!(self.health, Health::Serving | Health::Suspect { .. })
+            && !matches!(self.expected.back(), Some(Expected::Setup(_)))
+    }
+
+    fn requests(&self) -> impl DoubleEndedIterator<Item = usize> {
+        self.expected.iter().filter_map(|expected| match expected {
+            Expected::Request { number, .. } => Some(*number),
+            Expected::Setup(_) => None,
+        })
+    }
+
+    fn is_idle(&self) -> bool {
+        self.requests().next().is_none()
+    }
+
+    /// When it is dropped unless the node speaks.
+    pub(super) fn deadline(&self) -> Option<MonoMs> {
+        let grace_ms = match self.health {
+            Health::Serving => return None,
+            Health::Connecting => SETUP_MS,
+            Health::Broken => 0,
+            Health::Retired { .. } if self.is_idle() => 0,
+            Health::Suspect { grace_ms } | Health::Retired { grace_ms } => grace_ms,
+        };
+        Some(self.heard_at + grace_ms)
+    }
+
+    pub(super) fn retire(&mut self, cx: &Context) {
+        if !matches!(self.health, Health::Retired { .. } | Health::Broken) {
+            let grace_ms = if cx.topology.is_down(self.node) { DOWN_GRACE_MS } else { GRACE_MS };
+            (self.health, self.heard_at) = (Health::Retired { grace_ms }, cx.now);
+        }
+    }
+
+    pub(super) fn trim(&mut self) {
+        self.input.trim();
+        self.output.trim();
+        self.expected.shrink_to(4);
+    }
+}
+
+impl Session {
+    /// The link for a slot, or for a command without keys. It may have just been opened.
+    #[inline]
+    pub(super) fn link_for(&mut self, cx: &Context, slot: Option<u16>) -> Option<usize> {
+        let node = match slot {
+            None if cx.settings.is_cluster => self.find_home(cx),
+            _ => cx.topology.owner(slot.unwrap_or(0)),
+        };
+        self.link_to(cx, node?)
+    }
+
+    #[inline]
+    pub(super) fn link_to(&mut self, cx: &Context, node: SocketAddr) -> Option<usize> {
+        let existing = self.links.iter().position(|link| link.node == node);
+        existing.or_else(|| self.is_due(cx, self.backoff.until).then(|| self.open_link(cx, node)))
+    }
+
+    pub(super) fn open_link(&mut self, cx: &Context, node: SocketAddr) -> usize {
+        self.last_link_id = self.last_link_id.wrapping_add(1).max(1);
+        self.links.reserve_exact(1);
+        self.links.push(Link {
+            id: self.last_link_id,
+            node,
+            input: Buffer::default(),
+            output: Buffer::default(),
+            health: Health::Connecting,
+            heard_at: cx.now,
+            expected: VecDeque::new(),
+            framer: Framer::default(),
+            scanned: 0,
+            is_streaming: false,
+            has_served: false,
+            is_watching: false,
+            written_slot: None,
+            was_master: cx.topology.is_master(node),
+        });
+        self.start_setup(cx, self.links.len() - 1);
+        self.links.len() - 1
+    }
+
+    /// A numbered database uses its own shard. Otherwise the first master that answers will do, so a dead one delays nobody.
+    fn find_home(&mut self, cx: &Context) -> Option<SocketAddr> {
+        let serving = || self.links.iter().find(|link| link.health == Health::Serving);
+        match (self.home, self.state.database.slot()) {
+            (Some(_), _) => {}
+            (None, Some(slot)) => {
+                let at = self.link_to(cx, cx.topology.owner(slot)?)?;
+                self.home = Some(self.links[at].node);
+            }
+            (None, None) => self.home = serving().map(|link| link.node),
+        }
+        let hedge_at = self.links.last().map_or(cx.now, |link| link.heard_at + HEDGE_MS);
+        if self.home.is_none() && self.is_due(cx, hedge_at) {
+            let is_untried = |node: &SocketAddr| self.links.iter().all(|link| link.node != *node);
+            let untried: Vec<_> = cx.topology.live_masters().filter(is_untried).collect();
+            self.link_to(cx, untried[(self.backoff.failures as usize).checked_rem(untried.len())?]);
+            self.is_due(cx, cx.now + HEDGE_MS);
+        }
+        self.home
+    }
+
+    /// Whether the driver should read from this link.
+    pub fn wants_replies(&self, at: usize) -> bool {
+        let (link, first) = (&self.links[at], self.queue.numbers().start);
+        let is_awaited = || {
+            self.queue.is_empty()
+                || self.queue[first].status() != Status::InFlight
+                || link.requests().next() == Some(first)
+        };
+        link.health != Health::Serving
+            || (self.output.len() < HIGH_WATER
+                && (self.queue.reply_bytes() < HIGH_WATER || is_awaited()))
+    }
+
+    /// The context has a new topology.
+    pub fn topology_changed(&mut self, cx: &Context, has_new_owners: bool) {
+        for link in &mut self.links {
+            let (is_master, is_down) =
+                (cx.topology.is_master(link.node), cx.topology.is_down(link.node));
+            match link.health {
+                _ if !is_master && (link.was_master || is_down) => link.retire(cx),
+                _ if is_down && cx.settings.is_cluster && link.is_idle() => link.retire(cx),
+                Health::Serving if is_down => {
+                    link.health = Health::Suspect { grace_ms: cx.settings.hold_timeout_ms };
+                    link.heard_at = cx.now;
+                }
+                Health::Suspect { .. } if !is_down => link.health = Health::Serving,
+                _ => {}
+            }
+            link.was_master = is_master;
+        }
+        if has_new_owners {
+            (self.pace, self.needs_restore) = (Pace::Draining, true);
+            self.backoff = Default::default();
+            if cx.settings.is_cluster {
+                // The new owner of a slot does not know who has cached its keys.
+                self.invalidate_cache();
+            }
+        }
+    }
+
+    /// The connection has failed or the node has closed it. All its input has been received.
+    pub fn link_closed(&mut self, cx: &Context, at: usize) {
+        let link = &self.links[at];
+        // A cluster node's idle timeout says nothing about a client that is busy on other shards.
+        let is_in_use = !cx.settings.is_cluster
+            || !link.is_idle()
+            || !self.state.subscriptions.on(Some(link.node)).is_empty();
+        let closed_by = (link.health == Health::Serving && is_in_use).then_some(link.node);
+        self.drop_link(cx, at);
+        self.closed_by = closed_by.or(self.closed_by);
+    }
+
+    pub(super) fn drop_due_links(&mut self, cx: &Context) {
+        let is_due = |link: &Link| link.deadline().is_some_and(|deadline| deadline <= cx.now);
+        while let Some(at) = self.links.iter().position(is_due) {
+            let link = &self.links[at];
+            let silent_since =
+                matches!(link.health, Health::Suspect { .. }).then_some(link.heard_at);
+            self.drop_link(cx, at);
+            self.held_since = silent_since.or(self.held_since);
+        }
+    }
+
+    pub(super) fn drop_link(&mut self, cx: &Context, at: usize) {
+        let link = self.links.remove(at);
+        let mut unwritten = link.output.len();
+        for expected in link.expected.iter().rev() {
+            let Expected::Request { number, .. } = *expected else {
+                // Its length is not recorded, so everything before it counts as sent.
+                unwritten = 0;
+                continue;
+            };
+            let len = self.queue.bytes(number).len();
+            self.interrupt(
+                cx,
+                number,
+                if unwritten >= len { Status::Refused } else { Status::Lost },
+            );
+            unwritten = unwritten.saturating_sub(len);
+        }
+        for number in self.queue.numbers() {
+            self.queue[number].redirect.take_if(|redirect| redirect.node == link.node);
+        }
+        if !matches!(link.health, Health::Retired { .. }) {
+            self.backoff.fail(cx.now);
+            self.wants_refresh |= link.has_served;
+        }
+        self.home.take_if(|node| *node == link.node);
+        self.closed_by.take_if(|node| *node == link.node);
+        self.is_closed |= self.is_tunnel || self.input_ended_at.is_some();
+        if link.is_streaming {
+            self.disconnect("the node's connection was lost in the middle of a reply");
+        }
+        self.forget_state_on(&link);
+    }
+
+    fn forget_state_on(&mut self, link: &Link) {
+        let state = &mut self.state;
+        self.needs_restore = true;
+        for (topic, name) in state.subscriptions.on(Some(link.node)) {
+            state.subscriptions.insert(topic, &name, None);
+        }
+        if let Some(watch) = &mut state.watch {
+            watch.node.take_if(|node| *node == link.node);
+        }
+        if let Some(transaction) = &mut state.transaction {
+            transaction.is_doomed |= transaction.has_error;
+        }
+        if link.written_slot.is_some() {
+            state.writes = Writes::OnLostLink;
+        }
+        if !link.has_served {
+            return;
+        }
+        // Clients flush their caches when either of these connections closes.
+        if state.tracking.as_ref().is_some_and(|tracking| tracking.is_redirected)
+            || state.subscriptions.of(Topic::Channel).contains_key(&b"__redis__:invalidate"[..])
+        {
+            self.disconnect("CLIENT TRACKING REDIRECT depends on a client ID of the former master");
+        }
+        self.invalidate_cache();
+    }
+
+    fn invalidate_cache(&mut self) {
+        if self.state.tracking.is_some()
+            && self.state.protocol == Protocol::Resp3
+            && !self.is_closed
+        {
+            self.push(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! One client and its links to nodes, as a state machine over bytes and time.
+//!
+//! ```text
+//! input --intake--> queue --send--> links --replies--> queue --deliver--> output
+//!                     ^                                  |
+//!                     +------------- recover ------------+
+//! ```
+//!
+//! Invariants:
+//!
+//! 1. Requests are sent and delivered in order. Only links that have finished their setup get any.
+//! 2. [`State`] describes the connection as of the last delivered reply. A command that changes it, or may block, ends the queue
+//!    until it is delivered. So a new link that restores `State` is ready for the first request in the queue.
+//! 3. After a refusal, a lost link or a new master, nothing is sent until nothing is in flight. Then [`crate::replay`] decides, and
+//!    the queue proceeds one request at a time.
+//!
+//! The driver passes in what it has read, calls [`Session::step`], opens and closes sockets to match [`Session::links`], and writes
+//! the outputs.
+
+mod deliver;
+mod intake;
+mod link;
+mod queue;
+mod replies;
+mod send;
+mod setup;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use link::Link;
+
+use crate::buffer::Buffer;
+use crate::cluster::Scope;
+use crate::frame;
+use crate::stats::Stats;
+use crate::topology::Topology;
+use queue::Queue;
+use state::State;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use stdx::MonoMs;
+
+/// A buffer of this size applies back-pressure to whatever fills it.
+const HIGH_WATER: usize = 256 << 10;
+/// The most input that a client may accumulate before it has logged in.
+const ANONYMOUS_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub is_cluster: bool,
+    pub splits_transactions: bool,
+    pub databases: u16,
+    pub hold_timeout_ms: u64,
+    pub held_bytes_max: usize,
+    pub reply_bytes_max: usize,
+}
+
+/// What all sessions share.
+pub struct Context {
+    pub now: MonoMs,
+    pub settings: Settings,
+    pub topology: Topology,
+    /// When a node last stopped being a master.
+    pub failover_at: Option<MonoMs>,
+    pub stats: Arc<Stats>,
+}
+
+/// How requests in the queue are sent.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Pace {
+    #[default]
+    Pipelined,
+    /// Not at all, until nothing is in flight.
+    Draining,
+    /// One at a time, until the queue is empty.
+    Serial,
+}
+
+#[derive(Default)]
+pub struct Session {
+    pub input: Buffer,
+    pub output: Buffer,
+    /// At most one for each node.
+    pub links: Vec<Link>,
+    /// A line for the log, which the driver takes.
+    pub warning: Option<String>,
+    /// A node has contradicted the topology. The driver takes this too.
+    pub wants_refresh: bool,
+
+    decoder: resp::Decoder,
+    queue: Queue,
+    state: State,
+    pace: Pace,
+    /// Protected mode applies to this client.
+    is_guarded: bool,
+    /// Whether nodes ask for a login; `None` before the first has answered.
+    nodes_need_login: Option<bool>,
+    /// The input holds no whole request.
+    is_starved: bool,
+    /// Requests and replies pass through unmatched, and the session ends with its link.
+    is_tunnel: bool,
+    is_closed: bool,
+    /// When the client stopped sending.
+    input_ended_at: Option<MonoMs>,
+
+    last_link_id: u32,
+    /// The cluster node for commands without keys.
+    home: Option<SocketAddr>,
+    /// A master that has closed its link. If it still serves, it meant to disconnect the client.
+    closed_by: Option<SocketAddr>,
+    /// Links may be needed although no request is waiting.
+    needs_restore: bool,
+    backoff: send::Backoff,
+    /// Since when requests have been held.
+    held_since: Option<MonoMs>,
+    sent_at: MonoMs,
+    wake_at: Option<MonoMs>,
+}
+
+impl Session {
+    pub fn new(is_guarded: bool) -> Session {
+        Session { is_guarded, ..Session::default() }
+    }
+
+    /// Does all that is possible now. Returns when to call it again if nothing else happens.
+    pub fn step(&mut self, cx: &Context) -> Option<MonoMs> {
+        self.wake_at = None;
+        while !self.is_closed {
+            self.drop_due_links(cx);
+            self.recover(cx);
+            self.deliver(cx);
+            self.take_requests(cx);
+            self.restore(cx);
+            self.send(cx);
+            if !self.queue.can_deliver() {
+                break;
+            }
+        }
+        if self.queue.is_empty() {
+            self.held_since = None;
+        }
+        self.check_limits(cx);
+        if let Some(ended_at) = self.input_ended_at {
+            let is_done = self.queue.is_empty() && (self.is_starved || self.input.is_empty());
+            // A client that gave up may repeat its requests elsewhere, so held ones must not run later.
+            let is_held = self.backoff.is_active(cx.now) || cx.topology.masters().is_empty();
+            let is_late = self.is_due(cx, ended_at + cx.settings.hold_timeout_ms);
+            self.is_closed |= is_done || is_held || is_late || self.queue.may_block();
+        }
+        if self.is_closed {
+            let (output, warning) = (std::mem::take(&mut self.output), self.warning.take());
+            *self = Session { output, warning, is_closed: true, ..Session::default() };
+        }
+        self.links.iter().filter_map(Link::deadline).chain(self.wake_at).min()
+    }
+
+    /// No more input will come. Like a server, the session still runs what it has received.
+    pub fn end_input(&mut self, now: MonoMs) {
+        self.input_ended_at.get_or_insert(now);
+    }
+
+    /// Only the output remains to be written.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    pub fn wants_input(&self) -> bool {
+        // Many clients write a whole pipeline before they read, so back-pressure in both directions would deadlock.
+        self.input.len() < HIGH_WATER || self.is_starved || self.output.len() >= HIGH_WATER
+    }
+
+    /// Whether a full output keeps the session from taking requests. It needs a step once that ends.
+    pub fn is_congested(&self) -> bool {
+        self.output.len() >= HIGH_WATER
+            || (self.is_tunnel && self.links.iter().any(|link| link.output.len() >= HIGH_WATER))
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.input.len() + self.queue.request_bytes() + self.state.bytes()
+    }
+
+    fn reply_bytes(&self) -> usize {
+        let unparsed: usize = self.links.iter().map(|link| link.input.len()).sum();
+        self.output.len() + self.queue.reply_bytes() + unparsed
+    }
+
+    pub fn buffered_bytes(&self) -> usize {
+        let unsent: usize = self.links.iter().map(|link| link.output.len()).sum();
+        self.held_bytes() + self.reply_bytes() + unsent
+    }
+
+    fn check_limits(&mut self, cx: &Context) {
+        if self.is_closed {
+            return;
+        }
+        if self.needs_login() && self.held_bytes() > ANONYMOUS_BYTES_MAX {
+            self.exceed(cx, "limit for clients that have not logged in");
+        } else if self.held_bytes() > cx.settings.held_bytes_max {
+            self.exceed(cx, "--max-held-bytes");
+        } else if self.reply_bytes() > cx.settings.reply_bytes_max {
+            self.exceed(cx, "--max-reply-bytes");
+        }
+    }
+
+    /// Disconnects the client because of a limit. A second call drops the output that it has not read.
+    pub fn exceed(&mut self, cx: &Context, limit: &str) {
+        if self.is_closed {
+            self.output = Buffer::default();
+        } else {
+            cx.stats.limit_closes.increment();
+            self.fail(format!("ERR This connection has exceeded the router's {limit}"));
+        }
+    }
+
+    /// Disconnects the client. It gets the error unless it would take it to mean that a write which may have run did not.
+    fn fail(&mut self, error: String) {
+        if !self.is_closed
+            && !self.queue.may_have_written()
+            && !self.is_streaming()
+            && !self.is_tunnel
+        {
+            self.output.extend(&frame::error_reply(&error));
+        }
+        self.disconnect(&error);
+    }
+
+    fn disconnect(&mut self, reason: &str) {
+        if !std::mem::replace(&mut self.is_closed, true) {
+            self.warning = Some(format!("disconnected: {reason}"));
+        }
+    }
+
+    /// Frees the spare memory of an idle session.
+    pub fn trim(&mut self) {
+        if self.input.is_empty() {
+            self.decoder = resp::Decoder::new();
+        }
+        self.input.trim();
+        self.output.trim();
+        self.queue.trim();
+        self.links.iter_mut().for_each(Link::trim);
+    }
+
+    /// Whether `time` has come. If not, the session wakes up then.
+    fn is_due(&mut self, cx: &Context, time: MonoMs) -> bool {
+        if cx.now < time {
+            self.wake_at = Some(self.wake_at.map_or(time, |other| other.min(time)));
+        }
+        cx.now >= time
+    }
+
+    fn needs_login(&self) -> bool {
+        self.nodes_need_login == Some(true) && self.state.login.is_none()
+    }
+
+    fn is_streaming(&self) -> bool {
+        self.links.iter().any(|link| link.is_streaming)
+    }
+
+    fn scope<'a>(&self, cx: &'a Context) -> Scope<'a> {
+        Scope {
+            topology: &cx.topology,
+            database: self.state.database,
+            databases: cx.settings.databases,
+            protocol: self.state.protocol,
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Matches what a node sends with the requests on its link, and passes on what answers none.
+
+use super::link::{Expected, Health};
+use super::queue::{Finish, Redirect, Traits};
+use super::setup::Setup;
+use super::state::{Watch, Writes};
+use super::{Context, Session};
+use crate::buffer::Buffer;
+use crate::cluster::database::{Database, map_strings};
+use crate::cluster::transaction;
+use crate::command::{Kind, Topic};
+use crate::frame::{self, Malformed};
+use crate::replay::{self, Refusal, Status};
+use std::net::SocketAddr;
+
+/// A longer reply is passed on while it arrives. Its request can then no longer be replayed.
+const STREAM_BYTES: usize = 64 << 10;
+
+impl Session {
+    /// Handles what the driver has added to a link's input.
+    pub fn receive(&mut self, cx: &Context, at: usize) {
+        self.links[at].heard_at = cx.now;
+        let mut input = std::mem::take(&mut self.links[at].input);
+        if self.is_tunnel {
+            self.output.extend(&input);
+            input.consume(input.len());
+        } else if self.read_frames(cx, at, &mut input).is_err() {
+            self.warning = Some(format!("{} does not answer in RESP", self.links[at].node));
+            self.links[at].health = Health::Broken;
+        }
+        self.links[at].input = input;
+    }
+
+    fn read_frames(
+        &mut self,
+        cx: &Context,
+        at: usize,
+        input: &mut Buffer,
+    ) -> Result<(), Malformed> {
+        while !input.is_empty() && !self.is_closed && self.links[at].health != Health::Broken {
+            let link = &mut self.links[at];
+            let (count, is_whole) = link.framer.scan(&input[link.scanned..])?;
+            link.scanned += count;
+            let (len, is_streaming) = (link.scanned, link.is_streaming);
+            if is_streaming || ((is_whole || len >= STREAM_BYTES) && self.is_direct(at, input[0])) {
+                self.output.extend(&input[..len]);
+                self.links[at].is_streaming = !is_whole;
+                if is_whole {
+                    self.links[at].expected.pop_front();
+                    self.answered(cx, at, self.queue.numbers().start);
+                }
+            } else if is_whole {
+                self.on_frame(cx, at, &input[..len]);
+            } else {
+                break;
+            }
+            self.links[at].scanned = 0;
+            input.consume(len);
+            if !is_whole {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a frame that starts with `mark` is the client's next reply, and needs no closer look.
+    fn is_direct(&self, at: usize, mark: u8) -> bool {
+        let Some(&Expected::Request { number, .. }) = self.links[at].expected.front() else {
+            return false;
+        };
+        let request = &self.queue[number];
+        number == self.queue.numbers().start
+            && matches!(request.finish, Finish::Relay)
+            && !request.traits.is_silent
+            && !matches!(mark, b'-' | b'>')
+            && !self.state.is_resp2_subscriber()
+    }
+
+    fn on_frame(&mut self, cx: &Context, at: usize, frame: &[u8]) {
+        if let Some(word) = self.push_kind(at, frame) {
+            return self.on_push(cx, word, frame);
+        }
+        let link = &mut self.links[at];
+        match link.expected.pop_front() {
+            None if frame::is_error(frame) => link.health = Health::Broken,
+            None => self.push(frame),
+            Some(Expected::Setup(setup)) => self.on_setup_reply(cx, at, setup, frame),
+            Some(Expected::Request { number, frames_left }) => {
+                self.queue.extend_reply(number, frame);
+                let is_rejected =
+                    frame::is_error(frame) && self.queue[number].traits.kind != Kind::Exec;
+                if frames_left > 1 && !is_rejected {
+                    link.expected
+                        .push_front(Expected::Request { number, frames_left: frames_left - 1 });
+                } else if !self.was_refused(cx, at, number) {
+                    self.note_node_state(at, number);
+                    self.answered(cx, at, number);
+                }
+            }
+        }
+    }
+
+    /// The first word of a frame that answers no command.
+    fn push_kind<'a>(&self, at: usize, frame: &'a [u8]) -> Option<&'a [u8]> {
+        let is_push = frame[0] == b'>';
+        if !is_push && !self.state.is_resp2_subscriber() {
+            return None;
+        }
+        let word = frame::elements(frame).next().and_then(frame::string).unwrap_or_default();
+        let confirmation = match self.links[at].expected.front() {
+            Some(Expected::Request { number, .. }) => {
+                self.queue[*number].traits.kind.confirmation()
+            }
+            Some(Expected::Setup(Setup::Subscribe(topic))) => Some(topic.verb(true)),
+            _ => None,
+        };
+        let is_push =
+            is_push || matches!(word, b"message" | b"pmessage" | b"smessage" | b"sunsubscribe");
+        (is_push && confirmation.map(str::as_bytes) != Some(word)).then_some(word)
+    }
+
+    fn on_push(&mut self, cx: &Context, word: &[u8], frame: &[u8]) {
+        match word {
+            b"invalidate" if cx.settings.is_cluster => {
+                let mut visible = Vec::new();
+                map_strings(frame, &mut visible, |name| Some(Database::split(name).1));
+                self.push(&visible);
+            }
+            // The channel's slot has moved.
+            b"sunsubscribe" if cx.settings.is_cluster => {
+                let name =
+                    frame::elements(frame).nth(1).and_then(frame::string).unwrap_or_default();
+                if self.state.subscriptions.of(Topic::Shard).contains_key(name) {
+                    self.state.subscriptions.insert(Topic::Shard, name, None);
+                    (self.needs_restore, self.wants_refresh) = (true, true);
+                }
+            }
+            _ => self.push(frame),
+        }
+    }
+
+    /// Passes a push to the client. It never overtakes a reply that arrived earlier, which it may invalidate.
+    pub(super) fn push(&mut self, frame: &[u8]) {
+        if self.queue.has_undelivered_reply() || self.is_streaming() {
+            self.queue.push_reply(Traits::LOCAL, frame, Finish::Relay);
+        } else {
+            self.output.extend(frame);
+        }
+    }
+
+    /// If the request's reply is a refusal, prepares its replay.
+    fn was_refused(&mut self, cx: &Context, at: usize, number: usize) -> bool {
+        let (request, link) = (&self.queue[number], &mut self.links[at]);
+        let kind = request.traits.kind;
+        let outcome = if kind == Kind::Exec {
+            transaction::outcome(request.reply())
+        } else {
+            Some(request.reply())
+        };
+        let (status, redirect) = match outcome.and_then(|reply| replay::refusal(kind, reply)) {
+            None => return false,
+            Some(Refusal::Redirect { is_ask, slot, host, port }) => {
+                let node = cx.topology.find(host, port, link.node);
+                let is_plausible =
+                    node != Some(link.node) && (kind != Kind::Script || request.slot == Some(slot));
+                if !cx.settings.is_cluster || !is_plausible {
+                    return false;
+                }
+                self.wants_refresh |= !is_ask || node.is_none();
+                let status = if is_ask { Status::Migrated } else { Status::Refused };
+                (status, node.map(|node| Box::new(Redirect { node, is_ask })))
+            }
+            Some(Refusal::Migrating) if !cx.settings.is_cluster => return false,
+            Some(Refusal::Migrating) => (Status::Migrated, None),
+            Some(Refusal::Unavailable) => (Status::Refused, None),
+            Some(Refusal::NotMaster) => {
+                // The node may be about to exit, which would leave the outcome of another attempt unknown.
+                link.retire(cx);
+                self.wants_refresh = true;
+                (Status::Refused, None)
+            }
+        };
+        if redirect.is_none() || request.redirect.is_some() {
+            self.backoff.fail(cx.now);
+        }
+        self.queue[number].redirect = redirect;
+        self.interrupt(cx, number, status);
+        true
+    }
+
+    /// Records the state that belongs to one node: watches and subscriptions.
+    fn note_node_state(&mut self, at: usize, number: usize) {
+        let (request, link) = (&self.queue[number], &mut self.links[at]);
+        let node = Some(link.node);
+        match request.traits.kind {
+            _ if frame::is_error(request.reply()) => {}
+            Kind::Watch => {
+                link.is_watching = true;
+                let watch = self.state.watch.get_or_insert(Watch { slot: request.slot, node });
+                watch.node.take_if(|watcher| *watcher != link.node);
+            }
+            Kind::Exec => link.is_watching = false,
+            Kind::Subscribe(topic) => self.confirm(number, topic, node),
+            Kind::Unsubscribe(topic) => self.confirm(number, topic, None),
+            _ => {}
+        }
+    }
+
+    /// Applies confirmations. A node counts only its own shard channels, so that count is replaced.
+    fn confirm(&mut self, number: usize, topic: Topic, subscribed_on: Option<SocketAddr>) {
+        let subscriptions = &mut self.state.subscriptions;
+        for confirmation in frame::frames(&self.queue.take_reply(number)) {
+            let mut elements = frame::elements(confirmation).skip(1);
+            match elements.next().and_then(frame::string) {
+                Some(name) if subscribed_on.is_some() => {
+                    subscriptions.insert(topic, name, subscribed_on)
+                }
+                Some(name) => subscriptions.remove(topic, name),
+                None => {}
+            }
+            match elements.last().filter(|_| topic == Topic::Shard) {
+                Some(count) => {
+                    self.queue
+                        .extend_reply(number, &confirmation[..confirmation.len() - count.len()]);
+                    self.queue.extend_reply(
+                        number,
+                        format!(":{}\r\n", subscriptions.of(topic).len()).as_bytes(),
+                    );
+                }
+                None => self.queue.extend_reply(number, confirmation),
+            }
+        }
+    }
+
+    fn answered(&mut self, cx: &Context, at: usize, number: usize) {
+        let request = &self.queue[number];
+        if request.traits.is_write && (request.slot.is_some() || !cx.settings.is_cluster) {
+            self.links[at].written_slot = request.slot.or(Some(0));
+            if self.state.writes == Writes::Reported {
+                self.state.writes = Writes::Countable;
+            }
+        }
+        if number == self.queue.numbers().start {
+            self.held_since = None;
+        }
+        self.queue.set_status(number, Status::Answered);
+        // At once, because the state decides how the next frame is read.
+        self.deliver(cx);
+    }
+}

@@ -1,0 +1,220 @@
+//! Sends queued requests, holds them while there is no master, and replays them after a failure.
+
+use super::link::Expected;
+use super::queue::Finish;
+use super::setup::Setup;
+use super::state::Writes;
+use super::{Context, Pace, Session};
+use crate::command::Kind;
+use crate::replay::{self, Attempt, Status};
+use crate::{cluster, frame};
+use stdx::MonoMs;
+
+const BACKOFF_MS_MAX: u64 = 200;
+/// Failures that are further apart than this are separate incidents.
+const INCIDENT_MS: u64 = 1000;
+/// Publishing waits this long after a failover, so that the subscribers of all routers reach the new master first.
+const RESUBSCRIBE_MS: u64 = 250;
+
+/// The pause before the next connection attempt or replay.
+#[derive(Default)]
+pub struct Backoff {
+    pub failures: u32,
+    pub until: MonoMs,
+}
+
+impl Backoff {
+    pub fn fail(&mut self, now: MonoMs) {
+        if !self.is_active(now) {
+            self.failures = if now.since(self.until) > INCIDENT_MS {
+                1
+            } else {
+                self.failures.saturating_add(1)
+            };
+            self.until = now + (1 << self.failures.min(16)).min(BACKOFF_MS_MAX);
+        }
+    }
+
+    pub fn is_active(&self, now: MonoMs) -> bool {
+        now < self.until
+    }
+}
+
+impl Session {
+    pub(super) fn send(&mut self, cx: &Context) {
+        while self.pace != Pace::Draining
+            && !self.is_closed
+            && let Some(number) = self.queue.next_unsent()
+            && !self.must_await_earlier(cx, number)
+        {
+            if let Some(reply) = self.own_answer(cx, number) {
+                if number != self.queue.numbers().start {
+                    return;
+                }
+                self.end_transaction_on_node(cx);
+                return self.queue.settle(number, &reply);
+            }
+            let link = self.ready_link(cx, number);
+            if link.is_none() || self.queue[number].is_replay {
+                let deadline = *self.held_since.get_or_insert(cx.now) + cx.settings.hold_timeout_ms;
+                if self.is_due(cx, deadline) {
+                    self.time_out(cx, number);
+                    if self.queue.can_deliver() { return } else { continue }
+                }
+            }
+            let Some(at) = link else { return };
+            self.transmit(cx, number, at);
+        }
+    }
+
+    fn must_await_earlier(&self, cx: &Context, number: usize) -> bool {
+        // As in SET followed by PUBLISH, where the second must not overtake the first on another node.
+        let follows_keys = || {
+            let earlier =
+                (self.queue.numbers().start..number).rev().map(|number| &self.queue[number]);
+            let mut in_flight = earlier.filter(|request| request.status() == Status::InFlight);
+            self.queue[number].slot.is_none()
+                && in_flight.next().is_some_and(|request| request.slot.is_some())
+        };
+        self.queue.in_flight() > 0
+            && (self.pace == Pace::Serial || (cx.settings.is_cluster && follows_keys()))
+    }
+
+    /// The reply to a request that its node would answer wrongly, not knowing what happened on another link.
+    fn own_answer(&mut self, cx: &Context, number: usize) -> Option<Vec<u8>> {
+        let (request, state) = (&self.queue[number], &mut self.state);
+        match request.traits.kind {
+            Kind::Exec if state.transaction.as_ref()?.is_doomed => Some(frame::error_reply(
+                "EXECABORT Transaction discarded because of previous errors.",
+            )),
+            Kind::Exec => {
+                let owner = cx.topology.owner(request.slot.unwrap_or(0));
+                // A refused EXEC has ended the watch.
+                let is_lost = state.watch?.node != owner || request.is_replay;
+                is_lost.then(|| frame::reply(state.protocol, resp::Reply::null_array))
+            }
+            Kind::Wait if state.writes != Writes::Countable => {
+                state.writes = Writes::Reported;
+                let is_waitaof = frame::elements(self.queue.bytes(number)).count() == 4;
+                Some(if is_waitaof { "*2\r\n:0\r\n:0\r\n" } else { ":0\r\n" }.into())
+            }
+            _ => None,
+        }
+    }
+
+    fn end_transaction_on_node(&mut self, cx: &Context) {
+        if !cx.settings.is_cluster && self.state.transaction.is_some() {
+            for link in &mut self.links {
+                // An arity error makes EXEC abort. The user may lack the permission for DISCARD.
+                link.send_setup(Setup::Ignore, &frame::command(["GET"]));
+                link.send_setup(Setup::Ignore, &frame::command(["EXEC"]));
+            }
+        }
+    }
+
+    fn ready_link(&mut self, cx: &Context, number: usize) -> Option<usize> {
+        let request = &self.queue[number];
+        let after_failover = cx.failover_at.filter(|_| request.traits.publishes);
+        let after_failure = request.is_replay.then_some(self.backoff.until);
+        let at = match &request.redirect {
+            Some(redirect) => self.link_to(cx, redirect.node)?,
+            None => self.link_for(cx, request.slot)?,
+        };
+        let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
+        (self.links[at].is_ready() && not_before.is_none_or(|time| self.is_due(cx, time)))
+            .then_some(at)
+    }
+
+    fn transmit(&mut self, cx: &Context, number: usize, at: usize) {
+        let (request, link) = (&self.queue[number], &mut self.links[at]);
+        if request.replies == 0 {
+            return self.queue.settle(number, &[]);
+        }
+        if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
+            link.send_setup(Setup::Ignore, &frame::command(["ASKING"]));
+        }
+        link.output.extend(self.queue.bytes(number));
+        link.expected.push_back(Expected::Request { number, frames_left: request.replies });
+        if request.is_replay {
+            cx.stats.replays.increment();
+            self.queue.take_reply(number);
+        }
+        self.queue.set_status(number, Status::InFlight);
+        self.sent_at = cx.now;
+    }
+
+    fn time_out(&mut self, cx: &Context, number: usize) {
+        cx.stats.timeouts.increment();
+        let request = &mut self.queue[number];
+        let mut text = format!(
+            "MASTERDOWN No master accepted the command within the router's hold timeout of {} ms.",
+            cx.settings.hold_timeout_ms
+        );
+        if let Some(refusal) = frame::frames(request.reply()).find_map(frame::error) {
+            text += &format!(" The last reply was: {}", String::from_utf8_lossy(refusal));
+        }
+        // What follows in a pipeline would run in the wrong database, or outside its transaction.
+        let kind = request.traits.kind;
+        let is_fatal = match cx.settings.is_cluster {
+            true => kind.changes_state() && kind != Kind::Exec,
+            false => kind.changes_state() || self.state.transaction.is_some(),
+        };
+        if is_fatal || request.replies == 0 {
+            request.finish = Finish::Close;
+        }
+        self.queue.settle(number, &frame::error_reply(text));
+    }
+
+    /// A request that was in flight has got no usable reply.
+    pub(super) fn interrupt(&mut self, cx: &Context, number: usize, status: Status) {
+        self.queue.set_status(number, status);
+        self.pace = Pace::Draining;
+        // A node had accepted this command, so the time for which it was held before that no longer counts.
+        if self.queue[number].traits.may_block && cx.now.since(self.sent_at) > BACKOFF_MS_MAX {
+            self.held_since = None;
+        }
+    }
+
+    /// Ends draining.
+    pub(super) fn recover(&mut self, cx: &Context) {
+        if self.pace != Pace::Draining || self.queue.in_flight() > 0 || self.is_closed {
+            return;
+        }
+        let (queue, first) = (&self.queue, self.queue.numbers().start);
+        let attempts = queue.numbers().map(|number| &queue[number]).map(|request| {
+            let was_aborted =
+                request.traits.kind == Kind::Exec && request.reply().starts_with(b"-EXECABORT");
+            Attempt {
+                status: request.status(),
+                is_write: request.traits.is_write && !was_aborted,
+                slot: request.slot,
+            }
+        });
+        let Some(replayed) =
+            replay::select(attempts, |index| cluster::keys_in(queue.bytes(first + index)))
+        else {
+            cx.stats.unknown_outcomes.increment();
+            return self.disconnect("a write may have run, so its requests cannot be replayed");
+        };
+        for index in &replayed {
+            self.queue[first + index].is_replay = true;
+            self.queue.set_status(first + index, Status::Unsent);
+        }
+        for number in self.queue.numbers() {
+            if self.queue[number].status() == Status::Answered {
+                self.queue.set_status(number, Status::Settled);
+            }
+        }
+        self.pace = Pace::Serial;
+        self.queue.seal();
+        // The refusal has spoiled these on the node. A new link starts from the state that the client knows.
+        let is_spoiled = self.state.transaction.is_some() || self.state.caching.is_some();
+        while is_spoiled
+            && !replayed.is_empty()
+            && !cx.settings.is_cluster
+            && !self.links.is_empty()
+        {
+            self.drop_link(cx, 0);
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Counters that the event loop writes and the HTTP endpoint reads.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// A number with a single writer.
+#[derive(Default)]
+pub struct Number(AtomicU64);
+
+impl Number {
+    pub fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    pub fn set(&self, value: u64) {
+        self.0.store(value, Relaxed);
+    }
+
+    pub fn increment(&self) {
+        self.set(self.get() + 1);
+    }
+}
+
+#[derive(Default)]
+pub struct Stats {
+    pub clients: Number,
+    pub buffered_bytes: Number,
+    pub requests: Number,
+    pub replays: Number,
+    pub timeouts: Number,
+    pub unknown_outcomes: Number,
+    pub limit_closes: Number,
+    pub tunnels: Number,
+    pub master_changes: Number,
+}
