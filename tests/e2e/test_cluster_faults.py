@@ -12,6 +12,7 @@ from harness import PATIENCE, PRODUCT, encode, free_port, redoubt_binary, text, 
 from test_carried import Switch
 from test_cluster import address, build, member, members, node_id, state, view, wait_whole
 from test_cluster_restarts import NO_TIMEOUT, SLOT, open_slot
+from test_slot_moves import wait_over
 from test_tls import certs, tls_lines  # noqa: F401
 
 pytestmark = pytest.mark.redoubt_only
@@ -37,6 +38,23 @@ def bus_port(node):
 def fix(node):
     words = [redoubt_binary(), "cli", "--cluster", "fix", address(node), "--cluster-yes"]
     return subprocess.run(words, input="yes\n" * 3, capture_output=True, text=True, timeout=4 * PATIENCE)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("side", ["source", "target"])
+def test_a_master_that_came_back_empty_takes_no_part_in_a_migration(world, side):
+    empty, other, _, replica = nodes = three_masters_and_a_replica(world, NO_TIMEOUT, "cluster-replica-no-failover yes")
+    other.cmd("SET", "c", "kept")
+    empty.restart()
+    empty.wait_log("This master came back empty")
+    wait_whole(nodes)
+    target, key = (other, "b") if side == "source" else (empty, "c")
+    slot = other.cmd("CLUSTER", "KEYSLOT", key)
+    name = target.cmd("CLUSTER", "MIGRATION", "IMPORT", slot, slot)
+    assert f"the {side} node does not accept writes" in wait_over(target, name, "failed")["last_error"]
+    replica.cmd("CLUSTER", "FAILOVER", "FORCE")
+    wait_serves(replica)
+    assert other.cmd("GET", "c") == "kept"
 
 
 def test_two_masters_swap_their_addresses(world):

@@ -1,7 +1,8 @@
 //! What people are told of slots that move in one piece: CLUSTER MIGRATION STATUS.
 
-use crate::lock;
+use crate::{Node, lock};
 use cluster::{NodeId, SlotSet};
+use role::Writes;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use stdx::UnixMs;
@@ -11,6 +12,15 @@ const KEPT: usize = 64;
 
 /// The state of a move that the target has not begun yet.
 pub const OFFERED: &str = "offered";
+
+impl Node {
+    /// Whether this node may give or take slots. A handover is a write on both sides: a master that accepts none may
+    /// lack data that its replicas have, or be about to be replaced by one.
+    pub fn may_hand_over_slots(&self) -> bool {
+        self.role.writes() == Writes::Serve
+            && self.cluster.routes().is_some_and(|routes| !routes.down)
+    }
+}
 /// How long the target may take to begin, in ms.
 const OFFER_MS: i64 = 10_000;
 

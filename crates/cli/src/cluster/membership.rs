@@ -149,7 +149,8 @@ pub fn delete(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         }
         // Gossip may have made it forget the node already.
         let member = &mut group.members[index];
-        if let Answer::Error(text) = member.tool.ask(&[b"CLUSTER", b"FORGET", node.id.as_bytes()])?
+        if let Answer::Error(text) =
+            member.tool.ask(&[b"CLUSTER", b"FORGET", node.id.as_bytes()])?
             && !text.starts_with(b"ERR Unknown node")
         {
             return Err(member.refused(&text));

@@ -231,6 +231,9 @@ impl<'a> Import<'a> {
         // Clients wait for the end of this.
         while self.take_log(false)?.offset < last {}
         self.wait_for_replicas()?;
+        if !self.link.node().may_hand_over_slots() {
+            return Err("the target node does not accept writes".into());
+        }
         let given = self.link.ask("GIVE", &[])?;
         let base = given.as_str().and_then(|text| text.parse().ok()).ok_or("no config epoch")?;
         self.link.say("claiming");

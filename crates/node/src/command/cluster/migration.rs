@@ -264,6 +264,9 @@ fn copy(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: NodeId, slots: SlotSet) ->
 
 /// Answers with the place in the log behind which there is nothing about these slots.
 fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) -> Result {
+    if !cx.node.may_hand_over_slots() {
+        return Err(CommandError::new("TRYAGAIN the source node does not accept writes"));
+    }
     let held = cx.node.call_cluster(|machine, now| machine.hold_slots(now, id, slots, target));
     held.map_err(|text| CommandError::quoting(&[text.as_bytes()]))?;
     cx.node.moves.update(&id, |one| one.state = "handover");
