@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 mod bench;
 mod cluster;
+mod console;
 mod doctor;
 mod drill;
 mod shell;
@@ -28,6 +29,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     ("cli", "run commands from arguments, standard input or a prompt"),
     ("benchmark", "benchmark a server"),
     ("doctor", "diagnose a running Sentinel or replication group"),
+    ("console", "serve a web console for a running group or cluster"),
     ("drill", "inject faults into a throw-away group and count the lost writes"),
     ("up", "start a master, replicas and sentinels on this machine and watch them"),
     ("status", "show the state of a running `up` as a table or JSON"),
@@ -44,6 +46,7 @@ pub fn dispatch(name: &str, args: Vec<OsString>) -> Option<ExitCode> {
         "cli" => main_cli(args),
         "benchmark" => main_benchmark(args),
         "doctor" => doctor::main(args),
+        "console" => console::main(args),
         "drill" => drill::main(args),
         "up" => up::main(args),
         "status" => up::status(args),

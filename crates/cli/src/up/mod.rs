@@ -13,6 +13,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 mod conf;
+mod console;
 mod control;
 mod event;
 mod hints;

@@ -42,6 +42,12 @@ pub struct UpOptions {
     /// Port of the router; ports in use are skipped [default: 6400]
     #[arg(long, value_name = "PORT", requires = "router", value_parser = clap::value_parser!(u16).range(1..))]
     pub router_port: Option<u16>,
+    /// Also serve the web console, on the loopback address
+    #[arg(long)]
+    pub console: bool,
+    /// Port of the console; 0 takes any free one [default: 8379, if it is free]
+    #[arg(long, value_name = "PORT", requires = "console")]
+    pub console_port: Option<u16>,
     /// Number of masters of a cluster [default: 3]
     #[arg(long, value_name = "N", requires = "cluster")]
     #[arg(value_parser = clap::value_parser!(u16).range(3..=50))]

@@ -206,7 +206,8 @@ pub fn snapshot(layout: &Layout) -> Result<Option<Snapshot>, String> {
     Ok(ask(layout, Verb::Status, Vec::new())?.and_then(|response| response.snapshot))
 }
 
-fn ask(layout: &Layout, verb: Verb, nodes: Vec<String>) -> Result<Option<Response>, String> {
+/// Sends a request to the running `up`; `None` if there is none.
+pub fn ask(layout: &Layout, verb: Verb, nodes: Vec<String>) -> Result<Option<Response>, String> {
     control::ask(layout, &Request { verb, nodes }).map_err(|error| {
         format!(
             "{}: {error}; was `up` started by another user or version?",

@@ -27,7 +27,7 @@ use super::spawn;
 use super::state::{Kind, ProcessId, State};
 use super::view::{Action, View};
 use super::watch::{self, Target, Update};
-use super::{hints, leftovers, link, notices};
+use super::{console, hints, leftovers, link, notices};
 
 mod cluster;
 mod orders;
@@ -146,6 +146,9 @@ pub fn run(options: &UpOptions, show: Show) -> Result<ExitCode, String> {
     };
     supervisor.save();
     control::serve(&layout, to.clone()).map_err(in_dir)?;
+    if options.console {
+        supervisor.model.console = Some(console::start(&layout, options.console_port)?);
+    }
     if show == Show::View {
         supervisor.view = Some(View::open(to).map_err(|error| format!("terminal: {error}"))?);
     }

@@ -1,0 +1,49 @@
+//! `up --console`: the web console sees and steers the members through the control socket, as another shell would.
+
+use std::sync::Arc;
+
+use web::console::{Action, Control, DEFAULT_PORT, Process};
+
+use super::control::Verb;
+use super::layout::Layout;
+use super::snapshot::MemberStatus;
+use super::steer;
+
+/// Starts the console and returns its URL. If the default port is in use, it takes any free one.
+pub fn start(layout: &Layout, port: Option<u16>) -> Result<String, String> {
+    let start_on = |port| crate::console::start_for_up(port, Arc::new(Members(layout.clone())));
+    port.map_or_else(|| start_on(DEFAULT_PORT).or_else(|_| start_on(0)), start_on)
+}
+
+struct Members(Layout);
+
+impl Control for Members {
+    fn processes(&self) -> Vec<Process> {
+        let Ok(Some(snapshot)) = steer::snapshot(&self.0) else { return Vec::new() };
+        let process = |MemberStatus { name, address, state, .. }, is_sentinel| Process {
+            name,
+            address,
+            state: state.word().into(),
+            is_sentinel,
+        };
+        let nodes = snapshot.nodes.into_iter().map(|node| process(node.member, false));
+        nodes
+            .chain(snapshot.sentinels.into_iter().map(|sentinel| process(sentinel.member, true)))
+            .collect()
+    }
+
+    fn act(&self, action: Action, name: &str) -> Result<String, String> {
+        let verb = match action {
+            Action::Kill => Verb::Kill,
+            Action::Pause => Verb::Pause,
+            Action::Resume => Verb::Resume,
+            Action::Start => Verb::Start,
+        };
+        let response = steer::ask(&self.0, verb, vec![name.into()])?.ok_or("`up` has stopped")?;
+        if response.errors.is_empty() {
+            Ok(response.lines.join("\n"))
+        } else {
+            Err(response.errors.join("\n"))
+        }
+    }
+}
