@@ -35,6 +35,7 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
             tool("resume", "resume a suspended node"),
             tool("start", "start a node that has exited"),
             tool("down", "stop the group"),
+            tool("drill", "inject faults into a throwaway group and count the lost writes"),
         ],
     ),
     (
@@ -52,6 +53,7 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
             tool("cli", "a client and cluster manager, like redis-cli"),
             tool("benchmark", "a load generator, like redis-benchmark"),
             tool("doctor", "diagnose a running group through its sentinels or nodes"),
+            tool("console", "serve a web console for a running group or cluster"),
             own("check-config", "report every error in a configuration", check_config::main),
             own("check-aof", "check or repair an AOF", |args| check::aof::main(&args))
                 .usage(|| check::aof::HELP.into()),

@@ -100,7 +100,10 @@ impl Tally {
 /// `cargo xtask check`: the quick tier without the parts that start the product.
 pub fn check() -> Result<()> {
     use Part::*;
-    test(&Options { only: vec![Format, Tidy, Python, Clippy, Unit, Sim], ..Options::default() })
+    test(&Options {
+        only: vec![Format, Tidy, Python, Javascript, Clippy, Unit, Sim],
+        ..Options::default()
+    })
 }
 
 /// `cargo xtask test`.
@@ -141,7 +144,7 @@ pub fn test(options: &Options) -> Result<()> {
             if any(&[E2e]) {
                 let _ = rustix::process::setpriority_process(None, 19);
             }
-            run(&[Format, Tidy, Python, Clippy]);
+            run(&[Format, Tidy, Python, Javascript, Clippy]);
             if any(&[Unit]) {
                 tally.prepare("build of the unit tests", parts::build_unit_tests);
             }

@@ -11,6 +11,7 @@ mod dist;
 mod docker;
 mod e2e;
 mod fuzz;
+mod javascript;
 mod newer;
 mod parts;
 mod paths;

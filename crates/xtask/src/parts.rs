@@ -8,7 +8,9 @@ use anyhow::{Result, bail};
 use clap::ValueEnum;
 
 use crate::run::{self, Counts, cargo};
-use crate::{diff, dist, docker, e2e, newer, paths, python, release, storm, summary, tidy};
+use crate::{
+    diff, dist, docker, e2e, javascript, newer, paths, python, release, storm, summary, tidy,
+};
 
 /// Newer servers for the differential test, and a filter on its grammar.
 const NEWER_YARDSTICKS: &[(&str, Option<&str>)] =
@@ -37,6 +39,8 @@ pub enum Part {
     Tidy,
     /// ruff and mypy.
     Python,
+    /// ESLint and the TypeScript checker.
+    Javascript,
     /// clippy, with warnings denied.
     Clippy,
     /// The Rust tests, including the loom models.
@@ -67,7 +71,7 @@ impl Part {
     pub fn is_in(self, tier: Tier) -> bool {
         use Part::*;
         match self {
-            Format | Tidy | Python | Clippy => tier != Tier::Extra,
+            Format | Tidy | Python | Javascript | Clippy => tier != Tier::Extra,
             Unit | Sim | E2e | Diff => true,
             Storm | Upgrade | Packages | Containers => tier != Tier::Quick,
         }
@@ -90,6 +94,8 @@ impl Part {
             Format => count([run::must(cargo().args(["fmt", "--all", "--check"]))]),
             Tidy => count([tidy::run()]),
             Python => count([python::lint()]),
+            Javascript if !e2e::have("npm") => skip("needs npm, which is not installed"),
+            Javascript => count([javascript::lint()]),
             Clippy => {
                 let flags = ["--quiet", "--all-targets", "--", "-D", "warnings"];
                 count([run::must(workspace(&["clippy"]).args(flags))])

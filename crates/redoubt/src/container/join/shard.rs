@@ -92,7 +92,14 @@ fn plan(views: &[Result<View, String>], me: usize, shard_size: usize) -> Result<
         }
         let bound = |shard| (usize::from(SLOTS) * shard / (views.len() / shard_size)) as u16;
         let (from, to) = (bound(shard), bound(shard + 1) - 1);
-        if known().flat_map(|(_, node)| &node.slots).all(|&(start, end)| end < from || start > to) {
+        let overlaps =
+            |node: &&ConfNode| node.slots.iter().any(|&(start, end)| end >= from && start <= to);
+        let owners: Vec<_> = known().map(|(_, node)| node).filter(overlaps).collect();
+        // If the operator gives up on a dead owner, its slots fall to this node.
+        if let Some(dead) = owners.iter().find(|owner| !is_live(owner.id)) {
+            return Err(format!("waiting for the master {}", dead.id));
+        }
+        if owners.is_empty() {
             (0..views.len()).try_for_each(|node| view(node).map(drop))?;
             return Ok(vec![Step::TakeSlots(from, to)]);
         }
@@ -230,6 +237,11 @@ mod tests {
         assert_eq!(plan(&cluster("- 0-5460 - - - - -"), 0, 2), Ok(vec![follow]));
         let forget = (0..6).map(|node| Step::Forget { node, id: id(6) }).collect();
         assert_eq!(plan(&cluster("^1 0-5460 - - - - -"), 0, 2), Ok(forget));
+    }
+
+    #[test]
+    fn a_node_keeps_watching_slots_whose_owner_is_dead() {
+        assert!(plan(&cluster("0-5460 ^0 - - - - 5461-10921"), 2, 2).is_err());
     }
 
     #[test]
