@@ -1,0 +1,121 @@
+{{/* What each component is started with. */}}
+
+{{- define "redoubt.node.variables" -}}
+{{- $host := printf "$(POD_NAME).%s" (include "redoubt.domain" (list . "node")) -}}
+REDOUBT_REPLICATION_MODE: {{ .Values.replicationMode }}
+{{- if eq .Values.topology "cluster" }}
+REDOUBT_CLUSTER_JOIN: true
+REDIS_NODES: {{ include "redoubt.addresses" (list . "node") }}
+REDIS_CLUSTER_REPLICAS: {{ .Values.cluster.replicasPerShard }}
+REDOUBT_CLUSTER_ANNOUNCE_HOSTNAME: {{ $host }}
+REDOUBT_CLUSTER_NODE_TIMEOUT: {{ int .Values.downAfterMs }}
+{{- /* A shard keeps its pods, so that removing the last pods removes exactly the last shard. */}}
+REDOUBT_CLUSTER_ALLOW_REPLICA_MIGRATION: false
+REDOUBT_TLS_CLUSTER: {{ .Values.tls.enabled }}
+{{- else }}
+REDOUBT_SENTINELS: {{ include "redoubt.addresses" (list . "sentinel") }}
+REDIS_MASTER_SET: {{ .Values.sentinel.masterName | quote }}
+REDOUBT_REPLICA_ANNOUNCE_IP: {{ $host }}
+{{- end }}
+{{- end -}}
+
+{{- define "redoubt.sentinel.variables" -}}
+REDIS_MASTER_SET: {{ .Values.sentinel.masterName | quote }}
+REDIS_MASTER_HOST: {{ include "redoubt.name" . }}-node-0.{{ include "redoubt.domain" (list . "node") }}
+REDIS_SENTINEL_QUORUM: {{ div .Values.sentinel.count 2 | add1 }}
+REDOUBT_SENTINEL_DOWN_AFTER_MILLISECONDS: {{ int .Values.downAfterMs }}
+REDOUBT_SENTINEL_ANNOUNCE_HOSTNAMES: true
+REDOUBT_SENTINEL_ANNOUNCE_IP: $(POD_NAME).{{ include "redoubt.domain" (list . "sentinel") }}
+{{- end -}}
+
+{{/* The variables of a node or a sentinel, as a map. */}}
+{{- define "redoubt.variables" -}}
+{{- $values := (first .).Values -}}
+{{ include (printf "redoubt.%s.variables" (last .)) (first .) }}
+{{- /* Not the pod's name: a volume restored under another release must still be recognized. */}}
+REDOUBT_NODE_NAME: {{ last . }}
+REDOUBT_HTTP_PORT: 9121
+REDOUBT_HTTP_BIND: "* -::*"
+{{- if not $values.auth.enabled }}
+REDOUBT_PROTECTED_MODE: false
+{{- end }}
+REDOUBT_PORT: {{ ternary 0 (include "redoubt.port" .) $values.tls.enabled }}
+{{- if $values.tls.enabled }}
+REDOUBT_TLS_PORT: {{ include "redoubt.port" . }}
+REDOUBT_TLS_REPLICATION: true
+REDOUBT_TLS_CERT_FILE: /tls/tls.crt
+REDOUBT_TLS_KEY_FILE: /tls/tls.key
+REDOUBT_TLS_CA_CERT_FILE: /tls/ca.crt
+REDOUBT_TLS_AUTH_CLIENTS: {{ $values.tls.authClients }}
+REDOUBT_HTTP_TLS: true
+{{- end }}
+{{- end -}}
+
+{{- define "redoubt.env" -}}
+{{- $root := first . -}}
+{{- $component := last . -}}
+{{- $secrets := list "REDOUBT_ROUTER_PASSWORD" -}}
+{{- if eq $component "router" -}}
+- name: POD_IP
+  valueFrom: {fieldRef: {fieldPath: status.podIP}}
+{{- else -}}
+{{- /* REDISCLI_AUTH is for `kubectl exec ... redoubt cli`. */ -}}
+{{- $secrets = list "REDIS_PASSWORD" "REDIS_SENTINEL_PASSWORD" "REDISCLI_AUTH" -}}
+- name: POD_NAME
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+{{- $variables := include "redoubt.variables" . | fromYaml }}
+{{- range $directive, $value := (get $root.Values $component).config }}
+{{- $name := printf "REDOUBT_%s" (upper $directive | replace "-" "_") }}
+{{- if or (hasKey $variables $name) (has $directive (list "requirepass" "masterauth" "replicaof" "dir" "cluster-enabled")) }}
+{{- fail (printf "%s.config.%s: the chart sets this directive from its other values" $component $directive) }}
+{{- end }}
+{{- $_ := set $variables $name (kindIs "string" $value | ternary (toString $value | replace "$" "$$") $value) }}
+{{- end }}
+{{- range $name, $value := $variables }}
+- name: {{ $name }}
+  {{- if kindIs "bool" $value }}
+  value: {{ ternary "yes" "no" $value | quote }}
+  {{- else }}
+  {{- /* toJson prints large numbers without an exponent. */}}
+  value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- range ternary $secrets list $root.Values.auth.enabled }}
+- name: {{ . }}
+  valueFrom: {secretKeyRef: {{ include "redoubt.password" $root }}}
+{{- end }}
+{{- end -}}
+
+{{- define "redoubt.node.args" }}- server{{ end -}}
+
+{{- define "redoubt.sentinel.args" }}- sentinel{{ end -}}
+
+{{- define "redoubt.router.args" -}}
+- router
+- --http-port=9121
+- --http-bind=$(POD_IP)
+{{- if eq .Values.topology "cluster" }}
+{{- /* Every cluster has these six, so adding shards does not restart the routers. */}}
+- --cluster={{ slice (include "redoubt.addresses" (list . "node") | splitList ",") 0 6 | join "," }}
+{{- if .Values.router.splitTransactions }}
+- --split-transactions
+{{- end }}
+{{- else }}
+- --sentinel={{ include "redoubt.addresses" (list . "sentinel") }}
+- --master={{ .Values.sentinel.masterName }}
+{{- end }}
+{{- if not .Values.auth.enabled }}
+- --protected-mode=no
+{{- end }}
+- --port={{ ternary 0 6379 .Values.tls.enabled }}
+{{- if .Values.tls.enabled }}
+- --tls-port=6379
+- --tls-upstream=yes
+- --tls-cert-file=/tls/tls.crt
+- --tls-key-file=/tls/tls.key
+- --tls-ca-cert-file=/tls/ca.crt
+- --tls-auth-clients={{ ternary "yes" "no" .Values.tls.authClients }}
+- --http-tls=yes
+{{- end }}
+{{- end -}}

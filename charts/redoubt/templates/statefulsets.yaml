@@ -1,0 +1,58 @@
+{{- $isCluster := eq .Values.topology "cluster" }}
+{{- $layout := printf "topology=sentinel, sentinel.masterName=%s" .Values.sentinel.masterName }}
+{{- if $isCluster }}
+{{- $layout = printf "topology=cluster, cluster.replicasPerShard=%v" .Values.cluster.replicasPerShard }}
+{{- end }}
+{{- range $component := ternary (list "node") (list "node" "sentinel") $isCluster }}
+{{- $this := list $ $component }}
+{{- $name := printf "%s-%s" (include "redoubt.name" $) $component }}
+{{- $storage := (get $.Values $component).storage }}
+{{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name | dig "metadata" "annotations" "redoubt/layout" $layout }}
+{{- if ne $installed $layout }}
+{{- fail (printf "this release was installed with %s, which cannot change: install another release and migrate the data" $installed) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  {{- include "redoubt.metadata" $this | nindent 2 }}
+spec:
+  clusterIP: None
+  # A pod becomes ready only after its peers have reached it by name.
+  publishNotReadyAddresses: true
+  selector: {{- include "redoubt.selector" $this | nindent 4 }}
+  ports:
+    - {name: redis, port: {{ include "redoubt.port" $this }}, targetPort: redis}
+    - {name: http, port: 9121, targetPort: http}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  {{- include "redoubt.metadata" $this | nindent 2 }}
+  annotations:
+    redoubt/layout: {{ quote $layout }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ include "redoubt.count" $this }}
+  # No pod becomes ready alone. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ $.Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "redoubt.selector" $this | nindent 6 }}
+  template: {{- include "redoubt.pod" $this | nindent 4 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote $storage.size }}
+{{- end }}

@@ -1,0 +1,95 @@
+# sentinel: one master with replicas and sentinels. cluster: several shards. Fixed after installation.
+topology: sentinel
+# async or sync. In sync mode a failover loses no acknowledged write.
+replicationMode: async
+# Milliseconds of silence after which a node counts as down.
+downAfterMs: 5000
+
+image:
+  # Required: where you pushed the image. None is published.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+auth:
+  enabled: true
+  # For nodes and sentinels. If this and existingSecret are empty, one is generated at installation.
+  password: ""
+  existingSecret: ""
+  existingSecretKey: password
+
+tls:
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. The certificate must allow server and client authentication.
+  existingSecret: ""
+  # Whether clients need a certificate.
+  authClients: false
+
+cluster:
+  shards: 3
+  # Fixed after installation.
+  replicasPerShard: 1
+  # A NetworkPolicy that opens the cluster bus, which has no password, only to the cluster's own nodes.
+  # It also limits the nodes' client port to this namespace.
+  protectBus: true
+
+node:
+  # Data nodes of a Sentinel group, the master included.
+  count: 3
+  # Any directive, such as `maxmemory: 1gb`.
+  config:
+    appendonly: true
+  storage:
+    size: 8Gi
+    className: ""
+  terminationGracePeriodSeconds: 120
+  # node, sentinel and router also take podAnnotations, podLabels, nodeSelector, tolerations, priorityClassName,
+  # topologySpreadConstraints, extraArgs, extraEnv, extraVolumes and extraVolumeMounts.
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+sentinel:
+  # The quorum is a majority of these.
+  count: 3
+  # Fixed after installation.
+  masterName: mymaster
+  config:
+    sentinel-failover-timeout: 30000
+    sentinel-forget-after: 3600000
+  storage:
+    size: 1Gi
+    className: ""
+  resources:
+    requests: {cpu: 50m, memory: 32Mi}
+
+router:
+  count: 2
+  # On a cluster, split simple transactions by slot, as Django's set_many needs.
+  splitTransactions: false
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+
+# The Service that applications use.
+service:
+  type: ClusterIP
+  port: 6379
+  annotations: {}
+
+antiAffinity:
+  # true: two data nodes, or two sentinels, never share a host; pods without a host stay Pending.
+  required: false
+  topologyKey: kubernetes.io/hostname
+
+# The pause after each pod of a rolling restart. Keep it above the time for which your DNS caches a pod's address.
+minReadySeconds: 35
+clusterDomain: cluster.local
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
