@@ -5,6 +5,7 @@ import re
 import select
 import socket
 import subprocess
+import threading
 import time
 from pathlib import Path
 
@@ -43,6 +44,16 @@ def start(node, connection, script, *keys):
     before = node.cpu_ticks()
     connection.send(encode("EVAL", script, len(keys), *keys))
     wait_until(lambda: node.cpu_ticks() > before + 5, "the script runs")
+
+
+def keep_worker(node, connection):
+    """Stalls the connection's event loop on a file read, until the returned pipe is closed."""
+    node.config_path.unlink()
+    os.mkfifo(node.config_path)
+    connection.send(encode("CONFIG", "REWRITE"))
+    pipe = node.world.background(open(node.config_path, "wb"))
+    node.config_path.unlink()
+    return pipe
 
 
 def test_a_time_to_live_begins_when_the_wait_for_the_key_is_over(node):
@@ -239,13 +250,13 @@ def test_a_client_has_its_turn_while_a_replica_could_take_more(world):
 ])
 @pytest.mark.full
 def test_pushes_do_not_pile_up_before_a_worker_that_is_kept(world, listen, cause):
-    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 0", "client-output-buffer-limit pubsub 0 0 0")
+    node = world.server(PRODUCT, "threads 2", "client-output-buffer-limit pubsub 0 0 0")
     # The two workers get connections by turns.
     admin = only_client(node)
     admin.command("DEBUG", "ACTIVE-WORKERS", 2)
     listener, talker, keeper = clients(node, 3)
     listener.command(*listen.split())
-    start(node, keeper, SPIN, "k")
+    threading.Timer(1, keep_worker(node, keeper).close).start()
     message, said = b"m" * 60_000, 0
     talk = lambda: [talker.command(*(message if word == "m" else word for word in line.split())) for line in cause.split(",")]
     while said < 500 and not select.select([keeper.socket], [], [], 0)[0]:
@@ -259,24 +270,24 @@ def test_pushes_do_not_pile_up_before_a_worker_that_is_kept(world, listen, cause
 
 
 def test_a_sentinel_is_answered_while_a_mailbox_is_full(world):
-    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 0")
+    node = world.server(PRODUCT, "threads 2")
     admin = only_client(node)
     admin.command("DEBUG", "ACTIVE-WORKERS", 2)
     listener, talker, keeper, sentinel = clients(node, 4)
     listener.command("SUBSCRIBE", "c", "__sentinel__:hello")
-    start(node, keeper, "while true do end", "k")
+    keep_worker(node, keeper)
     talker.command("PUBLISH", "c", b"m" * 5_000_000)
     for _ in range(3):
         assert [sentinel.command("PUBLISH", "__sentinel__:hello", "x"), sentinel.command("PING")] == [1, b"PONG"]
 
 
 def test_the_end_of_a_talker_that_had_to_wait_is_seen(world):
-    node = world.server(PRODUCT, "threads 2", "busy-reply-threshold 0")
+    node = world.server(PRODUCT, "threads 2")
     admin = only_client(node)
     admin.command("DEBUG", "ACTIVE-WORKERS", 2)
     listener, talker, keeper = clients(node, 3)
     listener.command("SUBSCRIBE", "c")
-    start(node, keeper, SPIN, "k")
+    threading.Timer(1, keep_worker(node, keeper).close).start()
     talker.command("PUBLISH", "c", b"m" * 5_000_000)
     talker.send(encode("PUBLISH", "c", "last"))
     talker.socket.shutdown(socket.SHUT_WR)
@@ -288,17 +299,11 @@ def test_the_end_of_a_talker_that_had_to_wait_is_seen(world):
 def test_messages_of_the_master_do_not_pile_up_before_a_worker_that_is_kept(world):
     """The stream goes on; who would get more than the limit at once is dropped, and nobody else."""
     master, replica = world.pair("threads 1", "client-output-buffer-limit pubsub 8mb 0 0")
-    master.cmd("SET", "more than a pipe holds", os.urandom(2 << 20))
-    same_data(master, replica)
     flooded, other, keeper = clients(replica, 3)
     flooded.command("SUBSCRIBE", "both")
     flooded.command("SUBSCRIBE", "flood")
     other.command("SUBSCRIBE", "both")
-    talker, in_the_way = master.raw(), replica.dir / f"temp-{replica.pid}.rdb"
-    os.mkfifo(in_the_way)
-    pipe = world.background(open(os.open(in_the_way, os.O_RDONLY | os.O_NONBLOCK), "rb"))
-    keeper.send(encode("SAVE"))
-    assert select.select([pipe], [], [], PATIENCE)[0], "SAVE has begun to fill the pipe"
+    talker, pipe = master.raw(), keep_worker(replica, keeper)
     talker.command("PUBLISH", "both", "first")
     for _ in range(200):
         talker.command("PUBLISH", "flood", b"m" * 100_000)
@@ -306,5 +311,5 @@ def test_messages_of_the_master_do_not_pile_up_before_a_worker_that_is_kept(worl
     replica.wait_log("closed for overcoming of output buffer limits")
     assert talker.command("SET", "k", 1) == b"OK" and talker.command("WAIT", 1, 0) == 1
     assert not select.select([keeper.socket], [], [], 0)[0], "it is kept all the time"
-    in_the_way.read_bytes()
+    pipe.close()
     assert [other.read()[2], other.read()[2], flooded.read_all()] == [b"first", b"last", b""]

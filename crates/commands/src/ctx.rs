@@ -17,8 +17,6 @@ pub struct Ctx<'a, 'k> {
     pub rng: &'a mut Prng,
     /// Settings and circumstances.
     pub env: &'a Env,
-    /// For a long walk, to be called while it holds no stripe: gives others their turn now and then.
-    pub pause: &'a mut dyn FnMut(),
 }
 
 /// Settings and circumstances of a command, the same for its whole run.

@@ -133,13 +133,8 @@ impl Kit {
         let mask = self.stripes_of(&command.spec, &args);
         self.options.now = self.env.now;
         let mut keys = Keys::new(self.space.hold(mask), self.db, self.options);
-        let mut ctx = Ctx {
-            keys: &mut keys,
-            reply: &mut reply,
-            rng: &mut self.rng,
-            env: &self.env,
-            pause: &mut || {},
-        };
+        let mut ctx =
+            Ctx { keys: &mut keys, reply: &mut reply, rng: &mut self.rng, env: &self.env };
         let effect = match (command.run)(&mut ctx, &args.as_args()) {
             Ok(effect) => effect,
             Err(error) => {
@@ -210,11 +205,6 @@ impl KeysInTurns for Turns<'_> {
         let space = &self.0.space;
         look(&mut Keys::new(space.hold(space.all()), self.0.db, self.0.options));
         Ok(())
-    }
-
-    fn pause(&mut self) {
-        // Somebody else's turn: all stripes can be had.
-        drop(self.0.space.hold(self.0.space.all()));
     }
 }
 

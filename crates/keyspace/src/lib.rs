@@ -34,7 +34,7 @@ pub use slots::SLOTS;
 pub use snapshot::{Handed, HeldBytes, PassEncoder, PassProgress, SlotBits, TablePass, ValuePart};
 pub use stdx::key_hash_slot;
 pub use stripe::{
-    DueKeys, Held, Keyspace, KeyspaceStats, Place, STRIPES_MAX, StripeBy, StripeData, StripeMask,
-    WatchFlag,
+    DueKeys, Held, Keyspace, KeyspaceStats, Obstacle, Place, STRIPES_MAX, StripeBy, StripeData,
+    StripeMask, WatchFlag,
 };
 pub use structures::ExpireIndex;

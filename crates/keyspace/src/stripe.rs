@@ -7,6 +7,7 @@
 //! append lock, which is taken last.
 
 mod held;
+mod locking;
 mod watch;
 
 use crate::db::DbStripe;
@@ -18,13 +19,13 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use stdx::key_hash_slot;
 use structures::hash::hash_bytes;
 use structures::{Entry, Table};
 
 pub use held::Held;
+pub use locking::Obstacle;
 pub use watch::WatchFlag;
 use watch::Watcher;
 
@@ -402,15 +403,11 @@ pub struct Keyspace {
     claim: Mutex<()>,
     /// True while that happens.
     is_claimed: AtomicBool,
+    /// Threads that have waited for one lock for over a second.
+    stalled: AtomicUsize,
 }
 
 type Guards<'a> = SmallVec<[MutexGuard<'a, StripeData>; 2]>;
-
-/// Tries before a worker lets the operating system wait for it. A stripe is held for well below a
-/// microsecond by most commands.
-const SPINS: u32 = 200;
-/// Time between two looks whether waiting for a stripe is to be given up.
-const GIVE_UP_CHECK: Duration = Duration::from_millis(1);
 
 impl Keyspace {
     /// An empty keyspace. `stripes` is a power of two, at most [`STRIPES_MAX`].
@@ -431,6 +428,7 @@ impl Keyspace {
             right: Mutex::new(()),
             claim: Mutex::new(()),
             is_claimed: flag(),
+            stalled: AtomicUsize::new(0),
         }
     }
 
@@ -526,90 +524,6 @@ impl Keyspace {
         entry.set_access(access);
         db.insert(hash, entry);
         Ok(())
-    }
-
-    #[inline]
-    fn lock(&self, stripe: usize) -> MutexGuard<'_, StripeData> {
-        let lock = &*self.stripes[stripe];
-        for _ in 0..SPINS {
-            match lock.try_lock() {
-                Some(guard) => return guard,
-                None => std::hint::spin_loop(),
-            }
-        }
-        lock.lock()
-    }
-
-    /// As [`Keyspace::hold`], but nothing is held and `None` returned when a stripe is taken and
-    /// `give_up` says so: a script may hold stripes for very long.
-    #[inline]
-    pub fn hold_unless(&self, mask: StripeMask, give_up: &dyn Fn() -> bool) -> Option<Held<'_>> {
-        let mask = StripeMask(mask.0 & self.all().0);
-        let mut guards = Guards::new();
-        let (mut left, mut waited) = (mask.0, false);
-        while left != 0 {
-            let stripe = left.trailing_zeros() as usize;
-            match self.stripes[stripe].try_lock() {
-                Some(guard) => guards.push(guard),
-                None if self.wait_for(stripe, &mut guards, give_up)? => waited = true,
-                None => {
-                    left = mask.0;
-                    continue;
-                }
-            }
-            left &= left - 1;
-        }
-        Some(Held { guards, mask, space: self, right: None, waited })
-    }
-
-    /// As [`Keyspace::hold_unless`], with the right to wait for the other stripes later
-    /// ([`Held::wait_rest`]). One at a time has it; the others wait here, without stripes.
-    pub fn hold_with_right(
-        &self,
-        mask: StripeMask,
-        give_up: &dyn Fn() -> bool,
-    ) -> Option<Held<'_>> {
-        let right = lock_unless(&self.right, give_up)?;
-        let held = self.hold_unless(mask, give_up)?;
-        Some(Held { right: Some(right), waited: true, ..held })
-    }
-
-    /// Waits for a stripe and adds it to those in hand. If somebody claims the rest meanwhile, these are
-    /// let go, and the answer after that is false: all of them are to be taken anew.
-    #[cold]
-    fn wait_for<'k>(
-        &'k self,
-        stripe: usize,
-        guards: &mut Guards<'k>,
-        give_up: &dyn Fn() -> bool,
-    ) -> Option<bool> {
-        let has_some = !guards.is_empty();
-        let lets_go = || has_some && self.is_claimed.load(Ordering::Acquire);
-        match lock_unless(&self.stripes[stripe], &|| lets_go() || give_up()) {
-            Some(guard) => {
-                guards.push(guard);
-                Some(true)
-            }
-            None if lets_go() => {
-                guards.clear();
-                lock_unless(&self.claim, give_up).map(|_| false)
-            }
-            None if give_up() => None,
-            // The claim was over in that moment.
-            None => {
-                guards.clear();
-                Some(false)
-            }
-        }
-    }
-
-    /// Takes the stripes of `mask`, in ascending order, and holds them until dropped.
-    #[inline]
-    pub fn hold(&self, mask: StripeMask) -> Held<'_> {
-        match self.hold_unless(mask, &|| false) {
-            Some(held) => held,
-            None => unreachable!("nobody gives up"),
-        }
     }
 
     /// Bytes held in memory for the running snapshot alone: old states that wait, roughly.
@@ -708,25 +622,6 @@ impl Keyspace {
             all.expired_fields += one.expired_fields;
         }
         all
-    }
-}
-
-/// Takes a lock, unless `give_up` says so while somebody else has it.
-#[cold]
-fn lock_unless<'a, T>(lock: &'a Mutex<T>, give_up: &dyn Fn() -> bool) -> Option<MutexGuard<'a, T>> {
-    for _ in 0..SPINS {
-        match lock.try_lock() {
-            Some(guard) => return Some(guard),
-            None => std::hint::spin_loop(),
-        }
-    }
-    loop {
-        if give_up() {
-            return None;
-        }
-        if let Some(guard) = lock.try_lock_for(GIVE_UP_CHECK) {
-            return Some(guard);
-        }
     }
 }
 

@@ -258,7 +258,7 @@ impl StreamApplier {
         worker.applied.is_compound = prepared
             .command
             .is_some_and(|command| command.spec.name == "exec" || command.runs_script());
-        let next = node.handle_prepared(worker, session, prepared, &args, reply, Some(&mut || {}));
+        let next = node.handle_prepared(worker, session, prepared, &args, reply);
         if matches!(next, Next::Hold(_) | Next::Close) {
             worker.replay_errors.clear();
             return next;
@@ -330,7 +330,7 @@ impl FileApplier {
         // No master's link comes in between.
         (worker.tenure, worker.applies_file) = (node.log.tenure(), true);
         let (session, reply) = (&mut self.session, &mut self.reply);
-        node.handle_prepared(worker, session, prepared, args, reply, Some(&mut || {}));
+        node.handle_prepared(worker, session, prepared, args, reply);
         node.end_waiting(worker, session, &[], true);
         let errors = take_errors(node, worker, reply, Stray::File, args);
         match errors.iter().find(|(name, error)| !is_data_error(name, error)) {

@@ -318,8 +318,9 @@ impl Node {
             if let WaitFor::Keys { block, mask, .. } = &blocked.what
                 && block.until.is_none_or(|until| until > now)
             {
-                self.retry_blocked(worker, blocked.db, block, *mask);
-                self.note_timeout(worker, next_wakeup(block, now), ticket);
+                let has_run = self.retry_blocked(worker, blocked.db, block, *mask);
+                let next = if has_run { next_wakeup(block, now) } else { Some(now + 1) };
+                self.note_timeout(worker, next, ticket);
             } else if !self.end_wait(&blocked, EndWait::Timeout) {
                 // Somebody is just trying to serve it; if that comes to nothing, we are back.
                 worker.timeouts.insert((now + 1, ticket));

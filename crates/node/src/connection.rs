@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! Ready -- Session::defer --> Held ------ Session::take_held ----------------------> Ready
-//! Ready -- Session::defer --> ScriptDue -- Session::start_script --> ScriptRunning -> Ready
+//! Ready -- Session::park ---> Parked ---- Session::unpark -------------------------> Ready
+//! Parked - Session::lend ---> Lent ------ the runner returns the session ----------> Ready or Blocked
 //! Ready -- Session::block --> Blocked --- Node::end_waiting -----------------------> Ready
 //! Held --- Session::block --> Blocked (forwarded to the new master)
 //! ```
@@ -28,10 +29,21 @@ pub enum State {
     Held(HoldReason, OwnedArgs),
     /// The command has started; [`crate::Message::Unblock`] brings its reply.
     Blocked(Waiting),
-    /// A script or another long command waits until it can have the worker's loop.
-    ScriptDue(OwnedArgs),
-    /// That command runs and has the real session; this one is a stand-in.
-    ScriptRunning,
+    /// The next request is still in the input buffer, and waits for its turn.
+    Parked(ParkReason),
+    /// A runner has the real session; this one is a stand-in.
+    Lent,
+}
+
+/// What a parked connection waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParkReason {
+    /// A lock that is taken.
+    Lock(keyspace::Obstacle),
+    /// A runner, because the request may take long.
+    Runner,
+    /// The next turn of the event loop, because it has used up its time slice.
+    NextTurn,
 }
 
 /// Why a command is held.
@@ -120,11 +132,10 @@ impl Session {
         self.block(ticket, BlockedOn::Forward);
     }
 
-    /// Keeps a request for which the node returned [`Next::Hold`] or [`Next::Script`].
+    /// Keeps a request for which the node returned [`Next::Hold`].
     pub fn defer(&mut self, next: Next, args: OwnedArgs) {
         self.enter(match next {
             Next::Hold(reason) => State::Held(reason, args),
-            Next::Script => State::ScriptDue(args),
             _ => unreachable!("the request has run"),
         });
     }
@@ -137,11 +148,22 @@ impl Session {
         }
     }
 
-    /// Takes out the script that is due, with the session to run it in. A stand-in stays until that is put back.
-    pub fn start_script(&mut self) -> Option<(Session, OwnedArgs)> {
-        let is_due = matches!(self.state, State::ScriptDue(_));
-        let State::ScriptDue(args) = is_due.then(|| self.enter(State::Ready))? else { return None };
-        let stand_in = Session { state: State::ScriptRunning, ..self.stand_in() };
-        Some((std::mem::replace(self, stand_in), args))
+    /// Stops the connection before its next request.
+    pub fn park(&mut self, reason: ParkReason) {
+        self.enter(State::Parked(reason));
+    }
+
+    /// Lets a parked connection run requests again.
+    pub fn unpark(&mut self) {
+        debug_assert!(matches!(self.state, State::Parked(_)));
+        self.enter(State::Ready);
+    }
+
+    /// Takes a parked session out for a runner. A stand-in stays until it is put back.
+    pub fn lend(&mut self) -> Session {
+        self.unpark();
+        let Session { is_replica, held_bytes, .. } = *self;
+        let stand_in = Session { state: State::Lent, is_replica, held_bytes, ..self.stand_in() };
+        std::mem::replace(self, stand_in)
     }
 }

@@ -9,7 +9,7 @@
 
 use crate::{Node, Worker, lock};
 use config::{Config, MaxmemoryPolicy};
-use keyspace::{Candidate, EventClass};
+use keyspace::{Candidate, EventClass, StripeMask};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -41,7 +41,7 @@ struct Pool {
 }
 
 /// When a worker looks at the memory in use again.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct NextLook {
     at_us: u64,
     at_input: u64,
@@ -115,7 +115,8 @@ impl Node {
         if self.is_replica() && worker.settings.config.replica_ignore_maxmemory {
             return true;
         }
-        let (now, input) = (worker.now.mono_us, worker.stats.net_input.load(Relaxed));
+        let (now, input) =
+            (worker.now.mono_us, self.stats.workers[worker.index].net_input.load(Relaxed));
         if now < worker.next_look.at_us && input < worker.next_look.at_input {
             return !self.eviction.over.load(Acquire);
         }
@@ -178,7 +179,6 @@ impl Node {
             // Nobody may change data now; what is too much goes later.
             Outcome::Enough
         } else if self.scripts.is_busy() {
-            // The script may hold its stripes on this very thread.
             Outcome::Running
         } else {
             self.evict(config, now, excess)
@@ -238,7 +238,7 @@ impl Node {
     /// Removes one key if it is still there; returns the bytes that this frees, about.
     fn evict_one(&self, config: &Config, victim: &Candidate, now: UnixMs) -> u64 {
         let stripe = self.keyspace.stripe_of(&victim.key);
-        let Some(mut held) = self.hold_unless_busy(stripe) else { return 0 };
+        let Ok(mut held) = self.keyspace.try_hold(StripeMask::of(stripe)) else { return 0 };
         if self.must_not_evict(config, now) || self.is_copy(&victim.key) {
             // Since the look before; under the lock it stays so.
             return 0;
@@ -288,9 +288,13 @@ impl Pool {
         let random = matches!(config.maxmemory_policy, AllkeysRandom | VolatileRandom);
         let samples = if random { 1 } else { config.maxmemory_samples as usize };
         let first = self.rng.below(space.stripes() as u64) as usize;
+        let mut skipped = false;
         for offset in 0..space.stripes() {
             let stripe = (first + offset) % space.stripes();
-            let mut held = node.hold_unless_busy(stripe).ok_or(Outcome::Running)?;
+            let Ok(mut held) = space.try_hold(StripeMask::of(stripe)) else {
+                skipped = true;
+                continue;
+            };
             held.stripe(stripe).sample(volatile, samples, &mut self.rng, &mut self.drawn);
             drop(held);
             self.drawn.retain(|candidate| !node.is_copy(&candidate.key));
@@ -314,7 +318,12 @@ impl Pool {
                 return Ok(candidate);
             }
         }
-        Err(Outcome::Nothing)
+        // A taken stripe may have candidates, so the previous verdict stands.
+        Err(if skipped && !node.eviction.over.load(Acquire) {
+            Outcome::Running
+        } else {
+            Outcome::Nothing
+        })
     }
 
     /// Keeps a candidate if it is among the best.

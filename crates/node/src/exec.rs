@@ -2,7 +2,9 @@
 
 mod account;
 mod admit;
+mod cost;
 mod effects;
+mod locks;
 mod long_sort;
 mod output_limit;
 mod retry;
@@ -14,21 +16,22 @@ mod transaction;
 pub(crate) use self::account::{Timing, is_slow};
 use self::admit::Admission;
 pub(crate) use self::admit::{LOADING, Writer, command_allowed};
+pub(crate) use self::cost::Cost;
+use self::locks::Unavailable;
 pub(crate) use self::long_sort::HalfSorted;
 pub(crate) use self::route::NOT_LOCAL;
 use crate::connection::{HoldReason, State};
 use crate::prepare::Prepared;
-use crate::registry::{CommandEntry, CommandRef, Run};
+use crate::registry::{CommandRef, Run};
 use crate::session::ReplyMode;
 use crate::slot_stats;
 use crate::stats::bump;
 use crate::tracking::Own;
-use crate::{After, Node, NodeCtx, Session, Worker};
-use commands::{CommandError, Ctx, Effect, Flags, keys_of};
-use keyspace::{ExpireRule, KeyOptions, Keys, Place, StripeMask};
+use crate::{After, Mode, Node, NodeCtx, Session, Worker};
+use commands::{CommandError, Ctx, Effect, Flags};
+use keyspace::{ExpireRule, KeyOptions, Keys, Obstacle, Place};
 use replication::Targets;
 use resp::{Args, Reply};
-use smallvec::SmallVec;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// What the connection does after a request.
@@ -38,9 +41,11 @@ pub enum Next {
     Continue,
     /// Waits: no request is read until a message answers.
     Blocked,
-    /// The request was not run, or only its first half: it is a script, a long walk or a long SORT, and is to be given
-    /// to [`Node::handle_long`].
-    Script,
+    /// The request may take long and was not run, or only the first half of a SORT was. It is to be
+    /// given again outside the event loop.
+    Long,
+    /// The request was not run because a lock is taken. It is to be given again.
+    Park(Obstacle),
     /// The request was not run; it is to be given again after [`crate::Message::Resume`].
     Hold(HoldReason),
     /// Ends when the replies are sent.
@@ -67,37 +72,11 @@ impl Node {
         args: &Args<'_>,
         reply: &mut Reply,
     ) -> Next {
-        self.handle_long(worker, session, args, reply, &mut || {})
-    }
-
-    /// As [`Node::handle_prepared`] for one request that nothing is known of.
-    pub fn handle_first(
-        &self,
-        worker: &mut Worker,
-        session: &mut Session,
-        args: &Args<'_>,
-        reply: &mut Reply,
-    ) -> Next {
         let prepared = self.prepare(session.db, args, self.last_command(session));
-        self.handle_prepared(worker, session, prepared, args, reply, None)
+        self.handle_prepared(worker, session, prepared, args, reply)
     }
 
-    /// As [`Node::handle`]; what takes long calls `serve` from time to time, for the worker's other
-    /// connections. While it is a script they will be told that the node is busy.
-    pub fn handle_long(
-        &self,
-        worker: &mut Worker,
-        session: &mut Session,
-        args: &Args<'_>,
-        reply: &mut Reply,
-        serve: &mut dyn FnMut(),
-    ) -> Next {
-        let prepared = self.prepare(session.db, args, self.last_command(session));
-        self.handle_prepared(worker, session, prepared, args, reply, Some(serve))
-    }
-
-    /// As [`Node::handle_long`], with what [`Node::prepare_batch`] has found for these arguments.
-    /// Without `serve`, what may take long is not run ([`Next::Script`]).
+    /// As [`Node::handle`], with what [`Node::prepare_batch`] has found for these arguments.
     pub fn handle_prepared(
         &self,
         worker: &mut Worker,
@@ -105,7 +84,6 @@ impl Node {
         prepared: Prepared,
         args: &Args<'_>,
         reply: &mut Reply,
-        serve: Option<&mut dyn FnMut()>,
     ) -> Next {
         worker.follow_settings(self);
         if self.tracking.is_active() {
@@ -123,12 +101,16 @@ impl Node {
             };
         let start_us = worker.now.mono_us;
         let next = match worker.settings.config.client_output_buffer_limit.normal.hard_bytes {
-            0 => self.process(worker, session, prepared, args, reply, serve),
+            0 => self.process(worker, session, prepared, args, reply),
             bytes => self.within_limit(bytes, session, reply, |session, reply| {
-                self.process(worker, session, prepared, args, reply, serve)
+                self.process(worker, session, prepared, args, reply)
             }),
         };
         self.after_pushes(worker);
+        if worker.mode != Mode::EventLoop {
+            worker.stats.locked_at_us.store(0, Relaxed);
+            self.do_later();
+        }
         if let Some(asked) = asked
             && next == Next::Continue
         {
@@ -139,9 +121,11 @@ impl Node {
             let mut own = Own { id: session.info.id, after: &mut session.after };
             self.broadcast(&mut worker.changed, &mut own);
         }
-        if matches!(next, Next::Hold(_) | Next::Script) {
+        let is_put_off = matches!(next, Next::Long | Next::Park(_));
+        session.was_monitored &= is_put_off;
+        if is_put_off || matches!(next, Next::Hold(_)) {
             // It comes again: what counts for one command is still to count for it.
-            session.info.held.store(next != Next::Script, Relaxed);
+            session.info.held.store(!is_put_off, Relaxed);
             return next;
         }
         if session.asking && session.multi.is_none() {
@@ -191,15 +175,17 @@ impl Node {
         prepared: Prepared,
         args: &Args<'_>,
         reply: &mut Reply,
-        mut serve: Option<&mut dyn FnMut()>,
     ) -> Next {
         let Some(command) = prepared.command else {
             session.info.last_command.store(u32::MAX, Relaxed);
             return self.refuse(session, None, &self.no_command(args), reply);
         };
         session.info.last_command.store(command.index as u32, Relaxed);
-        if let (Some(_), Some(serve)) = (&session.half_sorted, &mut serve) {
-            return self.end_sort(worker, session, command, args, reply, serve);
+        if session.half_sorted.is_some() {
+            return match worker.mode {
+                Mode::EventLoop => Next::Long,
+                _ => self.end_sort(worker, session, command, args, reply),
+            };
         }
         if !command.spec.arity_fits(args.len()) {
             let error = CommandError::arity(command.spec.name);
@@ -240,20 +226,19 @@ impl Node {
             reply.simple("QUEUED");
             return Next::Continue;
         }
-        let Some(serve) = serve else {
-            if takes_long(command, session) {
-                return Next::Script;
-            }
-            if !is_shown_behind(command) {
-                self.tell_monitors(worker, session, command, args);
-            }
-            return self.execute(worker, session, command, prepared.place, args, reply, &mut || {});
-        };
-        if !is_shown_behind(command) {
+        if worker.mode == Mode::EventLoop && self.is_always_long(command, args) {
+            return Next::Long;
+        }
+        if self.monitors.any()
+            && !is_shown_behind(command)
+            && !std::mem::replace(&mut session.was_monitored, true)
+        {
             self.tell_monitors(worker, session, command, args);
         }
-        match self.execute(worker, session, command, prepared.place, args, reply, serve) {
-            Next::Script => self.end_sort(worker, session, command, args, reply, serve),
+        match self.execute(worker, session, command, prepared.place, args, reply) {
+            Next::Long if worker.mode != Mode::EventLoop => {
+                self.end_sort(worker, session, command, args, reply)
+            }
             next => next,
         }
     }
@@ -320,74 +305,11 @@ impl Node {
             worker.now = worker.now.moved_to(mono_us);
             keys.options.now = worker.now.unix();
         }
-    }
-
-    /// The stripes that a command needs from the start.
-    pub(crate) fn mask_of(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
-        let mut mask = StripeMask::default();
-        let flags = command.spec.flags;
-        if flags.contains(Flags::ALL_STRIPES) || command.spec.reaches_everywhere(args) {
-            return self.keyspace.all();
-        }
-        if flags.contains(Flags::WALKS) && self.scripts.count.load(Relaxed) > 0 {
-            // Walking would wait, stripe by stripe, for a script that may take long.
-            return self.keyspace.all();
-        }
-        if flags.contains(Flags::WALKS) || command.spec.keys.is_empty() {
-            return mask;
-        }
-        match keys_of(command.spec, args) {
-            Some(keys) => {
-                keys.iter().for_each(|&(at, _)| mask.add(self.keyspace.stripe_of(args.at(at))))
-            }
-            // The command will find its arguments wrong; nothing that it may touch is left out.
-            None => mask = self.keyspace.all(),
-        }
-        mask
-    }
-
-    /// Takes the stripes of a command, and of those who wait for what it may bring.
-    fn hold_for<'k>(
-        &'k self,
-        db: usize,
-        command: &CommandEntry,
-        place: Option<Place>,
-        args: &Args<'k>,
-        options: KeyOptions,
-        from_master: bool,
-    ) -> Option<Keys<'k>> {
-        let mut mask = match place {
-            Some(place) => StripeMask::of(place.stripe),
-            None => self.mask_of(command, args),
-        };
-        loop {
-            let held =
-                self.keyspace.hold_unless(mask, &|| !from_master && self.scripts.is_busy())?;
-            let known = place.map(|place| (args.at(command.single_key), place.hash));
-            if !command.spec.flags.contains(Flags::WRITE)
-                || self.blocking.is_empty()
-                || mask == self.keyspace.all()
-            {
-                return Some(Keys::knowing(held, db, options, known));
-            }
-            let mut keys = Keys::knowing(held, db, options, known);
-            let names: SmallVec<[&[u8]; 4]> = match keys_of(command.spec, args) {
-                Some(list) => list.iter().map(|&(at, _)| args.at(at)).collect(),
-                None => return Some(keys),
-            };
-            let dbs = match command.spec.name {
-                "move" | "copy" => 0..self.keyspace.databases(),
-                _ => db..db + 1,
-            };
-            let wider = self.mask_with_waiters(&mut keys, dbs, &names);
-            if mask.covers(wider) {
-                return Some(keys);
-            }
-            mask = wider;
+        if worker.mode != Mode::EventLoop && keys.held().mask().0 != 0 {
+            worker.stats.locked_at_us.store(mono_us, Relaxed);
         }
     }
 
-    #[allow(clippy::too_many_arguments)]
     fn execute(
         &self,
         worker: &mut Worker,
@@ -396,15 +318,13 @@ impl Node {
         place: Option<Place>,
         args: &Args<'_>,
         reply: &mut Reply,
-        serve: &mut dyn FnMut(),
     ) -> Next {
         let start_us = worker.now.mono_us;
         let from_master = session.info.master.load(Relaxed);
         if command.spec.name == "exec" {
             let mark = reply.mark();
-            let next =
-                self.execute_transaction(worker, session, command, args, reply, from_master, serve);
-            if !matches!(next, Next::Hold(_)) {
+            let next = self.execute_transaction(worker, session, command, args, reply, from_master);
+            if !matches!(next, Next::Hold(_) | Next::Long | Next::Park(_)) {
                 let failed = reply.since(mark).first() == Some(&b'-');
                 self.tell_monitors(worker, session, command, args);
                 self.account(worker, session, command, args, start_us, failed);
@@ -417,13 +337,22 @@ impl Node {
             self.hold_for_script(worker, session.db, command, args, options, from_master)
         } else {
             let waits = from_master || session.importing;
-            self.hold_for(session.db, command, place, args, options, waits)
+            self.hold_for(worker, session.db, command, place, args, options, waits)
         };
-        let Some(keys) = &mut held else {
-            worker.script = None;
-            bump(&worker.stats.commands[command.index].rejected, 1);
-            return self.refuse(session, Some(command), &self.scripts.busy_error(), reply);
+        let keys = match &mut held {
+            Ok(keys) => keys,
+            Err(why) => {
+                worker.script = None;
+                if let Unavailable::Taken(obstacle) = why {
+                    return Next::Park(*obstacle);
+                }
+                bump(&worker.stats.commands[command.index].rejected, 1);
+                return self.refuse(session, Some(command), &self.scripts.busy_error(), reply);
+            }
         };
+        if worker.mode == Mode::EventLoop && cost::estimate(command, args, keys) >= cost::LONG {
+            return Next::Long;
+        }
         if session.importing && self.is_replica() {
             return Next::Close;
         }
@@ -436,7 +365,7 @@ impl Node {
         if !session.importing && self.times_changed(worker, from_master, command.spec.flags) {
             drop(held);
             worker.script = None;
-            return self.start_again(worker, session, command, place, args, reply, serve);
+            return self.start_again(worker, session, command, place, args, reply);
         }
         if judged
             && let Some(error) = self.redirect_holding(worker, session, None, command, args, keys)
@@ -452,8 +381,7 @@ impl Node {
         }
         let mark = reply.mark();
         let gate_before = worker.needs.write;
-        let outcome =
-            self.run_one(worker, session, command, args, keys, reply, from_master, false, serve);
+        let outcome = self.run_one(worker, session, command, args, keys, reply, from_master, false);
         let mut failed = false;
         let next = match outcome {
             Ok(Outcome::Done) => Next::Continue,
@@ -466,12 +394,12 @@ impl Node {
             Ok(Outcome::Waiting) => Next::Blocked,
             Ok(Outcome::Sort(sort)) => {
                 session.half_sorted = Some(HalfSorted::new(sort, start_us));
-                Next::Script
+                Next::Long
             }
             Ok(Outcome::Again) => {
                 reply.rewind(mark);
                 drop(held);
-                return self.start_again(worker, session, command, place, args, reply, serve);
+                return self.start_again(worker, session, command, place, args, reply);
             }
             Err(error) => {
                 failed = true;
@@ -490,14 +418,13 @@ impl Node {
         }
         worker.end_request(gate_before);
         drop(held);
-        self.do_later();
         if command.spec.name == "flushall" && !failed && judged {
             self.save_emptied(worker);
         }
         if is_shown_behind(command) {
             self.tell_monitors(worker, session, command, args);
         }
-        if next != Next::Script {
+        if next != Next::Long {
             self.account(worker, session, command, args, start_us, failed);
         }
         next
@@ -531,7 +458,6 @@ impl Node {
         reply: &mut Reply,
         from_master: bool,
         in_exec: bool,
-        serve: &mut dyn FnMut(),
     ) -> Result<Outcome, CommandError> {
         worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
         let (result, outcome) = match command.run {
@@ -549,16 +475,8 @@ impl Node {
                     || session.user.is_free()
                     || !matches!(command.spec.name, "sort" | "sort_ro")
                     || self.may_read_every_key(session, command, args);
-                let holds_none = !in_exec && keys.held().mask() == StripeMask::default();
-                let mut last_us = worker.now.mono_us;
-                let mut pause = || {
-                    if holds_none && self.host.mono_us() >= last_us + TURN_US {
-                        serve();
-                        last_us = self.host.mono_us();
-                    }
-                };
                 let rng = &mut worker.rng;
-                let mut ctx = Ctx { keys: &mut *keys, reply, rng, env, pause: &mut pause };
+                let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
                 match run(&mut ctx, args) {
                     Ok(Effect::Block(mut block)) => {
                         let done = std::mem::take(&mut block.done);
@@ -583,7 +501,6 @@ impl Node {
                         keys: &mut *keys,
                         reply,
                         in_exec,
-                        serve,
                     },
                     args,
                 );
@@ -660,19 +577,6 @@ impl Node {
             Admission::Held(reason) => Err(Again::Held(reason)),
             Admission::Refuse(error) => Err(Again::Refuse(error)),
         }
-    }
-}
-
-/// For how long a walk over all keys, or a SORT, leaves the worker's other connections waiting, about.
-const TURN_US: u64 = 1000;
-
-/// True for commands that run a script, for an EXEC of such, and for KEYS.
-fn takes_long(command: CommandRef, session: &Session) -> bool {
-    match &session.multi {
-        Some(multi) if command.spec.name == "exec" => {
-            multi.queue.iter().any(|(command, _)| command.runs_script())
-        }
-        _ => command.runs_script() || command.spec.name == "keys",
     }
 }
 

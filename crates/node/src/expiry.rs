@@ -156,7 +156,7 @@ impl Node {
                 between();
                 self.hold_unless_busy(stripe)
             }
-            By::Worker => self.keyspace.hold_unless(StripeMask::of(stripe), &|| true),
+            By::Worker => self.keyspace.try_hold(StripeMask::of(stripe)).ok(),
         };
         let first = sweep.begun.load(Relaxed);
         for begun in (0..stripes).map(|offset| first.wrapping_add(offset)) {

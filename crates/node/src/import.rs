@@ -55,14 +55,7 @@ impl ImportApplier {
                     } else {
                         let (session, reply) = (&mut self.session, &mut self.reply);
                         let prepared = node.prepare_logged(session.db, &args);
-                        let next = node.handle_prepared(
-                            worker,
-                            session,
-                            prepared,
-                            &args,
-                            reply,
-                            Some(&mut || {}),
-                        );
+                        let next = node.handle_prepared(worker, session, prepared, &args, reply);
                         let failed = self.reply.bytes().first() == Some(&b'-');
                         if failed || next != Next::Continue {
                             let reply = String::from_utf8_lossy(self.reply.bytes());

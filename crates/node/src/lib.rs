@@ -95,7 +95,7 @@ pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};
 pub use tracking::{Track, Tracking, TrackingCounts};
-pub use worker::{Now, Worker};
+pub use worker::{Mode, Now, Worker};
 
 use commands::CommandError;
 use resp::{Args, Reply};
@@ -116,8 +116,6 @@ pub struct NodeCtx<'a, 'k> {
     pub reply: &'a mut Reply,
     /// True inside EXEC.
     pub in_exec: bool,
-    /// Serves the worker's other connections, for a command that takes long.
-    pub serve: &'a mut dyn FnMut(),
 }
 
 /// What is to happen after a command of the node itself.

@@ -3,7 +3,7 @@
 //! A message names the connection; the worker that owns it acts when its loop comes round. Messages
 //! of one sender to one connection stay in order.
 //!
-//! A worker that is kept (by a script, by SAVE) takes nothing out. Its mailbox then becomes *full*, and clients whose
+//! The mailbox of a worker that falls behind, or waits for the disk, becomes *full*, and clients whose
 //! commands cause pushes are not read until it has room again. In Redis nobody is served meanwhile. A master's stream and a cluster's
 //! bus are read on, for they bring writes and heartbeats, too: there the listeners' output limits are the bound.
 

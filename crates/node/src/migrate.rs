@@ -208,7 +208,7 @@ impl Node {
         self.finish_migration(worker, waiting);
     }
 
-    /// Tries those again that a pause held back; for the housekeeping of every worker.
+    /// Tries those again that a pause or a taken stripe held back; for the housekeeping of every worker.
     pub fn resume_migrations(&self, worker: &mut Worker) {
         if self.migrations.count.load(Relaxed) == 0 {
             return;
@@ -230,7 +230,9 @@ impl Node {
         worker.begin_turn();
         let mut reply = Reply::new(waiting.session.protocol);
         let args = waiting.args.as_args();
-        if let Next::Hold(_) = self.handle_first(worker, &mut waiting.session, &args, &mut reply) {
+        if let Next::Hold(_) | Next::Park(_) =
+            self.handle(worker, &mut waiting.session, &args, &mut reply)
+        {
             lock(&self.migrations.inner).paused.push(waiting);
             return;
         }

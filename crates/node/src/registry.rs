@@ -1,6 +1,7 @@
 //! Every command of this node by name: data commands from `commands`, the node's own from here.
 
 use crate::NodeFn;
+use crate::exec::Cost;
 use commands::{Begin, Command, CommandSpec, DataFn, Find, Flags, KeyFlags};
 use hashbrown::HashTable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,8 @@ pub struct CommandEntry {
     /// Named by the first argument alone, and by its own name: neither a container nor a
     /// subcommand, nor renamed.
     pub is_plain: bool,
+    /// What its run time depends on.
+    pub(crate) cost: Cost,
 }
 
 impl CommandEntry {
@@ -207,6 +210,7 @@ impl Registry {
             in_cluster: !matches!(spec.name, "move" | "copy" | "swapdb" | "sort" | "sort_ro"),
             subcommands,
             is_plain,
+            cost: Cost::of(spec, run),
         }));
         self.by_index.push(entry);
         entry

@@ -129,6 +129,8 @@ pub struct Session {
     pub is_monitor: bool,
     /// What became of the keys that MIGRATE has sent: for its second run.
     pub arrived: Option<Box<crate::migrate::Arrived>>,
+    /// Monitors have seen the current request, which was then put off.
+    pub(crate) was_monitored: bool,
     /// What the first half of a long SORT has left.
     pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
 }
@@ -193,6 +195,7 @@ impl Session {
             is_replica: false,
             is_monitor: false,
             arrived: None,
+            was_monitored: false,
             half_sorted: None,
         }
     }

@@ -1,6 +1,7 @@
 //! Counters. Each worker writes its own, with plain relaxed stores; INFO adds them up.
 
 use crate::lock;
+use arc_swap::ArcSwap;
 use crossbeam_utils::CachePadded;
 use keyspace::DueKeys;
 use std::collections::BTreeMap;
@@ -128,6 +129,7 @@ pub fn bump(counter: &AtomicU64, by: u64) {
 
 /// One worker's counters.
 #[derive(Debug)]
+#[repr(align(128))]
 pub struct WorkerStats {
     /// By command index.
     pub commands: Box<[CommandStat]>,
@@ -153,6 +155,8 @@ pub struct WorkerStats {
     pub cycles: AtomicU64,
     /// Microseconds in them.
     pub cycle_usec: AtomicU64,
+    /// When the command that runs outside the event loop took its stripes; 0 if there is none.
+    pub(crate) locked_at_us: AtomicU64,
 }
 
 impl WorkerStats {
@@ -171,6 +175,7 @@ impl WorkerStats {
             serving: zero(),
             cycles: zero(),
             cycle_usec: zero(),
+            locked_at_us: zero(),
         }
     }
 }
@@ -179,6 +184,9 @@ impl WorkerStats {
 pub struct Stats {
     /// By worker, jobs that run commands included.
     pub(crate) workers: Vec<Arc<WorkerStats>>,
+    /// Those of `workers`, followed by those of their runners.
+    pub(crate) all: ArcSwap<Vec<Arc<WorkerStats>>>,
+    pub(crate) last_sums: crate::status::LastSums,
     /// Connections accepted.
     pub(crate) connections: CachePadded<AtomicU64>,
     /// Connections refused for `maxclients`.
@@ -271,8 +279,11 @@ impl Stats {
 
     /// Zeroes, for so many workers and commands.
     pub fn new(workers: usize, commands: usize) -> Stats {
+        let workers: Vec<_> = (0..workers).map(|_| Arc::new(WorkerStats::new(commands))).collect();
         Stats {
-            workers: (0..workers).map(|_| Arc::new(WorkerStats::new(commands))).collect(),
+            all: ArcSwap::from_pointee(workers.clone()),
+            workers,
+            last_sums: Default::default(),
             connections: CachePadded::new(AtomicU64::new(0)),
             rejected_connections: AtomicU64::new(0),
             sync_full: AtomicU64::new(0),
@@ -294,9 +305,20 @@ impl Stats {
         }
     }
 
+    /// Adds counters for a runner. Each set has only one writer at a time.
+    pub(crate) fn add_runner(&self) -> Arc<WorkerStats> {
+        let stats = Arc::new(WorkerStats::new(self.workers[0].commands.len()));
+        self.all.rcu(|all| all.iter().chain([&stats]).cloned().collect::<Vec<_>>());
+        stats
+    }
+
     /// Sum of one counter over all workers.
     pub fn sum(&self, counter: impl Fn(&WorkerStats) -> &AtomicU64) -> u64 {
-        self.workers.iter().map(|worker| counter(worker).load(Relaxed)).fold(0, u64::wrapping_add)
+        self.all
+            .load()
+            .iter()
+            .map(|worker| counter(worker).load(Relaxed))
+            .fold(0, u64::wrapping_add)
     }
 
     /// Counts an error reply by its first word.
@@ -331,7 +353,7 @@ impl Stats {
 
     /// CONFIG RESETSTAT.
     pub fn reset(&self) {
-        for worker in &self.workers {
+        for worker in self.all.load().iter() {
             for stat in &worker.commands {
                 for counter in [&stat.calls, &stat.usec, &stat.rejected, &stat.failed] {
                     counter.store(0, Relaxed);

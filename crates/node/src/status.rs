@@ -6,12 +6,14 @@
 
 mod memory;
 mod stats;
+mod walk;
 
 pub(crate) use memory::{MemoryReport, difference, human_bytes, ratio};
+pub(crate) use walk::{KeyspaceWalk, LastSums};
 
 use crate::command::REDIS_VERSION;
-use crate::{AofState, ClientInfo, ClientKind, Node, NodeCtx, Now};
-use keyspace::{StripeData, StripeMask};
+use crate::{AofState, ClientInfo, ClientKind, Node, Now};
+use keyspace::StripeMask;
 use resp::info::{Fields, Value};
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::Prng;
@@ -77,90 +79,6 @@ impl Status {
     /// The field with this name, in any section.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.sections.iter().find_map(|(_, fields)| fields.get(name))
-    }
-}
-
-/// Sums over all stripes, each of them right for its own moment.
-#[derive(Default)]
-pub(crate) struct KeyspaceWalk {
-    /// By database.
-    pub(crate) dbs: Vec<DbSums>,
-    stats: keyspace::KeyspaceStats,
-    /// Different keys that somebody waits for.
-    waited_keys: usize,
-    /// Different keys that somebody watches.
-    watched_keys: usize,
-    /// Times that clients of this replica have given to keys.
-    own_times: usize,
-}
-
-/// Sums of one database.
-#[derive(Clone, Default)]
-pub(crate) struct DbSums {
-    /// Keys.
-    pub(crate) keys: u64,
-    /// Keys with an expiry time.
-    pub(crate) volatile: u64,
-    /// Bytes of the tables, without the entries.
-    pub(crate) table_bytes: u64,
-    /// Bytes of the expiry indexes.
-    pub(crate) index_bytes: u64,
-    ttl_sum: u64,
-    ttl_samples: u64,
-    /// Hashes that have fields with a time.
-    timed_hashes: u64,
-}
-
-/// Keys looked at per stripe and database to find one for the mean time to live.
-const TTL_TRIES: usize = 16;
-
-impl KeyspaceWalk {
-    pub(crate) fn new(cx: &mut NodeCtx<'_, '_>) -> KeyspaceWalk {
-        KeyspaceWalk::over(cx.keys.held(), cx.worker.now, &mut cx.worker.rng)
-    }
-
-    fn over(held: &mut keyspace::Held<'_>, now: Now, rng: &mut Prng) -> KeyspaceWalk {
-        let databases = held.space().databases();
-        let mut walk =
-            KeyspaceWalk { dbs: vec![DbSums::default(); databases], ..KeyspaceWalk::default() };
-        for index in 0..held.space().stripes() {
-            held.with_stripe(index, |stripe| walk.add(stripe, now.unix().0, rng));
-        }
-        walk
-    }
-
-    fn add(&mut self, stripe: &StripeData, now: i64, rng: &mut Prng) {
-        let stats = stripe.stats();
-        self.stats.hits += stats.hits;
-        self.stats.misses += stats.misses;
-        self.stats.expired += stats.expired;
-        self.stats.evicted += stats.evicted;
-        self.stats.expired_fields += stats.expired_fields;
-        self.watched_keys += stripe.watched_keys();
-        self.own_times += stripe.own_times();
-        let waits = stripe.has_waiters();
-        for (index, sums) in self.dbs.iter_mut().enumerate() {
-            let db = stripe.db(index);
-            if waits {
-                self.waited_keys += stripe.waited_keys(index).len();
-            }
-            if db.is_empty() {
-                continue;
-            }
-            sums.keys += db.len() as u64;
-            sums.volatile += db.volatile() as u64;
-            sums.timed_hashes += db.timed_hashes() as u64;
-            sums.table_bytes += db.table().mem_usage() as u64;
-            sums.index_bytes += db.expires().mem_usage() as u64;
-            if db.volatile() == 0 {
-                continue;
-            }
-            let mut stamps = (0..TTL_TRIES).filter_map(|_| db.table().random(rng)?.stamp());
-            if let Some(at) = stamps.find(|&at| at > now) {
-                sums.ttl_sum = sums.ttl_sum.saturating_add((at - now) as u64);
-                sums.ttl_samples += 1;
-            }
-        }
     }
 }
 
@@ -423,14 +341,14 @@ fn keyspace(src: &Source<'_>, out: &mut Fields) {
 }
 
 impl Node {
-    /// Collects the sections whose names are `wanted`. Call it without stripe locks; a keyspace walk waits for running scripts.
+    /// Collects the sections whose names are `wanted`. Call it without stripe locks.
     pub fn status(&self, wanted: impl Fn(&str) -> bool) -> Status {
         let (now, config) = (self.host.now(), &self.settings.load_full().config);
         let source =
             Source { node: self, config, now, client: None, walk: KeyspaceWalk::default() };
         Status::collect(source, wanted, || {
             let mut held = self.keyspace.hold(StripeMask::default());
-            KeyspaceWalk::over(&mut held, now, &mut Prng::new(now.mono_us))
+            KeyspaceWalk::over(self, &mut held, now, &mut Prng::new(now.mono_us))
         })
     }
 

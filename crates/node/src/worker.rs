@@ -43,10 +43,25 @@ fn gates_reads(config: &config::Config) -> bool {
     config.appendonly && config.appendfsync == config::AppendFsync::Always
 }
 
+/// What a worker may spend its thread's time on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Short commands only. Others end with [`Next::Long`](crate::Next::Long) or [`Next::Park`](crate::Next::Park).
+    EventLoop,
+    /// Long commands too, but one whose stripes are taken is still parked.
+    Long,
+    /// Anything, including sleeping on a stripe.
+    Blocking,
+}
+
 /// One worker's own state. A job that runs commands (the replication link) has one too.
 pub struct Worker {
     /// Its index; mailboxes have the same.
     pub index: usize,
+    /// Whether it may run long commands and sleep on stripes.
+    pub mode: Mode,
+    /// One of its scripts has passed `busy-reply-threshold`. The program clears it.
+    pub was_busy: bool,
     /// The time at which the present batch, or the command in it, began.
     pub now: Now,
     /// For commands with a random choice.
@@ -119,6 +134,8 @@ impl Worker {
         let gates_reads = gates_reads(&settings.config);
         Worker {
             index,
+            mode: Mode::Blocking,
+            was_busy: false,
             now: Now::default(),
             rng: Prng::new(seed),
             env: settings.env.clone(),
@@ -152,6 +169,29 @@ impl Worker {
             error_counted: false,
             replay_errors: Vec::new(),
         }
+    }
+
+    /// Creates a runner: a second worker that runs this one's long commands, possibly in parallel with it.
+    pub fn new_runner(&mut self, node: &crate::Node) -> Worker {
+        Worker {
+            stats: node.stats.add_runner(),
+            ..Worker::new(node, self.index, self.rng.next_u64())
+        }
+    }
+
+    /// Starts a connection's turn on a runner.
+    pub fn lend_to(&mut self, runner: &mut Worker) {
+        (runner.now, runner.next_look) = (self.now, self.next_look);
+        runner.evaluator = runner.evaluator.take().or_else(|| self.evaluator.take());
+        runner.begin_turn();
+    }
+
+    /// Takes over what a runner has left for the event loop.
+    pub fn take_back(&mut self, runner: &mut Worker) {
+        self.now = self.now.moved_to(runner.now.mono_us);
+        self.evaluator = self.evaluator.take().or_else(|| runner.evaluator.take());
+        self.log_grew |= std::mem::take(&mut runner.log_grew);
+        self.timeouts.extend(std::mem::take(&mut runner.timeouts));
     }
 
     /// Takes settings over if they have changed. Besides commands, what bounds their bytes asks for them: so

@@ -19,7 +19,6 @@ use keyspace::EventClass;
 use long::{AtOnce, Elements, LONG, SLICE};
 use lookup::{Pattern, number_of};
 use resp::{Args, OwnedArgs, Reply};
-use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use structures::{List, Value, ValueRef};
 
@@ -314,12 +313,7 @@ fn in_order<'e>(
         elements.sort_unstable();
     }
     let mut items = weighed(&elements, request, keys)?;
-    let (keys, compared) = (RefCell::new(keys), Cell::new(0usize));
     let order = |a: &Item<'_>, b: &Item<'_>| {
-        compared.set(compared.get() + 1);
-        if compared.get().is_multiple_of(SLICE) {
-            keys.borrow_mut().pause();
-        }
         let order = compare(a, b, whole);
         if request.desc { order.reverse() } else { order }
     };
@@ -362,7 +356,6 @@ fn weighed<'e>(
                 slice.iter().for_each(|element| weigh(Some(by.value(keys, element)), element));
             })?,
         }
-        keys.pause();
     }
     match wrong {
         true => Err(CommandError::new("ERR One or more scores can't be converted into double")),
@@ -410,7 +403,6 @@ fn show(
                 }
             })?;
         }
-        keys.pause();
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! What one command has in its hand: stripes, and the way to those that it lacks.
 
-use super::{GIVE_UP_CHECK, Guards, Keyspace, STRIPES_MAX, StripeData, StripeMask};
+use super::locking::TICK;
+use super::{Guards, Keyspace, STRIPES_MAX, StripeData, StripeMask};
 use crate::db::DbStripe;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
@@ -75,7 +76,7 @@ impl<'a> Held<'a> {
         space.is_claimed.store(true, Ordering::Release);
         let taken = self.add_rest(|lock| {
             loop {
-                if let Some(guard) = lock.try_lock_for(GIVE_UP_CHECK) {
+                if let Some(guard) = lock.try_lock_for(TICK) {
                     return Some(guard);
                 }
                 if !go_on() {

@@ -9,12 +9,18 @@ use std::collections::VecDeque;
 /// Gated segments for which an idle connection keeps capacity.
 const SEGMENTS_KEPT: usize = 4;
 
+/// A buffer of this size grows no further: moving a huge one would stall the event loop.
+const CHUNK_BYTES: usize = 4 << 20;
+
 /// Unsent replies and pushes. It holds no byte buffer while it is empty.
 #[derive(Default)]
 pub struct ReplyQueue {
     ready: Vec<u8>,
     /// Bytes of `ready` that the socket has taken.
     sent: usize,
+    /// Chunks that follow `ready`, which is not empty while there are any.
+    overflow: VecDeque<Vec<u8>>,
+    overflow_bytes: usize,
     gated: VecDeque<(Dependency, Vec<u8>)>,
     gated_bytes: usize,
     /// The first gated segment contains replies. No other segment ever does.
@@ -25,7 +31,7 @@ impl ReplyQueue {
     /// Unsent bytes, gated or not.
     #[inline]
     pub fn len(&self) -> usize {
-        self.ready.len() - self.sent + self.gated_bytes
+        self.ready.len() - self.sent + self.overflow_bytes + self.gated_bytes
     }
 
     /// True if new output may go straight to the socket.
@@ -50,7 +56,7 @@ impl ReplyQueue {
     #[inline]
     pub fn memory(&self) -> usize {
         let replies = if self.has_gated_replies { self.gated[0].1.len() } else { 0 };
-        self.ready.capacity() + self.gated_bytes - replies
+        self.ready.capacity() + self.overflow_bytes + self.gated_bytes - replies
     }
 
     /// Makes the next replies wait for `needs`. All gated output before them leaves with them.
@@ -69,13 +75,25 @@ impl ReplyQueue {
     #[inline]
     pub fn append(&mut self, bytes: &[u8]) {
         if !self.is_gated() {
-            return self.ready.extend_from_slice(bytes);
+            return self.push_ready(bytes);
         }
         if !self.has_gated_replies || self.gated.len() > 1 {
             self.gate_replies(Dependency::default());
         }
         self.gated[0].1.extend_from_slice(bytes);
         self.gated_bytes += bytes.len();
+    }
+
+    #[inline]
+    fn push_ready(&mut self, bytes: &[u8]) {
+        if bytes.is_empty() || (self.overflow.is_empty() && self.ready.len() < CHUNK_BYTES) {
+            return self.ready.extend_from_slice(bytes);
+        }
+        self.overflow_bytes += bytes.len();
+        match self.overflow.back_mut().filter(|last| last.len() + bytes.len() <= CHUNK_BYTES / 16) {
+            Some(last) => last.extend_from_slice(bytes),
+            None => self.overflow.push_back(bytes.to_vec()),
+        }
     }
 
     /// As [`ReplyQueue::append`], without a copy if the queue is empty.
@@ -105,11 +123,7 @@ impl ReplyQueue {
         while let Some((_, bytes)) = self.gated.pop_front_if(|(needs, _)| may_leave(needs)) {
             self.gated_bytes -= bytes.len();
             self.has_gated_replies = false;
-            if self.ready.is_empty() {
-                self.ready = bytes
-            } else {
-                self.ready.extend_from_slice(&bytes)
-            }
+            if self.ready.is_empty() { self.ready = bytes } else { self.push_ready(&bytes) }
         }
         // Resolves their tickets now: later they would resolve to later positions.
         self.gated.iter_mut().for_each(|(needs, _)| _ = may_leave(needs));
@@ -130,7 +144,11 @@ impl ReplyQueue {
     pub fn consume(&mut self, bytes: usize) {
         self.sent += bytes;
         if self.sent == self.ready.len() {
-            (self.ready, self.sent) = (Vec::new(), 0);
+            (self.ready, self.sent) = (self.overflow.pop_front().unwrap_or_default(), 0);
+            self.overflow_bytes -= self.ready.len();
+            if self.ready.is_empty() {
+                self.overflow = VecDeque::new();
+            }
         }
     }
 
@@ -148,6 +166,25 @@ mod tests {
 
     fn at(read: u64) -> Dependency {
         Dependency { read, ..Dependency::default() }
+    }
+
+    #[test]
+    fn a_large_backlog_stays_in_order_and_in_small_buffers() {
+        let (mut queue, mut expected, mut sent) = (ReplyQueue::default(), Vec::new(), Vec::new());
+        for step in 0..200 {
+            let bytes = vec![step as u8; step % 3 * 100_000];
+            queue.append(&bytes);
+            expected.extend_from_slice(&bytes);
+        }
+        while !queue.is_empty() {
+            assert_eq!(queue.len(), expected.len() - sent.len());
+            assert!(queue.ready().len() < 2 * CHUNK_BYTES);
+            let taken = queue.ready().len().min(70_000);
+            sent.extend_from_slice(&queue.ready()[..taken]);
+            queue.consume(taken);
+            queue.compact();
+        }
+        assert!(sent == expected && queue.memory() == 0);
     }
 
     #[test]

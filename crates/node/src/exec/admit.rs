@@ -148,6 +148,10 @@ impl Node {
         if self.scripts.is_busy() && !flags.contains(Flags::ALLOW_BUSY) {
             return Admission::Refuse(self.scripts.busy_error());
         }
+        if spec.name == "ping" && self.keyspace.is_stalled() && session.info.is_sentinel() {
+            // Sentinels judge by PING, and some keys cannot be served.
+            return Admission::refuse("BUSY A command has locked keys for over a second.");
+        }
         // A pause does not hold them. Source: redis 7.0 `server.c:processCommand`.
         let is_replica = session.info.replica.load(Relaxed);
         if (is_replica || session.is_monitor) && (may_replicate || flags.contains(Flags::READONLY))

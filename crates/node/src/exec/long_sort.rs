@@ -1,7 +1,7 @@
 //! The second half of a long SORT. Its first half was an ordinary command: admitted, run under its locks, with what it read
 //! noted for those who track keys. Now it holds stripes for moments only, and between these others have their turn.
 
-use super::{Next, TURN_US};
+use super::Next;
 use crate::registry::CommandRef;
 use crate::{Node, Session, Worker};
 use commands::{CommandError, KeysInTurns, LongSort};
@@ -27,8 +27,6 @@ struct Turns<'a> {
     options: KeyOptions,
     /// The connection's number, and messages to it.
     own: (u64, &'a mut Vec<u8>),
-    serve: &'a mut dyn FnMut(),
-    last_us: u64,
 }
 
 impl KeysInTurns for Turns<'_> {
@@ -45,13 +43,6 @@ impl KeysInTurns for Turns<'_> {
         }
         Ok(())
     }
-
-    fn pause(&mut self) {
-        if self.node.host.mono_us() >= self.last_us + TURN_US {
-            (self.serve)();
-            self.last_us = self.node.host.mono_us();
-        }
-    }
 }
 
 impl Node {
@@ -63,7 +54,6 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
         reply: &mut Reply,
-        serve: &mut dyn FnMut(),
     ) -> Next {
         let Some(half) = session.half_sorted.take() else { return Next::Continue };
         let mut options = self.key_options(worker, session, false);
@@ -77,8 +67,6 @@ impl Node {
             db: session.db,
             options,
             own: (session.info.id, &mut session.after),
-            serve,
-            last_us: worker.now.mono_us,
         };
         let result = half.sort.run(args, &mut turns, reply);
         if let Err(error) = &result {

@@ -8,16 +8,15 @@ use keyspace::{ExpireRule, KeyOptions, Keys, StripeMask};
 
 impl Node {
     /// Serves the clients blocked on these keys, unless a write would be held or refused now.
+    /// False if a stripe is taken.
     pub(crate) fn retry_blocked(
         &self,
         worker: &mut Worker,
         db: usize,
         block: &Block,
         mask: StripeMask,
-    ) {
-        let Some(held) = self.keyspace.hold_unless(mask, &|| self.scripts.is_busy()) else {
-            return;
-        };
+    ) -> bool {
+        let Ok(held) = self.keyspace.try_hold(mask) else { return false };
         self.note_era(worker);
         let (now, settings) = (worker.now.unix(), &worker.settings);
         let owns_slots = worker.routes.as_deref().is_none_or(|routes| {
@@ -31,7 +30,7 @@ impl Node {
             || self.has_migrations()
             || self.refuse_writes(&settings.config, Writer::Command).is_some()
         {
-            return;
+            return true;
         }
         let (notify, policy) = (settings.notify, settings.policy);
         let options = KeyOptions { now, expire: ExpireRule::Remove, notify, touch: false, policy };
@@ -48,5 +47,6 @@ impl Node {
         if !worker.changed.is_empty() {
             self.broadcast(&mut worker.changed, &mut Own { id: 0, after: &mut Vec::new() });
         }
+        true
     }
 }

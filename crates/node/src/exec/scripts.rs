@@ -1,6 +1,6 @@
 //! The stripes of a script, and its second start.
 
-use super::{Again, Next};
+use super::{Again, Next, Unavailable};
 use crate::registry::{CommandEntry, CommandRef};
 use crate::script::{EvalBy, Found, ScriptStart};
 use crate::{Node, Session, Worker, lock};
@@ -24,7 +24,7 @@ impl Node {
         args: &Args<'k>,
         options: KeyOptions,
         from_master: bool,
-    ) -> Option<Keys<'k>> {
+    ) -> Result<Keys<'k>, Unavailable> {
         let start = std::mem::take(&mut worker.script_start);
         let by = match command.spec.name {
             "eval" | "eval_ro" => Some(EvalBy::Source),
@@ -32,7 +32,7 @@ impl Node {
             _ => None,
         };
         worker.script = by.map(|by| Found::look_up(self, &mut worker.recent_script, args, by));
-        let everything = || self.hold_for(db, command, None, args, options, from_master);
+        let everything = || self.hold_for(worker, db, command, None, args, options, from_master);
         let (goes_beyond, is_heavy) = match &worker.script {
             Some(found) => (found.goes_beyond(), found.is_heavy()),
             // A library may keep values between calls, and these cannot be taken back.
@@ -51,10 +51,9 @@ impl Node {
             mask.add(worker.index % self.keyspace.stripes());
         }
         loop {
-            let busy = || self.scripts.is_busy();
             let held = match right {
-                true => self.keyspace.hold_with_right(mask, &busy)?,
-                false => self.keyspace.hold_unless(mask, &busy)?,
+                true => self.lock_with_right(worker, mask)?,
+                false => self.lock_stripes(worker, mask, false)?,
             };
             if !right && self.keyspace.notes_changes() {
                 // Nor can invalidations.
@@ -70,11 +69,11 @@ impl Node {
                 continue;
             }
             if self.blocking.is_empty() {
-                return Some(keys);
+                return Ok(keys);
             }
             let wider = self.mask_with_waiters(&mut keys, db..db + 1, &names);
             if mask.covers(wider) {
-                return Some(keys);
+                return Ok(keys);
             }
             mask = wider;
         }
@@ -82,7 +81,6 @@ impl Node {
 
     /// Judges and runs a command once more whose first try came to nothing: the role changed before
     /// it had its stripes, or it is a script that needs more of them. No stripe is held.
-    #[allow(clippy::too_many_arguments)]
     #[cold]
     pub(super) fn start_again(
         &self,
@@ -92,10 +90,9 @@ impl Node {
         place: Option<keyspace::Place>,
         args: &Args<'_>,
         reply: &mut Reply,
-        serve: &mut dyn FnMut(),
     ) -> Next {
         match self.admit_again(worker, session, command, args) {
-            Ok(()) => self.execute(worker, session, command, place, args, reply, serve),
+            Ok(()) => self.execute(worker, session, command, place, args, reply),
             Err(Again::Held(reason)) => Next::Hold(reason),
             Err(Again::Dropped) => Next::Close,
             Err(Again::Refuse(error)) => self.refuse(session, Some(command), &error, reply),
@@ -116,17 +113,7 @@ impl Node {
         from_master: bool,
     ) -> Option<CommandError> {
         worker.env.in_script = true;
-        let outcome = self.run_one(
-            worker,
-            session,
-            command,
-            args,
-            keys,
-            reply,
-            from_master,
-            true,
-            &mut || {},
-        );
+        let outcome = self.run_one(worker, session, command, args, keys, reply, from_master, true);
         worker.env.in_script = false;
         let error = outcome.err()?;
         reply.buffer_mut().clear();

@@ -37,8 +37,8 @@ impl Node {
         env.may_block = true;
         env.recorded = true;
         let result = {
-            let (rng, pause) = (&mut worker.rng, &mut || {});
-            let mut ctx = Ctx { keys: &mut *keys, reply: &mut *reply, rng, env, pause };
+            let rng = &mut worker.rng;
+            let mut ctx = Ctx { keys: &mut *keys, reply: &mut *reply, rng, env };
             run(&mut ctx, &args)
         };
         // Whoever waited gets messages of what it changes behind its reply.

@@ -1,17 +1,16 @@
 //! EXEC: all queued commands under all their stripes, as one record.
 
-use super::{Again, Next, Outcome};
+use super::{Again, Next, Outcome, Unavailable, cost};
 use crate::registry::CommandRef;
 use crate::session::Multi;
 use crate::stats::bump;
-use crate::{Node, Session, Stray, Worker};
-use commands::Flags;
-use keyspace::{Keys, StripeMask};
+use crate::{Mode, Node, Session, Stray, Worker};
+use commands::{Flags, keys_of};
+use keyspace::{KeyOptions, Keys, StripeMask};
 use resp::{Args, OwnedArgs, Reply};
 
 impl Node {
     /// EXEC: all queued commands under all their stripes, as one record.
-    #[allow(clippy::too_many_arguments)]
     pub(super) fn execute_transaction(
         &self,
         worker: &mut Worker,
@@ -20,7 +19,6 @@ impl Node {
         args: &Args<'_>,
         reply: &mut Reply,
         from_master: bool,
-        serve: &mut dyn FnMut(),
     ) -> Next {
         let Some(multi) = session.multi.take() else {
             reply.error("ERR EXEC without MULTI");
@@ -36,37 +34,30 @@ impl Node {
         }
         worker.script = None;
         let options = self.key_options(worker, session, from_master);
-        let mask = self.transaction_mask(session, &multi);
-        let give_up = || !from_master && self.scripts.is_busy();
-        let Some(held) = self.keyspace.hold_unless(mask, &give_up) else {
-            return self.refuse(session, Some(exec), &self.scripts.busy_error(), reply);
-        };
-        let mut keys = Keys::new(held, session.db, options);
+        let mut keys =
+            match self.hold_for_transaction(worker, session, &multi, options, from_master) {
+                Ok(keys) => keys,
+                Err(Unavailable::Busy) => {
+                    return self.refuse(session, Some(exec), &self.scripts.busy_error(), reply);
+                }
+                Err(Unavailable::Taken(obstacle)) => {
+                    session.multi = Some(multi);
+                    return Next::Park(obstacle);
+                }
+            };
+        if worker.mode == Mode::EventLoop && is_long(&multi, &keys) {
+            session.multi = Some(multi);
+            return Next::Long;
+        }
         if !from_master && session.is_killed() {
             return Next::Close;
         }
         self.take_time(worker, &mut keys);
-        // Somebody may have begun to wait meanwhile; from here on nobody can, for these keys.
-        if !self.blocking.is_empty() && !mask.covers(self.transaction_mask(session, &multi)) {
-            drop(keys);
-            session.multi = Some(multi);
-            return self.execute_transaction(
-                worker,
-                session,
-                exec,
-                args,
-                reply,
-                from_master,
-                serve,
-            );
-        }
         if self.times_changed(worker, from_master, Flags::WRITE) {
             drop(keys);
             session.multi = Some(multi);
             return match self.admit_again(worker, session, exec, args) {
-                Ok(()) => {
-                    self.execute_transaction(worker, session, exec, args, reply, from_master, serve)
-                }
+                Ok(()) => self.execute_transaction(worker, session, exec, args, reply, from_master),
                 Err(Again::Held(reason)) => Next::Hold(reason),
                 Err(Again::Dropped) => Next::Close,
                 Err(Again::Refuse(error)) => self.refuse(session, Some(exec), &error, reply),
@@ -112,17 +103,8 @@ impl Node {
                 continue;
             }
             self.tell_monitors(worker, session, command, &args);
-            let outcome = self.run_one(
-                worker,
-                session,
-                command,
-                &args,
-                &mut keys,
-                reply,
-                from_master,
-                true,
-                serve,
-            );
+            let outcome =
+                self.run_one(worker, session, command, &args, &mut keys, reply, from_master, true);
             let failed = outcome.is_err();
             match outcome {
                 Ok(Outcome::Close) => next = Next::Close,
@@ -150,12 +132,44 @@ impl Node {
         worker.end_request(gate_before);
         drop(keys);
         worker.killed.drain(..).for_each(|client| self.kill_client(&client));
-        self.do_later();
         if !from_master && multi.queue.iter().any(|(command, _)| command.spec.name == "flushall") {
             self.save_emptied(worker);
         }
         crate::command::transactions::end(self, session);
         next
+    }
+
+    /// Takes the stripes of all queued commands, and of the blocked clients that they may serve.
+    fn hold_for_transaction(
+        &self,
+        worker: &Worker,
+        session: &Session,
+        multi: &Multi,
+        options: KeyOptions,
+        from_master: bool,
+    ) -> Result<Keys<'_>, Unavailable> {
+        let mut mask = self.transaction_mask(session, multi);
+        loop {
+            let mut keys =
+                Keys::new(self.lock_stripes(worker, mask, from_master)?, session.db, options);
+            if self.blocking.is_empty() || mask == self.keyspace.all() {
+                return Ok(keys);
+            }
+            for (command, args) in &multi.queue {
+                if matches!(command.spec.name, "select" | "move" | "copy") {
+                    mask = self.keyspace.all();
+                } else if command.spec.flags.contains(Flags::WRITE) {
+                    let args = args.as_args();
+                    for (at, _) in keys_of(command.spec, &args).unwrap_or_default() {
+                        let dbs = session.db..session.db + 1;
+                        mask.0 |= self.mask_with_waiters(&mut keys, dbs, &[args.at(at)]).0;
+                    }
+                }
+            }
+            if keys.held().mask().covers(mask) {
+                return Ok(keys);
+            }
+        }
     }
 
     fn transaction_mask(&self, session: &Session, multi: &Multi) -> StripeMask {
@@ -166,15 +180,19 @@ impl Node {
         }
         for (command, args) in &multi.queue {
             let flags = command.spec.flags;
-            // Those that walk the keyspace must not take stripes out of order, and a push must be
-            // able to serve everybody who waits.
-            if flags.intersects(Flags::WALKS | Flags::ALL_STRIPES)
-                || (flags.contains(Flags::WRITE) && !self.blocking.is_empty())
-            {
+            // Those that walk the keyspace must not take stripes out of order.
+            if flags.intersects(Flags::WALKS | Flags::ALL_STRIPES) {
                 return self.keyspace.all();
             }
             mask.0 |= self.mask_of(command, &args.as_args()).0;
         }
         mask
     }
+}
+
+fn is_long(multi: &Multi, keys: &Keys<'_>) -> bool {
+    let estimates =
+        multi.queue.iter().map(|(command, args)| cost::estimate(command, &args.as_args(), keys));
+    // The estimates do not follow a SELECT.
+    multi.db.is_some() || estimates.sum::<usize>() >= cost::LONG
 }

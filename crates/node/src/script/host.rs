@@ -35,8 +35,6 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub slot: Option<u16>,
     pub repl: i64,
     pub threshold_us: u64,
-    /// Serves other connections of this worker meanwhile.
-    pub serve: &'a mut dyn FnMut(),
     /// Present while it may come to nothing.
     pub shared: Option<Shared>,
     /// The script has to end.
@@ -191,7 +189,7 @@ impl Host for ScriptHost<'_, '_> {
         if self.running.is_late.load(Ordering::Relaxed) {
             self.node.after_pushes(self.worker);
         }
-        look_at_clock(self.node, self.running, self.called, self.threshold_us, self.serve)
+        look_at_clock(self.node, self.running, self.called, self.threshold_us)
     }
 
     fn log(&mut self, level: u8, line: &[u8]) {
@@ -213,14 +211,12 @@ impl Host for ScriptHost<'_, '_> {
     }
 }
 
-/// A run that takes long is made known, and the worker's other connections are served. False if it is to
-/// end.
+/// A run that takes long is made known. False if it is to end.
 pub(super) fn look_at_clock(
     node: &Node,
     running: &Arc<Running>,
     (name, args): (&str, &Args<'_>),
     threshold_us: u64,
-    serve: &mut dyn FnMut(),
 ) -> bool {
     if node.host.mono_us().saturating_sub(running.started_us) >= threshold_us {
         if !running.is_late.load(Ordering::Relaxed) {
@@ -233,7 +229,6 @@ pub(super) fn look_at_clock(
             );
             node.host.log(3, &line);
         }
-        serve();
     }
     if running.fate.killed() {
         node.host.log(2, KILLED);

@@ -309,7 +309,6 @@ fn run(
         slot,
         repl: scripting::REPL_AOF | scripting::REPL_REPLICA,
         threshold_us: if threshold == 0 { u64::MAX } else { threshold.saturating_mul(1000) },
-        serve: &mut *cx.serve,
         shared,
         over: false,
         again: false,
@@ -320,6 +319,7 @@ fn run(
     }
     let again = host.again;
     cx.node.scripts.end(&running);
+    cx.worker.was_busy |= running.is_late.load(Ordering::Relaxed);
     cx.keys.db = db;
     cx.session.select(db);
     (cx.session.protocol, cx.session.caching, cx.session.asking) = (protocol, caching, asking);

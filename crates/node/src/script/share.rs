@@ -100,8 +100,8 @@ impl ScriptHost<'_, '_> {
             Some(shared) => self.take_back(shared, ScriptStart::All),
             None => {
                 let (node, running, called) = (self.node, self.running, self.called);
-                let (threshold, serve) = (self.threshold_us, &mut *self.serve);
-                let mut go_on = || look_at_clock(node, running, called, threshold, &mut *serve);
+                let threshold = self.threshold_us;
+                let mut go_on = || look_at_clock(node, running, called, threshold);
                 self.over = !self.keys.held().wait_rest(&mut go_on);
             }
         }

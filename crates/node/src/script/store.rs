@@ -148,8 +148,8 @@ pub struct Scripts {
     cached_bytes: AtomicU64,
     /// Bytes of the interpreters of all workers, by worker.
     pub(crate) vm_eval: Mutex<BTreeMap<usize, u64>>,
-    /// There was such a script once.
-    had_late: AtomicBool,
+    /// `later` may have entries.
+    pub(super) has_later: AtomicBool,
     /// What could not be done while stripes were held for long.
     pub(super) later: Mutex<Vec<super::Later>>,
     /// Bytes of the functions' interpreter.
@@ -232,15 +232,8 @@ impl Scripts {
     pub(crate) fn set_late(&self, running: &Arc<Running>) {
         if !running.is_late.swap(true, Ordering::AcqRel) {
             lock(&self.late_ones).push(Arc::clone(running));
-            self.had_late.store(true, Ordering::Relaxed);
             self.late.fetch_add(1, Ordering::AcqRel);
         }
-    }
-
-    /// Something waits for the end of a long script.
-    #[inline]
-    pub(super) fn has_later(&self) -> bool {
-        self.had_late.load(Ordering::Relaxed) && !lock(&self.later).is_empty()
     }
 
     /// True while a script runs for too long.

@@ -113,7 +113,7 @@ struct Sums {
 
 impl Stats {
     fn command(&self, index: usize) -> Sums {
-        self.workers.iter().map(|worker| &worker.commands[index]).fold(
+        self.all.load().iter().map(|worker| &worker.commands[index]).fold(
             Sums::default(),
             |sums, stat| Sums {
                 calls: sums.calls + stat.calls.load(Relaxed),
@@ -129,14 +129,18 @@ impl Stats {
         let one = |worker: &std::sync::Arc<crate::WorkerStats>| {
             worker.commands.iter().map(|stat| stat.usec.load(Relaxed)).fold(0, u64::wrapping_add)
         };
-        self.workers.iter().map(one).fold(0, u64::wrapping_add)
+        self.all.load().iter().map(one).fold(0, u64::wrapping_add)
     }
 
     /// How often one command took how long, over all workers: the histogram's buckets.
     pub(crate) fn histogram(&self, index: usize) -> Vec<u64> {
         (0..HISTOGRAM_BUCKETS)
             .map(|bucket| {
-                self.workers.iter().map(|worker| worker.commands[index].histogram.get(bucket)).sum()
+                self.all
+                    .load()
+                    .iter()
+                    .map(|worker| worker.commands[index].histogram.get(bucket))
+                    .sum()
             })
             .collect()
     }

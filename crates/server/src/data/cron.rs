@@ -65,6 +65,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
     let (mut round, mut schedule) = (0u64, Schedule::default());
     let (mut rated_as_replica, mut was_replica) = (None, false);
+    rehash(node, 0);
     loop {
         os::thread::sleep(ROUND);
         round += 1;
@@ -82,6 +83,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         }
         tools.aof.watch(node);
         node.check_tracking();
+        node.do_later();
         if node.settings().config.maxmemory > 0 {
             node.check_memory();
         }
@@ -118,10 +120,14 @@ fn rate(node: &Node, tools: &Tools, rated_as_replica: &mut Option<bool>) {
 }
 
 /// Begins with another stripe each time: the indexes of all of them become stale together.
+/// It waits for each stripe, which is how `Keyspace::is_stalled` notices one that no client asks for.
 fn rehash(node: &Node, round: usize) {
     let (begun, stripes) = (Instant::now(), node.keyspace().stripes());
+    let (now, mut rng) = (node.now(), stdx::Prng::new(round as u64));
     let in_turn = (0..stripes).map(|offset| (round + offset) % stripes);
     for stripe in in_turn.take_while(|_| begun.elapsed() < ROUND) {
-        node.keyspace().hold(StripeMask(1 << stripe)).stripe(stripe).rehash_step(32);
+        let mut held = node.keyspace().hold(StripeMask::of(stripe));
+        held.stripe(stripe).rehash_step(32);
+        node.record_stripe(stripe, held.stripe(stripe), now, &mut rng);
     }
 }

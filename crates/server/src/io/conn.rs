@@ -43,8 +43,10 @@ pub struct Conn {
     pub unsent: bool,
     /// Its command is with the new master; the connection ends when the reply is out.
     pub leaving: bool,
-    /// It runs scripts, which stop its batches: requests are cut one by one.
-    pub runs_scripts: bool,
+    /// An event has announced the end of the input, so it is read until that is reached.
+    pub is_read_closed: bool,
+    /// Messages that came while a runner had the session. They must follow its replies.
+    pub postponed: Option<Box<Postponed>>,
     /// Bytes of the pushes that it has caused since it was last read while all mailboxes had room.
     pub pushed_bytes: usize,
     /// Bytes of the arguments of the command that waits.
@@ -61,6 +63,15 @@ pub struct Conn {
     pub last_read: u32,
     /// For [`Node::arrive_at_gate`].
     pub visit: node::GateVisit,
+}
+
+/// See [`Conn::postponed`].
+#[derive(Default)]
+pub struct Postponed {
+    /// In order.
+    pub messages: Vec<node::Message>,
+    /// Bytes of the pushes among them.
+    pub bytes: usize,
 }
 
 /// What a write left.
@@ -91,7 +102,8 @@ impl Conn {
             was_ended: false,
             unsent: false,
             leaving: false,
-            runs_scripts: false,
+            is_read_closed: false,
+            postponed: None,
             pushed_bytes: 0,
             argv_bytes: 0,
             class: 0,
@@ -152,6 +164,8 @@ impl Conn {
         let unread = self.input.len().saturating_sub(self.input_start);
         match self.session.blocked_on() {
             Some(BlockedOn::Keys(_)) => unread as u64 > config.client_query_buffer_limit,
+            // Its requests run even if the client has closed its side since.
+            _ if matches!(self.session.state(), State::Parked(_) | State::Lent) => true,
             _ => self.is_stopped() && unread > ahead,
         }
     }

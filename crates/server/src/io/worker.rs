@@ -9,12 +9,16 @@ mod forward;
 mod gate;
 mod messages;
 mod moves;
+mod parking;
 mod requests;
-mod scripts;
+mod runner;
 mod secure;
+mod standby;
 
 use self::moves::{Moves, Watcher};
+use self::parking::Parking;
 use self::requests::{Ahead, Round};
+use self::standby::Standby;
 use super::addr;
 use super::conn::{Conn, Flush};
 use super::gather::Gather;
@@ -25,7 +29,6 @@ use node::connection::{BlockedOn, State};
 use node::{ClientInfo, Message, Next, Node, ReplicaTask, Session, Worker};
 use os::mio::event::Source;
 use os::mio::{Events, Interest, Poll, Token};
-use os::sys;
 use os::time::Duration;
 use replication::commit::Dependency;
 use replication::{ConnId, MasterInput, Position};
@@ -46,6 +49,8 @@ const LISTENER_BASE: usize = usize::MAX / 2;
 const READ_BYTES: usize = 64 * 1024;
 /// A reply buffer above this is given out before the batch goes on.
 const REPLY_FLUSH_BYTES: usize = 256 * 1024;
+/// A pipeline that has run for this long yields to the other connections, us.
+const SLICE_US: u64 = 2000;
 /// Messages to one connection that are put together before they are sent, bytes.
 const QUEUE_BYTES: usize = 256 * 1024;
 /// Time in which the most bytes that waited to be sent are remembered, ms.
@@ -137,10 +142,7 @@ pub struct EventLoop {
     next_housekeeping: u64,
     /// `evicted_clients` when this worker has last closed those that are its own.
     evictions_seen: u64,
-    /// Connections with a script to be run.
-    scripts_due: Vec<usize>,
-    /// Room for the reply of the next one.
-    script_reply: Vec<u8>,
+    parking: Parking,
     /// Connections whose replies wait for the append-only file.
     gated: Vec<usize>,
     /// Some of them need not wait any more.
@@ -151,15 +153,13 @@ pub struct EventLoop {
     turn_began_us: u64,
     /// A clock that stands still while this worker is at work, us.
     idle_us: u64,
-    /// Stands in for `worker` while a script has that one.
-    spare: Option<Box<Worker>>,
+    /// Time on and off the cores of the current thread, as last read.
+    thread_times: Option<(u64, u64)>,
     /// The first worker's: how all are doing.
     watcher: Option<Box<Watcher>>,
     /// Number of serving workers that the connections were spread for.
     active_seen: usize,
     gather: Gather,
-    /// Messages about the session that a running script has.
-    after_script: Vec<Message>,
 }
 
 impl EventLoop {
@@ -167,9 +167,10 @@ impl EventLoop {
     pub fn new(
         shared: Arc<Shared>,
         poll: Poll,
-        worker: Worker,
+        mut worker: Worker,
         listeners: Vec<Listener>,
     ) -> std::io::Result<EventLoop> {
+        worker.mode = node::Mode::EventLoop;
         let workers = shared.handover.loads.len();
         let watcher = if worker.index == 0 { Watcher::new(workers) } else { None };
         let mut this = EventLoop {
@@ -189,18 +190,16 @@ impl EventLoop {
             round: Round::new(),
             next_housekeeping: 0,
             evictions_seen: 0,
-            scripts_due: Vec::new(),
-            script_reply: Vec::new(),
+            parking: Parking::default(),
             gated: Vec::new(),
             gate_open: false,
             is_carrying: false,
             turn_began_us: 0,
             idle_us: 0,
-            spare: None,
+            thread_times: None,
             watcher,
             active_seen: workers,
             gather: Gather::new(),
-            after_script: Vec::new(),
         };
         this.set_listeners(listeners)?;
         Ok(this)
@@ -236,44 +235,43 @@ impl EventLoop {
 
     /// Runs until the process ends.
     pub fn run(mut self) {
-        sys::ask_for_slices_of(300);
-        sys::ask_for_exact_timers();
-        sys::large_signal_stack();
-        crate::crash::this_is_worker(self.worker.index);
-        let mut events = Events::with_capacity(1024);
-        loop {
-            let timeout = self.timeout();
-            if let Err(error) = self.poll.poll(&mut events, Some(timeout))
-                && error.kind() != ErrorKind::Interrupted
-            {
-                panic!("epoll_wait failed: {error}");
-            }
-            self.stand_still();
-            self.tick();
-            self.turn_began_us = self.worker.now.mono_us;
-            self.idle_us = self
-                .turn_began_us
-                .wrapping_sub(self.worker.stats.cycle_usec.load(Ordering::Relaxed));
-            if self.shared.node.mailbox(self.worker.index).is_signalled() {
-                // Older than what clients have just sent: who learns of a write elsewhere and asks here gets the
-                // messages about it first.
-                self.take_messages();
-            }
-            self.run_events(&events);
-            self.run_scripts();
-            self.take_new_conns();
-            self.take_moved();
-            self.take_messages();
-            self.flush_unsent();
-            self.run_scripts();
-            self.housekeeping();
-            self.carry_on();
-            self.run_scripts();
-            self.after_round();
-            self.flush_unsent();
-            self.shared.node.help_expiry(self.count_turn());
-            self.let_requests_gather(&events);
+        self.tick();
+        self.turn_began_us = self.worker.now.mono_us;
+        Arc::new(Standby::default()).run(Some(Box::new(self)))
+    }
+
+    /// Waits for events and serves them. Parked connections follow, and then [`EventLoop::end_turn`].
+    fn begin_turn(&mut self, events: &mut Events) {
+        let timeout = self.timeout();
+        if let Err(error) = self.poll.poll(events, Some(timeout))
+            && error.kind() != ErrorKind::Interrupted
+        {
+            panic!("epoll_wait failed: {error}");
         }
+        self.stand_still();
+        self.tick();
+        self.turn_began_us = self.worker.now.mono_us;
+        self.idle_us =
+            self.turn_began_us.wrapping_sub(self.worker.stats.cycle_usec.load(Ordering::Relaxed));
+        if self.shared.node.mailbox(self.worker.index).is_signalled() {
+            // Older than what clients have just sent: who learns of a write elsewhere and asks here gets the
+            // messages about it first.
+            self.take_messages();
+        }
+        self.run_events(events);
+        self.take_new_conns();
+        self.take_moved();
+        self.take_messages();
+        self.flush_unsent();
+        self.housekeeping();
+        self.carry_on();
+    }
+
+    fn end_turn(&mut self, events: &Events) {
+        self.after_round();
+        self.flush_unsent();
+        self.shared.node.help_expiry(self.count_turn());
+        self.let_requests_gather(events);
     }
 
     /// Counts one turn of the loop; returns for how long it was at work, us.
@@ -299,9 +297,7 @@ impl EventLoop {
     /// Serves what has happened to sockets, and reads on where more may have come.
     fn run_events(&mut self, events: &Events) {
         if !self.yielding.is_empty() && !self.shared.node.has_full_mailbox() {
-            // Twice: the end may have come behind the last bytes meanwhile, and no event will tell of it again.
-            self.again
-                .extend(std::mem::take(&mut self.yielding).into_iter().flat_map(|at| [at, at]));
+            self.again.extend(std::mem::take(&mut self.yielding));
         }
         let again = std::mem::take(&mut self.again);
         let mut accept = std::mem::take(&mut self.accept_again);
@@ -319,11 +315,12 @@ impl EventLoop {
                         self.on_writable(at);
                     }
                     if event.is_readable() || event.is_read_closed() || event.is_error() {
-                        self.on_readable(at);
-                        if event.is_read_closed() {
-                            // The end came together with the last bytes: no other event will.
-                            self.again.push(at);
+                        if event.is_read_closed()
+                            && let Some(conn) = self.conns.get_mut(at)
+                        {
+                            conn.is_read_closed = true;
                         }
+                        self.on_readable(at);
                     }
                 }
             }
@@ -354,8 +351,12 @@ impl EventLoop {
         }
         // As of the last command: a sleep that is a little too long does no harm.
         let now = self.worker.now;
-        let mut ms = self.next_housekeeping.saturating_sub(now.mono().0);
-        if let Some(until) = self.worker.next_timeout() {
+        let mut ms =
+            self.next_housekeeping.saturating_sub(now.mono().0).min(self.parking.timeout_ms());
+        // No wait times out during a busy script.
+        if let Some(until) = self.worker.next_timeout()
+            && !self.shared.node.scripts().is_busy()
+        {
             ms = ms.min((until.0 - now.unix().0).max(0) as u64);
         }
         // Nobody tells when a mailbox has room again.
@@ -382,16 +383,8 @@ impl EventLoop {
     // ---- connections go ------------------------------------------------------------------
 
     fn close(&mut self, at: usize) {
-        if let Some(conn) = self.conns.get_mut(at)
-            && matches!(conn.session.state(), State::ScriptRunning)
-        {
-            // Its script goes on; it is closed behind it.
-            conn.closing = true;
-            return;
-        }
         let Some(mut conn) = self.conns.try_remove(at) else { return };
         conn.stream.say_farewell();
-        let node = self.node();
         let id = conn.session.id();
         conn.stream.deregister(self.poll.registry());
         self.by_client.remove(&id);
@@ -399,11 +392,18 @@ impl EventLoop {
         if let Some(feed) = &conn.feed {
             feed.close();
         }
-        let now = self.worker.now.mono();
         // While the node still knows whose they are: another thread would evict keys for them.
         (conn.input, conn.output) = Default::default();
-        node.session_ended(&mut conn.session);
-        if conn.session.is_replica {
+        // A lent session ends when its runner returns it.
+        if !matches!(conn.session.state(), State::Lent) {
+            self.end_session(&mut conn.session);
+        }
+    }
+
+    fn end_session(&self, session: &mut Session) {
+        let (node, id, now) = (&self.shared.node, session.id(), self.worker.now.mono());
+        node.session_ended(session);
+        if session.is_replica {
             self.shared.queues.drop_conn(id);
             node.master_input(now, MasterInput::Closed { conn: ConnId(id) }, None);
             self.publish_streaming();
@@ -567,6 +567,7 @@ impl EventLoop {
         self.balance();
         self.node().resume_migrations(&mut self.worker);
         self.shared.node.forget_flushed_scripts(&mut self.worker);
+        self.parking.forget_flushed_scripts(&self.shared.node);
         if resume {
             self.resume();
         }
@@ -579,7 +580,6 @@ impl EventLoop {
     fn after_round(&mut self) {
         if !self.gated.is_empty() {
             self.settle_gate();
-            self.run_scripts();
         }
         self.tell_growth();
         if !self.gated.is_empty() {

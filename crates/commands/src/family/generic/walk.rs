@@ -45,7 +45,6 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
                 }
             }
         });
-        (ctx.pause)();
     }
     reply.array_at(mark, count);
     Ok(Effect::None)

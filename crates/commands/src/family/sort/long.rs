@@ -18,9 +18,6 @@ pub(super) const SLICE: usize = 256;
 pub trait KeysInTurns {
     /// Runs `look` with the keys. An error if they can't be had now.
     fn with_keys(&mut self, look: &mut dyn FnMut(&mut Keys<'_>)) -> Result<(), CommandError>;
-
-    /// Called often, with no key in hand: gives others their turn now and then.
-    fn pause(&mut self);
 }
 
 /// For a command that holds its keys from beginning to end.
@@ -31,8 +28,6 @@ impl KeysInTurns for AtOnce<'_, '_> {
         look(self.0);
         Ok(())
     }
-
-    fn pause(&mut self) {}
 }
 
 /// Elements of a collection, one behind the other: copied fast.

@@ -157,7 +157,8 @@ impl EventLoop {
         for at in victims {
             let conn = &mut self.conns[at];
             conn.closing = true;
-            if conn.session.blocked_on().is_some() || conn.pending_output() == 0 {
+            let is_lent = matches!(conn.session.state(), State::Lent);
+            if conn.session.blocked_on().is_some() || (conn.pending_output() == 0 && !is_lent) {
                 self.close(at);
             }
         }
@@ -170,7 +171,6 @@ fn is_client(conn: &Conn) -> bool {
     let name = info.names.lock().map(|names| names.name.clone()).unwrap_or_default();
     matches!(info.kind(), ClientKind::Normal | ClientKind::Pubsub)
         && !node::is_sentinel(&name)
-        && !matches!(conn.session.state(), State::ScriptRunning)
         && !matches!(conn.session.blocked_on(), Some(BlockedOn::Shutdown))
 }
 

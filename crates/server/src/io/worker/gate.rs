@@ -97,15 +97,6 @@ impl EventLoop {
         }
     }
 
-    /// Both of the below, from within a script.
-    pub(super) fn turn_gate(&mut self) {
-        self.settle_gate();
-        self.tell_growth();
-        if !self.gated.is_empty() {
-            self.wait_at_gate();
-        }
-    }
-
     /// What this worker has put on the log goes to the file and to replicas.
     pub(super) fn tell_growth(&mut self) {
         if std::mem::take(&mut self.worker.log_grew) {

@@ -5,18 +5,26 @@ use super::*;
 impl EventLoop {
     pub(super) fn take_messages(&mut self) {
         let messages = self.shared.node.mailbox(self.worker.index).take();
-        if messages.is_empty() {
-            return;
+        if !messages.is_empty() {
+            self.handle_messages(messages);
         }
+    }
+
+    pub(super) fn handle_messages(&mut self, messages: Vec<Message>) {
         // Some may be for connections that are on their way here.
         self.take_moved();
         let (mut pump, mut answered) = (false, Vec::new());
         for message in messages {
             match message {
-                Message::CheckChannels { client } | Message::LeaveShard { client, .. }
+                Message::CheckChannels { client }
+                | Message::LeaveShard { client, .. }
+                | Message::Unblock { client, .. }
+                | Message::Feed { client, .. }
+                | Message::Close { client, flush: true }
                     if self.has_lent_session(client) =>
                 {
-                    self.after_script.push(message);
+                    let conn = &mut self.conns[self.by_client[&client]];
+                    conn.postponed.get_or_insert_default().messages.push(message);
                 }
                 Message::PushAll { clients, bytes } => {
                     for client in clients {
@@ -156,6 +164,19 @@ impl EventLoop {
         if conn.closing || silent || conn.session.info.killed.load(Ordering::Relaxed) {
             return;
         }
+        if matches!(conn.session.state(), State::Lent) {
+            let postponed = conn.postponed.get_or_insert_default();
+            postponed
+                .messages
+                .push(Message::Push { client: conn.session.id(), bytes: bytes.to_vec() });
+            postponed.bytes += bytes.len();
+            let waiting = postponed.bytes;
+            if conn.over_hard_limit(&self.worker.settings.config, waiting) {
+                self.shared.node.note_over_output_limit(&conn.session.info);
+                self.close(at);
+            }
+            return;
+        }
         if !self.hold_push(at, bytes) {
             self.queue(at, bytes);
         }
@@ -207,11 +228,13 @@ impl EventLoop {
         }
     }
 
-    /// True if the connection's session is with a script that runs.
+    /// True if the connection's session is with a runner.
     fn has_lent_session(&self, client: u64) -> bool {
-        self.by_client
-            .get(&client)
-            .is_some_and(|&at| matches!(self.conns[at].session.state(), State::ScriptRunning))
+        self.parking.has_jobs()
+            && self
+                .by_client
+                .get(&client)
+                .is_some_and(|&at| matches!(self.conns[at].session.state(), State::Lent))
     }
 
     /// Runs what CLIENT PAUSE held back.
@@ -239,13 +262,16 @@ impl EventLoop {
         let Some((_, args)) = conn.session.take_held() else { return };
         let mut reply = Reply::new(conn.session.protocol);
         self.worker.begin_turn();
-        match node.handle_first(&mut self.worker, &mut conn.session, &args.as_args(), &mut reply) {
+        match node.handle(&mut self.worker, &mut conn.session, &args.as_args(), &mut reply) {
             Next::Continue | Next::Blocked => {}
             next @ Next::Hold(_) => return conn.session.defer(next, args),
-            Next::Script => {
-                conn.session.defer(Next::Script, args);
-                self.scripts_due.push(at);
-                return;
+            Next::Long | Next::Park(_) => {
+                // A parked request waits in the input buffer.
+                let mut input = Vec::new();
+                resp::encode_command(&mut input, &args.as_args().iter().collect::<Vec<_>>());
+                input.extend_from_slice(&conn.input[conn.input_start..]);
+                (conn.input, conn.input_start) = (input, 0);
+                conn.decoder.start_over();
             }
             Next::Close => conn.closing = true,
         }

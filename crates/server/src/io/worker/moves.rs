@@ -49,10 +49,9 @@ impl Watcher {
         let sum = |of: fn(&Pulse) -> &AtomicU64| {
             pulses.iter().map(|pulse| of(pulse).load(Ordering::Relaxed)).sum::<u64>()
         };
-        let workers = &node.stats().workers()[..pulses.len()];
         let seen = Seen {
             at_us: now_us,
-            requests: workers.iter().map(|w| w.total_commands.load(Ordering::Relaxed)).sum(),
+            requests: node.stats().total_commands(),
             ran: sum(|pulse| &pulse.ran),
             waited: sum(|pulse| &pulse.waited),
             idle_ms: sys::idle_time_of_all_cores(),
@@ -121,8 +120,9 @@ impl EventLoop {
         }
         let (ran, waited) = sys::time_on_and_off_cores();
         let pulse = &moves.pulses[self.worker.index];
-        pulse.ran.store(ran, Ordering::Relaxed);
-        pulse.waited.store(waited, Ordering::Relaxed);
+        let before = self.thread_times.replace((ran, waited)).unwrap_or((ran, waited));
+        pulse.ran.fetch_add(ran.saturating_sub(before.0), Ordering::Relaxed);
+        pulse.waited.fetch_add(waited.saturating_sub(before.1), Ordering::Relaxed);
         if let Some(watcher) = &mut self.watcher {
             let active = watcher.look(&self.shared.node, &moves.pulses, &self.worker);
             moves.active.store(active, Ordering::Relaxed);

@@ -6,12 +6,12 @@
 //! requests cut one by one, and those left over when it stops (blocked, held, closing) are
 //! forgotten and cut again.
 
-use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, bump};
+use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump};
 use crate::io::conn::{Conn, Flush};
-use node::connection::{BlockedOn, State};
-use node::{Next, Node, Prepared, Stray, Worker};
+use node::connection::{BlockedOn, ParkReason};
+use node::{Next, Node, Prepared, Session, Stray, Worker};
 use replication::{ConnId, MasterInput};
-use resp::{Args, Batch, Limits, ProtocolError, Reply};
+use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
@@ -39,30 +39,19 @@ pub(super) struct Ahead {
 
 impl Ahead {
     /// Cuts the next requests of a connection. What is left of `bytes` begins behind them.
-    fn cut(
+    pub(super) fn cut(
         &mut self,
         node: &Node,
         worker: &Worker,
-        conn: &mut Conn,
+        session: &Session,
+        decoder: &mut Decoder,
         bytes: &[u8],
     ) -> Result<(), ProtocolError> {
-        self.cut_up_to(if conn.runs_scripts { 1 } else { AHEAD }, node, worker, conn, bytes)
-    }
-
-    /// The same, and no more than `most` of them.
-    pub(super) fn cut_up_to(
-        &mut self,
-        most: usize,
-        node: &Node,
-        worker: &Worker,
-        conn: &mut Conn,
-        bytes: &[u8],
-    ) -> Result<(), ProtocolError> {
-        let authenticated = !node.must_authenticate(&conn.session);
+        let authenticated = !node.must_authenticate(session);
         let limits = Limits { bulk_max: worker.settings.config.proto_max_bulk_len, authenticated };
-        let most = if authenticated { most.min(AHEAD) } else { 1 };
-        conn.decoder.decode_ahead(bytes, &limits, most, &mut self.batch)?;
-        node.prepare_batch(&conn.session, &self.batch, bytes, &mut self.prepared);
+        let most = if authenticated { AHEAD } else { 1 };
+        decoder.decode_ahead(bytes, &limits, most, &mut self.batch)?;
+        node.prepare_batch(session, &self.batch, bytes, &mut self.prepared);
         Ok(())
     }
 
@@ -142,14 +131,20 @@ impl EventLoop {
         round.end = start + read;
         let Some(conn) = conns.get_mut(at) else { return };
         conn.in_round = true;
-        // Scripts, too, are cut ahead once, so that their keys are loaded together.
-        conn.runs_scripts = false;
         if round.aheads.len() == round.arrived.len() {
             round.aheads.push(Ahead::default());
         }
         let ahead = &mut round.aheads[round.arrived.len()];
         if !conn.is_stopped()
-            && ahead.cut(&shared.node, worker, conn, &round.bytes[start..round.end]).is_err()
+            && ahead
+                .cut(
+                    &shared.node,
+                    worker,
+                    &conn.session,
+                    &mut conn.decoder,
+                    &round.bytes[start..round.end],
+                )
+                .is_err()
         {
             // Found again, and said, when its turn comes.
             ahead.clear();
@@ -268,7 +263,7 @@ impl EventLoop {
         if !keep {
             self.close(at);
         } else if let Some(conn) = self.conns.get_mut(at)
-            && (more || conn.stream.has_more())
+            && (more || conn.is_read_closed || conn.stream.has_more())
         {
             if conn.has_sent_enough(0, &self.worker.settings.config) {
                 conn.more_to_read = true;
@@ -296,7 +291,7 @@ impl EventLoop {
     /// rest belongs into the connection's own buffer, before [`Conn::hold_to_limit`]), and false if the connection has to be closed at
     /// once.
     fn run_requests(&mut self, at: usize, bytes: &[u8], ahead: &mut Ahead) -> (usize, bool) {
-        let EventLoop { shared, worker, conns, reply_buffer, scripts_due, gated, .. } = self;
+        let EventLoop { shared, worker, conns, reply_buffer, parking, gated, .. } = self;
         let Some(conn) = conns.get_mut(at) else { return (bytes.len(), true) };
         if conn.session.info.killed.load(Ordering::Relaxed) {
             // The message that closes it is on its way; who sent CLIENT KILL has its answer already.
@@ -316,9 +311,7 @@ impl EventLoop {
             conn.input = Vec::new();
         }
         conn.session.info.qbuf.store((bytes.len() - used) as u64, Ordering::Relaxed);
-        if matches!(conn.session.state(), State::ScriptDue(_)) {
-            scripts_due.push(at);
-        }
+        parking.note(at, &conn.session);
         // Behind writes that CLIENT REPLY has silenced the next reply waits.
         if alive && (!reply.is_empty() || worker.has_written()) {
             bump(&worker.stats.writes, u64::from(!reply.is_empty()));
@@ -374,10 +367,11 @@ fn run_batches(
     reply: &mut Reply,
 ) -> (usize, bool) {
     let (mut used, mut alive) = (0, true);
+    let until_us = worker.now.mono_us + SLICE_US;
     while alive && !conn.is_stopped() && used < bytes.len() {
         let rest = &bytes[used..];
         if ahead.batch.is_empty() {
-            if let Err(error) = ahead.cut(node, worker, conn, rest) {
+            if let Err(error) = ahead.cut(node, worker, &conn.session, &mut conn.decoder, rest) {
                 reply.error(&format!("ERR {error}"));
                 conn.closing = true;
                 break;
@@ -391,9 +385,8 @@ fn run_batches(
             }
         }
         let ran;
-        (ran, alive) = run_batch(node, worker, conn, ahead, rest, reply);
-        used += ahead.batch.end(ran - 1);
-        conn.runs_scripts &= matches!(conn.session.state(), State::ScriptDue(_));
+        (ran, alive) = run_batch(node, worker, conn, ahead, rest, reply, until_us);
+        used += ran.checked_sub(1).map_or(0, |last| ahead.batch.end(last));
         if ran < ahead.batch.len() {
             conn.decoder.start_over();
         }
@@ -407,7 +400,7 @@ fn run_batches(
     (used, alive)
 }
 
-/// Runs the requests of a batch, at least one. Returns how many ran, and false if the connection has
+/// Runs the requests of a batch, until `until_us` at most. Returns how many ran, and false if the connection has
 /// to be closed at once.
 fn run_batch(
     node: &Node,
@@ -416,8 +409,13 @@ fn run_batch(
     ahead: &Ahead,
     bytes: &[u8],
     reply: &mut Reply,
+    until_us: u64,
 ) -> (usize, bool) {
     for (index, prepared) in ahead.prepared.iter().enumerate() {
+        if worker.now.mono_us >= until_us {
+            conn.session.park(ParkReason::NextTurn);
+            return (index, true);
+        }
         let args = ahead.batch.args(index, bytes);
         if args.is_empty() {
             if conn.session.is_replica {
@@ -430,23 +428,12 @@ fn run_batch(
             crate::log::write(crate::log::WARNING, HTTP_WARNING);
             return (index + 1, false);
         }
-        let (mark, is_replica) = (reply.mark(), conn.session.info.replica.load(Ordering::Relaxed));
-        let next = node.handle_prepared(worker, &mut conn.session, *prepared, &args, reply, None);
-        let is_harmful = |first: &u8| *first == b'-' || !args.is(0, "replconf");
-        if is_replica && reply.since(mark).first().is_some_and(is_harmful) {
-            let command = prepared.command.map_or("<unknown>", |command| command.spec.name);
-            refuse_to_answer(node, worker, conn, reply.since(mark), command);
-            reply.rewind(mark);
-            return (index + 1, false);
-        }
-        match next {
-            Next::Continue => {}
-            Next::Blocked => conn.argv_bytes = bytes_of(&args),
-            Next::Hold(_) | Next::Script => {
-                conn.argv_bytes = bytes_of(&args);
-                conn.session.defer(next, args.to_owned_args());
-            }
-            Next::Close => conn.closing = true,
+        match run_request(node, worker, &mut conn.session, *prepared, &args, reply) {
+            Step::Done => {}
+            Step::Waits(bytes) => conn.argv_bytes = bytes,
+            Step::Parked => return (index, true),
+            Step::Close => conn.closing = true,
+            Step::Abort => return (index + 1, false),
         }
         if reply.len() >= REPLY_FLUSH_BYTES {
             let alive = send(node, worker, conn, reply);
@@ -463,15 +450,67 @@ fn run_batch(
     (ahead.prepared.len(), true)
 }
 
+/// What a request means for its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Done,
+    /// It is blocked or held, and keeps this many bytes of arguments.
+    Waits(usize),
+    /// It has not run, and stays in the input.
+    Parked,
+    /// Close after sending the replies.
+    Close,
+    /// Close at once.
+    Abort,
+}
+
+/// Runs one request and updates the session's state.
+#[inline]
+pub(super) fn run_request(
+    node: &Node,
+    worker: &mut Worker,
+    session: &mut Session,
+    prepared: Prepared,
+    args: &Args<'_>,
+    reply: &mut Reply,
+) -> Step {
+    let (mark, is_replica) = (reply.mark(), session.info.replica.load(Ordering::Relaxed));
+    let next = node.handle_prepared(worker, session, prepared, args, reply);
+    let is_harmful = |first: &u8| *first == b'-' || !args.is(0, "replconf");
+    if is_replica && reply.since(mark).first().is_some_and(is_harmful) {
+        let command = prepared.command.map_or("<unknown>", |command| command.spec.name);
+        refuse_to_answer(node, worker, session, reply.since(mark), command);
+        reply.rewind(mark);
+        return Step::Abort;
+    }
+    match next {
+        Next::Continue => Step::Done,
+        Next::Close => Step::Close,
+        Next::Blocked => Step::Waits(bytes_of(args)),
+        Next::Hold(_) => {
+            session.defer(next, args.to_owned_args());
+            Step::Waits(bytes_of(args))
+        }
+        Next::Long => {
+            session.park(ParkReason::Runner);
+            Step::Parked
+        }
+        Next::Park(obstacle) => {
+            session.park(ParkReason::Lock(obstacle));
+            Step::Parked
+        }
+    }
+}
+
 /// What a replica is sent is the stream: a reply would damage it. So its connection ends when it says
 /// something that has one. (REPLCONF is answered where the machine of replication wants that, unless it is refused.)
 /// Source: redis 7.0 `networking.c:_addReplyToBufferOrList`.
 #[cold]
-fn refuse_to_answer(node: &Node, worker: &Worker, conn: &Conn, reply: &[u8], command: &str) {
+fn refuse_to_answer(node: &Node, worker: &Worker, session: &Session, reply: &[u8], command: &str) {
     if reply.first() == Some(&b'-') {
         node.note_stray_error(Stray::Replica, reply, command);
     }
-    let client = conn.session.info.line(worker.now.mono().0, command);
+    let client = session.info.line(worker.now.mono().0, command);
     crate::log::write(
         crate::log::WARNING,
         &format!("Replica generated a reply to command '{command}', disconnecting it: {client}"),
@@ -480,7 +519,7 @@ fn refuse_to_answer(node: &Node, worker: &Worker, conn: &Conn, reply: &[u8], com
 
 /// Sends replies, or keeps them until what they depend on is on disk. False if the connection is
 /// broken, or has too much waiting.
-fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) -> bool {
+pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) -> bool {
     if worker.depends_on_file() {
         let mut needs = worker.take_dependence();
         if !node.may_send(&mut needs) {

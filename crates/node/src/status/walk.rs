@@ -1,0 +1,146 @@
+//! The keyspace figures of INFO, summed stripe by stripe.
+//!
+//! A stripe that a long command holds contributes its last known figures, so that monitoring goes on.
+
+use crate::{Node, NodeCtx, Now, lock};
+use keyspace::{Held, StripeData, StripeMask};
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
+use stdx::Prng;
+
+/// A command that has held its stripes for this long is not waited for.
+const LONG_US: u64 = 2000;
+
+/// Sums over all stripes, each of them right for its own moment.
+#[derive(Default)]
+pub(crate) struct KeyspaceWalk {
+    /// By database.
+    pub(crate) dbs: Vec<DbSums>,
+    pub(super) stats: keyspace::KeyspaceStats,
+    /// Different keys that somebody waits for.
+    pub(super) waited_keys: usize,
+    /// Different keys that somebody watches.
+    pub(super) watched_keys: usize,
+    /// Times that clients of this replica have given to keys.
+    pub(super) own_times: usize,
+}
+
+/// Sums of one database.
+#[derive(Clone, Default)]
+pub(crate) struct DbSums {
+    /// Keys.
+    pub(crate) keys: u64,
+    /// Keys with an expiry time.
+    pub(crate) volatile: u64,
+    /// Bytes of the tables, without the entries.
+    pub(crate) table_bytes: u64,
+    /// Bytes of the expiry indexes.
+    pub(crate) index_bytes: u64,
+    pub(super) ttl_sum: u64,
+    pub(super) ttl_samples: u64,
+    /// Hashes that have fields with a time.
+    pub(super) timed_hashes: u64,
+}
+
+/// Keys looked at per stripe and database to find one for the mean time to live.
+const TTL_TRIES: usize = 16;
+
+/// The figures of one stripe. `totals.dbs` is unused, because most databases are empty.
+#[derive(Default)]
+struct StripeSums {
+    totals: KeyspaceWalk,
+    dbs: Vec<(usize, DbSums)>,
+}
+
+/// The last known figures, by stripe.
+#[derive(Default)]
+pub(crate) struct LastSums(Mutex<BTreeMap<usize, StripeSums>>);
+
+impl Node {
+    /// Records the figures of a held stripe. Call it periodically while the data changes.
+    pub fn record_stripe(&self, index: usize, stripe: &StripeData, now: Now, rng: &mut Prng) {
+        let mut sums = StripeSums::default();
+        sums.totals.stats = stripe.stats();
+        sums.totals.watched_keys = stripe.watched_keys();
+        sums.totals.own_times = stripe.own_times();
+        let now = now.unix().0;
+        for number in 0..self.keyspace.databases() {
+            let db = stripe.db(number);
+            if stripe.has_waiters() {
+                sums.totals.waited_keys += stripe.waited_keys(number).len();
+            }
+            if db.is_empty() {
+                continue;
+            }
+            let tries = if db.volatile() == 0 { 0 } else { TTL_TRIES };
+            let expiry =
+                (0..tries).filter_map(|_| db.table().random(rng)?.stamp()).find(|&at| at > now);
+            let figures = DbSums {
+                keys: db.len() as u64,
+                volatile: db.volatile() as u64,
+                table_bytes: db.table().mem_usage() as u64,
+                index_bytes: db.expires().mem_usage() as u64,
+                ttl_sum: expiry.map_or(0, |at| (at - now) as u64),
+                ttl_samples: expiry.is_some().into(),
+                timed_hashes: db.timed_hashes() as u64,
+            };
+            sums.dbs.push((number, figures));
+        }
+        lock(&self.stats.last_sums.0).insert(index, sums);
+    }
+
+    fn runs_long_command(&self) -> bool {
+        let long_ago = 1..self.host.mono_us().saturating_sub(LONG_US);
+        self.stats
+            .all
+            .load()
+            .iter()
+            .any(|stats| long_ago.contains(&stats.locked_at_us.load(Relaxed)))
+    }
+}
+
+impl KeyspaceWalk {
+    pub(crate) fn new(cx: &mut NodeCtx<'_, '_>) -> KeyspaceWalk {
+        KeyspaceWalk::over(cx.node, cx.keys.held(), cx.worker.now, &mut cx.worker.rng)
+    }
+
+    /// `held` has all stripes or none.
+    pub(super) fn over(node: &Node, held: &mut Held<'_>, now: Now, rng: &mut Prng) -> KeyspaceWalk {
+        let space = held.space();
+        for index in 0..space.stripes() {
+            if held.mask().has(index) {
+                node.record_stripe(index, held.stripe(index), now, rng);
+            } else if let Some(mut one) =
+                space.hold_unless(StripeMask::of(index), &|| node.runs_long_command())
+            {
+                node.record_stripe(index, one.stripe(index), now, rng);
+            }
+        }
+        let dbs = vec![DbSums::default(); space.databases()];
+        let mut walk = KeyspaceWalk { dbs, ..KeyspaceWalk::default() };
+        lock(&node.stats.last_sums.0).values().for_each(|sums| walk.add(sums));
+        walk
+    }
+
+    fn add(&mut self, StripeSums { totals, dbs }: &StripeSums) {
+        self.stats.hits += totals.stats.hits;
+        self.stats.misses += totals.stats.misses;
+        self.stats.expired += totals.stats.expired;
+        self.stats.evicted += totals.stats.evicted;
+        self.stats.expired_fields += totals.stats.expired_fields;
+        self.watched_keys += totals.watched_keys;
+        self.waited_keys += totals.waited_keys;
+        self.own_times += totals.own_times;
+        for (number, db) in dbs {
+            let sums = &mut self.dbs[*number];
+            sums.keys += db.keys;
+            sums.volatile += db.volatile;
+            sums.timed_hashes += db.timed_hashes;
+            sums.table_bytes += db.table_bytes;
+            sums.index_bytes += db.index_bytes;
+            sums.ttl_samples += db.ttl_samples;
+            sums.ttl_sum = sums.ttl_sum.saturating_add(db.ttl_sum);
+        }
+    }
+}
