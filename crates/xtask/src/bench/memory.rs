@@ -81,7 +81,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
 type Collection = fn(u64) -> Vec<String>;
 
 /// What one small collection is.
-const COLLECTIONS: &[(&str, Collection)] = &[
+pub const COLLECTIONS: &[(&str, Collection)] = &[
     ("hash of 10", |number| {
         collection("HSET", number, 10, |at| {
             vec![format!("field:{at:04}"), format!("value:{at:04}")]

@@ -12,6 +12,7 @@ mod failover;
 mod growth;
 mod load;
 mod memory;
+mod peers;
 mod probe;
 mod report;
 mod shapes;
@@ -24,6 +25,7 @@ mod throughput;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::e2e;
 use crate::server::Program;
@@ -31,9 +33,9 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of throughput, commands, survey, memory, growth, stalls, sync, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, growth, stalls, sync, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
-    /// Rounds (throughput) or runs (failover).
+    /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
     rounds: Option<usize>,
     /// The server under test; the default is the release build of redoubt, or $REDOUBT_BIN. `redis-server` proves the tool.
@@ -48,6 +50,8 @@ pub struct Options {
     /// An error when a bound is missed.
     #[arg(long)]
     strict: bool,
+    #[command(flatten)]
+    peers: peers::Options,
 }
 
 /// What a measurement is given.
@@ -59,12 +63,14 @@ struct Setting {
     rounds: Option<usize>,
     quick: bool,
     size: Option<u64>,
+    peers: peers::Options,
 }
 
 type Measurement = fn(&Setting) -> Result<report::Report>;
 
 /// All measurements.
 const ALL: &[(&str, Measurement)] = &[
+    ("peers", peers::run),
     ("throughput", throughput::run),
     ("commands", commands::run),
     ("survey", survey::run),
@@ -100,6 +106,12 @@ pub fn run(options: &Options) -> Result<()> {
     if options.program.is_none() {
         e2e::build_product()?;
     }
+    if is_wanted("peers") {
+        // While the network is still reachable.
+        crate::newer::install()?;
+    }
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let isolated = std::env::var_os(OWN_NETWORK).is_some();
     let isolates = !isolated && rustix::process::geteuid().is_root();
     if isolates && options.names != [NEEDS_NETWORK] {
@@ -119,13 +131,15 @@ pub fn run(options: &Options) -> Result<()> {
         rounds: options.rounds,
         quick: options.quick,
         size: options.size,
+        peers: options.peers.clone(),
     };
     let chosen: Vec<_> = ALL
         .iter()
         .filter(|(name, _)| is_wanted(name))
         .filter(|(name, _)| if *name == NEEDS_NETWORK { !isolated } else { !isolates })
         .collect();
-    if !setting.quick {
+    // `peers` takes medians over rounds, and does not time the filling of its large data sets.
+    if !setting.quick && options.names != ["peers"] {
         touch_memory()?;
     }
     let (mut met, mut missed) = (0, 0);

@@ -106,12 +106,18 @@ pub struct Report {
     /// How it was measured, in a sentence.
     about: String,
     rows: Vec<Row>,
+    markdown: Option<String>,
 }
 
 impl Report {
     /// An empty report.
     pub fn new(name: &str, about: impl Into<String>) -> Report {
-        Report { name: name.to_owned(), about: about.into(), rows: Vec::new() }
+        Report { name: name.to_owned(), about: about.into(), rows: Vec::new(), markdown: None }
+    }
+
+    /// Shows these tables in place of the standard one.
+    pub fn with_markdown(self, tables: String) -> Report {
+        Report { markdown: Some(tables), ..self }
     }
 
     /// Adds a row and shows it.
@@ -139,7 +145,11 @@ impl Report {
         Ok(())
     }
 
-    fn table(&self) -> String {
+    /// The report in Markdown.
+    pub fn table(&self) -> String {
+        if let Some(tables) = &self.markdown {
+            return tables.clone();
+        }
         let mut text = format!("### {}\n\n{}\n\n", self.name, self.about);
         text.push_str("| what | unit | redis-server | ours | ratio | bound | |\n|---|---|---|---|---|---|---|\n");
         for row in &self.rows {
@@ -194,7 +204,7 @@ fn line(row: &Row) -> String {
 }
 
 /// Three significant digits or so.
-fn figure(number: f64) -> String {
+pub fn figure(number: f64) -> String {
     match number.abs() {
         size if size >= 100.0 => format!("{number:.0}"),
         size if size >= 10.0 => format!("{number:.1}"),

@@ -1,0 +1,244 @@
+//! Redoubt beside Redis 8.8 and Valkey 9.1, all with default settings apart from save points.
+
+mod celery;
+mod scenarios;
+mod table;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use self::table::{Series, Table};
+use super::Setting;
+use super::report::Report;
+use crate::server::{Program, Server};
+use crate::{newer, paths};
+
+/// The command line's options for this measurement.
+#[derive(Clone, clap::Args)]
+#[group(id = "peers")]
+pub struct Options {
+    /// Only these parts of `peers`, such as pipeline-16,tls,idle.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
+    /// What `peers` compares with: a name or a command line, such as "old/redoubt server".
+    #[arg(long, default_values = ["redis-8.8", "valkey-9.1"])]
+    peer: Vec<String>,
+    /// Writes the tables of `peers` into docs/benchmarks.md.
+    #[arg(long, conflicts_with_all = ["only", "peer"])]
+    update_docs: bool,
+}
+
+type Part = fn(&Bench, &mut Table) -> Result<()>;
+
+const PARTS: &[(&str, Part)] = &[
+    ("pipeline-16", |bench, table| commands(bench, table, 16)),
+    ("pipeline-1", |bench, table| commands(bench, table, 1)),
+    ("replicas", scenarios::replicas),
+    ("tls", scenarios::tls),
+    ("cache", scenarios::cache),
+    ("celery", celery::run),
+    ("connections", scenarios::connections),
+    ("idle", scenarios::idle),
+    ("collections", scenarios::collections),
+    ("keys", scenarios::many_keys),
+];
+
+/// In these lines `#` stands for a random number and `$` for a 64-byte value.
+const SET: &str = "SET key:# $";
+const GET: &str = "GET key:#";
+const KEYS: u64 = 100_000;
+/// Requests in one turn without pipelining.
+const UNPIPELINED: u64 = 20_000;
+
+/// Each with its requests per turn at pipeline 16. The collections are single hot keys, as in
+/// redis-benchmark's own tests, and a command reads what the ones before it wrote.
+const COMMANDS: &[(&str, u64)] = &[
+    (SET, 250_000),
+    (GET, 250_000),
+    ("INCR counter:#", 250_000),
+    ("LPUSH list $", 250_000),
+    ("LRANGE list 0 99", 25_000),
+    ("LPOP list", 250_000),
+    ("SADD set member:#", 250_000),
+    ("HSET hash field:# $", 250_000),
+    ("ZADD zset # member:#", 150_000),
+    ("ZRANGEBYSCORE zset # +inf LIMIT 0 10", 100_000),
+    (
+        "MSET key:# $ key:# $ key:# $ key:# $ key:# $ key:# $ key:# $ key:# $ key:# $ key:# $",
+        60_000,
+    ),
+    ("XADD stream * field $", 200_000),
+    ("EVAL return(redis.call('GET',KEYS[1])) 1 key:#", 120_000),
+    ("PUBLISH channel $", 250_000),
+];
+
+struct Bench {
+    /// Redoubt first.
+    programs: Vec<Program>,
+    redis_benchmark: PathBuf,
+    rounds: usize,
+    /// Divides all sizes.
+    scale: u64,
+}
+
+/// One run of redis-benchmark.
+#[derive(Clone, Copy)]
+struct Turn<'a> {
+    line: &'a str,
+    pipeline: u64,
+    requests: u64,
+    keys: u64,
+    flags: &'a [&'a str],
+}
+
+impl<'a> Turn<'a> {
+    fn new(line: &'a str, pipeline: u64) -> Turn<'a> {
+        let listed = COMMANDS.iter().find(|(known, _)| *known == line && pipeline > 1);
+        let requests = listed.map_or(UNPIPELINED, |(_, requests)| *requests);
+        Turn { line, pipeline, requests, keys: KEYS, flags: &[] }
+    }
+
+    fn name(&self) -> &str {
+        self.line.split(' ').next().unwrap_or_default()
+    }
+}
+
+/// The measurement.
+pub fn run(setting: &Setting) -> Result<Report> {
+    let options = &setting.peers;
+    let names: Vec<_> = PARTS.iter().map(|(name, _)| *name).collect();
+    for part in &options.only {
+        ensure!(names.contains(&part.as_str()), "there is no part {part:?}; choose from {names:?}");
+    }
+    let mut programs = vec![setting.ours.clone()];
+    for peer in &options.peer {
+        programs.push(newer::program(peer)?);
+    }
+    let bench = Bench {
+        redis_benchmark: newer::install()?.join("redis-8.8/bin/redis-benchmark"),
+        rounds: setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 }).max(1),
+        scale: if setting.quick { 10 } else { 1 },
+        programs,
+    };
+    let mut table = Table::new(bench.programs.iter().map(|program| program.name.clone()).collect());
+    for (name, part) in PARTS {
+        if options.only.is_empty() || options.only.iter().any(|only| only == name) {
+            part(&bench, &mut table).context(*name)?;
+        }
+    }
+    let report = table.into_report(&describe(&bench)?);
+    if options.update_docs {
+        update_docs(&report.table())?;
+    }
+    Ok(report)
+}
+
+fn describe(bench: &Bench) -> Result<String> {
+    let info = std::fs::read_to_string("/proc/cpuinfo")?;
+    let model =
+        info.lines().find_map(|line| Some(line.strip_prefix("model name")?.split_once(": ")?.1));
+    let (model, cores) =
+        (model.unwrap_or(std::env::consts::ARCH), std::thread::available_parallelism()?);
+    let load = std::fs::read_to_string("/proc/loadavg")?;
+    let load = load.split(' ').nth(1).unwrap_or_default();
+    let (rounds, size) =
+        (bench.rounds, if bench.scale > 1 { " at a tenth of the size" } else { "" });
+    Ok(format!(
+        "Measured on {cores} cores ({model}) in {rounds} rounds{size}. The five-minute load average was {load}, benchmark included."
+    ))
+}
+
+fn update_docs(tables: &str) -> Result<()> {
+    const BEGIN: &str = "<!-- begin: cargo xtask bench peers --update-docs -->\n";
+    const END: &str = "<!-- end -->";
+    let path = paths::root().join("docs/benchmarks.md");
+    let page = std::fs::read_to_string(&path)?;
+    let parts =
+        page.split_once(BEGIN).and_then(|(head, rest)| Some((head, rest.split_once(END)?.1)));
+    let (head, tail) = parts.context("docs/benchmarks.md lacks its markers")?;
+    Ok(std::fs::write(&path, format!("{head}{BEGIN}\n{tables}\n{END}{tail}"))?)
+}
+
+fn commands(bench: &Bench, table: &mut Table, pipeline: u64) -> Result<()> {
+    let servers = bench.start(&[])?;
+    for server in &servers {
+        scenarios::fill(server, KEYS, 64)?;
+    }
+    let mut rows = Vec::new();
+    for (line, _) in COMMANDS {
+        let turn = Turn::new(line, pipeline);
+        rows.push((
+            turn.name().to_owned(),
+            bench.interleave(|at| bench.drive(&servers[at], turn))?,
+        ));
+    }
+    table.add_commands(pipeline, &rows);
+    Ok(())
+}
+
+impl Bench {
+    fn start(&self, directives: &[(&str, &str)]) -> Result<Vec<Server>> {
+        self.programs.iter().map(|program| Server::start(program, directives)).collect()
+    }
+
+    /// Measures each program once per round, starting with another one each time.
+    fn interleave<const N: usize>(
+        &self,
+        mut measure: impl FnMut(usize) -> Result<[f64; N]>,
+    ) -> Result<[Series; N]> {
+        let count = self.programs.len();
+        let mut all = std::array::from_fn(|_| Series(vec![Vec::new(); count]));
+        for at in (0..self.rounds).flat_map(|round| (0..count).map(move |at| (round + at) % count))
+        {
+            for (series, figure) in all.iter_mut().zip(measure(at)?) {
+                series.0[at].push(figure);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns CPU microseconds per request, the p99 in milliseconds, and thousands of requests per second.
+    fn drive(&self, server: &Server, turn: Turn<'_>) -> Result<[f64; 3]> {
+        let requests = turn.requests / self.scale;
+        let mut command = Command::new(&self.redis_benchmark);
+        for (flag, number) in [
+            ("-p", server.port.into()),
+            ("-c", 50),
+            ("-P", turn.pipeline),
+            ("-n", requests),
+            ("-r", turn.keys),
+        ] {
+            command.arg(flag).arg(number.to_string());
+        }
+        let line = turn.line.replace('#', "__rand_int__").replace('$', &"v".repeat(64));
+        command.arg("--csv").args(turn.flags).args(line.split(' '));
+        let (cpu, output) = cpu_of(server, || Ok(command.output()?))?;
+        ensure!(
+            output.status.success(),
+            "{}: {}",
+            server.name,
+            String::from_utf8_lossy(&output.stderr)
+        );
+        // The last line ends with: rate, mean, min, p50, p95, p99, max.
+        let text = String::from_utf8_lossy(&output.stdout);
+        let from_end = |at| -> Result<f64> {
+            Ok(text.trim().rsplit(',').nth(at).context("no figures")?.trim_matches('"').parse()?)
+        };
+        Ok([cpu / requests as f64, from_end(1)?, from_end(6)? / 1e3])
+    }
+}
+
+/// The server's CPU microseconds during `work`, none of whose requests may fail.
+fn cpu_of<T>(server: &Server, work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
+    let before = server.run_micros()?;
+    let result = work()?;
+    // The kernel books a thread's time when it goes to sleep.
+    std::thread::sleep(Duration::from_millis(2));
+    let cpu = server.run_micros()? - before;
+    let errors = server.client()?.info_field("stats", "total_error_replies")?;
+    ensure!(errors == "0", "{} answered {errors} requests with an error", server.name);
+    Ok((cpu, result))
+}

@@ -1,0 +1,124 @@
+//! Ratios to the better peer, and the Markdown tables that show them.
+
+use crate::bench::report::{Bound, Report, Row, figure, median};
+
+/// One figure by program, Redoubt first, and then by round.
+pub struct Series(pub Vec<Vec<f64>>);
+
+impl Series {
+    /// Redoubt's figure in each round, divided by that of the peer with the lower median.
+    pub fn ratios(&self) -> Vec<f64> {
+        let better = self.0[1..].iter().min_by(|a, b| median(a).total_cmp(&median(b)));
+        self.0[0].iter().zip(better.into_iter().flatten()).map(|(ours, peer)| ours / peer).collect()
+    }
+
+    fn medians(&self) -> String {
+        self.0.iter().map(|rounds| figure(median(rounds))).collect::<Vec<_>>().join(" / ")
+    }
+
+    fn cells(&self) -> String {
+        format!("{} | {}", self.medians(), with_spread(&self.ratios()))
+    }
+}
+
+/// The geometric mean of several figures' ratios, for each round.
+pub fn mean_ratios<'a>(all: impl Iterator<Item = &'a Series>) -> Vec<f64> {
+    let all: Vec<_> = all.map(Series::ratios).collect();
+    let mean = |round: usize| {
+        (all.iter().map(|ratios| ratios[round].ln()).sum::<f64>() / all.len() as f64).exp()
+    };
+    (0..all[0].len()).map(mean).collect()
+}
+
+fn with_spread(ratios: &[f64]) -> String {
+    let middle = median(ratios);
+    let (low, high) =
+        ratios.iter().fold((middle, middle), |(low, high), &one| (low.min(one), high.max(one)));
+    let bold = if middle > 1.0 { "**" } else { "" };
+    let spread = if ratios.len() > 1 { format!(" ({low:.2}–{high:.2})") } else { String::new() };
+    format!("{bold}{middle:.2}{bold}{spread}")
+}
+
+/// The results so far.
+pub struct Table {
+    names: Vec<String>,
+    report: Report,
+    targets: String,
+    commands: String,
+    scenarios: String,
+}
+
+impl Table {
+    pub fn new(names: Vec<String>) -> Table {
+        let (targets, commands, scenarios) = Default::default();
+        Table {
+            names,
+            report: Report::new("peers", "Ratios to the better peer."),
+            targets,
+            commands,
+            scenarios,
+        }
+    }
+
+    pub fn add(&mut self, what: &str, series: &Series) {
+        self.report.add(Row::new(what, "x", None, median(&series.ratios())));
+        self.scenarios += &format!("| {what} | {} |\n", series.cells());
+    }
+
+    pub fn add_target(&mut self, what: &str, ratios: &[f64], most: f64) {
+        self.report.add(Row::new(what, "x", None, median(ratios)).within(Bound::AtMost(most)));
+        let verdict = if median(ratios) <= most { "met" } else { "**missed**" };
+        self.targets += &format!("| {what} | {} | {most:.2}, {verdict} |\n", with_spread(ratios));
+    }
+
+    /// Each row has the CPU, p99 and rate of one command.
+    pub fn add_commands(&mut self, pipeline: u64, rows: &[(String, [Series; 3])]) {
+        self.commands += &format!(
+            "\n| Pipeline {pipeline} | CPU per request, µs | Ratio | p99, ms | Ratio | Thousand requests/s |\n|---|---|---|---|---|---|\n"
+        );
+        for (name, [cpu, p99, rate]) in rows {
+            self.commands +=
+                &format!("| {name} | {} | {} | {} |\n", cpu.cells(), p99.cells(), rate.medians());
+        }
+        let mean = |column: usize| mean_ratios(rows.iter().map(|(_, series)| &series[column]));
+        let what = format!("pipeline {pipeline}, mean of {} commands", rows.len());
+        self.add_target(
+            &format!("CPU per request, {what}"),
+            &mean(0),
+            if pipeline == 1 { 0.85 } else { 0.65 },
+        );
+        let ratios = rows.iter().map(|(name, [cpu, ..])| (name, cpu.ratios()));
+        if pipeline > 1
+            && let Some((name, worst)) = ratios.max_by(|a, b| median(&a.1).total_cmp(&median(&b.1)))
+        {
+            self.add_target(&format!("The worst of them, {name}"), &worst, 0.9);
+            self.add_target(&format!("p99, {what}"), &mean(1), 0.8);
+        }
+    }
+
+    pub fn into_report(self, about: &str) -> Report {
+        let Table { names, report, targets, commands, scenarios } = self;
+        let names = names.join(" / ");
+        report.with_markdown(format!(
+            "{about}\n\n| Summary | Ratio | Target |\n|---|---|---|\n{targets}\n\
+             Cells with several figures list {names}.\n\n\
+             | Scenario | Figures | Ratio |\n|---|---|---|\n{scenarios}{commands}"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_round_is_compared_with_the_peer_whose_median_is_lower() {
+        let series = Series(vec![vec![1.0, 2.0, 6.0], vec![1.0, 9.0, 9.0], vec![4.0, 4.0, 4.0]]);
+        assert_eq!(series.cells(), "2.00 / 9.00 / 4.00 | 0.50 (0.25–1.50)");
+        let other = Series(vec![vec![8.0; 3], vec![1.0; 3]]);
+        assert_eq!(
+            with_spread(&mean_ratios([&series, &other].into_iter())),
+            "**2.00** (1.41–3.46)"
+        );
+    }
+}
