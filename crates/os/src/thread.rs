@@ -7,6 +7,9 @@ use std::num::NonZero;
 pub use std::thread::{Scope, scope};
 use std::time::Duration;
 
+/// The usual size of the main thread's stack. A deeply nested script must not depend on which thread runs it.
+const STACK_BYTES: usize = 8 << 20;
+
 handle! {
     /// A handle for waking a thread.
     #[derive(Clone)]
@@ -76,7 +79,7 @@ impl Builder {
             task::spawn(self.name, Box::new(run));
             Ok(())
         });
-        std::thread::Builder::new().name(self.name).spawn(run).map(drop)
+        std::thread::Builder::new().name(self.name).stack_size(STACK_BYTES).spawn(run).map(drop)
     }
 
     /// Starts a thread that ends within `scope`. The caller must be able to do without it.
