@@ -15,10 +15,12 @@ mod memory;
 mod peers;
 mod probe;
 mod report;
+mod scrape;
 mod shapes;
 mod stalls;
 mod survey;
 mod sync;
+mod sync_mode;
 mod tasks;
 mod throughput;
 
@@ -33,7 +35,7 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, growth, stalls, sync, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, growth, stalls, sync, sync-mode, scrape, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -78,6 +80,8 @@ const ALL: &[(&str, Measurement)] = &[
     ("growth", growth::run),
     ("stalls", stalls::run),
     ("sync", sync::run),
+    ("sync-mode", sync_mode::run),
+    ("scrape", scrape::run),
     ("durability", durability::run),
     ("big-values", big_values::run),
     ("shapes", shapes::run),
@@ -106,7 +110,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.program.is_none() {
         e2e::build_product()?;
     }
-    if is_wanted("peers") {
+    if is_wanted("peers") || is_wanted("sync-mode") {
         // While the network is still reachable.
         crate::newer::install()?;
     }
@@ -138,8 +142,8 @@ pub fn run(options: &Options) -> Result<()> {
         .filter(|(name, _)| is_wanted(name))
         .filter(|(name, _)| if *name == NEEDS_NETWORK { !isolated } else { !isolates })
         .collect();
-    // `peers` takes medians over rounds, and does not time the filling of its large data sets.
-    if !setting.quick && options.names != ["peers"] {
+    // These two do not time the filling of large data sets.
+    if !setting.quick && options.names != ["peers"] && options.names != ["sync-mode"] {
         touch_memory()?;
     }
     let (mut met, mut missed) = (0, 0);
