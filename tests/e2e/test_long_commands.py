@@ -54,7 +54,7 @@ def test_others_go_on_beside_an_endless_script(node):
     assert b"db0:keys=2," in node.raw().command("INFO")
     watcher.close()
     # More of each kind than a worker has threads for.
-    kinds = [("CLIENT", "PAUSE", 1), ("GET", "k"), ("DBSIZE",), ("EVAL", "return 1", 1, "k"), ("MGET", "k", *range(200))]
+    kinds = [("CLIENT", "PAUSE", 1), ("GET", "k"), ("DBSIZE",), ("EVAL", "return", 1, "k"), ("MGET", "k", *range(200))]
     parked = [send(node, *words) for words in kinds for _ in range(20)]
     assert node.cmd("PING") == "PONG"
     assert_other_keys_are_served(node)
@@ -145,12 +145,14 @@ def test_a_killed_client_is_forgotten_when_its_script_ends(node):
 
 
 def test_no_job_and_no_count_is_lost_while_the_loop_changes_threads(node):
-    push = "local begun = os.clock() while os.clock() < begun + ARGV[1] % 7 / 1000 do end redis.call('rpush', KEYS[1], ARGV[1])"
+    push = "local begun = os.clock() while os.clock() < begun + ARGV[1] % 7 / 1000 do end "
+    push += "redis.call('rpush', KEYS[1], ARGV[1])"
 
     def work(first):
         client = node.raw()
         for job in range(first, 240, 6):
-            client.send(encode("EVAL", push, 1, f"q{job % 2}", job) + encode("BLMOVE", f"q{1 - job % 2}", "done", "LEFT", "LEFT", 0))
+            client.send(encode("EVAL", push, 1, f"q{job % 2}", job))
+            client.send(encode("BLMOVE", f"q{1 - job % 2}", "done", "LEFT", "LEFT", 0))
             assert client.read() is None and client.read().isdigit()
 
     with ThreadPoolExecutor(6) as pool:
