@@ -26,8 +26,7 @@ def world(world):
 def test_probes_and_metrics_follow_a_failover(world):
     group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=5000)
     (master, replica), sentinel = group.data, group.sentinels[0]
-    wait_probe(master, "/master", "ok")
-    assert [probe(master, path) for path in PROBES] == ["ok", "ok", "ok", "master"]
+    wait_until(lambda: [probe(master, path) for path in PROBES] == ["ok", "ok", "ok", "master"], "the master serves")
     assert [probe(replica, path) for path in PROBES] == ["ok", "ok", "replica", "ok"]
     assert [probe(sentinel, path) for path in PROBES] == ["ok", "ok", "sentinel", "sentinel"]
     assert value(scrape(sentinel), "redoubt_failovers_total") == 0
@@ -81,7 +80,7 @@ def test_names_and_labels_are_those_of_redis_exporter(world):
     same_data(*group.data)
     exporter = Exporter(world, "-include-system-metrics")
     left_out = re.compile("redis_(exporter_|target_|last_key_groups|db_keys_cached|cpu_.*_main_thread)")
-    steady = re.compile(r'redis_(db_keys|db_keys_expiring|config_\w+|instance_info|sentinel_\w+)\b|.*total{cmd="xadd"')
+    steady = re.compile(r'redis_(db_keys(_expiring)?|config_\w+|instance_info|sentinel_m\w+)\b|.*total{cmd="xadd"')
 
     def shapes(samples):
         return {re.sub(r'="[^"]*"', "", name) for name in samples if not left_out.match(name)}

@@ -27,7 +27,7 @@ export function trouble(member) {
 export function linkOf(state, group, address) {
   const node = state.members[address];
   if (node?.info.master_sync_in_progress === "1" && !node.error) return ["warn", "full sync"];
-  if (!node || trouble(node)) return ["off", "unknown"];
+  if (!node || trouble(node)) return ["off", "no report"];
   if (!node.follows) return ["bad", "second master"];
   if (node.info.master_link_status !== "up") return ["bad", "link down"];
   // An address that the console cannot reach may be another name of the master.

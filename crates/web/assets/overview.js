@@ -5,7 +5,7 @@ import { charts, scopePicker } from "./charts.js";
 import { diagram, linkOf, opinion, sentinelCards, trouble } from "./diagram.js";
 import { badge, h, panel } from "./dom.js";
 import { latestFailover } from "./failovers.js";
-import { plural } from "./format.js";
+import { nameOf, plural } from "./format.js";
 import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
 
 /** @import {Failover, Group, State} from "./api.js" */
@@ -109,10 +109,17 @@ export function overview(state, failovers, redraw) {
     const cards = h("div.stack", {}, sentinelCards(state, group));
     return h("div.watched", {}, nodes, panel("Sentinels", [quorum && h("small.muted", {}, `quorum ${quorum}`)], cards));
   });
+  const problems = state.groups.flatMap((group) => {
+    const failed = group.nodes.filter((node) => trouble(state.members[node]));
+    const notes = failed.map((node) => `${nameOf(state, node)} ${trouble(state.members[node])}`);
+    if (modeOf(state, group).tone === "bad") notes.push("writes blocked");
+    return notes.length ? [h("p", {}, h("b", {}, `${group.name}: `), notes.join(", "))] : [];
+  });
   const hasControl = Object.values(state.members).some((member) => member?.process);
   return [
     h("header", {}, h("h1", {}, TITLES[state.layout]), h("span.muted", {}, summary.join(" · ")), scopePicker(state, redraw)),
     state.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of members. Some are not polled."),
+    groups.length > 3 && problems.length > 0 && h("div.banner.warn", {}, problems),
     charts(state, redraw),
     ...(state.layout === "cluster" ? [slotPanel(state), h("div.shards", {}, groups)] : groups),
     latestFailover(failovers),

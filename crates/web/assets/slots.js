@@ -39,7 +39,7 @@ export function slotPanel(state) {
     one.slots.split(/[ ,]+/).map((range) => block("moving", range.split("-").map(Number), "migrating")),
   );
   const rows = state.migrations.slice(0, active.length + FINISHED_SHOWN).map((one) => [
-    `Slots ${one.slots}`,
+    `${/\D/.test(one.slots) ? "Slots" : "Slot"} ${one.slots}`,
     `${nameOf(state, one.source)} → ${nameOf(state, one.dest)}`,
     badge(FINAL_TONES[one.state] ?? "warn", one.state),
     one.last_error || (one.copied_keys && `${plural(+one.copied_keys, "key")}, ${bytes(+one.copied_bytes)}`),

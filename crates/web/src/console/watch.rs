@@ -154,9 +154,12 @@ impl Watch {
     /// Polls once, and returns the connection if it is still usable.
     fn poll(self: &Arc<Self>, address: &str, last: &Member, link: Option<Link>) -> Option<Link> {
         let link = link.filter(|link| link.opened.elapsed() < RELOGIN_AFTER);
-        let result = link
-            .map_or_else(|| self.connect(address, last.kind), Ok)
-            .and_then(|mut link| Ok((Report::collect(&mut link, address, &last.report)?, link)));
+        let collect = |mut link| Ok((Report::collect(&mut link, address, &last.report)?, link));
+        // A role change closes the connections of a healthy node, so a quick failure is tried again.
+        let started = Instant::now();
+        let result =
+            link.map(collect).filter(|result| result.is_ok() || started.elapsed() > TIMEOUT / 2);
+        let result = result.unwrap_or_else(|| self.connect(address, last.kind).and_then(collect));
         let mut state = lock(&self.state);
         self.polled.notify_all();
         let member = state.members.get_mut(address)?;
