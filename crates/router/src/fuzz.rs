@@ -1,7 +1,7 @@
 //! Entry points for the fuzz targets, which the unit tests also run on seeded input.
 
 use crate::session::{Context, Session, Settings};
-use crate::topology::{Node, Reports, parse_cluster_nodes};
+use crate::topology::{Liveness, Node, Reports, parse_cluster_nodes};
 use std::net::SocketAddr;
 use stdx::MonoMs;
 
@@ -22,7 +22,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
     let share = crate::topology::SLOTS / ports.len() as u16;
     let nodes = ports.iter().zip(0..).map(|(&port, index)| Node {
         slots: vec![index * share..=(index + 1) * share - 1],
-        ..Node::sole_master(([127, 0, 0, 1], port).into(), 1, false)
+        ..Node::sole_master(([127, 0, 0, 1], port).into(), 1, Liveness::Up)
     });
     let mut reports = Reports::default();
     reports.update(MonoMs(0), "", nodes.collect());

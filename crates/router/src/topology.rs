@@ -11,8 +11,29 @@ use stdx::MonoMs;
 pub const SLOTS: u16 = 16384;
 /// How long the report of a silent source counts. It must expire, or a group that was rebuilt with lower epochs would be ignored.
 const REPORT_MS: u64 = 30_000;
-/// How long its word that a node is down counts.
-const DOWN_MS: u64 = 3000;
+/// How long its word on the liveness of nodes counts.
+const LIVENESS_MS: u64 = 3000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    Up,
+    /// This source alone cannot reach it (`s_down`, `fail?`). It counts as down if no source disagrees.
+    Suspected,
+    /// A quorum agrees (`o_down`, `fail`).
+    Down,
+}
+
+impl Liveness {
+    /// From the flags of SENTINEL MASTER or CLUSTER NODES.
+    pub fn of(flags: &str) -> Liveness {
+        let has = |names: [&str; 2]| flags.split(',').any(|flag| names.contains(&flag));
+        match (has(["o_down", "fail"]), has(["s_down", "fail?"])) {
+            (true, _) => Liveness::Down,
+            (false, true) => Liveness::Suspected,
+            (false, false) => Liveness::Up,
+        }
+    }
+}
 
 /// What one source says about one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,14 +44,14 @@ pub struct Node {
     pub hostname: String,
     pub config_epoch: u64,
     pub slots: Vec<RangeInclusive<u16>>,
-    pub is_down: bool,
+    pub liveness: Liveness,
 }
 
 impl Node {
     /// The master of a Sentinel group.
-    pub fn sole_master(addr: SocketAddr, config_epoch: u64, is_down: bool) -> Node {
+    pub fn sole_master(addr: SocketAddr, config_epoch: u64, liveness: Liveness) -> Node {
         let (id, hostname) = Default::default();
-        Node { addr, id, hostname, config_epoch, slots: vec![0..=SLOTS - 1], is_down }
+        Node { addr, id, hostname, config_epoch, slots: vec![0..=SLOTS - 1], liveness }
     }
 }
 
@@ -65,7 +86,7 @@ pub fn parse_cluster_nodes(
             hostname: address.split(',').nth(1).unwrap_or_default().to_owned(),
             config_epoch: config_epoch.parse().ok()?,
             slots: slots.collect::<Option<_>>()?,
-            is_down: has("fail"),
+            liveness: Liveness::of(flags),
         };
         nodes.insert(if has("myself") { 0 } else { nodes.len() }, node);
     }
@@ -159,7 +180,7 @@ impl Reports {
         match self.reports.iter_mut().find(|report| report.source == source) {
             Some(report) if report.nodes == nodes => {
                 report.seen_at = now;
-                if is_settled && !nodes.iter().any(|node| node.is_down) {
+                if is_settled && nodes.iter().all(|node| node.liveness == Liveness::Up) {
                     return false;
                 }
             }
@@ -174,16 +195,21 @@ impl Reports {
 
     fn merge(&self, now: MonoMs) -> Topology {
         let (old, mut new) = (&self.topology, Topology::default());
-        let mut claims = Vec::new();
+        let (mut claims, mut up, mut suspected) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for report in &self.reports {
             for node in &report.nodes {
                 new.nodes.insert(node.addr, node.hostname.clone());
-                if node.is_down && now.since(report.seen_at) < DOWN_MS {
-                    new.down.insert(node.addr);
+                if now.since(report.seen_at) < LIVENESS_MS {
+                    match node.liveness {
+                        Liveness::Up => up.insert(node.addr),
+                        Liveness::Suspected => suspected.insert(node.addr),
+                        Liveness::Down => new.down.insert(node.addr),
+                    };
                 }
                 claims.push(node);
             }
         }
+        new.down.extend(suspected.difference(&up));
         claims.sort_by_key(|node| node.config_epoch);
         let claims =
             claims.iter().flat_map(|n| n.slots.iter().map(|slots| (slots.clone(), n.addr)));
@@ -225,7 +251,11 @@ mod tests {
     fn the_highest_epoch_wins_until_its_source_has_long_been_silent() {
         let mut reports = Reports::default();
         let mut report = |now, source, port, epoch| {
-            reports.update(MonoMs(now), source, vec![Node::sole_master(addr(port), epoch, false)]);
+            reports.update(
+                MonoMs(now),
+                source,
+                vec![Node::sole_master(addr(port), epoch, Liveness::Up)],
+            );
             reports.topology().owner(0).unwrap().port()
         };
         assert_eq!(report(0, "a", 1, 5), 1);
@@ -240,9 +270,27 @@ mod tests {
     #[test]
     fn a_replaced_master_is_still_known_to_be_down() {
         let mut reports = Reports::default();
-        reports.update(MonoMs(0), "a", vec![Node::sole_master(addr(1), 1, true)]);
-        reports.update(MonoMs(1), "a", vec![Node::sole_master(addr(2), 2, false)]);
+        reports.update(MonoMs(0), "a", vec![Node::sole_master(addr(1), 1, Liveness::Down)]);
+        reports.update(MonoMs(1), "a", vec![Node::sole_master(addr(2), 2, Liveness::Up)]);
         assert!(reports.topology().is_down(addr(1)));
+    }
+
+    #[test]
+    fn a_suspicion_counts_only_if_no_source_disagrees() {
+        let mut reports = Reports::default();
+        let mut is_up = |now, source, flags| {
+            reports.update(
+                MonoMs(now),
+                source,
+                vec![Node::sole_master(addr(1), 1, Liveness::of(flags))],
+            );
+            reports.topology().is_up()
+        };
+        assert!(is_up(0, "a", "master"));
+        assert!(is_up(0, "b", "s_down,master"));
+        assert!(!is_up(LIVENESS_MS, "b", "s_down,master"));
+        assert!(is_up(LIVENESS_MS, "a", "master"));
+        assert!(!is_up(LIVENESS_MS, "b", "s_down,o_down,master"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::credentials::Credentials;
 use super::{lock, log, now};
 use crate::options::Options;
-use crate::topology::{Node, Reports, Topology, parse_cluster_nodes};
+use crate::topology::{Liveness, Node, Reports, Topology, parse_cluster_nodes};
 use net::{Client, Stream};
 use resp::Value;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const CLUSTER_THREADS: usize = 3;
 /// A thread moves on to another cluster node after this time, since its own may be cut off from the majority.
 const CLUSTER_TURN: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: usize = 16 << 20;
-const EVENTS: [&str; 5] = ["SUBSCRIBE", "+switch-master", "+promoted-slave", "+sdown", "-sdown"];
+const EVENTS: [&str; 5] = ["SUBSCRIBE", "+switch-master", "+promoted-slave", "+odown", "-odown"];
 
 type Source = (String, u16);
 
@@ -136,8 +136,13 @@ impl Discovery {
         events.send(&EVENTS)?;
         events.set_timeout(POLL);
         loop {
-            self.report(source, peer, vec![ask_sentinel(&mut client, name)?]);
+            let master = ask_sentinel(&mut client, name)?;
+            self.report(source, peer, vec![master.clone()]);
             match events.receive() {
+                // The failover may be over before the next question is answered.
+                Ok(event) if odown_master(&event, name) == Some(master.addr) => {
+                    self.report(source, peer, vec![Node { liveness: Liveness::Down, ..master }]);
+                }
                 Err(error) if error.kind() != ErrorKind::TimedOut => return Err(error),
                 _ => {}
             }
@@ -182,6 +187,17 @@ impl Discovery {
     }
 }
 
+/// The address in a `+odown` event of this group.
+fn odown_master(event: &Value, name: &str) -> Option<SocketAddr> {
+    let [_, channel, text] = event.as_array()? else { return None };
+    match (channel.as_str()?, &text.as_str()?.split(' ').collect::<Vec<_>>()[..]) {
+        ("+odown", ["master", group, host, port, ..]) if *group == name => {
+            resolve(host, port.parse().ok()?)
+        }
+        _ => None,
+    }
+}
+
 fn ask_sentinel(client: &mut Client, name: &str) -> io::Result<Node> {
     // A failover's leader shows the new epoch beside the old address here, so the address comes from a second, later question.
     let state = client.call_ok(&["SENTINEL", "MASTER", name])?;
@@ -193,13 +209,13 @@ fn ask_sentinel(client: &mut Client, name: &str) -> io::Result<Node> {
     let parse = || {
         let mut address = address.as_array()?.iter().filter_map(Value::as_str);
         let (host, port) = address.next().zip(address.next())?;
-        let is_down =
-            (field("ip")?, field("port")?) == (host, port) && field("flags")?.contains("s_down");
-        Some((host, port.parse().ok()?, field("config-epoch")?.parse().ok()?, is_down))
+        let is_same = (field("ip")?, field("port")?) == (host, port);
+        let liveness = if is_same { Liveness::of(field("flags")?) } else { Liveness::Up };
+        Some((host, port.parse().ok()?, field("config-epoch")?.parse().ok()?, liveness))
     };
-    let (host, port, epoch, is_down) =
+    let (host, port, epoch, liveness) =
         parse().ok_or_else(|| io::Error::other("its reply is malformed"))?;
     let addr =
         resolve(host, port).ok_or_else(|| io::Error::other(format!("cannot resolve {host}")))?;
-    Ok(Node::sole_master(addr, epoch, is_down))
+    Ok(Node::sole_master(addr, epoch, liveness))
 }

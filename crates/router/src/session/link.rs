@@ -59,6 +59,8 @@ pub struct Link {
     /// The client has got the start of the current frame.
     pub(super) is_streaming: bool,
     pub(super) has_served: bool,
+    /// It only finds out whether the node that closed the previous link is still the master, and never serves.
+    pub(super) is_check: bool,
     pub(super) is_watching: bool,
     /// The slot of the last write to a key, or 0 over a Sentinel group.
     pub(super) written_slot: Option<u16>,
@@ -96,9 +98,11 @@ impl Link {
     }
 
     pub(super) fn retire(&mut self, cx: &Context) {
-        if !matches!(self.health, Health::Retired { .. } | Health::Broken) {
-            let grace_ms = if cx.topology.is_down(self.node) { DOWN_GRACE_MS } else { GRACE_MS };
-            (self.health, self.heard_at) = (Health::Retired { grace_ms }, cx.now);
+        let grace_ms = if cx.topology.is_down(self.node) { DOWN_GRACE_MS } else { GRACE_MS };
+        match &mut self.health {
+            Health::Broken => {}
+            Health::Retired { grace_ms: earlier } => *earlier = grace_ms.min(*earlier),
+            _ => (self.health, self.heard_at) = (Health::Retired { grace_ms }, cx.now),
         }
     }
 
@@ -141,6 +145,7 @@ impl Session {
             scanned: 0,
             is_streaming: false,
             has_served: false,
+            is_check: self.closed_by.take_if(|closer| *closer == node).is_some(),
             is_watching: false,
             written_slot: None,
             was_master: cx.topology.is_master(node),
@@ -258,7 +263,7 @@ impl Session {
             self.wants_refresh |= link.has_served;
         }
         self.home.take_if(|node| *node == link.node);
-        self.closed_by.take_if(|node| *node == link.node);
+
         self.is_closed |= self.is_tunnel || self.input_ended_at.is_some();
         if link.is_streaming {
             self.disconnect("the node's connection was lost in the middle of a reply");

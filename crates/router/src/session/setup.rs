@@ -43,6 +43,9 @@ impl Session {
         let (link, state) = (&mut self.links[at], &self.state);
         link.send_setup(Setup::Announce, &frame::command(["HELLO", "2", "ROUTER"]));
         link.send_setup(Setup::Probe, &frame::command(["HELLO", "2"]));
+        if link.is_check && self.nodes_need_login == Some(false) {
+            return;
+        }
         for command in state.login.iter().chain(state.settings()) {
             link.send_setup(Setup::Restore, command);
         }
@@ -80,9 +83,7 @@ impl Session {
             return;
         }
         self.closed_by.take_if(|node| !cx.topology.is_master(*node));
-        if let Some(node) =
-            self.closed_by.filter(|node| self.links.iter().all(|link| link.node != *node))
-        {
+        if let Some(node) = self.closed_by {
             self.open_link(cx, node);
         }
         let mut is_complete = true;
@@ -102,7 +103,7 @@ impl Session {
     }
 
     pub(super) fn on_setup_reply(&mut self, cx: &Context, at: usize, setup: Setup, reply: &[u8]) {
-        let node = self.links[at].node;
+        let is_check = self.links[at].is_check;
         let error = frame::error(reply).map(String::from_utf8_lossy);
         let is_transient = |error: &str| {
             replay::refusal(Kind::Plain, reply).is_some()
@@ -119,7 +120,7 @@ impl Session {
             (Setup::Probe, Some(error)) if error.starts_with("NOAUTH") => {
                 self.nodes_need_login = Some(true)
             }
-            (_, Some(_)) if self.closed_by == Some(node) => self.is_closed = true,
+            (_, Some(_)) if is_check => self.is_closed = true,
             (_, Some(error)) => self.fail(error.to_owned()),
             (Setup::Probe, None) if self.is_guarded => self.fail(DENIED.into()),
             (Setup::Probe | Setup::Verify, None) => {
@@ -135,7 +136,7 @@ impl Session {
             (link.health, self.wants_refresh) = (Health::Broken, true);
         } else if link.health == Health::Connecting && link.expected.is_empty() {
             (link.health, link.has_served) = (Health::Serving, true);
-            self.is_closed |= self.closed_by == Some(node);
+            self.is_closed |= is_check;
             // Only now is it certain that the node will queue these, and not run them.
             let transaction = self.state.transaction.iter().filter(|_| !cx.settings.is_cluster);
             for (_, args) in transaction.flat_map(|transaction| &transaction.queued) {
