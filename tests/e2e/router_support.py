@@ -52,16 +52,19 @@ class Deployment:
 
     def fail(self, fault):
         """Returns the new master once the router uses it."""
-        old, mark = self.master, self.router.log_mark()
-        offset = old.offset()
+        mark = self.router.log_mark()
+        self.inject(fault)
+        return self.wait_switched(mark)
+
+    def inject(self, fault):
+        old, offset = self.master, self.master.offset()
         wait_until(lambda: self.replica.offset() >= offset, "the replica has the earlier writes")
         {
             "kill": old.kill9, "stall": old.pause, "stop": old.stop, "switchover": self.switch_over,
             "partition": lambda: old.world.network.partition([old.host]),
         }[fault]()
-        return self.wait_switched(mark)
 
-    def wait_switched(self, mark=0):
+    def wait_switched(self, mark):
         self.master, self.replica = self.replica, self.master
         self.router.wait_log(f"Routing to the master {address(self.master)}", mark, 3 * PATIENCE)
         return self.master
@@ -178,14 +181,17 @@ class Appenders:
             thread.join(5)
 
 
+def start_worker(router):
+    words = ["-m", "celery", "-A", "router_site", "worker", "--concurrency", "1", "--loglevel", "INFO"]
+    return Aside(words, router.world, "worker", E2E_REDIS_URL=f"redis://{address(router)}")
+
+
 class Site:
     """A Celery worker and a Django process (libs/router_site.py) that know only the router's URL."""
 
     def __init__(self, router):
-        url = f"redis://{address(router)}"
-        words = ["-m", "celery", "-A", "router_site", "worker", "--concurrency", "1", "--loglevel", "INFO"]
-        self.worker = Aside(words, router.world, "worker", E2E_REDIS_URL=url)
-        self.site = Aside(["-u", "-m", "router_site"], router.world, "site", E2E_REDIS_URL=url)
+        self.worker = start_worker(router)
+        self.site = Aside(["-u", "-m", "router_site"], router.world, "site", E2E_REDIS_URL=f"redis://{address(router)}")
         self.wait_rounds()
 
     def wait_rounds(self):

@@ -12,6 +12,7 @@ mod data;
 mod exceptions;
 pub mod grammar;
 mod procedures;
+mod router;
 mod scripts;
 mod session;
 mod shrink;
@@ -57,9 +58,17 @@ pub struct Options {
     /// Test what Redis 8.8 and Valkey 9.1 added (`tests/diff-additions.txt`) instead of the commands of Redis 7.
     #[arg(long)]
     additions: bool,
+    /// Reach the server under test through `redoubt router`.
+    #[arg(long)]
+    router: bool,
 }
 
 impl Options {
+    /// The same run with `--router`.
+    pub fn through_router(self) -> Options {
+        Options { router: true, ..self }
+    }
+
     /// As [`Options::seeded`] with `--additions`.
     pub fn additions(yardstick: &str, seed: u64, commands: u64) -> Options {
         Options { additions: true, ..Options::seeded(yardstick, seed, commands, None) }
@@ -68,7 +77,16 @@ impl Options {
     /// A run of this seed: the product beside this yardstick.
     pub fn seeded(yardstick: &str, seed: u64, commands: u64, only: Option<&str>) -> Options {
         let (a, only) = (yardstick.into(), only.map(str::to_owned));
-        Options { seed: Some(seed), commands, a, b: None, mismatches: 10, only, additions: false }
+        Options {
+            seed: Some(seed),
+            commands,
+            a,
+            b: None,
+            mismatches: 10,
+            only,
+            additions: false,
+            router: false,
+        }
     }
 }
 
@@ -161,6 +179,7 @@ pub fn run(options: &Options) -> Result<u64> {
         servers[0].name.push_str(" (a)");
         servers[1].name.push_str(" (b)");
     }
+    let _router = options.router.then(|| router::interpose(&mut servers[1])).transpose()?;
     let mut run = Run {
         session: Session::new(programs, servers, exceptions)?,
         grammar,
