@@ -78,8 +78,7 @@ spec:
         httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
         periodSeconds: 2
         timeoutSeconds: 2
-        {{- /* Routers stay in the Service during a failover, because they hold requests until it ends. */}}
-        failureThreshold: {{ ternary 30 2 $isRouter }}
+        failureThreshold: 2
       {{- if $isRouter }}
       {{- /* The kubelet waits while the Service stops sending new connections here. */}}
       lifecycle:

@@ -16,6 +16,7 @@ const FILES: &[&str] = &[
     "packaging/systemd",
     "packaging/config",
     "docs",
+    "monitoring",
     "README.md",
     "CHANGELOG.md",
     "LICENSE-APACHE",
