@@ -2,6 +2,7 @@
 
 use super::link::{Expected, Health};
 use super::queue::{Finish, Redirect, Traits};
+use super::send::RESUBSCRIBE_MS;
 use super::setup::Setup;
 use super::state::{Watch, Writes};
 use super::{Context, Session};
@@ -167,6 +168,10 @@ impl Session {
                     return false;
                 }
                 self.wants_refresh |= !is_ask || node.is_none();
+                if request.traits.publishes && !is_ask {
+                    // This may be the first sign of a failover, after which subscribers are about to move.
+                    self.backoff.until = cx.now + RESUBSCRIBE_MS;
+                }
                 let status = if is_ask { Status::Migrated } else { Status::Refused };
                 (status, node.map(|node| Box::new(Redirect { node, is_ask })))
             }

@@ -14,7 +14,7 @@ const BACKOFF_MS_MAX: u64 = 200;
 /// Failures that are further apart than this are separate incidents.
 const INCIDENT_MS: u64 = 1000;
 /// Publishing waits this long after a failover, so that the subscribers of all routers reach the new master first.
-const RESUBSCRIBE_MS: u64 = 250;
+pub const RESUBSCRIBE_MS: u64 = 250;
 
 /// The pause before the next connection attempt or replay.
 #[derive(Default)]
