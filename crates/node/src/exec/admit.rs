@@ -53,6 +53,9 @@ impl Node {
         }
         let replica = self.is_replica();
         let flags = self.judged_flags(worker, session, command, args);
+        if let Some(error) = self.refuse_router(&session.info, flags) {
+            return Admission::Refuse(error);
+        }
         if let Some(error) = self.send_to_master(&session.info, flags) {
             // Whether this node stays a replica is told in a moment.
             let held = self.role.is_handing_over();

@@ -43,7 +43,7 @@ impl EventLoop {
         let Some((host, port)) = target(&node) else { return };
         self.answer_held();
         let mut jobs = Vec::new();
-        for (_, conn) in &mut self.conns {
+        for (_, conn) in self.conns.iter_mut().filter(|(_, conn)| !is_router(conn)) {
             let session = &mut conn.session;
             let Some((reason, args)) = session.take_held() else { continue };
             let Some(carried) = node.carry_off(session, &args) else {
@@ -165,12 +165,18 @@ impl EventLoop {
     }
 }
 
-/// An ordinary client or a listener; no sentinel, and not who waits for this process to end.
+/// A router's held commands are refused when they are retried, and it leaves by itself.
+fn is_router(conn: &Conn) -> bool {
+    conn.session.info.is_router.load(std::sync::atomic::Ordering::Relaxed)
+}
+
+/// An ordinary client or a listener; no sentinel or router, and not who waits for this process to end.
 fn is_client(conn: &Conn) -> bool {
     let info = &conn.session.info;
     let name = info.names.lock().map(|names| names.name.clone()).unwrap_or_default();
     matches!(info.kind(), ClientKind::Normal | ClientKind::Pubsub)
         && !node::is_sentinel(&name)
+        && !is_router(conn)
         && !matches!(conn.session.blocked_on(), Some(BlockedOn::Shutdown))
 }
 
