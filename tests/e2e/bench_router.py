@@ -41,7 +41,9 @@ class Peer(Process):
 
 
 def run_micros(process: Process) -> float:
-    return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{process.pid}/task").glob("*/schedstat")) / 1000
+    return (
+        sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{process.pid}/task").glob("*/schedstat")) / 1000
+    )
 
 
 def cost(world: World, rounds: int, requests: int) -> Figures:

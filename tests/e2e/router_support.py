@@ -60,7 +60,10 @@ class Deployment:
         old, offset = self.master, self.master.offset()
         wait_until(lambda: self.replica.offset() >= offset, "the replica has the earlier writes")
         {
-            "kill": old.kill9, "stall": old.pause, "stop": old.stop, "switchover": self.switch_over,
+            "kill": old.kill9,
+            "stall": old.pause,
+            "stop": old.stop,
+            "switchover": self.switch_over,
             "partition": lambda: old.world.network.partition([old.host]),
         }[fault]()
 
@@ -92,7 +95,9 @@ class OverGroup(Deployment):
         self.router = Router(world, "--sentinel", address(self.sentinel), *args)
 
     def switch_over(self):
-        wait_until(lambda: self.sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED"), "the switchover begins")
+        wait_until(
+            lambda: self.sentinel.cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED"), "the switchover begins"
+        )
 
     def wait_settled(self):
         self.group.poll_often()
@@ -196,9 +201,11 @@ class Site:
 
     def wait_rounds(self):
         """Waits until a round that starts from now on has succeeded."""
+
         def rounds():
             assert self.site.process.poll() is None, self.site.text()[-3000:]
             assert self.worker.process.poll() is None, self.worker.text()[-3000:]
             return self.site.text().count("round done")
+
         target = rounds() + 2
         wait_until(lambda: rounds() >= target, "the site and the worker work", 3 * PATIENCE, 0.1)

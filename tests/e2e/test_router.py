@@ -49,7 +49,9 @@ def test_clients_have_only_their_own_rights(world):
     master.cmd("ACL", "SETUSER", "reader", "on", ">pw", "+get", "~public:*")
     assert router.raw(password="secret").command("SET", "public:1", "v" * 20000) == b"OK"
     connection = router.raw()
-    replies = pipeline(connection, "GET public:1", "AUTH reader no", "AUTH reader pw", "GET other", "DEL public:1", "GET public:1")
+    replies = pipeline(
+        connection, "GET public:1", "AUTH reader no", "AUTH reader pw", "GET other", "DEL public:1", "GET public:1"
+    )
     assert [reply[:6] for reply in replies] == ["NOAUTH", "WRONGP", b"OK", "NOPERM", "NOPERM", b"vvvvvv"]
     assert len(master.cmd("ACL", "LOG")) == 3
     master.cmd("CLIENT", "KILL", "USER", "reader")
@@ -79,11 +81,25 @@ def test_protected_mode(world):
 
 def test_tls_on_both_sides(world, certs):  # noqa: F811
     master, sentinel_port, port = tls_server(world, certs), free_port(), free_port()
-    world.sentinel(PRODUCT, *tls_lines(certs, sentinel_port), "tls-replication yes", f"sentinel monitor g 127.0.0.1 {master.tls_port} 1")
+    world.sentinel(
+        PRODUCT,
+        *tls_lines(certs, sentinel_port),
+        "tls-replication yes",
+        f"sentinel monitor g 127.0.0.1 {master.tls_port} 1",
+    )
     source = ["--sentinel", f"localhost:{sentinel_port}", "--master", "g", "--tls-upstream", "yes"]
     router = Router(
-        world, *source, "--tls-port", port, "--tls-ca-cert-file", certs.ca.cert, "--tls-cert-file", certs.encrypted.cert,
-        "--tls-key-file", certs.encrypted.key, REDOUBT_ROUTER_TLS_KEY_PASSWORD="secret",
+        world,
+        *source,
+        "--tls-port",
+        port,
+        "--tls-ca-cert-file",
+        certs.ca.cert,
+        "--tls-cert-file",
+        certs.encrypted.cert,
+        "--tls-key-file",
+        certs.encrypted.key,
+        REDOUBT_ROUTER_TLS_KEY_PASSWORD="secret",
     )
     router.tls_port = port
     secure, value = client(router, certs, decode_responses=False), os.urandom(12 * MIB)
@@ -91,7 +107,9 @@ def test_tls_on_both_sides(world, certs):  # noqa: F811
     with pytest.raises(Exception, match="(?i)alert|closed|reset|EOF|pipe"):
         client(router, certs, "stranger_client", retry=None).ping()
     router.wait_log("certificate verify failed")
-    Router(world, *source, "--tls-ca-cert-file", certs.stranger.cert).wait_log("Cannot learn .* certificate verify failed")
+    Router(world, *source, "--tls-ca-cert-file", certs.stranger.cert).wait_log(
+        "Cannot learn .* certificate verify failed"
+    )
 
 
 def test_a_client_that_does_not_read_costs_little_and_delays_nobody(world):
@@ -154,7 +172,9 @@ def test_a_client_that_leaves(world):
     assert idle.read_all() == b""
 
 
-@pytest.mark.parametrize("error", ["READONLY You can't write against a read only replica.", "TRYAGAIN later", "MOVED 1 :1"])
+@pytest.mark.parametrize(
+    "error", ["READONLY You can't write against a read only replica.", "TRYAGAIN later", "MOVED 1 :1"]
+)
 def test_a_script_that_fails_like_a_node_runs_once(world, error):
     connection = lone(world)[1].raw()
     assert connection.command("EVAL", "redis.call('INCR', KEYS[1]) return {err=ARGV[1]}", 1, "n", error) == error
@@ -164,7 +184,10 @@ def test_a_script_that_fails_like_a_node_runs_once(world, error):
 def test_it_starts_before_its_sentinel_and_reports_over_http(world):
     master = world.server(PRODUCT, "requirepass data", password="data")
     sentinel = world.sentinel(
-        PRODUCT, "requirepass sécret", f"sentinel monitor mymaster 127.0.0.1 {master.port} 1", "sentinel auth-pass mymaster data",
+        PRODUCT,
+        "requirepass sécret",
+        f"sentinel monitor mymaster 127.0.0.1 {master.port} 1",
+        "sentinel auth-pass mymaster data",
         start=False,
     )
     (world.dir / "password").write_bytes("sécret\r\n".encode("utf-16"))
@@ -190,14 +213,17 @@ def test_it_starts_before_its_sentinel_and_reports_over_http(world):
         router.http("/metrics", ":wrong")
 
 
-@pytest.mark.parametrize("words, message", [
-    ("", "--sentinel"),
-    ("--sentinel localhost", "HOST:PORT"),
-    ("--sentinel {0} --cluster {0}", "cannot be used with"),
-    ("--cluster {0} --max-held-bytes 12", "at least 1mb"),
-    ("--cluster {0} --tls-upstream yes", "needs --tls-ca-cert-file"),
-    ("--cluster {0}", "cannot listen on {0}"),
-])
+@pytest.mark.parametrize(
+    "words, message",
+    [
+        ("", "--sentinel"),
+        ("--sentinel localhost", "HOST:PORT"),
+        ("--sentinel {0} --cluster {0}", "cannot be used with"),
+        ("--cluster {0} --max-held-bytes 12", "at least 1mb"),
+        ("--cluster {0} --tls-upstream yes", "needs --tls-ca-cert-file"),
+        ("--cluster {0}", "cannot listen on {0}"),
+    ],
+)
 def test_bad_arguments(words, message):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

@@ -13,17 +13,20 @@ from test_cluster import address, node_id
 pytestmark = pytest.mark.redoubt_only
 # One on each shard.
 KEYS = ["b", "c", "a"]
-KINDS = [PRODUCT, pytest.param("redis", marks=pytest.mark.full)] + [pytest.param("valkey-9.1", marks=pytest.mark.full)] * bool(NEWER)
+KINDS = [PRODUCT, pytest.param("redis", marks=pytest.mark.full)]
+KINDS += [pytest.param("valkey-9.1", marks=pytest.mark.full)] * bool(NEWER)
 
-# K is any key, and L, Z and X are keys that hold lists, sorted sets and streams.
-EVERYWHERE = """SET K 1;GET K;INCR K;MGET K K L K;MSET K 1 K 2 K 3;MSET K 1 K;DEL K L X;UNLINK K K;EXISTS K K Z;TOUCH K K;DBSIZE
-    KEYS *;KEYS k[1-4]*;RPUSH L a b;ZADD Z 1 a 2 b;LMPOP 1 L LEFT;XADD X 1 f v;XREAD STREAMS X 0;XREADGROUP GROUP g c STREAMS X >
-    GET L;GET;PING;ECHO K;PUBLISH K x;EVAL return{KEYS} 1 K;SELECT 16;EXEC;DISCARD;UNWATCH
-    MULTI,EXEC;MULTI,INCR K,PUBLISH K x,EXEC;MULTI,INCR K,GET,EXEC;MULTI,MULTI,WATCH K,INCR K,DISCARD;MULTI,BLPOP L 0,EXEC
-    MULTI,MSET K 1 K 2,EXPIRE K 999,DEL K K K,SET K 5,EXEC;WATCH k1,INCR K,MULTI,INCR k1,EXEC;WATCH k1,INCR k1,UNWATCH
-    CLIENT SETNAME K;CLIENT GETNAME"""
-IN_ONE_SLOT = """RENAME K K;COPY K K;MSETNX K 1 K 2;LMOVE L L LEFT RIGHT;ZUNIONSTORE Z 2 Z Z;SORT L ALPHA STORE L;ZMPOP 2 Z Z MIN
-    RPUSH l1 a,BRPOP L l1 0;ZADD z1 1 a,BZPOPMIN Z z1 0;XREAD STREAMS X X 0 0;WATCH K K,INCR K,MULTI,INCR K,BLPOP L L 0,EXEC"""
+# K is any key, and L, Z and X are keys that hold lists, sorted sets and streams. Commas join commands that go together.
+EVERYWHERE = """SET K 1;GET K;INCR K;MGET K K L K;MSET K 1 K 2 K 3;MSET K 1 K;DEL K L X;UNLINK K K;EXISTS K K Z
+    TOUCH K K;DBSIZE;KEYS *;KEYS k[1-4]*;RPUSH L a b;ZADD Z 1 a 2 b;LMPOP 1 L LEFT;XADD X 1 f v
+    XREAD STREAMS X 0;XREADGROUP GROUP g c STREAMS X >;GET L;GET;PING;ECHO K;PUBLISH K x
+    EVAL return{KEYS} 1 K;SELECT 16;EXEC;DISCARD;UNWATCH;MULTI,EXEC;MULTI,INCR K,PUBLISH K x,EXEC
+    MULTI,INCR K,GET,EXEC;MULTI,MULTI,WATCH K,INCR K,DISCARD;MULTI,BLPOP L 0,EXEC
+    MULTI,MSET K 1 K 2,EXPIRE K 999,DEL K K K,SET K 5,EXEC;WATCH k1,INCR K,MULTI,INCR k1,EXEC
+    WATCH k1,INCR k1,UNWATCH;CLIENT SETNAME K;CLIENT GETNAME"""
+IN_ONE_SLOT = """RENAME K K;COPY K K;MSETNX K 1 K 2;LMOVE L L LEFT RIGHT;ZUNIONSTORE Z 2 Z Z;SORT L ALPHA STORE L
+    ZMPOP 2 Z Z MIN;RPUSH l1 a,BRPOP L l1 0;ZADD z1 1 a,BZPOPMIN Z z1 0;XREAD STREAMS X X 0 0
+    WATCH K K,INCR K,MULTI,INCR K,BLPOP L L 0,EXEC"""
 
 
 def scan(connection, *options, cursor=0):
@@ -39,13 +42,16 @@ def scan(connection, *options, cursor=0):
 def test_random_commands_answer_as_on_one_server(world, kind):
     cluster, rng = OverCluster(world, "--split-transactions", kind=kind), random.Random(1)
     sides = [world.server(PRODUCT if kind == PRODUCT else "redis").raw(), cluster.router.raw()]
-    name = lambda word: f"{word.lower()}{rng.choice([*'123456', TAG])}" if word in "KLZX" else word
+
+    def name(word):
+        return f"{word.lower()}{rng.choice([*'123456', TAG])}" if word in "KLZX" else word
+
     for _ in range(120):
         database = rng.choice([0, 0, 1, 15])
         templates = (EVERYWHERE + f";{IN_ONE_SLOT}" * bool(database)).replace("\n", ";").split(";")
         lines = [f"HELLO {rng.choice('23')}", f"SELECT {database}", *["FLUSHDB"] * (rng.random() < 0.1)]
         lines += [" ".join(map(name, line.split())) for line in ",".join(rng.choices(templates, k=20)).split(",")]
-        for line, expected, got in zip(lines[1:], *(pipeline(side, *lines)[1:] for side in sides)):
+        for line, expected, got in zip(lines[1:], *(pipeline(side, *lines)[1:] for side in sides), strict=True):
             assert sorted(got) == sorted(expected) if line.startswith("KEYS") else got == expected, (line, lines)
         keys = scan(sides[0])
         assert scan(sides[1], "COUNT", 50) == keys
@@ -59,20 +65,33 @@ def test_what_is_refused(world):
     cluster = OverCluster(world)
     strict, splitting = cluster.router.raw(), Router(world, *cluster.router.args, "--split-transactions").raw()
     for connection, lines in [
-        (strict, "BLPOP a b 0"), (strict, "EVAL return 2 a b"), (strict, "MSETNX a 1 b 2"), (strict, "WATCH a b"),
-        (strict, "MULTI,SET a 1,SET b 1,EXEC"), (splitting, "MULTI,SET a 1,INCR b,EXEC"),
+        (strict, "BLPOP a b 0"),
+        (strict, "EVAL return 2 a b"),
+        (strict, "MSETNX a 1 b 2"),
+        (strict, "WATCH a b"),
+        (strict, "MULTI,SET a 1,SET b 1,EXEC"),
+        (splitting, "MULTI,SET a 1,INCR b,EXEC"),
         (splitting, "WATCH a,MULTI,SET a 1,SET b 1,EXEC"),
     ]:
         assert pipeline(connection, *lines.split(","))[-1].startswith("CROSSSLOT"), lines
         assert connection.command("DBSIZE") == 0
     for database in (0, 1):
         strict.command("SELECT", database)
-        refused = ["SWAPDB 0 1", "MOVE a 2", "COPY a a2 DB 2", "SORT a BY w*", "SORT a GET w*", "CONFIG SET hz 9", "MONITOR"]
+        refused = [
+            "SWAPDB 0 1",
+            "MOVE a 2",
+            "COPY a a2 DB 2",
+            "SORT a BY w*",
+            "SORT a GET w*",
+            "CONFIG SET hz 9",
+            "MONITOR",
+        ]
         assert all("not supported by the router" in reply for reply in pipeline(strict, *refused))
         assert pipeline(strict, "MULTI", "FLUSHDB", "EXEC")[2].startswith("EXECABORT")
     assert strict.command("JSON.GET", "a").startswith("ERR unknown command")
     # The router knows every command of the nodes.
-    for name in {name.split("|")[0] for name in cluster.master.cmd("COMMAND", "LIST")} - {"quit", "object", "xgroup", "xinfo"}:
+    names = {name.split("|")[0] for name in cluster.master.cmd("COMMAND", "LIST")}
+    for name in names - {"quit", "object", "xgroup", "xinfo"}:
         replies = pipeline(strict, "RESET", "SELECT 1", "MULTI", name, "EXEC")
         assert "cannot find its keys" not in str(replies), name
     assert strict.command("HELLO", 3)[b"mode"] == b"standalone"
@@ -127,7 +146,10 @@ def test_it_follows_a_slot_that_moves_key_by_key(world, kind):
     subscriber.command("SSUBSCRIBE", TAG)
     target.cmd("CLUSTER", "SETSLOT", slot, "IMPORTING", node_id(source))
     source.cmd("CLUSTER", "SETSLOT", slot, "MIGRATING", node_id(target))
-    migrate = lambda *keys: source.cmd("MIGRATE", target.ip, target.port, "", 0, 30000, "KEYS", *keys)
+
+    def migrate(*keys):
+        return source.cmd("MIGRATE", target.ip, target.port, "", 0, 30000, "KEYS", *keys)
+
     migrate("{redoubt-db1}moved")
     replies = pipeline(connection, "INCR moved", "INCR stays", "GET moved", "MULTI", "INCR moved", "EXEC")
     assert replies == [2, 2, b"2", b"OK", b"QUEUED", [3]]
@@ -147,7 +169,8 @@ def test_it_follows_a_slot_that_moves_key_by_key(world, kind):
 
 def test_it_follows_an_atomic_migration(world):
     cluster, slot = OverCluster(world), key_slot(TAG.encode())
-    appenders, popper, target = Appenders(cluster.router), cluster.router.raw(), others(cluster.masters, cluster.master)[0]
+    appenders, popper = Appenders(cluster.router), cluster.router.raw()
+    target = others(cluster.masters, cluster.master)[0]
     popper.send(encode("BLPOP", TAG, 0))
     cluster.master.wait_blocked()
     target.cmd("CLUSTER", "MIGRATION", "IMPORT", slot, slot)
@@ -172,7 +195,7 @@ def test_a_scan_across_a_failover_misses_no_key(world):
 def test_a_frozen_shard_delays_only_its_own_clients(world):
     cluster = OverCluster(world, timeout=120000)
     router = Router(world, "--cluster", ",".join(map(address, cluster.masters)))
-    for master, key in zip(cluster.masters, KEYS):
+    for master, key in zip(cluster.masters, KEYS, strict=True):
         stuck = router.raw()
         master.pause()
         stuck.send(encode("INCR", key))

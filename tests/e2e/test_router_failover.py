@@ -34,7 +34,12 @@ def check_state_is_restored(deployment, fault):
 
     master = deployment.fail(fault)
 
-    assert pipeline(named, "HGETALL h", "ACL WHOAMI", "CLIENT GETNAME", "WAIT 1 0") == [{b"f": b"v"}, b"app", b"mine", 0]
+    assert pipeline(named, "HGETALL h", "ACL WHOAMI", "CLIENT GETNAME", "WAIT 1 0") == [
+        {b"f": b"v"},
+        b"app",
+        b"mine",
+        0,
+    ]
     assert named.command("DEL", "h").startswith("NOPERM")
     assert spoiled.command("EXEC").startswith("EXECABORT")
     assert pipeline(watcher, "EXEC", "WATCH w", "MULTI", "INCR w", "EXEC") == [None, b"OK", b"OK", b"QUEUED", [1]]
@@ -58,7 +63,9 @@ def test_the_state_of_connections_is_restored(world, over, fault):
 
 @FULL
 @both
-@pytest.mark.parametrize("kind", ["redis", *(pytest.param(kind, marks=needs_newer) for kind in ("redis-8.8", "valkey-9.1"))])
+@pytest.mark.parametrize(
+    "kind", ["redis", *(pytest.param(kind, marks=needs_newer) for kind in ("redis-8.8", "valkey-9.1"))]
+)
 def test_in_front_of_other_servers(world, over, kind):
     deployment = OVER[over](world, kind=kind, timeout=3000)
     appenders = Appenders(deployment.router)
@@ -186,7 +193,12 @@ def test_fifty_failovers_in_sync_mode(world):
     for number in range(int(os.environ.get("E2E_ROUTER_FAILOVERS", "50"))):
         old, disconnects = wait_healthy(group), len(appenders.disconnects)
         fault = "stall" if number % 25 == 5 else rng.choice(["kill", "kill", "kill", "stop", "switchover"])
-        switch = lambda: wait_until(lambda: group.sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED"), "it begins")
+
+        def switch():
+            return wait_until(
+                lambda: group.sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster", "COORDINATED"), "it begins"
+            )
+
         {"kill": old.kill9, "stall": old.pause, "stop": old.stop, "switchover": switch}[fault]()
         group.wait_new_master(old, RECOVERY)
         if fault == "stall":

@@ -13,10 +13,12 @@ from django.core.cache import caches
 
 URL = os.environ["E2E_REDIS_URL"]
 app = Celery("site", broker=f"{URL}/1", backend=f"{URL}/1")
-settings.configure(CACHES={
-    "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"{URL}/0"},
-    "django-redis": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": f"{URL}/0"},
-})
+settings.configure(
+    CACHES={
+        "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"{URL}/0"},
+        "django-redis": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": f"{URL}/0"},
+    }
+)
 
 
 @app.task(name="square")
