@@ -1,6 +1,7 @@
 //! Merges the sentinels' histories and cuts them into incidents, one for each failover or attempt.
 
 mod explain;
+mod sync;
 #[cfg(test)]
 mod tests;
 
@@ -93,7 +94,16 @@ impl<'a> Incident<'a> {
             _ if self.old_master != master || self.is_superseded => false,
             (_, Some(_)) => self.all("+switch-master").all(|(other, _)| other != sentinel),
             _ if self.is_active() => true,
-            ("+sdown" | "+try-failover", _) => false,
+            // The announcement precedes the promotion, which may wait for a long load.
+            ("+promoted-slave" | "+sync-vote", _)
+                if self.all("+possible-loss").any(|(_, loss)| {
+                    loss.fields.int("epoch").map(|epoch| epoch.saturating_add(1))
+                        >= event.fields.int("epoch")
+                }) =>
+            {
+                true
+            }
+            ("+sdown" | "+try-failover" | "requested", _) => false,
             _ => is_recent,
         }
     }
@@ -103,7 +113,7 @@ impl<'a> Incident<'a> {
             "+sdown" | "+odown" => self.down_at.push(sentinel),
             // One report is enough, because a sentinel that died never retracts its own.
             "-sdown" => self.down_at.clear(),
-            "+try-failover" => self.attempts.push(sentinel),
+            "+try-failover" | "requested" => self.attempts.push(sentinel),
             name if name.starts_with("-failover-abort") => {
                 self.attempts.retain(|other| *other != sentinel)
             }

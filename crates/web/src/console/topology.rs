@@ -156,7 +156,10 @@ impl<'a> Directory<'a> {
                 sentinel,
                 is_up: view.is_some(),
                 master: view.map(|view| address(&view.master)).unwrap_or_default(),
-                down: entries.filter(|entry| entry.has_flag("s_down")).map(address).collect(),
+                down: entries
+                    .filter(|entry| entry.has_flag("s_down") || entry.has_flag("disconnected"))
+                    .map(address)
+                    .collect(),
                 fields: view.map(|view| view.master.clone()).unwrap_or_default(),
                 has_history: view.is_some_and(|view| view.has_history),
             }

@@ -34,7 +34,8 @@ pub fn run(setting: &Setting) -> Result<Report> {
     let mut source = Requests::new(Kind::Set, KEYS, 64);
     let mut load = || -> Result<f64> {
         let make = &mut |out: &mut Vec<u8>| source.make(out);
-        let outcome = Load { port: server.port, clients: 50, pipeline: 16, requests, make }.run()?;
+        let outcome =
+            Load { port: server.port, clients: 50, pipeline: 16, requests, make }.run()?;
         ensure!(outcome.errors == 0, "{} error replies", outcome.errors);
         Ok(outcome.seconds)
     };

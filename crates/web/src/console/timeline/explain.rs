@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{Entry, Event, Incident, Names};
+use super::{Entry, Event, Incident, Names, sync};
 use crate::replies::Record;
 
 /// Of a longer incident, the beginning and the end are shown.
@@ -65,6 +65,8 @@ pub fn causal_rank(name: &str) -> usize {
         "+odown",
         "+try-failover",
         "+vote-for-leader",
+        "+sync-vote",
+        "+possible-loss",
         "+elected-leader",
         "+selected-slave",
         "+failover-state-send-failover",
@@ -80,11 +82,16 @@ struct Attempt<'a> {
     selected: Option<&'a Event>,
     promoted: Option<&'a Event>,
     switched: Option<&'a Event>,
+    sync: Option<sync::Election<'a>>,
 }
 
 impl<'a> Attempt<'a> {
     fn of(incident: &Incident<'a>) -> Self {
         let switched = incident.all("+switch-master").next().map(|(_, event)| event);
+        if let Some(election) = sync::Election::of(incident) {
+            let (promoted, sync) = (Some(election.promoted), Some(election));
+            return Attempt { elected: None, selected: None, promoted, switched, sync };
+        }
         let elected = incident.all("+elected-leader").rfind(|(_, event)| {
             switched.is_none_or(|switch| switch.fields.get("epoch") == event.fields.get("epoch"))
         });
@@ -100,6 +107,7 @@ impl<'a> Attempt<'a> {
             selected: of_leader("+selected-slave"),
             promoted: of_leader("+promoted-slave"),
             switched,
+            sync: None,
         }
     }
 
@@ -122,8 +130,11 @@ impl Failover {
         let attempt = Attempt::of(incident);
         let (started, phases) = phases(incident, &attempt);
         let ended = attempt.switched.or(incident.entries.last().map(|(_, event)| *event));
+        let is_fault = |(_, event): &Entry<'_>| matches!(event.name(), "+sdown" | "+possible-loss");
+        let was_requested =
+            incident.all("requested").next().is_some() && !incident.entries.iter().any(is_fault);
         let outcome = match incident.new_master {
-            Some(_) if attempt.is_handover() => Outcome::Switchover,
+            Some(_) if attempt.is_handover() || was_requested => Outcome::Switchover,
             Some(_) => Outcome::Failover,
             None if incident.is_active() => Outcome::Unfinished,
             None => Outcome::Abandoned,
@@ -163,10 +174,11 @@ fn phases(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (i64, Vec<(&'static
     let decided = first("+try-failover").or(first("+switch-master")).unwrap_or(i64::MAX);
     let started = replies.filter(|time| (0..=decided).contains(time)).max().unwrap_or(opened);
     let time = |event: Option<&Event>| event.map(|event| event.time);
+    let last_vote = attempt.sync.as_ref().and_then(sync::Election::last_vote);
     let ends = [
         ("Detection", first("+sdown").filter(|time| *time <= decided)),
         ("Quorum", first("+odown").filter(|time| *time <= decided)),
-        ("Election", time(attempt.elected.map(|(_, event)| event))),
+        ("Election", time(attempt.elected.map(|(_, event)| event).or(last_vote))),
         ("Selection", time(attempt.selected)),
         ("Promotion", time(attempt.promoted)),
         (
@@ -193,7 +205,8 @@ fn symptom(event: &Event) -> String {
     }
 }
 
-fn list<'a>(sentinels: impl Iterator<Item = &'a str>, names: Names<'_>) -> (usize, String) {
+/// How many distinct members there are, and their names.
+pub fn list<'a>(sentinels: impl Iterator<Item = &'a str>, names: Names<'_>) -> (usize, String) {
     let all: Vec<_> = sentinels.map(names).collect::<BTreeSet<_>>().into_iter().collect();
     (all.len(), all.join(", "))
 }
@@ -207,11 +220,17 @@ fn detection(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) -
             let (_, witnesses) = list(incident.all("+sdown").map(|(sentinel, _)| sentinel), names);
             format!("{master} was marked down because {}. Seen by {witnesses}.", symptom(event))
         }
+        _ if incident.all("requested").next().is_some() => {
+            "No fault. An operator, or the master at its shutdown, requested it.".into()
+        }
         _ => "No available history shows the master as down.".into(),
     }
 }
 
 fn election(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) -> String {
+    if let Some(election) = &attempt.sync {
+        return election.voters(names);
+    }
     let Some((leader, event)) = attempt.elected else {
         return match (&incident.new_master, incident.all("+vote-for-leader").next_back()) {
             (None, _) => "No leader was elected.".into(),
@@ -241,6 +260,9 @@ fn election(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) ->
 }
 
 fn selection(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) -> String {
+    if let Some(election) = &attempt.sync {
+        return election.selection(names);
+    }
     let Some((selected, chosen)) = attempt.selected.zip(attempt.chosen()) else {
         return match (&incident.new_master, incident.all("declined").next_back()) {
             (Some(_), _) => NO_LEADER.into(),
@@ -316,6 +338,10 @@ fn step((sentinel, event): Entry<'_>, names: Names<'_>) -> Step {
         "+vote-for-leader" => {
             format!("Votes for {} in epoch {}", names(event.word(0)), event.word(1))
         }
+        "+sync-vote" => format!("Votes for {replica} in epoch {}", event.fields.get("epoch")),
+        "+sync-blocked" => format!("Reports {}", raw.split_once(" #").map_or(raw, |(_, why)| why)),
+        "+possible-loss" => "Announces possible data loss".into(),
+        "requested" => "Passes on a request for a new master".into(),
         "+elected-leader" => "Becomes the leader".into(),
         "+selected-slave" => format!("Selects {replica}"),
         "+failover-state-send-failover" => format!("Tells the master to hand over to {replica}"),

@@ -53,17 +53,19 @@ fn a_crash_is_timed_from_the_last_reply_to_the_first_switch() {
 
 #[test]
 fn no_loss_is_claimed_only_with_evidence() {
-    let sync = CRASH.replace("=promotion", "=sync");
-    let without_leader: Vec<_> = sync.lines().filter(|line| line.contains(" s2 ")).collect();
+    let sync = "9000 s1 a:1 +promoted-slave text=slave b:1,method=sync,epoch=4";
+    let without_leader: Vec<_> = CRASH.lines().filter(|line| line.contains(" s2 ")).collect();
     for (history, loss) in [
         (CRASH.to_owned(), Loss::Possible),
         (CRASH.replace("behind=0", "behind=7"), Loss::Likely),
         (CRASH.replace("=promotion", "=handover"), Loss::None),
-        (sync.clone(), Loss::None),
-        (format!("{sync}\n1301 s1 b:1 +possible-loss"), Loss::Possible),
+        (sync.to_owned(), Loss::None),
+        (format!("{sync}\n9001 s1 b:1 +possible-loss"), Loss::Possible),
+        (format!("1 s1 a:1 +possible-loss epoch=3\n{sync}"), Loss::Possible),
+        (format!("1 s1 a:1 +possible-loss epoch=1\n{sync}"), Loss::None),
         (without_leader.join("\n"), Loss::Unknown),
     ] {
-        assert_eq!(explain(&history)[0].loss, loss, "{history}");
+        assert_eq!(explain(&history).pop().unwrap().loss, loss, "{history}");
     }
 }
 
