@@ -106,12 +106,13 @@ fn check_sentinel(group: &Group<'_>, sentinel: &Process, master: &Process) -> io
     require(agrees, sentinel, &format!("does not see {} as a working master", master.name))?;
     let votes = VoterStatus::from_fields(field).is_some_and(|status| status.voter);
     require(votes || group.options.mode() == Mode::Async, sentinel, "is not a voter")?;
-    for (list, flags, all) in
-        [("replicas", "slave", &group.nodes), ("sentinels", "sentinel", &group.sentinels)]
-    {
+    for (list, all) in [("replicas", &group.nodes), ("sentinels", &group.sentinels)] {
         let is_up = |entry: &&Value| {
             let fields = map_fields(entry);
-            fields.get("flags") == Some(&flags) && fields.get("master-link-status") != Some(&"err")
+            // A peer's `master_down` may outlast the failover.
+            let mut flags = fields.get("flags").unwrap_or(&"").split(',');
+            flags.all(|flag| matches!(flag, "slave" | "sentinel" | "master_down" | "primary_down"))
+                && fields.get("master-link-status") != Some(&"err")
         };
         let entries = link.call_ok(&["SENTINEL", list, NAME])?;
         let up = entries.as_array().unwrap_or_default().iter().filter(is_up).count();

@@ -120,7 +120,12 @@ impl Load {
         for shard in 0..shards {
             for (machine, &ip) in group.machines.iter().enumerate() {
                 let worker = Worker { shared: Arc::clone(&shared), shard, machine, ip };
-                threads.push(thread::spawn(move || worker.run()));
+                // Clients that take turns measure shorter outages than clients in step.
+                let delay = shared.period * machine as u32 / machines as u32;
+                threads.push(thread::spawn(move || {
+                    thread::sleep(delay);
+                    worker.run();
+                }));
             }
         }
         Load { started: Instant::now(), shared, threads }
