@@ -104,6 +104,17 @@ pub struct Engine {
     memory: usize,
 }
 
+// SAFETY: a Lua state is tied to no thread; mlua's handles are `!Send` only because they share
+// non-atomic reference counts. Between calls, every handle of this state is inside the engine or the
+// state itself: no method returns one (checked below), and `current` keeps none beyond a call. So
+// they all move together. `Engine` is not `Sync`.
+unsafe impl Send for Engine {}
+
+const _: () = {
+    const fn holds_no_handle<T: Send + Sync>() {}
+    holds_no_handle::<(Compiled, Failure, crate::Library, Random)>();
+};
+
 impl Engine {
     /// A fresh interpreter.
     pub fn new(kind: Kind, about: About, random: &Random) -> Result<Engine, String> {
