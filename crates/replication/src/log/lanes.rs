@@ -53,6 +53,8 @@ pub(super) struct Traffic {
     turns: u32,
     /// Empty; exchanged for what waits.
     spare: Vec<Records>,
+    /// Where the lanes are put in order.
+    merged: Vec<u8>,
 }
 
 fn lock(lane: &Mutex<Lane>) -> MutexGuard<'_, Lane> {
@@ -182,25 +184,35 @@ impl Inner {
         fits.then_some(Pass { db, for_stream, for_file, since })
     }
 
+    /// Copies each run straight to its position, so that the cost per record does not grow with the number of lanes.
     fn put_in_order(&mut self, taken: &[Records]) {
-        let mut left: SmallVec<[_; 16]> =
-            taken.iter().map(|records| (&records.runs[..], &records.bytes[..])).collect();
+        let total: usize = taken.iter().map(|records| records.bytes.len()).sum();
+        if total == 0 {
+            return;
+        }
         let (for_stream, for_file) = (self.feeds_stream(), self.file.wanted);
-        let mut at = if for_file { self.file.end } else { self.store.end() };
-        while let Some((runs, bytes)) =
-            left.iter_mut().find(|(runs, _)| runs.first().is_some_and(|run| run.0 == at))
-        {
-            let (run, rest) = bytes.split_at((runs[0].1 - at) as usize);
-            (at, *runs, *bytes) = (runs[0].1, &runs[1..], rest);
-            if for_stream {
-                self.store.push(run, 0);
-            }
-            if for_file {
-                self.file.push(run);
-                self.file.differs |= !for_stream;
+        let base = if for_file { self.file.end } else { self.store.end() };
+        let merged = &mut self.traffic.merged;
+        merged.resize(merged.len().max(total), 0);
+        let merged = &mut merged[..total];
+        for Records { bytes, runs } in taken {
+            let mut rest = &bytes[..];
+            for (start, end) in runs {
+                // Runs never overlap, so they fill `merged` if each lies within it.
+                let place = merged
+                    .get_mut((start - base) as usize..(end - base) as usize)
+                    .expect("positions have no gaps");
+                place.copy_from_slice(&rest[..place.len()]);
+                rest = &rest[place.len()..];
             }
         }
-        assert!(left.iter().all(|(runs, _)| runs.is_empty()), "positions have no gaps");
+        if for_stream {
+            self.store.push(merged, 0);
+        }
+        if for_file {
+            self.file.push(merged);
+            self.file.differs |= !for_stream;
+        }
     }
 }
 
