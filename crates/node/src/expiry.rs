@@ -43,11 +43,11 @@ enum By<'a> {
 
 impl Node {
     /// The cron's part of a round that lasts so many microseconds. Call it without locks. `between` is called
-    /// between two steps: there others may have the core.
-    pub fn expire_due(&self, round_us: u64, between: &mut dyn FnMut()) {
+    /// between two steps: there others may have the core. True if there was work.
+    pub fn expire_due(&self, round_us: u64, between: &mut dyn FnMut()) -> bool {
         let now = self.host.now();
         if !self.may_expire(now.unix()) {
-            return;
+            return false;
         }
         // A quarter, and 2% more for each step of `active-expire-effort`.
         let effort = u64::from(self.settings.load().config.active_expire_effort);
@@ -57,7 +57,8 @@ impl Node {
             let took_us = self.host.mono_us().saturating_sub(now.mono_us);
             self.stats.note_expiry(found, took_us, self.expiry.keys.is_behind.load(Relaxed));
             self.expire_fields(By::Cron(between), FIELDS_US);
-        });
+            found.due > 0 || self.expiry.fields.is_behind.load(Relaxed)
+        })
     }
 
     /// A worker's part, after a turn of so many microseconds. Call it without locks.

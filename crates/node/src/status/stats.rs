@@ -180,6 +180,9 @@ pub(super) fn errorstats(src: &Source<'_>, out: &mut Fields) {
 
 pub(super) fn latencystats(src: &Source<'_>, out: &mut Fields) {
     for command in sorted_commands() {
+        if src.node.stats.command(command.index).calls == 0 {
+            continue;
+        }
         let histogram = src.node.stats.histogram(command.index);
         let total: u64 = histogram.iter().sum();
         if total == 0 {

@@ -90,6 +90,12 @@ impl Node {
         lock(&self.stats.last_sums.0).insert(index, sums);
     }
 
+    /// Whether any key or field had a TTL when its stripe was last recorded.
+    pub fn had_ttls(&self) -> bool {
+        let all = lock(&self.stats.last_sums.0);
+        all.values().flat_map(|sums| &sums.dbs).any(|(_, db)| db.volatile + db.timed_hashes > 0)
+    }
+
     fn runs_long_command(&self) -> bool {
         let long_ago = 1..self.host.mono_us().saturating_sub(LONG_US);
         self.stats

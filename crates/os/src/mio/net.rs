@@ -49,16 +49,9 @@ impl TcpStream {
         on_backend!(self, real => real.set_nodelay(on), _ => Ok(()))
     }
 
-    /// Sends up to `retries` probes, `interval` apart, after `idle` without traffic. Not simulated.
-    pub fn set_keepalive(
-        &self,
-        idle: Duration,
-        interval: Duration,
-        retries: u32,
-    ) -> io::Result<()> {
-        let probes =
-            TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(retries);
-        on_backend!(self, real => SockRef::from(real).set_tcp_keepalive(&probes), _ => Ok(()))
+    /// Turns Nagle's algorithm off, and probes the peer after this many idle seconds; 0 means never. Not simulated.
+    pub fn set_client_options(&self, keepalive_secs: u32) -> io::Result<()> {
+        on_backend!(self, real => set_client_options(SockRef::from(real), keepalive_secs), _ => Ok(()))
     }
 
     forward! {
@@ -103,6 +96,11 @@ impl TcpListener {
         on_backend!(self, real => SockRef::from(real).set_mark(mark), _ => Ok(()))
     }
 
+    /// Connections established from now on inherit [`TcpStream::set_client_options`].
+    pub fn set_client_options(&self, keepalive_secs: u32) -> io::Result<()> {
+        on_backend!(self, real => set_client_options(SockRef::from(real), keepalive_secs), _ => Ok(()))
+    }
+
     /// Starts or resumes listening.
     pub fn listen(&self, backlog: i32) -> io::Result<()> {
         on_backend!(self, real => SockRef::from(real).listen(backlog), sim => sim.listen())
@@ -136,6 +134,18 @@ impl TcpListener {
 pub fn listen_unix(path: &Path) -> io::Result<UnixListener> {
     if_simulated!(Err(io::ErrorKind::Unsupported.into()));
     UnixListener::bind(path)
+}
+
+fn set_client_options(socket: SockRef<'_>, keepalive_secs: u32) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    if keepalive_secs == 0 {
+        return socket.set_keepalive(false);
+    }
+    let [idle, interval] =
+        [keepalive_secs, (keepalive_secs / 3).max(1)].map(|secs| Duration::from_secs(secs.into()));
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3),
+    )
 }
 
 fn nonblocking_socket(addr: SocketAddr) -> io::Result<Socket> {

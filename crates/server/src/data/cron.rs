@@ -60,21 +60,36 @@ pub fn free_tables(tables: Vec<DbStripe>) {
 /// One round of the cron.
 const ROUND: Duration = Duration::from_millis(25);
 
+/// After this many rounds without a change, only every fourth round runs.
+const QUIET_AFTER: u64 = 80;
+
 /// Runs until the process ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
     let (mut round, mut schedule) = (0u64, Schedule::default());
     let (mut rated_as_replica, mut was_replica) = (None, false);
     rehash(node, 0);
+    let (mut active_in, mut seen, mut has_ttls) = (0, (0, 0, 0), true);
     loop {
-        os::thread::sleep(ROUND);
-        round += 1;
+        let rounds = if round > active_in + QUIET_AFTER { 4 - round % 4 } else { 1 };
+        os::thread::sleep(ROUND * rounds as u32);
+        round += rounds;
+        // Loading and eviction show only in the memory in use, which is compared in MiB.
+        let state = (node.dirty(), node.settings_version(), memory::allocated() >> 20);
+        if std::mem::replace(&mut seen, state) != state {
+            active_in = round;
+        }
+        let is_active = round <= active_in + QUIET_AFTER;
         node.note_awake(node.now());
         if node.is_cron_paused() {
             continue;
         }
         let mut breaks = Breaks::new();
-        node.expire_due(ROUND.as_micros() as u64, &mut || breaks.take(node));
+        if (is_active || has_ttls)
+            && node.expire_due(ROUND.as_micros() as u64, &mut || breaks.take(node))
+        {
+            active_in = round;
+        }
         if std::mem::replace(&mut was_replica, node.is_replica()) || was_replica {
             node.expire_own_times();
         }
@@ -90,7 +105,10 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if round.is_multiple_of(4) {
             node.sample_rates();
             node.limit_pushes();
-            rehash(node, round as usize / 4);
+            if is_active || round.is_multiple_of(40) || node.keyspace().taken().next().is_some() {
+                rehash(node, round as usize / 4);
+                has_ttls = node.had_ttls();
+            }
             rate(node, tools, &mut rated_as_replica);
         }
         if round.is_multiple_of(8) {

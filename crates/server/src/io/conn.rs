@@ -45,6 +45,8 @@ pub struct Conn {
     pub leaving: bool,
     /// An event has announced the end of the input, so it is read until that is reached.
     pub is_read_closed: bool,
+    /// It is in the worker's list for the next housekeeping.
+    pub is_watched: bool,
     /// Messages that came while a runner had the session. They must follow its replies.
     pub postponed: Option<Box<Postponed>>,
     /// Bytes of the pushes that it has caused since it was last read while all mailboxes had room.
@@ -103,6 +105,7 @@ impl Conn {
             unsent: false,
             leaving: false,
             is_read_closed: false,
+            is_watched: false,
             postponed: None,
             pushed_bytes: 0,
             argv_bytes: 0,

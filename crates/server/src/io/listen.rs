@@ -7,7 +7,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 /// A listening socket.
 pub enum Listener {
@@ -287,11 +286,4 @@ fn group_id(group: &str) -> std::io::Result<u32> {
         let found = os::fs::read_to_string("/etc/group")?.lines().find_map(id);
         found.ok_or_else(|| std::io::Error::other("no such group in /etc/group; give its number"))
     })
-}
-
-/// The kernel looks from time to time whether the other side is still there.
-pub fn set_keepalive(tcp: &os::mio::net::TcpStream, secs: u32) {
-    let [idle, interval] = [secs, (secs / 3).max(1)].map(|secs| Duration::from_secs(secs.into()));
-    // Without it a dead peer is found later, nothing else.
-    let _ = tcp.set_keepalive(idle, interval, 3);
 }

@@ -7,6 +7,7 @@
 mod arrivals;
 mod forward;
 mod gate;
+mod housekeeping;
 mod messages;
 mod moves;
 mod parking;
@@ -53,8 +54,6 @@ const REPLY_FLUSH_BYTES: usize = 256 * 1024;
 const SLICE_US: u64 = 2000;
 /// Messages to one connection that are put together before they are sent, bytes.
 const QUEUE_BYTES: usize = 256 * 1024;
-/// Time in which the most bytes that waited to be sent are remembered, ms.
-const PEAK_MS: u64 = 5000;
 /// Time between two rounds of housekeeping, ms.
 const HOUSEKEEPING_MS: u64 = 100;
 
@@ -143,6 +142,12 @@ pub struct EventLoop {
     /// `evicted_clients` when this worker has last closed those that are its own.
     evictions_seen: u64,
     parking: Parking,
+    /// Connections that the next housekeeping looks at.
+    watched: Vec<usize>,
+    /// Connections that have a feed: replicas.
+    feeds: BTreeSet<usize>,
+    /// By listener, the `tcp-keepalive` that all connections in its queue have inherited.
+    inherited: Vec<Option<u32>>,
     /// Connections whose replies wait for the append-only file.
     gated: Vec<usize>,
     /// Some of them need not wait any more.
@@ -159,6 +164,8 @@ pub struct EventLoop {
     watcher: Option<Box<Watcher>>,
     /// Number of serving workers that the connections were spread for.
     active_seen: usize,
+    /// The busy time of all workers at the last housekeeping.
+    busy_seen_us: u64,
     gather: Gather,
 }
 
@@ -191,6 +198,9 @@ impl EventLoop {
             next_housekeeping: 0,
             evictions_seen: 0,
             parking: Parking::default(),
+            watched: Vec::new(),
+            feeds: BTreeSet::new(),
+            inherited: Vec::new(),
             gated: Vec::new(),
             gate_open: false,
             is_carrying: false,
@@ -199,6 +209,7 @@ impl EventLoop {
             thread_times: None,
             watcher,
             active_seen: workers,
+            busy_seen_us: 0,
             gather: Gather::new(),
         };
         this.set_listeners(listeners)?;
@@ -210,6 +221,7 @@ impl EventLoop {
     }
 
     fn set_listeners(&mut self, listeners: Vec<Listener>) -> std::io::Result<()> {
+        self.inherited = vec![None; listeners.len()];
         self.listeners = listeners;
         for known in &mut self.listeners {
             let registry = self.poll.registry();
@@ -386,11 +398,12 @@ impl EventLoop {
         let Some(mut conn) = self.conns.try_remove(at) else { return };
         conn.stream.say_farewell();
         let id = conn.session.id();
-        conn.stream.deregister(self.poll.registry());
+        // Closing the socket ends its registration.
         self.by_client.remove(&id);
         self.shared.handover.loads[self.worker.index].fetch_sub(1, Ordering::Relaxed);
         if let Some(feed) = &conn.feed {
             feed.close();
+            self.feeds.remove(&at);
         }
         // While the node still knows whose they are: another thread would evict keys for them.
         (conn.input, conn.output) = Default::default();
@@ -511,68 +524,8 @@ impl EventLoop {
 
     fn pump_all(&mut self) {
         self.pump_again = false;
-        let with_feed: Vec<usize> =
-            self.conns.iter().filter(|(_, conn)| conn.feed.is_some()).map(|(at, _)| at).collect();
-        for at in with_feed {
+        for at in Vec::from_iter(self.feeds.iter().copied()) {
             self.pump(at);
-        }
-    }
-
-    // ---- from time to time ---------------------------------------------------------------
-
-    fn housekeeping(&mut self) {
-        let now = self.worker.now;
-        if self.worker.next_timeout().is_some_and(|until| until <= now.unix()) {
-            self.node().expire_waits(&mut self.worker, now.unix());
-        }
-        if now.mono().0 < self.next_housekeeping {
-            return;
-        }
-        self.next_housekeeping = now.mono().0 + HOUSEKEEPING_MS;
-        let settings = self.shared.node.shared_settings();
-        let idle_ms = u64::from(settings.config.timeout) * 1000;
-        let mut close = Vec::new();
-        let mut resume = false;
-        let forget_peaks = self.next_housekeeping / PEAK_MS != now.mono().0 / PEAK_MS;
-        // Clients that give up and come again would use up `maxclients`.
-        let aof = self.shared.node.aof();
-        let gate_is_stuck = aof.error().is_some() || aof.hangs();
-        for (at, conn) in &mut self.conns {
-            let info = &conn.session.info;
-            if forget_peaks {
-                info.output_peak.store(0, Ordering::Relaxed);
-            }
-            conn.account_now(&self.shared.node);
-            if info.killed.load(Ordering::Relaxed)
-                || (conn.was_ended && gate_is_stuck)
-                || conn.over_limit(&self.shared.node, &settings.config, now.mono().0)
-            {
-                close.push(at);
-                continue;
-            }
-            if conn.stream.is_handshaking() && secure::is_too_slow(conn, now.mono().0) {
-                close.push(at);
-                continue;
-            }
-            if conn.idle_ms(now.mono().0) > idle_ms && idle_ms > 0 {
-                crate::log::write(crate::log::VERBOSE, "Closing idle client");
-                close.push(at);
-            }
-            resume |= conn.session.is_held();
-        }
-        close.into_iter().for_each(|at| self.close(at));
-        if self.shared.node.clients_are_too_much() {
-            self.shared.node.evict_clients();
-        }
-        self.balance();
-        self.node().resume_migrations(&mut self.worker);
-        self.shared.node.forget_flushed_scripts(&mut self.worker);
-        self.parking.forget_flushed_scripts(&self.shared.node);
-        if resume {
-            self.resume();
-        }
-        if self.conns.iter().any(|(_, conn)| conn.feed.is_some()) {
-            self.pump_all();
         }
     }
 

@@ -11,6 +11,16 @@ impl EventLoop {
             Some(Listener::Tls(_)) => config.max_new_tls_connections_per_cycle,
             _ => config.max_new_connections_per_cycle,
         };
+        // Inheriting the socket options saves five system calls per connection.
+        let keepalive = config.tcp_keepalive;
+        let inherits = self.inherited.get(at) == Some(&Some(keepalive));
+        let is_prepared = match self.listeners.get(at) {
+            Some(Listener::Tcp(tcp) | Listener::Extra(tcp) | Listener::Tls(tcp)) if !inherits => {
+                self.inherited[at] = None;
+                tcp.set_client_options(keepalive).is_ok()
+            }
+            _ => inherits,
+        };
         for _ in 0..most {
             let Some(listener) = self.listeners.get(at) else { return };
             let accepted = match listener {
@@ -31,6 +41,10 @@ impl EventLoop {
             match accepted {
                 Ok(None) => {}
                 Ok(Some(new)) => {
+                    if let Some(tcp) = new.stream.tcp().filter(|_| !inherits) {
+                        // The connection works without them too.
+                        let _ = tcp.set_client_options(keepalive);
+                    }
                     let target = self.shared.handover.least_loaded();
                     self.shared.handover.loads[target].fetch_add(1, Ordering::Relaxed);
                     if target == self.worker.index {
@@ -41,10 +55,13 @@ impl EventLoop {
                             .unwrap_or_else(PoisonError::into_inner)
                             .push(new);
                         // Any message wakes the worker, which then looks at its queue.
-                        self.shared.node.tell_worker(target, Message::Resume);
+                        self.shared.node.tell_worker(target, Message::OpenGate);
                     }
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.inherited[at] = is_prepared.then_some(keepalive);
+                    return;
+                }
                 // It was silenced: others are about to take its place.
                 Err(error) if error.kind() == ErrorKind::InvalidInput => return,
                 Err(error)
@@ -91,13 +108,6 @@ impl EventLoop {
             self.shared.handover.loads[self.worker.index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        if let Some(tcp) = stream.tcp() {
-            // Without these the connection works as well, only worse.
-            let _ = tcp.set_nodelay(true);
-            if config.tcp_keepalive > 0 {
-                listen::set_keepalive(tcp, config.tcp_keepalive);
-            }
-        }
         let is_unix = peer.is_none();
         let peer_text = peer.map_or_else(|| format!("{local}:0"), addr::show);
         let local = if is_unix { format!("{local}:0") } else { local };
@@ -126,6 +136,7 @@ impl EventLoop {
             node.evict_clients();
         }
         self.by_client.insert(id, at);
+        self.watch(at);
         let registered = self.conns[at].stream.register(self.poll.registry(), Token(at));
         if registered.is_err() {
             self.close(at);

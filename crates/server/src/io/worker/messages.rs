@@ -154,10 +154,15 @@ impl EventLoop {
                 conn.feed.get_or_insert_with(|| Box::new(ReplicaFeed::new())).start_stream(cursor);
             }
         }
+        if self.conns.contains(at) {
+            self.feeds.insert(at);
+            self.watch(at);
+        }
         self.publish_streaming();
     }
 
     fn push(&mut self, at: usize, bytes: &[u8]) {
+        self.watch(at);
         let conn = &mut self.conns[at];
         // CLIENT REPLY silences replies: a MONITOR line is one, a message is not.
         let silent = conn.session.is_monitor && conn.session.reply_mode == node::ReplyMode::Off;

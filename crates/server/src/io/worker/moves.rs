@@ -14,6 +14,9 @@ use os::sys;
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+/// A window in which all workers together were busy for less than this is not measured.
+const IDLE_US: u64 = 2000;
+
 /// What one worker says of itself: nanoseconds since its start.
 #[derive(Default)]
 pub(super) struct Pulse {
@@ -41,6 +44,12 @@ impl Watcher {
     pub(super) fn new(workers: usize) -> Option<Box<Watcher>> {
         (workers > 1)
             .then(|| Box::new(Watcher { balancer: Balancer::new(workers), last: Seen::default() }))
+    }
+
+    /// As [`Watcher::look`] for an idle window. The next one finds no idle cores, so it starts no trial.
+    fn skip(&mut self, now_us: u64) -> usize {
+        (self.last.at_us, self.last.idle_ms) = (now_us, u64::MAX);
+        self.balancer.step(now_us / 1000, Window::default())
     }
 
     /// Number of workers that are to serve from now on.
@@ -118,6 +127,16 @@ impl EventLoop {
         if moves.pulses.len() < 2 {
             return;
         }
+        let workers = self.shared.node.stats().workers();
+        let busy_us: u64 =
+            workers.iter().map(|stats| stats.cycle_usec.load(Ordering::Relaxed)).sum();
+        if busy_us.wrapping_sub(std::mem::replace(&mut self.busy_seen_us, busy_us)) < IDLE_US {
+            // Reading the kernel's figures would cost more than the work itself.
+            if let Some(watcher) = &mut self.watcher {
+                moves.active.store(watcher.skip(self.worker.now.mono_us), Ordering::Relaxed);
+            }
+            return self.move_conns();
+        }
         let (ran, waited) = sys::time_on_and_off_cores();
         let pulse = &moves.pulses[self.worker.index];
         let before = self.thread_times.replace((ran, waited)).unwrap_or((ran, waited));
@@ -157,6 +176,7 @@ impl EventLoop {
             return;
         }
         let mut conn = self.conns.remove(at);
+        conn.is_watched = false;
         conn.stream.deregister(self.poll.registry());
         self.by_client.remove(&conn.session.id());
         let handover = &self.shared.handover;

@@ -92,6 +92,7 @@ impl EventLoop {
     /// Reads what a connection has sent. It is run by the next [`EventLoop::run_round`], for which
     /// several connections are collected.
     pub(super) fn on_readable(&mut self, at: usize) {
+        self.watch(at);
         if self.conns.get(at).is_some_and(|conn| conn.in_round) {
             self.run_round();
         }

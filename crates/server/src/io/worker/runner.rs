@@ -47,7 +47,7 @@ impl Job {
             if ahead.cut(node, worker, session, decoder, bytes).is_err() || ahead.batch.is_empty() {
                 return;
             }
-            if from != first {
+            if ahead.prepared.len() > 1 {
                 node.prefetch(ahead.prepared.iter());
             }
             for (index, prepared) in ahead.prepared.iter().enumerate() {

@@ -1,0 +1,90 @@
+//! A worker's periodic work: timeouts, limits and memory accounting.
+//!
+//! Connections at rest are skipped in most rounds, so that large idle pools cost little.
+
+use super::{EventLoop, HOUSEKEEPING_MS, secure};
+use std::sync::atomic::Ordering;
+
+/// Time in which the most bytes that waited to be sent are remembered, ms.
+const PEAK_MS: u64 = 5000;
+
+impl EventLoop {
+    /// Has housekeeping look at a connection until it is at rest again.
+    #[inline]
+    pub(super) fn watch(&mut self, at: usize) {
+        if self.conns.get_mut(at).is_some_and(|conn| !std::mem::replace(&mut conn.is_watched, true))
+        {
+            self.watched.push(at);
+        }
+    }
+
+    pub(super) fn housekeeping(&mut self) {
+        let now = self.worker.now;
+        if self.worker.next_timeout().is_some_and(|until| until <= now.unix()) {
+            self.node().expire_waits(&mut self.worker, now.unix());
+        }
+        if now.mono().0 < self.next_housekeeping {
+            return;
+        }
+        self.next_housekeeping = now.mono().0 + HOUSEKEEPING_MS;
+        let settings = self.shared.node.shared_settings();
+        let idle_ms = u64::from(settings.config.timeout) * 1000;
+        let mut close = Vec::new();
+        let mut resume = false;
+        let forget_peaks = self.next_housekeeping / PEAK_MS != now.mono().0 / PEAK_MS;
+        // Clients that give up and come again would use up `maxclients`.
+        let aof = self.shared.node.aof();
+        let gate_is_stuck = aof.error().is_some() || aof.hangs();
+        let mut due = std::mem::take(&mut self.watched);
+        if forget_peaks || idle_ms > 0 {
+            due = self.conns.iter().map(|(at, _)| at).collect();
+        }
+        // A reused index may be listed twice.
+        due.sort_unstable();
+        due.dedup();
+        for at in due {
+            let Some(conn) = self.conns.get_mut(at) else { continue };
+            conn.is_watched = conn.is_stopped()
+                || conn.pending_output() > 0
+                || !conn.input.is_empty()
+                || conn.stream.is_handshaking()
+                || conn.feed.is_some();
+            if conn.is_watched {
+                self.watched.push(at);
+            }
+            let info = &conn.session.info;
+            if forget_peaks {
+                info.output_peak.store(0, Ordering::Relaxed);
+            }
+            conn.account_now(&self.shared.node);
+            if info.killed.load(Ordering::Relaxed)
+                || (conn.was_ended && gate_is_stuck)
+                || conn.over_limit(&self.shared.node, &settings.config, now.mono().0)
+            {
+                close.push(at);
+                continue;
+            }
+            if conn.stream.is_handshaking() && secure::is_too_slow(conn, now.mono().0) {
+                close.push(at);
+                continue;
+            }
+            if conn.idle_ms(now.mono().0) > idle_ms && idle_ms > 0 {
+                crate::log::write(crate::log::VERBOSE, "Closing idle client");
+                close.push(at);
+            }
+            resume |= conn.session.is_held();
+        }
+        close.into_iter().for_each(|at| self.close(at));
+        if self.shared.node.clients_are_too_much() {
+            self.shared.node.evict_clients();
+        }
+        self.balance();
+        self.node().resume_migrations(&mut self.worker);
+        self.shared.node.forget_flushed_scripts(&mut self.worker);
+        self.parking.forget_flushed_scripts(&self.shared.node);
+        if resume {
+            self.resume();
+        }
+        self.pump_all();
+    }
+}
