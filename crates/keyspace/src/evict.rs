@@ -2,6 +2,7 @@
 
 use crate::db::DbStripe;
 use crate::stripe::StripeData;
+use smallvec::SmallVec;
 use stdx::Prng;
 use structures::hash::hash_bytes;
 use structures::{Entry, ValueRef};
@@ -12,7 +13,7 @@ pub struct Candidate {
     /// Index of its database.
     pub db: usize,
     /// The key.
-    pub key: Box<[u8]>,
+    pub key: SmallVec<[u8; 48]>,
     /// Its access field, see [`crate::MemoryPolicy`].
     pub access: u32,
     /// Its expiry time, Unix ms.
@@ -61,18 +62,25 @@ impl DbStripe {
         out: &mut Vec<Candidate>,
     ) {
         let candidate = |entry: &Entry| {
-            let (key, access, stamp) = (Box::from(entry.key()), entry.access(), entry.stamp());
+            let (key, access, stamp) =
+                (SmallVec::from_slice(entry.key()), entry.access(), entry.stamp());
             Candidate { db, key, access, stamp }
         };
         let end = out.len() + count;
         let mut tries = if volatile { LOOKED_AT_MAX } else { count };
         // One by one, each from anywhere: neighbours in a bucket would be drawn by their places.
         while out.len() < end && tries > 0 {
-            tries -= 1;
-            let Some(entry) = self.table.random(rng) else { return };
-            if !volatile || entry.stamp().is_some() {
-                out.push(candidate(entry));
-            }
+            // All are drawn before any is read, so that their cache misses overlap.
+            let draws = tries.min(end - out.len());
+            tries -= draws;
+            let drawn: SmallVec<[&Entry; 8]> =
+                (0..draws).filter_map(|_| self.table.random(rng)).collect();
+            out.extend(
+                drawn
+                    .into_iter()
+                    .filter(|entry| !volatile || entry.stamp().is_some())
+                    .map(candidate),
+            );
         }
         // Few keys have a time: their notes lead to them.
         let look_at = |cursor: u64, out: &mut Vec<Candidate>| {

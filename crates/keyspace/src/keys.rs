@@ -99,8 +99,14 @@ impl<'a> Keys<'a> {
     }
 
     /// The held stripes.
+    #[inline]
     pub fn held(&mut self) -> &mut Held<'a> {
         &mut self.held
+    }
+
+    /// The stripes alone, before anything has changed.
+    pub fn into_held(self) -> Held<'a> {
+        self.held
     }
 
     /// Ends the command: lets the stripes go and returns the account.

@@ -8,6 +8,7 @@
 
 mod held;
 mod locking;
+mod prefetch;
 mod watch;
 
 use crate::db::DbStripe;
@@ -21,8 +22,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use stdx::key_hash_slot;
+use structures::Entry;
 use structures::hash::hash_bytes;
-use structures::{Entry, Table};
 
 pub use held::Held;
 pub use locking::Obstacle;
@@ -407,7 +408,7 @@ pub struct Keyspace {
     stalled: AtomicUsize,
 }
 
-type Guards<'a> = SmallVec<[MutexGuard<'a, StripeData>; 2]>;
+type Guards<'a> = SmallVec<[MutexGuard<'a, StripeData>; 1]>;
 
 impl Keyspace {
     /// An empty keyspace. `stripes` is a power of two, at most [`STRIPES_MAX`].
@@ -467,6 +468,7 @@ impl Keyspace {
     }
 
     /// The set of all stripes.
+    #[inline]
     pub fn all(&self) -> StripeMask {
         StripeMask(u64::MAX >> (64 - self.stripes.len()))
     }
@@ -486,21 +488,6 @@ impl Keyspace {
     pub fn place_of(&self, key: &[u8]) -> Place {
         let hash = hash_bytes(key);
         Place { hash, stripe: self.stripe_of_hash(hash, key) }
-    }
-
-    /// Starts loading what lookups of these keys (database, place) will read, so that their cache
-    /// misses overlap: first all bucket lines, then all entries. A stripe that somebody holds is
-    /// left out.
-    pub fn prefetch(&self, keys: impl Iterator<Item = (usize, Place)> + Clone) {
-        let each = |prefetch: fn(&Table<Entry>, u64)| {
-            for (db, place) in keys.clone() {
-                if let Some(stripe) = self.stripes[place.stripe].try_lock() {
-                    prefetch(&stripe.dbs[db].table, place.hash);
-                }
-            }
-        };
-        each(Table::prefetch_bucket);
-        each(Table::prefetch_entry);
     }
 
     /// The stripe of a key.

@@ -99,6 +99,7 @@ pub struct StreamApplier {
     /// The tenure in which this link was made.
     tenure: u64,
     failure: Option<ApplyFailure>,
+    lookahead: crate::prepare::Lookahead,
 }
 
 impl StreamApplier {
@@ -129,6 +130,7 @@ impl StreamApplier {
             ack_wanted: false,
             tenure: node.log.tenure(),
             failure: None,
+            lookahead: Default::default(),
         }
     }
 
@@ -182,7 +184,12 @@ impl StreamApplier {
         worker.next_look = NextLook::default();
         // The master's commands are not judged: no limit but memory.
         let limits = Limits { bulk_max: u64::MAX, authenticated: true };
+        let mut prefetched = 0;
         loop {
+            if self.start >= prefetched && !self.decoder.in_progress() {
+                prefetched = self.start
+                    + self.lookahead.prefetch(node, &self.session, &self.buffer[self.start..]);
+            }
             match self.decoder.decode(&self.buffer[self.start..], &limits)? {
                 Decoded::Incomplete => {
                     if self.start == self.buffer.len() {

@@ -304,7 +304,7 @@ impl Pool {
                 self.drawn.clear();
                 return Ok(chosen);
             }
-            for candidate in std::mem::take(&mut self.drawn) {
+            while let Some(candidate) = self.drawn.pop() {
                 let score = match config.maxmemory_policy {
                     VolatileTtl => u64::MAX - candidate.stamp.unwrap_or(i64::MAX).max(0) as u64,
                     AllkeysLfu | VolatileLfu => {
@@ -328,6 +328,9 @@ impl Pool {
 
     /// Keeps a candidate if it is among the best.
     fn offer(&mut self, score: u64, candidate: Candidate) {
+        if self.best.len() == POOL && score <= self.best[0].0 {
+            return;
+        }
         let same = |other: &Candidate| other.db == candidate.db && other.key == candidate.key;
         if self.best.iter().any(|(_, other)| same(other)) {
             return;
@@ -335,7 +338,7 @@ impl Pool {
         let at = self.best.partition_point(|(other, _)| *other < score);
         if self.best.len() < POOL {
             self.best.insert(at, (score, candidate));
-        } else if at > 0 {
+        } else {
             self.best.remove(0);
             self.best.insert(at - 1, (score, candidate));
         }
@@ -347,7 +350,7 @@ mod tests {
     use super::*;
 
     fn candidate(key: &str) -> Candidate {
-        Candidate { db: 0, key: Box::from(key.as_bytes()), access: 0, stamp: None }
+        Candidate { db: 0, key: key.as_bytes().into(), access: 0, stamp: None }
     }
 
     #[test]

@@ -332,24 +332,30 @@ impl Node {
             return next;
         }
         let options = self.key_options(worker, session, from_master);
-        // Looked at where it is: each move would copy some hundred bytes.
-        let mut held = if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
-            self.hold_for_script(worker, session.db, command, args, options, from_master)
-        } else {
-            let waits = from_master || session.importing;
-            self.hold_for(worker, session.db, command, place, args, options, waits)
-        };
-        let keys = match &mut held {
-            Ok(keys) => keys,
+        let locked =
+            if let Some(held) = place.and_then(|place| self.hold_single(command, place.stripe)) {
+                Ok(held)
+            } else if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
+                self.hold_for_script(worker, session.db, command, args, options, from_master)
+            } else {
+                let waits = from_master || session.importing;
+                self.hold_for(worker, session.db, command, args, options, waits)
+            };
+        let stripes = match locked {
+            Ok(stripes) => stripes,
             Err(why) => {
                 worker.script = None;
                 if let Unavailable::Taken(obstacle) = why {
-                    return Next::Park(*obstacle);
+                    return Next::Park(obstacle);
                 }
                 bump(&worker.stats.commands[command.index].rejected, 1);
                 return self.refuse(session, Some(command), &self.scripts.busy_error(), reply);
             }
         };
+        let known = place.map(|place| (args.at(command.single_key), place.hash));
+        // Built in place: each move would copy some hundred bytes.
+        let mut held = Keys::knowing(stripes, session.db, options, known);
+        let keys = &mut held;
         if worker.mode == Mode::EventLoop && cost::estimate(command, args, keys) >= cost::LONG {
             return Next::Long;
         }

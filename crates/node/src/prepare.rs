@@ -8,7 +8,7 @@ use crate::registry::{CommandRef, registry};
 use crate::{Node, Session};
 use commands::CommandError;
 use keyspace::Place;
-use resp::{Args, Batch};
+use resp::{Args, Batch, Decoder, Limits};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Where EVAL, FCALL and their like have their first key, if they have any.
@@ -23,8 +23,38 @@ pub struct Prepared {
     pub(crate) place: Option<Place>,
     /// Where a script will probably look: good for the prefetch only.
     likely: Option<Place>,
+    /// The hash of the field or member that it will probably look up, else 0.
+    member: u64,
     /// The connection's database at that moment: a SELECT in between only spoils the prefetch.
     db: usize,
+}
+
+/// Prefetches for a replica, which decodes and applies its master's commands one by one.
+#[derive(Default)]
+pub(crate) struct Lookahead {
+    decoder: Decoder,
+    batch: Batch,
+    prepared: Vec<Prepared>,
+}
+
+impl Lookahead {
+    const COMMANDS: usize = 32;
+    const BYTES: usize = 16 << 10;
+
+    /// Prefetches the keys of the first commands in `stream`, and returns their length in bytes.
+    pub(crate) fn prefetch(&mut self, node: &Node, session: &Session, stream: &[u8]) -> usize {
+        let Lookahead { decoder, batch, prepared } = self;
+        let stream = &stream[..stream.len().min(Self::BYTES)];
+        decoder.start_over();
+        if decoder.decode_ahead(stream, &Limits::default(), Self::COMMANDS, batch).is_err()
+            || batch.len() < 2
+        {
+            return 0;
+        }
+        node.prepare_batch(session, batch, stream, prepared);
+        node.prefetch(prepared.iter());
+        batch.end(batch.len() - 1)
+    }
 }
 
 impl Node {
@@ -41,7 +71,13 @@ impl Node {
         let key = command
             .filter(|command| command.single_key != 0)
             .and_then(|command| args.get(command.single_key));
-        Prepared { command, db, likely: None, place: key.map(|key| self.keyspace.place_of(key)) }
+        Prepared {
+            command,
+            db,
+            likely: None,
+            member: 0,
+            place: key.map(|key| self.keyspace.place_of(key)),
+        }
     }
 
     /// Prepares a connection's requests, which were cut from `bytes`.
@@ -63,16 +99,22 @@ impl Node {
                 let key = args.get(FIRST_KEY_OF_SCRIPT).filter(|_| args.at(2) != b"0");
                 prepared.likely = key.map(|key| self.keyspace.place_of(key));
             }
+            if let Some(command) = last
+                && command.member != 0
+            {
+                prepared.member = args.get(command.member).map_or(0, structures::hash::hash_bytes);
+            }
             out.push(prepared);
         }
     }
 
     /// Starts loading what prepared requests will read. Pays off for more than one.
     pub fn prefetch<'p>(&self, requests: impl Iterator<Item = &'p Prepared> + Clone) {
-        self.keyspace.prefetch(
-            requests
-                .filter_map(|prepared| Some((prepared.db, prepared.place.or(prepared.likely)?))),
-        );
+        self.keyspace
+            .prefetch(requests.clone().filter_map(|one| Some((one.db, one.place.or(one.likely)?))));
+        let members = requests.filter(|one| one.member != 0);
+        self.keyspace
+            .prefetch_members(members.filter_map(|one| Some((one.db, one.place?, one.member))));
     }
 
     /// The command that the connection has run last.

@@ -2,7 +2,7 @@
 
 use crate::NodeFn;
 use crate::exec::Cost;
-use commands::{Begin, Command, CommandSpec, DataFn, Find, Flags, KeyFlags};
+use commands::{Begin, Command, CommandSpec, DataFn, Find, Flags, Group, KeyFlags};
 use hashbrown::HashTable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
@@ -34,6 +34,8 @@ pub struct CommandEntry {
     /// Named by the first argument alone, and by its own name: neither a container nor a
     /// subcommand, nor renamed.
     pub is_plain: bool,
+    /// The argument that probably names a field or member, else 0. It only guides prefetching.
+    pub(crate) member: usize,
     /// What its run time depends on.
     pub(crate) cost: Cost,
 }
@@ -210,6 +212,7 @@ impl Registry {
             in_cluster: !matches!(spec.name, "move" | "copy" | "swapdb" | "sort" | "sort_ro"),
             subcommands,
             is_plain,
+            member: likely_member(spec),
             cost: Cost::of(spec, run),
         }));
         self.by_index.push(entry);
@@ -252,6 +255,14 @@ impl Registry {
             None => self.find(name),
             Some(at) => self.find_sub(self.find(&name[..at])?, &name[at + 1..]),
         }
+    }
+}
+
+fn likely_member(spec: &CommandSpec) -> usize {
+    match spec.group {
+        Group::SortedSet if matches!(spec.name, "zadd" | "zincrby") => 3,
+        Group::Hash | Group::Set | Group::SortedSet if spec.flags.contains(Flags::FAST) => 2,
+        _ => 0,
     }
 }
 

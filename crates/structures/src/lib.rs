@@ -53,6 +53,6 @@ pub use stream::{
     ConsumerNo, Dedup, DedupWindow, Pending, Producer, RefPolicy, Stream, StreamConsumer,
     StreamEntry, StreamFields, StreamGroup, StreamId, StreamIter, StreamMeta, TrimTo, UNKNOWN_READ,
 };
-pub use table::{PrefetchHint, Stretch, Table, TableEntry, TableIter};
+pub use table::{Prefetch, PrefetchHint, Stretch, Table, TableEntry, TableIter};
 pub use value::{StrRef, Value, ValueRef};
 pub use zset::{LexBound, LexRange, ScoreRange, ZAdd, Zset, ZsetIter};

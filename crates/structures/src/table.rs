@@ -123,6 +123,15 @@ pub trait TableEntry {
     }
 }
 
+/// The stages of prefetching a lookup. Each needs the previous one's cache line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Prefetch {
+    /// The bucket.
+    Bucket,
+    /// The entry that the bucket points to.
+    Entry,
+}
+
 /// Entries per bucket, on average, above which the table grows.
 pub const GROW_AT: usize = 6;
 /// Entries per bucket, on average, below which the table shrinks.
@@ -419,11 +428,22 @@ impl<E: TableEntry> Table<E> {
 
     /// Starts loading the entry whose tag matches `hash`, if there is one. Reads the bucket line,
     /// so it needs the table's lock and pays off after [`Table::prefetch_bucket`].
+    /// Returns that entry, whose key may be another one.
     #[inline]
-    pub fn prefetch_entry(&self, hash: u64) {
-        if self.buckets > 0 {
-            // SAFETY: the chain belongs to this table and nobody changes it during the call.
-            unsafe { self.chain(hash).prefetch_match(tag_of(hash)) };
+    pub fn prefetch_entry(&self, hash: u64) -> Option<&E> {
+        if self.buckets == 0 {
+            return None;
+        }
+        // SAFETY: the chain belongs to this table and nobody changes it while it is borrowed; a slot with a tag holds an entry.
+        unsafe { self.chain(hash).prefetch_match(tag_of(hash)).map(|slot| &*slot) }
+    }
+
+    /// Starts loading one of the two things that a lookup of `hash` reads.
+    #[inline]
+    pub fn prefetch(&self, hash: u64, stage: Prefetch) {
+        match stage {
+            Prefetch::Bucket => self.prefetch_bucket(hash),
+            Prefetch::Entry => _ = self.prefetch_entry(hash),
         }
     }
 
@@ -587,7 +607,9 @@ impl<E: TableEntry> Table<E> {
                 let count = chain.count() as u64;
                 let draw = prng.below(CEILING.max(count));
                 if draw < count {
-                    return Some(&*chain.nth(draw as usize));
+                    let entry = &*chain.nth(draw as usize);
+                    prefetch(entry.address());
+                    return Some(entry);
                 }
             }
         }

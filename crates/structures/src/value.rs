@@ -1,7 +1,7 @@
 //! What a key holds, as the codecs and commands see it: owned and borrowed forms.
 
 use crate::elem::int_text;
-use crate::{Hash, List, PagedStr, Set, Stream, Zset};
+use crate::{Hash, List, PagedStr, Prefetch, Set, Stream, Zset};
 use stdx::{I64_MAX_LEN, parse_i64, push_i64};
 
 /// The value of a key, on its own.
@@ -50,6 +50,18 @@ pub enum StrRef<'a> {
 }
 
 impl ValueRef<'_> {
+    /// Prefetches the lookup of a field or member by its hash. False if the value has no hash table.
+    #[inline]
+    pub fn prefetch_member(&self, member: u64, stage: Prefetch) -> bool {
+        let done = match self {
+            ValueRef::Set(set) => set.table().map(|table| table.prefetch(member, stage)),
+            ValueRef::Hash(hash) => hash.table().map(|table| table.prefetch(member, stage)),
+            ValueRef::Zset(zset) => zset.big().map(|big| big.table().prefetch(member, stage)),
+            _ => None,
+        };
+        done.is_some()
+    }
+
     /// The type's name, as the TYPE command gives it.
     pub fn type_name(&self) -> &'static str {
         match self {

@@ -36,11 +36,18 @@ impl Keyspace {
     #[inline(always)]
     pub fn try_hold(&self, mask: StripeMask) -> Result<Held<'_>, Obstacle> {
         let mask = StripeMask(mask.0 & self.all().0);
-        let mut guards = Guards::new();
+        let mut guards = Guards::with_capacity(mask.0.count_ones() as usize);
         for stripe in mask.iter() {
             guards.push(spin(&self.stripes[stripe]).ok_or(Obstacle::Stripe(stripe as u8))?);
         }
         Ok(Held { guards, mask, space: self, right: None, waited: false })
+    }
+
+    /// One attempt at one stripe: the path of nearly every command.
+    #[inline(always)]
+    pub fn try_hold_one(&self, stripe: usize) -> Option<Held<'_>> {
+        let guards = Guards::from_buf([self.stripes[stripe].try_lock()?]);
+        Some(Held { guards, mask: StripeMask::of(stripe), space: self, right: None, waited: false })
     }
 
     /// As [`Keyspace::try_hold`], with the right to wait for the other stripes later.

@@ -9,6 +9,9 @@ use resp::Args;
 use smallvec::SmallVec;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// Keys of one command that are prefetched.
+const PREFETCHED_MAX: usize = 64;
+
 /// Why a command did not get its stripes.
 pub(super) enum Unavailable {
     /// A script is past `busy-reply-threshold`.
@@ -52,6 +55,17 @@ impl Node {
 
     /// The stripes that a command needs from the start.
     pub(crate) fn mask_of(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
+        self.find_stripes(command, args, |_| {})
+    }
+
+    /// The same, and reports the place of each key that was looked at.
+    #[inline]
+    fn find_stripes(
+        &self,
+        command: &CommandEntry,
+        args: &Args<'_>,
+        mut found: impl FnMut(Place),
+    ) -> StripeMask {
         let mut mask = StripeMask::default();
         let flags = command.spec.flags;
         if flags.contains(Flags::ALL_STRIPES) || command.spec.reaches_everywhere(args) {
@@ -66,7 +80,11 @@ impl Node {
         }
         match keys_of(command.spec, args) {
             Some(keys) => {
-                keys.iter().for_each(|&(at, _)| mask.add(self.keyspace.stripe_of(args.at(at))))
+                for &(at, _) in &keys {
+                    let place = self.keyspace.place_of(args.at(at));
+                    mask.add(place.stripe);
+                    found(place);
+                }
             }
             // The command will find its arguments wrong; nothing that it may touch is left out.
             None => mask = self.keyspace.all(),
@@ -74,22 +92,31 @@ impl Node {
         mask
     }
 
+    /// The usual case of [`Node::hold_for`]: one free stripe, and no blocked client to serve.
+    #[inline(always)]
+    pub(super) fn hold_single(&self, command: &CommandEntry, stripe: usize) -> Option<Held<'_>> {
+        let mut held = self.keyspace.try_hold_one(stripe)?;
+        let may_serve =
+            command.spec.flags.contains(Flags::WRITE) && held.stripe(stripe).has_waiters();
+        (!may_serve).then_some(held)
+    }
+
     /// Takes the stripes of a command, and of those who wait for what it may bring.
-    #[allow(clippy::too_many_arguments)]
     pub(super) fn hold_for<'k>(
         &'k self,
         worker: &Worker,
         db: usize,
         command: &CommandEntry,
-        place: Option<Place>,
         args: &Args<'k>,
         options: KeyOptions,
         from_master: bool,
-    ) -> Result<Keys<'k>, Unavailable> {
-        let mut mask = match place {
-            Some(place) => StripeMask::of(place.stripe),
-            None => self.mask_of(command, args),
-        };
+    ) -> Result<Held<'k>, Unavailable> {
+        let mut places = SmallVec::<[Place; PREFETCHED_MAX]>::new();
+        let mut mask = self.find_stripes(command, args, |place| {
+            if places.len() < PREFETCHED_MAX {
+                places.push(place)
+            }
+        });
         if command.spec.flags.contains(Flags::WALKS) && command.cost != Cost::Report {
             // A walk sleeps on a taken stripe, so it starts only after each one has been free.
             for stripe in self.keyspace.taken() {
@@ -98,17 +125,19 @@ impl Node {
         }
         loop {
             let held = self.lock_stripes(worker, mask, from_master)?;
-            let known = place.map(|place| (args.at(command.single_key), place.hash));
+            if places.len() > 1 {
+                held.prefetch(db, &places);
+            }
             if !command.spec.flags.contains(Flags::WRITE)
                 || self.blocking.is_empty()
                 || mask == self.keyspace.all()
             {
-                return Ok(Keys::knowing(held, db, options, known));
+                return Ok(held);
             }
-            let mut keys = Keys::knowing(held, db, options, known);
+            let mut keys = Keys::new(held, db, options);
             let names: SmallVec<[&[u8]; 4]> = match keys_of(command.spec, args) {
                 Some(list) => list.iter().map(|&(at, _)| args.at(at)).collect(),
-                None => return Ok(keys),
+                None => return Ok(keys.into_held()),
             };
             let dbs = match command.spec.name {
                 "move" | "copy" => 0..self.keyspace.databases(),
@@ -116,7 +145,7 @@ impl Node {
             };
             let wider = self.mask_with_waiters(&mut keys, dbs, &names);
             if mask.covers(wider) {
-                return Ok(keys);
+                return Ok(keys.into_held());
             }
             mask = wider;
         }

@@ -5,7 +5,7 @@ use crate::registry::{CommandEntry, CommandRef};
 use crate::script::{EvalBy, Found, ScriptStart};
 use crate::{Node, Session, Worker, lock};
 use commands::{CommandError, keys_of};
-use keyspace::{KeyOptions, Keys, StripeMask};
+use keyspace::{Held, KeyOptions, Keys, StripeMask};
 use resp::{Args, Reply};
 use smallvec::SmallVec;
 use structures::{Entry, ValueRef};
@@ -24,7 +24,7 @@ impl Node {
         args: &Args<'k>,
         options: KeyOptions,
         from_master: bool,
-    ) -> Result<Keys<'k>, Unavailable> {
+    ) -> Result<Held<'k>, Unavailable> {
         let start = std::mem::take(&mut worker.script_start);
         let by = match command.spec.name {
             "eval" | "eval_ro" => Some(EvalBy::Source),
@@ -32,7 +32,7 @@ impl Node {
             _ => None,
         };
         worker.script = by.map(|by| Found::look_up(self, &mut worker.recent_script, args, by));
-        let everything = || self.hold_for(worker, db, command, None, args, options, from_master);
+        let everything = || self.hold_for(worker, db, command, args, options, from_master);
         let (goes_beyond, is_heavy) = match &worker.script {
             Some(found) => (found.goes_beyond(), found.is_heavy()),
             // A library may keep values between calls, and these cannot be taken back.
@@ -69,11 +69,11 @@ impl Node {
                 continue;
             }
             if self.blocking.is_empty() {
-                return Ok(keys);
+                return Ok(keys.into_held());
             }
             let wider = self.mask_with_waiters(&mut keys, db..db + 1, &names);
             if mask.covers(wider) {
-                return Ok(keys);
+                return Ok(keys.into_held());
             }
             mask = wider;
         }

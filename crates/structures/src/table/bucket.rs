@@ -261,22 +261,21 @@ impl<E: TableEntry> Chain<E> {
 
     /// Prefetches the first entry whose tag matches.
     #[inline]
-    pub(super) unsafe fn prefetch_match(self, tag: u8) {
+    pub(super) unsafe fn prefetch_match(self, tag: u8) -> Option<*mut E> {
         let mut piece = self.first;
         // SAFETY: as in `find`.
         unsafe {
             loop {
                 let marks = zero_tags(piece.meta() ^ (ONES * u64::from(tag)));
                 if marks != 0 {
-                    let address = (*piece.slot(lowest(marks))).address();
+                    let slot = piece.slot(lowest(marks));
+                    let address = (*slot).address();
                     prefetch(address);
                     // A short value often ends in the second line.
-                    return prefetch(address.wrapping_add(BUCKET));
+                    prefetch(address.wrapping_add(BUCKET));
+                    return Some(slot);
                 }
-                match piece.child() {
-                    Some(child) => piece = child,
-                    None => return,
-                }
+                piece = piece.child()?;
             }
         }
     }
