@@ -15,6 +15,7 @@ mod memory;
 mod peers;
 mod probe;
 mod report;
+mod router;
 mod scrape;
 mod shapes;
 mod stalls;
@@ -35,7 +36,7 @@ use crate::server::Program;
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, growth, stalls, sync, sync-mode, scrape, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, growth, stalls, sync, sync-mode, router, scrape, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -81,6 +82,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("stalls", stalls::run),
     ("sync", sync::run),
     ("sync-mode", sync_mode::run),
+    ("router", router::run),
     ("scrape", scrape::run),
     ("durability", durability::run),
     ("big-values", big_values::run),
@@ -114,6 +116,9 @@ pub fn run(options: &Options) -> Result<()> {
         // While the network is still reachable.
         crate::newer::install()?;
     }
+    if is_wanted("router") {
+        router::install()?;
+    }
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let isolated = std::env::var_os(OWN_NETWORK).is_some();
@@ -142,8 +147,10 @@ pub fn run(options: &Options) -> Result<()> {
         .filter(|(name, _)| is_wanted(name))
         .filter(|(name, _)| if *name == NEEDS_NETWORK { !isolated } else { !isolates })
         .collect();
-    // These two do not time the filling of large data sets.
-    if !setting.quick && options.names != ["peers"] && options.names != ["sync-mode"] {
+    // These do not time the filling of large data sets.
+    if !setting.quick
+        && !chosen.iter().all(|(name, _)| matches!(*name, "peers" | "sync-mode" | "router"))
+    {
         touch_memory()?;
     }
     let (mut met, mut missed) = (0, 0);
