@@ -22,7 +22,7 @@ const SHORT_OF_CORES: f64 = 0.15;
 /// The same where one window is enough to say so.
 const CLEARLY_SHORT: f64 = 0.3;
 /// Work of spread workers that one alone can do: it answers larger batches, which cost less.
-const WORK_OF_ONE: f64 = 1.2;
+const WORK_OF_ONE: f64 = 1.4;
 /// Share of its time that a worker without an idle moment runs or waits for a core.
 const SATURATED: f64 = 0.95;
 /// The same under `appendfsync always`, where even such a worker has all its clients at the gate now and then.
@@ -30,8 +30,10 @@ const SATURATED_WITH_SYNCS: f64 = 0.85;
 /// Idle time of the machine for each core that the workers keep busy, below which more workers could
 /// only take cores from their clients.
 const WORTH_A_TRIAL: f64 = 0.15;
-/// What more workers have to gain to be kept.
-const GAIN: f64 = 1.04;
+/// Idle cores below which there is no trial either.
+const IDLE_CORES_MIN: f64 = 0.5;
+/// What more workers have to gain to be kept: sharing cores costs CPU and tail latency.
+const GAIN: f64 = 1.08;
 /// Sum of the gains and losses found in a trial, as logarithms, that ends it.
 const CLEAR: f64 = 0.12;
 /// Comparisons after which a trial ends anyway.
@@ -144,7 +146,7 @@ impl Balancer {
             self.serve_with(needed.max(1));
         } else if wanted > saturated * self.active as f64
             && self.active < self.workers
-            && mean(|w| w.idle) > WORTH_A_TRIAL * busy
+            && mean(|w| w.idle) > (WORTH_A_TRIAL * busy).max(IDLE_CORES_MIN)
             && now >= self.no_more_until
         {
             let to = (self.active * 2).min(self.workers);
@@ -240,7 +242,7 @@ mod tests {
             });
             let best = one.rate.max(two.rate);
             assert!(rate > 0.97 * one.rate, "{client_us}, {worker_us}: {seen:?}, {rate} of {best}");
-            assert!(rate > 0.93 * best, "{client_us}, {worker_us}: {seen:?}, {rate} of {best}");
+            assert!(rate > 0.9 * best, "{client_us}, {worker_us}: {seen:?}, {rate} of {best}");
         }
     }
 
@@ -256,7 +258,7 @@ mod tests {
             // Two cost a fifth more, but one has no idle moment and the machine seems to: it is tried
             // again and again.
             let window = two_cores(9.0, 9.0, active);
-            Window { rate: window.rate * noise, idle: 0.5, ..window }
+            Window { rate: window.rate * noise, idle: 0.6, ..window }
         });
         assert!(seen[2] < seen[1] / 20, "{seen:?}");
     }
@@ -331,7 +333,7 @@ mod tests {
         balancer.active = 1;
         let mut now = 0;
         while balancer.trial.is_none() {
-            balancer.step(now, two_cores(5.0, 9.0, 1));
+            balancer.step(now, two_cores(3.0, 9.0, 1));
             now += WINDOW_MS;
         }
         assert_eq!(balancer.active, 2);
