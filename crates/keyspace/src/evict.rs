@@ -24,7 +24,7 @@ pub struct Candidate {
 const LOOKED_AT_MAX: usize = 64;
 
 impl StripeData {
-    /// Up to `count` keys of each database, found from random places on, into `out`; with
+    /// About `count` keys of each database, found from random places on, into `out`; with
     /// `volatile` only such as have an expiry time.
     pub fn sample(&self, volatile: bool, count: usize, rng: &mut Prng, out: &mut Vec<Candidate>) {
         for (db, stripe) in self.dbs.iter().enumerate() {
@@ -68,13 +68,15 @@ impl DbStripe {
         };
         let end = out.len() + count;
         let mut tries = if volatile { LOOKED_AT_MAX } else { count };
-        // One by one, each from anywhere: neighbours in a bucket would be drawn by their places.
         while out.len() < end && tries > 0 {
             // All are drawn before any is read, so that their cache misses overlap.
-            let draws = tries.min(end - out.len());
-            tries -= draws;
-            let drawn: SmallVec<[&Entry; 8]> =
-                (0..draws).filter_map(|_| self.table.random(rng)).collect();
+            let mut drawn = SmallVec::<[&Entry; 16]>::new();
+            // A whole bucket costs less than one exact draw. Taking only part of it would favor some places.
+            match count {
+                1 => drawn.extend(self.table.random(rng)),
+                _ => self.table.random_bucket(rng, |entry| drawn.push(entry)),
+            }
+            tries = tries.saturating_sub(drawn.len());
             out.extend(
                 drawn
                     .into_iter()

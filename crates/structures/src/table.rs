@@ -607,11 +607,24 @@ impl<E: TableEntry> Table<E> {
                 let count = chain.count() as u64;
                 let draw = prng.below(CEILING.max(count));
                 if draw < count {
-                    let entry = &*chain.nth(draw as usize);
-                    prefetch(entry.address());
-                    return Some(entry);
+                    return Some(&*chain.nth(draw as usize));
                 }
             }
+        }
+    }
+
+    /// Calls `f` on the entries of a random bucket, which it prefetches. Each entry has the same chance to be among them.
+    pub fn random_bucket<'t>(&'t self, prng: &mut Prng, mut f: impl FnMut(&'t E)) {
+        if self.len == 0 {
+            return;
+        }
+        let next_bucket = prng.below(self.buckets as u64) as usize;
+        // SAFETY: the chain belongs to this table and nobody changes it during the call.
+        let count = unsafe { self.chain_at(next_bucket).count() };
+        for entry in (TableIter { table: self, next_bucket, chain: None, left: count }).take(count)
+        {
+            prefetch(entry.address());
+            f(entry);
         }
     }
 
