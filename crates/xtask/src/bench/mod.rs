@@ -13,6 +13,7 @@ mod growth;
 mod load;
 mod memory;
 mod peers;
+pub mod pgo;
 mod probe;
 mod report;
 mod router;
@@ -30,8 +31,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::e2e;
 use crate::server::Program;
+use crate::{e2e, paths};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -44,6 +45,9 @@ pub struct Options {
     /// The server under test; the default is the release build of redoubt, or $REDOUBT_BIN. `redis-server` proves the tool.
     #[arg(long)]
     program: Option<String>,
+    /// Builds the server with fat LTO and profile-guided optimisation first.
+    #[arg(long, conflicts_with = "program")]
+    pgo: bool,
     /// Small sizes, for a quick look.
     #[arg(long)]
     quick: bool,
@@ -67,6 +71,7 @@ struct Setting {
     quick: bool,
     size: Option<u64>,
     peers: peers::Options,
+    pgo: bool,
 }
 
 type Measurement = fn(&Setting) -> Result<report::Report>;
@@ -109,6 +114,9 @@ pub fn run(options: &Options) -> Result<()> {
     let is_wanted =
         |name: &str| options.names.is_empty() || options.names.iter().any(|one| one == name);
     e2e::install_tools()?;
+    if options.pgo && paths::given_binary().is_none() {
+        paths::set_redoubt_binary(pgo::build()?);
+    }
     if options.program.is_none() {
         e2e::build_product()?;
     }
@@ -140,6 +148,7 @@ pub fn run(options: &Options) -> Result<()> {
         rounds: options.rounds,
         quick: options.quick,
         size: options.size,
+        pgo: options.pgo,
         peers: options.peers.clone(),
     };
     let chosen: Vec<_> = ALL
@@ -198,6 +207,7 @@ fn run_in_own_network() -> Result<()> {
         .arg(program)
         .args(std::env::args_os().skip(1))
         .env(OWN_NETWORK, "yes")
+        .env("REDOUBT_BIN", paths::redoubt_binary())
         .status()
         .context("unshare --net")?;
     if !status.success() {

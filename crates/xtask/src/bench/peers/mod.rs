@@ -129,14 +129,15 @@ pub fn run(setting: &Setting) -> Result<Report> {
             part(&bench, &mut table).context(*name)?;
         }
     }
-    let report = table.into_report(&describe(&bench)?);
+    let report = table.into_report(&describe(&bench, setting.pgo)?);
     if options.update_docs {
         update_docs(&report.table())?;
     }
     Ok(report)
 }
 
-fn describe(bench: &Bench) -> Result<String> {
+fn describe(bench: &Bench, pgo: bool) -> Result<String> {
+    let build = if pgo { "with" } else { "without" };
     let info = std::fs::read_to_string("/proc/cpuinfo")?;
     let model =
         info.lines().find_map(|line| Some(line.strip_prefix("model name")?.split_once(": ")?.1));
@@ -147,7 +148,7 @@ fn describe(bench: &Bench) -> Result<String> {
     let (rounds, size) =
         (bench.rounds, if bench.scale > 1 { " at a tenth of the size" } else { "" });
     Ok(format!(
-        "Measured on {cores} cores ({model}) in {rounds} rounds{size}. The five-minute load average was {load}, benchmark included."
+        "Built {build} PGO, and measured on {cores} cores ({model}) in {rounds} rounds{size}.\nThe five-minute load average was {load}, benchmark included."
     ))
 }
 

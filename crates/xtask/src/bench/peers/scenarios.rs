@@ -155,7 +155,7 @@ pub fn cache(bench: &Bench, table: &mut Table) -> Result<()> {
 
 pub fn connections(bench: &Bench, table: &mut Table) -> Result<()> {
     let servers = bench.start(&[])?;
-    let turn = Turn { requests: 2500, flags: &["-k", "0"], ..Turn::new(GET, 1) };
+    let turn = Turn { requests: 5000, flags: &["-k", "0"], ..Turn::new(GET, 1) };
     let [cpu, ..] = bench.interleave(|at| bench.drive(&servers[at], turn))?;
     table.add("New connection per request: CPU, µs", &cpu);
     table.add_target("CPU for a new connection per request", &cpu.ratios(), 1.0);
@@ -210,8 +210,11 @@ fn growth(
 pub fn collections(bench: &Bench, table: &mut Table) -> Result<()> {
     let (count, mut all) = (100_000 / bench.scale, Vec::new());
     for (what, make) in COLLECTIONS.iter().filter(|(what, _)| !what.starts_with("set")) {
-        let requests: Vec<_> = (0..count).map(|number| encoded(&make(number))).collect();
-        let rss = growth(&bench.start(&[])?, count, |server| send(server, 4, &requests).map(drop))?;
+        let requests: Vec<_> = (0..2 * count).map(|number| encoded(&make(number))).collect();
+        let (servers, (first, second)) = (bench.start(&[])?, requests.split_at(count as usize));
+        // The first half also pays for code pages, buffers and allocator caches.
+        growth(&servers, count, |server| send(server, 4, first).map(drop))?;
+        let rss = growth(&servers, count, |server| send(server, 4, second).map(drop))?;
         table.add(&format!("RSS per {what}, bytes"), &rss);
         all.push(rss);
     }
