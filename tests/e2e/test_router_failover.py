@@ -7,7 +7,7 @@ import pytest
 
 from harness import NEWER, encode, wait_until
 from router_support import OVER, TAG, Appenders, OverGroup, Router, Site, pipeline
-from sync_support import RECOVERY, sync_cluster, sync_group, wait_healthy, wait_in_sync
+from sync_support import RECOVERY, sync_cluster, sync_group, wait_fields, wait_healthy, wait_in_sync
 from test_cluster import address, wait_whole
 
 pytestmark = pytest.mark.redoubt_only
@@ -208,6 +208,20 @@ def test_fifty_failovers_in_sync_mode(world):
         appenders.wait_progress()
         assert fault in ("kill", "stall") or not appenders.disconnects[disconnects:], (number, fault)
     appenders.verify()
+
+
+@FULL
+def test_scripts_wait_while_sync_mode_is_blocked(world):
+    group = sync_group(world, 2)
+    master, router = group.data[0], Router(world, "--sentinel", address(group.sentinels[0]))
+    connection = router.raw(proto=3)
+    master.cmd("CONFIG", "SET", "sync-min-copies", 2)
+    group.data[1].kill9()
+    wait_fields(master, sync_state="blocked")
+    connection.send(encode("EVAL", Appenders.SCRIPT, 1, "list", "x"))
+    wait_until(lambda: router.metric("replays_total") > 0, "the node has refused it")
+    group.data[1].start()
+    assert connection.read() == 1
 
 
 @FULL

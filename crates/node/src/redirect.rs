@@ -39,6 +39,11 @@ impl Node {
         .then(|| CommandError::new(NOT_MASTER))
     }
 
+    /// Whether any router is connected.
+    pub fn has_routers(&self) -> bool {
+        self.clients.all().iter().any(|client| client.is_router.load(Relaxed))
+    }
+
     /// Whether the blocked client is a router.
     pub(crate) fn is_router(&self, blocked: &Blocked) -> bool {
         self.clients.get(blocked.client).is_some_and(|client| client.is_router.load(Relaxed))

@@ -24,7 +24,8 @@ pub enum Refusal<'a> {
 }
 
 /// What nodes answer before they start a script.
-const BEFORE_A_SCRIPT: [&str; 6] = [
+const BEFORE_A_SCRIPT: [&str; 7] = [
+    "READONLY Another node is the master now. Ask a sentinel for it.",
     "NOTMASTER This node is not serving as a master. The command was not executed.",
     "LOADING Redis is loading the dataset in memory",
     "LOADING Valkey is loading the dataset in memory",
@@ -49,6 +50,8 @@ pub fn refusal(kind: Kind, reply: &[u8]) -> Option<Refusal<'_>> {
             let (slot, port) = (slot.parse().ok()?, port.parse().ok()?);
             Some(Refusal::Redirect { is_ask: code == "ASK", slot, host, port })
         }
+        // Sync mode starts with a reason code. `min-replicas-to-write` has none, and can strike inside a script.
+        "NOREPLICAS" if rest.split(' ').next()?.ends_with(':') => Some(Refusal::Unavailable),
         _ if is_opaque && !BEFORE_A_SCRIPT.contains(&text) => None,
         "TRYAGAIN" => Some(Refusal::Migrating),
         "NOTMASTER" | "READONLY" | "MASTERDOWN" => Some(Refusal::NotMaster),
@@ -156,6 +159,14 @@ mod tests {
         for error in [&readonly[..], b"-TRYAGAIN later\r\n", b"-MOVED to the archive\r\n"] {
             assert_eq!(refusal(Kind::Script, error), None);
         }
+        assert_eq!(
+            refusal(Kind::Script, b"-NOREPLICAS Not enough good replicas to write.\r\n"),
+            None
+        );
+        assert_eq!(
+            refusal(Kind::Script, b"-NOREPLICAS fenced: wait\r\n"),
+            Some(Refusal::Unavailable)
+        );
         let down = b"-CLUSTERDOWN The cluster is down\r\n";
         assert_eq!(refusal(Kind::Script, down), Some(Refusal::Unavailable));
         assert_eq!(

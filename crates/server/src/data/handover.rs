@@ -19,6 +19,8 @@ use stdx::MonoMs;
 const CHANNEL: &[u8] = sentinel::REQUEST_CHANNEL.as_bytes();
 /// How long a replica may take for its answer to CLUSTER FAILOVER, ms.
 const ANSWER_MS: u64 = 1000;
+/// How long routers get to leave.
+const ROUTERS_MS: u64 = 1000;
 /// How often it looks.
 const LOOK: Duration = Duration::from_millis(2);
 
@@ -49,7 +51,13 @@ pub fn run(shared: &Arc<Shared>, number: u64, until: MonoMs) -> bool {
             },
         );
     }
-    node.role().ask(RoleMachine::has_successor)
+    let has_successor = node.role().ask(RoleMachine::has_successor);
+    // A router that has not heard of the successor may be sending a write, whose outcome an exit would leave unknown.
+    let until = until.min(node.now().mono() + ROUTERS_MS);
+    while has_successor && node.has_routers() && node.now().mono() < until {
+        os::thread::sleep(LOOK);
+    }
+    has_successor
 }
 
 fn ask_replicas(shared: &Arc<Shared>, number: u64, until: MonoMs) {
