@@ -70,9 +70,10 @@ export function diagram(state, group) {
 function nodeCard(state, group, address) {
   const node = state.members[address];
   const [problem, role] = [trouble(node), node?.follows ? "replica" : "master"];
+  const keys = node?.keys === 1 ? "1 key" : `${count(node?.keys ?? 0)} keys`;
   const figures =
     node && !problem
-      ? [`${count(+node.info.instantaneous_ops_per_sec)} ops/s`, `${count(node.keys)} keys`, bytes(+node.info.used_memory)]
+      ? [`${count(+node.info.instantaneous_ops_per_sec)} ops/s`, keys, bytes(+node.info.used_memory)]
       : [node?.error ?? problem];
   const votes = group.views.map((view) => {
     const [tone, verdict] = !view.is_up ? ["off", "unknown"] : view.down.includes(address) ? ["bad", "down"] : ["good", "up"];
@@ -111,12 +112,12 @@ export function sentinelCards(state, group) {
   return group.views.map((view) => {
     const [tone, summary] = opinion(state, group, view);
     const down = view.down.map((address) => nameOf(state, address)).join(", ");
-    const master = `Master ${nameOf(state, view.master)} · epoch ${view.fields["config-epoch"]}`;
+    const master = `Master ${nameOf(state, view.master)} · epoch ${view.fields["sync-epoch"] ?? view.fields["config-epoch"]}`;
     return h(
       `button.node.sentinel.${view.is_up ? "" : "failed"}`,
       { "data-key": view.sentinel, onclick: () => showMember(state, view.sentinel) },
       h("span.row", {}, h("b", {}, nameOf(state, view.sentinel)), badge(tone, summary)),
-      h("small.muted", {}, view.is_up ? master : state.members[view.sentinel]?.error, down && ` · down: ${down}`),
+      h("small.muted", {}, view.is_up ? master : state.members[view.sentinel]?.error, down && ` · down:\u00a0${down}`),
     );
   });
 }

@@ -21,10 +21,11 @@ fn sync_blocker(status: &Status) -> Option<String> {
 }
 
 pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
-    if let Some(why) = node.why_unavailable() {
-        return Err(why.into());
-    }
     let status = node.status(|section| section == "Replication");
+    if let Some(why) = node.why_unavailable() {
+        // Sync mode holds writes as `unconfirmed`, and knows the cause.
+        return Err(sync_blocker(&status).filter(|_| why == "unconfirmed").unwrap_or(why.into()));
+    }
     let is_master = text(&status, "role") == "master";
     let require = |holds: bool, why: &str| if holds { Ok(()) } else { Err(why.to_owned()) };
     let is_linked = is_master || text(&status, "master_link_status") == "up";

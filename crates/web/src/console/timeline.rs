@@ -87,9 +87,9 @@ impl<'a> Incident<'a> {
             self.entries.last().is_some_and(|(_, last)| event.time - last.time < STRAGGLER_MS);
         match (event.name(), self.all("+switch-master").next()) {
             // A sentinel that was away may switch much later, and from an older master.
-            ("+switch-master", Some((_, first))) => {
-                first.fields.get("epoch") == event.fields.get("epoch")
-            }
+            ("+switch-master", Some((_, first))) => ["epoch", "method"]
+                .iter()
+                .all(|name| first.fields.get(name) == event.fields.get(name)),
             ("+possible-loss", _) if self.new_master.as_deref() == Some(master) => is_recent,
             _ if self.old_master != master || self.is_superseded => false,
             (_, Some(_)) => self.all("+switch-master").all(|(other, _)| other != sentinel),
@@ -113,7 +113,7 @@ impl<'a> Incident<'a> {
             "+sdown" | "+odown" => self.down_at.push(sentinel),
             // One report is enough, because a sentinel that died never retracts its own.
             "-sdown" => self.down_at.clear(),
-            "+try-failover" | "requested" => self.attempts.push(sentinel),
+            "+try-failover" => self.attempts.push(sentinel),
             name if name.starts_with("-failover-abort") => {
                 self.attempts.retain(|other| *other != sentinel)
             }

@@ -171,7 +171,10 @@ fn phases(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (i64, Vec<(&'static
     let replies = incident
         .all("+sdown")
         .filter_map(|(_, event)| event.time.checked_sub(event.fields.int("silent-ms")?));
-    let decided = first("+try-failover").or(first("+switch-master")).unwrap_or(i64::MAX);
+    let decided = first("requested")
+        .or(first("+try-failover"))
+        .or(first("+switch-master"))
+        .unwrap_or(i64::MAX);
     let started = replies.filter(|time| (0..=decided).contains(time)).max().unwrap_or(opened);
     let time = |event: Option<&Event>| event.map(|event| event.time);
     let last_vote = attempt.sync.as_ref().and_then(sync::Election::last_vote);
