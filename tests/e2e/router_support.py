@@ -174,7 +174,7 @@ class Appenders:
     def verify(self, may_lose=False):
         self.wait_progress()
         self.close()
-        assert not self.errors
+        assert not self.errors, self.errors[:5]
         for style, acknowledged in self.acknowledged.items():
             stored = [int(number) for number in self.router.cmd("LRANGE", TAG + style, 0, -1)]
             assert stored == sorted(set(stored)), f"{style}: doubled or reordered"
