@@ -184,6 +184,14 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // An instrumented server writes its profile only at a normal exit, which closes the connection.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some()
+            && self.alive()
+            && let Ok(mut client) = self.client()
+            && client.call(&["SHUTDOWN", "NOSAVE", "NOW", "FORCE"]).is_err()
+        {
+            let _ = self.child.wait();
+        }
         self.kill();
         let _ = std::fs::remove_dir_all(&self.dir);
     }

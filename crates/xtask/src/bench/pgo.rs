@@ -30,8 +30,7 @@ pub fn build() -> Result<PathBuf> {
                 .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")),
         )
     };
-    // Benchmarks kill their servers, so the counters are mapped into a file (`%c`).
-    compile(&["-Cprofile-generate", "-Cllvm-args=-runtime-counter-relocation"])?;
+    compile(&["-Cprofile-generate"])?;
     if raw.exists() {
         std::fs::remove_dir_all(&raw)?;
     }
@@ -40,7 +39,7 @@ pub fn build() -> Result<PathBuf> {
             .args(["bench", "--quick", "--peer", "valkey-9.1"])
             .args(TRAINING)
             .env("REDOUBT_BIN", &binary)
-            .env("LLVM_PROFILE_FILE", raw.join("%p%c.profraw"))
+            .env("LLVM_PROFILE_FILE", raw.join("%p.profraw"))
             .stdout(Stdio::null()),
     )?;
     run::must(Command::new(profdata).args(["merge", "--output"]).arg(&merged).arg(&raw))?;
