@@ -161,6 +161,15 @@ def test_no_job_and_no_count_is_lost_while_the_loop_changes_threads(node):
     assert node.cmd("INFO", "commandstats").count(":calls=240,") == 3
 
 
+def test_overlapping_long_scripts_do_not_starve_a_command_on_all_stripes(node):
+    loopers = [node.raw() for _ in range(3)]
+    for key, looper in enumerate(loopers):
+        sha = looper.command("SCRIPT", "LOAD", SPIN.replace("0.5", f"0.0{key + 3}"))
+        looper.send(encode("EVALSHA", sha, 1, key) * 500 + encode("SET", "ended", 1))
+        looper.read()
+    assert node.cmd("MGET", "ended", *range(1000))[0] is None
+
+
 def test_a_pipeline_of_unread_replies_yields_to_others(world):
     node = world.server(PRODUCT, "threads 1")
     value = os.urandom(1 << 20)
