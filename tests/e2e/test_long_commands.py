@@ -184,10 +184,13 @@ def test_a_pipeline_of_unread_replies_yields_to_others(world):
     assert hog.read() == 1 and all(hog.read() == value for _ in range(20))
 
 
-def test_a_master_whose_keys_stay_locked_is_failed_over(world):
-    group = world.group([PRODUCT] * 2, [PRODUCT] * 3)
+def test_a_master_whose_keys_stay_locked_is_failed_over_and_does_not_acknowledge(world):
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, data_lines=["busy-reply-threshold 0"])
     old = group.data[0]
-    old.cmd("CONFIG", "SET", "busy-reply-threshold", 0)
-    holder = hold(old, ENDLESS)
-    assert group.wait_new_master(old).cmd("SET", "k", 1) == "OK"
-    holder.close()
+    old.cmd("DEBUG", "SET-DISABLE-DENY-SCRIPTS", 1)
+    until_released = "while not redis.call('client', 'list'):find('name=release') do end"
+    holder = hold(old, "redis.call('set', KEYS[1], 'lost') " + until_released)
+    assert group.wait_new_master(old).cmd("GET", "k") is None
+    wait_until(lambda: "redoubt_replaced:1" in old.cmd("INFO", "server"), "the old master has heard of it")
+    world.background(send(old, "CLIENT", "SETNAME", "release"))
+    assert holder.socket.recv(100) == b""

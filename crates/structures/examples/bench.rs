@@ -121,7 +121,7 @@ fn keyspace() {
                     *hash = hash_bytes(key(k, prng.below(N)));
                     hint.prefetch(*hash);
                 }
-                hashes.iter().for_each(|&hash| table.prefetch_entry(hash));
+                hashes.iter().for_each(|&hash| _ = table.prefetch_entry(hash));
                 for (k, &hash) in keys.iter().zip(&hashes) {
                     let entry = table.get_mut(hash, k).expect("inserted above");
                     if write {

@@ -152,8 +152,9 @@ impl Node {
             return Admission::Refuse(self.scripts.busy_error());
         }
         if spec.name == "ping" && self.keyspace.is_stalled() && session.info.is_sentinel() {
-            // Sentinels judge by PING, and some keys cannot be served.
-            return Admission::refuse("BUSY A command has locked keys for over a second.");
+            // Sentinels judge by PING, and some keys cannot be served. BUSY would make them
+            // spend their one SCRIPT KILL before the script can be killed.
+            return Admission::refuse("TRYAGAIN A command has locked keys for over a second.");
         }
         // A pause does not hold them. Source: redis 7.0 `server.c:processCommand`.
         let is_replica = session.info.replica.load(Relaxed);

@@ -218,17 +218,17 @@ pub(super) fn look_at_clock(
     (name, args): (&str, &Args<'_>),
     threshold_us: u64,
 ) -> bool {
-    if node.host.mono_us().saturating_sub(running.started_us) >= threshold_us {
-        if !running.is_late.load(Ordering::Relaxed) {
-            running.called.get_or_init(|| (name.to_string(), args.to_owned_args()));
-            node.scripts.set_late(running);
-            let line = format!(
-                "Slow script detected: still in execution after {} milliseconds. You can try killing the script using the {} command.",
-                threshold_us / 1000,
-                if running.is_function { "FUNCTION KILL" } else { "SCRIPT KILL" }
-            );
-            node.host.log(3, &line);
-        }
+    if node.host.mono_us().saturating_sub(running.started_us) >= threshold_us
+        && !running.is_late.load(Ordering::Relaxed)
+    {
+        running.called.get_or_init(|| (name.to_string(), args.to_owned_args()));
+        node.scripts.set_late(running);
+        let line = format!(
+            "Slow script detected: still in execution after {} milliseconds. You can try killing the script using the {} command.",
+            threshold_us / 1000,
+            if running.is_function { "FUNCTION KILL" } else { "SCRIPT KILL" }
+        );
+        node.host.log(3, &line);
     }
     if running.fate.killed() {
         node.host.log(2, KILLED);

@@ -5,7 +5,11 @@ use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump};
 use node::connection::State;
 use node::{CommandRef, Mode, Node, Run, Session, Worker};
 use resp::{Decoder, Reply};
+use role::{Refusal, Writes};
 use std::sync::atomic::Ordering::Relaxed;
+
+/// A command that takes this long can get its master failed over.
+const SLOW_US: u64 = 1_000_000;
 
 /// What a job needs of its own. The event loop keeps it for the next one.
 pub(super) struct Runner {
@@ -40,6 +44,12 @@ impl Job {
         let (first, until_us) = (*start, worker.now.mono_us + SLICE_US);
         let may_follow =
             |command: CommandRef| command.runs_script() || matches!(command.run, Run::Data(_));
+        // A demotion that waited for the command's stripes may come before this check.
+        let was_master = !node.is_replica();
+        let is_demoted = || {
+            was_master && node.role().ask(|role| role.writes()) == Writes::Refuse(Refusal::Replica)
+        };
+        let is_superseded = || node.role().may_have_successor() || is_demoted();
         decoder.start_over();
         while *start < input.len() {
             let (from, bytes) = (*start, &input[*start..]);
@@ -58,11 +68,10 @@ impl Job {
                     (ahead.batch.args(index, bytes), reply.mark(), session.last_write);
                 *last = run_request(node, worker, session, *prepared, &args, reply);
                 worker.mode = Mode::Long;
-                if std::mem::take(&mut worker.was_busy)
-                    && session.last_write != last_write
-                    && node.role().may_have_successor()
-                {
-                    // The successor does not wait for a busy script. A closed connection means that the outcome is unknown.
+                let was_slow = std::mem::take(&mut worker.was_busy)
+                    || worker.now.mono_us >= until_us + SLOW_US;
+                if was_slow && session.last_write != last_write && is_superseded() {
+                    // The successor may not have waited for it. A closed connection means that the outcome is unknown.
                     reply.rewind(mark);
                     *last = Step::Close;
                 }
