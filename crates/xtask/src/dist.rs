@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{e2e, paths, run};
+use crate::{bench, e2e, paths, run};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CARGO_DEB: &str = "cargo-deb@3.8.0";
@@ -24,11 +24,14 @@ const FILES: &[&str] = &[
 ];
 
 /// What the command line says.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub struct Options {
     /// Package this binary instead of building one.
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
+    /// Build with fat LTO and profile-guided optimisation, trained on the benchmarks.
+    #[arg(long, conflicts_with = "binary")]
+    pub pgo: bool,
     /// Where the packages go [default: target/dist].
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
@@ -48,6 +51,7 @@ pub fn run(options: &Options) -> Result<PathBuf> {
     );
     let binary = match &options.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
+        None if options.pgo => bench::pgo::build()?,
         None => build()?,
     };
     let out = options.out.clone().unwrap_or_else(|| paths::target().join("dist"));

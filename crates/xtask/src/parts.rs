@@ -120,7 +120,7 @@ impl Part {
                 let binary = Some(paths::redoubt_binary());
                 let out = Some(paths::target().join("dist-under-test"));
                 let packages =
-                    dist::run(&dist::Options { binary, out, fast: true, no_deb: false })?;
+                    dist::run(&dist::Options { binary, out, fast: true, ..Default::default() })?;
                 e2e::run_packages(&packages, dist::install_from_git()?.as_deref())
             }
             Containers => match docker::run()? {
