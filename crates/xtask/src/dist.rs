@@ -29,9 +29,9 @@ pub struct Options {
     /// Package this binary instead of building one.
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
-    /// Build with fat LTO and profile-guided optimisation, trained on the benchmarks.
+    /// Make an ordinary release build instead of a profile-guided one.
     #[arg(long, conflicts_with = "binary")]
-    pub pgo: bool,
+    pub no_pgo: bool,
     /// Where the packages go [default: target/dist].
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
@@ -51,8 +51,8 @@ pub fn run(options: &Options) -> Result<PathBuf> {
     );
     let binary = match &options.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None if options.pgo => bench::pgo::build()?,
-        None => build()?,
+        None if options.no_pgo => build()?,
+        None => bench::pgo::build().context("the profile-guided build (--no-pgo skips it)")?,
     };
     let out = options.out.clone().unwrap_or_else(|| paths::target().join("dist"));
     let out = std::path::absolute(out)?;
