@@ -173,7 +173,7 @@ def test_life_of_a_release(world, topology, mode, security):
         "node.config.repl-diskless-sync-delay=0", tls=security == "tls",
     )
     settle(release)
-    assert {pod.cmd("INFO")["replication_mode"] for pod in release["node"]} == {mode}
+    assert {pod.cmd("INFO").get("replication_mode", "async") for pod in release["node"]} == {mode}
     application = Application(release)
     application.wait_for_writes()
 

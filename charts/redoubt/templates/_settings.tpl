@@ -2,7 +2,9 @@
 
 {{- define "redoubt.node.variables" -}}
 {{- $host := printf "$(POD_NAME).%s" (include "redoubt.domain" (list . "node")) -}}
-REDOUBT_REPLICATION_MODE: {{ .Values.replicationMode }}
+{{- if eq .Values.replicationMode "sync" }}
+REDOUBT_REPLICATION_MODE: sync
+{{- end }}
 {{- if eq .Values.topology "cluster" }}
 REDOUBT_CLUSTER_JOIN: true
 REDIS_NODES: {{ include "redoubt.addresses" (list . "node") }}
@@ -66,7 +68,7 @@ REDOUBT_HTTP_TLS: true
 {{- $variables := include "redoubt.variables" . | fromYaml }}
 {{- range $directive, $value := (get $root.Values $component).config }}
 {{- $name := printf "REDOUBT_%s" (upper $directive | replace "-" "_") }}
-{{- if or (hasKey $variables $name) (has $directive (list "requirepass" "masterauth" "replicaof" "dir" "cluster-enabled")) }}
+{{- if or (hasKey $variables $name) (has $directive (list "requirepass" "masterauth" "replicaof" "replication-mode" "dir" "cluster-enabled")) }}
 {{- fail (printf "%s.config.%s: the chart sets this directive from its other values" $component $directive) }}
 {{- end }}
 {{- $_ := set $variables $name (kindIs "string" $value | ternary (toString $value | replace "$" "$$") $value) }}
