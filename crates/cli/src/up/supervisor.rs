@@ -40,7 +40,7 @@ pub enum Message {
     /// A signal has come.
     Signal(i32),
     /// A watcher has news.
-    Update(Update),
+    Update(Box<Update>),
     /// Someone asks over the control socket.
     Control(Request, Sender<Response>),
     /// A key in the live view.
@@ -184,7 +184,7 @@ fn start_watchers(plan: &Plan, to: &Sender<Message>) {
         };
         let sink = || {
             let to = to.clone();
-            move |update| to.send(Message::Update(update)).is_ok()
+            move |update| to.send(Message::Update(Box::new(update))).is_ok()
         };
         let sink_1 = sink();
         match record.kind {
@@ -406,7 +406,7 @@ impl Supervisor {
             Message::Signal(SIGCHLD) => {}
             Message::Signal(_) => self.stops += 1,
             Message::Update(update) => {
-                for event in self.model.take(update) {
+                for event in self.model.take(*update) {
                     self.tell(event);
                 }
             }
