@@ -117,7 +117,7 @@ fn recover(world: &mut World, node_timeout: u64) -> Result<(), String> {
 }
 
 /// What an operator does about nodes that lost their disks: FORGET, MEET and REPLICATE.
-fn rejoin_empty_nodes(world: &mut World) {
+pub(crate) fn rejoin_empty_nodes(world: &mut World) {
     let Some(ids): Option<Vec<NodeId>> =
         world.nodes().into_iter().map(|host| id(world, host)).collect()
     else {

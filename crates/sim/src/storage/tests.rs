@@ -224,3 +224,24 @@ fn without_the_guard_the_replica_follows_into_emptiness() {
     let (world, left) = empty_master("no");
     assert_eq!(left, Some(0), "{}", world.log_text());
 }
+
+/// The event loop moves to a standby thread.
+#[test]
+fn clients_are_served_while_save_waits_for_the_disk() {
+    let mut world = crate::World::new(crate::Hardware::default());
+    let node = world.add(crate::Program::Node, "threads 1");
+    world.start(node);
+    world.run_ms(1000);
+    for _ in 0..3 {
+        world.stall_disk(node, 500);
+        let save = world.send(node, &["SAVE"]);
+        world.run_ms(50);
+        world.must(node, &["INCR", "counter"]);
+        world.must(node, &["EVAL", "return redis.call('incr', KEYS[1])", "1", "counter"]);
+        assert!(save.borrow().is_none());
+        world.expect(2000, "the reply to SAVE", |_| save.borrow().is_some());
+        assert!(!matches!(save.take(), Some(resp::Value::Error(_))));
+    }
+    assert_eq!(world.must(node, &["INCR", "counter"]).as_i64(), Some(7));
+    world.assert_clean();
+}

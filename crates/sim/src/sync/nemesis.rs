@@ -8,6 +8,7 @@ use super::{Options, Persistence, Topology};
 use crate::chaos::{Chaos, Fault, Injector, pick, repair_all};
 use crate::cluster::moves::{Step, run_to_step};
 use crate::{HostId, World, cluster, group};
+use std::cell::RefCell;
 
 const DURATION_MS: u64 = 5000;
 
@@ -42,7 +43,7 @@ const FAULTS: &[Fault] = {
 };
 
 /// Injects overlapping faults, then repairs them.
-pub fn run(world: &mut World, options: &Options, promise: &Promise) {
+pub fn run(world: &mut World, options: &Options, promise: &RefCell<Promise>) {
     // Leaving kinds out lets the others meet more often.
     let mut faults = vec![Fault::Isolation];
     faults.extend(FAULTS.iter().filter(|_| world.prng.chance(60)));
@@ -62,13 +63,26 @@ pub fn run(world: &mut World, options: &Options, promise: &Promise) {
         let fault = pick(&mut world.prng, &chaos.faults);
         if options.persistence != Persistence::Off && world.prng.chance(2) {
             restart_everything(world, options);
-        } else if promise.survives(world, fault, host) {
-            injector.inject(world, fault, host);
+        } else if promise.borrow_mut().survives(world, fault, host) {
+            inject(world, &mut injector, fault, host);
         }
     }
     world.run_us(injector.ends_us.get().saturating_sub(world.now_us()));
     injector.is_over.set(true);
     repair_all(world);
+}
+
+fn inject(world: &mut World, injector: &mut Injector<'_>, fault: Fault, host: HostId) {
+    if fault != Fault::EmptyDisk {
+        return injector.inject(world, fault, host);
+    }
+    // An operator has to bring an empty cluster node back, so one is enough.
+    if !world.sentinels().is_empty() || world.report.get("fault: EmptyDisk") == 0 {
+        world.report.count("fault: EmptyDisk", 1);
+        injector.inject(world, Fault::Kill, host);
+        // At once, so that the next fault is judged without this copy.
+        world.wipe(host);
+    }
 }
 
 /// Runs until the moment of the next fault, and returns its victim.
@@ -138,6 +152,14 @@ fn restart_everything(world: &mut World, options: &Options) {
             |host| !world.sim.is_alive(host) || world.machines[host].started_us != lives[host];
         world.servers().into_iter().all(has_ended)
     });
+    // As after `docker compose down`, with volumes on the data nodes only.
+    if options.topology != Topology::Cluster && world.prng.chance(30) {
+        world.report.count("fault: all sentinels replaced", 1);
+        for sentinel in world.sentinels() {
+            world.kill(sentinel);
+            world.wipe(sentinel);
+        }
+    }
     start_in_any_order(world);
 }
 

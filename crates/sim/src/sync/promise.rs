@@ -1,40 +1,192 @@
 //! Decides whether the faults of a run have gone beyond what `sync` mode promises to survive.
+//!
+//! It reads the records from the voters' disks. Whether a member still has its data follows from what was
+//! done to its host, not from what the node claims.
 
 use super::{Options, Persistence};
 use crate::chaos::Fault;
 use crate::{HostId, World};
+use membership::{Id, Member, Record, Stamp, Vote};
+use serde::Deserialize;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
-/// Knows which faults destroy a copy of the data.
+/// Less than any restart takes.
+const LOOK_MS: u64 = 10;
+
+#[derive(Default, Deserialize)]
+struct VotesFile {
+    groups: BTreeMap<String, Voter>,
+}
+
+#[derive(Deserialize)]
+struct Voter {
+    vote: Vote,
+    committed: Option<Record>,
+}
+
+#[derive(Default)]
+struct Host {
+    text: Vec<u8>,
+    votes: VotesFile,
+    /// When its process started, and its incarnation.
+    running: Option<(u64, Id)>,
+    /// The last fault of its disk that may have spoiled a save.
+    disk_failed_us: u64,
+    /// When it last lost its data, or gave it up for a full sync.
+    lost_us: u64,
+}
+
+/// A Sentinel group or a shard.
+#[derive(Default)]
+struct Group {
+    /// The last committed record and the stored proposals after it.
+    records: BTreeMap<Stamp, Record>,
+    is_void: bool,
+    losses: BTreeSet<u64>,
+}
+
+/// See the module's documentation.
 pub struct Promise {
     persistence: Persistence,
+    hosts: BTreeMap<HostId, Host>,
+    /// Where and when each incarnation was first seen.
+    births: BTreeMap<Id, (HostId, u64)>,
+    groups: BTreeMap<String, Group>,
+    /// When the last loss was proposed.
+    pub loss_us: Option<u64>,
 }
 
 impl Promise {
-    pub fn watch(_: &mut World, options: &Options) -> Promise {
-        Promise { persistence: options.persistence }
-    }
-
-    /// True if another copy is likely to outlive this fault.
-    pub fn survives(&self, world: &World, fault: Fault, host: HostId) -> bool {
-        let is_well = |node| world.is_master(node) || world.link_up(node);
-        match fault {
-            Fault::EmptyDisk if world.sentinels().is_empty() => false,
-            Fault::EmptyDisk if world.sentinels().contains(&host) => {
-                crate::group::is_whole(world).is_ok()
-            }
-            Fault::Kill | Fault::PowerCut | Fault::Terminate | Fault::EmptyDisk => {
-                world.nodes().into_iter().all(is_well)
-            }
-            _ => true,
-        }
+    /// From now on it is a violation to announce a loss while the promise holds.
+    pub fn watch(world: &mut World, options: &Options) -> Rc<RefCell<Promise>> {
+        let promise = Rc::new(RefCell::new(Promise {
+            persistence: options.persistence,
+            hosts: BTreeMap::new(),
+            births: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            loss_us: None,
+        }));
+        let watcher = Rc::clone(&promise);
+        world.every(LOOK_MS, move |world| watcher.borrow_mut().look(world));
+        promise
     }
 
     /// True if a loss may be announced, or an operator be needed.
-    pub fn is_void(&self, world: &World) -> bool {
-        world.nodes().into_iter().map(|node| &world.machines[node]).any(|machine| {
-            machine.disk_replaced_us > 0
-                || (self.persistence != Persistence::Always && !machine.crashes_us.is_empty())
-                || (self.persistence == Persistence::Off && machine.exited_us > 0)
-        })
+    pub fn is_void(&self) -> bool {
+        self.groups.values().any(|group| group.is_void)
+    }
+
+    /// True if the promise will hold after this fault, unless a proposal is on its way.
+    pub fn survives(&mut self, world: &mut World, fault: Fault, host: HostId) -> bool {
+        self.look(world);
+        let destroys = match fault {
+            Fault::EmptyDisk => true,
+            Fault::Kill | Fault::PowerCut => self.persistence != Persistence::Always,
+            Fault::Terminate => self.persistence == Persistence::Off,
+            _ => false,
+        };
+        let is_elsewhere = |member| self.keeper(member).is_some_and(|keeper| keeper != host);
+        let mut records = self.groups.values().flat_map(|group| group.records.values());
+        !destroys || records.all(|record| record.members.iter().any(is_elsewhere))
+    }
+
+    /// The host that has a member's process or its complete file.
+    fn keeper(&self, member: &Member) -> Option<HostId> {
+        let (host, born_us) = self.births.get(&member.incarnation)?;
+        (self.hosts[host].lost_us < *born_us).then_some(*host)
+    }
+
+    fn votes<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Voter> {
+        self.hosts.values().filter_map(move |host| host.votes.groups.get(group))
+    }
+
+    fn look(&mut self, world: &mut World) {
+        world.nodes().into_iter().for_each(|node| self.look_at_data(world, node));
+        let changed =
+            world.servers().into_iter().filter(|host| self.read_votes(world, *host)).count();
+        let mut groups = std::mem::take(&mut self.groups);
+        for (name, group) in &mut groups {
+            if !group.is_void && group.records.values().any(|it| self.is_beyond(world, name, it)) {
+                group.is_void = true;
+                world.note(format!("the promise is void for {name}"));
+            }
+            if changed > 0 {
+                self.follow_records(world, name, group);
+            }
+        }
+        self.groups = groups;
+    }
+
+    /// No member has its data, or the voters are lost and not every member can seal.
+    fn is_beyond(&self, world: &World, name: &str, record: &Record) -> bool {
+        let can_seal = |member: &Member| {
+            let birth = self.births.get(&member.incarnation);
+            birth.is_some_and(|(host, born_us)| world.machines[*host].disk_replaced_us < *born_us)
+        };
+        let has_voters = record.is_quorum(|id| self.votes(name).any(|voter| voter.vote.id == id));
+        record.members.iter().all(|member| self.keeper(member).is_none())
+            || !(has_voters || record.members.iter().all(can_seal))
+    }
+
+    fn follow_records(&mut self, world: &mut World, name: &str, group: &mut Group) {
+        let mut committed = group.records.keys().next().copied();
+        for voter in self.votes(name) {
+            for record in voter.vote.accepted.iter().chain(&voter.committed) {
+                group.records.entry(record.stamp()).or_insert_with(|| record.clone());
+                let has_it = |vote: &Vote| vote.accepted.as_ref() == Some(record);
+                let stores = |id| self.votes(name).any(|it| it.vote.id == id && has_it(&it.vote));
+                if voter.committed.as_ref() == Some(record) || record.is_quorum(stores) {
+                    committed = committed.max(Some(record.stamp()));
+                }
+            }
+        }
+        group.records.retain(|stamp, _| Some(*stamp) >= committed);
+        for record in group.records.values().filter(|record| record.loss_epoch > 0) {
+            if group.losses.insert(record.loss_epoch) {
+                self.loss_us = Some(world.now_us());
+                if !group.is_void {
+                    world.violation("a loss is announced although a member kept its data".into());
+                }
+            }
+        }
+    }
+
+    /// True if the file has changed.
+    fn read_votes(&mut self, world: &World, at: HostId) -> bool {
+        let path = format!("redoubt-votes-{}", world.addr(at).port());
+        let (host, disk) = (self.hosts.entry(at).or_default(), world.sim.disk(at));
+        let text = disk.read_file(path).unwrap_or_default();
+        if text == host.text {
+            return false;
+        }
+        (host.text, host.votes) = (text.into(), membership::decode(text).unwrap_or_default());
+        host.votes.groups.keys().for_each(|name| _ = self.groups.entry(name.clone()).or_default());
+        true
+    }
+
+    fn look_at_data(&mut self, world: &World, node: HostId) {
+        let (host, machine) = (self.hosts.entry(node).or_default(), &world.machines[node]);
+        let (faults, now_us) = (world.sim.disk(node).faults.clone(), world.now_us());
+        if faults.sync_fails || faults.free_bytes.is_some() || faults.stalled_until_us > now_us {
+            host.disk_failed_us = now_us;
+        }
+        host.lost_us = host.lost_us.max(machine.disk_replaced_us);
+        if self.persistence != Persistence::Always {
+            host.lost_us = host.lost_us.max(machine.crashes_us.last().copied().unwrap_or(0));
+            // A shutdown does not wait for a failing disk, and the AOF is repaired once a second.
+            let has_just_exited = now_us <= machine.exited_us + LOOK_MS * 1000;
+            let is_unsaved = has_just_exited && now_us < host.disk_failed_us + 1_100_000;
+            if self.persistence == Persistence::Off || is_unsaved {
+                host.lost_us = host.lost_us.max(machine.exited_us);
+            }
+        }
+        let Some(id) = world.node(node, |node| node.repl().link().incarnation()) else { return };
+        let before = host.running.replace((machine.started_us, id));
+        if before.is_some_and(|(started_us, old)| started_us == machine.started_us && old != id) {
+            host.lost_us = now_us - 1;
+        }
+        self.births.entry(id).or_insert((node, now_us));
     }
 }

@@ -5,13 +5,14 @@ use super::{Mode, Options, Topology, load};
 use crate::chaos::settle;
 use crate::history::Data;
 use crate::{HostId, World, cluster, group};
+use std::cell::RefCell;
 
 /// Leaves room for a sentinel's TILT period and a few failed elections.
 const RECOVERY_MS: u64 = 50_000;
 /// The clients go on for this long after the faults.
 const LOAD_MS: u64 = 600;
-/// The operator accepts a loss after the servers have been blocked for this long.
-const OPERATOR_MS: u64 = 3000;
+/// The operator looks this often, for empty cluster nodes and for losses to accept.
+const OPERATOR_MS: u64 = 2500;
 
 /// A field of INFO replication, or nothing.
 pub fn field(world: &World, node: HostId, name: &str) -> String {
@@ -93,25 +94,29 @@ fn accept_loss(world: &mut World) {
 pub fn recover_and_audit(
     world: &mut World,
     options: &Options,
-    promise: &Promise,
+    promise: &RefCell<Promise>,
 ) -> Result<(), String> {
     world.run_ms(LOAD_MS);
     world.stop_clients();
     let (mut data, mut waiting_since_us) = (None, world.now_us());
     settle(world, RECOVERY_MS, 0, |world| {
-        if world.now_us() > waiting_since_us + OPERATOR_MS * 1000 && promise.is_void(world) {
+        if world.now_us() > waiting_since_us + OPERATOR_MS * 1000 {
             waiting_since_us = world.now_us();
-            accept_loss(world);
+            if options.topology == Topology::Cluster && world.report.get("fault: EmptyDisk") > 0 {
+                cluster::chaos::rejoin_empty_nodes(world);
+            }
+            if promise.borrow().is_void() {
+                accept_loss(world);
+            }
         }
         data = Some(probe(world, options)?);
         Ok(())
     })?;
     let data = data.ok_or("the run has stopped")?;
     world.compare_replicas();
-    if let Some(at_us) = world.lines(None, "+possible-loss").last().map(|line| line.at_us) {
-        if !promise.is_void(world) {
-            return Err("a loss was announced although a member kept its data".into());
-        }
+    if let Some(at_us) = promise.borrow_mut().loss_us.take()
+        && !world.lines(None, "+possible-loss").is_empty()
+    {
         world.report.count("beyond the promise: loss announced", 1);
         world.history.borrow_mut().forgive(at_us);
     }
