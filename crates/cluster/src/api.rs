@@ -217,6 +217,13 @@ pub enum Output {
         /// The message.
         message: Vec<u8>,
     },
+    /// A message of the sync protocol has arrived.
+    Sync {
+        /// Its sender.
+        from: NodeId,
+        /// Its text.
+        bytes: Vec<u8>,
+    },
     /// Delete all data: CLUSTER RESET of a replica.
     EmptyData,
 }

@@ -74,7 +74,7 @@ impl Cluster {
         let Some(master) = self.me().master.and_then(|master| self.nodes.get(&master)) else {
             return false;
         };
-        if !self.me().is_replica() || master.slots == 0 {
+        if !self.me().is_replica() || master.slots == 0 || self.sync.state.is_on {
             return false;
         }
         self.ordered() || self.may_stand(matches!(self.election, Election::Asked { .. }))
@@ -327,6 +327,9 @@ impl Cluster {
         let Some(master) = node.master.filter(|_| node.is_replica()) else {
             return Err("it is a master node, or I don't know its master".into());
         };
+        if self.sync.state.record.is_some() && node.understands & OURS == 0 {
+            return Err("it does not support sync mode".into());
+        }
         let forced = header.message_flags & FORCE_ACK != 0;
         if !forced && !self.node(master).failed() {
             return Err("its master is up".into());

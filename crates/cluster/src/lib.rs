@@ -64,6 +64,7 @@ pub use flags::Flags;
 pub use id::NodeId;
 pub use pledge::{Pledge, PledgeKind};
 pub use slots::{SLOTS, SlotSet};
+pub use sync::{MasterHealth, ShardState, ShardView};
 
 mod api;
 mod beat;
@@ -85,6 +86,7 @@ mod redirect;
 mod save;
 mod state;
 mod status;
+mod sync;
 mod views;
 
 pub use api::{ConnId, Facts, FollowWhy, Input, LogLevel, Now, Options, Output, PersistToken};

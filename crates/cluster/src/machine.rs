@@ -75,6 +75,7 @@ pub struct Cluster {
     pub(crate) migrating: BTreeMap<u16, Ix>,
     pub(crate) importing: BTreeMap<u16, Ix>,
     pub(crate) moves: Moves,
+    pub(crate) sync: crate::sync::SyncShard,
     pub(crate) current_epoch: u64,
     pub(crate) last_vote_epoch: u64,
     /// The cluster does not serve.
@@ -148,6 +149,7 @@ impl Cluster {
             migrating: BTreeMap::new(),
             importing: BTreeMap::new(),
             moves: Moves::default(),
+            sync: Default::default(),
             current_epoch: 0,
             last_vote_epoch: 0,
             down: true,

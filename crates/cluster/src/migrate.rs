@@ -52,6 +52,7 @@ impl Cluster {
         let mine = self.me().master.and_then(|master| working.get(&master)).map_or(0, Vec::len);
         let allowed = self.options.allow_replica_migration
             && !self.down
+            && self.is_spare()
             && most >= 2
             && mine > self.options.migration_barrier
             && !self.me().flags.has(Flags::NOFAILOVER);

@@ -78,6 +78,8 @@ impl Incoming {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Open,
+    /// In sync mode: the record is about to take them, which cannot be cancelled.
+    Taking,
     /// They are here.
     Won,
     /// They will not come; the driver has still to throw its copy away.
@@ -174,6 +176,7 @@ impl Cluster {
 
     fn take_in(&mut self, id: NodeId, slots: &SlotSet) -> Result<NodeId, Refused> {
         let from = self.source_of(slots)?;
+        self.check_migration()?;
         let node = self.node(from);
         if node.doubtful() || !node.link.is_some_and(|link| link.up) || node.ip.is_empty() {
             return refuse(format_args!("the source node {} cannot be reached", node.id));
@@ -247,7 +250,9 @@ impl Cluster {
     }
 
     fn are_mine(&self, slots: &SlotSet) -> Result<(), Refused> {
-        if self.me().is_replica() || slots.iter().any(|slot| self.owner_of(slot) != Some(self.me)) {
+        if self.me().is_replica()
+            || slots.iter().any(|slot| self.claimant_of(slot) != Some(self.me))
+        {
             return refuse("this node does not own these slots");
         }
         Ok(())
@@ -324,7 +329,9 @@ impl Cluster {
                     false => ImportState::Won,
                 }
             }
-            Some(import) if import.claim.is_some() => ImportState::Claiming,
+            Some(import) if import.claim.is_some() || import.fate == Fate::Taking => {
+                ImportState::Claiming
+            }
             // A claim begins with this node's own word, if that counts.
             Some(import) => ImportState::Copying {
                 agreed: import.agreed.len() > self.size / 2
@@ -468,7 +475,12 @@ impl Cluster {
             return refuse("no slots");
         }
         let takes = self.moves.incoming.values().any(|import| import.closing);
-        if takes || !self.moves.outgoing.is_empty() || self.moves.meets(slots) {
+        self.check_migration()?;
+        if takes
+            || self.is_exporting()
+            || !self.moves.outgoing.is_empty()
+            || self.moves.meets(slots)
+        {
             return Err("TRYAGAIN this node is in the last steps of another move".into());
         }
         let moving =
@@ -489,6 +501,9 @@ impl Cluster {
     /// At the source: the target has all keys, and gets the slots. It may hear of it when this is on disk.
     /// Returns the config epoch that they had. The same when asked again.
     pub fn give_slots(&mut self, now: Now, id: &NodeId) -> Result<u64, Refused> {
+        if self.sync.state.is_on {
+            return refuse("the source is in sync mode and the target is not");
+        }
         self.begin(now);
         let (me, config_epoch) = (self.me, self.me().config_epoch);
         let owner = &self.owner;
@@ -534,7 +549,11 @@ impl Cluster {
 
     /// Slots of this node that it does not serve, with true for those that commands wait for.
     pub(crate) fn withheld(&self) -> impl Iterator<Item = (&SlotSet, bool)> {
-        self.moves.outgoing.values().map(|move_| (&move_.slots, !move_.in_doubt))
+        self.moves
+            .outgoing
+            .values()
+            .map(|move_| (&move_.slots, !move_.in_doubt))
+            .chain([self.exported()])
     }
 
     /// This node is no master any more: what it had to do with moves, its own master's end has decided.

@@ -92,7 +92,7 @@ impl Cluster {
         if self.node(ix).is_replica() {
             return refuse("I can only replicate a master, not a replica.");
         }
-        if self.me().is_master() && (self.me().slots != 0 || !empty) {
+        if self.me().is_master() && (self.me().slots != 0 || !empty || self.is_importing()) {
             return refuse("To set a master the node must be empty and without assigned slots.");
         }
         if self.node(ix).handshaking() {
@@ -114,6 +114,7 @@ impl Cluster {
             return refuse("Please use ADDSLOTS only with masters.");
         }
         self.begin(now);
+        self.note_assignment(slots, true);
         for slot in slots {
             self.importing.remove(slot);
             let me = self.me;
@@ -128,6 +129,7 @@ impl Cluster {
     pub fn del_slots(&mut self, now: Now, slots: &[u16]) -> Result<(), Refused> {
         self.check_slots(slots, false)?;
         self.begin(now);
+        self.note_assignment(slots, false);
         let mut mine = Vec::new();
         for slot in slots {
             if self.owner_of(*slot) == Some(self.me) {
@@ -179,6 +181,11 @@ impl Cluster {
         }
         if slot >= SLOTS {
             return refuse("Invalid or out of range slot");
+        }
+        if self.sync.state.is_on && to != SetSlot::Stable {
+            return refuse(
+                "In sync mode slots move only atomically: use CLUSTER MIGRATION IMPORT or CLUSTER MIGRATESLOTS",
+            );
         }
         if self.moves_whole(slot) {
             return refuse(format_args!("slot {slot} is being moved by CLUSTER MIGRATION"));
@@ -330,6 +337,7 @@ impl Cluster {
         let Some(master) = self.me().master else {
             return refuse("I'm a replica but my master is unknown to me");
         };
+        self.check_failover(kind)?;
         let node = self.node(master);
         if kind == FailoverKind::Agreed && (node.failed() || !node.link.is_some_and(|l| l.up)) {
             return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");

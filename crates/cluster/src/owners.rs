@@ -105,7 +105,7 @@ impl Cluster {
                     *judged.insert((claimant, strong))
                 }
             };
-            if strong {
+            if strong || self.defends(sender, slot) {
                 continue;
             }
             if owner == Some(my_side) {
@@ -129,7 +129,8 @@ impl Cluster {
         }
         let robbed = !lost.is_empty() && self.nodes.get(&my_side).is_some_and(|n| n.slots == 0);
         let whole = slots.len() == lost.len();
-        let follows = robbed && (self.options.allow_replica_migration || whole);
+        let follows =
+            robbed && !self.is_importing() && (self.options.allow_replica_migration || whole);
         // A replica that follows the new owner goes on serving them.
         let was_master = my_side == self.me;
         if !lost.is_empty() && (was_master || !follows) {

@@ -78,6 +78,9 @@ impl Cluster {
                     self.update_received(config_epoch, &id, &slots);
                 }
             }
+            Body::Module { module: crate::sync::MODULE, data, .. } if sender.is_some() => {
+                self.out.push_back(Output::Sync { from: header.sender, bytes: data });
+            }
             Body::Module { module, kind, data } => {
                 if let Some(sender) = sender
                     && let Some(message) = MoveMessage::of(module, kind, &data)

@@ -380,9 +380,11 @@ impl Cluster {
                     held.get_or_insert_default().insert(slot);
                 } else {
                     owner[usize::from(slot)] = 0;
+                    held.iter_mut().for_each(|held| held.remove(slot));
                 }
             }
         }
+        held.take_if(|held| held.is_empty());
         Routes {
             down: self.down,
             reads_when_down: self.options.reads_when_down,

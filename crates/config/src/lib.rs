@@ -32,8 +32,9 @@ pub use text::{Text, push_quoted, split_words};
 pub use textfile::redact;
 pub use types::{
     AclPubsubDefault, Allowed, AppendFsync, ClusterEndpointType, EmptyMasterGuard, HostPort,
-    LogLevel, MaxmemoryPolicy, MemoryOrPercent, NotifyFlags, OomScoreAdj, OutputBufferLimit,
-    OutputBufferLimits, PropagationErrorBehavior, ReplDisklessLoad, SanitizeDumpPayload, SavePoint,
-    ShutdownFlags, Supervised, SyslogFacility, TlsAuthClients,
+    LogLevel, MaxmemoryPolicy, MemoryOrPercent, MinCopies, NotifyFlags, OomScoreAdj,
+    OutputBufferLimit, OutputBufferLimits, PropagationErrorBehavior, ReplDisklessLoad,
+    ReplicationMode, SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised, SyslogFacility,
+    TlsAuthClients,
 };
 pub use views::{AnnounceViews, Asker, ViewItem};

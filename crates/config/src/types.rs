@@ -95,6 +95,13 @@ choices! {
         /// Obeys.
         No = "no",
     }
+    /// When a write is acknowledged (`replication-mode`).
+    ReplicationMode {
+        /// Without waiting for replicas.
+        Async = "async",
+        /// When every member of the in-sync set has it.
+        Sync = "sync",
+    }
     /// Loading an RDB straight from the link (`repl-diskless-load`).
     ReplDisklessLoad {
         /// Store to a file first.
@@ -240,6 +247,10 @@ pub enum MemoryOrPercent {
     /// 1 to 100.
     Percent(u8),
 }
+
+/// `sync-min-copies`; 0 stands for `auto`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MinCopies(pub u32);
 
 impl Default for MemoryOrPercent {
     fn default() -> Self {

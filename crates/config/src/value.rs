@@ -294,6 +294,22 @@ impl Value for MemoryOrPercent {
     }
 }
 
+impl Value for crate::MinCopies {
+    fn set(&mut self, _: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
+        let word = one(words)?;
+        self.0 = match stdx::parse_u64(word) {
+            Some(copies @ 1..=64) => copies as u32,
+            _ if word.eq_ignore_ascii_case(b"auto") => 0,
+            _ => return Err("argument must be 'auto' or a number between 1 and 64".into()),
+        };
+        Ok(())
+    }
+
+    fn show(&self, _: &Directive) -> Vec<u8> {
+        if self.0 == 0 { b"auto".to_vec() } else { self.0.to_string().into_bytes() }
+    }
+}
+
 impl Value for Text {
     fn set(&mut self, row: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
         let word = one(words)?;

@@ -22,6 +22,8 @@ pub struct Facts {
     pub history: String,
     /// The tenure that wrote the end of the log, and the offset.
     pub position: (Ballot, u64),
+    /// The node started from an RDB or AOF.
+    pub has_loaded_file: bool,
     /// A full sync is replacing the data.
     pub is_loading: bool,
     /// `replica-priority`
@@ -234,6 +236,9 @@ impl Agent {
             lost: lost.filter(|_| !facts.is_loading).map(|member| member.incarnation).collect(),
             known: proposer.floor(),
             tenure: proposer.tenure(),
+            is_master: facts.is_master,
+            wants_sync: facts.wants_sync,
+            has_loaded_file: facts.has_loaded_file,
             history: facts.history.clone(),
             position: if is_moving || self.record().is_none() {
                 self.summary.position
@@ -254,6 +259,14 @@ impl Agent {
             .values()
             .chain([&self.summary])
             .find(|summary| summary.tenure >= Some(self.proposer.floor()))
+    }
+
+    /// Whether another node is the master and is going to stay it.
+    pub fn has_other_master(&self) -> bool {
+        self.proposer.tenure().is_none()
+            && self.leader().is_some()
+            && !self.summary.is_chosen
+            && !self.summary.sees_vacancy
     }
 
     /// What to tell the voters. Proposals and seals are left out unless `is_saved` says that the journal has them on disk.

@@ -23,6 +23,12 @@ pub struct Summary {
     pub known: Ballot,
     /// The ballot under which it is master.
     pub tenure: Option<Ballot>,
+    /// It follows no master.
+    pub is_master: bool,
+    /// Its configuration says `replication-mode sync`.
+    pub wants_sync: bool,
+    /// It started from an RDB or AOF.
+    pub has_loaded_file: bool,
     /// Its replication ID.
     pub history: String,
     /// The tenure that wrote the end of its log, and the offset. Kept current only while the master's place is vacant.
@@ -79,7 +85,7 @@ pub enum Order {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Poll {
-    /// The voter's address or cluster ID.
+    /// The voter's address or cluster ID. Empty if it only asks who the node is.
     pub from: String,
     /// The node's, as the voter knows it.
     pub to: String,

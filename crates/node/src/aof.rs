@@ -255,6 +255,9 @@ impl Node {
     pub fn note_fsynced(&self, position: u64, stream_offset: u64, commits: bool) {
         self.log.note_synced(position, stream_offset);
         self.commit.set_fsynced(position, commits);
+        if self.in_sync().awaits_fsync() && self.is_replica() {
+            self.repl.wake_driver();
+        }
     }
 
     /// Bytes of the log that are not in the AOF yet.

@@ -436,6 +436,7 @@ impl Node {
     ///
     /// Source: redis 7.2 `replication.c:processClientsWaitingReplicas`.
     pub fn open_gate(&self) {
+        self.advance_in_sync();
         let aof_off = || self.aof.state() == crate::AofState::Off;
         for (ticket, progress) in self.commit.take_released(aof_off) {
             let Some(blocked) = self.blocking.get(ticket) else { continue };

@@ -503,6 +503,12 @@ impl Node {
                     // The data are the new master's from now on, or the slot has come back.
                     return;
                 }
+                if held.stripe(stripe).db(db).slot_len(slot) == 0 {
+                    break;
+                }
+                if self.in_sync().is_on() && self.cluster.lock().keeps_keys(slot) {
+                    return;
+                }
                 let mut gone = Vec::new();
                 more = held.stripe(stripe).remove_slot_step(db, slot, AT_ONCE, &mut gone);
                 for entry in &gone {

@@ -14,7 +14,7 @@ mod served;
 mod transaction;
 
 pub(crate) use self::account::{Timing, is_slow};
-use self::admit::Admission;
+pub(crate) use self::admit::Admission;
 pub(crate) use self::admit::{LOADING, Writer, command_allowed};
 pub(crate) use self::cost::Cost;
 use self::locks::Unavailable;
@@ -321,6 +321,9 @@ impl Node {
     ) -> Next {
         let start_us = worker.now.mono_us;
         let from_master = session.info.master.load(Relaxed);
+        if !from_master && !session.importing {
+            self.await_members(worker, session, command, args);
+        }
         if command.spec.name == "exec" {
             let mark = reply.mark();
             let next = self.execute_transaction(worker, session, command, args, reply, from_master);

@@ -7,7 +7,28 @@ impl Node {
     /// Whether a reply or push may leave.
     #[inline]
     pub fn may_send(&self, needs: &mut Dependency) -> bool {
-        self.commit.releases(needs, || self.log.file_position())
+        let is_durable = self.commit.releases(needs, || self.log.file_position());
+        if !needs.copies.is_some() || needs.ticket != 0 {
+            return is_durable;
+        }
+        if self.in_sync().resolve(&mut needs.copies, &self.log, || self.host.mono_us()) {
+            self.wake_streams(usize::MAX);
+            self.wake_gated_workers();
+        }
+        is_durable && self.in_sync().releases(needs.copies)
+    }
+
+    /// Moves the watermark of sync mode after an acknowledgement or an fsync.
+    pub(crate) fn advance_in_sync(&self) {
+        if self.in_sync().is_on() && self.in_sync().advance(&self.log, || self.host.mono_us()) {
+            self.wake_gated_workers();
+        }
+    }
+
+    /// Whether pushes wait for the in-sync set.
+    #[inline]
+    fn pushes_await_members(&self) -> bool {
+        self.in_sync().is_on() && !self.is_replica()
     }
 
     /// Makes the workers with gated output check it again.
@@ -20,7 +41,7 @@ impl Node {
     /// The running command is about to push, and its record is still to be appended.
     #[inline]
     pub(crate) fn before_push(&self, worker: &mut Worker) {
-        if worker.gates_reads && worker.ticket.is_none() {
+        if (worker.gates_reads || self.pushes_await_members()) && worker.ticket.is_none() {
             worker.ticket = Some(self.commit.issue_ticket());
         }
     }
@@ -36,6 +57,12 @@ impl Node {
     /// What a push depends on that has just reached one of this worker's connections.
     #[inline]
     pub fn push_dependency(&self, worker: &Worker) -> Dependency {
+        if self.pushes_await_members() {
+            return Dependency {
+                copies: self.in_sync().for_push(),
+                ..self.commit.push_dependency(|| self.log.file_position())
+            };
+        }
         match worker.gates_reads {
             true => self.commit.push_dependency(|| self.log.file_position()),
             false => Dependency::default(),

@@ -49,6 +49,7 @@ mod slowlog;
 mod stats;
 mod status;
 mod storage;
+mod sync;
 #[cfg(test)]
 mod testkit;
 #[cfg(test)]
@@ -94,6 +95,7 @@ pub use slowlog::{LatencyMonitor, SlowEntry, SlowLog};
 pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};
+pub use sync::{DataFile, SyncDisk, SyncDriver, SyncFile};
 pub use tracking::{Track, Tracking, TrackingCounts};
 pub use worker::{Mode, Now, Worker};
 

@@ -78,6 +78,7 @@ pub struct Node {
     /// Blocked connections.
     pub(crate) blocking: Blocking,
     pub(crate) commit: Commit,
+    pub(crate) sync: crate::sync::SyncSide,
     pub(crate) migrations: crate::Migrations,
     /// Slots that others copy from here.
     pub(crate) exports: crate::Exports,
@@ -189,6 +190,7 @@ impl Node {
             aof: crate::Aof::default(),
             blocking: Blocking::default(),
             commit: Commit::without_aof(),
+            sync: crate::sync::SyncSide::default(),
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
             moves: crate::SlotMoves::default(),
@@ -231,6 +233,7 @@ impl Node {
         settings.env.skips_checksums = self.debug.skips_checksums.load(Ordering::Relaxed);
         self.settings.store(Arc::new(settings));
         self.version.fetch_add(1, Ordering::AcqRel);
+        self.sync.wake();
     }
 
     /// Follows a master.

@@ -283,6 +283,7 @@ impl Node {
             self.master_input(now, MasterInput::DropReplicas, None);
         }
         self.host.role_changed(false);
+        self.wake_sync();
     }
 
     fn follow(
@@ -293,6 +294,9 @@ impl Node {
         cause: &mut Cause<'_, '_>,
     ) -> bool {
         let (host, port) = (master.host.as_str(), master.port);
+        if !self.is_replica() {
+            self.end_tenure();
+        }
         match why {
             Demotion::AtStart => self.repl.link().start(now, host, port),
             Demotion::Ordered => {

@@ -1,7 +1,7 @@
 //! Replication as the node sees it: the master's side machine behind one lock, and where its
 //! outputs go.
 //!
-//! Replicas speak seldom (an ACK a second), so one lock for all of them is cheap. What the machine
+//! Replicas send an ACK a second, or one per batch in sync mode, so one lock for all of them is cheap. What the machine
 //! wants sent goes into the reply of the connection that is being served, or into the mailbox of
 //! the worker that owns the connection; snapshots are asked of the [`ReplicationHost`].
 
@@ -132,7 +132,12 @@ pub fn master_options(config: &config::Config) -> MasterOptions {
             && config.empty_master_guard != config::EmptyMasterGuard::No,
         ping_period_ms: u64::from(config.repl_ping_replica_period) * 1000,
         timeout_ms: u64::from(config.repl_timeout) * 1000,
-        backlog_ttl_ms: config.repl_backlog_ttl * 1000,
+        // Sync mode identifies writes by their offsets.
+        backlog_ttl_ms: if config.replication_mode == config::ReplicationMode::Sync {
+            0
+        } else {
+            config.repl_backlog_ttl * 1000
+        },
         output_limit: OutputLimit {
             hard_bytes: limit.hard_bytes,
             soft_bytes: limit.soft_bytes,
@@ -171,12 +176,22 @@ impl Node {
         input: MasterInput<'_>,
         own: Option<(u64, &mut Reply)>,
     ) -> bool {
+        let is_closed = matches!(input, MasterInput::Closed { .. });
         let mut master = self.repl.master();
+        let due = master.poll_timeout();
         master.handle_input(now, input);
         let close = self.drain_master(&mut master, own);
+        // In sync mode acknowledgements are too frequent to wake the driver for each.
+        let is_routine = self.in_sync().is_on()
+            && master.poll_timeout() == due
+            && master.failover_state() == replication::FailoverState::None;
         drop(master);
-        // The machine's next time-out may have come nearer.
-        self.repl.wake_driver();
+        if !is_routine {
+            self.repl.wake_driver();
+        }
+        if is_closed {
+            self.wake_sync();
+        }
         close
     }
 

@@ -106,6 +106,8 @@ pub struct Session {
     pub reply_mode: ReplyMode,
     /// Log position of the connection's last write, for WAIT.
     pub last_write: Position,
+    /// In sync mode, what the reply to its blocking command will wait for.
+    pub(crate) copies: replication::commit::Copies,
     /// Changed by [`Session::enter`].
     pub(crate) state: State,
     /// Bytes that precede the reply of the command that runs: messages of others that end with a subscription.
@@ -184,6 +186,7 @@ impl Session {
             held_bytes: 0,
             reply_mode: ReplyMode::On,
             last_write: Position::START,
+            copies: Default::default(),
             state: State::Ready,
             pushes: Vec::new(),
             after: Vec::new(),

@@ -19,6 +19,8 @@ struct Progress {
     how: ShutdownHow,
     /// Until then it waits for replicas, if it does.
     until: Option<MonoMs>,
+    /// It can no longer be aborted.
+    is_final: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +44,7 @@ impl Shutdown {
         }
         state.begun += 1;
         let number = state.begun;
-        state.present = Some(Progress { number, how, until: None });
+        state.present = Some(Progress { number, how, until: None, is_final: false });
         Some(number)
     }
 
@@ -75,6 +77,17 @@ impl Shutdown {
         wanted.then_some(NoReturn { _state: state })
     }
 
+    /// From now on nobody can abort. False if somebody has.
+    pub fn forbid_abort(&self, number: u64) -> bool {
+        let mut state = lock(&self.state);
+        state
+            .present
+            .as_mut()
+            .filter(|present| present.number == number)
+            .map(|present| present.is_final = true)
+            .is_some()
+    }
+
     fn wait_until(&self, until: MonoMs) {
         if let Some(progress) = &mut lock(&self.state).present {
             progress.until = Some(until);
@@ -84,7 +97,9 @@ impl Shutdown {
     /// Ends this one, or whichever is in progress. No other one begins while what this returns is alive.
     fn end(&self, number: Option<u64>) -> Option<MutexGuard<'_, State>> {
         let mut state = lock(&self.state);
-        state.present.take_if(|present| number.is_none_or(|number| number == present.number))?;
+        state.present.take_if(|present| {
+            !present.is_final && number.is_none_or(|number| number == present.number)
+        })?;
         Some(state)
     }
 }

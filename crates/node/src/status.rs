@@ -309,6 +309,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     let now = src.now.mono();
     *out = replication::info_section(now, &settings, &node.log, &link, &master, view.as_deref());
     drop((link, master));
+    node.sync_info(config, out);
     if !own.is_empty() {
         // Sentinels of our kind read it; others read past it.
         out.add("announced_views", own.to_string());

@@ -217,16 +217,16 @@ impl Worker {
         self.pushed_bytes = 0;
     }
 
-    /// What was written to the reply depends on the file, so that it may have to wait.
+    /// What was written to the reply depends on the file or on replicas, so that it may have to wait.
     #[inline]
     pub fn depends_on_file(&self) -> bool {
-        self.needs.write | self.needs.read | self.needs.ticket != 0
+        self.needs.write | self.needs.read | self.needs.ticket != 0 || self.needs.copies.is_some()
     }
 
-    /// The connection has put a write of its own into the file's part of the log.
+    /// The connection has put a write of its own into the file's part of the log, or must wait for the members.
     #[inline]
     pub fn has_written(&self) -> bool {
-        self.needs.write != 0
+        self.needs.write != 0 || self.needs.copies.is_write()
     }
 
     /// A request is done; `before` is what its connection had written until then. A message, or the removal of a key that

@@ -4,8 +4,8 @@
 //!
 //! | output | local watermark | replica watermark |
 //! |---|---|---|
-//! | reply to a write | committed | |
-//! | reply to a read, push | committed, waived while the disk fails | |
+//! | reply to a write | committed | in sync mode, [`InSync`] |
+//! | reply to a read, push | committed, waived while the disk fails | in sync mode, [`InSync`] |
 //! | WAIT | | applied by n |
 //! | WAITAOF | fsynced, if requested | fsynced by n |
 //!
@@ -18,11 +18,13 @@
 //! Source: redis 7.2 `server.c:beforeSleep`, `replication.c:processClientsWaitingReplicas`.
 
 mod gate;
+mod in_sync;
 mod replicas;
 #[cfg(test)]
 mod tests;
 
 pub use gate::Commit;
+pub use in_sync::{Copies, InSync};
 pub use replicas::Watermarks;
 // The tests compile `gate` a second time, with loom's types under this name.
 use std::sync;
@@ -94,6 +96,8 @@ pub struct Dependency {
     pub read: u64,
     /// `read` is unknown until all tickets up to this one are returned.
     pub ticket: u64,
+    /// What it needs of the in-sync set.
+    pub copies: Copies,
 }
 
 impl Dependency {
@@ -105,6 +109,7 @@ impl Dependency {
             write: self.write.max(other.write),
             read: self.read.max(other.read),
             ticket: self.ticket.max(other.ticket),
+            copies: self.copies.max(other.copies),
         }
     }
 }

@@ -37,7 +37,8 @@ pub use master::{
     Transport, Upstream,
 };
 pub use replica::{
-    CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus, Place, ReplicaInput,
-    ReplicaLink, ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress, Whom,
+    Binding, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus, MEMBER_CAPA,
+    Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome, ReplicaOptions, ReplicaOutput,
+    SyncProgress, Whom,
 };
 pub use replid::{ReplId, ReplIds};

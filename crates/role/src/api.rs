@@ -139,7 +139,9 @@ pub enum Input {
     },
     /// `REPLICAOF NO ONE`.
     ReplicaOfNoOne,
-    /// The cluster has made this node a master.
+    /// In sync mode, whether the group's record lets this node serve; `None` in asynchronous mode.
+    Appointed(Option<bool>),
+    /// The cluster or the sync record has made this node a master.
     Elected,
     /// `PSYNC … FAILOVER`: the master hands its role to this node.
     TakeOver,

@@ -59,6 +59,25 @@ pub struct Introduction {
     pub is_replacement: bool,
     /// The replication id and offset of its files, if it has just restarted and has taken no write since.
     pub restored: Option<(String, u64)>,
+    /// Its tenure, if a sync record names it as master.
+    pub appointment: Option<Appointment>,
+}
+
+/// A master's tenure in a sync group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appointment {
+    /// The group of the record.
+    pub group: u64,
+    /// The generation, epoch and owner of its ballot.
+    pub ballot: [u64; 3],
+}
+
+impl Appointment {
+    fn parse(word: &str) -> Option<Appointment> {
+        let mut numbers = word.strip_prefix("sync=")?.split('.');
+        let mut next = || numbers.next()?.parse().ok();
+        Some(Appointment { group: next()?, ballot: [next()?, next()?, next()?] })
+    }
 }
 
 impl Introduction {
@@ -70,17 +89,19 @@ impl Introduction {
         let is_replacement = words.next() == Some("1");
         let replid = words.next().filter(|word| is_id(word)).map(str::to_owned);
         let restored = replid.zip(words.next().and_then(|word| word.parse().ok()));
-        Some(Introduction { node, group, is_replacement, restored })
+        let appointment = text.split(' ').find_map(Appointment::parse);
+        Some(Introduction { node, group, is_replacement, restored, appointment })
     }
 
-    /// `node group|- 0|1 [replid offset]`
+    /// `node group|- 0|1 [replid offset] [sync=group.generation.epoch.owner]`
     pub fn text(&self) -> String {
         let group = self.group.as_deref().unwrap_or("-");
-        let text = format!("{} {group} {}", self.node, u8::from(self.is_replacement));
-        match &self.restored {
-            Some((replid, offset)) => format!("{text} {replid} {offset}"),
-            None => text,
+        let mut text = format!("{} {group} {}", self.node, u8::from(self.is_replacement));
+        text.extend(self.restored.iter().map(|(replid, offset)| format!(" {replid} {offset}")));
+        if let Some(Appointment { group, ballot: [generation, epoch, owner] }) = self.appointment {
+            text += &format!(" sync={group}.{generation}.{epoch}.{owner}");
         }
+        text
     }
 }
 

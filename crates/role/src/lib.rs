@@ -25,8 +25,8 @@ pub use api::{
     TimeoutFacts, Transition, Writes,
 };
 pub use handover::{Handover, HandoverFacts, HandoverStep, Via};
-pub use identity::{ExpectedMaster, Identity, Introduction};
+pub use identity::{Appointment, ExpectedMaster, Identity, Introduction};
 pub use machine::RoleMachine;
-pub use message::{Message, Moved, is_id};
+pub use message::{Message, Moved, SYNC_BELL, is_id};
 pub use record::{Assignment, Record};
 pub use tenure::{HOLD_MS, Origin};

@@ -29,7 +29,8 @@
 //! 2. The node changes between master and replica exactly when the machine emits
 //!    [`Output::Promote`] or [`Output::Follow`].
 //! 3. Every hold has a deadline, except in `Draining` and `HandingOver`, where the replication
-//!    machines time the switchover. A refusal may last until somebody decides.
+//!    machines time the switchover, and in sync mode, where admission turns it into a refusal. A refusal
+//!    may last until somebody decides.
 
 mod evidence;
 mod group;
@@ -75,6 +76,8 @@ pub struct RoleMachine {
     /// Its `record` and `identity` are kept current.
     boot: Boot,
     guard: GuardMode,
+    /// See [`Input::Appointed`].
+    appointed: Option<bool>,
     started: MonoMs,
     /// A sentinel has spoken since the start.
     sentinel_seen: bool,
@@ -95,6 +98,7 @@ impl RoleMachine {
             state: State::Master(Tenure::default()),
             boot: Boot::default(),
             guard,
+            appointed: None,
             started: now,
             sentinel_seen: false,
             recovery: Recovery::None,
@@ -117,6 +121,18 @@ impl RoleMachine {
     /// The error reply for a request that the state does not allow.
     pub fn handle_input(&mut self, now: MonoMs, input: Input) -> Result<(), &'static str> {
         match input {
+            // These are guesses about a successor, where a sync record knows.
+            Input::LinkLost { .. }
+            | Input::ReportedEmpty { .. }
+            | Input::NewerReplica { .. }
+            | Input::SyncRequested { .. }
+                if self.appointed.is_some() => {}
+            Input::Appointed(appointed) => {
+                self.appointed = appointed;
+                if let Some(tenure) = self.tenure_mut() {
+                    *tenure = Tenure { origin: tenure.origin, ..Tenure::default() };
+                }
+            }
             Input::Start(boot) => self.start(boot),
             Input::Loaded { has_keys } => self.loaded(now, has_keys),
             Input::SentinelSeen { is_direct } => self.sentinel_seen(now, is_direct),
@@ -212,9 +228,15 @@ impl RoleMachine {
             State::HandingOver { .. } | State::Forwarding { .. } => Some(Hold::HandingOver),
             State::Draining { .. } => Some(Hold::Draining),
             _ if self.cluster_pause.is_some() => Some(Hold::Draining),
-            State::Master(tenure) => tenure.is_unconfirmed().then_some(Hold::Unconfirmed),
+            State::Master(tenure) => (tenure.is_unconfirmed() || self.appointed == Some(false))
+                .then_some(Hold::Unconfirmed),
             State::Replica { .. } => None,
         }
+    }
+
+    /// The last [`Input::Appointed`].
+    pub fn appointed(&self) -> Option<bool> {
+        self.appointed
     }
 
     /// The master that this node follows.

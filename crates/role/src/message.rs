@@ -6,6 +6,8 @@
 use crate::Endpoint;
 
 const PREFIX: &str = "__sentinel__:";
+/// A node in sync mode publishes this on the hello channel to ask for a [`Message::Poll`].
+pub const SYNC_BELL: &str = "sync";
 /// A node remembers at most this many other nodes.
 const PEERS_MAX: usize = 16;
 
@@ -20,6 +22,8 @@ pub enum Message {
     Confirm(String),
     /// The sender is shutting down, so the node with this id should expect to lose its link.
     Goodbye(String),
+    /// A voter's poll in sync mode. The reply is the node's report instead of the echo.
+    Poll(String),
     /// The sender watches this node.
     Watch {
         /// The node's id.
@@ -46,6 +50,7 @@ impl Message {
         let id = |word: &str| is_id(word).then(|| word.to_owned());
         match words.next()? {
             "replaced" => Some(Message::Replaced),
+            "poll" => Some(Message::Poll(text.split_once(' ')?.1.to_owned())),
             "stop" => id(words.next()?).map(Message::Stop),
             "confirm" => id(words.next()?).map(Message::Confirm),
             "goodbye" => id(words.next()?).map(Message::Goodbye),
@@ -63,6 +68,7 @@ impl Message {
     pub fn text(&self) -> String {
         match self {
             Message::Replaced => format!("{PREFIX}replaced"),
+            Message::Poll(poll) => format!("{PREFIX}poll {poll}"),
             Message::Stop(node) => format!("{PREFIX}stop {node}"),
             Message::Confirm(node) => format!("{PREFIX}confirm {node}"),
             Message::Goodbye(node) => format!("{PREFIX}goodbye {node}"),

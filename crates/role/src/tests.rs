@@ -261,6 +261,7 @@ fn a_stopped_master_serves_again_by_itself_only_under_redis_sentinels() {
 #[test]
 fn a_replica_takes_data_only_from_its_group_unless_it_is_told_to() {
     let master = |node: &str, group: Option<&str>, is_replacement| Introduction {
+        appointment: None,
         restored: None,
         node: node.repeat(40),
         group: group.map(|id| id.repeat(40)),

@@ -62,6 +62,11 @@ pub enum ScriptExit {
 /// Something that happened outside.
 #[derive(Clone, Debug)]
 pub enum Input<'a> {
+    /// The write of [`Output::SaveVotes`] has ended.
+    VotesSaved {
+        /// The text is on disk.
+        is_ok: bool,
+    },
     /// The connection is established; `local` is this end's address, announced to peers when no
     /// `announce-ip` is set.
     Connected {
@@ -156,6 +161,11 @@ pub enum LogLevel {
 /// Something to be done outside.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
+    /// Replace the file of votes for sync groups durably. A failure is retried at once, so report it after a pause.
+    SaveVotes {
+        /// The whole text.
+        text: String,
+    },
     /// Open a connection.
     Connect {
         /// Its id from now on.

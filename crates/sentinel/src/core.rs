@@ -48,6 +48,8 @@ pub(crate) struct Disk {
 
 pub(crate) struct Core {
     pub io: Io,
+    /// The votes for groups in sync mode.
+    pub voters: membership::Voters,
     pub prng: Prng,
     pub options: Options,
     pub myid: String,
@@ -105,6 +107,7 @@ impl Core {
         let myid = globals.myid.get_or_insert_with(|| options.myid.clone()).clone();
         let current_epoch = globals.current_epoch;
         Core {
+            voters: Default::default(),
             io: Io::new(now),
             prng: Prng::new(options.seed),
             options,

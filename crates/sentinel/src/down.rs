@@ -173,7 +173,10 @@ fn judge_node(c: &mut Core, m: &mut Master, which: &Which) {
     };
     let mut down = useless.unwrap_or_else(|| silent(c, node.link, limit));
     down |= node.identity.stranger.is_some();
-    if *which == Which::Master {
+    if *which == Which::Master && crate::sync::is_on(c, m) {
+        down |= crate::sync::is_unappointed(c, m)
+            || (proven_dead(c, node.link, m.crash_grace) && !shows_life(c, m));
+    } else if *which == Which::Master {
         // A master that says it is a replica serves nobody.
         if node.role == Role::Replica {
             // Nobody is going to put one right that follows a replica of its own.

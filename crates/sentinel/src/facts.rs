@@ -61,6 +61,10 @@ pub(crate) struct Facts {
     /// A replica has stopped it in order to take over.
     pub is_replaced: bool,
     pub has_aof: bool,
+    /// It is in sync mode.
+    pub is_sync: bool,
+    /// That, or it is asked to be.
+    pub wants_sync: bool,
     /// It takes the node at its master's address for a stranger, and keeps its data.
     pub refuses_stranger: bool,
 }
@@ -95,6 +99,10 @@ impl Facts {
                 "redoubt_node_id" if crate::conf::valid_runid(value) => {
                     facts.node_id = Some(value.to_string());
                 }
+                "replication_mode" if value == "sync" => {
+                    (facts.is_sync, facts.wants_sync) = (true, true)
+                }
+                "replication_mode_pending" => facts.wants_sync = true,
                 "redoubt_version" => facts.is_redoubt = true,
                 "redoubt_group_id" => {
                     facts.takes_messages = true;

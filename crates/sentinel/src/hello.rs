@@ -209,6 +209,10 @@ pub(crate) fn receive(c: &mut Core, m: &mut Master, hello: &Hello, via_member: b
         peer.named = Some(named);
     }
     vote::heard_from(m, &hello.runid, hello.master_config_epoch);
+    if crate::sync::is_on(c, m) && !same_addr {
+        // Only the record changes the master, but the node that a peer names may have a newer one.
+        return crate::info::add_replica(c, m, &hello.master_host, hello.master_port);
+    }
     if hello.master_config_epoch > m.config_epoch {
         let addr = c.addr(&hello.master_host, hello.master_port);
         if addr.ip.is_none() && !c.globals.resolve_hostnames {
@@ -237,6 +241,15 @@ pub(crate) fn is_own_address(c: &Core, host: &str, port: u16) -> bool {
             .parse::<IpAddr>()
             .is_ok_and(|host| c.links.values().any(|link| link.local_ip == Some(host))),
     }
+}
+
+/// The address that we announce on a link with this local IP.
+pub(crate) fn own_address(c: &Core, local: IpAddr) -> String {
+    format!(
+        "{}:{}",
+        c.globals.announce_ip.clone().unwrap_or_else(|| local.to_string()),
+        own_port(c)
+    )
 }
 
 fn own_port(c: &Core) -> u16 {

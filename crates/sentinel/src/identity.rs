@@ -219,6 +219,7 @@ pub(crate) fn check(c: &mut Core, m: &mut Master, which: &Which, facts: &Facts) 
         && is_checked(c, &m.node);
     let why = match why_stranger(m, node, facts) {
         _ if is_alias => Some("this address leads to the master"),
+        Some(_) if crate::sync::is_of_group(c, node) => None,
         Some(_) if is_master && !m.group.is_other_than(facts) && !has_own_data(c, m, facts) => None,
         why => why,
     };

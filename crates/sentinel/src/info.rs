@@ -216,7 +216,10 @@ pub(crate) fn refresh(c: &mut Core, m: &mut Master, which: &Which, text: &[u8]) 
         node.views.clone_from(views);
         c.persist();
     }
-    if *which == Which::Master {
+    if crate::sync::is_on(c, m) {
+        // The record knows which nodes have their data.
+        (m.node.fresh_run, m.node.poor_since) = (false, None);
+    } else if *which == Which::Master {
         poverty::judge(c, m, &facts);
     } else if m.node.fresh_run && m.node.poor_since.is_none() {
         // What a master said before its replica spoke may be less for that reason alone.

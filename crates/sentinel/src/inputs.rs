@@ -167,6 +167,9 @@ impl Sentinel {
                     (None, _) => {}
                 })
             }
+            Pending::Poll => {
+                self.with_node(id, |c, m, which| crate::sync::answered(c, m, which, value))
+            }
             Pending::Ping { sent } => self.ponged(id, sent, value),
             Pending::Info => {
                 if let Value::Bulk(text) = value {
@@ -255,6 +258,12 @@ impl Sentinel {
             return Touched::Nothing;
         }
         if channel.as_str() != Some(HELLO_CHANNEL) {
+            return Touched::Nothing;
+        }
+        if text.as_str() == Some(role::SYNC_BELL) {
+            self.with_node(id, |_, m, which| {
+                which.node_mut(m).into_iter().for_each(|node| node.sync.has_rung = true)
+            });
             return Touched::Nothing;
         }
         let mut heard_in = None;

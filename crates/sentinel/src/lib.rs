@@ -78,6 +78,7 @@ mod scripts;
 mod select;
 mod status;
 mod switch;
+mod sync;
 mod timing;
 mod views;
 mod vote;

@@ -40,6 +40,8 @@ pub(crate) enum Owner {
 /// A command whose reply has not come yet.
 #[derive(Clone, Debug)]
 pub(crate) enum Pending {
+    /// A poll of sync mode.
+    Poll,
     /// An error is expected from some servers, and means nothing.
     Ignored,
     /// An error is logged under this name.

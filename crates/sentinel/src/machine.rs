@@ -17,7 +17,7 @@ use crate::model::{Failover, Master, Node, Peer, Role};
 use crate::save::MUTE_MARK;
 use crate::status::Status;
 use crate::timing::{AWAY_MS, LEADER_PING_MS};
-use crate::{down, failover, hello, info, reconf, scripts, views, vote};
+use crate::{down, failover, hello, info, reconf, scripts, sync, views, vote};
 
 /// A sentinel without I/O. The driver's duties are listed at the head of the crate.
 pub struct Sentinel {
@@ -73,6 +73,7 @@ impl Sentinel {
             replicas: BTreeMap::new(),
             peers: BTreeMap::new(),
             group: conf.group,
+            sync: Default::default(),
             displaced_ids: Vec::new(),
             declined: None,
             quorum: conf.quorum,
@@ -194,6 +195,10 @@ impl Sentinel {
                 self.c.log(LogLevel::Warning, line);
                 self.c.persist_failed(error);
                 Touched::Nothing
+            }
+            Input::VotesSaved { is_ok } => {
+                self.c.voters.saved(is_ok);
+                Touched::All
             }
             Input::ScriptStarted { id, pid } => {
                 scripts::started(&mut self.c, id, pid);
@@ -358,6 +363,7 @@ impl Sentinel {
             self.next_tick = now + 1000 / self.c.prng.between(10, 19);
         }
         let scripts_wake = scripts::run(&mut self.c);
+        sync::save(&mut self.c);
         if self.c.wants_persist() {
             let text = self.config_text();
             let state = self
@@ -484,7 +490,14 @@ fn sweep(c: &mut Core, m: &mut Master, away: u64) {
     hello::publish_due(c, m);
     views::ask_peers(c, m);
     reconf::probe_peers(c, m);
-    if c.tilt.is_none() {
+    sync::observe(c, m);
+    if sync::is_on(c, m) {
+        if c.tilt.is_none() {
+            down::judge(c, m);
+            vote::ask(c, m);
+        }
+        sync::repoint(c, m);
+    } else if c.tilt.is_none() {
         crate::switch::correct_first_master(c, m);
         down::judge(c, m);
         vote::note_outlived(c, m);
@@ -497,6 +510,7 @@ fn sweep(c: &mut Core, m: &mut Master, away: u64) {
         reconf::mend(c, m);
         reconf::warn_old_master(c, m);
     }
+    sync::poll_due(c, m);
     let after = (m.failover.clone(), m.o_down, m.node.s_down, m.node.addr.clone());
     // What one step has changed may make others due: they come at once, in a call of their own.
     m.deadline =

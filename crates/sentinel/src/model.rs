@@ -84,6 +84,7 @@ pub(crate) struct Node {
     pub facts: Facts,
     pub identity: Identity,
     pub orders: Orders,
+    pub sync: crate::sync::Contact,
     /// When its run id was first seen.
     pub run_seen_at: MonoMs,
     /// Since when it says that a replica has stopped it in order to take over.
@@ -165,6 +166,7 @@ impl Node {
             facts: Facts::default(),
             identity: Identity::default(),
             orders: Orders::default(),
+            sync: Default::default(),
             run_seen_at: now,
             replaced_since: None,
             fast_info_until: MonoMs(0),
@@ -448,6 +450,7 @@ pub(crate) struct Master {
     pub replicas: BTreeMap<ReplicaKey, Node>,
     pub peers: BTreeMap<String, Peer>,
     pub group: Group,
+    pub sync: crate::sync::Progress,
     /// Ids of the last few nodes whose address went to another node.
     pub displaced_ids: Vec<String>,
     /// The last reason that was logged for not failing over.

@@ -42,6 +42,15 @@ pub(crate) fn requested(c: &mut Core, m: &mut Master, which: &Which, runid: &str
     if !its_own || !m.failover.is_idle() || m.o_down.is_some() {
         return;
     }
+    if crate::sync::is_on(c, m) {
+        if crate::sync::hand_over(c, m, false).is_err() {
+            c.log(
+                LogLevel::Notice,
+                format!("The master of '{}' is shutting down, and no replica is in sync", m.name),
+            );
+        }
+        return;
+    }
     let able = c.tilt.is_none() && c.muted_until().is_none() && is_fit(c, m);
     if !able {
         let why = "Declining the switchover that the master requested for its shutdown";

@@ -56,7 +56,7 @@ pub(crate) fn correct_first_master(c: &mut Core, m: &mut Master) {
     }
 }
 
-fn switch_event(c: &mut Core, m: &Master, to: &Addr) {
+pub(crate) fn switch_event(c: &mut Core, m: &Master, to: &Addr) {
     let unknown = ViewAddrs::default();
     let views = m.node_at(&to.host, to.port).map_or(&unknown, |node| &node.views);
     let text = |seen: Seen<'_>| {
@@ -148,6 +148,7 @@ fn fresh_node(c: &mut Core, node: Node, role: Role) -> Node {
         facts: node.facts,
         identity: if role == Role::Master { node.identity.vouched_for() } else { node.identity },
         orders: node.orders,
+        sync: node.sync,
         run_seen_at: node.run_seen_at,
         repl_offset: node.repl_offset,
         priority: node.priority,

@@ -119,7 +119,7 @@ pub(crate) fn answered(
 /// Votes for `candidate` in `req_epoch` if no vote was given in that epoch or a later one.
 /// The reply that tells the vote has to wait for the disk.
 pub(crate) fn vote(c: &mut Core, m: &mut Master, req_epoch: u64, candidate: &str) {
-    if req_epoch > EPOCH_MAX || !valid_runid(candidate) {
+    if req_epoch > EPOCH_MAX || !valid_runid(candidate) || crate::sync::is_on(c, m) {
         return;
     }
     // Who asks for a vote is a peer, also when nothing else was heard of it yet.

@@ -242,7 +242,9 @@ impl Agent {
         let usable: Vec<&Member> = record.members.iter().filter(is_usable).collect();
         let lost: Vec<&Member> =
             record.members.iter().filter(|member| self.is_lost(member)).collect();
-        let best = self.nodes().max_by_key(|node| (node.position, node.priority.map(Reverse)));
+        let best = self
+            .nodes()
+            .max_by_key(|node| (node.position, node.has_loaded_file, node.priority.map(Reverse)));
         let best = best.map(|node| node.member.clone()).unwrap_or_default();
         // Below the minimum nothing is written, so absent members stay complete and are worth keeping.
         let keeps_all = usable.len() < record.minimum();

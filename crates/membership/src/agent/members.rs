@@ -81,7 +81,7 @@ impl Agent {
         });
         let ranked: BTreeSet<(u32, Id)> =
             members.filter_map(|node| Some((node.priority?, node.member.incarnation))).collect();
-        ranked.into_iter().map(|(_, id)| id).collect()
+        ranked.into_iter().map(|(_, id)| id).filter(|_| self.has_quorum()).collect()
     }
 
     pub(super) fn tend_members(&mut self, pause_ms: u64) {

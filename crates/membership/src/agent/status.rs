@@ -86,6 +86,15 @@ impl Agent {
                     "Run at least {VOTERS_MIN} {kind} with a writable `dir`, or CONFIG SET replication-mode async."
                 ),
             ),
+            None if !self.facts.is_master
+                && !self.roster.values().any(|node| node.is_master && node.wants_sync) =>
+            {
+                Trouble::new(
+                    "mixed-modes",
+                    "This replica is configured for sync mode, but its master is not.",
+                    "Run CONFIG SET replication-mode sync on the master, and add it to its configuration.",
+                )
+            }
             None => Trouble::new(
                 "no-record",
                 "The group has no sync record yet.",

@@ -37,8 +37,8 @@ fn ping(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     } else {
         match args.get(1) {
             Some(message) => {
-                cx.node.take_message(cx.session, message);
-                cx.reply.bulk(message);
+                let answer = cx.node.take_message(cx.session, message);
+                cx.reply.bulk(answer.as_ref().map_or(message, String::as_bytes));
             }
             None => cx.reply.simple("PONG"),
         }

@@ -269,12 +269,14 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     cx.reply.count(receivers);
     if receivers > 0 {
         // Or a slow disk would let messages pile up until their listeners are dropped.
-        cx.node.wait_as_push(cx.worker);
+        if channel != HELLO_CHANNEL || !cx.node.in_sync().is_on() {
+            cx.node.wait_as_push(cx.worker);
+        }
         cx.worker.pushed_bytes += args.encoded_len();
     }
     if cx.node.cluster.is_on() {
         // Replicas hear of it as every other node does.
-        cx.node.call_cluster(|machine, now| machine.publish(now, shard, channel, message));
+        cx.node.publish_on_bus(cx.worker, shard, channel, message);
         return Ok(After::Done);
     }
     Ok(After::Propagate)

@@ -50,6 +50,7 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.session.info.line(now.0, if args.is(0, "slaveof") { "slaveof" } else { "replicaof" });
     cx.node.role.ask(RoleMachine::check_replicaof).map_err(CommandError::new)?;
     if args.is(1, "no") && args.is(2, "one") {
+        cx.node.check_replicaof_in_sync_mode(&cx.session.info, None).map_err(CommandError::new)?;
         // A sentinel may have chosen by an INFO reply from before the fault. An operator may insist.
         let is_sentinel = cx.session.info.is_sentinel();
         if is_sentinel && cx.node.repl.link().fault().is_some() {
@@ -67,11 +68,15 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let port = stdx::parse_i64(args.at(2)).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(CommandError::new("ERR Invalid master port"))?;
     let host = String::from_utf8_lossy(args.at(1)).into_owned();
+    let master = Endpoint { host, port };
+    cx.node
+        .check_replicaof_in_sync_mode(&cx.session.info, Some(&master))
+        .map_err(CommandError::new)?;
     // What a transaction has written so far counts for the offset that is offered to the master.
     if let Some(position) = cx.node.append_record(cx.worker, None) {
         cx.session.last_write = position;
     }
-    let input = Input::ReplicaOf(Endpoint { host, port });
+    let input = Input::ReplicaOf(master);
     match cx.node.change_role(input, Cause::new(&who, Some(cx.keys))).map_err(CommandError::new)? {
         true => cx.reply.ok(),
         false => cx.reply.simple("OK Already connected to specified master"),
@@ -119,6 +124,12 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         let after = feed(cx, input);
         let asks_who = args.is(1, "capa")
             && args.iter().any(|word| word == replication::IDENTITY_CAPA.as_bytes());
+        if asks_who {
+            cx.node.note_caller(
+                info.id,
+                args.iter().any(|word| word == replication::MEMBER_CAPA.as_bytes()),
+            );
+        }
         let reply = cx.reply.buffer_mut();
         if asks_who && reply.ends_with(b"+OK\r\n") {
             reply.splice(

@@ -165,6 +165,11 @@ impl Node {
         if replica && may_replicate && session.is_carried {
             return Admission::Held(HoldReason::Forward);
         }
+        if self.in_sync().is_on()
+            && let Some(admission) = self.admit_in_sync_mode(session, command, args)
+        {
+            return admission;
+        }
         let now = worker.now.unix();
         if !is_replica && self.paused(now, true) {
             // A sentinel's orders come after its hello on the same connection.
@@ -212,7 +217,7 @@ impl Node {
             ));
         }
         // The master is stopped only for an order that is going to be carried out.
-        let will_run = !self.cluster.is_on() && !self.scripts.is_busy();
+        let will_run = !self.cluster.is_on() && !self.scripts.is_busy() && !self.in_sync().is_on();
         (promotes && will_run && !self.stop_master())
             .then_some(Admission::Held(HoldReason::Takeover))
     }
@@ -397,7 +402,7 @@ pub(crate) enum Writer {
     Script,
 }
 
-pub(super) enum Admission {
+pub(crate) enum Admission {
     Run,
     Held(HoldReason),
     Refuse(CommandError),

@@ -111,7 +111,7 @@ impl Node {
     /// A master that becomes a replica lets nobody wait for writes. All stripe locks are held. Who
     /// follows redirections keeps the connection.
     /// Source: redis 7.0 `blocked.c:disconnectAllBlockedClients`.
-    pub(super) fn end_waits_for_role(&self, keys: &mut Keys<'_>) {
+    pub(crate) fn end_waits_for_role(&self, keys: &mut Keys<'_>) {
         for blocked in self.blocking.all() {
             if matches!(blocked.what, crate::block::WaitFor::Shutdown) {
                 continue;

@@ -98,6 +98,7 @@ impl Node {
         keys: &mut Keys<'_>,
         psync: &Args<'_>,
     ) -> Result<(), &'static str> {
+        self.check_sync_source()?;
         let has_keys = |stripe: &mut StripeData| {
             (0..self.keyspace.databases()).any(|db| !stripe.db(db).is_empty())
         };
@@ -116,7 +117,10 @@ impl Node {
         args: &Args<'_>,
     ) -> Option<bool> {
         let (pause, newer_replica) = self.role.ask(|role| (role.pause(), role.newer_replica()));
-        if pause != Some(Hold::Unconfirmed) || self.pauses.in_force(now, true) {
+        if pause != Some(Hold::Unconfirmed)
+            || self.in_sync().is_on()
+            || self.pauses.in_force(now, true)
+        {
             return None;
         }
         match command {

@@ -8,18 +8,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 impl ClientInfo {
     /// The connection has named itself as a sentinel's.
-    pub(crate) fn is_sentinel(&self) -> bool {
+    pub fn is_sentinel(&self) -> bool {
         is_sentinel(&lock(&self.names).name)
     }
 }
 
 impl Node {
     /// Acts on the argument of a PING, if it is a sentinel's message. Whoever may stop this master that way
-    /// could also have demoted it.
-    pub(crate) fn take_message(&self, session: &Session, text: &[u8]) {
-        let Some(message) = Message::parse(text).filter(|_| self.sentinel().is_none()) else {
-            return;
-        };
+    /// could also have demoted it. Returns the reply, unless that is the echo.
+    pub(crate) fn take_message(&self, session: &Session, text: &[u8]) -> Option<String> {
+        let message = Message::parse(text).filter(|_| self.sentinel().is_none())?;
         let order = OwnedArgs::from_parts(&[b"slaveof".as_slice(), b"no", b"one"]);
         let mut orders = registry()
             .by_index
@@ -27,9 +25,13 @@ impl Node {
             .filter(|command| matches!(command.spec.name, "slaveof" | "replicaof"));
         let may_demote = session.info.is_sentinel()
             && orders.any(|command| self.check_session(session, command, &order.as_args()).is_ok());
+        if let (true, Message::Poll(poll)) = (may_demote, &message) {
+            return self.answer_poll(session.id(), poll);
+        }
         if may_demote || message == Message::Replaced {
             self.role_input(Input::Told { message, is_linked: self.repl.is_link_up() });
         }
+        None
     }
 
     /// A connection has closed and is no longer in the client table.
@@ -49,6 +51,7 @@ impl Node {
             .ok()
             .map(|end| (ids.replid2.to_string(), end));
         let mut introduction = self.role.ask(|role| role.introduction(now, has_written, fork));
+        introduction.appointment = self.sync.appointment().filter(|_| !self.is_replica());
         if self.cluster.is_on() {
             introduction.node = self.drive_cluster(|machine, _| machine.myid()).to_string();
         }

@@ -14,7 +14,7 @@ impl Node {
     pub(crate) fn begin_failover(
         &self,
         now: MonoMs,
-        request: FailoverRequest,
+        mut request: FailoverRequest,
         by_sentinel: bool,
     ) -> Result<(), &'static str> {
         if self.role.ask(RoleMachine::is_switching) {
@@ -22,6 +22,11 @@ impl Node {
         }
         if self.role.is_replaced() {
             return Err("ERR FAILOVER is not valid when a replica has replaced this master.");
+        }
+        // In sync mode the sentinels announce the new master, whoever asked for it.
+        let by_sentinel = by_sentinel || self.in_sync().is_on();
+        if self.in_sync().is_on() && !self.is_replica() {
+            self.pick_successor(&mut request)?;
         }
         self.with_master(|master| master.failover_request(now, request))?;
         self.role_input(Input::SwitchoverBegun { by_sentinel });
@@ -99,6 +104,7 @@ impl Node {
             // It would be gone before the sentinels have made it record its role.
             return Err("ERR PSYNC FAILOVER can't be sent to a node that shuts down.");
         }
+        self.accept_handover()?;
         self.change_role(Input::TakeOver, Cause::new(who, None)).map(drop)
     }
 

@@ -186,7 +186,7 @@ impl Host for ScriptHost<'_, '_> {
         if self.over {
             return false;
         }
-        if self.running.is_late.load(Ordering::Relaxed) {
+        if self.running.is_late.load(Ordering::Relaxed) && !self.node.in_sync().is_on() {
             self.node.after_pushes(self.worker);
         }
         look_at_clock(self.node, self.running, self.called, self.threshold_us)

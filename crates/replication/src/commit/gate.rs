@@ -217,7 +217,7 @@ impl Commit {
     pub fn push_dependency(&self, log_end: impl FnOnce() -> u64) -> Dependency {
         let last = self.last_ticket.load(SeqCst);
         let ticket = if self.poll_ticket(last) { 0 } else { last };
-        Dependency { write: 0, read: log_end(), ticket }
+        Dependency { read: log_end(), ticket, ..Dependency::default() }
     }
 
     /// True if all tickets up to this one are returned; otherwise the next return asks for a wake-up.

@@ -29,12 +29,19 @@ struct Mark {
 #[derive(Debug, Default)]
 pub struct Watermarks {
     marks: Mutex<Vec<Mark>>,
+    in_sync: super::InSync,
 }
 
 impl Watermarks {
     /// No replicas.
     pub fn new() -> Watermarks {
         Watermarks::default()
+    }
+
+    /// The watermark of sync mode.
+    #[inline]
+    pub fn in_sync(&self) -> &super::InSync {
+        &self.in_sync
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Mark>> {
@@ -73,6 +80,7 @@ impl Watermarks {
     /// The replica is gone.
     pub(crate) fn detach(&self, conn: ConnId) {
         self.lock().retain(|m| m.conn != conn);
+        self.in_sync.detach(conn);
     }
 
     fn change(&self, conn: ConnId, f: impl FnOnce(&mut Mark)) {

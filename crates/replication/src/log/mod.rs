@@ -172,6 +172,8 @@ struct Inner {
     traffic: Traffic,
     /// The stream offset that belongs to `Log::synced`.
     synced_offset: u64,
+    /// See [`Log::offset_in_file`].
+    offset_in_file: u64,
 }
 
 impl Log {
@@ -189,6 +191,7 @@ impl Log {
             file: FileLane::default(),
             traffic: Traffic::default(),
             synced_offset: 0,
+            offset_in_file: 0,
         };
         Log {
             ends: CachePadded::default(),
@@ -404,6 +407,9 @@ impl Log {
         out.pieces.clear();
         spare.clear();
         let mut inner = self.lock_to_read();
+        if inner.file.pending_bytes() > 0 && inner.active && inner.file.wanted {
+            inner.offset_in_file = inner.store.end();
+        }
         if notes || !inner.file.has_notes_only() {
             inner.file.take(out, spare);
         } else {
@@ -439,6 +445,11 @@ impl Log {
         // What came since without a byte for the file needs no disk.
         let all = self.synced.load(Ordering::Acquire) >= inner.file.end;
         Some(if all { inner.store.end() } else { inner.synced_offset })
+    }
+
+    /// The stream offset that the AOF records after the last write that it has taken; 0 if there was none in this history.
+    pub fn offset_in_file(&self) -> u64 {
+        self.lock().offset_in_file
     }
 
     /// Bytes that the file's thread has not taken yet.
@@ -684,6 +695,7 @@ impl Inner {
             slot.lose();
         }
         self.store.reset(offset);
+        self.offset_in_file = 0;
         self.selected_db = None;
     }
 }

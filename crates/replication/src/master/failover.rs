@@ -144,6 +144,10 @@ impl MasterSide {
                 _ => FailoverStep::TimedOut,
             };
         }
+        let members = self.watermarks.in_sync();
+        if members.is_on() && !members.is_drained(&self.log) {
+            return FailoverStep::Wait;
+        }
         let end = self.log.offset();
         let has_all = |conn: &&Conn| {
             let acked = self.watermarks.of(conn.id, now).map_or(0, |(offset, _)| offset);

@@ -410,6 +410,12 @@ impl MasterSide {
         online.map(|conn| (conn.ip().to_owned(), i64::from(conn.listening_port))).collect()
     }
 
+    /// The address that a connection has announced in its handshake.
+    pub fn announced(&self, conn: ConnId) -> Option<(String, i64)> {
+        let conn = self.conns.iter().find(|c| c.id == conn && c.listening_port > 0)?;
+        Some((conn.ip().to_owned(), i64::from(conn.listening_port)))
+    }
+
     /// Bytes that are in no replica's socket yet, the most of all replicas that follow the log.
     pub fn unsent_bytes(&self) -> u64 {
         let online = self.conns.iter().filter(|c| matches!(c.state, State::Online(_)));

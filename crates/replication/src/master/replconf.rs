@@ -100,7 +100,7 @@ impl MasterSide {
         self.send(id, format!("{}\r\n", line.trim_end()).as_bytes());
     }
 
-    /// `ACK offset [FACK offset]`. Anything that is no replica's ACK is ignored silently.
+    /// `ACK offset [FACK offset] [MEMBER incarnation UPTO offset]`. Anything that is no replica's ACK is ignored silently.
     fn replconf_ack(&mut self, now: MonoMs, id: ConnId, value: &[u8], args: Args<'_>, at: usize) {
         let Some(offset) = parse_offset(value) else { return };
         let fack = args.get(at + 2).filter(|name| name.eq_ignore_ascii_case(b"fack"));
@@ -114,6 +114,13 @@ impl MasterSide {
             self.notice("The replica has loaded the snapshot and is applying the buffered stream");
         }
         self.watermarks.ack(id, now, offset, fsynced);
+        let number = |at| args.get(at).and_then(stdx::parse_u64);
+        let member = args.len().checked_sub(4).filter(|at| args.is(*at, "member"));
+        if let Some((incarnation, upto)) = member.and_then(|at| number(at + 1).zip(number(at + 3)))
+            && upto <= self.log.offset()
+        {
+            self.watermarks.in_sync().ack(id, incarnation, upto);
+        }
     }
 
     /// Hands the cursor over to the driver.

@@ -79,6 +79,7 @@ impl ReplicaLink {
             return;
         }
         self.lost_its_place = true;
+        self.reincarnate();
         let reason = format!("cannot apply the command at offset {}: {reason}", self.log.offset());
         self.become_faulted(now, &reason, if unsupported { UNSUPPORTED_STEP } else { 0 });
     }

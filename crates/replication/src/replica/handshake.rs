@@ -80,6 +80,9 @@ impl ReplicaLink {
     fn admits_master(&mut self, line: &[u8]) -> bool {
         let text = line.strip_prefix(b"+OK ").and_then(|text| str::from_utf8(text).ok());
         self.introduction = text.and_then(role::Introduction::parse);
+        if let Some(binding) = self.binding {
+            return self.admits_appointed(binding);
+        }
         // A replica without a history has nothing to lose, and sentinels find it only through a master.
         let is_ordered = self.named == super::Named::OnPurpose || !self.can_continue;
         let both = self.expected.as_ref().zip(self.introduction.as_ref());
@@ -166,7 +169,9 @@ impl ReplicaLink {
             if !self.admits_master(line) {
                 return self.handshake_failed(now);
             }
-            self.compare_with_master(now);
+            if self.binding.is_none() {
+                self.compare_with_master(now);
+            }
         }
         match expected {
             Expected::Ping => return self.ping_answered(now, line, &shown),
@@ -292,6 +297,9 @@ impl ReplicaLink {
         ];
         if self.expected.is_some() {
             words.splice(9..9, [b"capa".as_slice(), super::IDENTITY_CAPA.as_bytes()]);
+        }
+        if self.binding.is_some() {
+            words.splice(9..9, [b"capa".as_slice(), super::MEMBER_CAPA.as_bytes()]);
         }
         self.send_command(&words);
         expected.push_back(Expected::Capa);

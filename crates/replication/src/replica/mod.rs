@@ -19,7 +19,7 @@
 //!
 //! An ACK goes out each second and at once when the node saw GETACK in the stream, several requests
 //! being answered by one. That is all that a waiting master needs for a prompt answer; no
-//! capability is added to the handshake for it.
+//! capability is added to the handshake for it. In a sync group every applied batch is acknowledged.
 //!
 //! FAILOVER makes this node the replica of the one that is to take over and sends
 //! `PSYNC id offset FAILOVER` to it. Until that is answered nobody knows who is master: the node
@@ -31,6 +31,7 @@
 mod api;
 mod fault;
 mod handshake;
+mod member;
 mod status;
 mod takeover;
 mod transfer;
@@ -44,6 +45,8 @@ pub use api::{
     CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus, Place, ReplicaInput,
     ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress, Whom,
 };
+
+pub use member::{Binding, MEMBER_CAPA};
 
 use crate::event::{LogLine, format_addr};
 use crate::log::Log;
@@ -194,6 +197,11 @@ pub struct ReplicaLink {
     /// the master holds its writes.
     ahead_until: Option<MonoMs>,
     takeover: takeover::Takeover,
+    incarnation: u64,
+    /// Present in a sync group.
+    binding: Option<Binding>,
+    /// The last acknowledgement as a member.
+    member_acked: Option<(u64, u64)>,
     /// What came while an earlier part was still being dealt with.
     outputs: VecDeque<ReplicaOutput>,
 }
@@ -201,8 +209,11 @@ pub struct ReplicaLink {
 impl ReplicaLink {
     /// A node that follows nobody. `prng` names histories: seed it from the operating system's
     /// random source.
-    pub fn new(log: Arc<Log>, options: ReplicaOptions, prng: Prng) -> ReplicaLink {
+    pub fn new(log: Arc<Log>, options: ReplicaOptions, mut prng: Prng) -> ReplicaLink {
         ReplicaLink {
+            incarnation: prng.next_u64(),
+            binding: None,
+            member_acked: None,
             options,
             log,
             prng,
@@ -588,19 +599,25 @@ impl ReplicaLink {
         if let Some(output) = self.outputs.pop_front() {
             return Some(output);
         }
-        if std::mem::take(&mut self.ack_wanted) {
-            let mut bytes = Vec::with_capacity(48);
-            let offset = self.log.offset().to_string();
-            match self.log.synced_stream_offset() {
-                // Masters before 7.2 stop reading behind the offset.
-                Some(synced) => {
-                    let synced = synced.to_string();
-                    resp::encode_command(
-                        &mut bytes,
-                        &["REPLCONF", "ACK", &offset, "FACK", &synced],
-                    );
-                }
-                None => resp::encode_command(&mut bytes, &["REPLCONF", "ACK", &offset]),
+        let member = self.member_ack();
+        let has_advanced =
+            std::mem::replace(&mut self.member_acked, member) != member && member.is_some();
+        if std::mem::take(&mut self.ack_wanted) || has_advanced {
+            // Masters stop reading at the first pair that they do not know.
+            let (incarnation, upto) = member.unzip();
+            let pairs = [
+                ("ACK", Some(self.log.offset())),
+                ("FACK", self.log.synced_stream_offset()),
+                ("MEMBER", incarnation),
+                ("UPTO", upto),
+            ];
+            let pairs = pairs.iter().filter_map(|(name, number)| Some((name, (*number)?)));
+            let mut bytes = Vec::with_capacity(160);
+            resp::push_array_len(&mut bytes, 1 + 2 * pairs.clone().count());
+            resp::push_bulk(&mut bytes, b"REPLCONF");
+            for (name, number) in pairs {
+                resp::push_bulk(&mut bytes, name.as_bytes());
+                resp::push_bulk(&mut bytes, number.to_string().as_bytes());
             }
             return Some(ReplicaOutput::Send { link: self.link, bytes });
         }

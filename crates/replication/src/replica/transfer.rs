@@ -289,6 +289,7 @@ impl ReplicaLink {
             return;
         }
         self.replacing = true;
+        self.reincarnate();
         self.holds_copy = false;
         self.forget_history();
         self.log.discard_history();

@@ -55,7 +55,8 @@ impl RoleMachine {
     }
 
     pub(super) fn hold_writes(&mut self, now: MonoMs, transition: Transition, why: &str) {
-        let Some(tenure) = self.tenure_mut() else { return };
+        let is_async = self.appointed.is_none();
+        let Some(tenure) = self.tenure_mut().filter(|_| is_async) else { return };
         tenure.hold(now);
         self.count(transition);
         let who = if self.boot.in_cluster { "the cluster" } else { "the sentinels" };

@@ -58,7 +58,13 @@ impl RoleMachine {
             && (now.since(self.started) < Self::REPLACEMENT_MS || !has_written);
         let is_restored =
             self.origin() == Some(Origin::Started) && self.is_young(now) && !has_written;
-        Introduction { node, group, is_replacement, restored: fork.filter(|_| is_restored) }
+        Introduction {
+            node,
+            group,
+            is_replacement,
+            restored: fork.filter(|_| is_restored),
+            appointment: None,
+        }
     }
 
     /// Whom a replica with data may synchronize with, outside a cluster.

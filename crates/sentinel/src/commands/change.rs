@@ -84,6 +84,7 @@ impl Sentinel {
         };
         self.c.master_event(LogLevel::Warning, "-monitor", &m, "");
         self.release_master(m);
+        self.c.voters.retain(|group| group != name);
         reply.ok();
         self.saved()
     }

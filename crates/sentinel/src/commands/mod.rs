@@ -232,9 +232,11 @@ impl Sentinel {
         }
     }
 
-    /// `FAILOVER name [COORDINATED]`: the last word is Valkey 9's.
+    /// `FAILOVER name [COORDINATED|ACCEPT-LOSS]`. COORDINATED is Valkey 9's word.
     fn forced_failover(&mut self, args: &[String], reply: &mut Reply) -> CommandOutcome {
+        let accepts_loss = args.get(1).is_some_and(|word| word.eq_ignore_ascii_case("accept-loss"));
         let coordinated = match &args[1..] {
+            [_] if accepts_loss => false,
             [] => false,
             [word] if word.eq_ignore_ascii_case("coordinated") => true,
             [_] => {
@@ -247,7 +249,12 @@ impl Sentinel {
             reply.error(NO_SUCH_MASTER);
             return CommandOutcome::Done;
         };
-        if !m.failover.is_idle() {
+        if accepts_loss || crate::sync::is_on(&self.c, m) {
+            match crate::sync::failover(&mut self.c, m, coordinated, accepts_loss) {
+                Ok(()) => reply.ok(),
+                Err(error) => reply.error(error),
+            }
+        } else if !m.failover.is_idle() {
             reply.error("INPROG Failover already in progress");
         } else if select::choose(&self.c, m).is_none() {
             let why = select::explain(&self.c, m);
@@ -401,6 +408,7 @@ impl Sentinel {
                 m.peers.len() + 1
             ));
         }
+        text.push_str(&crate::sync::info(self));
         if let Some(views) = c.views.as_ref().filter(|views| !views.is_empty()) {
             text.push_str(&format!("announced_views:{views}\r\n"));
         }

@@ -52,7 +52,7 @@ fn act(shared: &Arc<Shared>, output: Output) {
         }
         Output::Lead => {
             // The old master may be cut off from the bus only, and still serve its clients.
-            while !node.stop_master() {
+            while !node.in_sync().is_on() && !node.stop_master() {
                 os::thread::sleep(Duration::from_millis(1));
             }
             node.lead_in_cluster();

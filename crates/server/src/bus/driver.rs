@@ -173,6 +173,9 @@ impl Driver {
                 machine.handle_timeout(now);
             });
             self.facts = facts;
+            if node.drive_cluster(|machine, _| machine.wants_offset()) {
+                node.wake_sync();
+            }
             node.trust_routes();
         }
     }
@@ -194,6 +197,7 @@ impl Driver {
         let routes = node.cluster().published();
         if self.routes != routes {
             self.routes = routes;
+            node.wake_sync();
             // The thread lives as long as the process.
             let _ = self.orders.send(Order::Routes);
         }
@@ -285,6 +289,7 @@ impl Driver {
                 let mut own = Vec::new();
                 node.pubsub().publish(node, sharded, &channel, &message, 0, &mut own);
             }
+            Output::Sync { from, bytes } => node.take_sync_message(from.to_string(), bytes),
             Output::MoveDeclined { id, why } => {
                 let node = self.node();
                 node.moves().decline(&id, node.now().unix(), &why);

@@ -13,6 +13,7 @@ use os::thread::{Builder, sleep};
 use os::time::{Duration, Instant};
 use persistence::aof::encode_commands;
 use persistence::rdb::{DecodeOptions, Event, KeyRecord, Loaded, RdbReader, ReadOptions};
+use replication::commit::Dependency;
 use resp::{Value, encode_command};
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -230,6 +231,18 @@ impl<'a> Import<'a> {
         let (last, begun) = self.hold(&particulars)?;
         // Clients wait for the end of this.
         while self.take_log(false)?.offset < last {}
+        if self.link.node().in_sync().is_on() {
+            self.hand_over_by_record()?
+        } else {
+            self.claim()?
+        }
+        let result = self.wait_for_slots();
+        let pause_ms = begun.elapsed().as_millis() as u64;
+        self.link.node().moves().update(&self.link.wanted.id, |one| one.pause_ms = pause_ms);
+        result
+    }
+
+    fn claim(&mut self) -> Result<(), String> {
         self.wait_for_replicas()?;
         if !self.link.node().may_hand_over_slots() {
             return Err("the target node does not accept writes".into());
@@ -238,10 +251,37 @@ impl<'a> Import<'a> {
         let base = given.as_str().and_then(|text| text.parse().ok()).ok_or("no config epoch")?;
         self.link.say("claiming");
         self.link.machine(|machine, now| machine.claim_import(now, &self.link.wanted.id, base))?;
-        let result = self.wait_for_slots();
-        let pause_ms = begun.elapsed().as_millis() as u64;
-        self.link.node().moves().update(&self.link.wanted.id, |one| one.pause_ms = pause_ms);
-        result
+        Ok(())
+    }
+
+    /// In sync mode: commits the copy, and waits until the source's record has given the slots up.
+    fn hand_over_by_record(&mut self) -> Result<(), String> {
+        let (node, id, begun) = (self.link.node(), self.link.wanted.id, Instant::now());
+        let mut needs = Dependency {
+            write: node.log().file_position(),
+            copies: node.in_sync().for_push(),
+            ..Dependency::default()
+        };
+        while !node.may_send(&mut needs) {
+            if begun.elapsed() > REPLICAS {
+                return Err("the replicas or the disk of this node are too slow".into());
+            }
+            node.write_file();
+            sleep(LOOK / 4);
+        }
+        self.link.say("claiming");
+        self.link.machine(|machine, _| machine.open_import(&id))?;
+        node.wake_sync();
+        while matches!(self.link.state(), ImportState::Copying { .. }) {
+            if begun.elapsed() > AGREE {
+                self.link.machine(|machine, now| machine.stop_import(now, &id));
+            }
+            sleep(LOOK);
+        }
+        match self.link.state() {
+            ImportState::Gone => Err("the handover was not committed: both shards must be in sync mode and reach their voters".into()),
+            _ => Ok(()),
+        }
     }
 
     /// The source holds the slots. Returns the place in its log behind which there is nothing about them, and

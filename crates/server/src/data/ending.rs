@@ -110,6 +110,8 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         return;
     }
     report_replicas(tools);
+    let stopped = super::sync::Stopped::note(node);
+    let has_aof = node.aof().state() == node::AofState::On;
     // What another node has, too, or the append-only file, is not saved at any price.
     let follows = node.is_replica() && node.repl().is_link_up();
     let is_kept = in_time && (handed_over || node.settings().config.appendonly || follows);
@@ -124,6 +126,13 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     if !wants_save(tools, how) {
         let ms = if in_time { (begun + WHOLE_MS).since(mono()) } else { WAITING_MS };
         save_flush(tools, number, Duration::from_millis(ms.max(1)));
+    }
+    if let Some(stopped) = stopped {
+        // The state file is about to say that this process has acknowledged its last write.
+        if !node.shutdown().forbid_abort(number) {
+            return;
+        }
+        stopped.record(node, has_aof);
     }
     let Some(_no_return) = node.shutdown().unless_aborted(number) else { return };
     if let Some(path) = config.pidfile.non_empty_path() {

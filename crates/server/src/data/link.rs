@@ -228,7 +228,7 @@ impl LinkDriver {
         let mut total = 0;
         while total < READ_TURN && self.wants_read(node) {
             let Some(connection) = &mut self.connection else { return };
-            let (link, now) = (connection.link, self.worker.now.mono());
+            let link = connection.link;
             let piece;
             let result = match connection.ahead.as_mut().map(Ahead::pop) {
                 Some(Ok(bytes)) => {
@@ -242,6 +242,8 @@ impl LinkDriver {
                 Ok([]) => return,
                 Ok(bytes) => {
                     total += bytes.len();
+                    // Read after the bytes: the lease of a master in sync mode counts on that.
+                    let now = node.now().mono();
                     node.repl().link().handle_input(now, ReplicaInput::Data { link, bytes });
                 }
                 Err(why) => self.lose_connection(node, link, &why),

@@ -17,6 +17,7 @@ mod role_file;
 mod scrap;
 mod snapshot;
 mod spill;
+mod sync;
 pub mod title;
 
 use crate::bus::Bus;
@@ -30,7 +31,7 @@ use config_file::ConfigFile;
 use cores::Work;
 use host::{ProcessHost, ReplicationDriver, Tools};
 use load::{Expired, LoadHow, LoadReport};
-use node::{Mailbox, Node, NodeOptions, Worker, master_options, replica_options};
+use node::{DataFile, Mailbox, Node, NodeOptions, Worker, master_options, replica_options};
 use os::fs::File;
 use os::mio::{Poll, Waker};
 use os::mpsc::channel;
@@ -146,6 +147,7 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
         config.replicaof = bus.master();
     }
     config.replicaof = tools.start_role(&config);
+    let sync = sync::SyncThread::open(&node, &file_suffix(&config, &tools.file))?;
     crate::log::set_role(if config.replicaof.is_some() { b'S' } else { b'M' });
     announce_mode(&config, if bus.is_some() { "cluster" } else { "standalone" });
     crate::log::write(NOTICE, "Server initialized");
@@ -182,6 +184,7 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
         link_poll,
         link_waker,
         link_index: workers,
+        sync,
         seed: prng.next_u64(),
     };
     let (loaded, wait_loaded) = channel();
@@ -227,6 +230,7 @@ struct Startup {
     link_poll: Poll,
     link_waker: Arc<Waker>,
     link_index: usize,
+    sync: sync::SyncThread,
     seed: u64,
 }
 
@@ -237,6 +241,7 @@ impl Startup {
         worker.now = node.now();
         let files = aof::Files::new(config);
         let mut manifest = files.read_manifest()?;
+        let mut data = None;
         let restored = if config.appendonly {
             if manifest.is_empty() {
                 leftovers::set_parts_aside(&files.dir, &files.filename, worker.now.unix().secs())?;
@@ -244,14 +249,31 @@ impl Startup {
             aof::load::upgrade(&files, &mut manifest)?;
             let found = aof::load::load(&node, &mut worker, &files, &manifest)?;
             match found {
-                aof::load::Found::Loaded(place) => go_on_from_file(&node, config, place),
+                aof::load::Found::Loaded(place) => {
+                    let end = place.as_ref().map(|place| {
+                        (
+                            String::from_utf8_lossy(&place.history.id).into_owned(),
+                            place.history.offset,
+                        )
+                    });
+                    let (history, offset) = end.unwrap_or_default();
+                    data = Some(DataFile { is_aof: true, history, offset });
+                    go_on_from_file(&node, config, place)
+                }
                 aof::load::Found::Nothing => {
                     warn_of_unused_rdb(config);
                     None
                 }
             }
         } else {
-            load_data(&node, config)?
+            let restored = load_data(&node, config)?;
+            data = restored.as_ref().map(|end| DataFile {
+                is_aof: false,
+                history: end.replid.to_string(),
+                offset: end.offset,
+            });
+            data = data.or((node.keyspace().key_count() > 0).then(DataFile::default));
+            restored
         };
         // Loading is no traffic; errors in it count.
         node.stats().reset_traffic();
@@ -285,6 +307,7 @@ impl Startup {
             let (shared, tools) = (Arc::clone(&self.shared), Arc::clone(&self.tools));
             move || cron::run(&shared, &tools)
         })?;
+        self.sync.spawn(Arc::clone(&node), data)?;
         server_spawn("link", {
             let (poll, waker) = (self.link_poll, self.link_waker);
             let driver = link::LinkDriver::new(
@@ -388,6 +411,11 @@ pub fn announce_mode(config: &Config, mode: &str) {
         NOTICE,
         &format!("Running mode={mode}, port={}, PID: {}", shown_port(config), os::process::id()),
     );
+}
+
+/// What ends the names of a server's state files. A container's directory is its own, and other servers may share theirs.
+pub fn file_suffix(config: &Config, file: &ConfigFile) -> String {
+    if file.container.is_some() { String::new() } else { format!("-{}", shown_port(config)) }
 }
 
 /// The port that people are told: that of TLS, if there is no other.

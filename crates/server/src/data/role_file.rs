@@ -29,11 +29,7 @@ pub struct RoleFile {
 impl RoleFile {
     /// Reads the file, if there is one, and collects what the role machine starts from.
     pub fn open(config: &Config, file: &ConfigFile) -> (RoleFile, Boot) {
-        // A container's directory is its own. Other servers may share theirs.
-        let suffix = match file.container {
-            Some(_) => String::new(),
-            None => format!("-{}", super::shown_port(config)),
-        };
+        let suffix = super::file_suffix(config, file);
         let [path, identity_path] =
             [NAME, IDENTITY].map(|name| os::folder().join(format!("{name}{suffix}")));
         let read = |path: &PathBuf| {

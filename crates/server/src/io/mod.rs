@@ -17,4 +17,5 @@ pub mod listen;
 pub mod replica;
 pub mod stream;
 pub mod tls;
+pub mod votes;
 pub mod worker;

@@ -30,6 +30,8 @@ const READS_PER_TURN: usize = 16;
 pub enum News {
     /// A text is in the file, or could not be written.
     Written(PersistToken, Result<(), String>),
+    /// The votes are in their file, or are not.
+    VotesSaved(bool),
     /// The address of a name, if it has one.
     Resolved(String, Option<IpAddr>),
     /// A child process may have ended.
@@ -51,6 +53,8 @@ pub struct Driver {
     poll: Poll,
     waker: Arc<Waker>,
     disk: Arc<Disk<PersistToken>>,
+    /// To the thread that writes the votes.
+    votes: Sender<String>,
     news: Receiver<News>,
     news_sender: Sender<News>,
     source: Option<IpAddr>,
@@ -67,7 +71,7 @@ impl Driver {
         brain: Arc<Brain>,
         poll: Poll,
         waker: Arc<Waker>,
-        disk: Arc<Disk<PersistToken>>,
+        (disk, votes): (Arc<Disk<PersistToken>>, Sender<String>),
         news: (Sender<News>, Receiver<News>),
         source: Option<IpAddr>,
         links: Links,
@@ -77,6 +81,7 @@ impl Driver {
             poll,
             waker,
             disk,
+            votes,
             news: news.1,
             news_sender: news.0,
             source,
@@ -173,6 +178,7 @@ impl Driver {
             News::Written(token, Err(error)) => {
                 self.input(Input::PersistFailed { token, error: &error })
             }
+            News::VotesSaved(is_ok) => self.input(Input::VotesSaved { is_ok }),
             News::Resolved(host, addr) => {
                 self.names.done(&host, &self.news_sender, &self.waker);
                 self.input(Input::Resolved { host: &host, addr });
@@ -220,6 +226,8 @@ impl Driver {
             Output::Persist { token, text } => {
                 self.disk.write(token, self.brain.with_rest(text));
             }
+            // The thread lives as long as the process.
+            Output::SaveVotes { text } => _ = self.votes.send(text),
             Output::Publish { channel, payload, views } => {
                 self.brain.publish(&channel, &payload, &views);
             }

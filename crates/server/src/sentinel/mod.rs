@@ -23,6 +23,7 @@ use crate::data::{random_hex, random_replid, random_seed, server_spawn};
 use crate::io::disk::Disk;
 use crate::io::links::Links;
 use crate::io::listen;
+use crate::io::votes::VotesFile;
 use crate::io::worker::{EventLoop, Handover, Shared, WAKER};
 use crate::log::{NOTICE, WARNING};
 pub use brain::Brain;
@@ -32,7 +33,7 @@ use driver::{Driver, News};
 use host::{Ending, SentinelHost};
 use node::{Host, Mailbox, Node, NodeOptions, Worker};
 use os::mio::{Poll, Waker};
-use os::mpsc::channel;
+use os::mpsc::{Sender, channel};
 use os::time::Instant;
 use replication::Log;
 use sentinel::Options;
@@ -131,6 +132,9 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
     os::sys::keep_descriptors_private();
     let mut machine =
         sentinel::Sentinel::new(brain::machine_time(now), conf, machine_options(&config));
+    let (votes_file, voters) = VotesFile::open(&crate::data::file_suffix(&config, &tools.file))?;
+    machine.restore_votes(voters);
+    let votes = spawn_votes_writer(votes_file, news_sender.clone(), Arc::clone(&driver_waker))?;
     let views = &config.announce_view;
     machine.set_views(views.to_string(), views.addresses(), conf::read_views);
     machine.set_log_level(config.loglevel.as_str());
@@ -154,7 +158,7 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
     let source = conf::source_address(&config)?;
     let links = Links::new(config.tls_replication.then(|| Arc::clone(&shared)));
     let news = (news_sender, news);
-    let driver = Driver::new(brain, driver_poll, driver_waker, disk, news, source, links);
+    let driver = Driver::new(brain, driver_poll, driver_waker, (disk, votes), news, source, links);
     server_spawn("sentinel", move || driver.run())?;
 
     notify_supervisor("READY=1\nSTATUS=Ready to accept connections\n");
@@ -163,6 +167,26 @@ fn start(mut loaded: Loaded, file: ConfigFile) -> Result<(), Refusal> {
         .map_err(|error| format!("event loop: {error}"))?;
     event_loop.run();
     Ok(())
+}
+
+fn spawn_votes_writer(
+    mut file: VotesFile,
+    news: Sender<News>,
+    waker: Arc<Waker>,
+) -> Result<Sender<String>, String> {
+    let (sender, texts) = channel::<String>();
+    server_spawn("disk", move || {
+        for text in &texts {
+            let is_ok = file.save(&text).is_ok();
+            if !is_ok {
+                os::thread::sleep(os::time::Duration::from_millis(250));
+            }
+            // The driver lives as long as the process.
+            let _ = news.send(News::VotesSaved(is_ok));
+            let _ = waker.wake();
+        }
+    })?;
+    Ok(sender)
 }
 
 /// The process's own tools. Those for data are never asked for by a sentinel's commands; their

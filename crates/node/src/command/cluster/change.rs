@@ -177,11 +177,16 @@ pub fn replicate(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     order(cx, |machine, now| machine.replicate(now, &id, empty))
 }
 
-/// CLUSTER FAILOVER [FORCE|TAKEOVER]
+/// CLUSTER FAILOVER [FORCE|TAKEOVER|ACCEPT-LOSS]
 pub fn failover(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let kind = match args.len() {
         2 => FailoverKind::Agreed,
         3 if args.is(2, "force") => FailoverKind::Force,
+        3 if args.is(2, "accept-loss") => {
+            cx.node.accept_loss().map_err(CommandError::new)?;
+            cx.reply.ok();
+            return Ok(After::Done);
+        }
         3 if args.is(2, "takeover") => FailoverKind::Takeover,
         3 => return Err(CommandError::SYNTAX),
         _ => return Err(super::super::subcommand_error(args, "CLUSTER")),

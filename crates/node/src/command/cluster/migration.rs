@@ -281,7 +281,8 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
 }
 
 fn end(cx: &mut NodeCtx<'_, '_>, id: &NodeId, failed: bool) -> Result {
-    let given = cx.node.moves.list(Some(id)).iter().any(|one| one.state == "given");
+    let given = cx.node.in_sync().is_on()
+        || cx.node.moves.list(Some(id)).iter().any(|one| one.state == "given");
     cx.node.end_export(id, "ended by the target");
     cx.node.call_cluster(|machine, now| machine.release_slots(now, id));
     let result = if given && !failed { Ok(()) } else { Err("ended by the target") };

@@ -1,4 +1,4 @@
-//! Replies and pushes that wait until what they depend on is in the append-only file.
+//! Replies and pushes that wait until what they depend on is in the append-only file or, in sync mode, on the members.
 
 use super::*;
 
@@ -36,7 +36,11 @@ impl EventLoop {
         let (node, conn) = (&self.shared.node, &mut self.conns[at]);
         let mut needs = node.push_dependency(&self.worker);
         // What a replica is told about its sync shows no data.
-        if conn.session.is_replica || (!conn.output.is_gated() && node.may_send(&mut needs)) {
+        // Nor does a hello, and sentinels must hear a master whose gate is closed.
+        if conn.session.is_replica
+            || (needs.copies.is_some() && conn.session.info.is_sentinel())
+            || (!conn.output.is_gated() && node.may_send(&mut needs))
+        {
             return false;
         }
         if !conn.output.is_gated() {
@@ -61,7 +65,8 @@ impl EventLoop {
     /// Sends the replies that need not wait any more; their connections go on.
     fn open_gate(&mut self) {
         self.gate_open = false;
-        let in_slices = !self.shared.node.aof().is_written_by_workers()
+        let in_slices = (self.worker.gates_reads || !self.shared.node.in_sync().is_on())
+            && !self.shared.node.aof().is_written_by_workers()
             && self.worker.now.mono_us < self.turn_began_us + SHORT_TURN_US;
         let most =
             if in_slices { (self.gated.len() / SLICE_PART).max(SLICE_MIN) } else { usize::MAX };
@@ -72,6 +77,15 @@ impl EventLoop {
             .collect();
         for at in due {
             let Some(conn) = self.conns.get_mut(at) else { continue };
+            if conn
+                .output
+                .first_dependency()
+                .is_some_and(|needs| self.shared.node.in_sync().discards(needs.copies))
+            {
+                // An error would mean "not executed", and the outcome is unknown.
+                self.close(at);
+                continue;
+            }
             let had_replies = conn.output.has_gated_replies();
             let released = conn.output.release(|needs| self.shared.node.may_send(needs));
             if conn.output.is_gated() {
@@ -120,5 +134,6 @@ impl EventLoop {
 
 /// True if a connection need not be in the list of those who wait any more.
 fn may_go(node: &Node, conn: Option<&mut Conn>) -> bool {
-    conn.and_then(|conn| conn.output.first_dependency()).is_none_or(|needs| node.may_send(needs))
+    conn.and_then(|conn| conn.output.first_dependency())
+        .is_none_or(|needs| node.may_send(needs) || node.in_sync().discards(needs.copies))
 }

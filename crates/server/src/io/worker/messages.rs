@@ -207,8 +207,14 @@ impl EventLoop {
         let sent = if waiting.is_silenced { &[] } else { bytes };
         // XREAD writes nothing, and shows what was written just now.
         let shows_data = self.worker.gates_reads && matches!(waiting.on, BlockedOn::Keys(_));
+        let was_refused = position == Position::START && bytes.starts_with(b"-");
+        let awaits_members = matches!(waiting.on, BlockedOn::Keys(_)) && !was_refused;
         self.shared.node.end_waiting(&mut self.worker, &mut conn.session, bytes, refused);
         let mut needs = Dependency::default();
+        let copies = self.shared.node.copies_after_blocking(&mut conn.session);
+        if awaits_members {
+            needs.copies = copies;
+        }
         if position > Position::START {
             conn.session.last_write = position;
             needs.write = position.file_position();

@@ -1,0 +1,180 @@
+//! `replication-mode sync` on a data node: what workers share with the thread that runs [`SyncDriver`].
+//!
+//! The role and the tenure are separate. A node may be a master by role after a restart or in a switchover, but it serves
+//! only while the group's record appoints it.
+
+mod admission;
+mod driver;
+mod file;
+mod orders;
+mod sentinels;
+mod settings;
+mod shard;
+
+pub use driver::{SyncDisk, SyncDriver};
+pub use file::{DataFile, SyncFile};
+
+use crate::{Node, lock};
+use config::{Config, ReplicationMode};
+use membership::{Id, Poll, Report, Trouble};
+use replication::commit::InSync;
+use resp::info::Fields;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Mutex, OnceLock};
+use stdx::MonoMs;
+
+/// Messages that may wait for a driver that is held up. Senders repeat what is dropped.
+const INBOX_MAX: usize = 1024;
+
+/// What a master does with a command that reveals data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    /// A tenure may be about to begin.
+    Hold,
+    Serve,
+    ServeReads,
+    Refuse,
+    /// Another node is the master.
+    Redirect,
+}
+
+#[derive(Debug)]
+enum Event {
+    /// From the sentinel on this connection.
+    Poll(u64, Box<Poll>),
+    /// From this node of the cluster.
+    Bus(String, Vec<u8>),
+    /// The master has drained its gate and become this node's replica.
+    HandedOver,
+    AcceptLoss,
+    /// An operator has taken this node out of its group.
+    Leave,
+    /// The process is ending, and this file has every write that it acknowledged.
+    Stopping(DataFile),
+}
+
+/// The driver's last results.
+#[derive(Clone, Debug, Default)]
+struct Published {
+    /// `None` until the data is loaded.
+    report: Option<Report>,
+    trouble: Option<Trouble>,
+    is_bound: bool,
+    is_member: bool,
+    appointment: Option<role::Appointment>,
+    successors: Vec<Id>,
+    copies: usize,
+    has_stopped: bool,
+}
+
+/// The shared state. Its locks are leaves.
+#[derive(Default)]
+pub(crate) struct SyncSide {
+    access: AtomicU8,
+    inbox: Mutex<Vec<Event>>,
+    published: Mutex<Published>,
+    /// Replicas that began a handshake lately: when, and whether they hold a record.
+    callers: Mutex<BTreeMap<String, (MonoMs, bool)>>,
+    /// Messages for the cluster bus that wait at the gate.
+    messages: Mutex<VecDeque<shard::GatedMessage>>,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl SyncSide {
+    #[inline]
+    fn access(&self) -> Access {
+        [Access::Hold, Access::Serve, Access::ServeReads, Access::Refuse, Access::Redirect]
+            [usize::from(self.access.load(SeqCst))]
+    }
+
+    pub(crate) fn wake(&self) {
+        self.wake.get().iter().for_each(|wake| wake());
+    }
+
+    fn send(&self, event: Event) {
+        let mut inbox = lock(&self.inbox);
+        if inbox.len() >= INBOX_MAX {
+            inbox.retain(|event| !matches!(event, Event::Poll(..) | Event::Bus(..)));
+        }
+        inbox.push(event);
+        drop(inbox);
+        self.wake();
+    }
+
+    /// What a replica is told in its handshake.
+    pub(crate) fn appointment(&self) -> Option<role::Appointment> {
+        lock(&self.published).appointment
+    }
+}
+
+impl Node {
+    /// The watermark of the in-sync set.
+    #[inline]
+    pub fn in_sync(&self) -> &InSync {
+        self.commit.replicas().in_sync()
+    }
+
+    /// Something has changed that a node in sync mode must look at.
+    pub fn wake_sync(&self) {
+        if self.in_sync().is_on() {
+            self.sync.wake();
+        }
+    }
+
+    /// Asks the driver to record that `file` is complete. [`Node::has_recorded_stop`] tells when it has tried.
+    pub fn record_stop(&self, file: DataFile) {
+        self.sync.send(Event::Stopping(file));
+    }
+
+    /// See [`Node::record_stop`].
+    pub fn has_recorded_stop(&self) -> bool {
+        lock(&self.sync.published).has_stopped
+    }
+
+    /// Adds the fields of INFO replication.
+    pub(crate) fn sync_info(&self, config: &Config, out: &mut Fields) {
+        let (gate, shown) = (self.in_sync(), lock(&self.sync.published).clone());
+        let mode = if gate.is_on() { ReplicationMode::Sync } else { ReplicationMode::Async };
+        out.add("replication_mode", mode.as_str());
+        if config.replication_mode != mode {
+            out.add("replication_mode_pending", config.replication_mode.as_str());
+        } else if !gate.is_on() && shown.trouble.is_none() {
+            return;
+        }
+        let report = shown.report.unwrap_or_default();
+        let record = report.committed.filter(|record| record.is_on).unwrap_or_default();
+        let is_member = record.has_incarnation(report.summary.member.incarnation);
+        let is_ok = if self.is_replica() {
+            shown.trouble.is_none()
+        } else {
+            self.sync.access() == Access::Serve
+        };
+        let state = match shown.copies {
+            _ if !is_ok || !is_member => "blocked",
+            1 => "degraded",
+            _ => "ok",
+        };
+        let starting = || {
+            Trouble::new("catching-up", "This node is starting or taking over.", "Wait a moment.")
+        };
+        let trouble = shown.trouble.or((state == "blocked").then(starting)).unwrap_or_default();
+        out.add("sync_state", state);
+        out.add("sync_reason", trouble.reason);
+        out.add("sync_detail", trouble.detail);
+        out.add("sync_remedy", trouble.remedy);
+        out.add("sync_member", u64::from(is_member));
+        out.add("sync_copies", shown.copies as u64);
+        out.add("sync_min_copies", record.minimum() as u64);
+        out.add("sync_voters", record.voters.len() as u64);
+        out.add("sync_epoch", record.ballot.epoch);
+        out.add(
+            "sync_commit_offset",
+            if gate.is_serving() { gate.commit_offset(&self.log) } else { 0 },
+        );
+        out.add("sync_commits", gate.latency().0);
+        out.add("sync_commit_usec", gate.latency().1);
+        out.add("sync_possible_loss_epoch", record.loss_epoch);
+    }
+}

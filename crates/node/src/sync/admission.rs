@@ -1,0 +1,124 @@
+//! Which commands a master in sync mode runs, and what their replies wait for.
+
+use super::Access;
+use crate::command::pubsub::HELLO_CHANNEL;
+use crate::connection::HoldReason;
+use crate::exec::Admission;
+use crate::{CommandRef, Node, Session, Worker, lock};
+use commands::{CommandError, Flags, Group};
+use replication::commit::Copies;
+use resp::Args;
+use role::Hold;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Touches {
+    Nothing,
+    Reads,
+    Writes,
+}
+
+fn touches(session: &Session, command: CommandRef, args: &Args<'_>) -> Touches {
+    match &session.multi {
+        Some(multi) if command.spec.name == "exec" => {
+            let queued =
+                multi.queue.iter().map(|(command, args)| touches_alone(command, &args.as_args()));
+            queued
+                .chain(session.watch.is_some().then_some(Touches::Reads))
+                .max()
+                .unwrap_or(Touches::Nothing)
+        }
+        _ => touches_alone(command, args),
+    }
+}
+
+fn touches_alone(command: CommandRef, args: &Args<'_>) -> Touches {
+    let spec = command.spec;
+    match spec.name {
+        _ if spec.flags.contains(Flags::WRITE) => Touches::Writes,
+        _ if spec.flags.contains(Flags::READONLY) => Touches::Reads,
+        "publish" if args.get(1) == Some(HELLO_CHANNEL) => Touches::Nothing,
+        _ if spec.flags.contains(Flags::MAY_REPLICATE) && spec.group == Group::Pubsub => {
+            Touches::Reads
+        }
+        _ if command.runs_script() => Touches::Writes,
+        "function|list" | "function|dump" | "cluster|getkeysinslot" => Touches::Reads,
+        "cluster|syncslots" if args.is(2, "hold") => Touches::Reads,
+        _ => Touches::Nothing,
+    }
+}
+
+impl Node {
+    /// The rules of sync mode; `None` if they let the command run.
+    pub(crate) fn admit_in_sync_mode(
+        &self,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> Option<Admission> {
+        let (access, is_paused) = (self.sync.access(), self.role.is_paused());
+        if (access == Access::Serve && !is_paused)
+            || (self.is_replica() && !self.role.is_handing_over())
+        {
+            return None;
+        }
+        let hold = |hold| Some(Admission::Held(HoldReason::Role(hold)));
+        match (touches(session, command, args), access) {
+            (Touches::Nothing, _) => None,
+            // Clients still take this node for the master, so their reads go to the new one too.
+            _ if self.is_replica() => hold(Hold::HandingOver),
+            (_, Access::Hold) => hold(Hold::Unconfirmed),
+            // A read could lengthen the log that the successor has to finish.
+            (_, Access::Serve) => hold(Hold::Draining),
+            (Touches::Reads, Access::ServeReads) => None,
+            (_, Access::Redirect) => Some(Admission::Refuse(CommandError::new(
+                "READONLY Another node is the master now. Ask a sentinel for it.",
+            ))),
+            (_, Access::Refuse | Access::ServeReads) => {
+                let trouble = lock(&self.sync.published).trouble.clone().unwrap_or_default();
+                let text =
+                    format!("NOREPLICAS {}: {} {}", trouble.reason, trouble.detail, trouble.remedy);
+                Some(Admission::Refuse(CommandError::owned(text)))
+            }
+        }
+    }
+
+    /// Makes the reply of a command that is about to run wait for the members.
+    #[inline]
+    pub(crate) fn await_members(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) {
+        let gate = self.in_sync();
+        if !gate.is_on() || self.is_replica() {
+            return;
+        }
+        match touches(session, command, args) {
+            Touches::Nothing => return,
+            Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),
+            Touches::Writes => gate.add_write(&mut worker.needs.copies, &self.log),
+        }
+        session.copies = if command.spec.flags.contains(Flags::BLOCKING) {
+            gate.for_read()
+        } else {
+            Copies::default()
+        };
+    }
+
+    /// What the reply to a command that was blocked on keys waits for. It belongs to the term in which the command began.
+    pub fn copies_after_blocking(&self, session: &mut Session) -> Copies {
+        let began = std::mem::take(&mut session.copies);
+        match self.in_sync() {
+            gate if !gate.is_on() && !gate.discards(began) => Copies::default(),
+            gate if !self.is_replica() => began.max(gate.for_read()),
+            _ => began,
+        }
+    }
+
+    /// Whether a write that no client has just sent may run.
+    pub(crate) fn sync_allows_writes(&self) -> bool {
+        !self.in_sync().is_on() || self.sync.access() == Access::Serve
+    }
+}

@@ -1,0 +1,574 @@
+//! Runs the [`Agent`]: gathers its facts, applies its decisions to the role, the gate and the link, and saves its journal.
+
+use super::file::{Complete, DataFile, SyncFile};
+use super::settings::{Adopted, overruled, why_diverging};
+use super::{Access, Event, Published};
+use crate::role::Cause;
+use crate::{AofState, Message, Node, lock};
+use config::{AppendFsync, ReplicationMode};
+use membership::{
+    Agent, Ballot, Exchange, Facts, Id, Proposer, Record, Report, Request, Service, Voters,
+};
+use replication::Binding;
+use replication::commit::InSync;
+use role::{Appointment, Input, RoleMachine};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::SeqCst;
+use stdx::{MonoMs, Prng};
+
+/// The pause between two steps, and the same while a change is under way.
+const IDLE_MS: u64 = 100;
+const BUSY_MS: u64 = 5;
+/// How long a master without a tenure holds commands before it refuses them.
+const HOLD_MS: u64 = 2000;
+
+/// The driver's files. A write returns when it is durable, or with the reason why it is not.
+pub trait SyncDisk {
+    /// Replaces the [`SyncFile`].
+    fn save_state(&mut self, text: &str) -> Result<(), String>;
+    /// Replaces the file of [`Voters`].
+    fn save_votes(&mut self, text: &str) -> Result<(), String>;
+}
+
+/// See the module's documentation. It has a thread of its own, and is called without locks.
+pub struct SyncDriver {
+    pub(super) agent: Agent,
+    /// Present in a cluster.
+    pub(super) exchange: Option<Exchange>,
+    /// Each sentinel's connection and last poll.
+    pub(super) sentinels: BTreeMap<String, (u64, MonoMs)>,
+    pub(super) file: SyncFile,
+    pub(super) adopted: Adopted,
+    /// The node started in sync mode, so it does not serve without a record.
+    pub(super) needs_record: bool,
+    saved: Option<SyncFile>,
+    disk_error: Option<String>,
+    prng: Prng,
+    started: MonoMs,
+    /// The first incarnation, and the file that it loaded.
+    loaded: Option<(Id, DataFile)>,
+    /// An incarnation that may differ from its master, and why.
+    diverged: Option<(Id, &'static str)>,
+    /// The AOF is complete once it is fsynced up to this offset.
+    completing: Option<(u64, Complete)>,
+    has_stopped: bool,
+    demotions: u64,
+    /// The previous master gave up its lease.
+    was_handed_over: bool,
+    service: Option<Service>,
+    holds_until: MonoMs,
+    leader: Option<Ballot>,
+}
+
+fn appointment(group: Id, ballot: Ballot) -> Appointment {
+    Appointment { group, ballot: [ballot.generation, ballot.epoch, ballot.owner] }
+}
+
+impl SyncDriver {
+    /// Puts the node in the mode of its file and configuration, before it loads data or meets anybody.
+    pub fn new(
+        node: &Node,
+        saved: Option<SyncFile>,
+        votes: Voters,
+        seed: u64,
+        wake: Box<dyn Fn() + Send + Sync>,
+    ) -> SyncDriver {
+        let (now, config, mut prng) =
+            (node.now().mono(), &node.shared_settings().config, Prng::new(seed));
+        let configured =
+            (config.replication_mode == ReplicationMode::Sync, config.sync_min_copies.0);
+        let mut file = saved
+            .clone()
+            .unwrap_or_else(|| SyncFile::new(prng.next_u64(), String::new(), configured));
+        let (before, record) =
+            (std::mem::replace(&mut file.configured, configured), file.journal.committed.as_ref());
+        let _ = node.sync.wake.set(wake);
+        let mut driver = SyncDriver {
+            agent: Agent::new(
+                now,
+                Proposer::new(file.journal.clone(), 0, Vec::new()),
+                Prng::new(0),
+            ),
+            exchange: node
+                .cluster
+                .is_on()
+                .then(|| Exchange::new(now, votes, Prng::new(prng.next_u64()))),
+            sentinels: BTreeMap::new(),
+            // An edited configuration counts like a CONFIG SET, but it never switches the mode off.
+            adopted: Adopted {
+                is_on: (configured.0 && !before.0).then_some(false),
+                min_copies: record
+                    .map(|record| record.min_copies)
+                    .filter(|_| configured.1 != before.1),
+                is_overruled: false,
+            },
+            file,
+            needs_record: configured.0,
+            saved,
+            disk_error: None,
+            prng,
+            started: now,
+            loaded: None,
+            diverged: None,
+            completing: None,
+            has_stopped: false,
+            demotions: 0,
+            was_handed_over: false,
+            service: None,
+            holds_until: now,
+            leader: None,
+        };
+        driver.apply_mode(node);
+        driver.observe_cluster(node, now);
+        driver.tell_cluster(node);
+        driver
+    }
+
+    /// The data is loaded, from this file if any. Call it before the link to the master starts.
+    pub fn loaded(&mut self, node: &Node, data: Option<DataFile>) {
+        let (now, incarnation) = (node.now().mono(), node.repl.link().incarnation());
+        let stands_in_for =
+            data.as_ref().map(|data| self.file.completed_by(data)).unwrap_or_default();
+        // Otherwise a file that is written later might pass for the missing one.
+        self.file.complete.take_if(|_| stands_in_for.is_empty());
+        let proposer = Proposer::new(self.file.journal.clone(), incarnation, stands_in_for);
+        self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
+        (self.loaded, self.holds_until) = (data.map(|data| (incarnation, data)), now + HOLD_MS);
+        lock(&node.sync.published).is_bound = self.agent.is_bound();
+        self.bind_link(node, now);
+    }
+
+    /// Forgets the record and takes a new identity.
+    pub(super) fn leave_group(&mut self, node: &Node, now: MonoMs) {
+        self.file =
+            SyncFile::new(self.prng.next_u64(), self.file.shard.clone(), self.file.configured);
+        node.repl.link().reincarnate();
+        let proposer = Proposer::new(self.file.journal.clone(), 0, Vec::new());
+        self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
+        (self.adopted, self.needs_record) = (Adopted::default(), node.in_sync().is_on());
+    }
+
+    /// Does what is due. Returns the longest pause before the next step, in milliseconds; `None` to wait for a wake-up.
+    pub fn step(&mut self, node: &Node, disk: &mut dyn SyncDisk) -> Option<u64> {
+        let (now, demotions) = (node.now().mono(), node.in_sync().demotions());
+        if std::mem::replace(&mut self.demotions, demotions) != demotions {
+            self.was_handed_over = false;
+            self.agent.resign();
+        }
+        self.observe_cluster(node, now);
+        self.take_events(node, now);
+        if self.agent.proposer().tenure().is_some() && self.service.is_none() {
+            // A CONFIG SET that a replica ignored must not switch the mode off now.
+            self.adopted.is_on = None;
+        }
+        self.adopt_settings(node);
+        self.tell_cluster(node);
+        let facts = self.facts(node, now);
+        let history = facts.history.clone();
+        self.agent.step(now, facts);
+        if let Some(tenure) = self
+            .agent
+            .leader()
+            .filter(|leader| leader.history == history && leader.is_master)
+            .and_then(|leader| leader.tenure)
+        {
+            self.file.note_history(&history, tenure);
+        }
+        self.apply_mode(node);
+        self.tell_cluster(node);
+        let opens_in = self.apply_tenure(node, now);
+        self.tend_completeness(node);
+        self.bind_link(node, now);
+
+        self.file.journal.clone_from(self.agent.proposer().journal());
+        // News that needs no disk does not wait for it.
+        let mut is_news = self.is_journal_saved() && self.publish(node, now, disk);
+        if self.save(disk) || !self.is_journal_saved() {
+            is_news |= self.publish(node, now, disk);
+        }
+        lock(&node.sync.published).has_stopped = self.has_stopped;
+        let is_in_use =
+            self.agent.is_active() || self.exchange.as_ref().is_some_and(Exchange::is_in_use);
+        let pauses = [
+            (is_news, 1),
+            (node.release_messages(), 1),
+            (self.agent.is_busy(), BUSY_MS),
+            (is_in_use, IDLE_MS),
+        ];
+        pauses.into_iter().filter_map(|(applies, ms)| applies.then_some(ms)).chain(opens_in).min()
+    }
+
+    fn take_events(&mut self, node: &Node, now: MonoMs) {
+        let events = std::mem::take(&mut *lock(&node.sync.inbox));
+        for event in events {
+            match event {
+                Event::Poll(client, poll) => self.take_poll(node, now, client, *poll),
+                Event::Bus(from, bytes) => match membership::decode(&bytes) {
+                    Ok(envelope) => self.take_envelope(node, now, &from, envelope),
+                    Err(why) => node.host.log(
+                        1,
+                        &format!("Ignoring a sync message from {from}: {}", why.escape_debug()),
+                    ),
+                },
+                Event::HandedOver => {
+                    self.was_handed_over = true;
+                    self.agent.choose(now);
+                }
+                Event::AcceptLoss => self.agent.accept_loss(),
+                Event::Leave => self.leave_group(node, now),
+                Event::Stopping(from) => {
+                    self.has_stopped = true;
+                    if node.repl.link().incarnation() == self.agent.proposer().me().incarnation {
+                        self.file.complete = Some(self.complete(from));
+                    }
+                }
+            }
+        }
+    }
+
+    fn facts(&mut self, node: &Node, now: MonoMs) -> Facts {
+        let (config, gate) = (&node.shared_settings().config, node.in_sync());
+        let mut link = node.repl.link();
+        self.diverged.take_if(|(incarnation, _)| *incarnation != link.incarnation());
+        if let Some(why) = why_diverging(config)
+            .filter(|_| node.is_replica() && self.diverged.is_none() && self.agent.is_bound())
+        {
+            link.reincarnate();
+            self.diverged = Some((link.incarnation(), why));
+        }
+        let (incarnation, status, ids) = (link.incarnation(), link.status(now), node.log.ids());
+        drop(link);
+        let unfit = [
+            (config.replica_priority == 0 && !config.cluster_enabled, "its replica-priority is 0"),
+            (
+                config.cluster_replica_no_failover && config.cluster_enabled,
+                "cluster-replica-no-failover is set",
+            ),
+            (
+                status.as_ref().is_some_and(|status| status.is_faulted),
+                "it cannot apply its master's writes",
+            ),
+            (self.disk_error.is_some(), "it cannot save its sync state"),
+        ];
+        let offset = status.map_or_else(|| node.log.offset(), |status| status.applied_offset);
+        let tenure = [ids.replid, ids.replid2]
+            .iter()
+            .find_map(|id| self.file.tenure_of(id.as_str()))
+            .filter(|_| offset > 0);
+        let position = match &self.loaded {
+            // A torn AOF leaves a replica with data, but without a place in the log.
+            Some((first, data)) if *first == incarnation && offset == 0 && node.is_replica() => {
+                (self.file.tenure_of(&data.history), data.offset)
+            }
+            _ => (tenure, offset),
+        };
+        let mut facts = Facts {
+            incarnation,
+            history: ids.replid.to_string(),
+            position: (position.0.unwrap_or_default(), position.1),
+            has_loaded_file: self.loaded.is_some(),
+            is_loading: node.persistence.is_loading(),
+            priority: config.replica_priority,
+            unfit: unfit
+                .into_iter()
+                .find_map(|(applies, why)| applies.then_some(why))
+                .or(self.diverged.map(|(_, why)| why)),
+            is_master: !node.is_replica(),
+            is_serving: gate.is_serving(),
+            is_leaving: node.shutdown.is_running() || node.role.ask(RoleMachine::is_switching),
+            acks: gate
+                .acks()
+                .into_iter()
+                .map(|(_, incarnation, offset)| (incarnation, offset))
+                .collect(),
+            wants_sync: config.replication_mode == ReplicationMode::Sync,
+            min_copies: config.sync_min_copies.0,
+            ack_timeout_ms: config.sync_ack_timeout,
+            disk_error: self.disk_error.clone(),
+            unix_secs: u64::try_from(node.now().unix().secs()).unwrap_or(0),
+            ..Facts::default()
+        };
+        self.needs_record &= facts.wants_sync;
+        if self.exchange.is_some() {
+            self.add_cluster_facts(node, now, &mut facts);
+        } else {
+            self.forget_silent_sentinels(node, now);
+            if facts.wants_sync && self.agent.record().is_none() {
+                facts.obstacle = self.group_obstacle(node, now);
+            }
+        }
+        facts
+    }
+
+    fn apply_mode(&mut self, node: &Node) {
+        let is_on = self.agent.is_bound() || self.needs_record;
+        if is_on == node.in_sync().is_on() {
+            return;
+        }
+        // No command that was admitted in the other mode is running, and those that wait are judged again.
+        let _all = node.all_keys();
+        node.sync.access.store(Access::Hold as u8, SeqCst);
+        if self.agent.proposer().floor().owner != self.agent.proposer().me().incarnation {
+            // A successor has switched the mode off, so what waits here is not in its log.
+            node.in_sync().stop(&node.log, false);
+        }
+        node.in_sync().set_on(is_on);
+        node.role_input(Input::Appointed(is_on.then_some(false)));
+        node.role.next_era();
+        node.tell_workers(|| Message::Resume);
+        node.host.log(
+            2,
+            if is_on { "Replication is synchronous." } else { "Replication is asynchronous." },
+        );
+    }
+
+    /// Opens or closes the gate. Returns how soon it may open, if it is about to.
+    fn apply_tenure(&mut self, node: &Node, now: MonoMs) -> Option<u64> {
+        let (gate, service) = (node.in_sync(), self.agent.service());
+        let before = std::mem::replace(&mut self.service, service);
+        if !gate.is_on() {
+            return None;
+        }
+        if service.is_some() || node.is_replica() {
+            self.holds_until = now + HOLD_MS;
+        }
+        let opens_in =
+            service.filter(|_| !gate.is_serving()).and_then(|_| self.prepare_to_serve(node));
+        let is_serving = service.is_some()
+            && opens_in.is_none()
+            && gate.serve(self.demotions, self.agent.awaited());
+        let access = match service {
+            Some(_) if !is_serving => Access::Hold,
+            Some(Service::Full) => Access::Serve,
+            Some(Service::ReadOnly) => Access::ServeReads,
+            Some(Service::Stalled | Service::TimedOut) => Access::Refuse,
+            None if node.is_replica() => Access::Hold,
+            None if self.agent.has_other_master() && self.exchange.is_none() => Access::Redirect,
+            None if now < self.holds_until => Access::Hold,
+            None => Access::Refuse,
+        };
+        if access != node.sync.access() {
+            lock(&node.sync.published).trouble = self.agent.trouble();
+            node.sync.access.store(access as u8, SeqCst);
+            if is_serving && gate.demotions() != self.demotions {
+                node.sync.access.store(Access::Hold as u8, SeqCst);
+            }
+            node.role.next_era();
+            node.tell_workers(|| Message::Resume);
+        }
+        if node.role.ask(RoleMachine::appointed) != Some(is_serving) {
+            node.role_input(Input::Appointed(Some(is_serving)));
+        }
+        if service.is_none() && gate.is_serving() {
+            let mut keys = node.all_keys();
+            gate.stop(&node.log, false);
+            node.end_waits_for_role(&mut keys);
+            node.wake_gated_workers();
+        } else if service == Some(Service::TimedOut) && before != service {
+            gate.discard();
+            node.wake_gated_workers();
+            node.end_all_waits();
+        }
+        node.open_gate();
+        opens_in
+    }
+
+    /// Becomes master by role, and waits out the predecessor's lease. Returns the time that is still needed.
+    fn prepare_to_serve(&self, node: &Node) -> Option<u64> {
+        if node.is_replica() && self.exchange.is_none() {
+            let _all = node.all_keys();
+            let _ = node.change_role(Input::Elected, Cause::new("the sync record", None));
+        }
+        // A full sync may have begun just before the promotion.
+        if node.is_replica()
+            || node.repl.link().incarnation() != self.agent.proposer().me().incarnation
+        {
+            return Some(BUSY_MS);
+        }
+        if !node.log.backlog_active() {
+            drop(node.keep_log());
+        }
+        let heard =
+            node.repl.link().last_heard().filter(|_| !self.was_handed_over).unwrap_or(self.started);
+        Some((heard + InSync::HANDOFF_MS).since(node.now().mono())).filter(|ms| *ms > 0)
+    }
+
+    fn bind_link(&mut self, node: &Node, now: MonoMs) {
+        let binding = self.agent.record().filter(|_| self.agent.is_bound()).map(|record| Binding {
+            floor: appointment(record.group, self.agent.proposer().floor()),
+            is_fenced: self.agent.is_fenced(),
+            awaits_fsync: node.in_sync().awaits_fsync(),
+        });
+        let leader =
+            self.agent.leader().filter(|leader| leader.is_master).and_then(|leader| leader.tenure);
+        let is_new = std::mem::replace(&mut self.leader, leader) != leader && leader.is_some();
+        let mut link = node.repl.link();
+        if is_new {
+            link.hurry(now);
+        }
+        if link.bind(binding) || is_new {
+            node.repl.wake_driver();
+        }
+    }
+
+    /// Names the incarnations that some record may still list.
+    fn complete(&self, from: DataFile) -> Complete {
+        let proposer = self.agent.proposer();
+        let is_replaced = proposer
+            .committed()
+            .is_some_and(|record| record.has_incarnation(proposer.me().incarnation));
+        Complete {
+            incarnations: proposer
+                .covers()
+                .filter(|id| !is_replaced || *id == proposer.me().incarnation)
+                .collect(),
+            from,
+        }
+    }
+
+    /// Invariant: while the state file may call the AOF complete for this incarnation, only fsynced writes are acknowledged.
+    fn tend_completeness(&mut self, node: &Node) {
+        let (config, gate, me) = (
+            &node.shared_settings().config,
+            node.in_sync(),
+            self.agent.proposer().me().incarnation,
+        );
+        let is_always = config.appendonly
+            && config.appendfsync == AppendFsync::Always
+            && !config.no_appendfsync_on_rewrite;
+        let names_me = |file: &SyncFile| {
+            file.complete.as_ref().is_some_and(|complete| complete.incarnations.contains(&me))
+        };
+        self.completing.take_if(|(_, complete)| !complete.incarnations.contains(&me));
+        if self.has_stopped {
+            return;
+        }
+        if !is_always || !self.agent.is_active() {
+            self.completing = None;
+            if names_me(&self.file) {
+                self.file.complete = None;
+            } else if gate.awaits_fsync()
+                && self.saved.as_ref() == Some(&self.file)
+                && self.disk_error.is_none()
+            {
+                gate.set_awaits_fsync(false, &node.log);
+            }
+        } else if !names_me(&self.file) && self.completing.is_none() {
+            gate.set_awaits_fsync(true, &node.log);
+            self.bind_link(node, node.now().mono());
+            if node.aof.state() == AofState::On && !node.persistence.is_loading() {
+                let from = DataFile {
+                    is_aof: true,
+                    history: String::new(),
+                    offset: node.log.offset_in_file(),
+                };
+                self.completing = Some((node.log.offset(), self.complete(from)));
+            }
+        }
+        if let Some((_, complete)) =
+            self.completing.take_if(|(offset, _)| node.log.synced_stream_offset() >= Some(*offset))
+        {
+            self.file.complete = Some(complete);
+        }
+    }
+
+    fn is_journal_saved(&self) -> bool {
+        let journal = &self.file.journal;
+        self.saved.as_ref().is_some_and(|SyncFile { journal: saved, complete, .. }| {
+            (saved.node, saved.seal, complete) == (journal.node, journal.seal, &self.file.complete)
+                && journal.proposed.iter().all(|record| saved.proposed.contains(record))
+        })
+    }
+
+    /// True if the file was written. A node that has never been in sync mode has none.
+    fn save(&mut self, disk: &mut dyn SyncDisk) -> bool {
+        let is_due = self.saved.as_ref().map_or(self.agent.is_active(), |saved| {
+            *saved != self.file || self.disk_error.is_some()
+        });
+        if is_due {
+            self.disk_error = disk.save_state(&membership::encode(&self.file)).err();
+            if self.disk_error.is_none() {
+                self.saved = Some(self.file.clone());
+            }
+        }
+        is_due
+    }
+
+    /// Shows the results to workers and voters. True if another step should follow at once.
+    fn publish(&mut self, node: &Node, now: MonoMs, disk: &mut dyn SyncDisk) -> bool {
+        let mut report = self.agent.report(self.is_journal_saved());
+        if self.exchange.is_none() {
+            report.callers = lock(&node.sync.callers).keys().cloned().collect();
+        }
+        let tenure = self.agent.record().zip(self.agent.proposer().tenure());
+        let shown = Published {
+            report: Some(report.clone()),
+            trouble: report.trouble.clone().or(self.adopted.is_overruled.then(overruled)),
+            is_bound: self.agent.is_bound(),
+            is_member: self.agent.is_member(),
+            appointment: tenure.map(|(record, ballot)| appointment(record.group, ballot)),
+            successors: self.agent.successors(),
+            copies: self.agent.copies(),
+            has_stopped: false,
+        };
+        let before =
+            std::mem::replace(&mut *lock(&node.sync.published), shown).report.unwrap_or_default();
+        let is_news = report != before && (report.is_active || before.is_active);
+        if is_news {
+            log_changes(node, &before, &report);
+            if self.exchange.is_none() {
+                node.ring_sentinels();
+            }
+        }
+        self.send_envelopes(node, now, &report, disk) || is_news
+    }
+}
+
+fn describe(record: &Record) -> String {
+    let members: Vec<String> =
+        record.members.iter().map(|member| member.name.escape_debug().to_string()).collect();
+    format!(
+        "epoch {}, version {}, {} voters, members {}",
+        record.ballot.epoch,
+        record.version,
+        record.voters.len(),
+        members.join(" ")
+    )
+}
+
+fn log_changes(node: &Node, before: &Report, report: &Report) {
+    if let Some(record) = report.committed.as_ref().filter(|_| report.committed != before.committed)
+    {
+        node.host.log(2, &format!("Sync record: {}", describe(record)));
+        if record.loss_epoch > before.committed.as_ref().map_or(0, |record| record.loss_epoch) {
+            node.host.log(
+                3,
+                &format!(
+                    "+possible-loss Epoch {} began without a copy that was known to be complete.",
+                    record.loss_epoch
+                ),
+            );
+        }
+    }
+    match report.request.as_ref().filter(|_| report.request != before.request) {
+        Some(Request::Promise(ballot)) => {
+            node.host.log(2, &format!("Asking the voters for epoch {}", ballot.epoch))
+        }
+        Some(Request::Accept(record)) => {
+            node.host.log(1, &format!("Proposing {}", describe(record)))
+        }
+        None => {}
+    }
+    if report.summary.sealed.is_some() && before.summary.sealed.is_none() {
+        node.host.log(
+            3,
+            "Most voters are gone: sealing the sync record in order to move it to new ones.",
+        );
+    }
+    if let Some(trouble) = report.trouble.as_ref().filter(|_| report.trouble != before.trouble) {
+        node.host.log(
+            2,
+            &format!("Sync state {}: {} {}", trouble.reason, trouble.detail, trouble.remedy),
+        );
+    }
+}

@@ -1,0 +1,122 @@
+//! The state file of a data node in sync mode.
+
+use membership::{Ballot, Id, Journal};
+use serde::{Deserialize, Serialize};
+
+const FORMAT: u32 = 1;
+/// How many replication IDs are remembered.
+const HISTORIES_MAX: usize = 8;
+
+/// Where an RDB or AOF ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataFile {
+    /// Which of the two.
+    pub is_aof: bool,
+    /// The replication ID. An AOF grows through later ones, so only an RDB's is compared.
+    pub history: String,
+    /// The offset.
+    pub offset: u64,
+}
+
+/// A file that reaches `from` has every write that these incarnations have acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Complete {
+    pub incarnations: Vec<Id>,
+    pub from: DataFile,
+}
+
+/// The file's contents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncFile {
+    format: u32,
+    /// The protocol's state.
+    pub journal: Journal,
+    /// The cluster shard that it is about.
+    pub(super) shard: String,
+    pub(super) complete: Option<Complete>,
+    /// The tenures that wrote this node's last replication histories, newest last.
+    histories: Vec<(String, Ballot)>,
+    /// The mode and minimum that the configuration had at the last start, to tell when it has been edited.
+    pub(super) configured: (bool, u32),
+}
+
+impl SyncFile {
+    pub(super) fn new(node: Id, shard: String, configured: (bool, u32)) -> SyncFile {
+        let journal = Journal { node, ..Journal::default() };
+        SyncFile {
+            format: FORMAT,
+            journal,
+            shard,
+            complete: None,
+            histories: Vec::new(),
+            configured,
+        }
+    }
+
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// Why it cannot be used.
+    pub fn parse(text: &[u8]) -> Result<SyncFile, String> {
+        let file: SyncFile = membership::decode(text)?;
+        match file.format {
+            FORMAT => Ok(file),
+            other => Err(format!("it has format {other}, and this release reads {FORMAT}")),
+        }
+    }
+
+    /// The incarnations for which a node that has loaded `data` may stand in.
+    pub(super) fn completed_by(&self, data: &DataFile) -> Vec<Id> {
+        let reaches = |from: &DataFile| {
+            data.is_aof == from.is_aof
+                && data.offset >= from.offset
+                && (data.is_aof || data.history == from.history)
+        };
+        self.complete
+            .iter()
+            .filter(|complete| reaches(&complete.from))
+            .flat_map(|complete| complete.incarnations.clone())
+            .collect()
+    }
+
+    pub(super) fn tenure_of(&self, history: &str) -> Option<Ballot> {
+        self.histories.iter().find(|(id, _)| id == history).map(|(_, ballot)| *ballot)
+    }
+
+    pub(super) fn note_history(&mut self, history: &str, tenure: Ballot) {
+        if self.tenure_of(history).is_none() {
+            self.histories.push((history.to_owned(), tenure));
+            self.histories.drain(..self.histories.len().saturating_sub(HISTORIES_MAX));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_recorded_file_or_a_longer_one_is_complete() {
+        let rdb = DataFile { is_aof: false, history: "a".into(), offset: 100 };
+        let mut file = SyncFile::new(1, String::new(), (true, 0));
+        file.complete = Some(Complete { incarnations: vec![7], from: rdb.clone() });
+        let file = SyncFile::parse(membership::encode(&file).as_bytes()).unwrap();
+        assert_eq!(file.completed_by(&rdb), [7]);
+        assert_eq!(file.completed_by(&DataFile { offset: 114, ..rdb.clone() }), [7]);
+        assert!(file.completed_by(&DataFile { offset: 99, ..rdb.clone() }).is_empty());
+        assert!(file.completed_by(&DataFile { history: "b".into(), ..rdb.clone() }).is_empty());
+        assert!(file.completed_by(&DataFile { is_aof: true, ..rdb }).is_empty());
+    }
+
+    #[test]
+    fn a_later_format_is_refused_by_name() {
+        let text = membership::encode(&SyncFile {
+            format: 2,
+            ..SyncFile::new(1, String::new(), (true, 0))
+        });
+        assert_eq!(
+            SyncFile::parse(text.as_bytes()).unwrap_err(),
+            "it has format 2, and this release reads 1"
+        );
+    }
+}

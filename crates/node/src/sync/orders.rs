@@ -1,0 +1,126 @@
+//! Commands that change roles, in sync mode. None of them bypasses the record.
+
+use super::{Access, Event};
+use crate::{ClientInfo, ClientKind, Message, Node, lock};
+use replication::FailoverRequest;
+use role::Endpoint;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, SeqCst};
+
+const FENCED: &str = "FENCED This node is a member of a sync group. Use SENTINEL FAILOVER <name> to change the master, or \
+                      CONFIG SET replica-priority 0 to take a replica out of the in-sync set.";
+
+impl Node {
+    /// Judges REPLICAOF; `master` is `None` for NO ONE. All stripes are held.
+    pub(crate) fn check_replicaof_in_sync_mode(
+        &self,
+        client: &ClientInfo,
+        master: Option<&Endpoint>,
+    ) -> Result<(), &'static str> {
+        if !self.in_sync().is_on() {
+            return Ok(());
+        }
+        let shown = lock(&self.sync.published).clone();
+        let is_same = self.role.ask(|role| role.master() == master);
+        let is_appointed = shown.appointment.is_some() && !self.is_replica();
+        match master {
+            _ if is_same && (master.is_some() || is_appointed) => return Ok(()),
+            _ if !shown.is_bound => {}
+            // Whatever the address, the handshake admits only an appointed master.
+            Some(_) if client.is_sentinel() && !is_appointed => {}
+            _ if shown.is_member || client.is_sentinel() => return Err(FENCED),
+            _ => self.sync.send(Event::Leave),
+        }
+        if master.is_some() && !self.is_replica() {
+            self.close_clients_of_master(client.id);
+        }
+        Ok(())
+    }
+
+    /// They would take a replica's stale reads for the master's.
+    fn close_clients_of_master(&self, except: u64) {
+        for client in self.clients.all() {
+            if client.id != except && client.kind() == ClientKind::Normal && !client.is_sentinel() {
+                client.killed.store(true, Relaxed);
+                self.tell_worker(
+                    client.worker(),
+                    Message::Close { client: client.id, flush: true },
+                );
+            }
+        }
+    }
+
+    /// This master is about to become a replica. All stripes are held.
+    pub(crate) fn end_tenure(&self) {
+        self.in_sync().stop(&self.log, true);
+        self.sync.access.store(Access::Hold as u8, SeqCst);
+        self.wake_gated_workers();
+        self.wake_sync();
+    }
+
+    /// Limits a FAILOVER to the members.
+    pub(crate) fn pick_successor(&self, request: &mut FailoverRequest) -> Result<(), &'static str> {
+        let (successors, acks) =
+            (lock(&self.sync.published).successors.clone(), self.in_sync().acks());
+        let master = self.repl.master();
+        let address = |id: &u64| {
+            master.announced(acks.iter().rfind(|(_, incarnation, _)| incarnation == id)?.0)
+        };
+        let is_wanted = |at: &(String, i64)| {
+            request
+                .target
+                .as_ref()
+                .is_none_or(|to| to.0.eq_ignore_ascii_case(&at.0) && to.1 == at.1)
+        };
+        let target =
+            successors.iter().filter_map(address).find(is_wanted).filter(|_| !request.force);
+        request.target = Some(target.ok_or(
+            "FENCED In sync mode FAILOVER needs a target in the in-sync set and a majority of voters, and takes no FORCE.",
+        )?);
+        Ok(())
+    }
+
+    /// `PSYNC … FAILOVER` is about to promote this replica.
+    pub(crate) fn accept_handover(&self) -> Result<(), &'static str> {
+        if !self.in_sync().is_on() {
+            return Ok(());
+        }
+        if !lock(&self.sync.published).is_member {
+            return Err("FENCED Only a member of the in-sync set can take over.");
+        }
+        self.sync.send(Event::HandedOver);
+        Ok(())
+    }
+
+    /// A master without a tenure may lack acknowledged writes, and must not pass that on.
+    pub(crate) fn check_sync_source(&self) -> Result<(), &'static str> {
+        let shown = lock(&self.sync.published);
+        if shown.is_bound
+            && shown.appointment.is_none()
+            && !self.is_replica()
+            && !self.repl.is_taking_over.load(Acquire)
+        {
+            return Err(
+                "NOMASTERLINK Can't SYNC: the sync record does not name this node as master",
+            );
+        }
+        Ok(())
+    }
+
+    /// CLUSTER FAILOVER ACCEPT-LOSS.
+    pub(crate) fn accept_loss(&self) -> Result<(), &'static str> {
+        if !self.in_sync().is_on() {
+            return Err("ERR ACCEPT-LOSS applies only in sync mode");
+        }
+        if lock(&self.sync.published)
+            .trouble
+            .as_ref()
+            .is_none_or(|trouble| matches!(&*trouble.reason, "catching-up" | "not-member"))
+        {
+            return Err(
+                "ERR This shard has a working master. Stop it first, or use CLUSTER FAILOVER.",
+            );
+        }
+        self.sync.send(Event::AcceptLoss);
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Talks to voters that are sentinels, over the connections that they open.
+//!
+//! A poll is the argument of a PING, and the report is its reply. When the report changes, the node says so on the hello
+//! channel. So the mode needs no rights beyond those of any sentinel, and nodes need no password for sentinels.
+
+use super::{Event, SyncDriver};
+use crate::command::pubsub::HELLO_CHANNEL;
+use crate::{Node, lock};
+use membership::{Order, Poll, Trouble};
+use replication::{ConnId, FailoverRequest};
+use std::sync::atomic::Ordering::Relaxed;
+use stdx::MonoMs;
+
+/// Sentinels poll, and refused replicas call, once a second.
+const SILENT_MS: u64 = 2500;
+const CALLERS_MAX: usize = 32;
+/// How long a switchover may pause writes while the members catch up.
+const DRAIN_MS: u64 = 2000;
+
+impl Node {
+    /// Takes a poll, and returns the report.
+    pub(crate) fn answer_poll(&self, client: u64, poll: &str) -> Option<String> {
+        let poll: Box<Poll> =
+            membership::decode(poll.as_bytes()).ok().filter(|_| !self.cluster.is_on())?;
+        let report = lock(&self.sync.published).report.as_ref().map(membership::encode)?;
+        if !poll.from.is_empty() {
+            self.sync.send(Event::Poll(client, poll));
+        }
+        Some(report)
+    }
+
+    /// A replica has begun its handshake. If it goes no further, INFO does not list it and sentinels would not find it.
+    pub(crate) fn note_caller(&self, client: u64, has_record: bool) {
+        let address = self.repl.master().announced(ConnId(client));
+        let Some((host, port)) = address.filter(|_| has_record || self.in_sync().is_on()) else {
+            return;
+        };
+        let mut callers = lock(&self.sync.callers);
+        if callers.len() >= CALLERS_MAX {
+            callers.pop_first();
+        }
+        callers.insert(format!("{host}:{port}"), (self.now().mono(), has_record));
+        drop(callers);
+        self.wake_sync();
+    }
+
+    /// Asks the sentinels to poll.
+    pub(super) fn ring_sentinels(&self) {
+        self.pubsub.publish(
+            self,
+            false,
+            HELLO_CHANNEL,
+            role::SYNC_BELL.as_bytes(),
+            0,
+            &mut Vec::new(),
+        );
+    }
+}
+
+impl SyncDriver {
+    pub(super) fn take_poll(&mut self, node: &Node, now: MonoMs, client: u64, poll: Poll) {
+        self.sentinels.insert(poll.from.clone(), (client, now));
+        match self.agent.handle_poll(poll) {
+            None => {}
+            Some(Order::TakeOver) => self.agent.choose(now),
+            Some(Order::AcceptLoss) => self.agent.accept_loss(),
+            Some(Order::HandOver) => {
+                let request =
+                    FailoverRequest { timeout_ms: Some(DRAIN_MS), ..FailoverRequest::default() };
+                let held =
+                    node.keyspace.hold_unless(node.keyspace.all(), &|| node.scripts.is_busy());
+                if let Err(why) = held
+                    .ok_or("a script is running")
+                    .and_then(|_held| node.begin_failover(now, request, true))
+                {
+                    node.host.log(3, &format!("Cannot hand over: {why}"));
+                }
+            }
+        }
+    }
+
+    pub(super) fn forget_silent_sentinels(&mut self, node: &Node, now: MonoMs) {
+        self.sentinels.retain(|_, (client, at)| {
+            now.since(*at) < SILENT_MS && node.clients.get(*client).is_some()
+        });
+        self.agent.retain_voters(|name| self.sentinels.contains_key(name));
+        lock(&node.sync.callers).retain(|_, (at, _)| now.since(*at) < SILENT_MS);
+    }
+
+    /// Why a Sentinel group must not get its first record.
+    pub(super) fn group_obstacle(&self, node: &Node, now: MonoMs) -> Option<Trouble> {
+        if let Some((address, _)) =
+            lock(&node.sync.callers).iter().find(|(_, (_, has_record))| *has_record)
+        {
+            return Some(Trouble::new(
+                "no-record",
+                &format!("This node has no sync record, but the replica {address} has one."),
+                "Check that the sentinels can reach that replica.",
+            ));
+        }
+        let mut clients = node.clients.all();
+        clients.retain(|client| {
+            let is_live = now.0.saturating_sub(client.last_active.load(Relaxed)) < SILENT_MS
+                && client.subs.load(Relaxed) == 0;
+            is_live
+                && client.is_sentinel()
+                && self.sentinels.values().all(|(id, _)| *id != client.id)
+        });
+        let addresses: Vec<&str> = clients.iter().map(|client| client.addr.as_str()).collect();
+        (!addresses.is_empty()).then(|| {
+            Trouble::new(
+                "foreign-sentinel",
+                &format!("The sentinels connected from {} do not support sync mode.", addresses.join(", ")),
+                "Replace Redis, Valkey and older Redoubt sentinels, or CONFIG SET replication-mode async.",
+            )
+        })
+    }
+}

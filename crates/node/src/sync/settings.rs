@@ -1,0 +1,60 @@
+//! The record outranks the configuration: its settings are copied into the node's whenever they change. A later difference
+//! is an operator's CONFIG SET, which a master proposes.
+
+use super::SyncDriver;
+use crate::{Node, lock, master_options};
+use config::{Config, MinCopies, ReplicationMode};
+use membership::Trouble;
+
+/// The record's settings that were copied last.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Adopted {
+    pub is_on: Option<bool>,
+    pub min_copies: Option<u32>,
+    /// The node started in sync mode, and found that the group had switched it off.
+    pub is_overruled: bool,
+}
+
+pub(super) fn overruled() -> Trouble {
+    Trouble::new(
+        "mixed-modes",
+        "This node is configured for sync mode, but the group has been switched to async.",
+        "Run CONFIG SET replication-mode sync on the master, or correct this node's configuration.",
+    )
+}
+
+/// Why a replica with these settings may lack its master's writes.
+pub(super) fn why_diverging(config: &Config) -> Option<&'static str> {
+    let evicts = !config.replica_ignore_maxmemory && config.maxmemory != 0;
+    (!config.replica_read_only || evicts).then_some(
+        "replica-read-only or replica-ignore-maxmemory has been off since its last full sync",
+    )
+}
+
+impl SyncDriver {
+    pub(super) fn adopt_settings(&mut self, node: &Node) {
+        let Some(record) = self.agent.proposer().committed() else { return };
+        let is_new_mode = self.adopted.is_on.replace(record.is_on) != Some(record.is_on)
+            && (record.is_on || node.in_sync().is_on());
+        let is_new_minimum = self.adopted.min_copies.replace(record.min_copies)
+            != Some(record.min_copies)
+            && record.is_on;
+        if !is_new_mode && !is_new_minimum {
+            return;
+        }
+        let _one_at_a_time = lock(&node.config_lock);
+        let mut config = node.settings().config.clone();
+        if is_new_mode {
+            let mode = if record.is_on { ReplicationMode::Sync } else { ReplicationMode::Async };
+            self.adopted.is_overruled = std::mem::take(&mut self.needs_record) && !record.is_on;
+            if std::mem::replace(&mut config.replication_mode, mode) != mode {
+                node.host.log(3, &format!("The group's record sets replication-mode {mode}, which overrides this node's configuration."));
+            }
+        }
+        if is_new_minimum {
+            config.sync_min_copies = MinCopies(record.min_copies);
+        }
+        node.repl.master().set_options(node.now().mono(), master_options(&config));
+        node.set_config(config);
+    }
+}

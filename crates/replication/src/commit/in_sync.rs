@@ -1,0 +1,302 @@
+//! The watermark of `replication-mode sync`: how far every member of the in-sync set has applied the log.
+//!
+//! Output that reveals data waits until the members have everything that was logged before it. It also needs proof that
+//! no member had been promoted when its command arrived:
+//!
+//! - A write needs a *round trip*: the members acknowledge a byte that was logged after that moment. If the write logged
+//!   nothing, the byte is a `REPLCONF GETACK`.
+//! - A read needs a round trip or a *lease*. A round trip that began at time `t` grants one until `t + LEASE_MS`, because a
+//!   promoted member serves only [`InSync::HANDOFF_MS`] after the last byte from its master.
+
+use crate::{ConnId, Log};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const LEASE_MS: u64 = 200;
+/// A term that is always over.
+const DISCARDED: u64 = 1;
+
+/// What output needs of the members. The default is nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Copies {
+    /// The output is discarded when this term ends; 0 if it does not depend on members.
+    term: u64,
+    /// The offset that they must reach.
+    offset: u64,
+    /// [`InSync::resolve`] has yet to raise that to the end of the log.
+    is_open: bool,
+    needs_lease: bool,
+}
+
+impl Copies {
+    /// Whether the output depends on the members.
+    #[inline]
+    pub fn is_some(self) -> bool {
+        self.term != 0
+    }
+
+    /// Whether a write has asked for a round trip.
+    #[inline]
+    pub fn is_write(self) -> bool {
+        self.offset != 0
+    }
+
+    /// Depends on both.
+    #[must_use]
+    #[inline]
+    pub fn max(self, other: Copies) -> Copies {
+        Copies {
+            term: if self.is_some() && other.is_some() {
+                self.term.min(other.term)
+            } else {
+                self.term | other.term
+            },
+            offset: self.offset.max(other.offset),
+            is_open: self.is_open | other.is_open,
+            needs_lease: self.needs_lease | other.needs_lease,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The incarnation and offset of each connection's last acknowledgement.
+    acks: BTreeMap<ConnId, (u64, u64)>,
+    /// The incarnations to wait for; `None` while this node does not serve.
+    awaited: Option<BTreeSet<u64>>,
+    /// The end of the log at some time, in milliseconds. Acknowledgements beyond it renew the lease.
+    probe: Option<(u64, u64)>,
+    demotions: u64,
+}
+
+/// See the module's documentation. Lock order: before the log.
+#[derive(Debug, Default)]
+pub struct InSync {
+    is_on: AtomicBool,
+    /// This node's own fsync counts like a member's acknowledgement.
+    awaits_fsync: AtomicBool,
+    discards: AtomicU64,
+    /// Offsets below this one are committed.
+    frontier: AtomicU64,
+    lease_until: AtomicU64,
+    state: Mutex<State>,
+    /// A round trip that is being timed: its offset, and its start in microseconds.
+    sample: (AtomicU64, AtomicU64),
+    /// The count and sum of such times.
+    latency: (AtomicU64, AtomicU64),
+}
+
+impl InSync {
+    /// A lease, and a tenth more for clocks that run at different speeds.
+    pub const HANDOFF_MS: u64 = LEASE_MS + LEASE_MS / 10;
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the node is in sync mode.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(SeqCst)
+    }
+
+    /// Switches the mode. Switching it off releases what waits.
+    pub fn set_on(&self, is_on: bool) {
+        self.lock().awaited = None;
+        self.frontier.store(u64::MAX, SeqCst);
+        self.lease_until.store(if is_on { 0 } else { u64::MAX }, SeqCst);
+        self.is_on.store(is_on, SeqCst);
+    }
+
+    /// Whether only fsynced writes count on this node.
+    pub fn awaits_fsync(&self) -> bool {
+        self.awaits_fsync.load(SeqCst)
+    }
+
+    /// Sets that. Every write that was committed without an fsync lies before the log's end after this call.
+    pub fn set_awaits_fsync(&self, awaits: bool, log: &Log) {
+        let state = self.lock();
+        self.awaits_fsync.store(awaits, SeqCst);
+        if state.awaited.is_some() {
+            self.frontier.fetch_min(log.offset() + 1, SeqCst);
+        }
+    }
+
+    fn term(&self) -> u64 {
+        DISCARDED + 1 + self.discards.load(SeqCst)
+    }
+
+    /// What a push needs.
+    pub fn for_push(&self) -> Copies {
+        Copies { term: self.term(), offset: 0, is_open: true, needs_lease: false }
+    }
+
+    /// What a read needs. Call it before the command runs.
+    pub fn for_read(&self) -> Copies {
+        Copies { needs_lease: true, ..self.for_push() }
+    }
+
+    /// Adds what a write needs. Call it before the command runs. Commands that arrived together share a round trip.
+    #[inline]
+    pub fn add_write(&self, copies: &mut Copies, log: &Log) {
+        if copies.offset == 0 {
+            *copies = copies.max(Copies { offset: log.offset() + 1, ..self.for_push() });
+        }
+    }
+
+    /// Fixes the offset, once the command's effects are in the log. True if the log has grown or the watermark has moved.
+    pub fn resolve(&self, copies: &mut Copies, log: &Log, now_us: impl FnOnce() -> u64) -> bool {
+        if !std::mem::take(&mut copies.is_open) {
+            return false;
+        }
+        let (now_us, lease_until, end) = (now_us(), self.lease_until.load(SeqCst), log.offset());
+        let (now, reads) = (now_us / 1000, std::mem::take(&mut copies.needs_lease));
+        if copies.offset != 0 && self.sample.0.load(SeqCst) == 0 && lease_until != u64::MAX {
+            self.sample.1.store(now_us, SeqCst);
+            self.sample.0.store(end.max(copies.offset), SeqCst);
+        }
+        let needs_trip = copies.offset > end || (reads && now >= lease_until);
+        copies.offset = end;
+        if lease_until == u64::MAX {
+            // No acknowledgement will come to move the watermark past bytes that need no fsync.
+            return !self.releases(*copies) && self.advance(log, || now_us);
+        }
+        let renews = reads && now + LEASE_MS / 2 >= lease_until;
+        if !needs_trip && !renews {
+            return false;
+        }
+        let mut state = self.lock();
+        if state.awaited.is_none() {
+            if needs_trip && self.is_on() {
+                copies.term = DISCARDED;
+            }
+            return false;
+        }
+        if !needs_trip && state.probe.is_some() {
+            return false;
+        }
+        state.probe.get_or_insert((end, now));
+        let asked = log.append_getack().stream_offset();
+        if needs_trip {
+            copies.offset = asked;
+        }
+        true
+    }
+
+    /// Whether resolved output may leave.
+    #[inline]
+    pub fn releases(&self, copies: Copies) -> bool {
+        // A term ends before the watermark starts to count another log.
+        copies.offset < self.frontier.load(SeqCst) && copies.term == self.term()
+    }
+
+    /// Whether the output will never leave, so that its connection must close.
+    #[inline]
+    pub fn discards(&self, copies: Copies) -> bool {
+        copies.is_some() && copies.term != self.term()
+    }
+
+    pub(crate) fn ack(&self, conn: ConnId, incarnation: u64, offset: u64) {
+        self.lock().acks.insert(conn, (incarnation, offset));
+    }
+
+    pub(crate) fn detach(&self, conn: ConnId) {
+        self.lock().acks.remove(&conn);
+    }
+
+    /// The connected replicas that take part: connection, incarnation and offset, oldest connection first.
+    pub fn acks(&self) -> Vec<(ConnId, u64, u64)> {
+        self.lock()
+            .acks
+            .iter()
+            .map(|(conn, (incarnation, offset))| (*conn, *incarnation, *offset))
+            .collect()
+    }
+
+    /// Recomputes the watermark after an acknowledgement or an fsync. True if it has moved.
+    pub fn advance(&self, log: &Log, now_us: impl FnOnce() -> u64) -> bool {
+        let mut state = self.lock();
+        let Some(awaited) = &state.awaited else { return false };
+        let acked = |member: &u64| {
+            state.acks.values().filter(|(id, _)| id == member).map(|(_, offset)| *offset).max()
+        };
+        let own = self.awaits_fsync().then(|| log.synced_stream_offset());
+        let lowest = awaited.iter().map(acked).chain(own).min().unwrap_or(Some(u64::MAX));
+        let frontier = lowest.map_or(0, |offset| offset.saturating_add(1));
+        if let Some((_, began)) = state.probe.take_if(|(end, _)| lowest > Some(*end)) {
+            self.lease_until.fetch_max(began + LEASE_MS, SeqCst);
+        }
+        if (1..frontier).contains(&self.sample.0.load(SeqCst)) {
+            self.latency.0.fetch_add(1, SeqCst);
+            self.latency.1.fetch_add(now_us().saturating_sub(self.sample.1.load(SeqCst)), SeqCst);
+            self.sample.0.store(0, SeqCst);
+        }
+        self.frontier.fetch_max(frontier, SeqCst) < frontier
+    }
+
+    /// How often this node has become a replica.
+    pub fn demotions(&self) -> u64 {
+        self.lock().demotions
+    }
+
+    /// Serves, waiting for these incarnations. False if there has been a demotion since `demotions` was read.
+    pub fn serve(&self, demotions: u64, awaited: BTreeSet<u64>) -> bool {
+        let mut state = self.lock();
+        if state.demotions != demotions {
+            return false;
+        }
+        if state.awaited.as_ref().is_none_or(|old| old.is_empty() && !awaited.is_empty()) {
+            state.probe = None;
+            for word in [&self.frontier, &self.lease_until, &self.sample.0] {
+                word.store(0, SeqCst);
+            }
+        }
+        if awaited.is_empty() {
+            self.lease_until.store(u64::MAX, SeqCst);
+        }
+        state.awaited = Some(awaited);
+        true
+    }
+
+    /// Whether this node serves.
+    pub fn is_serving(&self) -> bool {
+        self.lock().awaited.is_some()
+    }
+
+    /// Whether the whole log is committed.
+    pub fn is_drained(&self, log: &Log) -> bool {
+        log.offset() < self.frontier.load(SeqCst)
+    }
+
+    /// Stops serving, and discards all waiting output unless the whole log is committed. All stripes are held.
+    pub fn stop(&self, log: &Log, is_demoted: bool) {
+        let mut state = self.lock();
+        state.demotions += u64::from(is_demoted);
+        if let Some(awaited) = state.awaited.take() {
+            if !self.is_drained(log) {
+                self.discard();
+            }
+            if awaited.is_empty() {
+                self.lease_until.store(0, SeqCst);
+            }
+            self.frontier.store(u64::MAX, SeqCst);
+        }
+    }
+
+    /// Discards all waiting output.
+    pub fn discard(&self) {
+        self.discards.fetch_add(1, SeqCst);
+    }
+
+    /// The offset up to which the log is committed.
+    pub fn commit_offset(&self, log: &Log) -> u64 {
+        self.frontier.load(SeqCst).saturating_sub(1).min(log.offset())
+    }
+
+    /// How many commits were timed, and their total in microseconds.
+    pub fn latency(&self) -> (u64, u64) {
+        (self.latency.0.load(SeqCst), self.latency.1.load(SeqCst))
+    }
+}

@@ -1,0 +1,80 @@
+//! The link of a replica in a group under `replication-mode sync`.
+
+use super::{How, Named, ReplicaLink, State};
+use stdx::MonoMs;
+
+/// The capability by which a replica says that it holds a sync record.
+pub const MEMBER_CAPA: &str = "redoubt-sync";
+
+/// What the group's record demands of the link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Binding {
+    /// The group, and the lowest tenure that may be followed.
+    pub floor: role::Appointment,
+    /// Acknowledgements do not count for now.
+    pub is_fenced: bool,
+    /// They cover only what is fsynced.
+    pub awaits_fsync: bool,
+}
+
+impl ReplicaLink {
+    /// Changes whenever the data stops being a continuation of what was acknowledged.
+    pub fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    /// Draws a new [`ReplicaLink::incarnation`].
+    pub fn reincarnate(&mut self) {
+        self.incarnation = self.prng.next_u64();
+    }
+
+    /// Applies the group's record. True if that changed something.
+    pub fn bind(&mut self, binding: Option<Binding>) -> bool {
+        self.keeps_data &= binding.is_none() || matches!(self.state, State::Loading { .. });
+        std::mem::replace(&mut self.binding, binding) != binding
+    }
+
+    /// Ends the pause before the next attempt to connect, because the master has just been appointed.
+    pub fn hurry(&mut self, now: MonoMs) {
+        if matches!(self.state, State::Connect { .. }) && self.fault().is_none() {
+            self.state = State::Connect { at: now, how: How::Again };
+        }
+    }
+
+    /// When the last byte of a master's stream arrived.
+    pub fn last_heard(&self) -> Option<MonoMs> {
+        self.heard
+    }
+
+    /// Whether the master in the handshake may be followed. Its appointment outranks the guesses of asynchronous mode.
+    pub(super) fn admits_appointed(&mut self, binding: Binding) -> bool {
+        let appointment = self.introduction.as_ref().and_then(|master| master.appointment);
+        let is_appointed = appointment.is_some_and(|its| {
+            its.group == binding.floor.group && its.ballot >= binding.floor.ballot
+        });
+        // The target of a switchover has this node's whole log, and campaigns once it has taken over.
+        if !is_appointed && self.failover.is_none() {
+            let address = self.address();
+            self.notice(format!("The node at {address} is not the master in this replica's sync record: keeping the data here"));
+            return false;
+        }
+        (self.named, self.refuses_stranger, self.ahead_until) = (Named::OnPurpose, false, None);
+        true
+    }
+
+    /// The incarnation and offset to acknowledge as a member.
+    pub(super) fn member_ack(&self) -> Option<(u64, u64)> {
+        let binding = self.binding.filter(|binding| {
+            !binding.is_fenced && matches!(self.state, State::Connected { .. })
+        })?;
+        let applied = self.log.offset();
+        Some((
+            self.incarnation,
+            if binding.awaits_fsync {
+                self.log.synced_stream_offset()?.min(applied)
+            } else {
+                applied
+            },
+        ))
+    }
+}

@@ -1,0 +1,426 @@
+//! A sentinel of a group under `replication-mode sync`.
+//!
+//! It leads no failover. It stores the group's record, says whether the master is down, and relays what the data nodes
+//! report; they elect the master among themselves. Then it tells clients and points the other nodes at the winner.
+
+mod orders;
+
+pub(crate) use orders::{failover, hand_over};
+
+use crate::api::{ConnId, LogLevel, Output};
+use crate::core::Core;
+use crate::info::{self, Which, node_event};
+use crate::link::Pending;
+use crate::model::{Master, Node, Role};
+use crate::timing::EPOCH_MAX;
+use crate::{Sentinel, hello, identity, order, switch};
+use membership::{Ballot, Order, Poll, Record, Report, Stamp, Summary, Trouble, Voter, Voters};
+use resp::Value;
+use role::{Endpoint, Message};
+use stdx::MonoMs;
+
+/// How often a node is polled when nothing changes. One that owes its report for as long counts as absent.
+const POLL_MS: u64 = 1000;
+/// How long the node at the master's address may be without a tenure, as it is in a switchover.
+const UNAPPOINTED_MS: u64 = 1000;
+
+/// The exchange with one data node.
+#[derive(Debug, Default)]
+pub(crate) struct Contact {
+    /// Its last report, if that was about this group.
+    report: Option<(ConnId, Report)>,
+    /// The same, from a node of another sync group.
+    foreign: Option<Report>,
+    /// The last poll.
+    told: Option<(ConnId, Poll, MonoMs)>,
+    /// It has said that its report has changed.
+    pub has_rung: bool,
+    /// It has tried to replicate from a node of the group.
+    has_called: bool,
+    order: Option<Order>,
+}
+
+/// What has been made of a group's record.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    promised: Option<Ballot>,
+    committed: Option<(Stamp, u64)>,
+    /// The tenure whose master clients are told.
+    followed: Option<Ballot>,
+    /// When the last record was heard of.
+    heard_at: MonoMs,
+    unappointed_since: Option<MonoMs>,
+    blocked: Option<String>,
+    switchover: Option<orders::Switchover>,
+}
+
+impl Sentinel {
+    /// Takes the votes of an earlier run, before the first input.
+    pub fn restore_votes(&mut self, voters: Voters) {
+        self.c.voters = voters;
+    }
+}
+
+/// Whether the record, and not this sentinel, decides who is master.
+pub(crate) fn is_on(c: &Core, m: &Master) -> bool {
+    c.voters.get(&m.name).is_some_and(Voter::is_on)
+}
+
+fn committed<'a>(c: &'a Core, m: &Master) -> Option<&'a Record> {
+    c.voters.get(&m.name)?.committed()
+}
+
+/// The report of a node that is answering.
+fn report_of<'a>(c: &Core, node: &'a Node) -> Option<&'a Report> {
+    let link = c.link(node.link);
+    let is_late = node.sync.told.as_ref().is_some_and(|(_, _, at)| c.now().since(*at) >= POLL_MS)
+        && is_asked(c, node);
+    node.sync
+        .report
+        .as_ref()
+        .filter(|(conn, _)| link.cmd.conn() == Some(*conn) && !is_late)
+        .map(|(_, report)| report)
+}
+
+fn is_asked(c: &Core, node: &Node) -> bool {
+    c.link(node.link).awaits(|pending| matches!(pending, Pending::Poll))
+}
+
+/// Whether a node has shown on this connection that it holds the group's record.
+pub(crate) fn is_of_group(c: &Core, node: &Node) -> bool {
+    report_of(c, node).is_some_and(|report| report.group.is_some())
+}
+
+fn leads(c: &Core, m: &Master, node: &Node) -> bool {
+    report_of(c, node)
+        .zip(committed(c, m))
+        .is_some_and(|(report, record)| report.summary.tenure == Some(record.ballot))
+}
+
+fn all(m: &Master) -> Vec<Which> {
+    [Which::Master].into_iter().chain(m.replicas.keys().cloned().map(Which::Replica)).collect()
+}
+
+fn find(m: &Master, is_it: impl Fn(&Node) -> bool) -> Option<Which> {
+    all(m).into_iter().find(|which| which.node(m).is_some_and(&is_it))
+}
+
+fn name_of(c: &Core, node: &Node) -> String {
+    format!("{}:{}", node.addr.announced(c.hostnames()), node.addr.port)
+}
+
+/// Whether the node at the master's address answers, but is not the record's master.
+pub(crate) fn is_unappointed(c: &mut Core, m: &Master) -> bool {
+    m.sync.unappointed_since.is_some_and(|since| c.io.due(since, UNAPPOINTED_MS))
+}
+
+/// The reply to a poll.
+pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Value) {
+    let has_record = committed(c, m).is_some_and(|record| record.is_on);
+    let (name, has_leader) = (m.name.clone(), leads(c, m, &m.node));
+    let Some(node) = which.node_mut(m) else { return };
+    let before = node.sync.report.take().map(|(_, report)| report).unwrap_or_default();
+    let report = reply.as_bytes().and_then(|text| membership::decode::<Report>(text).ok());
+    node.sync.foreign = None;
+    let Some((conn, report)) = c.link(node.link).cmd.conn().zip(report) else { return };
+    let may_belong = identity::is_checked(c, node)
+        || node.sync.has_called
+        || (has_record && report.group.is_some());
+    if !may_belong || !c.voters.handle_report(&name, &report) {
+        node.sync.foreign = Some(report);
+        return;
+    }
+    let outline = |report: &Report| {
+        (report.group, report.summary.is_master, report.summary.tenure, report.is_active)
+    };
+    if outline(&report) != outline(&before) || report.callers != before.callers {
+        node.info_conn = None;
+    }
+    let callers = if has_leader { Vec::new() } else { report.callers.clone() };
+    node.sync.report = Some((conn, report));
+    callers.iter().for_each(|address| discover(c, m, address, true));
+}
+
+fn discover(c: &mut Core, m: &mut Master, address: &str, is_caller: bool) {
+    let Some(Endpoint { host, port }) = Endpoint::parse(address).filter(|at| at.port != 0) else {
+        return;
+    };
+    info::add_replica(c, m, &host, port);
+    if let Some(node) = m.replica_at(&host, port).and_then(|key| m.replicas.get_mut(&key)) {
+        node.sync.has_called |= is_caller;
+    }
+}
+
+/// Follows the record. It runs before the master is judged.
+pub(crate) fn observe(c: &mut Core, m: &mut Master) {
+    announce(c, m);
+    let Some(record) = committed(c, m).filter(|_| is_on(c, m)).cloned() else {
+        (m.sync.unappointed_since, m.sync.followed) = (None, None);
+        return;
+    };
+    if !m.failover.is_idle() {
+        crate::failover::become_idle_superseded(c, m);
+    }
+    let leader = find(m, |node| leads(c, m, node));
+    if leader.is_none() {
+        for member in &record.members {
+            if !m
+                .nodes()
+                .filter_map(|node| report_of(c, node))
+                .any(|report| report.summary.member.node == member.node)
+            {
+                discover(c, m, &member.name, false);
+            }
+        }
+    }
+    // A sentinel that cannot reach the new master must still stop naming the old one.
+    let is_new = m.sync.followed != Some(record.ballot);
+    let named = || {
+        find(m, |node| {
+            report_of(c, node).is_none()
+                && record.master().is_some_and(|master| master.name == name_of(c, node))
+        })
+    };
+    match leader.or_else(|| named().filter(|_| is_new)) {
+        Some(which) if is_new || which != Which::Master => follow(c, m, &which, record.ballot),
+        _ => {}
+    }
+    let is_answering = c.link(m.node.link).cmd.is_up() && !is_asked(c, &m.node);
+    if leads(c, m, &m.node) {
+        m.sync.unappointed_since = None;
+    } else if is_answering {
+        m.sync.unappointed_since.get_or_insert(c.now());
+    }
+}
+
+fn follow(c: &mut Core, m: &mut Master, which: &Which, tenure: Ballot) {
+    (m.sync.followed, m.sync.unappointed_since) = (Some(tenure), None);
+    let Some(node) = which.node(m).filter(|node| !node.addr.same(&m.node.addr)) else { return };
+    let (to, link) = (node.addr.clone(), node.link);
+    // Epochs of the configuration go on, for a return to asynchronous mode.
+    m.config_epoch = (m.config_epoch + 1).max(tenure.epoch).min(EPOCH_MAX);
+    if m.config_epoch > c.current_epoch {
+        c.adopt_epoch(m.config_epoch, m);
+    }
+    node_event(c, m, which, LogLevel::Warning, "+promoted-slave", "");
+    c.master_event(LogLevel::Warning, "+failover-end", m, "");
+    c.send(link, Pending::Once("CONFIG REWRITE"), &["CONFIG", "REWRITE"]);
+    switch::switch_event(c, m, &to);
+    // Scripts expect one sentinel to be the leader.
+    let is_first = m.peers.iter().all(|(id, peer)| peer.s_down.is_some() || *id > c.myid);
+    switch::call_reconfig_script(
+        c,
+        m,
+        if is_first { "leader" } else { "observer" },
+        &m.node.addr.clone(),
+        &to,
+    );
+    switch::switch_to(c, m, to, None);
+    m.replicas.values_mut().for_each(|node| node.told_at = None);
+}
+
+/// Publishes events for what has changed.
+fn announce(c: &mut Core, m: &mut Master) {
+    let Some(voter) = c.voters.get(&m.name) else { return };
+    let (promised, has_record) = (voter.vote().promised, voter.committed().is_some());
+    let record =
+        voter.committed().map(|record| (record.stamp(), record.loss_epoch, record.members.len()));
+    if m.sync.promised.replace(promised).is_some_and(|before| before != promised) && has_record {
+        let is_candidate = |node: &Node| {
+            report_of(c, node)
+                .is_some_and(|report| report.summary.member.incarnation == promised.owner)
+        };
+        if let Some(which @ Which::Replica(_)) = find(m, is_candidate) {
+            c.master_event(LogLevel::Warning, "+try-failover", m, "");
+            node_event(
+                c,
+                m,
+                &which,
+                LogLevel::Warning,
+                "+sync-vote",
+                &format!(" #epoch {}", promised.epoch),
+            );
+            node_event(c, m, &which, LogLevel::Warning, "+selected-slave", "");
+        }
+    }
+    if let Some((stamp, loss_epoch, copies)) = record {
+        let before = m.sync.committed.replace((stamp, loss_epoch)).unwrap_or_default();
+        if before.0 != stamp {
+            m.sync.heard_at = c.now();
+            c.master_event(
+                LogLevel::Notice,
+                "+sync-record",
+                m,
+                &format!(" #epoch {} version {} copies {copies}", stamp.0.epoch, stamp.1),
+            );
+        }
+        if loss_epoch > before.1 {
+            c.master_event(
+                LogLevel::Warning,
+                "+possible-loss",
+                m,
+                &format!(" #epoch {loss_epoch}"),
+            );
+        }
+    }
+    let trouble =
+        trouble(c, m).filter(|trouble| !matches!(&*trouble.reason, "not-appointed" | "no-record"));
+    let reason = trouble.as_ref().map(|trouble| trouble.reason.clone());
+    if std::mem::replace(&mut m.sync.blocked, reason) != m.sync.blocked
+        && let Some(Trouble { reason, detail, .. }) = trouble
+    {
+        c.master_event(LogLevel::Warning, "+sync-blocked", m, &format!(" #{reason}: {detail}"));
+    }
+}
+
+/// Why the group does not serve, in the words of its master or else of another node.
+fn trouble(c: &Core, m: &Master) -> Option<Trouble> {
+    let nodes = m.nodes().take(if leads(c, m, &m.node) { 1 } else { usize::MAX });
+    let mut troubles = nodes
+        .filter_map(|node| report_of(c, node).or(node.sync.foreign.as_ref())?.trouble.as_ref());
+    let trouble =
+        troubles.find(|trouble| !matches!(&*trouble.reason, "catching-up" | "not-member"))?;
+    Some(Trouble::new(&trouble.reason, &trouble.detail, &trouble.remedy))
+}
+
+/// Polls the nodes that have news, or for which there is some.
+pub(crate) fn poll_due(c: &mut Core, m: &mut Master) {
+    if !is_on(c, m) && !m.nodes().any(|node| node.facts.wants_sync || node.sync.has_rung) {
+        return;
+    }
+    c.voters.open(&m.name, || c.prng.next_u64());
+    orders::step(c, m);
+    for which in all(m) {
+        let Some(poll) = which.node(m).and_then(|node| compose(c, m, node)) else { continue };
+        let Some(node) = which.node_mut(m) else { continue };
+        let Some(conn) = c.link(node.link).cmd.conn() else { continue };
+        let is_told =
+            node.sync.told.as_ref().is_some_and(|(on, told, at)| {
+                (*on, told) == (conn, &poll) && !c.io.due(*at, POLL_MS)
+            });
+        if (node.sync.has_rung || !is_told)
+            && c.send(
+                node.link,
+                Pending::Poll,
+                &["PING", &Message::Poll(membership::encode(&poll)).text()],
+            )
+        {
+            (node.sync.told, node.sync.has_rung, node.sync.order) =
+                (Some((conn, poll, c.now())), false, None);
+            c.io.wake_at(c.now() + POLL_MS);
+        }
+    }
+}
+
+fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
+    let link = c.link(node.link);
+    let local = link.local_ip.filter(|_| link.cmd.is_up() && !is_asked(c, node))?;
+    let is_known =
+        identity::is_checked(c, node) || report_of(c, node).is_some() || node.sync.order.is_some();
+    if !is_known {
+        // A stranger would adopt the record. An empty poll only asks who it is.
+        return node.identity.stranger.map(|_| Poll::default());
+    }
+    let others = m.nodes().filter(|other| other.link != node.link);
+    let roster: Vec<Summary> =
+        others.filter_map(|other| Some(report_of(c, other)?.summary.clone())).collect();
+    let is_followed = m.sync.followed == committed(c, m).map(|record| record.ballot)
+        || c.now().since(m.sync.heard_at) >= UNAPPOINTED_MS;
+    Some(Poll {
+        from: hello::own_address(c, local),
+        to: name_of(c, node),
+        is_master: node.link == m.node.link && m.failover.is_idle() && m.node.s_down.is_none(),
+        master_is_down: m.node.s_down.is_some() && c.tilt.is_none() && is_followed,
+        quorum: m.quorum as usize,
+        down_after_ms: m.down_after,
+        order: node.sync.order,
+        ..c.voters.poll(&m.name, roster)?
+    })
+}
+
+/// Points the other nodes at the appointed master. They check its tenure themselves, so no majority has to confirm this.
+pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
+    if !leads(c, m, &m.node) || m.node.s_down.is_some() {
+        return;
+    }
+    let to = m.node.addr.clone();
+    for which in all(m).into_iter().skip(1) {
+        let Some(node) = which.node(m) else { continue };
+        let is_elected = report_of(c, node)
+            .is_some_and(|report| report.summary.tenure.is_some() || report.summary.is_chosen);
+        let is_ready = node.info_at.is_some()
+            && !node.is_loading
+            && node.sync.foreign.is_none()
+            && node.runid != m.node.runid;
+        let follows = node.role == Role::Replica
+            && node.master_host.as_deref().is_some_and(|host| to.is(host, node.master_port));
+        // A master that has handed over waits for the order before it sends its clients away.
+        let awaits_order = node.told_at.is_none()
+            && m.previous.as_ref().is_some_and(|(old, _)| old.same(&node.addr));
+        let is_wrong = !follows
+            || awaits_order
+            || node.held_back
+            || node.facts.refuses_stranger
+            || node.orders.needs_plain;
+        let event =
+            if node.role == Role::Master { "+convert-to-slave" } else { "+slave-reconf-sent" };
+        if is_wrong
+            && is_ready
+            && !is_elected
+            && order::may_repeat(c, node)
+            && which.node_mut(m).is_some_and(|node| order::send(c, node, Some(&to)))
+        {
+            node_event(c, m, &which, LogLevel::Notice, event, "");
+        }
+    }
+}
+
+/// Hands changed votes to the disk.
+pub(crate) fn save(c: &mut Core) {
+    if let Some(text) = c.voters.take_unsaved() {
+        c.io.out.push_back(Output::SaveVotes { text });
+    }
+}
+
+fn is_shown(c: &Core, m: &Master) -> bool {
+    is_on(c, m) || m.nodes().any(|node| node.facts.wants_sync)
+}
+
+fn is_seated(c: &Core, m: &Master) -> bool {
+    is_on(c, m) && c.voters.get(&m.name).is_some_and(Voter::is_seated)
+}
+
+/// The fields that SENTINEL MASTER gains.
+pub(crate) fn fields(c: &Core, m: &Master) -> Vec<(&'static str, String)> {
+    if !is_shown(c, m) {
+        return Vec::new();
+    }
+    let (record, trouble) =
+        (committed(c, m).filter(|record| record.is_on), trouble(c, m).unwrap_or_default());
+    vec![
+        (
+            "replication-mode",
+            if is_on(c, m) || m.node.facts.is_sync { "sync" } else { "async" }.to_owned(),
+        ),
+        ("sync-voter", u8::from(is_seated(c, m)).to_string()),
+        ("sync-epoch", record.map_or(0, |record| record.ballot.epoch).to_string()),
+        ("sync-copies", record.map_or(0, |record| record.members.len()).to_string()),
+        ("sync-reason", trouble.reason),
+        ("sync-detail", trouble.detail),
+        ("sync-remedy", trouble.remedy),
+    ]
+}
+
+/// The lines that INFO gains.
+pub(crate) fn info(sentinel: &Sentinel) -> String {
+    let count = |holds: fn(&Core, &Master) -> bool| {
+        sentinel.masters.values().filter(|m| holds(&sentinel.c, m)).count()
+    };
+    match count(is_shown) {
+        0 => String::new(),
+        groups => format!(
+            "sentinel_sync_groups:{groups}\r\nsentinel_sync_voting:{}\r\n",
+            count(is_seated)
+        ),
+    }
+}

@@ -1,0 +1,83 @@
+//! The file in which a sentinel or cluster node keeps its votes for sync groups.
+//!
+//! Two processes must never vote from one file, and containers on the same port may share a directory. So each process
+//! locks a file, and takes the next name if that one is in use. A process that never votes creates nothing.
+
+use crate::data::config_file;
+use crate::log::WARNING;
+use membership::Voters;
+use os::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// How many processes may share a directory and a port.
+const SHARERS_MAX: usize = 16;
+
+/// See the module's documentation.
+pub struct VotesFile {
+    names: Vec<PathBuf>,
+    locked: Option<(PathBuf, File)>,
+    has_failed: bool,
+}
+
+fn exists(path: &Path) -> bool {
+    os::fs::exists(path).unwrap_or(false)
+}
+
+impl VotesFile {
+    /// Reads the votes of an earlier run, if there are any.
+    pub fn open(suffix: &str) -> Result<(VotesFile, Voters), String> {
+        let numbers =
+            [String::new()].into_iter().chain((2..=SHARERS_MAX).map(|number| format!("_{number}")));
+        let names = numbers
+            .map(|number| os::folder().join(format!("redoubt-votes{number}{suffix}")))
+            .collect();
+        let mut file = VotesFile { names, locked: None, has_failed: false };
+        let Some(path) = file
+            .lock(true)
+            .map_err(|error| format!("Cannot lock the file of sync votes: {error}"))?
+        else {
+            return Ok((file, Voters::default()));
+        };
+        let voters = os::fs::read(&path)
+            .map_err(|error| error.to_string())
+            .and_then(|text| Voters::parse(&text));
+        let voters = voters.map_err(|why| {
+            format!("Cannot read {}: {why}. Delete it to rejoin as a new voter.", path.display())
+        })?;
+        Ok((file, voters))
+    }
+
+    /// Locks the first free name that has a file, or the first that has none.
+    fn lock(&mut self, existing: bool) -> io::Result<Option<PathBuf>> {
+        for path in &self.names {
+            if self.locked.is_none() && exists(path) == existing {
+                let lock = File::options()
+                    .write(true)
+                    .create(true)
+                    .truncate(false)
+                    .open(path.with_extension("lock"))?;
+                self.locked = lock.try_lock().is_ok().then(|| (path.clone(), lock));
+            }
+        }
+        Ok(self.locked.as_ref().map(|(path, _)| path.clone()))
+    }
+
+    /// Replaces the file durably.
+    pub fn save(&mut self, text: &str) -> io::Result<()> {
+        let path = self.lock(false).and_then(|path| path.ok_or(ErrorKind::ResourceBusy.into()));
+        let result = path.and_then(|path| config_file::replace(&path, text.as_bytes(), false));
+        if let (false, Err(error)) =
+            (std::mem::replace(&mut self.has_failed, result.is_err()), &result)
+        {
+            crate::log::write(
+                WARNING,
+                &format!(
+                    "Cannot save {}, so this process cannot vote: {error}",
+                    self.names[0].display()
+                ),
+            );
+        }
+        result
+    }
+}
