@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use membership::Voter;
 use stdx::MonoMs;
 
 use crate::addr::Addr;
@@ -62,7 +63,8 @@ pub(crate) struct GroupHistory {
     pub stats: FailoverStats,
     /// The master's last reply before it was marked down.
     last_reply: Option<MonoMs>,
-    voted_at: Option<MonoMs>,
+    /// The epoch and time of the last vote.
+    vote: Option<(u64, MonoMs)>,
 }
 
 #[derive(Default)]
@@ -71,14 +73,14 @@ pub(crate) struct History {
     last_id: u64,
 }
 
-fn is_about_failover(name: &str, payload: &str) -> bool {
+fn is_about_failover(name: &str, payload: &str, is_sync: bool) -> bool {
     match name {
+        // In sync mode they only accompany `+sync-vote`: no sentinel attempts or selects anything.
+        "+try-failover" | "+selected-slave" => !is_sync,
         "+sdown" | "-sdown" => payload.starts_with("master "),
         "+odown"
-        | "+try-failover"
         | "+vote-for-leader"
         | "+elected-leader"
-        | "+selected-slave"
         | "+failover-state-send-failover"
         | "+promoted-slave"
         | "+slave-reconf-done"
@@ -86,6 +88,8 @@ fn is_about_failover(name: &str, payload: &str) -> bool {
         | "+switch-master"
         | "+possible-loss"
         | "+sync-blocked"
+        | "+sync-vote"
+        | "requested"
         | "declined" => true,
         _ => name.starts_with("-failover-abort"),
     }
@@ -93,7 +97,8 @@ fn is_about_failover(name: &str, payload: &str) -> bool {
 
 /// Keeps an event if it concerns a failover. `m` is in the state that caused it.
 pub(crate) fn record(c: &mut Core, m: &Master, name: &str, payload: &str) {
-    if !is_about_failover(name, payload) {
+    let voter = c.voters.get(&m.name).filter(|voter| voter.is_on());
+    if !is_about_failover(name, payload, voter.is_some()) {
         return;
     }
     let (at, last_reply) = (c.io.now, c.link(m.node.link).last_ok);
@@ -102,7 +107,15 @@ pub(crate) fn record(c: &mut Core, m: &Master, name: &str, payload: &str) {
         ("text", payload.to_owned()),
         ("master", address(c, &m.node.addr)),
     ];
-    fields.extend(evidence(c, m, name));
+    fields.extend(
+        voter.and_then(|voter| sync_evidence(voter, name)).unwrap_or_else(|| evidence(c, m, name)),
+    );
+    let (vote_epoch, master_epoch) = match voter {
+        Some(voter) => {
+            (voter.vote().promised.epoch, voter.committed().map_or(0, |record| record.ballot.epoch))
+        }
+        None => (m.leader_epoch, m.config_epoch),
+    };
     let candidates = m.replicas.values().filter(|_| name == "+selected-slave");
     let replicas = candidates.map(|node| candidate(c, m, node)).collect();
 
@@ -114,12 +127,13 @@ pub(crate) fn record(c: &mut Core, m: &Master, name: &str, payload: &str) {
     group.events.push_back(Event { id: c.history.last_id, at, fields, replicas });
     match name {
         "+sdown" => group.last_reply = Some(last_reply),
-        "+vote-for-leader" => group.voted_at = Some(at.mono),
+        "+vote-for-leader" | "+sync-vote" => group.vote = Some((vote_epoch, at.mono)),
         // Under epoch 0 the sentinel only corrects its first configuration.
         "+switch-master" if m.config_epoch > 0 => {
             group.stats.completed += 1;
             let failed_at = group.last_reply.take().filter(|_| m.node.s_down.is_some());
-            let voted_at = group.voted_at.take().filter(|_| m.leader_epoch == m.config_epoch);
+            let voted_at =
+                group.vote.take().and_then(|(epoch, at)| (epoch == master_epoch).then_some(at));
             if let Some(start) = failed_at.or(voted_at) {
                 group.stats.observe(at.mono.since(start));
             }
@@ -163,6 +177,24 @@ fn evidence(c: &Core, m: &Master, name: &str) -> Fields {
         "+switch-master" => vec![("epoch", m.config_epoch.to_string())],
         _ => Vec::new(),
     }
+}
+
+/// Sentinels count configuration epochs separately in sync mode, so the record's epoch identifies a failover.
+fn sync_evidence(voter: &Voter, name: &str) -> Option<Fields> {
+    let record = voter.committed()?;
+    let epoch = |epoch: u64| ("epoch", epoch.to_string());
+    Some(match name {
+        "+sync-vote" => {
+            let members: Vec<_> =
+                record.members.iter().map(|member| member.name.as_str()).collect();
+            vec![epoch(voter.vote().promised.epoch), ("members", members.join(" "))]
+        }
+        "+possible-loss" => vec![epoch(record.loss_epoch)],
+        "+promoted-slave" | "+switch-master" => {
+            vec![epoch(record.ballot.epoch), ("method", "sync".into())]
+        }
+        _ => return None,
+    })
 }
 
 fn symptom(c: &Core, m: &Master) -> &'static str {
