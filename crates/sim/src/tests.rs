@@ -1,6 +1,6 @@
 //! Properties of the world itself.
 
-use crate::{World, cluster, group, storage};
+use crate::{World, cluster, group, storage, sync};
 use std::sync::Arc;
 
 /// The seeds of a scenario: `count` of them, or as many as `SIM_SEEDS` says.
@@ -34,6 +34,11 @@ fn a_group_replays_exactly() {
 #[test]
 fn a_cluster_replays_exactly() {
     assert_replays(cluster::chaos::run, 1);
+}
+
+#[test]
+fn sync_mode_replays_exactly() {
+    assert_replays(|seed| sync::run(&sync::Options::new(sync::Topology::Cluster, seed)), 1);
 }
 
 #[test]

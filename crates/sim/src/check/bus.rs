@@ -1,7 +1,8 @@
 //! Rules for the cluster bus, checked on every message that leaves a node.
 //!
 //! - A node votes once per epoch.
-//! - A slot has one owner per config epoch.
+//! - A slot has one owner per config epoch. In sync mode the shard's record decides instead: its master
+//!   takes a config epoch without a vote, so collisions are only counted.
 //! - A master's config epoch never falls, nor does the current epoch within one process.
 
 use crate::{HostId, NODE_PORT, Report};
@@ -21,6 +22,7 @@ pub struct Bus {
     current_epochs: BTreeMap<HostId, u64>,
     /// How often the target of a migration has asked the source to give the slots up.
     pub give_requests: u64,
+    pub is_sync: bool,
 }
 
 impl Bus {
@@ -93,7 +95,12 @@ impl Bus {
         if let Some((other, _)) =
             claims.iter().find(|(other, theirs)| **other != who && theirs.meets(slots))
         {
-            return Err(format!("{other} and {who} claim the same slot in config epoch {epoch}"));
+            if !self.is_sync {
+                return Err(format!(
+                    "{other} and {who} claim the same slot in config epoch {epoch}"
+                ));
+            }
+            report.count("config epochs that collided", 1);
         }
         let mine = claims.entry(who).or_default();
         slots.iter().for_each(|slot| mine.insert(slot));

@@ -47,6 +47,10 @@ pub fn run(world: &mut World, options: &Options, promise: &RefCell<Promise>) {
     // Leaving kinds out lets the others meet more often.
     let mut faults = vec![Fault::Isolation];
     faults.extend(FAULTS.iter().filter(|_| world.prng.chance(60)));
+    // There a failed fsync and a power cut can damage the AOF, and the node rightly refuses to start.
+    if options.persistence == Persistence::EverySecond {
+        faults.retain(|fault| *fault != Fault::FailingFsync);
+    }
     let chaos = Chaos {
         faults,
         duration_ms: DURATION_MS,

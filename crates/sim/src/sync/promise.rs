@@ -168,7 +168,7 @@ impl Promise {
 
     fn look_at_data(&mut self, world: &World, node: HostId) {
         let (host, machine) = (self.hosts.entry(node).or_default(), &world.machines[node]);
-        let (faults, now_us) = (world.sim.disk(node).faults.clone(), world.now_us());
+        let (now_us, faults) = (world.now_us(), world.sim.disk(node).faults.clone());
         if faults.sync_fails || faults.free_bytes.is_some() || faults.stalled_until_us > now_us {
             host.disk_failed_us = now_us;
         }

@@ -1,7 +1,97 @@
-//! The checks of `sync` mode must fail without it.
+//! Scenarios that random seeds rarely reach, and proof that the checks fail without `sync` mode.
 
-use super::{Mode, Options, Topology, run};
-use crate::Report;
+use super::load::{Habit, add_client};
+use super::promise::Promise;
+use super::recovery::{field, recover_and_audit, wait_for_start};
+use super::{Mode, Options, Persistence, Topology, run};
+use crate::client::Route;
+use crate::{Report, World, group};
+
+/// Two nodes under load go through `faults`, and must recover without any loss.
+fn survives(faults: fn(&mut World)) {
+    for seed in crate::tests::seeds(6) {
+        let options =
+            Options { persistence: Persistence::Always, ..Options::new(Topology::Two, seed) };
+        let mut world = options.start();
+        let promise = Promise::watch(&mut world, &options);
+        wait_for_start(&mut world, &options).unwrap();
+        world.must(0, &["CONFIG", "SET", "sync-min-copies", "1"]);
+        options.add_clients(&mut world);
+        world.run_ms(1000);
+        faults(&mut world);
+        if let Err(why) = recover_and_audit(&mut world, &options, &promise) {
+            world.violation(why);
+        }
+        world.assert_clean();
+        assert!(!promise.borrow().is_void());
+    }
+}
+
+fn fail_over(world: &mut World, from: usize) {
+    world.kill(from);
+    world.expect(5000, "a successor", |world| field(world, 1 - from, "sync_state") == "degraded");
+    world.run_ms(500);
+}
+
+fn replace_sentinels(world: &mut World) {
+    for sentinel in world.sentinels() {
+        world.kill(sentinel);
+        world.wipe(sentinel);
+    }
+    world.servers().into_iter().for_each(|host| world.start(host));
+}
+
+#[test]
+fn new_sentinels_and_an_empty_first_master_find_the_real_one() {
+    survives(|world| {
+        fail_over(world, 0);
+        world.wipe(0);
+        world.kill(1);
+        replace_sentinels(world);
+    });
+}
+
+#[test]
+fn new_sentinels_find_a_former_master_that_is_no_member() {
+    survives(|world| {
+        fail_over(world, 0);
+        world.start(0);
+        world.expect(10_000, "two copies", |world| field(world, 0, "sync_state") == "ok");
+        fail_over(world, 1);
+        replace_sentinels(world);
+    });
+}
+
+#[test]
+fn a_seal_completes_although_a_lost_proposal_leaves_out_the_master() {
+    survives(|world| {
+        world.partition(&[0], &world.sentinels());
+        world.expect(5000, "a proposal", |world| !world.lines(Some(1), "Proposing").is_empty());
+        world.kill(1);
+        replace_sentinels(world);
+        world.heal_all();
+    });
+}
+
+/// The election ends while the old master may still answer reads.
+#[test]
+fn a_successor_waits_out_the_lease() {
+    survives(|world| {
+        world.stop_clients();
+        let tags = &crate::cluster::KEYS[..1];
+        add_client(world, Route::Node(0), Habit::Reader, tags, 4);
+        add_client(world, Route::Node(1), Habit::Writer, tags, 4);
+        for sentinel in world.sentinels() {
+            world
+                .must(sentinel, &["SENTINEL", "SET", group::NAME, "down-after-milliseconds", "40"]);
+        }
+        world.run_ms(500);
+        world.partition(&[0], &world.servers());
+        world.expect(5000, "a successor", |world| world.is_master(1));
+        world.run_ms(500);
+        world.heal_all();
+    });
+}
 
 #[test]
 fn the_same_checks_find_losses_in_async_mode() {

@@ -90,6 +90,7 @@ impl World {
             expected_exit: 0,
         });
         self.configure(host, config);
+        self.checks.bus.is_sync |= config.contains("replication-mode sync");
         if program == Program::Sentinel || config.contains("cluster-enabled yes") {
             self.sim.tap(host);
         }
