@@ -124,20 +124,22 @@ impl SlotSet {
 
     /// The slots as ranges, both ends included, in ascending order.
     pub fn ranges(&self) -> Vec<(u16, u16)> {
-        ranges_of(self.iter())
-    }
-}
-
-/// Ascending slots as ranges, both ends included.
-pub fn ranges_of(slots: impl Iterator<Item = u16>) -> Vec<(u16, u16)> {
-    let mut ranges: Vec<(u16, u16)> = Vec::new();
-    for slot in slots {
-        match ranges.last_mut() {
-            Some((_, end)) if *end + 1 == slot => *end = slot,
-            _ => ranges.push((slot, slot)),
+        // A run starts or ends wherever a bit differs from the one below it.
+        let (mut ranges, mut start, mut carry) = (Vec::new(), None, 0);
+        for (at, word) in self.words().chain([0]).enumerate() {
+            let mut edges = word ^ (word << 1 | carry);
+            carry = word >> 63;
+            while edges != 0 {
+                let slot = at as u16 * 64 + edges.trailing_zeros() as u16;
+                edges &= edges - 1;
+                match start.take() {
+                    Some(first) => ranges.push((first, slot - 1)),
+                    None => start = Some(slot),
+                }
+            }
         }
+        ranges
     }
-    ranges
 }
 
 impl FromIterator<u16> for SlotSet {
