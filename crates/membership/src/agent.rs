@@ -198,12 +198,22 @@ impl Agent {
         self.members.is_busy() || self.election.is_busy(self.now)
     }
 
+    /// Whether every node reports to this voter. In a cluster, a former voter may still relay a process that has ended.
+    fn is_informed(&self, poll: &Poll) -> bool {
+        let is_in_shard =
+            poll.from == poll.to || poll.roster.iter().any(|node| node.member.name == poll.from);
+        let is_seated = |record: &Record| record.seats().any(|seat| seat.name == poll.from);
+        !self.in_cluster() || is_in_shard || self.record().is_none_or(is_seated)
+    }
+
     fn merge_rosters(&mut self) {
         if self.polls.values().all(|poll| poll.to != self.proposer.me().name) {
             self.polls.values().take(1).for_each(|poll| self.proposer.rename(&poll.to));
         }
         let mut newest: BTreeMap<Id, &Summary> = BTreeMap::new();
-        for summary in self.polls.values().flat_map(|poll| &poll.roster) {
+        for summary in
+            self.polls.values().filter(|poll| self.is_informed(poll)).flat_map(|poll| &poll.roster)
+        {
             let entry = newest.entry(summary.member.incarnation).or_insert(summary);
             *entry = std::cmp::max_by_key(*entry, summary, |summary| summary.serial);
         }
@@ -211,9 +221,8 @@ impl Agent {
         self.roster = newest.into_iter().map(|(id, summary)| (id, summary.clone())).collect();
         for journal in self.roster.values().filter_map(|summary| summary.sealed.as_ref()) {
             // A seal blocks elections until it is complete, so an outsider must not start one.
-            if self.proposer.newest().is_some_and(|record| record.has_node(journal.node))
-                || self.proposer.is_sealed()
-            {
+            let mut records = self.proposer.committed().into_iter().chain(self.proposer.newest());
+            if records.any(|record| record.has_node(journal.node)) || self.proposer.is_sealed() {
                 self.proposer.handle_seal(journal);
             } else {
                 self.proposer.see_ballot(journal.seal);

@@ -136,7 +136,11 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
     if outline(&report) != outline(&before) || report.callers != before.callers {
         node.info_conn = None;
     }
-    let callers = if has_leader { Vec::new() } else { report.callers.clone() };
+    let callers = if has_leader && report.summary.tenure.is_none() {
+        Vec::new()
+    } else {
+        report.callers.clone()
+    };
     node.sync.report = Some((conn, report));
     callers.iter().for_each(|address| discover(c, m, address, true));
 }

@@ -15,7 +15,7 @@ const TURN_MS: u64 = 400;
 /// How long the target of a switchover keeps trying.
 const CHOSEN_MS: u64 = 3000;
 /// Time for every running node to turn up: replicas reconnect once a second.
-const GATHER_MS: u64 = 1500;
+pub(super) const GATHER_MS: u64 = 1500;
 
 #[derive(Debug, Default)]
 pub(super) struct Election {

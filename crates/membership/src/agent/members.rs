@@ -138,8 +138,12 @@ impl Agent {
             }
             replica.was_linked |= acked.is_some();
             replica.is_late = is_slow || (replica.was_linked && acked.is_none());
-            let is_eligible =
-                may_add && self.roster.get(id).is_some_and(|node| node.priority.is_some());
+            // New sentinels find the members by their names.
+            let is_eligible = may_add
+                && self
+                    .roster
+                    .get(id)
+                    .is_some_and(|node| node.priority.is_some() && !node.member.name.is_empty());
             let keeps_up = has_paid
                 && lag_ms <= pause_ms.max(facts.ack_timeout_ms / 4)
                 && now >= replica.readmit_at;

@@ -149,6 +149,12 @@ impl Agent {
             )
         } else if is_listed && !is_vacant && !self.facts.is_master {
             return None;
+        } else if !self.has_quorum() && self.now.since(self.started) < super::election::GATHER_MS {
+            Trouble::new(
+                "not-appointed",
+                "This node has just started.",
+                "Wait for the voters to connect.",
+            )
         } else if !self.has_quorum() {
             self.why_no_commit(record)
         } else if is_vacant && !absent.is_empty() && (!has_copy || self.proposer.is_sealed()) {

@@ -205,7 +205,8 @@ fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let (node, now) = (cx.node, cx.worker.now.mono());
     let who = cx.session.info.line(now.0, "psync");
     node.repl.is_taking_over.store(node.is_replica(), Ordering::Release);
-    let taken = node.take_over(args.at(1), &who).map_err(CommandError::new);
+    let taken =
+        node.take_over(args.at(1), stdx::parse_u64(args.at(2)), &who).map_err(CommandError::new);
     let result = taken.and_then(|()| attach(cx, args));
     node.repl.is_taking_over.store(false, Ordering::Release);
     result

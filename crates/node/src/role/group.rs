@@ -100,6 +100,15 @@ impl Node {
 
     /// `REPLCONF moved`: passes a member's new address on to the sentinels.
     pub(crate) fn relay_moved(&self, group: &[u8], moved: &Moved) -> bool {
+        if self.in_sync().is_on()
+            && group.starts_with(b"sync-")
+            && self.sync_group_name().is_none_or(|own| own.as_bytes() == group)
+        {
+            // New sentinels know nothing of a node that is not attached. If this node has no record,
+            // it must not found a group in place of that node's.
+            self.add_caller(moved.at.to_string(), true);
+            return true;
+        }
         let is_member = self
             .role
             .ask(|role| role.identity().group.as_ref().is_some_and(|own| own.as_bytes() == group));

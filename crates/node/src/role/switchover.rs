@@ -91,7 +91,12 @@ impl Node {
     }
 
     /// `PSYNC id offset FAILOVER`: the master asks this replica to take over. All stripe locks are held.
-    pub(crate) fn take_over(&self, replid: &[u8], who: &str) -> Result<(), &'static str> {
+    pub(crate) fn take_over(
+        &self,
+        replid: &[u8],
+        offset: Option<u64>,
+        who: &str,
+    ) -> Result<(), &'static str> {
         let shown = String::from_utf8_lossy(replid).replace(|c: char| c.is_control(), "?");
         self.host.log(3, &format!("Failover request received for replid {shown}."));
         if !self.is_replica() {
@@ -104,7 +109,7 @@ impl Node {
             // It would be gone before the sentinels have made it record its role.
             return Err("ERR PSYNC FAILOVER can't be sent to a node that shuts down.");
         }
-        self.accept_handover()?;
+        self.accept_handover(offset)?;
         self.change_role(Input::TakeOver, Cause::new(who, None)).map(drop)
     }
 

@@ -443,6 +443,12 @@ impl SyncDriver {
         if self.has_stopped {
             return;
         }
+        // After a full sync or a divergence, a later file must not pass for the earlier incarnation's.
+        let proposer = self.agent.proposer();
+        self.file.complete.take_if(|complete| {
+            !node.persistence.is_loading()
+                && !proposer.covers().any(|id| complete.incarnations.contains(&id))
+        });
         if !is_always || !self.agent.is_active() {
             self.completing = None;
             if names_me(&self.file) {

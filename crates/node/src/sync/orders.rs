@@ -80,12 +80,18 @@ impl Node {
     }
 
     /// `PSYNC … FAILOVER` is about to promote this replica.
-    pub(crate) fn accept_handover(&self) -> Result<(), &'static str> {
+    pub(crate) fn accept_handover(&self, offset: Option<u64>) -> Result<(), &'static str> {
         if !self.in_sync().is_on() {
             return Ok(());
         }
         if !lock(&self.sync.published).is_member {
             return Err("FENCED Only a member of the in-sync set can take over.");
+        }
+        // A master that has written since has given up on this request, and may hold a lease again.
+        if offset != Some(self.log.offset() + 1) {
+            return Err(
+                "FENCED The master's log has changed since it asked this node to take over.",
+            );
         }
         self.sync.send(Event::HandedOver);
         Ok(())

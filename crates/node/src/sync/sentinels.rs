@@ -32,14 +32,24 @@ impl Node {
     /// A replica has begun its handshake. If it goes no further, INFO does not list it and sentinels would not find it.
     pub(crate) fn note_caller(&self, client: u64, has_record: bool) {
         let address = self.repl.master().announced(ConnId(client));
-        let Some((host, port)) = address.filter(|_| has_record || self.in_sync().is_on()) else {
-            return;
-        };
+        let may_stop = (has_record || self.in_sync().is_on()) && self.sync.appointment().is_none();
+        if let Some((host, port)) = address.filter(|_| may_stop) {
+            self.add_caller(format!("{host}:{port}"), has_record);
+        }
+    }
+
+    /// Names this node's sync group in `REPLCONF moved`, if it holds a record.
+    pub fn sync_group_name(&self) -> Option<String> {
+        Some(format!("sync-{}", lock(&self.sync.published).report.as_ref()?.group?))
+    }
+
+    /// Tells the sentinels of a node that they may not know.
+    pub(crate) fn add_caller(&self, address: String, has_record: bool) {
         let mut callers = lock(&self.sync.callers);
         if callers.len() >= CALLERS_MAX {
             callers.pop_first();
         }
-        callers.insert(format!("{host}:{port}"), (self.now().mono(), has_record));
+        callers.insert(address, (self.now().mono(), has_record));
         drop(callers);
         self.wake_sync();
     }

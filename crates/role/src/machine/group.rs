@@ -194,7 +194,8 @@ impl RoleMachine {
             && identity.group.is_some()
             && !identity.peers.is_empty()
         {
-            ties.calls += 1;
+            // No back-off in sync mode: an empty node waits only briefly before it founds a group.
+            ties.calls = if self.appointed.is_some() { 1 } else { ties.calls + 1 };
             ties.call_at = (ties.calls < CALLS_MAX).then(|| now + 1000 * ties.calls);
             self.outputs.push_back(Output::AnnounceAddress);
         }

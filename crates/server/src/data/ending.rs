@@ -127,14 +127,13 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         let ms = if in_time { (begun + WHOLE_MS).since(mono()) } else { WAITING_MS };
         save_flush(tools, number, Duration::from_millis(ms.max(1)));
     }
+    if !node.shutdown().forbid_abort(number) {
+        return;
+    }
     if let Some(stopped) = stopped {
-        // The state file is about to say that this process has acknowledged its last write.
-        if !node.shutdown().forbid_abort(number) {
-            return;
-        }
+        // The state file now says that this process has acknowledged its last write.
         stopped.record(node, has_aof);
     }
-    let Some(_no_return) = node.shutdown().unless_aborted(number) else { return };
     if let Some(path) = config.pidfile.non_empty_path() {
         crate::log::write(NOTICE, "Removing the pid file.");
         let _ = os::fs::remove_file(path);

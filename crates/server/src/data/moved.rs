@@ -41,6 +41,10 @@ fn tell(shared: &Shared, identity: &Identity, peer: &Endpoint) -> std::io::Resul
     }
     let own = node::replica_options(config);
     let (host, port) = (own.announce_ip.unwrap_or_default(), own.listening_port.to_string());
+    if let Some(group) = shared.node.sync_group_name() {
+        // Only a node in sync mode accepts this.
+        client.call(&["REPLCONF", "moved", &group, &identity.node, &host, &port])?;
+    }
     let group = identity.group.as_deref().unwrap_or_default();
     client.call_ok(&["REPLCONF", "moved", group, &identity.node, &host, &port]).map(drop)
 }
