@@ -1,10 +1,8 @@
 //! Scenarios that random seeds rarely reach, and proof that the checks fail without `sync` mode.
 
-use super::load::{Habit, add_client};
 use super::promise::Promise;
 use super::recovery::{field, recover_and_audit, wait_for_start};
 use super::{Mode, Options, Persistence, Topology, run};
-use crate::client::Route;
 use crate::{Report, World, group};
 
 /// Two nodes under load go through `faults`, and must recover without any loss.
@@ -78,17 +76,18 @@ fn a_seal_completes_although_a_lost_proposal_leaves_out_the_master() {
 fn a_successor_waits_out_the_lease() {
     survives(|world| {
         world.stop_clients();
-        let tags = &crate::cluster::KEYS[..1];
-        add_client(world, Route::Node(0), Habit::Reader, tags, 4);
-        add_client(world, Route::Node(1), Habit::Writer, tags, 4);
         for sentinel in world.sentinels() {
             world
                 .must(sentinel, &["SENTINEL", "SET", group::NAME, "down-after-milliseconds", "40"]);
         }
         world.run_ms(500);
+        world.must(0, &["GET", "key"]);
         world.partition(&[0], &world.servers());
         world.expect(5000, "a successor", |world| world.is_master(1));
+        world.must(1, &["SET", "key", "new"]);
+        let read = world.send(0, &["GET", "key"]);
         world.run_ms(500);
+        assert_ne!(read.take(), Some(resp::Value::Null), "a stale read");
         world.heal_all();
     });
 }
