@@ -10,7 +10,7 @@ pub use status::Service;
 use crate::{Ballot, Id, Moves, Order, Poll, Proposer, Record, Report, Summary, Trouble};
 use election::Election;
 use members::Members;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{MonoMs, Prng};
 
 /// The state of the node, read before each step.
@@ -232,9 +232,13 @@ impl Agent {
 
     fn summarize(&self) -> Summary {
         let (proposer, facts) = (&self.proposer, &self.facts);
-        let members = self.record().into_iter().flat_map(|record| &record.members);
+        // Another node may build on any of these.
+        let stored = self.polls.values().filter_map(|poll| poll.vote.accepted.as_ref());
+        let records = self.record().into_iter().chain(proposer.committed()).chain(stored);
+        let members = records.flat_map(|record| &record.members);
         let lost =
             members.filter(|member| member.node == proposer.me().node && !proposer.holds(member));
+        let lost: BTreeSet<Id> = lost.map(|member| member.incarnation).collect();
         let sees_vacancy = self.election.vacant.0.is_some();
         let is_moving =
             self.leader().is_some() && !sees_vacancy && facts.position.0 == self.summary.position.0;
@@ -242,7 +246,7 @@ impl Agent {
             member: proposer.me().clone(),
             serial: self.summary.serial,
             covers: proposer.covers().collect(),
-            lost: lost.filter(|_| !facts.is_loading).map(|member| member.incarnation).collect(),
+            lost: lost.into_iter().filter(|_| !facts.is_loading).collect(),
             known: proposer.floor(),
             tenure: proposer.tenure(),
             is_master: facts.is_master,

@@ -17,7 +17,7 @@ pub struct Summary {
     pub serial: u64,
     /// The incarnations whose acknowledged writes it holds.
     pub covers: Vec<Id>,
-    /// Its incarnations in the newest record whose writes it may lack.
+    /// Its incarnations in recent records whose writes it may lack.
     pub lost: Vec<Id>,
     /// The ballot of the newest record that it knows to be committed.
     pub known: Ballot,

@@ -60,10 +60,13 @@ impl Proposer {
     /// A node that has just started.
     pub fn new(journal: Journal, incarnation: Id, stands_in_for: Vec<Id>) -> Proposer {
         let records = journal.committed.iter().chain(&journal.proposed);
-        let newest = records.max_by_key(|record| record.stamp()).cloned();
+        let last = records.max_by_key(|record| record.stamp());
+        // The voters tell whether a proposal has reached them. Building on a removal that has not would pass over a
+        // member that has the data.
+        let newest = journal.committed.as_ref().filter(|record| record.is_on).or(last).cloned();
         Proposer {
             me: Member { node: journal.node, incarnation, name: String::new() },
-            highest: newest.as_ref().map_or(journal.seal, |record| record.ballot.max(journal.seal)),
+            highest: last.map_or(journal.seal, |record| record.ballot.max(journal.seal)),
             journal,
             stands_in_for,
             newest,
@@ -229,6 +232,7 @@ impl Proposer {
     pub fn seal(&mut self, voters: Vec<Seat>) {
         let ballot = self.next_ballot();
         self.journal.seal = ballot;
+        self.journal.proposed.clone().iter().for_each(|record| self.see(record));
         let sealed = BTreeMap::from([(self.me.node, self.journal.proposed.clone())]);
         self.phase = Phase::Sealing { ballot, voters, sealed };
     }
@@ -236,7 +240,12 @@ impl Proposer {
     /// Takes the durable journal of a node that has sealed, and joins its seal if that is higher.
     pub fn handle_seal(&mut self, other: &Journal) {
         other.committed.iter().for_each(|record| self.learn(record));
-        other.proposed.iter().for_each(|record| self.see(record));
+        self.journal
+            .proposed
+            .clone()
+            .iter()
+            .chain(&other.proposed)
+            .for_each(|record| self.see(record));
         self.see_ballot(other.seal);
         if other.seal > self.journal.seal.max(self.floor()) {
             (self.journal.seal, self.phase) = (other.seal, Phase::Idle);

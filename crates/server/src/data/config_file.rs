@@ -175,6 +175,8 @@ fn read(path: &Path) -> Result<Vec<u8>, LoadError> {
     })
 }
 
+const EIO: i32 = 5;
+
 /// Replaces a configuration file: beside it, synced, renamed. Where a rename is impossible (a file
 /// that is mounted by itself into a container) it is written in place, after a copy was kept.
 /// Files that hold passwords are for their owner alone.
@@ -185,22 +187,38 @@ pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
         Err(_) if secret => 0o600,
         Err(_) => 0o644,
     };
+    match rename_over(path, text, mode) {
+        Ok(()) => super::snapshot::sync_folder_of(path),
+        // On a failing disk, writing in place would only destroy the old contents.
+        Err(error) if error.raw_os_error() == Some(EIO) => Err(error),
+        Err(error) => in_place(path, text, mode).map_err(|second| {
+            io::Error::new(
+                second.kind(),
+                format!("{error}; writing in place failed as well: {second}"),
+            )
+        }),
+    }
+}
+
+/// Like [`replace`], for a file that must never be torn. It fails rather than write in place.
+pub fn replace_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
+    rename_over(path, text, 0o644).and_then(|()| super::snapshot::sync_folder_of(path))
+}
+
+/// Reads such a file, and makes it durable: its writer may have been killed just after the rename.
+pub fn read_durably(path: &Path) -> io::Result<Vec<u8>> {
+    let text = os::fs::read(path)?;
+    // A failing disk is no reason to stay down. The next save reports it.
+    let _ = super::snapshot::sync_folder_of(path);
+    Ok(text)
+}
+
+fn rename_over(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     let mut temp = path.as_os_str().to_owned();
     temp.push(format!(".{}.tmp", os::process::id()));
     let temp = PathBuf::from(temp);
     let renamed = write_synced(&temp, text, mode).and_then(|()| os::fs::rename(&temp, path));
-    match renamed {
-        Ok(()) => super::snapshot::sync_folder_of(path),
-        Err(error) => {
-            let _ = os::fs::remove_file(&temp);
-            in_place(path, text, mode).map_err(|second| {
-                io::Error::new(
-                    second.kind(),
-                    format!("{error}; writing in place failed as well: {second}"),
-                )
-            })
-        }
-    }
+    renamed.inspect_err(|_| _ = os::fs::remove_file(&temp))
 }
 
 fn write_synced(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {

@@ -20,7 +20,8 @@ struct Files {
 
 impl SyncDisk for Files {
     fn save_state(&mut self, text: &str) -> Result<(), String> {
-        config_file::replace(&self.state, text.as_bytes(), false).map_err(|error| error.to_string())
+        config_file::replace_atomically(&self.state, text.as_bytes())
+            .map_err(|error| error.to_string())
     }
 
     fn save_votes(&mut self, text: &str) -> Result<(), String> {
@@ -43,7 +44,7 @@ impl SyncThread {
     /// Reads the files. A damaged one stops the start, because the node might otherwise serve without its group.
     pub fn open(node: &Node, suffix: &str) -> Result<SyncThread, String> {
         let state = os::folder().join(format!("redoubt-sync{suffix}"));
-        let saved = match os::fs::read(&state) {
+        let saved = match config_file::read_durably(&state) {
             Ok(text) => SyncFile::parse(&text).map(Some),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),

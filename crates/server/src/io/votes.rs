@@ -39,7 +39,7 @@ impl VotesFile {
         else {
             return Ok((file, Voters::default()));
         };
-        let voters = os::fs::read(&path)
+        let voters = config_file::read_durably(&path)
             .map_err(|error| error.to_string())
             .and_then(|text| Voters::parse(&text));
         let voters = voters.map_err(|why| {
@@ -66,7 +66,7 @@ impl VotesFile {
     /// Replaces the file durably.
     pub fn save(&mut self, text: &str) -> io::Result<()> {
         let path = self.lock(false).and_then(|path| path.ok_or(ErrorKind::ResourceBusy.into()));
-        let result = path.and_then(|path| config_file::replace(&path, text.as_bytes(), false));
+        let result = path.and_then(|path| config_file::replace_atomically(&path, text.as_bytes()));
         if let (false, Err(error)) =
             (std::mem::replace(&mut self.has_failed, result.is_err()), &result)
         {

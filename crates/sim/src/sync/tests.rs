@@ -71,6 +71,24 @@ fn a_seal_completes_although_a_lost_proposal_leaves_out_the_master() {
     });
 }
 
+#[test]
+fn a_removal_that_reached_no_voter_is_no_reason_to_accept_a_loss() {
+    survives(|world| {
+        world.must(0, &["CONFIG", "SET", "appendfsync", "no"]);
+        world.run_ms(300);
+        let proposals = world.lines(Some(0), "Proposing").len();
+        world.partition(&[0], &world.sentinels());
+        world.kill(1);
+        world
+            .expect(5000, "a removal", |world| world.lines(Some(0), "Proposing").len() > proposals);
+        world.power_off(0);
+        world.heal_all();
+        world.start(0);
+        world.run_ms(5000);
+        assert_eq!(field(world, 0, "sync_reason"), "missing-member");
+    });
+}
+
 /// The election ends while the old master may still answer reads.
 #[test]
 fn a_successor_waits_out_the_lease() {
@@ -90,6 +108,28 @@ fn a_successor_waits_out_the_lease() {
         assert_ne!(read.take(), Some(resp::Value::Null), "a stale read");
         world.heal_all();
     });
+}
+
+#[test]
+fn a_failing_disk_leaves_the_votes_as_they_were() {
+    survives(|world| {
+        let votes =
+            |world: &World| world.sim.disk(2).read_file("redoubt-votes-26379").unwrap().to_vec();
+        let before = votes(world);
+        world.disk_faults(2, |faults| faults.sync_fails = true);
+        fail_over(world, 0);
+        assert_eq!(votes(world), before);
+        crate::chaos::repair_all(world);
+    });
+}
+
+#[test]
+fn random_seeds_keep_the_promise() {
+    for seed in crate::tests::seeds(8) {
+        for topology in [Topology::Three, Topology::Two, Topology::Cluster] {
+            run(&Options::new(topology, seed)).assert_clean();
+        }
+    }
 }
 
 #[test]
