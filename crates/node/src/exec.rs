@@ -283,7 +283,7 @@ impl Node {
         let now = worker.now.unix();
         let expire = if from_master || session.importing || self.persistence.is_loading() {
             ExpireRule::Ignore
-        } else if self.is_replica() || self.paused(now, true) {
+        } else if self.is_replica() || (self.paused(now, true) && !self.expires_while_paused()) {
             ExpireRule::Hide
         } else {
             ExpireRule::Remove

@@ -175,7 +175,8 @@ impl Node {
             // A sentinel's orders come after its hello on the same connection.
             let is_hello =
                 spec.name == "publish" && args.at(1) == crate::command::pubsub::HELLO_CHANNEL;
-            let is_held_write = may_replicate && !is_hello;
+            let is_held_write =
+                (may_replicate && !is_hello) || self.read_must_wait(session, command, args);
             // Not even CLIENT PAUSE ALL keeps a replaced master from being demoted.
             let may_demote =
                 self.role.is_replaced() && !is_held_write && !flags.contains(Flags::READONLY);

@@ -82,6 +82,25 @@ impl Node {
         }
     }
 
+    /// A master in sync mode shows a key as expired only by logging its removal, or a successor with a slower clock would
+    /// revive it. It does so even under CLIENT PAUSE WRITE, but not while a handover or shutdown needs the log to end.
+    pub(crate) fn expires_while_paused(&self) -> bool {
+        self.in_sync().is_on() && !self.role.is_paused() && !self.shutdown.is_running()
+    }
+
+    /// Whether a pause of writes holds this read too; see [`Node::expires_while_paused`].
+    pub(crate) fn read_must_wait(
+        &self,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> bool {
+        self.in_sync().is_on()
+            && !self.is_replica()
+            && !self.expires_while_paused()
+            && touches(session, command, args) != Touches::Nothing
+    }
+
     /// Makes the reply of a command that is about to run wait for the members.
     #[inline]
     pub(crate) fn await_members(

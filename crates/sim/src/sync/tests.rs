@@ -124,6 +124,19 @@ fn a_failing_disk_leaves_the_votes_as_they_were() {
 }
 
 #[test]
+fn a_key_that_expires_during_a_pause_stays_expired() {
+    survives(|world| {
+        world.step_clock(1, -60_000);
+        world.must(0, &["SET", "key", "value", "PX", "200"]);
+        world.must(0, &["CLIENT", "PAUSE", "5000", "WRITE"]);
+        world.run_ms(300);
+        assert_eq!(world.must(0, &["GET", "key"]), resp::Value::Null);
+        fail_over(world, 0);
+        assert_eq!(world.must(1, &["GET", "key"]), resp::Value::Null);
+    });
+}
+
+#[test]
 fn random_seeds_keep_the_promise() {
     for seed in crate::tests::seeds(8) {
         for topology in [Topology::Three, Topology::Two, Topology::Cluster] {
