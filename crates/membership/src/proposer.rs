@@ -261,7 +261,8 @@ impl Proposer {
         let newest = self.newest().filter(|record| Some(record.ballot) < self.attempt())?;
         let is_read = match &self.phase {
             Phase::Reading { promised, .. } => {
-                (!self.is_sealed() || waived!(KeepSeals))
+                let may_ask_voters = !self.is_sealed() || waived!(KeepSeals);
+                may_ask_voters
                     && (newest.is_quorum(|id| promised.contains(&id)) || waived!(ReadFromQuorum))
             }
             Phase::Sealing { sealed, .. } => {

@@ -20,6 +20,7 @@ pub struct Voter {
 
 impl Voter {
     /// Its state on disk.
+    #[expect(clippy::misnamed_getters)] // Nobody may see the unsaved vote.
     pub fn vote(&self) -> &Vote {
         &self.durable
     }
