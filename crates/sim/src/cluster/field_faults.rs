@@ -172,7 +172,7 @@ fn a_silent_master_is_replaced_within_half_a_second_of_the_timeout() {
         world.power_off(0);
         world.run_ms(TIMEOUT - 10);
         assert!(!world.is_master(3));
-        world.expect(500, "a failover", |world| serving(world, 0) == [3]);
+        world.expect(10 + 500, "a failover", |world| serving(world, 0) == [3]);
     }
 }
 
