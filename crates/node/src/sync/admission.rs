@@ -66,6 +66,14 @@ impl Node {
             (Touches::Nothing, _) => None,
             // Clients still take this node for the master, so their reads go to the new one too.
             _ if self.is_replica() => hold(Hold::HandingOver),
+            // If this node never serves, a held write ends in a disconnect, and a router could not replay it.
+            (_, Access::Hold)
+                if session.info.is_router.load(std::sync::atomic::Ordering::Relaxed) =>
+            {
+                Some(Admission::Refuse(CommandError::new(
+                    "NOREPLICAS not-appointed: This master is not serving yet.",
+                )))
+            }
             (_, Access::Hold) => hold(Hold::Unconfirmed),
             // A read could lengthen the log that the successor has to finish.
             (_, Access::Serve) => hold(Hold::Draining),

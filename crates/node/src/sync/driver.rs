@@ -377,7 +377,10 @@ impl SyncDriver {
     fn prepare_to_serve(&self, node: &Node) -> Option<u64> {
         if node.is_replica() && self.exchange.is_none() {
             let _all = node.all_keys();
-            let _ = node.change_role(Input::Elected, Cause::new("the sync record", None));
+            // A demotion since this step began has ended the tenure.
+            if node.in_sync().demotions() == self.demotions {
+                let _ = node.change_role(Input::Elected, Cause::new("the sync record", None));
+            }
         }
         // A full sync may have begun just before the promotion.
         if node.is_replica()
