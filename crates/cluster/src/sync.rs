@@ -15,7 +15,7 @@ use crate::node::{Ix, Node};
 use crate::ops::{FailoverKind, Refused};
 use crate::save::Promise;
 use crate::slots::{SLOTS, SlotSet};
-use membership::{Moves, Peer, Record, Slots};
+use membership::{Ballot, Moves, Peer, Record, Slots};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
 
@@ -43,6 +43,12 @@ pub struct ShardState {
     pub is_member: bool,
     /// The appointed master is running.
     pub has_leader: bool,
+}
+
+impl ShardState {
+    fn tenure(&self) -> Option<Ballot> {
+        self.record.as_ref().filter(|_| self.leads).map(|record| record.ballot)
+    }
 }
 
 /// How the bus sees the record's master.
@@ -204,7 +210,7 @@ impl Cluster {
         } else {
             self.follow_appointed();
         }
-        self.settle_migrations(&ledger, old.leads && !state.leads);
+        self.settle_migrations(&ledger, old.leads && old.tenure() != state.tenure());
         if state.is_serving && !old.is_serving {
             self.drop_foreign_keys();
         }

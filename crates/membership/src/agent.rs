@@ -261,6 +261,9 @@ impl Agent {
             priority: Some(facts.priority).filter(|_| facts.unfit.is_none()),
             sees_vacancy,
             is_chosen: self.election.chosen_until.is_some(),
+            hands_over: proposer.floor().owner == facts.incarnation
+                && proposer.tenure().is_none()
+                && (facts.is_leaving || !facts.is_master),
             sealed: (proposer.journal().seal > proposer.floor())
                 .then(|| proposer.journal().clone()),
         }

@@ -39,6 +39,8 @@ pub struct Summary {
     pub sees_vacancy: bool,
     /// It is the target of a switchover.
     pub is_chosen: bool,
+    /// It has given up its tenure for such a target.
+    pub hands_over: bool,
     /// Its journal, while it is sealed.
     pub sealed: Option<Journal>,
 }

@@ -58,7 +58,7 @@ fn order(name: &std::ffi::CStr) {
     }
 }
 
-/// Threads that allocate apart from the data, which share one arena (`.cargo/config.toml`).
+/// Threads that allocate apart from the data, which share one arena (`crates/redoubt/src/allocator.rs`).
 #[derive(Clone, Copy)]
 pub enum Apart {
     /// Those that walk the stripes for a snapshot: their buffers come and go.

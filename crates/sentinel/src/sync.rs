@@ -248,7 +248,9 @@ fn announce(c: &mut Core, m: &mut Master) {
         }
     }
     if let Some((stamp, loss_epoch, copies)) = record {
-        let before = m.sync.committed.replace((stamp, loss_epoch)).unwrap_or_default();
+        // A loss in the first record that this process sees has been announced before.
+        let before =
+            m.sync.committed.replace((stamp, loss_epoch)).unwrap_or((Stamp::default(), loss_epoch));
         if before.0 != stamp {
             m.sync.heard_at = c.now();
             c.master_event(
@@ -350,8 +352,11 @@ pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
     let to = m.node.addr.clone();
     for which in all(m).into_iter().skip(1) {
         let Some(node) = which.node(m) else { continue };
-        let is_elected = report_of(c, node)
-            .is_some_and(|report| report.summary.tenure.is_some() || report.summary.is_chosen);
+        let is_elected = report_of(c, node).is_some_and(|Report { summary, .. }| {
+            // INFO can show that a node has taken over before its report does.
+            let is_outdated = node.role == Role::Master && !summary.is_master;
+            summary.tenure.is_some() || summary.is_chosen || is_outdated
+        });
         let is_ready = node.info_at.is_some()
             && !node.is_loading
             && node.sync.foreign.is_none()

@@ -147,6 +147,6 @@ fn unoptimised_install(root: &Path) -> Command {
     command.args(["install", "--quiet", "--locked", "--debug", "--root"]).arg(root);
     command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     command.env("CARGO_INCREMENTAL", "0");
-    command.env_remove("JEMALLOC_SYS_WITH_LG_QUANTUM").env_remove("JEMALLOC_SYS_WITH_MALLOC_CONF");
+    command.env_remove("JEMALLOC_SYS_WITH_LG_QUANTUM");
     command
 }

@@ -1,13 +1,14 @@
 //! The last steps of an atomic slot migration in sync mode. They replace giving and claiming; see [`membership::Ledger`].
 
 use super::{set_of, shard_of};
-use crate::api::Now;
+use crate::api::{LogLevel, Now};
 use crate::id::NodeId;
 use crate::machine::Cluster;
 use crate::moves::Fate;
 use crate::ops::{Refused, refuse};
 use crate::slots::SlotSet;
 use membership::{Export, Import, Ledger, Moves, Record, Slots};
+use std::collections::BTreeSet;
 
 /// How long commands wait for exported slots before they get `CLUSTERDOWN`.
 const DOUBT_MS: u64 = 3000;
@@ -91,9 +92,9 @@ impl Cluster {
         self.sync.moves.records.insert(shard, record.clone());
     }
 
-    /// Forgets the steps that are committed, or all of them if this master `is_deposed`.
-    pub(super) fn settle_migrations(&mut self, ledger: &Ledger, is_deposed: bool) {
-        if is_deposed {
+    /// Forgets the steps that are committed, or all of them if the tenure that began them `has_ended`.
+    pub(super) fn settle_migrations(&mut self, ledger: &Ledger, has_ended: bool) {
+        if has_ended {
             self.sync.moves = Moves::default();
             self.moves.outgoing.clear();
             self.view_version += 1;
@@ -101,14 +102,11 @@ impl Cluster {
         for (id, running) in
             self.moves.incoming.iter_mut().filter(|(_, running)| running.fate != Fate::Won)
         {
-            if is_deposed {
-                (running.fate, running.closing) = (Fate::Lost, false);
-            } else if ledger
-                .imports
-                .iter()
-                .any(|import| import.id == id.as_str() && import.taken.is_some())
-            {
+            let is_taken = |import: &Import| import.id == id.as_str() && import.taken.is_some();
+            if self.sync.state.leads && ledger.imports.iter().any(is_taken) {
                 (running.fate, running.closing) = (Fate::Won, false);
+            } else if has_ended {
+                (running.fate, running.closing) = (Fate::Lost, false);
             }
         }
         let mine = self.slots_of(self.me);
@@ -120,7 +118,16 @@ impl Cluster {
         let has_left = |shard: &&String| {
             is_settled && self.nodes.values().all(|node| shard_of(node) != **shard)
         };
-        let vanished = ledger.partners().filter(has_left).cloned().collect();
+        let vanished: BTreeSet<String> = ledger.partners().filter(has_left).cloned().collect();
+        if let Some(Export { to, .. }) = ledger.export.as_ref().filter(|_| self.sync.state.leads)
+            && vanished.contains(to)
+            && !self.sync.moves.vanished.contains(to)
+        {
+            let line = format!(
+                "+possible-loss Shard {to} was forgotten during a migration to it. Taking the slots back, without any writes that it accepted."
+            );
+            self.log(LogLevel::Warning, line);
+        }
 
         let (moves, incoming) = (&mut self.sync.moves, &self.moves.incoming);
         (moves.routed, moves.vanished) = (Slots(mine.ranges()), vanished);

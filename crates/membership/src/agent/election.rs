@@ -14,6 +14,8 @@ const OFFSETS_MS: u64 = 150;
 const TURN_MS: u64 = 400;
 /// How long the target of a switchover keeps trying.
 const CHOSEN_MS: u64 = 3000;
+/// How long the other members leave the election to that target.
+const HANDOVER_MS: u64 = 2000;
 /// Time for every running node to turn up: replicas reconnect once a second.
 pub(super) const GATHER_MS: u64 = 1500;
 
@@ -207,19 +209,16 @@ impl Agent {
         };
         let merit = |node: &Summary| {
             let is_running = record.has_incarnation(node.member.incarnation);
-            (
-                node.is_chosen,
-                is_running,
-                node.position.1,
-                node.priority.map(Reverse),
-                node.member.incarnation,
-            )
+            (is_running, node.position.1, node.priority.map(Reverse), node.member.incarnation)
         };
         let (me, rivals) =
             (self.summarize(), || self.roster.values().filter(|node| is_candidate(node)));
         let mut wait = rivals().filter(|node| merit(node) > merit(&me)).count() as u64 * TURN_MS;
         if rivals().any(|node| !node.sees_vacancy) {
             wait += OFFSETS_MS;
+        }
+        if self.roster.values().chain([&me]).any(|node| node.is_chosen || node.hands_over) {
+            wait += HANDOVER_MS;
         }
         // A file may have been rolled back unnoticed, so a restarted node gives the others time to bring more.
         let is_absent = |member: &Member| self.nodes().all(|node| node.member.node != member.node);

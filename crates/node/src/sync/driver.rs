@@ -1,14 +1,15 @@
 //! Runs the [`Agent`]: gathers its facts, applies its decisions to the role, the gate and the link, and saves its journal.
 
+mod durable;
+mod publish;
+
 use super::file::{Complete, DataFile, SyncFile};
-use super::settings::{Adopted, overruled, why_diverging};
-use super::{Access, Event, Published};
+use super::settings::{Adopted, why_diverging};
+use super::{Access, Event};
 use crate::role::Cause;
-use crate::{AofState, Message, Node, lock};
-use config::{AppendFsync, ReplicationMode};
-use membership::{
-    Agent, Ballot, Exchange, Facts, Id, Proposer, Record, Report, Request, Service, Voters,
-};
+use crate::{Message, Node, lock};
+use config::ReplicationMode;
+use membership::{Agent, Ballot, Exchange, Facts, Id, Proposer, Service, Voters};
 use replication::Binding;
 use replication::commit::InSync;
 use role::{Appointment, Input, RoleMachine};
@@ -412,172 +413,5 @@ impl SyncDriver {
         if link.bind(binding) || is_new {
             node.repl.wake_driver();
         }
-    }
-
-    /// Names the incarnations that some record may still list.
-    fn complete(&self, from: DataFile) -> Complete {
-        let proposer = self.agent.proposer();
-        let is_replaced = proposer
-            .committed()
-            .is_some_and(|record| record.has_incarnation(proposer.me().incarnation));
-        Complete {
-            incarnations: proposer
-                .covers()
-                .filter(|id| !is_replaced || *id == proposer.me().incarnation)
-                .collect(),
-            from,
-        }
-    }
-
-    /// Invariant: while the state file may call the AOF complete for this incarnation, only fsynced writes are acknowledged.
-    fn tend_completeness(&mut self, node: &Node) {
-        let (config, gate, me) = (
-            &node.shared_settings().config,
-            node.in_sync(),
-            self.agent.proposer().me().incarnation,
-        );
-        let is_always = config.appendonly
-            && config.appendfsync == AppendFsync::Always
-            && !config.no_appendfsync_on_rewrite;
-        let names_me = |file: &SyncFile| {
-            file.complete.as_ref().is_some_and(|complete| complete.incarnations.contains(&me))
-        };
-        self.completing.take_if(|(_, complete)| !complete.incarnations.contains(&me));
-        if self.has_stopped {
-            return;
-        }
-        // After a full sync or a divergence, a later file must not pass for the earlier incarnation's.
-        let proposer = self.agent.proposer();
-        self.file.complete.take_if(|complete| {
-            !node.persistence.is_loading()
-                && !proposer.covers().any(|id| complete.incarnations.contains(&id))
-        });
-        if !is_always || !self.agent.is_active() {
-            self.completing = None;
-            if names_me(&self.file) {
-                self.file.complete = None;
-            } else if gate.awaits_fsync()
-                && self.saved.as_ref() == Some(&self.file)
-                && self.disk_error.is_none()
-            {
-                gate.set_awaits_fsync(false, &node.log);
-            }
-        } else if !names_me(&self.file) && self.completing.is_none() {
-            gate.set_awaits_fsync(true, &node.log);
-            self.bind_link(node, node.now().mono());
-            if node.aof.state() == AofState::On && !node.persistence.is_loading() {
-                let from = DataFile {
-                    is_aof: true,
-                    history: String::new(),
-                    offset: node.log.offset_in_file(),
-                };
-                self.completing = Some((node.log.offset(), self.complete(from)));
-            }
-        }
-        if let Some((_, complete)) =
-            self.completing.take_if(|(offset, _)| node.log.synced_stream_offset() >= Some(*offset))
-        {
-            self.file.complete = Some(complete);
-        }
-    }
-
-    fn is_journal_saved(&self) -> bool {
-        let journal = &self.file.journal;
-        self.saved.as_ref().is_some_and(|SyncFile { journal: saved, complete, .. }| {
-            (saved.node, saved.seal, complete) == (journal.node, journal.seal, &self.file.complete)
-                && journal.proposed.iter().all(|record| saved.proposed.contains(record))
-        })
-    }
-
-    /// True if the file was written. A node that has never been in sync mode has none.
-    fn save(&mut self, disk: &mut dyn SyncDisk) -> bool {
-        let is_due = self.saved.as_ref().map_or(self.agent.is_active(), |saved| {
-            *saved != self.file || self.disk_error.is_some()
-        });
-        if is_due {
-            self.disk_error = disk.save_state(&membership::encode(&self.file)).err();
-            if self.disk_error.is_none() {
-                self.saved = Some(self.file.clone());
-            }
-        }
-        is_due
-    }
-
-    /// Shows the results to workers and voters. True if another step should follow at once.
-    fn publish(&mut self, node: &Node, now: MonoMs, disk: &mut dyn SyncDisk) -> bool {
-        let mut report = self.agent.report(self.is_journal_saved());
-        if self.exchange.is_none() {
-            report.callers = lock(&node.sync.callers).keys().cloned().collect();
-        }
-        let tenure = self.agent.record().zip(self.agent.proposer().tenure());
-        let shown = Published {
-            report: Some(report.clone()),
-            trouble: report.trouble.clone().or(self.adopted.is_overruled.then(overruled)),
-            is_bound: self.agent.is_bound(),
-            is_member: self.agent.is_member(),
-            appointment: tenure.map(|(record, ballot)| appointment(record.group, ballot)),
-            successors: self.agent.successors(),
-            copies: self.agent.copies(),
-            has_stopped: false,
-        };
-        let before =
-            std::mem::replace(&mut *lock(&node.sync.published), shown).report.unwrap_or_default();
-        let is_news = report != before && (report.is_active || before.is_active);
-        if is_news {
-            log_changes(node, &before, &report);
-            if self.exchange.is_none() {
-                node.ring_sentinels();
-            }
-        }
-        self.send_envelopes(node, now, &report, disk) || is_news
-    }
-}
-
-fn describe(record: &Record) -> String {
-    let members: Vec<String> =
-        record.members.iter().map(|member| member.name.escape_debug().to_string()).collect();
-    format!(
-        "epoch {}, version {}, {} voters, members {}",
-        record.ballot.epoch,
-        record.version,
-        record.voters.len(),
-        members.join(" ")
-    )
-}
-
-fn log_changes(node: &Node, before: &Report, report: &Report) {
-    if let Some(record) = report.committed.as_ref().filter(|_| report.committed != before.committed)
-    {
-        node.host.log(2, &format!("Sync record: {}", describe(record)));
-        if record.loss_epoch > before.committed.as_ref().map_or(0, |record| record.loss_epoch) {
-            node.host.log(
-                3,
-                &format!(
-                    "+possible-loss Epoch {} began without a copy that was known to be complete.",
-                    record.loss_epoch
-                ),
-            );
-        }
-    }
-    match report.request.as_ref().filter(|_| report.request != before.request) {
-        Some(Request::Promise(ballot)) => {
-            node.host.log(2, &format!("Asking the voters for epoch {}", ballot.epoch))
-        }
-        Some(Request::Accept(record)) => {
-            node.host.log(1, &format!("Proposing {}", describe(record)))
-        }
-        None => {}
-    }
-    if report.summary.sealed.is_some() && before.summary.sealed.is_none() {
-        node.host.log(
-            3,
-            "Most voters are gone: sealing the sync record in order to move it to new ones.",
-        );
-    }
-    if let Some(trouble) = report.trouble.as_ref().filter(|_| report.trouble != before.trouble) {
-        node.host.log(
-            2,
-            &format!("Sync state {}: {} {}", trouble.reason, trouble.detail, trouble.remedy),
-        );
     }
 }

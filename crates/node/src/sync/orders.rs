@@ -22,11 +22,12 @@ impl Node {
         let shown = lock(&self.sync.published).clone();
         let is_same = self.role.ask(|role| role.master() == master);
         let is_appointed = shown.appointment.is_some() && !self.is_replica();
+        let is_chosen = shown.report.is_some_and(|report| report.summary.is_chosen);
         match master {
             _ if is_same && (master.is_some() || is_appointed) => return Ok(()),
             _ if !shown.is_bound => {}
             // Whatever the address, the handshake admits only an appointed master.
-            Some(_) if client.is_sentinel() && !is_appointed => {}
+            Some(_) if client.is_sentinel() && !is_appointed && !is_chosen => {}
             _ if shown.is_member || client.is_sentinel() => return Err(FENCED),
             _ => self.sync.send(Event::Leave),
         }

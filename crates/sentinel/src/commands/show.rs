@@ -318,7 +318,7 @@ const HELP: &[&str] = &[
     "    Show or change the sentinel's intervals and timeouts, in milliseconds.",
     "GET-MASTER-ADDR-BY-NAME <master-name>",
     "    Show the current master's address.",
-    "FAILOVER <master-name>",
+    "FAILOVER <master-name> [COORDINATED|ACCEPT-LOSS]",
     "    Let a replica take over although the master is not down.",
     "FLUSHCONFIG",
     "    Write settings and state to the sentinel's file now.",

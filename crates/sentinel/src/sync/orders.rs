@@ -34,6 +34,7 @@ fn best_member(c: &Core, m: &Master) -> Option<Which> {
 }
 
 fn give(c: &mut Core, m: &mut Master, which: &Which, order: Order, may_force: bool) {
+    crate::history::record(c, m, "requested", "");
     let from = committed(c, m).map(|record| record.ballot).unwrap_or_default();
     which.node_mut(m).into_iter().for_each(|node| node.sync.order = Some(order));
     (m.sync.switchover, m.deadline) =

@@ -240,7 +240,7 @@ pub fn help(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
             "    Unassign slots.",
             "DELSLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...]",
             "    Unassign slot ranges.",
-            "FAILOVER [FORCE|TAKEOVER]",
+            "FAILOVER [FORCE|TAKEOVER|ACCEPT-LOSS]",
             "    Make this replica take its master's place.",
             "FORGET <node-id>",
             "    Forget a node.",

@@ -1,0 +1,92 @@
+//! Shows the driver's results to workers, voters and the log.
+
+use super::{SyncDisk, SyncDriver, appointment};
+use crate::sync::Published;
+use crate::sync::settings::overruled;
+use crate::{Node, lock};
+use membership::{Record, Report, Request};
+use stdx::MonoMs;
+
+impl SyncDriver {
+    /// True if another step should follow at once.
+    pub(super) fn publish(&mut self, node: &Node, now: MonoMs, disk: &mut dyn SyncDisk) -> bool {
+        let mut report = self.agent.report(self.is_journal_saved());
+        if self.exchange.is_none() {
+            report.callers = lock(&node.sync.callers).keys().cloned().collect();
+        }
+        let tenure = self.agent.record().zip(self.agent.proposer().tenure());
+        let shown = Published {
+            report: Some(report.clone()),
+            trouble: report.trouble.clone().or(self.adopted.is_overruled.then(overruled)),
+            is_bound: self.agent.is_bound(),
+            is_member: self.agent.is_member(),
+            appointment: tenure.map(|(record, ballot)| appointment(record.group, ballot)),
+            successors: self.agent.successors(),
+            copies: self.agent.copies(),
+            has_stopped: false,
+        };
+        let before =
+            std::mem::replace(&mut *lock(&node.sync.published), shown).report.unwrap_or_default();
+        let is_news = report != before && (report.is_active || before.is_active);
+        if is_news {
+            log_changes(node, &before, &report);
+            if self.exchange.is_none() {
+                node.ring_sentinels();
+            }
+        }
+        self.send_envelopes(node, now, &report, disk) || is_news
+    }
+}
+
+fn describe(record: &Record) -> String {
+    let members: Vec<String> =
+        record.members.iter().map(|member| member.name.escape_debug().to_string()).collect();
+    format!(
+        "epoch {}, version {}, {} voters, members {}",
+        record.ballot.epoch,
+        record.version,
+        record.voters.len(),
+        members.join(" ")
+    )
+}
+
+fn log_changes(node: &Node, before: &Report, report: &Report) {
+    if let Some(record) = report.committed.as_ref().filter(|_| report.committed != before.committed)
+    {
+        node.host.log(2, &format!("Sync record: {}", describe(record)));
+        let is_news = match &before.committed {
+            Some(old) => old.loss_epoch != record.loss_epoch,
+            None => report.summary.tenure.is_some(),
+        };
+        if is_news && record.loss_epoch > 0 {
+            node.host.log(
+                3,
+                &format!(
+                    "+possible-loss Epoch {} began without a copy that was known to be complete.",
+                    record.loss_epoch
+                ),
+            );
+        }
+    }
+    match report.request.as_ref().filter(|_| report.request != before.request) {
+        Some(Request::Promise(ballot)) => {
+            node.host.log(2, &format!("Asking the voters for epoch {}", ballot.epoch))
+        }
+        Some(Request::Accept(record)) => {
+            node.host.log(1, &format!("Proposing {}", describe(record)))
+        }
+        None => {}
+    }
+    if report.summary.sealed.is_some() && before.summary.sealed.is_none() {
+        node.host.log(
+            3,
+            "Most voters are gone: sealing the sync record in order to move it to new ones.",
+        );
+    }
+    if let Some(trouble) = report.trouble.as_ref().filter(|_| report.trouble != before.trouble) {
+        node.host.log(
+            2,
+            &format!("Sync state {}: {} {}", trouble.reason, trouble.detail, trouble.remedy),
+        );
+    }
+}
