@@ -328,12 +328,13 @@ def test_threads_keep_to_their_cpus(world):
         PRODUCT, f"server_cpulist {first}", f"bio_cpulist {last}", f"bgsave_cpulist {last}", "appendonly yes",
     )
     main = Path(f"/proc/{node.pid}/comm").read_text().strip()
+    # One worker for one CPU, and that is the main thread. SAVE starts its standby.
+    assert "worker" not in allowed_cpus(node)
     assert node.cmd("SAVE") == "OK"
     seen = allowed_cpus(node)
     assert [seen[name] for name in (main, "cron", "link")] == [{first}] * 3
     assert [seen[name] for name in ("aof", "free", "snapshot")] == [{last}] * 3
-    # One worker for one CPU, and that is the main thread.
-    assert "worker" not in seen
+    wait_until(lambda: allowed_cpus(node).get("worker") == {first}, "the standby has the server's CPU")
     assert node.cmd("BGREWRITEAOF")
     wait_until(lambda: allowed_cpus(node)["snapshot"] == {first}, "a rewrite has the CPUs of the server, as it has no own")
 

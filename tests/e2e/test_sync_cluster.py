@@ -98,7 +98,10 @@ def test_the_tools_create_grow_and_shrink_a_cluster(world):
     assert [replication(node)["sync_copies"] for node in nodes[:3]] == ["2"] * 3
     ledger = Ledger.on_cluster(nodes[:6])
     entry, new, retired = address(nodes[1]), nodes[6], nodes[0]
+    library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
+    nodes[1].cmd("FUNCTION", "LOAD", library)
     manage("add-node", address(new), entry)
+    assert new.cmd("FCALL", "one", 0) == 1
     manage("add-node", address(nodes[7]), entry, "--cluster-slave", "--cluster-master-id", node_id(new))
     manage("reshard", entry, "--cluster-from", node_id(retired), "--cluster-to", node_id(new), "--cluster-slots", 4000)
     assert new.cmd("GET", "{b}first") == "1"

@@ -52,6 +52,9 @@ def test_a_directory_changes_its_mode_and_keeps_it_on_other_ports(world):
         if not words:
             cli(up, master, "config", "set", "replication-mode", "async")
             up.until("it is async", lambda status: status["ready"] and not copies(status))
+            up.on_dir("down")
+            up.up()
+            assert "replicates asynchronously (mixed-modes)" in up.on_dir("status").stdout
 
 
 def test_sync_needs_three_sentinels(world):

@@ -37,7 +37,7 @@ impl Problem {
 /// A data node's report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncStatus {
-    /// The mode in force: `sync`, or `async` while a switch is pending.
+    /// The mode in force: `sync`, or `async` while a switch is pending or overruled.
     pub mode: String,
     /// A mode that was requested and is not in force yet.
     pub pending: Option<String>,
@@ -87,6 +87,11 @@ impl SyncStatus {
         self.mode == "sync"
     }
 
+    /// True if the node's configuration asks for sync mode, but its group has switched that off.
+    pub fn is_overruled(&self) -> bool {
+        !self.is_in_force() && self.pending.is_none()
+    }
+
     /// True for a master that refuses writes.
     pub fn blocks_writes(&self) -> bool {
         self.is_in_force() && self.master && self.state == "blocked"
@@ -102,6 +107,7 @@ impl SyncStatus {
         let copies =
             format!("{} {}", self.copies, if self.copies == 1 { "copy" } else { "copies" });
         match self.master {
+            _ if self.is_overruled() => "off".into(),
             _ if !self.is_in_force() => "pending".into(),
             true if self.state == "ok" => copies,
             true => format!("{copies}, {}", self.state),
@@ -115,6 +121,7 @@ impl SyncStatus {
         let what = match &self.pending {
             _ if self.blocks_writes() => "refuses writes".into(),
             Some(mode) => format!("has not switched to {mode} mode yet"),
+            None if self.is_overruled() => "replicates asynchronously".into(),
             None if self.state == "ok" => return None,
             None if self.master => "holds the only copy".into(),
             None => "does not count as a copy".into(),

@@ -91,6 +91,8 @@ pub struct Poll {
     pub from: String,
     /// The node's, as the voter knows it.
     pub to: String,
+    /// The sentinel's name for the group, for messages to operators.
+    pub group_name: String,
     /// The voter's state on disk.
     pub vote: Vote,
     /// Its last attempt to save failed.

@@ -335,6 +335,7 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
     Some(Poll {
         from: hello::own_address(c, local),
         to: name_of(c, node),
+        group_name: m.name.clone(),
         is_master: node.link == m.node.link && m.failover.is_idle() && m.node.s_down.is_none(),
         master_is_down: m.node.s_down.is_some() && c.tilt.is_none() && is_followed,
         quorum: m.quorum as usize,

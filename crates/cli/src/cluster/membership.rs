@@ -54,7 +54,9 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         say::plain("Dry run: nothing has been changed.\n");
         return Ok(());
     }
-    if master.is_none() {
+    // In sync mode a node has no voters, and so accepts no writes, until it has joined.
+    let needs_voters = master.is_none() && newcomer.sync.is_some();
+    if master.is_none() && !needs_voters {
         bring_functions(&mut group.members[0], &mut newcomer)?;
     }
     say::heading(&format!(">>> Send CLUSTER MEET to node {new} to make it join the cluster."));
@@ -68,6 +70,12 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         create::follow(&mut group, last, master)?;
     }
     settle(&mut group)?;
+    if needs_voters {
+        let last = group.members.len() - 1;
+        sync::wait_for_master(&mut group, last)?;
+        let (old, new) = group.members.split_at_mut(last);
+        bring_functions(&mut old[0], &mut new[0])?;
+    }
     sync::wait_for_copies(&mut group)?;
     sync::check(&group);
     say::good("[OK] New node added correctly.");

@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// Whether any node is in sync mode or switching to it.
 pub fn is_used(group: &Group) -> bool {
-    group.members.iter().any(|member| member.sync.is_some())
+    group.members.iter().any(|member| member.sync.as_ref().is_some_and(|sync| !sync.is_overruled()))
 }
 
 /// A master without slots has nothing to protect.
@@ -79,6 +79,13 @@ pub fn wait_for_copies(group: &mut Group) -> Result<(), Stop> {
     settle(group, |group| {
         let members = group.members.iter().filter(|member| holds_data(group, member));
         members.filter_map(|member| member.sync.as_ref()).all(|sync| sync.is_ready())
+    })
+}
+
+/// Waits, for a limited time, until a new master has its record and accepts writes.
+pub fn wait_for_master(group: &mut Group, index: usize) -> Result<(), Stop> {
+    settle(group, |group| {
+        group.members[index].sync.as_ref().is_none_or(|sync| !sync.blocks_writes())
     })
 }
 

@@ -331,7 +331,8 @@ impl Supervisor {
     fn request_sync(&self, snapshot: &Snapshot) -> bool {
         let mut has_asked = false;
         for node in &snapshot.nodes {
-            if self.wants_sync && node.role_text() == "master" && node.sync.is_none() {
+            let is_async = node.sync.as_ref().is_none_or(|sync| sync.is_overruled());
+            if self.wants_sync && node.role_text() == "master" && is_async {
                 // After a failure the next round asks again.
                 let _ = link::connect(node.member.port, self.model.plan.password.as_deref())
                     .and_then(|mut link| link.call(&["CONFIG", "SET", "replication-mode", "sync"]));

@@ -94,6 +94,30 @@ fn claim(epoch: u64, base: u64, refused: u64, slots: &SlotSet) -> Body {
 }
 
 #[test]
+fn a_hold_ends_with_the_ballot_of_its_sync_record() {
+    let (mut bench, ..) = bench();
+    let shard = bench.machine.sync_peers()[id(b'5').as_str()].shard.clone();
+    let lead = |bench: &mut Bench, epoch, version| {
+        let mut record = membership::Record { version, ..Default::default() };
+        record.ballot.epoch = epoch;
+        let state = crate::ShardState {
+            shard: shard.clone(),
+            is_on: true,
+            record: Some(record),
+            leads: true,
+            is_serving: true,
+            ..Default::default()
+        };
+        bench.machine.set_shard_state(bench.now, state);
+        bench.machine.serves(150)
+    };
+    assert!(lead(&mut bench, 1, 0));
+    bench.machine.hold_slots(bench.now, id(b'e'), &(100..=200).collect(), &id(b'1')).unwrap();
+    assert!(!lead(&mut bench, 1, 1));
+    assert!(lead(&mut bench, 3, 0));
+}
+
+#[test]
 fn a_source_holds_gives_and_lets_go() {
     let (mut bench, one, _) = bench();
     let (name, slots) = (id(b'e'), (100..=200).collect::<SlotSet>());

@@ -67,8 +67,12 @@ impl Agent {
     }
 
     fn or_accept_loss(&self, remedy: &str) -> String {
-        let command =
-            if self.in_cluster() { "CLUSTER FAILOVER" } else { "SENTINEL FAILOVER <name>" };
+        let name = self.polls.values().next().map_or("<name>", |poll| &poll.group_name);
+        let command = if self.in_cluster() {
+            "CLUSTER FAILOVER"
+        } else {
+            &format!("SENTINEL FAILOVER {name}")
+        };
         format!(
             "{remedy} If that is impossible, stop the old master and run {command} ACCEPT-LOSS."
         )

@@ -300,3 +300,68 @@ impl InSync {
         (self.latency.0.load(SeqCst), self.latency.1.load(SeqCst))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ReplId;
+
+    /// A master that waits for the incarnations 1 and 2, which have its whole log.
+    fn master() -> (InSync, Log) {
+        let (gate, log) = (InSync::default(), Log::new(ReplId::NONE, 1 << 20));
+        log.create_backlog(ReplId::NONE);
+        gate.set_on(true);
+        assert!(gate.serve(0, BTreeSet::from([1, 2])));
+        ack(&gate, &log, &[1, 2]);
+        (gate, log)
+    }
+
+    fn ack(gate: &InSync, log: &Log, members: &[u64]) {
+        members.iter().for_each(|member| gate.ack(ConnId(*member), *member, log.offset()));
+        gate.advance(log, || 0);
+    }
+
+    fn write_nothing(gate: &InSync, log: &Log) -> Copies {
+        let mut copies = Copies::default();
+        gate.add_write(&mut copies, log);
+        gate.resolve(&mut copies, log, || 0);
+        copies
+    }
+
+    #[test]
+    fn even_a_write_without_effect_waits_for_every_member() {
+        let (gate, log) = master();
+        let copies = write_nothing(&gate, &log);
+        ack(&gate, &log, &[1, 3]);
+        assert!(!gate.releases(copies));
+        ack(&gate, &log, &[2]);
+        assert!(gate.releases(copies));
+    }
+
+    #[test]
+    fn a_lease_runs_from_the_start_of_its_round_trip() {
+        let (gate, log) = master();
+        let reads_at_once = |ms: u64| {
+            let mut copies = gate.for_read();
+            gate.resolve(&mut copies, &log, || ms * 1000);
+            let is_released = gate.releases(copies);
+            ack(&gate, &log, &[1, 2]);
+            is_released
+        };
+        assert_eq!(
+            [1000, 1050, 1200, 1399, 1598].map(reads_at_once),
+            [false, true, false, true, true]
+        );
+    }
+
+    #[test]
+    fn a_demotion_discards_uncommitted_replies_for_good() {
+        let (gate, log) = master();
+        let copies = write_nothing(&gate, &log);
+        gate.stop(&log, true);
+        assert!(!gate.serve(0, BTreeSet::new()));
+        assert!(gate.serve(1, BTreeSet::new()));
+        ack(&gate, &log, &[1, 2]);
+        assert!(gate.discards(copies) && !gate.releases(copies));
+    }
+}

@@ -137,6 +137,49 @@ fn a_key_that_expires_during_a_pause_stays_expired() {
 }
 
 #[test]
+fn a_switchover_holds_one_election() {
+    for seed in crate::tests::seeds(6) {
+        let options = Options::new(Topology::Three, seed);
+        let mut world = options.start();
+        let elections = |world: &World| world.lines(None, "Asking the voters").len();
+        for _ in 0..4 {
+            wait_for_start(&mut world, &options).unwrap();
+            let (before, old) = (elections(&world), world.masters());
+            // The other replica hears of the vacancy before the target hears from the master.
+            world.must(3, &["SENTINEL", "FAILOVER", group::NAME, "COORDINATED"]);
+            world.expect(3000, "the demotion", |world| !world.is_master(old[0]));
+            let target = world.follows(old[0]).unwrap();
+            world.stall(target);
+            world.run_ms(200);
+            world.resume(target);
+            world.run_ms(3000);
+            assert_eq!(
+                (elections(&world), world.masters()),
+                (before + 1, vec![target]),
+                "seed {seed}"
+            );
+        }
+        world.assert_clean();
+    }
+}
+
+#[test]
+fn a_restart_does_not_announce_an_old_loss_again() {
+    let options = Options { persistence: Persistence::Off, ..Options::new(Topology::Two, 1) };
+    let mut world = options.start();
+    let mut restart = |hosts: &[usize]| {
+        wait_for_start(&mut world, &options).unwrap();
+        hosts.iter().for_each(|host| world.kill(*host));
+        hosts.iter().for_each(|host| world.start(*host));
+        world.run_ms(8000);
+        world.lines(None, "+possible-loss").len()
+    };
+    let announced = restart(&[0, 1]);
+    assert!(announced > 0);
+    assert_eq!(restart(&[1, 2]), announced);
+}
+
+#[test]
 fn random_seeds_keep_the_promise() {
     for seed in crate::tests::seeds(8) {
         for topology in [Topology::Three, Topology::Two, Topology::Cluster] {

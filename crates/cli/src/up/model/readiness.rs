@@ -37,8 +37,11 @@ impl Model {
         } else {
             self.missing_in_group(master)
         };
-        let is_sync =
-            self.members.iter().filter_map(|m| m.node.as_ref()).any(|facts| facts.sync.is_some());
+        let is_sync = self
+            .members
+            .iter()
+            .filter_map(|m| m.node.as_ref()?.sync.as_ref())
+            .any(|sync| !sync.is_overruled());
         for member in self.members.iter().filter(|member| member.state() == MemberState::Running) {
             let lack = match (&member.node, &member.sentinel) {
                 (Some(node), _) if is_sync => self.missing_for_sync(member, node),
