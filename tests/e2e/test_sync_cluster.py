@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from harness import PATIENCE, PRODUCT, wait_until
+from harness import PATIENCE, PRODUCT, encode, wait_until
 from sync_support import (
     PERSISTENCE, RECOVERY, SYNC, Ledger, others, owner_of, redoubt, replication, start_all, sync_cluster,
     wait_fields, wait_in_sync,
@@ -48,6 +48,24 @@ def test_failover(world):
     replica.restart()
     assert master in wait_in_sync(nodes, 3)
     ledger.verify()
+
+
+@FULL
+def test_a_busy_subscriber_never_hears_of_a_discarded_write(world):
+    nodes = sync_cluster(world, "cluster-node-timeout 700", "notify-keyspace-events KA", "busy-reply-threshold 60000")
+    master = owner_of(nodes, nodes[0].cmd("CLUSTER", "KEYSLOT", "b"))
+    writer, subscriber = master.raw(), master.raw()
+    subscriber.command("HELLO", 3)
+    subscriber.command("SUBSCRIBE", "__keyspace@0__:b")
+    script = """redis.log(redis.LOG_WARNING, 'the script runs')
+        local began = os.clock() while os.clock() < began + 6 do end redis.call('SET', KEYS[1], 'v')"""
+    writer.send(encode("EVAL", script, 1, "b"))
+    wait_until(lambda: "the script runs" in master.log(), "the script runs")
+    # Pushes to this connection are postponed until SAVE has had the script's stripe.
+    subscriber.send(encode("SAVE"))
+    wait_fields(master, role="slave")
+    assert writer.read_all() == b""
+    assert b"keyspace" not in subscriber.read_all()
 
 
 @FULL

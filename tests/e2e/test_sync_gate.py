@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from harness import RespError, encode, wait_until
+from harness import PRODUCT, RespError, encode, wait_until
 from sync_support import is_silent, others, sync_group, wait_fields, wait_healthy
 
 pytestmark = pytest.mark.redoubt_only
@@ -68,6 +68,52 @@ def test_pushes_and_blocking_pops_wait_for_the_replica(world):
     replica.resume()
     assert [listener.read()[0] for listener in listeners.values()] == list(listeners)
     assert [writer.read() for _ in range(6)][-1] == [1, b"OK", 1, 1]
+
+
+def test_errors_of_blocked_commands_wait_for_the_replica(world):
+    master, replica = patient_pair(world)
+    master.cmd("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+    blocked = {
+        "NOGROUP": send(master, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"),
+        "WRONGTYPE": send(master, "BLMOVE list text LEFT LEFT 0"),
+    }
+    master.wait_blocked(2)
+    master.cmd("SET", "commits", "what XREADGROUP has written")
+    replica.pause()
+    writer = send(master, "DEL s", "SET text v", "RPUSH list job")
+    wait_executed(master, "rpush")
+    assert_held({"DEL": writer, **blocked})
+    replica.resume()
+    assert [str(connection.read()).split()[0] for connection in blocked.values()] == list(blocked)
+
+
+def test_migrate_sends_and_deletes_only_with_the_replica(world):
+    master, replica = patient_pair(world)
+    target = world.server(PRODUCT)
+    target.cmd("CLIENT", "PAUSE", 600000, "WRITE")
+    replica.pause()
+    writer = send(master, "SET k new")
+    wait_executed(master, "set")
+    mover = send(master, f"MIGRATE {target.ip} {target.port} k 0 600000")
+    assert_held({"SET": writer, "MIGRATE": mover})
+    assert target.info("clients")["blocked_clients"] == "0", "an uncommitted value was sent"
+    replica.resume()
+    target.wait_blocked(1)
+    replica.pause()
+    target.cmd("CLIENT", "UNPAUSE")
+    wait_until(lambda: "db0" not in master.info("keyspace"), "the key is deleted")
+    assert_held({"MIGRATE": mover})
+    replica.resume()
+    assert (mover.read(), replica.cmd("GET", "k"), target.cmd("GET", "k")) == (b"OK", None, "new")
+
+
+def test_a_member_does_not_reload_older_data(world):
+    master, replica = patient_pair(world)
+    replica.cmd("SAVE")
+    master.cmd("SET", "k", "new")
+    for line in ("DEBUG RELOAD NOSAVE", "DEBUG LOADAOF"):
+        assert str(send(replica, line).read()).startswith("FENCED")
+    assert replica.cmd("GET", "k") == "new"
 
 
 def test_an_expiry_waits_for_the_replica(world):

@@ -100,11 +100,14 @@ fn names_defaults_and_mutability() {
         "max-new-tls-connections-per-cycle",
         "replica-aof-memory-max",
         "replica-sync-spill-max",
+        "replication-mode",
         "server-cpulist",
         "set-max-listpack-entries",
         "set-max-listpack-value",
         "shutdown-handover",
         "snapshot-memory-max",
+        "sync-ack-timeout",
+        "sync-min-copies",
         "threads",
     ];
     assert_eq!(newer, expected);

@@ -19,6 +19,7 @@ use crate::script::Later;
 use crate::{Message, Next, Node, NodeCtx, Session, Worker, lock};
 use commands::{Flags, keys_of};
 use keyspace::WatchFlag;
+use replication::commit::Copies;
 use resp::{Args, OwnedArgs, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -39,6 +40,8 @@ pub struct Parcel {
     pub db: i64,
     /// One command for each key.
     pub commands: Vec<Vec<u8>>,
+    /// In sync mode it leaves, like a reply, only when the members have these values.
+    pub copies: Copies,
 }
 
 /// What has become of one command of a [`Parcel`].
@@ -142,7 +145,7 @@ impl Node {
         cx: &mut NodeCtx<'_, '_>,
         args: &Args<'_>,
         keys: Vec<Sent>,
-        parcel: Parcel,
+        mut parcel: Parcel,
         stay: bool,
     ) {
         let (db, ticket) = (cx.session.db, self.blocking.new_ticket());
@@ -164,6 +167,10 @@ impl Node {
         inner.on_the_way.insert(ticket, waiting);
         drop(inner);
         self.migrations.count.fetch_add(1, Relaxed);
+        if self.in_sync().is_on() && !self.is_replica() {
+            cx.session.copies = self.in_sync().for_read();
+            parcel.copies = cx.session.copies;
+        }
         cx.session.block(ticket, BlockedOn::Migration);
         self.host.carry(parcel, worker, ticket);
     }

@@ -238,6 +238,11 @@ fn reload(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             ));
         }
     }
+    if !save && cx.node.in_sync().is_on() {
+        return Err(CommandError::new(
+            "FENCED In sync mode, NOSAVE would discard acknowledged writes.",
+        ));
+    }
     with_writes_held(cx, "RELOAD", |node| node.host.reload(save, flush))
 }
 
@@ -359,6 +364,11 @@ fn crash(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn load_aof(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
+    if cx.node.in_sync().is_on() {
+        return Err(CommandError::new(
+            "FENCED In sync mode, LOADAOF could discard acknowledged writes.",
+        ));
+    }
     with_writes_held(cx, "LOADAOF", |node| node.host.load_aof())
 }
 

@@ -131,6 +131,7 @@ impl<'a> Order<'a> {
             auth: self.auth.clone(),
             db: self.db,
             commands,
+            copies: Default::default(),
         }
     }
 }

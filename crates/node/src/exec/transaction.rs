@@ -57,7 +57,12 @@ impl Node {
             drop(keys);
             session.multi = Some(multi);
             return match self.admit_again(worker, session, exec, args) {
-                Ok(()) => self.execute_transaction(worker, session, exec, args, reply, from_master),
+                Ok(()) => {
+                    if !session.importing {
+                        self.await_members(worker, session, exec, args);
+                    }
+                    self.execute_transaction(worker, session, exec, args, reply, from_master)
+                }
                 Err(Again::Held(reason)) => Next::Hold(reason),
                 Err(Again::Dropped) => Next::Close,
                 Err(Again::Refuse(error)) => self.refuse(session, Some(exec), &error, reply),

@@ -311,7 +311,7 @@ impl SyncDriver {
         node.sync.access.store(Access::Hold as u8, SeqCst);
         if self.agent.proposer().floor().owner != self.agent.proposer().me().incarnation {
             // A successor has switched the mode off, so what waits here is not in its log.
-            node.in_sync().stop(&node.log, false);
+            node.stop_serving(false);
         }
         node.in_sync().set_on(is_on);
         node.role_input(Input::Appointed(is_on.then_some(false)));
@@ -362,7 +362,7 @@ impl SyncDriver {
         }
         if service.is_none() && gate.is_serving() {
             let mut keys = node.all_keys();
-            gate.stop(&node.log, false);
+            node.stop_serving(false);
             node.end_waits_for_role(&mut keys);
             node.wake_gated_workers();
         } else if service == Some(Service::TimedOut) && before != service {

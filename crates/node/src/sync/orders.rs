@@ -50,9 +50,26 @@ impl Node {
         }
     }
 
+    /// Closes the gate. If that discards writes, pushes about them may still be on their way to it, so every
+    /// connection that listens is closed first. All stripes are held.
+    pub(super) fn stop_serving(&self, is_demoted: bool) {
+        let gate = self.in_sync();
+        if gate.is_serving() && !gate.is_drained(&self.log) {
+            for client in self.clients.all() {
+                let listens = client.is_subscribed()
+                    || !client.track().is_empty()
+                    || client.monitor.load(Relaxed);
+                if listens && !client.is_sentinel() {
+                    self.kill_client(&client);
+                }
+            }
+        }
+        gate.stop(&self.log, is_demoted);
+    }
+
     /// This master is about to become a replica. All stripes are held.
     pub(crate) fn end_tenure(&self) {
-        self.in_sync().stop(&self.log, true);
+        self.stop_serving(true);
         self.sync.access.store(Access::Hold as u8, SeqCst);
         self.wake_gated_workers();
         self.wake_sync();

@@ -136,7 +136,15 @@ fn take_over(node: &Node, host: String, port: u16) -> Parcel {
     });
     let mut command = Vec::new();
     encode_command(&mut command, &[b"CLUSTER".as_slice(), b"FAILOVER"]);
-    Parcel { host, port, timeout_ms: ANSWER_MS, auth, db: 0, commands: vec![command] }
+    Parcel {
+        host,
+        port,
+        timeout_ms: ANSWER_MS,
+        auth,
+        db: 0,
+        commands: vec![command],
+        copies: Default::default(),
+    }
 }
 
 /// The channels of the sentinels that can be asked.

@@ -9,6 +9,7 @@ use net::{Client, Stream};
 use node::{Answer, Broken, Delivery, Parcel};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
+use replication::commit::Dependency;
 use resp::{Value, encode_command};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -146,7 +147,26 @@ impl Courier {
 
     /// Tries a second time if the connection ended before anything was answered: the other side may
     /// have closed one that was kept.
+    /// False if the parcel's values are not committed within its timeout.
+    fn await_commit(&self, parcel: &Parcel) -> bool {
+        let node = &self.shared.node;
+        let mut needs = Dependency { copies: parcel.copies, ..Dependency::default() };
+        let began = node.now().mono();
+        while !node.may_send(&mut needs) {
+            if node.in_sync().discards(needs.copies)
+                || node.now().mono().since(began) >= parcel.timeout_ms
+            {
+                return false;
+            }
+            os::thread::sleep(Duration::from_millis(1));
+        }
+        true
+    }
+
     fn carry(&mut self, parcel: &Parcel) -> Delivery {
+        if !self.await_commit(parcel) {
+            return lost(Broken::Write);
+        }
         for last_try in [false, true] {
             let connection = match &mut self.connection {
                 Some(connection) => connection,

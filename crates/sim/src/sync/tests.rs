@@ -141,7 +141,7 @@ fn a_switchover_holds_one_election() {
     for seed in crate::tests::seeds(6) {
         let options = Options::new(Topology::Three, seed);
         let mut world = options.start();
-        let elections = |world: &World| world.lines(None, "Asking the voters").len();
+        let elections = |world: &World| world.lines(None, "Asking").len();
         for _ in 0..4 {
             wait_for_start(&mut world, &options).unwrap();
             let (before, old) = (elections(&world), world.masters());

@@ -32,9 +32,8 @@ impl EventLoop {
     }
 
     /// Keeps a push at the gate if it has to wait, or something before it does. False if it may leave.
-    pub(super) fn hold_push(&mut self, at: usize, bytes: &[u8]) -> bool {
+    pub(super) fn hold_push(&mut self, at: usize, mut needs: Dependency, bytes: &[u8]) -> bool {
         let (node, conn) = (&self.shared.node, &mut self.conns[at]);
-        let mut needs = node.push_dependency(&self.worker);
         // What a replica is told about its sync shows no data.
         // Nor does a hello, and sentinels must hear a master whose gate is closed.
         if conn.session.is_replica

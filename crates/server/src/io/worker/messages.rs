@@ -2,6 +2,10 @@
 
 use super::*;
 
+/// Errors that end a wait for keys and reveal nothing about them.
+const CANCELLATIONS: [&[u8]; 6] =
+    [b"-UNBLOCKED ", b"-NOTMASTER ", b"-MOVED ", b"-ASK ", b"-REDIRECT ", b"-CLUSTERDOWN "];
+
 impl EventLoop {
     pub(super) fn take_messages(&mut self) {
         let messages = self.shared.node.mailbox(self.worker.index).take();
@@ -163,6 +167,8 @@ impl EventLoop {
 
     fn push(&mut self, at: usize, bytes: &[u8]) {
         self.watch(at);
+        // Read before `killed`: a master that discards writes kills its listeners, and then ends the term.
+        let needs = self.shared.node.push_dependency(&self.worker);
         let conn = &mut self.conns[at];
         // CLIENT REPLY silences replies: a MONITOR line is one, a message is not.
         let silent = conn.session.is_monitor && conn.session.reply_mode == node::ReplyMode::Off;
@@ -182,7 +188,7 @@ impl EventLoop {
             }
             return;
         }
-        if !self.hold_push(at, bytes) {
+        if !self.hold_push(at, needs, bytes) {
             self.queue(at, bytes);
         }
         if let Some(conn) = self.conns.get_mut(at) {
@@ -207,8 +213,12 @@ impl EventLoop {
         let sent = if waiting.is_silenced { &[] } else { bytes };
         // XREAD writes nothing, and shows what was written just now.
         let shows_data = self.worker.gates_reads && matches!(waiting.on, BlockedOn::Keys(_));
-        let was_refused = position == Position::START && bytes.starts_with(b"-");
-        let awaits_members = matches!(waiting.on, BlockedOn::Keys(_)) && !was_refused;
+        let was_cancelled = refused || CANCELLATIONS.iter().any(|code| bytes.starts_with(code));
+        let awaits_members = match waiting.on {
+            BlockedOn::Keys(_) => !was_cancelled,
+            BlockedOn::Migration => true,
+            _ => false,
+        };
         self.shared.node.end_waiting(&mut self.worker, &mut conn.session, bytes, refused);
         let mut needs = Dependency::default();
         let copies = self.shared.node.copies_after_blocking(&mut conn.session);
