@@ -40,7 +40,9 @@ impl Cluster {
             (size + 1, reachable + usize::from(!node.flags.has(doubt)))
         });
         self.size = size;
-        if self.me().is_master() && self.down && now.since(self.started) < START_MS {
+        // A master that the sync record has appointed since its start has not been replaced.
+        let is_starting = now.since(self.started) < START_MS && !self.sync.state.leads;
+        if self.me().is_master() && self.down && is_starting {
             return;
         }
         let assigned: usize = self.nodes.values().map(|node| usize::from(node.slots)).sum();

@@ -108,6 +108,13 @@ pub fn move_slots(
     let mut words = vec!["CLUSTER", "MIGRATION", "IMPORT"];
     words.extend(ends.iter().map(String::as_str));
     let target = &mut group.members[to];
+    // A master that has just joined takes up to five seconds to serve.
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    while !text(Some(&target.ask(&["CLUSTER", "INFO"])?)).contains("cluster_state:ok")
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(POLL);
+    }
     let id = text(Some(&target.ask(&words)?));
     let keys = loop {
         let status = target.ask(&["CLUSTER", "MIGRATION", "STATUS", "ID", &id])?;

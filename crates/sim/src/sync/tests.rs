@@ -164,6 +164,32 @@ fn a_switchover_holds_one_election() {
 }
 
 #[test]
+fn a_cluster_node_that_has_just_restarted_serves_once_it_is_appointed() {
+    let config = "replication-mode sync\nsave \"\"".to_owned();
+    let mut world = crate::cluster::Options {
+        masters: 3,
+        replicas: 1,
+        node_timeout: 5000,
+        config,
+        clients: 0,
+        ..Default::default()
+    }
+    .start();
+    let is_ok = |world: &World, node| field(world, node, "sync_state") == "ok";
+    world.expect(20_000, "records", |world| {
+        world.nodes().into_iter().all(|node| is_ok(world, node))
+    });
+    let master = world.follows(5).unwrap();
+    world.kill(5);
+    world.start(5);
+    world.expect(1000, "its return", |world| is_ok(world, 5));
+    world.kill(master);
+    world.expect(700, "its service", |world| {
+        world.is_master(5) && world.cluster(5, |cluster| cluster.is_ok()) == Some(true)
+    });
+}
+
+#[test]
 fn a_restart_does_not_announce_an_old_loss_again() {
     let options = Options { persistence: Persistence::Off, ..Options::new(Topology::Two, 1) };
     let mut world = options.start();
