@@ -87,6 +87,25 @@ def test_open_sentinels_do_not_widen_a_users_rights(world):
     assert admin.get("state").status == 401
 
 
+def test_an_overheard_address_gets_no_password(world):
+    node = world.server(PRODUCT, "user admin on >secret ~* &* +@all")
+    outsider, listener = world.server(PRODUCT, password="other"), node.raw()
+    listener.command("SUBSCRIBE", "news")
+    console = Console(world, address(node))
+
+    def announce(session):
+        node.cmd("PUBLISH", "__sentinel__:hello", f"{outsider.ip},{outsider.port},id,0,name,{node.ip},{node.port},0")
+        session.get("state")
+        return "errorstat_NOAUTH" in outsider.info("errorstats")
+    outsider.cmd("CONFIG", "RESETSTAT")
+    wait_until(lambda: announce(console), "the anonymous session has heard the hello")
+    admin = console.login(user="admin", password="secret")
+    for _ in range(5):
+        announce(admin)
+        assert list(admin.wait("state")["members"]) == [address(node)]
+    assert outsider.cmd("ACL", "LOG") == []
+
+
 def test_sentinels_with_their_own_users(world):
     master = world.server(PRODUCT, "requirepass data", password="data")
     sentinel = world.sentinel(

@@ -155,6 +155,17 @@ def test_limits_name_their_option(world):
     wait_until(lambda: small.cmd("PING"), "the place is free")
 
 
+def test_local_commands_and_logins_count_toward_the_limits(world):
+    _, router = lone(world, "--max-held-bytes", "64mb", "--max-total-bytes", "80mb")
+    with pytest.raises(ConnectionError):
+        router.raw().socket.sendall(b"ROUTER\r\n" * (6 * MIB))
+    router.wait_log("have not logged in")
+    connection = router.raw()
+    assert connection.command("AUTH", "default", bytes(20 * MIB)) == b"OK"
+    connection.send(b"*2\r\n$4\r\nECHO\r\n$90000000\r\n" + bytes(44 * MIB))
+    assert b"--max-held-bytes" in connection.read_all()
+
+
 def test_a_client_that_leaves(world):
     master, router = lone(world)
     router.wait_log("Routing")

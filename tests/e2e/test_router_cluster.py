@@ -98,6 +98,21 @@ def test_what_is_refused(world):
     assert cluster.router.info("cluster") == {"cluster_enabled": "0"}
 
 
+def test_a_script_cannot_list_or_flush_other_databases(world):
+    connection = OverCluster(world).router.raw()
+    pipeline(connection, "MSET a 1 b 2 c 3", "SELECT 1")
+    for words in ("FLUSHDB", "KEYS *", "SCAN 0", "RANDOMKEY", "DBSIZE"):
+        reply = connection.command("EVAL", "return redis.call(unpack(ARGV))", 0, *words.split())
+        assert "cannot list or flush" in str(reply)
+    assert pipeline(connection, "SELECT 0", "DBSIZE")[1] == 3
+
+
+def test_arguments_count_toward_the_memory_limit(world):
+    connection = OverCluster(world, "--max-held-bytes", "1mb").router.raw()
+    assert connection.command("EXISTS", *"k" * 10_000) == 0
+    assert "--max-held-bytes" in connection.command("EXISTS", *"k" * 11_000)
+
+
 def test_rights_apply_on_every_shard_and_to_stored_names(world):
     cluster = OverCluster(world)
     for node in cluster.nodes:

@@ -70,6 +70,15 @@ impl ScriptHost<'_, '_> {
             }
         }
         let config = &self.worker.settings.config;
+        // On a cluster the router's databases share database 0, and these commands would reach them all.
+        if config.cluster_enabled
+            && self.session.info.is_router.load(Ordering::Relaxed)
+            && matches!(command.spec.name, "flushdb" | "keys" | "scan" | "randomkey" | "dbsize")
+        {
+            return Err(text(
+                "ERR Through the router, a script on a cluster cannot list or flush a database",
+            ));
+        }
         let obey = self.from_master;
         let stale =
             node.is_replica() && !node.repl.is_link_up() && !config.replica_serve_stale_data;

@@ -12,6 +12,9 @@ use resp::{Args, Decoded, Limits, OwnedArgs};
 
 const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
 
+/// Roughly what renaming or splitting costs for each argument, beyond its bytes.
+const ARGUMENT_BYTES: usize = 100;
+
 /// A command on its way into the queue.
 #[derive(Clone, Copy)]
 struct Call<'a> {
@@ -74,6 +77,10 @@ impl Session {
         let command = command::find(&args);
         if self.nodes_need_login.is_none() && command.kind != Kind::Local {
             self.await_link();
+            return false;
+        }
+        if cx.settings.is_cluster && args.len() * ARGUMENT_BYTES > cx.settings.held_bytes_max {
+            self.exceed(cx, "--max-held-bytes");
             return false;
         }
         if self.is_tunnel || (!cx.settings.is_cluster && self.needs_tunnel(command, &args)) {

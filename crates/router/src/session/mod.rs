@@ -194,7 +194,9 @@ impl Session {
         if self.is_closed {
             return;
         }
-        if self.needs_login() && self.held_bytes() > ANONYMOUS_BYTES_MAX {
+        // Until a node has answered, only a client that reads no replies can pile up input.
+        let is_unchecked = self.nodes_need_login.is_none() && self.is_congested();
+        if (self.needs_login() || is_unchecked) && self.held_bytes() > ANONYMOUS_BYTES_MAX {
             self.exceed(cx, "limit for clients that have not logged in");
         } else if self.held_bytes() > cx.settings.held_bytes_max {
             self.exceed(cx, "--max-held-bytes");

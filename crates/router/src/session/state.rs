@@ -135,7 +135,7 @@ impl State {
     pub fn bytes(&self) -> usize {
         self.subscriptions.bytes
             + self.transaction.as_ref().map_or(0, |transaction| transaction.bytes)
-            + self.settings().map(Vec::len).sum::<usize>()
+            + self.settings().chain(&self.login).map(Vec::len).sum::<usize>()
     }
 
     /// In RESP2 a subscriber gets its messages as arrays, and may send few commands.

@@ -54,6 +54,8 @@ struct State {
     members: Members,
     asked_at: Instant,
     overheard_at: Option<Instant>,
+    /// Some members come from a hello. Any publisher can forge one, so they must never get a password.
+    has_hearsay: bool,
 }
 
 pub struct Watch {
@@ -65,13 +67,21 @@ pub struct Watch {
 
 impl Watch {
     pub fn new(target: Arc<Target>, credentials: Credentials) -> Arc<Watch> {
-        let state = State { members: Members::new(), asked_at: Instant::now(), overheard_at: None };
+        let state = State {
+            members: Members::new(),
+            asked_at: Instant::now(),
+            overheard_at: None,
+            has_hearsay: false,
+        };
         Arc::new(Watch { target, credentials, state: Mutex::new(state), polled: Condvar::new() })
     }
 
     /// Takes over the addresses that another watch has found, since the seeds may be down by now.
     pub fn learn_from(self: &Arc<Self>, other: &Watch) {
-        let known = lock(&other.state).members.clone();
+        let known = match &*lock(&other.state) {
+            State { has_hearsay: true, .. } => return,
+            state => state.members.clone(),
+        };
         let mut state = lock(&self.state);
         known.iter().for_each(|(address, member)| self.list(&mut state, address, member.kind));
     }
@@ -179,7 +189,7 @@ impl Watch {
         for (address, kind) in neighbors {
             self.list(&mut state, &address, Some(kind));
         }
-        if may_have_sentinels {
+        if may_have_sentinels && self.credentials.is_anonymous() {
             self.find_sentinel(&mut state, address);
         }
         Some(link)
@@ -196,7 +206,9 @@ impl Watch {
         let _ = spawn(move || {
             let link = watch.connect(&node, Some(Kind::Node)).ok();
             if let Some(address) = link.and_then(overhear_sentinel) {
-                watch.list(&mut lock(&watch.state), &address, Some(Kind::Sentinel));
+                let mut state = lock(&watch.state);
+                state.has_hearsay = true;
+                watch.list(&mut state, &address, Some(Kind::Sentinel));
             }
         });
     }
