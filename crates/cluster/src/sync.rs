@@ -174,7 +174,11 @@ impl Cluster {
 
     /// Takes the protocol's state; call it after each of its steps. True if there is something for the driver to do.
     pub fn set_shard_state(&mut self, now: Now, state: ShardState) -> bool {
-        let is_own = state.shard == shard_of(self.me());
+        // After CLUSTER REPLICATE this node keeps its old shard ID until it has heard its master's.
+        let is_own = [self.me]
+            .into_iter()
+            .chain(self.me().master)
+            .all(|ix| state.shard == shard_of(self.node(ix)));
         let state =
             if is_own { state } else { ShardState { is_on: state.is_on, ..ShardState::default() } };
         let has_moves = self.sync.withheld.1.is_some()

@@ -118,6 +118,18 @@ fn a_hold_ends_with_the_ballot_of_its_sync_record() {
 }
 
 #[test]
+fn the_record_of_a_former_shard_does_not_undo_cluster_replicate() {
+    let (mut bench, ..) = bench();
+    let shard = bench.machine.sync_peers()[id(b'5').as_str()].shard.clone();
+    bench.machine.del_slots(bench.now, &(0..=5000).collect::<Vec<_>>()).unwrap();
+    assert_eq!(bench.machine.sync_peers()[id(b'2').as_str()].shard, "", "not heard yet");
+    bench.machine.replicate(bench.now, &id(b'2'), true).unwrap();
+    let state = crate::ShardState { shard, is_on: true, leads: true, ..Default::default() };
+    bench.machine.set_shard_state(bench.now, state);
+    assert!(bench.machine.me().is_replica());
+}
+
+#[test]
 fn a_source_holds_gives_and_lets_go() {
     let (mut bench, one, _) = bench();
     let (name, slots) = (id(b'e'), (100..=200).collect::<SlotSet>());
