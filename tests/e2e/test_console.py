@@ -89,7 +89,7 @@ def test_open_sentinels_do_not_widen_a_users_rights(world):
 
 def test_an_overheard_address_gets_no_password(world):
     node = world.server(PRODUCT, "user admin on >secret ~* &* +@all")
-    outsider, listener = world.server(PRODUCT, password="other"), node.raw()
+    outsider, listener = world.server(PRODUCT, "requirepass other", password="other"), node.raw()
     listener.command("SUBSCRIBE", "news")
     console = Console(world, address(node))
 

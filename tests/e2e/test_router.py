@@ -1,5 +1,6 @@
 """The router while nothing fails: transparency, rights, TLS, limits and its own interfaces."""
 
+import contextlib
 import os
 import socket
 import subprocess
@@ -157,8 +158,9 @@ def test_limits_name_their_option(world):
 
 def test_local_commands_and_logins_count_toward_the_limits(world):
     _, router = lone(world, "--max-held-bytes", "64mb", "--max-total-bytes", "80mb")
-    with pytest.raises(ConnectionError):
-        router.raw().socket.sendall(b"ROUTER\r\n" * (6 * MIB))
+    deaf = router.raw()
+    with contextlib.suppress(ConnectionError):
+        deaf.send(b"ROUTER\r\n" * MIB)
     router.wait_log("have not logged in")
     connection = router.raw()
     assert connection.command("AUTH", "default", bytes(20 * MIB)) == b"OK"

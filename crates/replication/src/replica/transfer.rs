@@ -241,7 +241,10 @@ impl ReplicaLink {
     /// What was received is known: go on with it, or keep what there is.
     pub(super) fn inspected(&mut self, now: MonoMs, empty: bool, own_keys: u64, guard: Guard) {
         let State::Loading { replid, .. } = self.state else { return };
-        if !empty || own_keys == 0 {
+        // A master that lost its whole directory accepts writes until it meets a sentinel. Those must not hide the loss.
+        let is_replacement = guard == Guard::On
+            && self.introduction.as_ref().is_some_and(|master| master.is_replacement);
+        if !(empty || is_replacement) || own_keys == 0 {
             return self.outputs.push_back(ReplicaOutput::RdbEnd { link: self.link });
         }
         let address = self.address();

@@ -115,6 +115,24 @@ fn a_master_that_is_back_at_once_with_an_empty_disk_is_replaced() {
 }
 
 #[test]
+fn a_write_before_any_sentinel_arrives_does_not_hide_an_empty_disk() {
+    let mut world = world(Options::default());
+    world.append(0, "key", 20);
+    world.run_ms(10_000);
+    world.sentinels().into_iter().for_each(|sentinel| world.stall(sentinel));
+    world.kill(0);
+    world.run_ms(100);
+    world.wipe(0);
+    world.start(0);
+    world.run_ms(50);
+    world.must(0, &["SET", "early", "1"]);
+    world.run_ms(1500);
+    world.sentinels().into_iter().for_each(|sentinel| world.resume(sentinel));
+    world.expect(20_000, "a new master", |w| w.link_up(0) && agrees(w));
+    assert_eq!(world.must(0, &["LLEN", "key"]).as_i64(), Some(20));
+}
+
+#[test]
 fn the_checker_notices_a_sentinel_that_forgot_its_epoch() {
     let mut world = world(Options::default());
     let backup = world.backup(3);
