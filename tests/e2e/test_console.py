@@ -180,6 +180,7 @@ def test_process_control_needs_the_right_to_shut_down(world):
     for node in nodes:
         up.tool("cli", "-p", node["port"], "ACL", "SETUSER", *VIEWER.split()[1:])
     viewer, admin = Api(port).login(user="viewer", password="look"), Api(port).login(password="secret")
+    wait_until(lambda: Api(port).get("state").status != 503, "the anonymous session has polled the nodes")
     assert [api.post("process", action="kill", name="node-1").status for api in (Api(port), viewer)] == [401, 403]
     assert admin.post("process", action="kill", name="nobody").status == 409
     for node in reversed(nodes):
