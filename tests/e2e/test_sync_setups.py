@@ -34,7 +34,7 @@ def assert_fails_over(data, sentinels):
 
 def test_a_node_without_sentinels_refuses_writes(world):
     node = world.server(PRODUCT, SYNC)
-    fields = assert_blocked(node)
+    fields = assert_blocked(node, sync_reason="too-few-voters")
     assert "sentinel" in (fields["sync_detail"] + fields["sync_remedy"]).lower()
     doctor = redoubt("doctor", f"{node.ip}:{node.port}")
     assert doctor.returncode != 0 and fields["sync_remedy"] in doctor.stdout, doctor
