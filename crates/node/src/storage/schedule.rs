@@ -49,11 +49,14 @@ impl Schedule {
             return false;
         }
         let (saves, now) = (node.persistence.saves(), node.host.now().unix().secs());
-        if node.persistence.bgsave_failed() && now - saves.bgsave_started <= RETRY_SECS as i64 {
+        // After the clock was set back, a time in the future must not postpone saves: a failed one stops all writes.
+        let secs_since = |then: i64| if then > now { i64::MAX } else { now - then };
+        if node.persistence.bgsave_failed() && secs_since(saves.bgsave_started) <= RETRY_SECS as i64
+        {
             return false;
         }
         let (dirty, age, settings) =
-            (node.dirty_since_save(), now - saves.last_save, node.settings.load());
+            (node.dirty_since_save(), secs_since(saves.last_save), node.settings.load());
         let reached = settings
             .config
             .save

@@ -144,3 +144,18 @@ fn the_checker_notices_a_sentinel_that_forgot_its_epoch() {
     world.run_ms(1000);
     assert!(world.violations()[0].contains("epochs of sentinel3 fell"));
 }
+
+#[test]
+fn a_failed_save_is_retried_although_the_clock_was_set_back() {
+    let mut world = World::new(Options::default().hardware);
+    let node = world.add(crate::Program::Node, "save 1 1");
+    world.start(node);
+    world.run_ms(100);
+    let has_failed = |w: &World| w.data(node, |node| node.persistence().bgsave_failed()).unwrap();
+    world.disk_faults(node, |faults| faults.free_bytes = Some(0));
+    world.must(node, &["SET", "key", "value"]);
+    world.expect(5000, "a failed save", has_failed);
+    world.step_clock(node, -3_600_000);
+    world.disk_faults(node, |faults| faults.free_bytes = None);
+    world.expect(7000, "another save", |w| !has_failed(w));
+}
