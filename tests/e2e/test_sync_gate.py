@@ -130,12 +130,16 @@ def test_an_expiry_waits_for_the_replica(world):
 
 
 def test_an_unknown_outcome_closes_the_connection(world):
-    master, replica = patient_pair(world, "sync-min-copies 2")
+    group = sync_group(world, 2, "sync-ack-timeout 600000", "sync-min-copies 2", down_after=600000)
+    master, replica = group.data
     replica.pause()
     writer = send(master, "SET k new")
     wait_executed(master, "set")
     setting = send(master, "CONFIG SET sync-ack-timeout 100")
     wait_fields(master, sync_state="blocked")
+    assert_held({"SET": writer})
+    for sentinel in group.sentinels:
+        sentinel.kill9()
     assert writer.read_all() == b""
     setting.close()
 

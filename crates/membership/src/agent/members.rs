@@ -40,6 +40,8 @@ pub(super) struct Members {
     three: Since,
     /// Since when an awaited member is late.
     pub stalled: Since,
+    /// Since when most voters are silent.
+    pub unheard: Since,
     /// Since when a voter is missing.
     pub voter_absent: Since,
     is_busy: bool,
@@ -93,6 +95,9 @@ impl Agent {
         self.watch_replicas(&next, pause_ms);
         let is_stalled = self.proposer.awaited().any(|member| self.members.is_late(member));
         self.members.stalled.track(self.now, is_stalled);
+        // A voter that cannot save elects nobody, and still tells of a successor.
+        let answers = |id| self.polls.values().any(|poll| poll.vote.id == id);
+        self.members.unheard.track(self.now, !next.is_quorum(answers));
         let nodes: BTreeSet<Id> = next.members.iter().map(|member| member.node).collect();
         self.members.three.track(self.now, nodes.len() >= 3 && !is_stalled);
 

@@ -5,8 +5,10 @@ use crate::{Member, Record, Trouble, VOTERS_MIN};
 
 /// How long a master waits for the voters to remove a member before it refuses commands.
 const REMOVAL_MS: u64 = 1000;
-/// How long replies wait for a late member that cannot be removed.
+/// How long replies wait for a late member, if it may have taken over.
 const DISCARD_MS: u64 = 3000;
+/// Most voters must be gone for this long too, so that a reconnect does not count.
+const UNHEARD_MS: u64 = 1500;
 
 /// What an appointed master can do for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,10 +17,10 @@ pub enum Service {
     Full,
     /// All members answer, but they are fewer than the minimum.
     ReadOnly,
-    /// A member is late and cannot be removed, so no reply could leave.
+    /// A member is late and cannot be removed. New commands are refused, and executed ones keep waiting for their commit.
     Stalled,
-    /// The same for so long that waiting replies are discarded.
-    TimedOut,
+    /// Most voters are silent too, so this master may have been replaced. Waiting replies are discarded.
+    CutOff,
 }
 
 fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
@@ -42,8 +44,9 @@ impl Agent {
         let record = self.proposer.tenure().and(self.proposer.committed())?;
         let is_short = self.copies() < record.minimum();
         let has_stalled = |ms| self.members.stalled.at_least(self.now, ms);
+        let is_unheard = self.members.unheard.at_least(self.now, UNHEARD_MS);
         Some(match is_short {
-            _ if has_stalled(DISCARD_MS) => Service::TimedOut,
+            _ if is_unheard && has_stalled(DISCARD_MS) => Service::CutOff,
             _ if has_stalled(if is_short { 0 } else { REMOVAL_MS }) => Service::Stalled,
             true => Service::ReadOnly,
             false => Service::Full,

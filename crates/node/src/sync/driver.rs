@@ -342,7 +342,7 @@ impl SyncDriver {
             Some(_) if !is_serving => Access::Hold,
             Some(Service::Full) => Access::Serve,
             Some(Service::ReadOnly) => Access::ServeReads,
-            Some(Service::Stalled | Service::TimedOut) => Access::Refuse,
+            Some(Service::Stalled | Service::CutOff) => Access::Refuse,
             None if node.is_replica() => Access::Hold,
             None if self.agent.has_other_master() && self.exchange.is_none() => Access::Redirect,
             None if now < self.holds_until => Access::Hold,
@@ -365,7 +365,7 @@ impl SyncDriver {
             node.stop_serving(false);
             node.end_waits_for_role(&mut keys);
             node.wake_gated_workers();
-        } else if service == Some(Service::TimedOut) && before != service {
+        } else if service == Some(Service::CutOff) && before != service {
             gate.discard();
             node.wake_gated_workers();
             node.end_all_waits();

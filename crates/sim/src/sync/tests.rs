@@ -1,5 +1,7 @@
 //! Scenarios that random seeds rarely reach, and proof that the checks fail without `sync` mode.
 
+mod stalls;
+
 use super::promise::Promise;
 use super::recovery::{field, recover_and_audit, wait_for_start};
 use super::{Mode, Options, Persistence, Topology, run};
