@@ -1,0 +1,41 @@
+//! Who is in a group or cluster, and who is master, as a client sees it.
+//!
+//! | Part | Holds |
+//! |---|---|
+//! | [`Record`], [`Info`], [`Instance`], [`ClusterNode`], [`SyncStatus`] | Typed replies |
+//! | [`Options`], [`Link`], [`args`] | How to connect and log in, and the command-line options for that |
+//! | [`Report`], [`survey`], [`find_masters`] | One round of questions, for tools |
+//! | [`Discovery`], [`Watcher`] | The machine without I/O that keeps a [`Topology`] current, and its threads |
+//!
+//! Four rules hold throughout:
+//!
+//! 1. Arguments are seeds. Every address of a name is used, the other members are learned, and a name keeps its last addresses while
+//!    DNS fails.
+//! 2. An address is not an identity. Whoever connects to a learned address checks the ID that its source gave.
+//! 3. The highest configuration epoch wins. That no source answers is a state of its own: see [`Health`].
+//! 4. A login goes only to a member that a trusted source has named: see [`Trust`].
+//!
+//! Clocks, sockets and threads come from `os`, so [`Watcher`] runs in the simulator.
+
+mod address;
+pub mod args;
+mod cluster;
+mod discovery;
+mod link;
+mod map;
+mod record;
+mod report;
+mod survey;
+mod sync;
+mod watcher;
+
+pub use address::Address;
+pub use cluster::{ClusterNode, SLOTS};
+pub use discovery::{Answer, Discovery, Input, Notice, Output, Source, Target};
+pub use link::{Failure, Kind, Link, Login, Member, Options, Tls, Trust, is_denial};
+pub use map::{Claim, Health, Liveness, Topology};
+pub use record::{Info, Instance, Record, Replica, items, printable, records, text};
+pub use report::{Report, View};
+pub use survey::{Found, Master, ask_all, find_masters, masters_among, survey};
+pub use sync::{Problem, SyncStatus, VoterStatus};
+pub use watcher::{Watcher, current_master};

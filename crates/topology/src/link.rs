@@ -1,0 +1,358 @@
+//! A connection to one member, and the rule for who gets a login.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use net::{Client, Stream};
+use resp::Value;
+
+use crate::{Address, Info, Instance, text};
+
+const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// Starts TLS towards a host. It is called for each connection, so it can follow renewed certificates.
+pub type Tls = Arc<dyn Fn(&str) -> io::Result<tls::Channel> + Send + Sync>;
+
+/// The arguments of AUTH.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Login {
+    /// `None` is the default user.
+    pub user: Option<String>,
+    /// That user's password.
+    pub password: Vec<u8>,
+}
+
+impl Login {
+    /// A login of the default user.
+    pub fn password(password: impl Into<Vec<u8>>) -> Login {
+        Login { user: None, password: password.into() }
+    }
+
+    /// The AUTH command.
+    pub fn command(&self) -> Vec<&[u8]> {
+        let user = self.user.as_deref().map(str::as_bytes);
+        [Some(&b"AUTH"[..]), user, Some(&self.password)].into_iter().flatten().collect()
+    }
+}
+
+/// How to connect and log in.
+#[derive(Clone)]
+pub struct Options {
+    /// For data nodes.
+    pub login: Option<Login>,
+    /// For sentinels. Without it, those that ask for a login get that of the data nodes.
+    pub sentinel_login: Option<Login>,
+    /// Act only as the given users: log in even where nobody asks for it, and try no other combination.
+    pub is_strict: bool,
+    /// `None` for plain TCP.
+    pub tls: Option<Tls>,
+    /// For connecting, and for each reply.
+    pub timeout: Duration,
+    /// The local address to connect from.
+    pub source: Option<IpAddr>,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        let timeout = Duration::from_secs(3);
+        Options {
+            login: None,
+            sentinel_login: None,
+            is_strict: false,
+            tls: None,
+            timeout,
+            source: None,
+        }
+    }
+}
+
+impl Options {
+    /// A connection that has not logged in, and the address that it reached.
+    pub fn connect(&self, address: &Address) -> io::Result<(Client, SocketAddr)> {
+        let addrs = address.literal().map_or_else(|| address.resolve(), |addr| Ok(vec![addr]))?;
+        let mut stream = Stream::connect_from(self.source, addrs, self.timeout)?;
+        let peer = stream.peer().ok_or(io::ErrorKind::NotConnected)?;
+        if let Some(tls) = &self.tls {
+            stream.start_tls(tls(&address.host)?)?;
+        }
+        Ok((Client::new(stream, REPLY_BYTES_MAX), peer))
+    }
+
+    /// Connects and sends [`Options::login`] at once. The address must come from the user, not from a peer.
+    pub fn log_in(&self, address: &Address) -> io::Result<Client> {
+        let (mut client, _) = self.connect(address)?;
+        if let Some(login) = &self.login {
+            client.call_ok(&login.command())?;
+        }
+        Ok(client)
+    }
+
+    /// The logins to try, in order. `kind` is `None` for a member that answers nothing before a login.
+    fn logins(&self, kind: Option<Kind>, trust: Trust, needs_login: bool) -> Vec<Login> {
+        let (login, own) = (self.login.clone(), self.sentinel_login.clone());
+        let mut logins = match (trust, kind) {
+            (Trust::Hearsay, _) => vec![],
+            _ if !needs_login && !self.is_strict => vec![],
+            (Trust::Peer, _) => vec![own.or(login).filter(|login| {
+                needs_login && login.user.as_deref().is_none_or(|user| user == "default")
+            })],
+            // A node that needs no login already treats us as its default user.
+            (_, Some(Kind::Node)) => {
+                vec![login.filter(|login| needs_login || login.user.is_some())]
+            }
+            _ if !needs_login => vec![own.filter(|login| login.user.is_some())],
+            (_, Some(Kind::Sentinel)) if self.is_strict => vec![own.or(login)],
+            _ if self.is_strict => vec![own, login],
+            _ => {
+                let user = login.as_ref().and_then(|login| login.user.clone());
+                let bare = login.clone().map(|login| Login { user: None, ..login });
+                vec![own.clone(), login, bare, own.map(|own| Login { user, ..own })]
+            }
+        };
+        logins.retain(Option::is_some);
+        logins.dedup();
+        logins.into_iter().flatten().collect()
+    }
+}
+
+/// What a member is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A data node.
+    Node,
+    /// A sentinel.
+    Sentinel,
+}
+
+/// Which logins a member may get. It depends on who named the member, never on what the member says of itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Trust {
+    /// None: anybody could have supplied its address.
+    Hearsay,
+    /// Only the sentinels' plain password, which the sentinel that lists it sends there itself.
+    Peer,
+    /// All: the user or a fully trusted member has named it.
+    Full,
+}
+
+impl Trust {
+    /// The trust in a data node that a member with this trust names.
+    pub fn for_node(self) -> Trust {
+        if self == Trust::Full { Trust::Full } else { Trust::Hearsay }
+    }
+
+    /// The trust in a sentinel that a sentinel with this trust lists for `master`.
+    ///
+    /// Sentinels learn of each other from hellos. On Redis and 0.1.0, any client that may publish can forge one. Later releases refuse
+    /// that, and only they show `node-id`. The peers of a sentinel that needs no login need none either.
+    pub fn for_peer(self, needs_login: bool, master: &Instance) -> Trust {
+        match needs_login {
+            false => Trust::Hearsay,
+            true if master.has("node-id") => self,
+            true => self.min(Trust::Peer),
+        }
+    }
+}
+
+/// Somebody to ask.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Where it listens.
+    pub address: Address,
+    /// Unknown for a seed.
+    pub kind: Option<Kind>,
+    /// Which logins it may get.
+    pub trust: Trust,
+}
+
+impl Member {
+    /// A member that the user has named.
+    pub fn seed(address: Address) -> Member {
+        Member { address, kind: None, trust: Trust::Full }
+    }
+}
+
+/// Why a member gave no report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It refuses the login, or the command to this user.
+    Denied(String),
+    /// It asks for a login that its [`Trust`] does not allow.
+    Untrusted,
+    /// Its protected mode keeps us out.
+    Protected,
+    /// It does not answer, or answers with another error.
+    Unreachable(String),
+}
+
+impl Failure {
+    /// Turns an error reply into a failure.
+    pub fn check(reply: Value) -> Result<Value, Failure> {
+        match reply {
+            _ if is_denial(&reply) => Err(Failure::Denied(text(&reply))),
+            _ if reply.is_error("DENIED") => Err(Failure::Protected),
+            Value::Error(_) => Err(Failure::Unreachable(text(&reply))),
+            _ => Ok(reply),
+        }
+    }
+
+    pub(crate) fn other(why: impl Into<String>) -> Failure {
+        Failure::Unreachable(why.into())
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Failure::Denied(text) | Failure::Unreachable(text) => text,
+            Failure::Untrusted => {
+                "it asks for a login, but no trusted member names it; pass its address to allow that"
+            }
+            Failure::Protected => "it is in protected mode",
+        })
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Failure {
+        use io::ErrorKind::*;
+        Failure::Unreachable(match error.kind() {
+            ConnectionRefused => "connection refused".into(),
+            TimedOut | WouldBlock => "no answer".into(),
+            UnexpectedEof | ConnectionReset | BrokenPipe => "connection closed".into(),
+            _ => tls::error_text(&error),
+        })
+    }
+}
+
+impl From<Failure> for io::Error {
+    fn from(failure: Failure) -> io::Error {
+        io::Error::other(failure)
+    }
+}
+
+/// Whether a reply says that the login or its rights do not suffice.
+pub fn is_denial(reply: &Value) -> bool {
+    ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| reply.is_error(code))
+}
+
+/// A connection that has logged in as far as needed.
+pub struct Link {
+    /// For any command.
+    pub client: Client,
+    /// What has answered.
+    pub kind: Kind,
+    /// The member would not have answered without the login.
+    pub needs_login: bool,
+    /// The address that was reached.
+    pub peer: SocketAddr,
+    refused: Vec<(String, Value)>,
+}
+
+impl Link {
+    /// Connects, logs in, and finds out with INFO what the member is.
+    pub fn open(member: &Member, options: &Options) -> Result<Link, Failure> {
+        Link::open_with(member, options, &["INFO", "server"], |reply| {
+            if Info::parse(&text(reply)).is_sentinel() { Kind::Sentinel } else { Kind::Node }
+        })
+    }
+
+    /// The same for a user who may lack INFO: `probe` is a command that the user must be able to run.
+    pub(crate) fn open_with(
+        member: &Member,
+        options: &Options,
+        probe: &[&str],
+        kind_of: impl Fn(&Value) -> Kind,
+    ) -> Result<Link, Failure> {
+        let (mut client, peer) = options.connect(&member.address)?;
+        // A server that refuses us may have closed already, and its reply says why.
+        let sent = client.send(probe);
+        let mut reply = client.receive().map_err(|error| sent.err().unwrap_or(error))?;
+        let needs_login = is_denial(&reply);
+        let kind =
+            if needs_login { member.kind } else { Some(kind_of(&Failure::check(reply.clone())?)) };
+        let logins = options.logins(kind, member.trust, needs_login);
+        let has_login = options.login.is_some() || options.sentinel_login.is_some();
+        if needs_login && has_login && logins.is_empty() && member.trust != Trust::Full {
+            return Err(Failure::Untrusted);
+        }
+        for login in logins {
+            reply = client.call(&login.command())?;
+            if !matches!(reply, Value::Error(_)) {
+                reply = client.call(probe)?;
+                break;
+            }
+        }
+        // Old servers refuse a login with a plain ERR.
+        if reply.is_error("ERR") && text(&reply).contains("password") {
+            return Err(Failure::Denied(text(&reply)));
+        }
+        let kind = kind_of(&Failure::check(reply)?);
+        Ok(Link { client, kind, needs_login, peer, refused: Vec::new() })
+    }
+
+    /// Runs a command that must succeed.
+    pub fn require(&mut self, words: &[&str]) -> Result<Value, Failure> {
+        Failure::check(self.client.call(words)?)
+    }
+
+    /// Runs a command that the member may lack or forbid. A refusal is remembered, to spare its error counters.
+    pub fn optional(&mut self, words: &[&str]) -> io::Result<Value> {
+        let command = words.join(" ");
+        if let Some((_, refusal)) = self.refused.iter().find(|(known, _)| *known == command) {
+            return Ok(refusal.clone());
+        }
+        let reply = self.client.call(words)?;
+        if reply.is_error("NOPERM") || reply.is_error("ERR") {
+            self.refused.push((command, reply.clone()));
+        }
+        Ok(reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn login(text: &str) -> Option<Login> {
+        let (user, password) = text.split_once(':')?;
+        Some(Login { user: (!user.is_empty()).then(|| user.into()), password: password.into() })
+    }
+
+    #[test]
+    fn a_member_that_is_not_fully_trusted_gets_at_most_the_sentinels_plain_password() {
+        for (of_nodes, of_sentinels, expected) in [
+            ("admin:a", "", None),
+            ("admin:a", "watch:w", None),
+            (":a", "watch:w", None),
+            ("admin:a", ":w", login(":w")),
+            (":shared", "", login(":shared")),
+        ] {
+            for kind in [None, Some(Kind::Node), Some(Kind::Sentinel)] {
+                for is_strict in [false, true] {
+                    let (login, sentinel_login) = (login(of_nodes), login(of_sentinels));
+                    let options =
+                        Options { login, sentinel_login, is_strict, ..Options::default() };
+                    assert!(options.logins(kind, Trust::Hearsay, true).is_empty());
+                    assert!(options.logins(kind, Trust::Peer, false).is_empty());
+                    assert!(options.logins(kind, Trust::Peer, true) == expected.as_slice());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn trust_never_grows_along_a_chain() {
+        let (plain, guarded) =
+            (Instance::default(), Instance([("node-id", "n")].into_iter().collect()));
+        assert_eq!(Trust::Full.for_peer(false, &guarded), Trust::Hearsay);
+        assert_eq!(Trust::Full.for_peer(true, &plain), Trust::Peer);
+        assert_eq!(Trust::Full.for_peer(true, &guarded), Trust::Full);
+        assert_eq!(Trust::Hearsay.for_peer(true, &guarded), Trust::Hearsay);
+        assert_eq!(Trust::Peer.for_node(), Trust::Hearsay);
+    }
+}

@@ -1,0 +1,242 @@
+//! Which master serves each slot, merged from the claims of sentinels or cluster nodes.
+//!
+//! A Sentinel group is one master with all slots. Sources disagree during a failover or partition; the highest configuration epoch
+//! wins, so one source that knows the successor is enough and a stale one cannot undo the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use stdx::MonoMs;
+
+use crate::{Address, ClusterNode, Instance, SLOTS};
+
+/// Whether a source can reach a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// It can.
+    Up,
+    /// This source alone cannot (`s_down`, `fail?`). The node counts as down if no source disagrees.
+    Suspected,
+    /// A quorum cannot (`o_down`, `fail`).
+    Down,
+}
+
+impl Liveness {
+    pub(crate) fn of(is_down: bool, is_suspected: bool) -> Liveness {
+        match (is_down, is_suspected) {
+            (true, _) => Liveness::Down,
+            (false, true) => Liveness::Suspected,
+            (false, false) => Liveness::Up,
+        }
+    }
+}
+
+/// What one source says about one data node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claim {
+    /// Where it is.
+    pub address: Address,
+    /// Its cluster node ID, or the run ID and node ID that a sentinel has accepted. Empty if the source knows none.
+    pub ids: Vec<String>,
+    /// The name that a cluster node announces, or empty.
+    pub hostname: String,
+    /// The epoch of its claim to the slots.
+    pub config_epoch: u64,
+    /// Empty for a replica.
+    pub slots: Vec<RangeInclusive<u16>>,
+    /// `None` if the source's word on that is not used.
+    pub liveness: Option<Liveness>,
+}
+
+impl Claim {
+    /// The master of a Sentinel group.
+    pub fn sole_master(address: Address, config_epoch: u64, liveness: Liveness) -> Claim {
+        let (slots, liveness) = (vec![0..=SLOTS - 1], Some(liveness));
+        Claim { address, config_epoch, slots, liveness, ..Claim::default() }
+    }
+}
+
+impl From<&Instance> for Claim {
+    /// Only the address and the IDs.
+    fn from(node: &Instance) -> Claim {
+        // No node has this ID, so a stranger fails the check even if the sentinel never saw the member.
+        let unknown = if node.has("stranger") { "unknown" } else { "" };
+        let ids = [node.get("runid"), node.get("node-id"), unknown].into_iter();
+        let ids = ids.filter(|id| !id.is_empty()).map(Into::into).collect();
+        Claim { address: node.address(), ids, ..Claim::default() }
+    }
+}
+
+impl From<ClusterNode> for Claim {
+    fn from(node: ClusterNode) -> Claim {
+        Claim {
+            address: node.address(),
+            liveness: Some(node.liveness()),
+            ids: vec![node.id],
+            hostname: node.hostname,
+            config_epoch: node.config_epoch,
+            slots: node.slots,
+        }
+    }
+}
+
+/// The state that health checks report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// Every known slot has a master, and none is reported down.
+    Up,
+    /// A master is reported down, or its name does not resolve.
+    MasterDown,
+    /// No sentinel or cluster node answers. The last known masters remain in use, but a failover would go unnoticed.
+    NoSource,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Node {
+    hostname: String,
+    ids: BTreeSet<String>,
+}
+
+/// The merged view.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Topology {
+    /// Runs of slots with one owner, in order.
+    runs: Vec<(RangeInclusive<u16>, SocketAddr)>,
+    /// Each owner with its lowest slot, in the order of those.
+    masters: Vec<(u16, SocketAddr)>,
+    nodes: BTreeMap<SocketAddr, Node>,
+    /// With the time of the first such report.
+    down: BTreeMap<SocketAddr, MonoMs>,
+    /// Some slots belong to a master whose address is unknown.
+    has_gap: bool,
+    pub(crate) has_source: bool,
+}
+
+/// Runs of slots with one owner. A later claim overrides an earlier one, and `None` leaves the slots without an owner.
+pub(crate) fn runs<'a, T: Copy + PartialEq>(
+    claims: impl Iterator<Item = (&'a [RangeInclusive<u16>], Option<T>)>,
+) -> Vec<(RangeInclusive<u16>, T)> {
+    let mut owners = vec![None; SLOTS.into()];
+    for (slots, owner) in claims {
+        for run in slots {
+            owners[usize::from(*run.start())..=usize::from(*run.end())].fill(owner);
+        }
+    }
+    let (mut runs, mut first) = (Vec::new(), 0);
+    for run in owners.chunk_by(|a, b| a == b) {
+        let next = first + run.len() as u16;
+        runs.extend(run[0].map(|owner| (first..=next - 1, owner)));
+        first = next;
+    }
+    runs
+}
+
+impl Topology {
+    /// The view of one source that names its nodes by IP address.
+    pub fn of(claims: &[Claim]) -> Topology {
+        let claims = claims.iter().map(|claim| (claim, claim.address.literal(), true));
+        Topology::default().merge(MonoMs(0), claims.collect())
+    }
+
+    /// The master of a slot.
+    #[inline]
+    pub fn owner(&self, slot: u16) -> Option<SocketAddr> {
+        let (slots, owner) = self.runs.get(self.runs.partition_point(|run| *run.0.end() < slot))?;
+        slots.contains(&slot).then_some(*owner)
+    }
+
+    /// Each master with its lowest slot, in the order of those.
+    pub fn masters(&self) -> &[(u16, SocketAddr)] {
+        &self.masters
+    }
+
+    /// Whether the node owns slots.
+    pub fn is_master(&self, node: SocketAddr) -> bool {
+        self.masters.iter().any(|master| master.1 == node)
+    }
+
+    /// Whether the node is reported down.
+    pub fn is_down(&self, node: SocketAddr) -> bool {
+        self.down.contains_key(&node)
+    }
+
+    /// Since when it has been.
+    pub fn down_since(&self, node: SocketAddr) -> Option<MonoMs> {
+        self.down.get(&node).copied()
+    }
+
+    /// The node at this address must have one of these IDs. There are none if no source knows any.
+    pub fn ids(&self, node: SocketAddr) -> impl Iterator<Item = &str> {
+        self.nodes.get(&node).into_iter().flat_map(|node| &node.ids).map(String::as_str)
+    }
+
+    /// The masters that nobody reports as down.
+    pub fn live_masters(&self) -> impl Iterator<Item = SocketAddr> {
+        self.masters.iter().map(|master| master.1).filter(|node| !self.is_down(*node))
+    }
+
+    /// The state of the whole group or cluster.
+    pub fn health(&self) -> Health {
+        let live = self.live_masters().count();
+        match self.has_source {
+            false => Health::NoSource,
+            true if live == 0 || live < self.masters.len() || self.has_gap => Health::MasterDown,
+            true => Health::Up,
+        }
+    }
+
+    /// Whether every slot has the same master in both.
+    pub fn has_same_owners(&self, other: &Topology) -> bool {
+        self.runs == other.runs
+    }
+
+    /// The node that a redirection from `source` names. Clients' passwords go only to known members.
+    pub fn find(&self, host: &str, port: u16, source: SocketAddr) -> Option<SocketAddr> {
+        let ip = if host.is_empty() { Some(source.ip()) } else { host.parse().ok() };
+        let mut nodes = self.nodes.iter().filter(|(addr, _)| addr.port() == port);
+        let found =
+            nodes.find(|(addr, node)| ip.map_or(node.hostname == host, |ip| ip == addr.ip()));
+        found.map(|(addr, _)| *addr)
+    }
+
+    /// The next view. Each claim comes with its resolved address, and with whether it is recent enough to speak for the node's
+    /// liveness. Among equal epochs the later claim wins.
+    pub(crate) fn merge(
+        &self,
+        now: MonoMs,
+        mut claims: Vec<(&Claim, Option<SocketAddr>, bool)>,
+    ) -> Topology {
+        let mut new = Topology { has_source: true, ..Topology::default() };
+        let (mut up, mut suspected, mut down) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for &(claim, addr, is_recent) in &claims {
+            let Some(addr) = addr else { continue };
+            let node = new.nodes.entry(addr).or_default();
+            node.hostname.clone_from(&claim.hostname);
+            node.ids.extend(claim.ids.iter().cloned());
+            match claim.liveness.filter(|_| is_recent) {
+                Some(Liveness::Up) => up.insert(addr),
+                Some(Liveness::Suspected) => suspected.insert(addr),
+                Some(Liveness::Down) => down.insert(addr),
+                None => false,
+            };
+        }
+        down.extend(suspected.difference(&up));
+        claims.sort_by_key(|(claim, addr, _)| (claim.config_epoch, addr.is_some()));
+        // A slot that nobody claims keeps its owner. One whose new owner has no address must not stay with the old one.
+        let old = self.runs.iter().map(|(slots, addr)| (std::slice::from_ref(slots), Some(*addr)));
+        new.runs = runs(old.chain(claims.iter().map(|(claim, addr, _)| (&claim.slots[..], *addr))));
+        for (slots, owner) in &new.runs {
+            if !new.is_master(*owner) {
+                new.masters.push((*slots.start(), *owner));
+            }
+        }
+        let unresolved = claims.iter().filter(|claim| claim.1.is_none());
+        new.has_gap = (unresolved.flat_map(|claim| &claim.0.slots))
+            .any(|slots| new.owner(*slots.start()).is_none());
+        // A sentinel stops reporting on the old master when it names the new one.
+        down.extend(self.down.keys().filter(|&&node| self.is_master(node) && !new.is_master(node)));
+        new.down =
+            down.into_iter().map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
+        new
+    }
+}

@@ -1,0 +1,254 @@
+//! The driver of [`Discovery`]: one thread for its timeouts, one for each lookup and one for each watched source, so that a frozen
+//! source or resolver delays nothing else.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, PoisonError};
+
+use net::Client;
+use os::sync::{Mutex, MutexGuard};
+use os::thread::{self, Thread};
+use os::time::{Duration, Instant};
+use resp::Value;
+use stdx::MonoMs;
+
+use crate::report::cluster_nodes;
+use crate::{
+    Address, Answer, Claim, Discovery, Failure, Input, Instance, Kind, Link, Liveness, Member,
+    Notice, Options, Output, Record, Source, Target, Topology, Trust, items, text,
+};
+
+const POLL: Duration = Duration::from_millis(250);
+/// The pause between two questions, however often a refresh is requested.
+const POLL_MIN: Duration = Duration::from_millis(10);
+/// How often a sentinel is asked for the replicas and the other sentinels.
+const LIST_PERIOD: Duration = Duration::from_secs(1);
+/// Sentinels never forget a peer. One that has sent no hello for this long may serve another group by now.
+const HELLO_MS_MAX: u64 = 60_000;
+const EVENTS: [&str; 5] = ["SUBSCRIBE", "+switch-master", "+promoted-slave", "+odown", "-odown"];
+
+/// Follows a group or cluster in the background, until [`Watcher::stop`].
+pub struct Watcher {
+    target: Target,
+    options: Options,
+    machine: Mutex<Discovery>,
+    notify: Box<dyn Fn(Notice) + Send + Sync>,
+    /// The threads that poll cluster nodes.
+    pollers: Mutex<BTreeMap<SocketAddr, Thread>>,
+    is_stopped: AtomicBool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn now() -> MonoMs {
+    MonoMs(os::sys::monotonic_us() / 1000)
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    thread::Builder::new().name("discovery".into()).spawn(work)
+}
+
+impl Watcher {
+    /// `notify` gets the notices in order. It must not call the watcher.
+    pub fn start(
+        target: Target,
+        seeds: Vec<Address>,
+        options: Options,
+        notify: impl Fn(Notice) + Send + Sync + 'static,
+    ) -> io::Result<Arc<Watcher>> {
+        let watcher = Arc::new(Watcher {
+            machine: Mutex::new(Discovery::new(target.clone(), seeds)),
+            target,
+            options,
+            notify: Box::new(notify),
+            pollers: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+        });
+        let own = Arc::clone(&watcher);
+        spawn(move || {
+            while !own.is_stopped.load(Relaxed) {
+                let wake_at = own.drive(|machine| machine.handle_timeout(now())).poll_timeout();
+                thread::sleep(Duration::from_millis(wake_at.since(now())));
+            }
+        })?;
+        Ok(watcher)
+    }
+
+    /// Ends the notices at once, and each thread after its current wait.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
+    }
+
+    /// Has the cluster nodes asked again now. Sentinels announce their changes by themselves.
+    pub fn refresh(&self) {
+        lock(&self.pollers).values().for_each(Thread::unpark);
+    }
+
+    /// The current view.
+    pub fn topology(&self) -> Topology {
+        lock(&self.machine).topology().clone()
+    }
+
+    /// How it connects.
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    fn drive(self: &Arc<Self>, step: impl FnOnce(&mut Discovery)) -> MutexGuard<'_, Discovery> {
+        let mut machine = lock(&self.machine);
+        step(&mut machine);
+        while let Some(output) = machine.poll_output().filter(|_| !self.is_stopped.load(Relaxed)) {
+            let own = Arc::clone(self);
+            let (spawned, failed) = match output {
+                Output::Notify(notice) => {
+                    (self.notify)(notice);
+                    continue;
+                }
+                Output::Resolve(name) => {
+                    let failed = Input::Resolved(name.clone(), Err("cannot start a thread".into()));
+                    (spawn(move || own.resolve(name)), failed)
+                }
+                Output::Watch(source, trust) => {
+                    let failed =
+                        Input::Closed(source, Some(Failure::other("cannot start a thread")));
+                    (spawn(move || own.watch(source, trust)), failed)
+                }
+            };
+            if spawned.is_err() {
+                machine.handle_input(now(), failed);
+            }
+        }
+        machine
+    }
+
+    fn resolve(self: &Arc<Self>, name: String) {
+        let ips = os::net::resolve(&name, 1).map(|addrs| addrs.map(|addr| addr.ip()).collect());
+        let input = Input::Resolved(name, ips.map_err(|error| error.to_string()));
+        self.drive(|machine| machine.handle_input(now(), input));
+    }
+
+    /// Returns whether to ask again.
+    fn report(self: &Arc<Self>, source: SocketAddr, answer: Answer) -> bool {
+        let input = Input::Answered(source, answer);
+        self.drive(|machine| machine.handle_input(now(), input)).is_watching(source)
+            && !self.is_stopped.load(Relaxed)
+    }
+
+    fn watch(self: &Arc<Self>, source: SocketAddr, trust: Trust) {
+        let open = |kind, probe: &[&str]| {
+            let member = Member { address: source.into(), kind: Some(kind), trust };
+            Link::open_with(&member, &self.options, probe, |_| kind)
+        };
+        let result = match &self.target {
+            Target::Group(name) => {
+                let open = || open(Kind::Sentinel, &["SENTINEL", "MASTER", name]);
+                open().and_then(|link| self.follow_sentinel(link, open()?.client, name))
+            }
+            Target::Cluster => {
+                lock(&self.pollers).insert(source, thread::current());
+                let link = open(Kind::Node, &["CLUSTER", "NODES"]);
+                let result = link.and_then(|link| self.follow_node(link));
+                lock(&self.pollers).remove(&source);
+                result
+            }
+        };
+        self.drive(|machine| machine.handle_input(now(), Input::Closed(source, result.err())));
+    }
+
+    /// Asks after each event, and regularly in case the user may not subscribe.
+    fn follow_sentinel(
+        self: &Arc<Self>,
+        mut link: Link,
+        mut events: Client,
+        name: &str,
+    ) -> Result<(), Failure> {
+        events.send(&EVENTS)?;
+        events.set_timeout(POLL);
+        let id = link.optional(&["SENTINEL", "MYID"])?.as_str().unwrap_or_default().to_owned();
+        let (mut replicas, mut peers, mut listed_at) = (Vec::new(), Vec::new(), None::<Instant>);
+        loop {
+            let (master, claim) = current_master(&mut link.client, name)?;
+            if listed_at.is_none_or(|at| at.elapsed() >= LIST_PERIOD) {
+                replicas = Instance::list(&link.optional(&["SENTINEL", "REPLICAS", name])?);
+                peers = Instance::list(&link.optional(&["SENTINEL", "SENTINELS", name])?);
+                peers.retain(|peer| peer.number("last-hello-message") < Some(HELLO_MS_MAX));
+                listed_at = Some(Instant::now());
+            }
+            let trust = Trust::Full.for_peer(link.needs_login, &master);
+            let source = |peer: &Instance| Source {
+                address: peer.address(),
+                id: peer.get("runid").into(),
+                trust,
+            };
+            let mut answer = Answer {
+                id: id.clone(),
+                claims: [claim].into_iter().chain(replicas.iter().map(Claim::from)).collect(),
+                sources: peers.iter().map(source).collect(),
+            };
+            if !self.report(link.peer, answer.clone()) {
+                return Ok(());
+            }
+            match events.receive() {
+                // The failover may be over before the next question is answered.
+                Ok(event) if is_odown(&event, name, &answer.claims[0].address) => {
+                    answer.claims[0].liveness = Some(Liveness::Down);
+                    self.report(link.peer, answer);
+                }
+                Err(error) if error.kind() != ErrorKind::TimedOut => return Err(error.into()),
+                _ => {}
+            }
+        }
+    }
+
+    fn follow_node(self: &Arc<Self>, mut link: Link) -> Result<(), Failure> {
+        loop {
+            let mut nodes = cluster_nodes(&mut link)?;
+            nodes.retain(|node| node.is_member() && !node.host.is_empty());
+            if nodes.iter().all(|node| node.slots.is_empty()) {
+                return Err(Failure::other("it knows no node with slots"));
+            }
+            let mut answer = Answer::default();
+            for node in nodes {
+                if node.is_myself {
+                    answer.id.clone_from(&node.id);
+                }
+                let (address, id) = (node.address(), node.id.clone());
+                answer.sources.push(Source { address, id, trust: Trust::Full });
+                answer.claims.push(node.into());
+            }
+            if !self.report(link.peer, answer) {
+                return Ok(());
+            }
+            thread::sleep(POLL_MIN);
+            thread::park_timeout(POLL);
+        }
+    }
+}
+
+fn is_odown(event: &Value, name: &str, master: &Address) -> bool {
+    let [_, channel, payload] = items(event) else { return false };
+    let start = format!("master {name} {} {} ", master.host, master.port);
+    text(channel) == "+odown" && text(payload).starts_with(&start)
+}
+
+/// Asks a sentinel for its SENTINEL MASTER entry, and for the node to which it sends clients.
+pub fn current_master(sentinel: &mut Client, name: &str) -> Result<(Instance, Claim), Failure> {
+    let mut ask = |what| Failure::check(sentinel.call(&["SENTINEL", what, name])?);
+    // A failover's leader shows the new epoch beside the old address here, so the address comes from a second, later question.
+    let entry = Instance(Record::from_pairs(&ask("MASTER")?));
+    let named = match items(&ask("GET-MASTER-ADDR-BY-NAME")?) {
+        [host, port] => text(port).parse().ok().map(|port| Address::new(text(host), port)),
+        _ => None,
+    };
+    let (address, config_epoch) = (named.zip(entry.number("config-epoch")))
+        .ok_or_else(|| Failure::other("its reply is malformed"))?;
+    let mut claim = Claim::sole_master(address, config_epoch, Liveness::Up);
+    if claim.address == entry.address() {
+        (claim.ids, claim.liveness) = (Claim::from(&entry).ids, Some(entry.liveness()));
+    }
+    Ok((entry, claim))
+}
