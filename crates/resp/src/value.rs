@@ -1,7 +1,6 @@
 //! Replies as a client sees them.
 //!
-//! The parser keeps what has arrived and starts a reply anew when more comes in: replies on the
-//! control links that use it are small. Bulk data (the RDB of a full sync) does not pass here.
+//! The parser resumes where it stopped, so its time is linear in the length of a reply, however that arrives.
 
 use crate::decode::ProtocolError;
 
@@ -78,6 +77,11 @@ const DEPTH_MAX: usize = 32;
 pub struct ReplyParser {
     buffer: Vec<u8>,
     start: usize,
+    /// How many bytes of the next reply have been parsed, and how many after those hold no line feed.
+    parsed: usize,
+    searched: usize,
+    /// Its unfinished aggregates, outermost first: the type byte, the number of elements, and those that are complete.
+    open: Vec<(u8, u64, Vec<Value>)>,
 }
 
 impl ReplyParser {
@@ -103,124 +107,114 @@ impl ReplyParser {
     /// Takes the bytes that follow the last reply (the link changes its protocol there).
     pub fn take_pending(&mut self) -> Vec<u8> {
         let rest = self.buffer.split_off(self.start);
-        self.buffer.clear();
-        self.start = 0;
+        *self = ReplyParser::default();
         rest
     }
 
     /// The next whole reply, if it has arrived. After an error the link is of no more use.
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Result<Option<Value>, ProtocolError> {
-        let mut cursor = Cursor { bytes: &self.buffer[self.start..], at: 0 };
-        match cursor.value(0)? {
-            Some(value) => {
-                self.start += cursor.at;
-                Ok(Some(value))
-            }
-            None => Ok(None),
-        }
-    }
-}
-
-struct Cursor<'a> {
-    bytes: &'a [u8],
-    at: usize,
-}
-
-impl Cursor<'_> {
-    fn line(&mut self) -> Option<&[u8]> {
-        let rest = &self.bytes[self.at..];
-        let end = memchr::memchr(b'\n', rest)?;
-        self.at += end + 1;
-        let line = &rest[..end];
-        Some(line.strip_suffix(b"\r").unwrap_or(line))
-    }
-
-    fn value(&mut self, depth: usize) -> Result<Option<Value>, ProtocolError> {
-        if depth > DEPTH_MAX {
-            return Err(ProtocolError::new("reply nested too deep"));
-        }
-        let Some(line) = self.line() else { return Ok(None) };
-        let Some((&mark, rest)) = line.split_first() else {
-            return Err(ProtocolError::new("empty line where a reply was expected"));
-        };
-        let length =
-            || stdx::parse_i64(rest).ok_or_else(|| ProtocolError::new("invalid length in reply"));
-        Ok(Some(match mark {
-            b'+' => Value::Simple(rest.to_vec()),
-            b'-' => Value::Error(rest.to_vec()),
-            b':' => Value::Int(length()?),
-            b'_' => Value::Null,
-            b'#' => Value::Bool(rest == b"t"),
-            b'(' => Value::BigNumber(rest.to_vec()),
-            b',' => Value::Double(match rest {
-                b"nan" | b"-nan" => f64::NAN,
-                _ => stdx::parse_f64(rest).ok_or_else(|| ProtocolError::new("invalid double"))?,
-            }),
-            b'$' | b'=' | b'!' => {
-                let length = length()?;
-                if length < 0 {
-                    return Ok(Some(Value::Null));
-                }
-                let Some(bytes) = self.bytes.get(self.at..).and_then(|r| r.get(..length as usize))
-                else {
-                    return Ok(None);
+        while let Some(mut value) = self.element()? {
+            loop {
+                let Some((_, count, items)) = self.open.last_mut() else {
+                    self.start += std::mem::take(&mut self.parsed);
+                    return Ok(Some(value));
                 };
-                let next = self.at + length as usize + 2;
-                if self.bytes.len() < next {
-                    return Ok(None);
-                }
-                let bytes = bytes.to_vec();
-                self.at = next;
-                match mark {
-                    b'=' => Value::Bulk(bytes.get(4..).unwrap_or_default().to_vec()),
-                    b'!' => Value::Error(bytes),
-                    _ => Value::Bulk(bytes),
-                }
-            }
-            b'*' | b'~' | b'>' | b'%' | b'|' => {
-                let length = length()?;
-                if length < 0 {
-                    return Ok(Some(Value::Null));
-                }
-                return self.aggregate(mark, length as u64, depth);
-            }
-            other => {
-                return Err(ProtocolError::new(format!("unexpected byte {other} in reply")));
-            }
-        }))
-    }
-
-    fn aggregate(
-        &mut self,
-        mark: u8,
-        length: u64,
-        depth: usize,
-    ) -> Result<Option<Value>, ProtocolError> {
-        // Room is not reserved by the announced length: it may be a lie.
-        let mut items = Vec::new();
-        let count = if matches!(mark, b'%' | b'|') { length.saturating_mul(2) } else { length };
-        for _ in 0..count {
-            match self.value(depth + 1)? {
-                Some(value) => items.push(value),
-                None => return Ok(None),
+                items.push(value);
+                let is_whole = items.len() as u64 == *count;
+                let Some((mark, _, items)) = self.open.pop_if(|_| is_whole) else { break };
+                value = aggregate(mark, items);
             }
         }
-        Ok(Some(match mark {
-            b'*' => Value::Array(items),
-            b'~' => Value::Set(items),
-            b'>' => Value::Push(items),
-            // An attribute says something about the reply that follows; none that we ask for needs it.
-            b'|' => return self.value(depth + 1),
-            _ => {
-                let mut items = items.into_iter();
-                let mut pairs = Vec::new();
-                while let (Some(key), Some(value)) = (items.next(), items.next()) {
-                    pairs.push((key, value));
+        Ok(None)
+    }
+
+    /// The next value without nested ones. The aggregates that start before it are opened.
+    fn element(&mut self) -> Result<Option<Value>, ProtocolError> {
+        loop {
+            let bytes = &self.buffer[self.start + self.parsed..];
+            let Some(found) = memchr::memchr(b'\n', &bytes[self.searched..]) else {
+                self.searched = bytes.len();
+                return Ok(None);
+            };
+            let (line, body) =
+                (&bytes[..self.searched + found], &bytes[self.searched + found + 1..]);
+            let Some((token, used)) = token(line.strip_suffix(b"\r").unwrap_or(line), body)? else {
+                return Ok(None);
+            };
+            (self.parsed, self.searched) = (self.parsed + line.len() + 1 + used, 0);
+            match token {
+                Token::Value(value) => return Ok(Some(value)),
+                Token::Open(mark, 0) => return Ok(Some(aggregate(mark, Vec::new()))),
+                Token::Open(..) if self.open.len() >= DEPTH_MAX => {
+                    return Err(ProtocolError::new("reply nested too deep"));
                 }
-                Value::Map(pairs)
+                // Nothing is reserved by the announced length: it may be a lie.
+                Token::Open(mark, count) => self.open.push((mark, count, Vec::new())),
             }
-        }))
+        }
+    }
+}
+
+enum Token {
+    Value(Value),
+    /// An aggregate's type byte and number of elements.
+    Open(u8, u64),
+}
+
+/// Reads a line, and for a string its `body`. Also returns how many bytes of that it has used.
+fn token(line: &[u8], body: &[u8]) -> Result<Option<(Token, usize)>, ProtocolError> {
+    let mut used = 0;
+    let Some((&mark, rest)) = line.split_first() else {
+        return Err(ProtocolError::new("empty line where a reply was expected"));
+    };
+    let length =
+        || stdx::parse_i64(rest).ok_or_else(|| ProtocolError::new("invalid length in reply"));
+    let value = match mark {
+        b'+' => Value::Simple(rest.to_vec()),
+        b'-' => Value::Error(rest.to_vec()),
+        b':' => Value::Int(length()?),
+        b'_' => Value::Null,
+        b'#' => Value::Bool(rest == b"t"),
+        b'(' => Value::BigNumber(rest.to_vec()),
+        b',' => Value::Double(match rest {
+            b"nan" | b"-nan" => f64::NAN,
+            _ => stdx::parse_f64(rest).ok_or_else(|| ProtocolError::new("invalid double"))?,
+        }),
+        b'$' | b'=' | b'!' | b'*' | b'~' | b'>' | b'%' | b'|' if length()? < 0 => Value::Null,
+        b'$' | b'=' | b'!' => {
+            used = length()? as usize + 2;
+            let Some(bytes) = body.get(..used).map(|bytes| &bytes[..used - 2]) else {
+                return Ok(None);
+            };
+            match mark {
+                b'=' => Value::Bulk(bytes.get(4..).unwrap_or_default().to_vec()),
+                b'!' => Value::Error(bytes.to_vec()),
+                _ => Value::Bulk(bytes.to_vec()),
+            }
+        }
+        b'*' | b'~' | b'>' => return Ok(Some((Token::Open(mark, length()? as u64), 0))),
+        // An attribute includes the reply that follows it.
+        b'%' | b'|' => {
+            let count = length()? as u64 * 2 + u64::from(mark == b'|');
+            return Ok(Some((Token::Open(mark, count), 0)));
+        }
+        other => return Err(ProtocolError::new(format!("unexpected byte {other} in reply"))),
+    };
+    Ok(Some((Token::Value(value), used)))
+}
+
+fn aggregate(mark: u8, mut items: Vec<Value>) -> Value {
+    match mark {
+        b'*' => Value::Array(items),
+        b'~' => Value::Set(items),
+        b'>' => Value::Push(items),
+        // No reply that we ask for needs its attributes.
+        b'|' => items.pop().unwrap_or(Value::Null),
+        _ => {
+            let mut items = items.into_iter();
+            Value::Map(std::iter::from_fn(|| items.next().zip(items.next())).collect())
+        }
     }
 }
 
@@ -248,6 +242,19 @@ mod tests {
         for step in 1..input.len() {
             assert_eq!(parse(step), whole);
         }
+    }
+
+    #[test]
+    fn no_byte_of_a_long_reply_is_read_twice() {
+        let mut parser = ReplyParser::new();
+        for piece in ["|1\r\n+a\r\n*0\r\n", "*2\r\n:1\r\n", "+long", " line"] {
+            parser.feed(piece.as_bytes());
+            assert_eq!(parser.next(), Ok(None));
+            assert_eq!(parser.parsed + parser.searched, parser.pending().len());
+        }
+        parser.feed(b"\r\n");
+        let items = vec![Value::Int(1), Value::Simple(b"long line".to_vec())];
+        assert_eq!(parser.next(), Ok(Some(Value::Array(items))));
     }
 
     #[test]
