@@ -107,8 +107,6 @@ CASES = {
     f"{place}-{name}": ({which: change, **layout}, expected)
     for place, which, layout, changes in PLACES for name, (change, expected) in changes.items()
 } | {
-    "no-root": ({"trusted": "middle"}, NEITHER),
-    "no-root-of-v1": ({"trusted": "middle", "v1": True}, NEITHER),
     "no-middle": ({"trusted": "root"}, NEITHER),
     "only-leaf": ({"trusted": "leaf"}, NEITHER),
     "other-root": ({"trusted": "other-root middle", "sent": "leaf middle root"}, NEITHER),
@@ -196,6 +194,16 @@ def test_the_same_peers_are_admitted(nodes, tmp_path, case):
         node.cmd("CONFIG", "SET", "tls-ca-cert-file", tmp_path / "ca")
         sides = (admits_client, admits_server)[:len(expected)]
         assert tuple(admits(node, tmp_path / "peer") for admits in sides) == expected, (node.kind, node.log()[-1500:])
+
+
+@pytest.mark.redoubt_only
+@pytest.mark.parametrize("v1", [False, True], ids=["v3", "v1"])
+@pytest.mark.parametrize("case", ISSUERS)
+def test_a_lone_intermediate_is_a_trust_anchor(nodes, tmp_path, case, v1):
+    change, expected = ISSUERS[case]
+    write_files(tmp_path, middle=change, trusted="middle", v1=v1)
+    nodes[1].cmd("CONFIG", "SET", "tls-ca-cert-file", tmp_path / "ca")
+    assert tuple(admits(nodes[1], tmp_path / "peer") for admits in (admits_client, admits_server)) == expected
 
 
 @pytest.mark.parametrize("kind", [PRODUCT, "redis"])

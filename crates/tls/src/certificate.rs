@@ -8,7 +8,7 @@ use der::oid::AssociatedOid;
 use der::{Decode, DecodeOwned, Encode, Sequence, Tag, Tagged};
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_cert::Version;
-use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
+use x509_cert::ext::pkix::{AuthorityKeyIdentifier, BasicConstraints, SubjectKeyIdentifier};
 use x509_cert::ext::{Extension, Extensions};
 use x509_cert::name::Name;
 use x509_cert::time::Time;
@@ -109,9 +109,17 @@ impl Certificate {
         Some(found.extn_value.as_bytes())
     }
 
+    pub(crate) fn is_ca(&self) -> bool {
+        self.extension::<BasicConstraints>().is_ok_and(|found| found.is_some_and(|it| it.ca))
+    }
+
+    pub(crate) fn has_issuer_name(&self, issuer: &Certificate) -> bool {
+        self.body.issuer == issuer.body.subject
+    }
+
     /// Whether the issuer's name and the authority key identifier point to `issuer`. The signature is not checked.
     pub(crate) fn names_issuer(&self, issuer: &Certificate) -> bool {
-        if self.body.issuer != issuer.body.subject {
+        if !self.has_issuer_name(issuer) {
             return false;
         }
         let (Ok(wanted), Ok(key_id)) = (

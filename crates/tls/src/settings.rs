@@ -12,7 +12,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::sync::Arc;
 
-const NO_ROOT: &str = "No CA certificate is self-signed, so no peer's certificate can be verified: add the root \
+const NO_ROOT: &str = "The CA file has no CA certificate, so no peer's certificate can be verified: add the issuer's \
                        certificate to tls-ca-cert-file.";
 
 /// Reads what the directives name.

@@ -1,5 +1,6 @@
 //! Verifies peers' certificates. As in Redis, a chain must end at a self-signed certificate of the CA file; the file's
-//! other certificates only complete chains. Names are not compared with the address that was connected to.
+//! other certificates only complete chains. Unlike in Redis, an intermediate whose issuer is not in the file ends a
+//! chain too, and passes the same checks as a root. Names are not compared with the address that was connected to.
 
 use crate::certificate::Certificate;
 use crate::pem::Pem;
@@ -20,6 +21,7 @@ const CHAIN_MAX: usize = 8;
 /// The certificates of the CA file and directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Trusted {
+    /// The certificates at which chains end.
     roots: Arc<[Certificate]>,
     /// `roots` in webpki's form, in the same order.
     anchors: Arc<[TrustAnchor<'static>]>,
@@ -38,8 +40,13 @@ impl Trusted {
         }
         let (mut roots, mut anchors, mut intermediates) = (Vec::new(), Vec::new(), Vec::new());
         // A certificate that cannot be read counts as absent.
-        for certificate in all.iter().filter_map(|der| Certificate::parse(der)) {
-            if !certificate.is_root() {
+        let all: Vec<_> = all.iter().filter_map(|der| Certificate::parse(der)).collect();
+        let ends_chains = |one: &Certificate| {
+            one.is_root() || (one.is_ca() && !all.iter().any(|issuer| one.has_issuer_name(issuer)))
+        };
+        let are_anchors: Vec<bool> = all.iter().map(ends_chains).collect();
+        for (certificate, is_anchor) in all.into_iter().zip(are_anchors) {
+            if !is_anchor {
                 intermediates.push(certificate);
             } else if let Ok(anchor) = webpki::anchor_from_trusted_cert(&certificate.der) {
                 anchors.push(anchor.to_owned());
@@ -107,7 +114,7 @@ impl Trusted {
     ) -> Result<(), Refused> {
         let leaf = parse(leaf)?;
         let is_trusted_root = |one: &Certificate| self.roots.iter().any(|root| root.der == one.der);
-        if is_trusted_root(&leaf) {
+        if leaf.is_root() && is_trusted_root(&leaf) {
             return check_chain(&[&leaf], purpose, now);
         }
         require(!leaf.is_root(), "self-signed certificate, or one with its issuer's name")?;
