@@ -288,6 +288,14 @@ impl StreamApplier {
     }
 }
 
+/// A command of an append-only file that this server cannot run, described for the log.
+pub enum Unsupported {
+    /// There is no command of that name.
+    Command(String),
+    /// The command exists, and refused its arguments.
+    Arguments(String),
+}
+
 /// Runs the commands of an append-only file, as a session that nobody judges.
 pub struct FileApplier {
     session: Session,
@@ -319,17 +327,23 @@ impl FileApplier {
 
     /// Runs one command. The error describes a command or option that this server does not support; after EXEC, one
     /// of the transaction. Errors that the data explains are only logged, as in Redis.
-    pub fn run(&mut self, node: &Node, worker: &mut Worker, args: &Args<'_>) -> Result<(), String> {
+    pub fn run(
+        &mut self,
+        node: &Node,
+        worker: &mut Worker,
+        args: &Args<'_>,
+    ) -> Result<(), Unsupported> {
         let prepared = node.prepare_logged(self.session.db, args);
         // Checked here, so that a command that is skipped does not abort its transaction.
         let Some(command) = prepared.command else {
             let feature = commands::unsupported_feature(args.at(0));
             let note =
                 feature.map(|name| format!(" ({name} are not supported)")).unwrap_or_default();
-            return Err(format!("Unknown command '{}'{note}", args.at(0).escape_ascii()));
+            let name = args.at(0).escape_ascii();
+            return Err(Unsupported::Command(format!("Unknown command '{name}'{note}")));
         };
         let unsupported = |name: &str, error: &str| {
-            format!("Unsupported command ({})", describe(node, name, error))
+            Unsupported::Arguments(format!("Unsupported command ({})", describe(node, name, error)))
         };
         if !command.spec.arity_fits(args.len()) {
             return Err(unsupported(command.spec.name, "wrong number of arguments"));

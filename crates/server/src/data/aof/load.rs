@@ -8,10 +8,11 @@ use crate::data::breaks::delay_load;
 use crate::data::cache::ReadOnce;
 use crate::data::load::{self, Expired, LoadHow};
 use crate::log::{NOTICE, WARNING};
-use node::{FileApplier, Node, Worker};
+use node::{FileApplier, Node, Unsupported, Worker};
 use os::fs::{File, OpenOptions};
 use os::sys;
 use os::time::Instant;
+use persistence::aof::seal::Seal;
 use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, padding, unsynced};
 use persistence::rdb::begins_rdb;
 use std::cell::Cell;
@@ -247,8 +248,10 @@ impl Part<'_> {
         // Where the transaction in progress begins, and how many commands it has.
         let mut multi: Option<(u64, u64)> = None;
         let mut count = 0u64;
+        // Commands that failed since the last checksum.
+        let mut unverified: Vec<String> = Vec::new();
         loop {
-            let before = reader.offset();
+            let (before, has_seals) = (reader.offset(), reader.has_seals());
             if count.is_multiple_of(1024) {
                 node.persistence().note_loaded_bytes(self.done + before);
                 worker.now = node.now();
@@ -257,11 +260,14 @@ impl Part<'_> {
             match reader.next_event() {
                 Ok(AofEvent::Command(args)) => {
                     let start = multi.map_or(before, |(at, _)| at);
-                    if let Err(why) = self.apply(&mut applier, worker, &args, start) {
-                        return Err(match reader.check_batch() {
-                            Err(error) => self.damaged(&reader, &error, multi, size),
-                            Ok(()) => why.into(),
-                        });
+                    match self.apply(&mut applier, worker, &args, start, has_seals) {
+                        Ok(failure) => unverified.extend(failure),
+                        Err(why) => {
+                            return Err(match reader.check_batch() {
+                                Err(error) => self.damaged(&reader, &error, multi, size),
+                                Ok(()) => why.into(),
+                            });
+                        }
                     }
                     multi = match (multi, applier.in_multi()) {
                         (_, false) => None,
@@ -272,10 +278,14 @@ impl Part<'_> {
                     tail.command(reader.item());
                 }
                 Ok(AofEvent::Annotation(line)) => {
+                    if let Some(seal) = Seal::parse(line) {
+                        self.settle(&mut unverified, seal.length > 0)?;
+                    }
                     tail.line(line);
                 }
                 Ok(AofEvent::Eof) if multi.is_none() => break,
                 Ok(AofEvent::Eof) => {
+                    self.settle(&mut unverified, false)?;
                     let end = reader.offset();
                     return Ok(self.cut(multi, end, end, None)?);
                 }
@@ -284,6 +294,7 @@ impl Part<'_> {
                     if self.had_zeros.get() && self.cut_at_hole(&reader, &error, size) {
                         return Err(Stop::CutEarlier);
                     }
+                    self.settle(&mut unverified, false)?;
                     let end = reader.offset();
                     return Ok(self.cut(multi, end, error.offset, Some(&error))?);
                 }
@@ -293,6 +304,7 @@ impl Part<'_> {
                 Err(error) => return Err(self.damaged(&reader, &error, multi, size)),
             }
         }
+        self.settle(&mut unverified, false)?;
         if reader.has_seals() && reader.unsealed() > 0 {
             crate::log::write(
                 NOTICE,
@@ -307,13 +319,15 @@ impl Part<'_> {
     }
 
     /// Runs a command, or says why this server can't. `offset` is where the command, or its transaction, begins.
+    /// In a part that `has_seals`, a known command's failure is returned for [`Part::settle`].
     fn apply(
         &self,
         applier: &mut FileApplier,
         worker: &mut Worker,
         args: &resp::Args<'_>,
         offset: u64,
-    ) -> Result<(), String> {
+        has_seals: bool,
+    ) -> Result<Option<String>, String> {
         let databases = self.node.keyspace().databases() as u64;
         let selects = args.get(1).filter(|_| args.is(0, "select")).and_then(stdx::parse_u64);
         // Redis goes on, and writes into the database that was selected before.
@@ -323,8 +337,34 @@ impl Part<'_> {
                 self.name()
             ));
         }
-        let Err(why) = applier.run(self.node, worker, args) else { return Ok(()) };
-        let why = format!("{why} reading the append only file {} at offset {offset}", self.name());
+        let place =
+            |why| format!("{why} reading the append only file {} at offset {offset}", self.name());
+        match applier.run(self.node, worker, args) {
+            Ok(()) => Ok(None),
+            Err(Unsupported::Arguments(why)) if has_seals => Ok(Some(place(why))),
+            Err(Unsupported::Arguments(why) | Unsupported::Command(why)) => {
+                self.skip(&place(why)).map(|()| None)
+            }
+        }
+    }
+
+    /// Decides about the failed commands of one batch. If a checksum covers them, Redoubt wrote them: replicas of
+    /// commit 2eb4707 also logged what they had failed to apply, so skipping it restores the data that they held.
+    fn settle(&self, failures: &mut Vec<String>, is_sealed: bool) -> Result<(), String> {
+        for why in failures.drain(..) {
+            if is_sealed {
+                let text = format!("{why}: skipped, as it was by the replica that wrote this file");
+                crate::log::write(WARNING, &text);
+                self.has_skipped.set(true);
+            } else {
+                self.skip(&why)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives up a write that another server made, if the configuration allows that.
+    fn skip(&self, why: &str) -> Result<(), String> {
         if !self.node.settings().config.aof_load_unsupported {
             return Err(format!(
                 "{why}. Rewrite the AOF (BGREWRITEAOF) on the server that wrote it, or set `aof-load-unsupported yes` to skip such commands and lose their writes."
