@@ -8,6 +8,8 @@
 //!
 //! The rules themselves are the business of the crate `acl`.
 
+mod sentinels;
+
 use crate::client::ClientInfo;
 use crate::registry::{CommandEntry, CommandRef, registry};
 use crate::{Message, Node, Session, lock};
@@ -56,6 +58,14 @@ impl UserCell {
         let free = user.is_free();
         self.rules.store(Arc::new(user));
         self.free.store(free, Ordering::Release);
+    }
+}
+
+impl Session {
+    fn set_user(&mut self, user: Arc<UserCell>) {
+        let mut names = lock(&self.info.names);
+        (names.user, names.login) = (user.name().to_vec(), Some(Arc::clone(&user)));
+        self.user = user;
     }
 }
 
@@ -270,9 +280,8 @@ impl Node {
     /// Gives a connection to the user `default`, let in if that needs no password.
     pub(crate) fn set_default_user(&self, session: &mut Session) {
         let _users = lock(&self.access.users);
-        session.user = self.access.default_user();
+        session.set_user(self.access.default_user());
         session.authenticated = self.access.is_open();
-        lock(&session.info.names).user = b"default".to_vec();
     }
 
     // ---- judging -------------------------------------------------------------------------------
@@ -289,7 +298,8 @@ impl Node {
         if user.is_free() {
             return Ok(());
         }
-        user.rules.load().check(db, command.spec, command.index, args)
+        user.rules.load().check(db, command.spec, command.index, args)?;
+        self.check_sentinel_channels(user, command, args)
     }
 
     /// Checks whether a connection may run or queue a request.
@@ -391,9 +401,8 @@ impl Node {
             if let Some(cell) = users.get(user)
                 && cell.rules.load().admits(password)
             {
-                session.user = Arc::clone(cell);
+                session.set_user(Arc::clone(cell));
                 session.authenticated = true;
-                lock(&session.info.names).user = user.to_vec();
                 return Ok(());
             }
         }

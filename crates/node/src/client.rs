@@ -51,6 +51,8 @@ pub struct ClientNames {
     pub lib_ver: String,
     /// ACL user.
     pub user: Vec<u8>,
+    /// That user's rights.
+    pub(crate) login: Option<Arc<crate::access::UserCell>>,
     /// The view that it last asked for with a master's name (`mymaster@outside`).
     pub named_view: Option<String>,
     /// The flag of the keys that it watches.

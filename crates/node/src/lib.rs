@@ -61,7 +61,7 @@ mod worker;
 pub use access::{Access, UserCell, check_user_lines, check_users};
 pub use aof::{Aof, AofState};
 pub use aof_group::{GateVisit, SyncGroup};
-pub use apply::{FileApplier, Stray, StreamApplier};
+pub use apply::{FileApplier, Stray, StreamApplier, Unsupported};
 pub use bgsave::{Bgsave, DueSave};
 pub use block::{Blocked, Blocking};
 pub use carry::Carried;
@@ -84,7 +84,7 @@ pub use pubsub::{PubSub, Topic};
 pub use registry::{
     CommandEntry, CommandRef, Registry, Rename, Run, is_command, registry, rename_commands,
 };
-pub use role::{Role, is_sentinel};
+pub use role::Role;
 pub use script::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
 pub use sentinel::SentinelMode;
 pub use serve::{Repl, ReplicaTask, ReplicationHost, Transfer, master_options, replica_options};

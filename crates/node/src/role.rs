@@ -8,8 +8,6 @@ mod events;
 mod group;
 mod switchover;
 
-pub use clients::is_sentinel;
-
 use crate::{Message, Node, lock};
 use commands::CommandError;
 use config::{Config, EmptyMasterGuard, HostPort};

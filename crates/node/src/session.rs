@@ -161,6 +161,7 @@ impl Session {
 
     /// A fresh connection of the user `default`.
     pub fn new(info: Arc<ClientInfo>, access: &Access) -> Session {
+        crate::lock(&info.names).login = Some(access.default_user());
         Session::of_user(info, access.default_user(), access.is_open())
     }
 

@@ -19,7 +19,7 @@ impl Node {
     pub fn view_of(&self, client: &ClientInfo) -> Option<String> {
         let settings = self.settings.load();
         let views = &settings.config.announce_view;
-        if views.is_empty() || is_of_group(client) {
+        if views.is_empty() || self.is_of_group(client) {
             return None;
         }
         let user = lock(&client.names).user.clone();
@@ -31,13 +31,15 @@ impl Node {
         };
         views.view_of(&asker).map(str::to_string)
     }
-}
 
-/// A sentinel or another node: it has said so in one way or another.
-fn is_of_group(client: &ClientInfo) -> bool {
-    let flags = [&client.sentinel, &client.replica, &client.master];
-    flags.iter().any(|flag| flag.load(Relaxed))
-        || lock(&client.names).name.starts_with(SENTINEL_NAME)
+    /// Another node, or a sentinel that has said so and whose login has a sentinel's rights.
+    fn is_of_group(&self, client: &ClientInfo) -> bool {
+        let names = lock(&client.names);
+        let claims = client.sentinel.load(Relaxed) || names.name.starts_with(SENTINEL_NAME);
+        client.replica.load(Relaxed)
+            || client.master.load(Relaxed)
+            || (claims && names.login.as_ref().is_some_and(|user| self.trusts_as_sentinel(user)))
+    }
 }
 
 fn ip_of(addr: &str) -> Option<IpAddr> {
@@ -80,6 +82,7 @@ mod tests {
         for (what, mark) in marks {
             for addr in ["10.0.0.9:5555", "[fd00::9]:5555"] {
                 let client = client(addr, "10.0.0.1:6379", false);
+                crate::lock(&client.names).login = Some(kit.node.access.default_user());
                 mark(&client);
                 let expected = (what == "nothing").then_some("o");
                 assert_eq!(kit.node.view_of(&client).as_deref(), expected, "{what} {addr}");
@@ -95,6 +98,16 @@ mod tests {
         let tcp = client("10.0.0.9:1", "10.0.0.1:6379", false);
         assert_eq!(kit.node.view_of(&tcp).as_deref(), Some("o"));
         assert_eq!(Kit::default().node.view_of(&tcp), None, "without rules");
+    }
+
+    #[test]
+    fn a_name_or_a_channel_does_not_change_an_applications_view() {
+        let mut kit = kit("o user app");
+        assert_eq!(kit.line("acl setuser app on >pw &* +@all -@admin"), "+OK");
+        let mut session = kit.connect();
+        kit.line_of(&mut session, "hello 2 auth app pw setname sentinel-x-pubsub");
+        kit.line_of(&mut session, "subscribe __sentinel__:hello");
+        assert_eq!(kit.node.view_of(&session.info).as_deref(), Some("o"));
     }
 
     #[test]

@@ -129,8 +129,3 @@ impl Node {
         }
     }
 }
-
-/// The names that sentinels give their connections.
-pub fn is_sentinel(name: &str) -> bool {
-    name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"))
-}

@@ -1,34 +1,20 @@
 //! The node's dealings with its sentinels, its master and its successor.
 
 use crate::command::pubsub::HELLO_CHANNEL;
-use crate::{ClientInfo, Node, Session, is_sentinel, lock, registry};
-use resp::OwnedArgs;
+use crate::{ClientInfo, Node, Session};
 use role::{ExpectedMaster, Input, Introduction, Message, Moved};
 use std::sync::atomic::Ordering::Relaxed;
-
-impl ClientInfo {
-    /// The connection has named itself as a sentinel's.
-    pub fn is_sentinel(&self) -> bool {
-        is_sentinel(&lock(&self.names).name)
-    }
-}
 
 impl Node {
     /// Acts on the argument of a PING, if it is a sentinel's message. Whoever may stop this master that way
     /// could also have demoted it. Returns the reply, unless that is the echo.
     pub(crate) fn take_message(&self, session: &Session, text: &[u8]) -> Option<String> {
         let message = Message::parse(text).filter(|_| self.sentinel().is_none())?;
-        let order = OwnedArgs::from_parts(&[b"slaveof".as_slice(), b"no", b"one"]);
-        let mut orders = registry()
-            .by_index
-            .iter()
-            .filter(|command| matches!(command.spec.name, "slaveof" | "replicaof"));
-        let may_demote = session.info.is_sentinel()
-            && orders.any(|command| self.check_session(session, command, &order.as_args()).is_ok());
+        let may_demote = session.info.is_sentinel();
         if let (true, Message::Poll(poll)) = (may_demote, &message) {
             return self.answer_poll(session.id(), poll);
         }
-        if may_demote || message == Message::Replaced {
+        if may_demote || (message == Message::Replaced && session.user.may_change_roles()) {
             self.role_input(Input::Told { message, is_linked: self.repl.is_link_up() });
         }
         None

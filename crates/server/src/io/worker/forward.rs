@@ -173,9 +173,8 @@ fn is_router(conn: &Conn) -> bool {
 /// An ordinary client or a listener; no sentinel or router, and not who waits for this process to end.
 fn is_client(conn: &Conn) -> bool {
     let info = &conn.session.info;
-    let name = info.names.lock().map(|names| names.name.clone()).unwrap_or_default();
     matches!(info.kind(), ClientKind::Normal | ClientKind::Pubsub)
-        && !node::is_sentinel(&name)
+        && !info.is_sentinel()
         && !is_router(conn)
         && !matches!(conn.session.blocked_on(), Some(BlockedOn::Shutdown))
 }

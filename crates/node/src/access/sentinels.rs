@@ -1,0 +1,128 @@
+//! Which logins may act as a sentinel.
+//!
+//! Invariant: a connection's name and its channels grant nothing. They count only for a user who could do the same
+//! with ordinary commands, and every sentinel's user can: REPLICAOF or SLAVEOF on a data node, and a vote request on
+//! a sentinel.
+
+use super::UserCell;
+use crate::command::pubsub::HELLO_CHANNEL;
+use crate::registry::{CommandRef, registry};
+use crate::{ClientInfo, Node, lock};
+use acl::Denied;
+use resp::{Args, OwnedArgs};
+
+/// A stopping master asks for a switchover on this channel, followed by a sentinel's ID.
+const HANDOVER_CHANNEL: &[u8] = b"__sentinel__:handover:";
+
+impl UserCell {
+    fn may_run(&self, name: &str, words: &[&[u8]]) -> bool {
+        let command = registry().by_index.iter().find(|command| command.spec.name == name);
+        let (rules, args) = (self.rules.load(), OwnedArgs::from_parts(words));
+        command.is_some_and(|it| rules.check(0, it.spec, it.index, &args.as_args()).is_ok())
+    }
+
+    /// Whether this user may change a data node's role.
+    pub(crate) fn may_change_roles(&self) -> bool {
+        let may_order = |name: &str| self.may_run(name, &[name.as_bytes(), b"no", b"one"]);
+        self.is_free() || may_order("slaveof") || may_order("replicaof")
+    }
+
+    fn may_ask_for_votes(&self) -> bool {
+        let request: [&[u8]; 2] = [b"sentinel", b"is-master-down-by-addr"];
+        self.is_free() || self.may_run("sentinel|is-master-down-by-addr", &request)
+    }
+}
+
+impl ClientInfo {
+    /// Whether this connection to a data node is a sentinel's: it has such a name, and its user may change roles.
+    pub fn is_sentinel(&self) -> bool {
+        let names = lock(&self.names);
+        let name = &names.name;
+        name.starts_with("sentinel-")
+            && (name.ends_with("-cmd") || name.ends_with("-pubsub"))
+            && names.login.as_ref().is_some_and(|user| user.may_change_roles())
+    }
+}
+
+impl Node {
+    /// Whether this user may do here what sentinels do.
+    pub(crate) fn trusts_as_sentinel(&self, user: &UserCell) -> bool {
+        if self.sentinel().is_some() { user.may_ask_for_votes() } else { user.may_change_roles() }
+    }
+
+    /// Keeps other users from publishing on the sentinels' channels, and from posing as a sentinel that can lead a
+    /// switchover. Anyone whose rules allow it may listen to hellos.
+    pub(super) fn check_sentinel_channels(
+        &self,
+        user: &UserCell,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> Result<(), Denied> {
+        let is_handover = |at: &usize| args.at(*at).starts_with(HANDOVER_CHANNEL);
+        let reserved = match command.spec.name {
+            "publish" => Some(1).filter(|at| args.at(*at) == HELLO_CHANNEL || is_handover(at)),
+            "subscribe" => (1..args.len()).find(is_handover),
+            _ => None,
+        };
+        match reserved {
+            Some(at) if !self.trusts_as_sentinel(user) => Err(Denied::Channel(at)),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Session;
+    use crate::testkit::Kit;
+
+    const APPLICATION: &str = "~* &* +@all -@admin";
+    const DENIED: &str = "-NOPERM No permissions to access a channel";
+
+    fn login(kit: &mut Kit, rules: &str) -> Session {
+        assert_eq!(kit.line(&format!("acl setuser u reset on >pw {rules}")), "+OK");
+        let mut session = kit.connect();
+        assert_eq!(
+            kit.line_of(&mut session, "hello 2 auth u pw setname sentinel-x-cmd")[..1],
+            *"*"
+        );
+        session
+    }
+
+    #[test]
+    fn a_name_counts_only_while_the_user_may_change_roles() {
+        let mut kit = Kit::default();
+        let session = login(&mut kit, APPLICATION);
+        assert!(!session.info.is_sentinel());
+        for (change, expected) in [("+slaveof", true), ("-slaveof", false), ("+replicaof", true)] {
+            assert_eq!(kit.line(&format!("acl setuser u {change}")), "+OK");
+            assert_eq!(session.info.is_sentinel(), expected, "{change}");
+        }
+    }
+
+    #[test]
+    fn an_application_cannot_use_the_sentinels_channels() {
+        let mut kit = Kit::default();
+        let mut session = login(&mut kit, APPLICATION);
+        for line in [
+            "publish __sentinel__:hello x",
+            "publish __sentinel__:handover:abc x",
+            "subscribe news __sentinel__:handover:abc",
+        ] {
+            assert_eq!(kit.line_of(&mut session, line), DENIED, "{line}");
+        }
+        let script = "return redis.call('publish', '__sentinel__:hello', 'x')";
+        let reply = kit.run(&mut session, &["eval", script, "0"]);
+        assert!(reply.starts_with(b"-ERR ACL failure in script"), "{}", reply.escape_ascii());
+        assert_eq!(kit.line_of(&mut session, "publish __sentinel__:other x"), ":0");
+        assert!(kit.line_of(&mut session, "subscribe __sentinel__:hello").starts_with("*3"));
+    }
+
+    #[test]
+    fn a_sentinels_user_can() {
+        let mut kit = Kit::default();
+        let mut session = login(&mut kit, "&__sentinel__:* +slaveof +publish +subscribe");
+        assert_eq!(kit.line_of(&mut session, "publish __sentinel__:hello x"), ":0");
+        assert!(kit.line_of(&mut session, "subscribe __sentinel__:handover:abc").starts_with("*3"));
+    }
+}
