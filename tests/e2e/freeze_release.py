@@ -8,13 +8,15 @@ import json
 import os
 import random
 import shutil
+import socket
 import sys
 
 from files import rewrite
-from harness import Raw, World, library, wait_until
+from harness import Raw, World, encode, library, wait_until
 from machine import unshare
 from network import sh
 from stored import FIXTURES, PLACEHOLDER, Node, cluster_state, contents, pairs, replace_path, sentinel_state
+from sync_support import SYNC, replication, wait_in_sync as wait_members
 from test_cluster import build, key_slot, node_id, wait_whole
 from test_up import Up
 
@@ -103,16 +105,16 @@ def switch_over_and_stop(scene, old, new, sentinels):
     wait_until(lambda: all(sentinel_state(sentinel)["replicas"] for sentinel in sentinels), "the replica is known")
     for sentinel in sentinels:
         sentinel.cmd("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 45_000, "parallel-syncs", 2)
-    sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster")
+    wait_until(lambda: sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster"), "the switchover begins")
     for sentinel in sentinels:
         sentinel.wait_log(r"\+switch-master")
     wait_in_sync(new, old)
     facts = {"sentinels": [sentinel_state(sentinel) for sentinel in sentinels], "older": contents(old)}
-    for node in *sentinels, old:
-        assert node.stop() == 0
+    assert old.stop() == 0
     new.cmd("SET", "after the switchover", 1)
     facts["contents"] = contents(new)
-    assert new.stop() == 0
+    for node in *sentinels, new:
+        assert node.stop() == 0
     return facts
 
 
@@ -247,6 +249,94 @@ def up(scene):
     return facts
 
 
+def rdb_14(scene):
+    node = scene.with_options("node")
+    fill(node)
+    node.cmd("XNACK", "stream", "group", "FAIL", "IDS", 1, "1-1")
+    node.cmd("XADD", "once", "*", "f", "v")
+    node.cmd("XCFGSET", "once", "IDMP-DURATION", 9999)
+    node.cmd("XADD", "once", "IDMP", "producer", "message", "*", "f", "v")
+    node.cmd("SAVE")
+    assert (node.dir / "dump.rdb").read_bytes().startswith(b"REDIS0014")
+    return {"contents": contents(node)}
+
+
+def aof_with_failed_commands(scene):
+    """A replica of 2eb4707 logs the commands of a newer master that it could not apply."""
+    node = scene.with_options("node", "--appendonly yes")
+    with socket.create_server(("127.0.0.1", scene.next_port)) as listener:
+        node.cmd("SAVE")
+        snapshot = (node.dir / "dump.rdb").read_bytes()
+        node.cmd("REPLICAOF", *listener.getsockname())
+        link = listener.accept()[0]
+    while b"PSYNC" not in (request := link.recv(4096)):
+        link.sendall(b"+PONG\r\n" if b"PING" in request else b"+OK\r\n" * request.count(b"REPLCONF"))
+    link.sendall(b"+FULLRESYNC %s 0\r\n$%d\r\n%s" % (b"a" * 40, len(snapshot), snapshot))
+    node.wait_link_up()
+    wait_until(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0", "the AOF has its base")
+    commands = "SELECT 0; SET a 1; SET a 2 NEWOPTION; APPEND a b c; MULTI; SET b 1; SET b 2 NEWOPTION; EXEC; SET c 1"
+    link.sendall(b"".join(encode(*command.split()) for command in commands.split(";")))
+    wait_until(lambda: node.cmd("GET", "c"), "the stream is applied")
+    node.cmd("REPLICAOF", "NO", "ONE")
+    assert node.stop() == 0
+    assert b"NEWOPTION" in b"".join(part.read_bytes() for part in node.dir.rglob("*.incr.aof"))
+    facts = {"contents": contents(node.start())}
+    node.stop()
+    return facts
+
+
+def sync_group(scene):
+    """The second node took over and has a write that the first, the configured master, lacks. Then the power failed."""
+    lines = [SYNC, "appendonly yes", "appendfsync always", "repl-diskless-sync-delay 0"]
+    old = scene.with_file("old", *lines)
+    new = scene.with_file("new", *lines, f"replicaof 127.0.0.1 {old.port}")
+    sentinels = scene.sentinels(old, 3, "sentinel down-after-milliseconds mymaster 3000")
+    wait_members([old, new])
+    fill(old)
+    old.kill9()
+    assert wait_members([new]) == [new]
+    new.cmd("SET", "after the failover", 1)
+    facts = {"contents": contents(new), "epoch": int(replication(new)["sync_epoch"])}
+    for sentinel in sentinels:
+        sentinel.wait_log(r"\+switch-master")
+        sentinel.cmd("SENTINEL", "FLUSHCONFIG")
+    for node in *sentinels, new:
+        node.pause()
+    return facts
+
+
+def sync_cluster(scene):
+    """Three masters and a replica that has taken over, with keys of the router's database 1, after a power cut."""
+    options = f"--cluster-enabled yes --appendonly yes --appendfsync always --{SYNC}"
+    nodes = old, _, _, new = [
+        scene.with_options(name, f"{options} --cluster-port {scene.next_port + 5}")
+        for name in ("old", "second", "third", "new")
+    ]
+    build(nodes[:3], [new])
+    wait_members(nodes, 3)
+    router = scene._node("router", f"router --port {scene.next_port} --cluster 127.0.0.1:{old.port}".split()).start()
+    for database in 0, 1:
+        router.client(db=database).mset({key: f"{key}{database}" for key in "abc"})
+    router.stop()
+    old.kill9()
+    wait_members(nodes, 3)
+    new.cmd("SET", "{b}after the failover", 1)
+    for node in nodes[1:]:
+        node.pause()
+    return {}
+
+
+def up_with_router(scene):
+    tool = Up(scene.world)
+    ports = {"--base-port": scene.first_port, "--sentinel-port": scene.first_port + 3, "--router-port": scene.first_port + 7}
+    tool.on_dir("up", "--detach", "--sync", "--router", *(word for option in ports.items() for word in option))
+    router = Node(scene.world, "router", ports["--router-port"], ".", [], {}, None)
+    fill(router)
+    facts = {"router": router.port, "contents": contents(router)}
+    tool.on_dir("down")
+    return facts
+
+
 # A fixture's ports follow from its position: add new ones at the end.
 SCENES = {
     "rdb": lambda scene: rdb(scene, field_ttls=False),
@@ -260,6 +350,16 @@ SCENES = {
     "volume-of-another-network": volume_of_another_network,
     "cluster": cluster,
     "up": up,
+    "aof-with-failed-commands": aof_with_failed_commands,
+    "rdb-14": rdb_14,
+    "sync-group": sync_group,
+    "sync-cluster": sync_cluster,
+    "up-with-router": up_with_router,
+}
+# What a release cannot write.
+LACKS = {
+    "2eb4707": {"rdb-14", "sync-group", "sync-cluster", "up-with-router"},
+    "65ccdb6": {"aof-with-failed-commands"},
 }
 
 
@@ -286,7 +386,7 @@ def main(binary, release, isolated=None):
     sh("ip", "address", "add", f"{FORMER_ADDRESS}/32", "dev", "lo")
     os.environ["REDOUBT_BIN"] = os.path.abspath(binary)
     for position, (name, play) in enumerate(SCENES.items()):
-        if not (FIXTURES / release / name).exists():
+        if name not in LACKS.get(release, ()) and not (FIXTURES / release / name).exists():
             print(name, flush=True)
             freeze(play, 11_500 + 10 * position, FIXTURES / release / name)
 

@@ -39,8 +39,8 @@ RUNS = Path(os.environ.get("E2E_RUNS", ROOT / "target" / "e2e-runs"))
 
 # Where servers like `redis-7.4` are installed (crates/xtask/src/newer.rs).
 NEWER = os.environ.get("E2E_NEWER")
-# The binary of the last release: the kind `release` (crates/xtask/src/release.rs).
-RELEASE = os.environ.get("REDOUBT_RELEASE_BIN")
+# The binaries of the releases. Each commit is a kind (crates/xtask/src/release.rs).
+RELEASES = {commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}") for commit in ("2eb4707", "65ccdb6")}
 
 # For tests that compare histories: a keepalive PING would move the offset of the master alone.
 NO_KEEPALIVE = "repl-ping-replica-period 3600"
@@ -48,8 +48,8 @@ NO_KEEPALIVE = "repl-ping-replica-period 3600"
 
 def program(kind, role):
     """The words that start a program: kind redis, redoubt or a newer server, role server, sentinel, cli or benchmark."""
-    if kind == "release":
-        return [RELEASE, role]
+    if kind in RELEASES:
+        return [RELEASES[kind], role]
     if "-" in kind:
         return [f"{NEWER}/{kind}/bin/{kind.partition('-')[0]}-{role}"]
     name = {"server": "redis-server", "sentinel": "redis-sentinel"}.get(role, f"redis-{role}")

@@ -11,7 +11,9 @@ import os
 import shutil
 import socket
 
-from harness import ROOT, SentinelNode, Server, redoubt_binary, text, wait_until
+import redis
+
+from harness import ROOT, RespError, SentinelNode, Server, redoubt_binary, text, wait_until
 
 FIXTURES = ROOT / "tests" / "fixtures"
 PLACEHOLDER = "/FIXTURE"
@@ -85,7 +87,10 @@ def contents(node):
     connection, found = node.raw(), {}
 
     def ask(*command):
-        return text(connection.command(*command))
+        reply = text(connection.command(*command))
+        if isinstance(reply, RespError):
+            raise redis.ResponseError(reply)
+        return reply
 
     for database in node.info("keyspace"):
         assert ask("SELECT", database.removeprefix("db")) == "OK"

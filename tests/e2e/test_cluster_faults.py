@@ -220,7 +220,7 @@ def test_a_slot_import_uses_the_source_address_and_the_announced_port(world):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("other", ["redis", pytest.param("release", marks=pytest.mark.upgrade)])
+@pytest.mark.parametrize("other", ["redis", pytest.param("2eb4707", marks=pytest.mark.upgrade)])
 @pytest.mark.parametrize("role", ["master", "voters", "replica"])
 def test_a_silent_master_is_replaced_in_a_mixed_cluster(world, other, role):
     kinds = [other if role == one else PRODUCT for one in ("master", "voters", "voters", "replica")]

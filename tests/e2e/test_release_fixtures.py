@@ -12,6 +12,7 @@ import pytest
 from files import check_aof
 from harness import redoubt_binary, wait_until
 from stored import FIXTURES, Node, cluster_state, contents, pairs, sentinel_state, thaw
+from sync_support import replication, start_all, wait_fields, wait_in_sync
 from test_cluster import cluster_client, state
 from test_up import Up
 
@@ -171,9 +172,9 @@ def test_a_watched_replica_refuses_an_empty_master(world, stored, name):
         empty.kill9()
 
 
-def test_without_the_marker_the_replica_follows_an_empty_master(world, stored):
+def test_without_the_marker_the_replica_follows_an_empty_master(world):
     """Shows that the marker file is what makes the previous test pass."""
-    _, replica, master, *_ = stored("group-with-files")
+    _, replica, master, *_ = thaw(world, FIXTURES / "2eb4707" / "group-with-files")
     delete(world, "redoubt-watched")
     empty_master_in_place_of(world, master)
     replica.start().wait_link_up()
@@ -203,3 +204,51 @@ def test_up_directory(world, stored):
     for member in status["nodes"]:
         node = Node(world, member["name"], member["port"], ".", [], {}, facts["password"])
         wait_until(lambda: contents(node) == facts["contents"], f"{node.name} has all data")
+
+
+def test_an_aof_with_commands_that_a_replica_failed_to_apply(world):
+    facts, node = thaw(world, FIXTURES / "2eb4707" / "aof-with-failed-commands")
+    assert contents(node.start()) == facts["contents"]
+    assert node.log().count("skipped, as it was by the replica") == 3
+    assert contents(node.restart()) == facts["contents"]
+
+
+def test_rdb_14(world):
+    facts, node = thaw(world, FIXTURES / "65ccdb6" / "rdb-14")
+    for _ in range(2):
+        assert contents(node.restart()) == facts["contents"]
+        assert pairs(node.cmd("XINFO", "STREAM", "once"))["idmp-duration"] == 9999
+        node.cmd("SAVE")
+
+
+def test_a_sync_group_waits_for_its_last_member(world):
+    facts, old, new, *sentinels = thaw(world, FIXTURES / "65ccdb6" / "sync-group")
+    start_all([old, *sentinels])
+    wait_fields(old, sync_state="blocked", sync_reason="missing-member")
+    for _ in range(2):
+        new.restart()
+        (master,) = wait_in_sync([old, new])
+        fields = replication(master)
+        assert fields["sync_possible_loss_epoch"] == "0" and int(fields["sync_epoch"]) > facts["epoch"]
+        assert contents(old) == contents(new) == facts["contents"]
+
+
+def test_a_sync_cluster_with_the_routers_databases(world):
+    _, *nodes, router = thaw(world, FIXTURES / "65ccdb6" / "sync-cluster")
+    start_all(nodes)
+    assert nodes[3] in wait_in_sync(nodes, 3)
+    assert {replication(node)["sync_possible_loss_epoch"] for node in nodes} == {"0"}
+    assert router.start().cmd("GET", "{b}after the failover") == "1"
+    for database in 0, 1:
+        assert router.client(db=database).mget(*"abc") == [f"{key}{database}" for key in "abc"]
+    assert sorted(router.client(db=1).keys()) == [*"abc"]
+
+
+def test_up_directory_with_a_router(world):
+    [facts] = thaw(world, FIXTURES / "65ccdb6" / "up-with-router")
+    up = Up(world)
+    up.on_dir("up", "--detach", "--router", "--router-port", facts["router"])
+    up.until("the group is ready", lambda status: status["ready"])
+    router = Node(world, "router", facts["router"], ".", [], {}, None)
+    assert contents(router) == facts["contents"]
+    assert replication(router)["replication_mode"] == "sync"

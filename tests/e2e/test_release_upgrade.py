@@ -1,6 +1,6 @@
-"""Rolling upgrades from the last release, node by node and under writes: no acknowledged write is lost.
+"""Rolling upgrades from each release, node by node and under writes: no acknowledged write is lost.
 
-`cargo xtask test --full --only upgrade` builds the release and runs these.
+`cargo xtask test --full --only upgrade` builds the releases and runs these.
 """
 
 import itertools
@@ -9,7 +9,8 @@ import threading
 import pytest
 from redis.exceptions import RedisClusterException, RedisError
 
-from harness import PATIENCE, PRODUCT, RELEASE, Writer, fill_with_everything, same_data, wait_until
+from harness import PATIENCE, PRODUCT, RELEASES, Writer, fill_with_everything, same_data, wait_until
+from sync_support import SYNC, Ledger, others, replication, wait_healthy, wait_in_sync
 from test_cluster import build, cluster_client, members, node_id, wait_whole
 from test_migration import lost_on
 
@@ -17,7 +18,7 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.upgrade,
     pytest.mark.redoubt_only,
-    pytest.mark.skipif(not RELEASE, reason="needs the released binary: cargo xtask test --full --only upgrade"),
+    pytest.mark.skipif(not all(RELEASES.values()), reason="needs the releases: cargo xtask test --full --only upgrade"),
 ]
 
 
@@ -36,9 +37,10 @@ def assert_no_full_resync(marks):
 
 @pytest.mark.parametrize("persistence", ["appendonly yes", "save 3600 1"], ids=["aof", "rdb"])
 @pytest.mark.parametrize("sentinels_first", [True, False], ids=["sentinels-first", "data-first"])
-def test_sentinel_group(world, persistence, sentinels_first):
+@pytest.mark.parametrize("release", RELEASES)
+def test_sentinel_group(world, release, persistence, sentinels_first):
     lines = [persistence, "repl-backlog-size 64mb"]
-    group = world.group(["release"] * 3, ["release"] * 3, down_after=60_000, password="secret", data_lines=lines)
+    group = world.group([release] * 3, [release] * 3, down_after=60_000, password="secret", data_lines=lines)
     first, *replicas = group.data
     fill_with_everything(first.client())
     same_data(*group.data)
@@ -99,8 +101,9 @@ class ClusterWriter(threading.Thread):
         self.join(PATIENCE)
 
 
-def test_cluster(world):
-    nodes = members(world, *["release"] * 6, lines=["appendonly yes", "cluster-node-timeout 15000"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_cluster(world, release):
+    nodes = members(world, *[release] * 6, lines=["appendonly yes", "cluster-node-timeout 15000"])
     masters, replicas = nodes[:3], nodes[3:]
     build(masters, replicas)
     ids, marks = [node_id(node) for node in nodes], {node: node.log_mark() for node in nodes}
@@ -123,3 +126,50 @@ def test_cluster(world):
     assert_no_full_resync(marks)
     assert [node_id(node) for node in nodes] == ids
     assert cluster_client(*nodes).mget_nonatomic(writer.acknowledged) == writer.acknowledged
+
+
+def assert_no_loss_was_announced(nodes):
+    assert {replication(node)["sync_possible_loss_epoch"] for node in nodes} == {"0"}
+
+
+@pytest.mark.parametrize("persistence", ["appendonly yes", "save ''"], ids=["aof", "memory"])
+@pytest.mark.parametrize("sentinels_first", [True, False], ids=["sentinels-first", "data-first"])
+def test_sync_group(world, persistence, sentinels_first):
+    group = world.group(["65ccdb6"] * 3, ["65ccdb6"] * 3, down_after=15_000, data_lines=[SYNC, persistence])
+    first = wait_healthy(group)
+    replicas, ledger = others(group.data, first), Ledger.on_group(group)
+
+    for node in [*group.sentinels, *replicas, first] if sentinels_first else [*replicas, first, *group.sentinels]:
+        stop(node)
+        ledger.wait_writes()
+        start_upgraded(node)
+        wait_healthy(group)
+        ledger.verify()
+
+    crashed = wait_healthy(group)
+    crashed.kill9()
+    wait_healthy(group)
+    ledger.verify()
+    assert_no_loss_was_announced(others(group.data, crashed))
+
+
+def test_sync_cluster(world):
+    nodes = members(world, *["65ccdb6"] * 6, lines=[SYNC, "appendonly yes", "cluster-node-timeout 15000"])
+    build(nodes[:3], nodes[3:])
+    wait_in_sync(nodes, 3)
+    ledger = Ledger.on_cluster(nodes)
+
+    for master, replica in zip(nodes[:3], nodes[3:], strict=True):
+        for node in replica, master:
+            stop(node)
+            ledger.wait_writes()
+            start_upgraded(node)
+            wait_in_sync(nodes, 3)
+            wait_whole(nodes)
+            ledger.verify()
+
+    crashed = wait_in_sync(nodes, 3)[0]
+    crashed.kill9()
+    wait_in_sync(nodes, 3)
+    ledger.verify()
+    assert_no_loss_was_announced(others(nodes, crashed))

@@ -149,7 +149,7 @@ pub fn test(options: &Options) -> Result<()> {
                 tally.prepare("build of the unit tests", parts::build_unit_tests);
             }
             if any(&[Upgrade]) {
-                tally.prepare("build of the last release", release::binary);
+                tally.prepare("build of the releases", release::binaries);
             }
         },
     );

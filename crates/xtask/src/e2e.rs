@@ -15,7 +15,7 @@ mod suite;
 
 use crate::parts::Tier;
 use crate::run::{self, Counts};
-use crate::{conda, newer, paths, python, release, summary};
+use crate::{conda, newer, paths, python, summary};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -67,10 +67,10 @@ pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
     run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
 }
 
-/// The rolling upgrades from the binary `released`.
-pub fn run_upgrades(released: &Path) -> Result<(Counts, bool)> {
+/// The rolling upgrades from the released binaries, each given with its variable.
+pub fn run_upgrades(released: Vec<(String, PathBuf)>) -> Result<(Counts, bool)> {
     let mut command = pytest()?;
-    command.args(["-m", "upgrade", "-n", "2"]).env(release::VARIABLE, released);
+    command.args(["-m", "upgrade", "-n", "2"]).envs(released);
     run_against(&mut command, "redoubt")
 }
 

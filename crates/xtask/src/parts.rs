@@ -107,12 +107,12 @@ impl Part {
             Storm => {
                 count([storm::run(&storm::Options { seed: Some(1), seconds: 0, mixed: false })])
             }
-            Upgrade => match release::binary()? {
-                Some(released) => e2e::run_upgrades(&released),
+            Upgrade => match release::binaries()? {
+                Some(released) => e2e::run_upgrades(released),
                 None => skip(&format!(
-                    "needs commit {} in the git history, or its binary in {}",
-                    release::COMMIT,
-                    release::VARIABLE
+                    "needs the commits {} in the git history, or their binaries in {}",
+                    release::COMMITS.join(" and "),
+                    release::COMMITS.map(release::variable).join(" and ")
                 )),
             },
             Packages if !e2e::have("dpkg-shlibdeps") => skip("needs Debian's dpkg-dev"),
