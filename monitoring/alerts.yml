@@ -85,7 +85,11 @@ groups:
           summary: "{{ $labels.instance }} has the only in-sync copy."
 
       - alert: RedoubtPossibleDataLoss
-        expr: max by (shard) (redoubt_sync_possible_loss_epoch) > max by (shard) (min_over_time(redoubt_sync_possible_loss_epoch[1d]))
+        # The history is the shard's, because members change addresses. The inner range bridges a restart in which only an
+        # empty member answers.
+        expr: >
+          max by (shard) (redoubt_sync_possible_loss_epoch)
+          > min_over_time(max by (shard) (max_over_time(redoubt_sync_possible_loss_epoch[10m]))[1d:1m])
         labels: { severity: critical }
         annotations:
           summary: "Group or shard {{ $labels.shard }} resumed from a copy that may lack acknowledged writes."

@@ -113,6 +113,29 @@ def test_each_alert_fires_on_its_fault_and_not_before(tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.parametrize("members, fires", [
+    ({"a": "0x10 stale _ 7x10", "b": "0x10 stale", "c": "_x13 7x10"}, True),
+    ({"a": "0x10 stale", "b": "_x13 7x10"}, True),
+    ({"a": "7x10 stale", "empty": "_x11 0x2 7x10"}, False),
+], ids=["one-moves", "all-move", "old-loss"])
+def test_the_loss_alert_follows_members_to_new_addresses(tmp_path, members, fires):
+    test = {
+        "interval": "1m",
+        "input_series": [
+            {"series": f'redoubt_sync_possible_loss_epoch{{instance="{name}",shard="s"}}', "values": values}
+            for name, values in members.items()
+        ],
+        "promql_expr_test": [{
+            "expr": 'count(ALERTS{alertname="RedoubtPossibleDataLoss"})',
+            "eval_time": "18m",
+            "exp_samples": [{"labels": "{}", "value": 1}] if fires else [],
+        }],
+    }
+    (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = promtool("test", "rules", tmp_path / "tests.yml")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def check_format(node):
     done = promtool("check", "metrics", text=request(node.http, "/metrics").text)
     # Status 3 reports style only. Some of redis_exporter's names break the conventions; ours must not.
