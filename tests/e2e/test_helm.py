@@ -1,5 +1,6 @@
 """The Helm chart: its manifests on a real API server, and its containers through restarts at changing addresses."""
 
+import base64
 import contextlib
 import itertools
 import signal
@@ -54,6 +55,19 @@ def test_directives_reach_the_container_as_written():
     given = [nodes[f"REDOUBT_{name}"] for name in ("MAXMEMORY", "SAVE", "APPENDONLY", "DBFILENAME")]
     assert given == ["4000000000", "", "yes", "$$(POD_NAME): x"]
     assert sentinels["REDOUBT_SENTINEL_FORGET_AFTER"] == "3600000"
+
+
+def test_passwords_are_rendered_only_in_secrets():
+    items = render("auth.password=hush1,node.config.tls-key-file-pass=hush2,sentinel.config.sentinel-auth-pass=hush3")
+    assert "hush" not in yaml.safe_dump(items)
+    secrets = {item["metadata"]["name"]: item["data"] for item in items if item["kind"] == "Secret"}
+    found = {
+        entry["name"]: base64.b64decode(secrets[source["name"]][source["key"]])
+        for item in items if item["kind"] == "StatefulSet"
+        for entry in item["spec"]["template"]["spec"]["containers"][0]["env"]
+        if (source := entry.get("valueFrom", {}).get("secretKeyRef"))
+    }
+    assert (found["REDOUBT_TLS_KEY_FILE_PASS"], found["REDOUBT_SENTINEL_AUTH_PASS"]) == (b"hush2", b"hush3")
 
 
 @pytest.mark.full

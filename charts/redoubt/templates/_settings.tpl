@@ -53,6 +53,17 @@ REDOUBT_HTTP_TLS: true
 {{- end }}
 {{- end -}}
 
+{{/* The directives of a component that hold passwords, as a map of base64 values. */}}
+{{- define "redoubt.secretConfig" -}}
+{{- $found := dict -}}
+{{- range $directive, $value := (get (first .).Values (last .)).config -}}
+{{- if regexMatch "(?i)(pass|password|auth)$|^user$" $directive -}}
+{{- $_ := set $found $directive (kindIs "string" $value | ternary (toString $value) (toJson $value) | b64enc) -}}
+{{- end -}}
+{{- end -}}
+{{ toJson $found }}
+{{- end -}}
+
 {{- define "redoubt.env" -}}
 {{- $root := first . -}}
 {{- $component := last . -}}
@@ -66,12 +77,18 @@ REDOUBT_HTTP_TLS: true
 - name: POD_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 {{- $variables := include "redoubt.variables" . | fromYaml }}
+{{- $secretConfig := include "redoubt.secretConfig" . | fromJson }}
 {{- range $directive, $value := (get $root.Values $component).config }}
 {{- $name := printf "REDOUBT_%s" (upper $directive | replace "-" "_") }}
 {{- if or (hasKey $variables $name) (has $directive (list "requirepass" "masterauth" "replicaof" "replication-mode" "dir" "cluster-enabled")) }}
 {{- fail (printf "%s.config.%s: the chart sets this directive from its other values" $component $directive) }}
 {{- end }}
+{{- if hasKey $secretConfig $directive }}
+- name: {{ $name }}
+  valueFrom: {secretKeyRef: {name: {{ include "redoubt.name" $root }}-{{ $component }}-config, key: {{ $directive | quote }}}}
+{{- else }}
 {{- $_ := set $variables $name (kindIs "string" $value | ternary (toString $value | replace "$" "$$") $value) }}
+{{- end }}
 {{- end }}
 {{- range $name, $value := $variables }}
 - name: {{ $name }}

@@ -15,3 +15,14 @@ metadata:
 data:
   password: {{ coalesce (b64enc .Values.auth.password) $installed (randAlphaNum 32 | b64enc) | quote }}
 {{- end }}
+{{- range $component := list "node" "sentinel" }}
+{{- with include "redoubt.secretConfig" (list $ $component) | fromJson }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "redoubt.name" $ }}-{{ $component }}-config
+  {{- include "redoubt.metadata" (list $ $component) | nindent 2 }}
+data: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
