@@ -328,7 +328,8 @@ def sync_cluster(scene):
 
 def up_with_router(scene):
     tool = Up(scene.world)
-    ports = {"--base-port": scene.first_port, "--sentinel-port": scene.first_port + 3, "--router-port": scene.first_port + 7}
+    first = scene.first_port
+    ports = {"--base-port": first, "--sentinel-port": first + 3, "--router-port": first + 7}
     tool.on_dir("up", "--detach", "--sync", "--router", *(word for option in ports.items() for word in option))
     router = Node(scene.world, "router", ports["--router-port"], ".", [], {}, None)
     fill(router)

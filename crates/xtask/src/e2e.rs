@@ -177,6 +177,7 @@ pub fn install_tools() -> Result<()> {
         ("promtool", "prometheus"),
         ("chromium", "chromium"),
         ("dpkg-shlibdeps", "dpkg-dev"),
+        ("systemd-nspawn", "systemd-container"),
     ];
     let mut packages: Vec<&str> =
         tools.iter().filter(|(tool, _)| !have(tool)).map(|(_, package)| *package).collect();
