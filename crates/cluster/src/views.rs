@@ -1,8 +1,8 @@
 //! What clients are shown: pure functions of the machine's state. The driver makes replies of the
 //! models here; texts are Redis's.
 
+use resp::info::Fields;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use crate::api::ConnId;
 use crate::bus::KIND_NAMES;
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// CLUSTER INFO; `links_exceeded` is how many links the driver has closed for their buffers.
-    pub fn info_text(&self, links_exceeded: u64) -> String {
+    pub fn info(&self, links_exceeded: u64) -> Fields {
         let (mut assigned, mut pfail, mut fail) = (0u32, 0u32, 0u32);
         for node in self.nodes.values() {
             let slots = u32::from(node.slots);
@@ -194,27 +194,25 @@ impl Cluster {
         }
         let my_epoch =
             self.me().master.map_or(self.me().config_epoch, |ix| self.node(ix).config_epoch);
-        let mut text = String::new();
-        let _ = write!(
-            text,
-            "cluster_state:{}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{}\r\n\
-             cluster_slots_pfail:{pfail}\r\ncluster_slots_fail:{fail}\r\ncluster_known_nodes:{}\r\n\
-             cluster_size:{}\r\ncluster_current_epoch:{}\r\ncluster_my_epoch:{my_epoch}\r\n",
-            if self.down { "fail" } else { "ok" },
-            assigned - pfail - fail,
-            self.nodes.len(),
-            self.nodes.values().filter(|node| node.votes()).count(),
-            self.current_epoch,
-        );
+        let mut out =
+            Fields::default().with("cluster_state", if self.down { "fail" } else { "ok" });
+        out.integers(&[
+            ("cluster_slots_assigned", assigned.into()),
+            ("cluster_slots_ok", (assigned - pfail - fail).into()),
+            ("cluster_slots_pfail", pfail.into()),
+            ("cluster_slots_fail", fail.into()),
+            ("cluster_known_nodes", self.nodes.len() as u64),
+            ("cluster_size", self.nodes.values().filter(|node| node.votes()).count() as u64),
+            ("cluster_current_epoch", self.current_epoch),
+            ("cluster_my_epoch", my_epoch),
+        ]);
         for (counts, word) in [(&self.sent, "sent"), (&self.received, "received")] {
             for (count, name) in counts.iter().zip(KIND_NAMES).filter(|(count, _)| **count > 0) {
-                let _ = write!(text, "cluster_stats_messages_{name}_{word}:{count}\r\n");
+                out.add(format!("cluster_stats_messages_{name}_{word}"), *count);
             }
-            let total: u64 = counts.iter().sum();
-            let _ = write!(text, "cluster_stats_messages_{word}:{total}\r\n");
+            out.add(format!("cluster_stats_messages_{word}"), counts.iter().sum::<u64>());
         }
-        let _ = write!(text, "total_cluster_links_buffer_limit_exceeded:{links_exceeded}\r\n");
-        text
+        out.with("total_cluster_links_buffer_limit_exceeded", links_exceeded)
     }
 
     /// Whether clients can be sent to a node.

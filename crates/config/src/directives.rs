@@ -390,7 +390,7 @@ directives! {
     }
     "Process" {
         daemonize: bool = "daemonize", BOOL, "no", AtStart, 0, "Run in the background.";
-        supervised: Supervised = "supervised", CHOICE, "no", AtStart, 0, "With any value, systemd is notified of readiness when `NOTIFY_SOCKET` is set.";
+        supervised: Supervised = "supervised", CHOICE, "no", AtStart, 0, "With any value, systemd is notified of readiness when `NOTIFY_SOCKET` is set; `systemd` and `auto` then also override `daemonize`.";
         pidfile: Text = "pidfile", UNSET, "", AtStart, 0, "File for the process id.";
         loglevel: LogLevel = "loglevel", CHOICE, "notice", Runtime, 0, "Lowest level that is logged.";
         logfile: Text = "logfile", TEXT, "", AtStart, 0, "Log file; empty = standard output.";

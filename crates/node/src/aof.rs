@@ -276,7 +276,7 @@ impl Node {
     #[inline]
     pub fn write_file(&self) {
         if self.aof.is_written_by_workers() && self.file_lag() > 0 {
-            self.host.write_file();
+            self.data_host.iter().for_each(|host| host.write_file());
         }
     }
 
@@ -293,7 +293,7 @@ impl Node {
     /// The same without that lock: the AOF thread is woken to repeat it.
     pub fn set_file_gate(&self) {
         self.align_file_gate();
-        self.host.wake_file();
+        self.data_host.iter().for_each(|host| host.wake_file());
     }
 
     /// Wakes the AOF thread if it sleeps while records are pending.
@@ -303,7 +303,7 @@ impl Node {
             && self.file_lag() > 0
             && self.aof.parked.swap(false, SeqCst)
         {
-            self.host.wake_file();
+            self.data_host.iter().for_each(|host| host.wake_file());
         }
     }
 }

@@ -111,7 +111,7 @@ impl Node {
     #[inline]
     pub fn arrive_at_gate(&self, visit: &mut GateVisit, idle_us: u64) {
         if !self.aof.is_written_by_workers() && self.aof.group().arrive(visit, idle_us) {
-            self.host.wake_file();
+            self.data_host.iter().for_each(|host| host.wake_file());
         }
     }
 }

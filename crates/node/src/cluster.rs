@@ -515,7 +515,7 @@ impl Node {
                     self.log_removal(db, entry.key(), lazy, EventClass::GENERIC, "del");
                 }
                 drop(held);
-                self.host.free(gone, Vec::new());
+                self.free(gone, Vec::new());
                 self.wake_streams(usize::MAX);
                 between();
             }

@@ -252,7 +252,7 @@ impl Node {
         self.log_removal(victim.db, &victim.key, lazy, EventClass::EVICTED, "evicted");
         drop(held);
         if lazy && freed > 4096 {
-            self.host.free(vec![entry], Vec::new());
+            self.free(vec![entry], Vec::new());
         }
         freed as u64
     }

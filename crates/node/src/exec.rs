@@ -451,7 +451,7 @@ impl Node {
         // These would have to be waited for; a BGSAVE gives up. What can't be done now the cron does.
         let is_taken = self.aof.is_rewriting() || state.is_transferring();
         if !is_taken {
-            let _ = self.host.save();
+            let _ = self.data_host().save();
         }
     }
 

@@ -92,7 +92,7 @@ impl Node {
             drop(held);
             if !removed.is_empty() {
                 self.end_waits_of_removed(&removed);
-                self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
+                self.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             }
         }
     }
@@ -121,7 +121,7 @@ impl Node {
             self.log_expired(&removed);
             held.hand_on();
             self.end_waits_of_removed(&removed);
-            self.host.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
+            self.free(removed.drain(..).map(|(_, entry)| entry).collect(), Vec::new());
             more
         });
         found
@@ -209,7 +209,7 @@ mod tests {
         for _ in 0..3 {
             kit.node.sweep(&sweep, By::Cron(&mut || {}), 1000, |_, stripe, _| {
                 visited.push(stripe);
-                kit.node.host.sleep_all(600);
+                kit.node.data_host().sleep_all(600);
                 true
             });
             assert!(sweep.is_behind.load(Relaxed));

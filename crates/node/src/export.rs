@@ -240,7 +240,7 @@ impl Node {
         if let Some(old) = lock(&self.exports.0).insert(id, Arc::clone(&export)) {
             old.end("the migration was restarted");
         }
-        self.host.export_slots(export);
+        self.data_host().export_slots(export);
     }
 
     /// The next bytes of a copy.

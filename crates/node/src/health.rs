@@ -105,12 +105,12 @@ impl Node {
         self.shutdown.is_running()
     }
 
-    /// In a cluster: this node's shard ID and the text of CLUSTER INFO.
-    pub fn cluster_summary(&self) -> Option<(String, String)> {
+    /// In a cluster: this node's shard ID and the fields of CLUSTER INFO.
+    pub fn cluster_summary(&self) -> Option<(String, resp::info::Fields)> {
         let exceeded = self.cluster.links_exceeded.load(Relaxed);
         self.cluster.is_on().then(|| {
             self.call_cluster(|machine, _| {
-                (machine.my_shard().as_str().to_owned(), machine.info_text(exceeded))
+                (machine.my_shard().as_str().to_owned(), machine.info(exceeded))
             })
         })
     }

@@ -1,6 +1,6 @@
 //! What the node asks of the program around it: files, processes, the network.
 
-use crate::{Broken, Delivery, Parcel};
+use crate::{Delivery, Node, Parcel};
 use config::{Config, Text};
 use keyspace::DbStripe;
 use std::sync::Arc;
@@ -51,50 +51,18 @@ pub struct MemoryFacts {
     pub total_system_memory: u64,
 }
 
-/// The program around the node. Methods return at once unless they say otherwise.
+/// The system that a data node or sentinel runs on. In all traits here, methods return at once unless they say otherwise.
 pub trait Host: Send + Sync {
     /// Both clocks.
     fn now(&self) -> crate::Now;
     /// The monotonic clock alone, as [`crate::Now::mono_us`]: read after every command.
-    fn mono_us(&self) -> u64 {
-        self.now().mono_us
-    }
-    /// Writes a snapshot and returns when it is in its file (SAVE). Called without locks.
-    fn save(&self) -> Result<(), String>;
-    /// Starts a snapshot in the background. An error says why not (`ERR …`).
-    fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
-    /// Starts a rewrite of the append-only file; with `in_exec` it may only be scheduled. An error says why not (`ERR …`).
-    fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String>;
-    /// Brings the append-only file to disk, empties the data set and loads it again (DEBUG
-    /// LOADAOF). Called without locks.
-    fn load_aof(&self) -> Result<(), String>;
-    /// The thread of the append-only file is to go on. Called under locks.
-    fn wake_file(&self) {}
-    /// Writes what the log has for the append-only file, unless somebody else is at it.
-    fn write_file(&self) {}
-    /// Empties the data set and loads the file again (DEBUG RELOAD). Called without locks.
-    fn reload(&self, save: bool, flush: bool) -> Result<(), String>;
-    /// This node has become a replica, or a master. Called under all stripe locks.
-    fn role_changed(&self, is_replica: bool);
-    /// Begins to end the process. What comes of it is told by [`crate::Node::cancel_shutdown`], or
-    /// not at all any more.
-    fn shutdown(&self, how: ShutdownHow);
-    /// The text of the configuration file, for a rewrite.
-    fn read_config_file(&self) -> Result<Vec<u8>, String>;
-    /// Replaces the configuration file.
-    fn write_config_file(&self, text: &[u8]) -> Result<(), String>;
-    /// Writes the role machine's record, and returns when it is on disk.
-    fn save_role(&self) {}
-    /// The text of the ACL file, or the operating system's reason.
-    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String>;
-    /// Replaces the ACL file: beside it, synced, renamed.
-    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String>;
-    /// The absolute path of a folder, or the operating system's reason why there is none.
-    fn absolute(&self, folder: &Text) -> Result<Text, String> {
-        Ok(folder.clone())
-    }
-    /// Acts on changed directives (port, bind, loglevel …). An error takes the change back.
-    fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String>;
+    fn mono_us(&self) -> u64;
+    /// Writes a log line: level 0 debug, 1 verbose, 2 notice, 3 warning.
+    fn log(&self, level: u8, line: &str);
+    /// Random lower-case hexadecimal digits from the system's secure source.
+    fn random_hex(&self, digits: usize) -> String;
+    /// The addresses of the machine's default gateways, as they are now.
+    fn gateways(&self) -> Vec<std::net::IpAddr>;
     /// Facts for INFO.
     fn facts(&self) -> &ProcessFacts;
     /// CPU seconds (system, user) of the process, or of the calling thread.
@@ -102,38 +70,104 @@ pub trait Host: Send + Sync {
     /// Facts about memory; those of allocator and kernel may be 100 ms old.
     fn memory(&self) -> MemoryFacts;
     /// Bytes allocated and in use, without the other facts.
-    fn used_memory(&self) -> u64 {
-        self.memory().used_memory
-    }
-    /// Frees values and tables, on a thread of its own if that takes long. Stripes may be held.
-    fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>);
-    /// Random lower-case hexadecimal digits from the system's secure source.
-    fn random_hex(&self, digits: usize) -> String;
-    /// Makes every worker stand still for so many microseconds (DEBUG SLEEP), the caller included.
-    fn sleep_all(&self, usec: u64);
-    /// The first so many workers get all connections (DEBUG ACTIVE-WORKERS); 0 leaves it to the server.
-    fn set_active_workers(&self, _workers: usize) {}
-    /// Sends keys to another server. What becomes of them is told to a worker by
-    /// [`crate::Message::Carried`], with this ticket. Called under stripe locks. (A sentinel has no keys.)
-    fn carry(&self, _parcel: Parcel, _worker: usize, _ticket: u64) {}
-    /// The same, and returns when that is known; the stripes of the keys are held meanwhile.
-    fn carry_and_wait(&self, _parcel: Parcel) -> Delivery {
-        Delivery { answers: Vec::new(), broken: Some(Broken::Connect) }
-    }
-    /// Makes the snapshot of slots that another node copies. (A sentinel has none.)
-    fn export_slots(&self, _export: Arc<crate::Export>) {}
-    /// Writes a log line: level 0 debug, 1 verbose, 2 notice, 3 warning.
-    fn log(&self, level: u8, line: &str);
-    /// Tells the group's other nodes where this one is, in the background.
-    fn announce_address(&self) {}
-    /// The addresses of the machine's default gateways, as they are now.
-    fn gateways(&self) -> Vec<std::net::IpAddr> {
-        Vec::new()
-    }
-    /// Resident memory is given back to the system (MEMORY PURGE).
+    fn used_memory(&self) -> u64;
+    /// Returns unused memory to the system (MEMORY PURGE).
     fn purge_memory(&self);
-    /// What the allocator says of itself (MEMORY MALLOC-STATS).
-    fn malloc_stats(&self) -> String;
-    /// Ends the process hard (DEBUG SEGFAULT, DEBUG PANIC …).
+    /// The text of the ACL file, or the operating system's reason.
+    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String>;
+    /// Replaces the ACL file durably.
+    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String>;
+}
+
+/// What a data node and a sentinel each do in their own way.
+pub trait ControlHost: Send + Sync {
+    /// Begins to shut down. A failure is reported by [`crate::Node::cancel_shutdown`].
+    fn shutdown(&self, how: ShutdownHow);
+    /// Acts on a changed directive, such as `port` or `loglevel`. An error takes the change back.
+    fn config_changed(&self, old: &Config, new: &Config, name: &str) -> Result<(), String>;
+}
+
+/// What only a data node has.
+pub trait DataHost: StorageHost + StateHost + PeerHost + DebugHost + Send + Sync {}
+
+impl<T: StorageHost + StateHost + PeerHost + DebugHost + Send + Sync> DataHost for T {}
+
+/// The RDB, the AOF and the thread that frees memory. Errors are replies.
+pub trait StorageHost {
+    /// Writes a snapshot and returns when it is in its file (SAVE). Called without locks.
+    fn save(&self) -> Result<(), String>;
+    /// Starts a snapshot in the background.
+    fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
+    /// Starts a rewrite of the AOF; with `in_exec` it may only be scheduled.
+    fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String>;
+    /// Wakes the AOF's thread. Called under locks.
+    fn wake_file(&self);
+    /// Writes the pending records to the AOF, unless another thread holds the writer lock.
+    fn write_file(&self);
+    /// Frees values and tables, in the background if that takes long. Stripes may be held.
+    fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>);
+}
+
+/// The configuration file and the role file.
+pub trait StateHost {
+    /// The text of the configuration file, for a rewrite.
+    fn read_config_file(&self) -> Result<Vec<u8>, String>;
+    /// Replaces the configuration file.
+    fn write_config_file(&self, text: &[u8]) -> Result<(), String>;
+    /// The absolute path of a directory, or the operating system's reason why there is none.
+    fn absolute(&self, dir: &Text) -> Result<Text, String>;
+    /// This node has become a replica, or a master. Called under all stripe locks.
+    fn role_changed(&self, is_replica: bool);
+    /// Writes the role machine's record, and returns when it is on disk.
+    fn save_role(&self);
+}
+
+/// Connections to other servers, apart from replication.
+pub trait PeerHost {
+    /// Sends keys to another server. The worker gets the result as [`crate::Message::Carried`] with this ticket. Called under
+    /// stripe locks.
+    fn carry(&self, parcel: Parcel, worker: usize, ticket: u64);
+    /// The same, but waits for the result while the stripes of the keys are held.
+    fn carry_and_wait(&self, parcel: Parcel) -> Delivery;
+    /// Makes the snapshot of slots that another node copies.
+    fn export_slots(&self, export: Arc<crate::Export>);
+    /// Tells the group's other nodes where this one is, in the background.
+    fn announce_address(&self);
+}
+
+/// Subcommands of DEBUG.
+pub trait DebugHost {
+    /// Empties the data set and loads the RDB again (RELOAD). Called without locks.
+    fn reload(&self, save: bool, flush: bool) -> Result<(), String>;
+    /// Syncs the AOF, empties the data set and loads it again (LOADAOF). Called without locks.
+    fn load_aof(&self) -> Result<(), String>;
+    /// Stalls every worker for so many microseconds (SLEEP), the caller included.
+    fn sleep_all(&self, usec: u64);
+    /// The first so many workers get all connections (ACTIVE-WORKERS); 0 leaves it to the server.
+    fn set_active_workers(&self, workers: usize);
+    /// Crashes (SEGFAULT, PANIC and others).
     fn crash(&self, how: &str);
+}
+
+impl Node {
+    /// The data node's host.
+    ///
+    /// # Panics
+    /// On a sentinel. Its command table has nothing that leads here; code that both roles run checks the field instead.
+    #[inline]
+    pub fn data_host(&self) -> &dyn DataHost {
+        self.data_host.as_deref().expect("a sentinel runs no data command")
+    }
+
+    /// What applies changed directives.
+    pub fn control(&self) -> &dyn ControlHost {
+        &*self.control
+    }
+
+    /// See [`StorageHost::free`].
+    pub fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>) {
+        if let Some(host) = &self.data_host {
+            host.free(entries, tables);
+        }
+    }
 }

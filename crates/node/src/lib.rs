@@ -72,7 +72,10 @@ pub use command::pubsub::leave_shard;
 pub use exec::Next;
 pub use export::{Export, Exports};
 pub use health::{CommandLatency, InfoAccess};
-pub use host::{Host, MemoryFacts, ProcessFacts, ShutdownHow};
+pub use host::{
+    ControlHost, DataHost, DebugHost, Host, MemoryFacts, PeerHost, ProcessFacts, ShutdownHow,
+    StateHost, StorageHost,
+};
 pub use import::ImportApplier;
 pub use mailbox::{Mailbox, Message};
 pub use migrate::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};

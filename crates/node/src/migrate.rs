@@ -172,7 +172,7 @@ impl Node {
             parcel.copies = cx.session.copies;
         }
         cx.session.block(ticket, BlockedOn::Migration);
-        self.host.carry(parcel, worker, ticket);
+        self.data_host().carry(parcel, worker, ticket);
     }
 
     /// True if a command, whose stripes are held, has to wait because it may change a key that is on its

@@ -36,7 +36,11 @@ pub struct NodeOptions {
     /// Number of stripes, a power of two.
     pub stripes: usize,
     /// The program around the node.
-    pub host: Box<dyn Host>,
+    pub host: Arc<dyn Host>,
+    /// Shutdown and changed directives.
+    pub control: Box<dyn crate::ControlHost>,
+    /// `None` for a sentinel.
+    pub data_host: Option<Box<dyn crate::DataHost>>,
     /// This run's id, 40 hexadecimal digits.
     pub run_id: String,
     /// The log.
@@ -104,7 +108,9 @@ pub struct Node {
     pub(crate) expiry: crate::expiry::Expiry,
     /// Set when this node is a sentinel.
     pub(crate) sentinel: OnceLock<Box<dyn SentinelMode>>,
-    pub(crate) host: Box<dyn Host>,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) control: Box<dyn crate::ControlHost>,
+    pub(crate) data_host: Option<Box<dyn crate::DataHost>>,
     pub(crate) run_id: String,
     /// Unix seconds of the start.
     pub(crate) started: i64,
@@ -213,6 +219,8 @@ impl Node {
             expiry: crate::expiry::Expiry::default(),
             sentinel: OnceLock::new(),
             host: options.host,
+            control: options.control,
+            data_host: options.data_host,
             run_id: options.run_id,
             started,
         }

@@ -219,7 +219,9 @@ impl Node {
                     }
                 }
                 Output::Persist => must_persist = true,
-                Output::AnnounceAddress => self.host.announce_address(),
+                Output::AnnounceAddress => {
+                    self.data_host.iter().for_each(|host| host.announce_address());
+                }
                 Output::NotifyBegun => self.tell_failing_over(),
                 Output::NotifyAborted => self.tell_failed_over(),
                 Output::NotifyMoved => self.tell_moving(),
@@ -239,7 +241,7 @@ impl Node {
         self.publish_role();
         drop(turn);
         if must_persist {
-            self.host.save_role();
+            self.data_host.iter().for_each(|host| host.save_role());
         }
         follows
     }
@@ -280,7 +282,7 @@ impl Node {
         if self.repl.link().take_drop_replicas() {
             self.master_input(now, MasterInput::DropReplicas, None);
         }
-        self.host.role_changed(false);
+        self.data_host.iter().for_each(|host| host.role_changed(false));
         self.wake_sync();
     }
 
@@ -312,7 +314,7 @@ impl Node {
         }
         self.set_master(now, Some(master));
         if why != Demotion::AtStart {
-            self.host.role_changed(true);
+            self.data_host.iter().for_each(|host| host.role_changed(true));
             let keys = cause.keys.as_mut().expect("a demotion holds all stripes");
             match why {
                 Demotion::Switchover { by_sentinel: true } => self.strand_blocked(keys),

@@ -1,6 +1,6 @@
 //! SHUTDOWN: replicas get what they lack, then the process ends; or it does not, and says why.
 //!
-//! The program's thread walks through it ([`Host::shutdown`](crate::Host::shutdown)); here is what it
+//! The program's thread walks through it ([`crate::ControlHost::shutdown`]); here is what it
 //! asks of the node, and what SHUTDOWN ABORT changes under its feet. No worker waits meanwhile: who
 //! said SHUTDOWN is a blocked connection like any other.
 //!

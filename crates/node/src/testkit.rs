@@ -5,9 +5,9 @@
 //! of `ab` is `$2 ab`.
 
 use crate::{
-    Answer, ClientInfo, Delivery, Export, Host, Mailbox, MemoryFacts, Message, Next, Node,
-    NodeOptions, Now, Parcel, ProcessFacts, ReplicationHost, Session, ShutdownHow, Worker, lock,
-    master_options, replica_options,
+    Answer, ClientInfo, ControlHost, DebugHost, Delivery, Export, Host, Mailbox, MemoryFacts,
+    Message, Next, Node, NodeOptions, Now, Parcel, PeerHost, ProcessFacts, ReplicationHost,
+    Session, ShutdownHow, StateHost, StorageHost, Worker, lock, master_options, replica_options,
 };
 use config::{Config, Text};
 use keyspace::DbStripe;
@@ -53,6 +53,62 @@ impl Host for FakeHost {
     fn now(&self) -> Now {
         lock(&self.0).now
     }
+    fn mono_us(&self) -> u64 {
+        self.now().mono_us
+    }
+    fn log(&self, level: u8, line: &str) {
+        self.note(format!("log {level} {line}"));
+    }
+    fn random_hex(&self, digits: usize) -> String {
+        "0123456789abcdef".chars().cycle().take(digits).collect()
+    }
+    fn gateways(&self) -> Vec<std::net::IpAddr> {
+        Vec::new()
+    }
+    fn facts(&self) -> &ProcessFacts {
+        static FACTS: std::sync::LazyLock<ProcessFacts> =
+            std::sync::LazyLock::new(|| ProcessFacts {
+                pid: 4711,
+                os: "Linux 6.1 x86_64".into(),
+                executable: "/usr/bin/redoubt".into(),
+                config_file: String::new(),
+                supervised: "no",
+            });
+        &FACTS
+    }
+    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
+        if thread { (0.5, 0.25) } else { (1.5, 2.25) }
+    }
+    fn memory(&self) -> MemoryFacts {
+        lock(&self.0).memory.clone()
+    }
+    fn used_memory(&self) -> u64 {
+        self.memory().used_memory
+    }
+    fn purge_memory(&self) {
+        self.note("purge".into());
+    }
+    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
+        let files = &lock(&self.0).acl_files;
+        files.get(&*path.to_str()).cloned().ok_or_else(|| "No such file or directory".into())
+    }
+    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
+        lock(&self.0).acl_files.insert(path.to_string(), text.to_vec());
+        Ok(())
+    }
+}
+
+impl ControlHost for FakeHost {
+    fn shutdown(&self, how: ShutdownHow) {
+        self.note(format!("shutdown {how:?}"));
+    }
+    fn config_changed(&self, _: &Config, _: &Config, name: &str) -> Result<(), String> {
+        self.note(format!("config {name}"));
+        Ok(())
+    }
+}
+
+impl StorageHost for FakeHost {
     fn save(&self) -> Result<(), String> {
         self.note("save".into());
         Ok(())
@@ -65,20 +121,12 @@ impl Host for FakeHost {
         self.note("bgrewriteaof".into());
         Ok("Background append only file rewriting started")
     }
-    fn load_aof(&self) -> Result<(), String> {
-        self.note("load_aof".into());
-        Ok(())
-    }
-    fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
-        self.note(format!("reload save={save} flush={flush}"));
-        Ok(())
-    }
-    fn role_changed(&self, is_replica: bool) {
-        self.note(format!("role is_replica={is_replica}"));
-    }
-    fn shutdown(&self, how: ShutdownHow) {
-        self.note(format!("shutdown {how:?}"));
-    }
+    fn wake_file(&self) {}
+    fn write_file(&self) {}
+    fn free(&self, _: Vec<Entry>, _: Vec<DbStripe>) {}
+}
+
+impl StateHost for FakeHost {
     fn read_config_file(&self) -> Result<Vec<u8>, String> {
         Ok(lock(&self.0).config_file.clone().into_bytes())
     }
@@ -86,46 +134,16 @@ impl Host for FakeHost {
         lock(&self.0).config_file = String::from_utf8_lossy(text).into_owned();
         Ok(())
     }
-    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
-        let files = &lock(&self.0).acl_files;
-        files.get(&*path.to_str()).cloned().ok_or_else(|| "No such file or directory".into())
+    fn absolute(&self, dir: &Text) -> Result<Text, String> {
+        Ok(dir.clone())
     }
-    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
-        lock(&self.0).acl_files.insert(path.to_string(), text.to_vec());
-        Ok(())
+    fn role_changed(&self, is_replica: bool) {
+        self.note(format!("role is_replica={is_replica}"));
     }
-    fn config_changed(&self, _: &Config, _: &Config, names: &[&str]) -> Result<(), String> {
-        self.note(format!("config {}", names.join(" ")));
-        Ok(())
-    }
-    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
-        if thread { (0.5, 0.25) } else { (1.5, 2.25) }
-    }
+    fn save_role(&self) {}
+}
 
-    fn facts(&self) -> &ProcessFacts {
-        static FACTS: std::sync::LazyLock<ProcessFacts> =
-            std::sync::LazyLock::new(|| ProcessFacts {
-                pid: 4711,
-                os: "Linux 6.1 x86_64".into(),
-                executable: "/usr/bin/redoubt".into(),
-                config_file: String::new(),
-                supervised: "no",
-            });
-        &FACTS
-    }
-    fn memory(&self) -> MemoryFacts {
-        lock(&self.0).memory.clone()
-    }
-    fn free(&self, _: Vec<Entry>, _: Vec<DbStripe>) {}
-    fn random_hex(&self, digits: usize) -> String {
-        "0123456789abcdef".chars().cycle().take(digits).collect()
-    }
-    fn sleep_all(&self, usec: u64) {
-        let mut notes = lock(&self.0);
-        notes.now.mono_us += usec;
-        notes.now.unix_us += usec as i64;
-        notes.calls.push(format!("sleep {usec}"));
-    }
+impl PeerHost for FakeHost {
     fn carry(&self, parcel: Parcel, _: usize, ticket: u64) {
         lock(&self.0).parcels.push((Some(ticket), parcel));
     }
@@ -137,15 +155,25 @@ impl Host for FakeHost {
     fn export_slots(&self, export: Arc<Export>) {
         lock(&self.0).exports.push(export);
     }
-    fn log(&self, level: u8, line: &str) {
-        self.note(format!("log {level} {line}"));
+    fn announce_address(&self) {}
+}
+
+impl DebugHost for FakeHost {
+    fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
+        self.note(format!("reload save={save} flush={flush}"));
+        Ok(())
     }
-    fn purge_memory(&self) {
-        self.note("purge".into());
+    fn load_aof(&self) -> Result<(), String> {
+        self.note("load_aof".into());
+        Ok(())
     }
-    fn malloc_stats(&self) -> String {
-        "allocated 1\n".into()
+    fn sleep_all(&self, usec: u64) {
+        let mut notes = lock(&self.0);
+        notes.now.mono_us += usec;
+        notes.now.unix_us += usec as i64;
+        notes.calls.push(format!("sleep {usec}"));
     }
+    fn set_active_workers(&self, _: usize) {}
     fn crash(&self, how: &str) {
         self.note(format!("crash {how}"));
     }
@@ -215,7 +243,9 @@ impl Kit {
             mailboxes: (0..workers).map(|_| Mailbox::new(Box::new(|| {}))).collect(),
             runners: workers,
             stripes: 4,
-            host: Box::new(FakeHost(Arc::clone(&notes))),
+            host: Arc::new(FakeHost(Arc::clone(&notes))),
+            control: Box::new(FakeHost(Arc::clone(&notes))),
+            data_host: Some(Box::new(FakeHost(Arc::clone(&notes)))),
             run_id: "f".repeat(40),
             log: Arc::clone(&log),
         });

@@ -1,5 +1,6 @@
 //! Files, as in `std::fs` with its Unix extensions. A simulated disk has no permissions or links.
 
+use crate::context::locate;
 #[cfg(feature = "sim")]
 use crate::sim::fs as sim;
 use rustix::fs::{Access, access};
@@ -105,6 +106,7 @@ impl OpenOptions {
 
     /// Opens the file.
     pub fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
+        let path = locate(path.as_ref());
         if_simulated!(sim::File::open(path.as_ref(), self).map(File::Sim));
         std::fs::OpenOptions::new()
             .read(self.read)
@@ -180,7 +182,7 @@ impl DirEntry {
     /// Metadata of the entry itself, also if it is a symbolic link.
     pub fn metadata(&self) -> io::Result<Metadata> {
         if_simulated!(metadata(&self.0));
-        std::fs::symlink_metadata(&self.0).map(Metadata::from)
+        std::fs::symlink_metadata(locate(&self.0)).map(Metadata::from)
     }
 }
 
@@ -188,14 +190,17 @@ impl DirEntry {
 pub fn read_dir(
     path: impl AsRef<Path>,
 ) -> io::Result<Box<dyn Iterator<Item = io::Result<DirEntry>>>> {
+    let (dir, located) = (path.as_ref().to_owned(), locate(path.as_ref()));
     if_simulated!(Ok(Box::new(
-        sim::inspect(|disk| disk.list(path.as_ref()))?.into_iter().map(DirEntry).map(Ok)
+        sim::inspect(|disk| disk.list(&located))?.into_iter().map(DirEntry).map(Ok)
     )));
-    Ok(Box::new(std::fs::read_dir(path)?.map(|entry| Ok(DirEntry(entry?.path())))))
+    let entries = std::fs::read_dir(located)?;
+    Ok(Box::new(entries.map(move |entry| Ok(DirEntry(dir.join(entry?.file_name()))))))
 }
 
 /// Metadata of the file that a path leads to.
 pub fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+    let path = locate(path.as_ref());
     if_simulated!(sim::metadata(path.as_ref()));
     std::fs::metadata(path).map(Metadata::from)
 }
@@ -203,29 +208,30 @@ pub fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
 /// Whether a path leads to a file or directory.
 pub fn exists(path: impl AsRef<Path>) -> io::Result<bool> {
     if_simulated!(Ok(metadata(path).is_ok()));
-    std::fs::exists(path)
+    std::fs::exists(locate(path.as_ref()))
 }
 
 /// The absolute path without symbolic links.
 pub fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
     if_simulated!(metadata(&path).map(|_| crate::folder().join(path)));
-    std::fs::canonicalize(path)
+    std::fs::canonicalize(locate(path.as_ref()))
 }
 
 /// Fails unless this process may write to the file or directory.
 pub fn check_writable(path: impl AsRef<Path>) -> io::Result<()> {
     if_simulated!(metadata(path).map(drop));
-    Ok(access(path.as_ref(), Access::WRITE_OK)?)
+    Ok(access(&*locate(path.as_ref()), Access::WRITE_OK)?)
 }
 
 /// Fails unless this process may execute the file.
 pub fn check_executable(path: impl AsRef<Path>) -> io::Result<()> {
     if_simulated!(metadata(path).map(drop));
-    Ok(access(path.as_ref(), Access::EXEC_OK)?)
+    Ok(access(&*locate(path.as_ref()), Access::EXEC_OK)?)
 }
 
 /// Reads a whole file.
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let path = locate(path.as_ref());
     if_simulated!(sim::call(path.as_ref(), |disk| disk
         .read_file(path.as_ref())
         .map(<[u8]>::to_vec)));
@@ -245,23 +251,26 @@ pub fn write(path: impl AsRef<Path>, bytes: impl AsRef<[u8]>) -> io::Result<()> 
 /// Changes the permissions.
 pub fn set_permissions(path: impl AsRef<Path>, permissions: Permissions) -> io::Result<()> {
     if_simulated!(metadata(path).map(drop));
-    std::fs::set_permissions(path, permissions)
+    std::fs::set_permissions(locate(path.as_ref()), permissions)
 }
 
 /// Creates a directory.
 pub fn create_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    let path = locate(path.as_ref());
     if_simulated!(sim::call(path.as_ref(), |disk| disk.create_dir(path.as_ref())));
     std::fs::create_dir(path)
 }
 
 /// Renames a file, replacing `to`.
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+    let (from, to) = (locate(from.as_ref()), locate(to.as_ref()));
     if_simulated!(sim::call(to.as_ref(), |disk| disk.rename(from.as_ref(), to.as_ref())));
     std::fs::rename(from, to)
 }
 
 /// Removes a file.
 pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
+    let path = locate(path.as_ref());
     if_simulated!(sim::call(path.as_ref(), |disk| disk.remove(path.as_ref())));
     std::fs::remove_file(path)
 }

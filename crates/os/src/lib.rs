@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`time`], [`sys`] | monotonic, boot and wall clocks; randomness; Linux-specific calls |
 //! | [`fs`] | files and directories |
+//! | [`context`] | the directory and other state that a thread passes on to new threads |
 //! | [`net`] | blocking TCP and name resolution |
 //! | [`mio`] | non-blocking sockets and polling |
 //! | [`thread`], [`mpsc`], [`sync`] | threads, channels, condition variables |
@@ -21,6 +22,7 @@
 #[macro_use]
 mod dispatch;
 
+pub mod context;
 pub mod fs;
 pub mod gateway;
 pub mod memory;
@@ -36,8 +38,9 @@ pub mod sys;
 pub mod thread;
 pub mod time;
 
-/// The working directory. Paths built from it keep their meaning after `CONFIG SET dir`.
+/// The directory of the caller's [`context`]. Paths built from it keep their meaning after `CONFIG SET dir`.
 pub fn folder() -> std::path::PathBuf {
-    if_simulated!("/".into());
-    std::env::current_dir().unwrap_or_default()
+    let dir = context::current().map(|context| context.dir()).unwrap_or_default();
+    if_simulated!(std::path::Path::new("/").join(dir));
+    if dir.as_os_str().is_empty() { std::env::current_dir().unwrap_or_default() } else { dir }
 }

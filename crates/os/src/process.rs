@@ -38,9 +38,13 @@ pub fn set_current_dir(path: impl AsRef<Path>) -> io::Result<()> {
     std::env::set_current_dir(path)
 }
 
-/// Starts a child process. A simulated process cannot.
+/// Starts a child process in the caller's directory. A simulated process cannot.
 pub fn spawn(command: &mut std::process::Command) -> io::Result<std::process::Child> {
     if_simulated!(Err(io::ErrorKind::Unsupported.into()));
+    let dir = crate::context::current().map(|context| context.dir());
+    if let Some(dir) = dir.filter(|dir| !dir.as_os_str().is_empty()) {
+        command.current_dir(dir);
+    }
     command.spawn()
 }
 

@@ -74,7 +74,7 @@ pub fn reopen_if_ours_alone(file: File) -> Option<File> {
 /// Bytes that are free on the disk of the working directory.
 pub fn free_bytes_here() -> std::io::Result<u64> {
     if_simulated!(Ok(u64::MAX));
-    let facts = rustix::fs::statvfs(".")?;
+    let facts = rustix::fs::statvfs(&*crate::context::locate(".".as_ref()))?;
     Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
 }
 
@@ -211,8 +211,11 @@ pub fn on_crash_signals(report: fn(i32, usize)) {
 }
 
 extern "C" fn handle_crash(signal: i32, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
-    // SAFETY: alarm has no memory effects. Its signal ends a process that has no handler for it.
-    unsafe { libc::alarm(REPORT_SECS) };
+    // SAFETY: neither call has memory effects. With its default action the alarm ends the process.
+    unsafe {
+        libc::signal(libc::SIGALRM, libc::SIG_DFL);
+        libc::alarm(REPORT_SECS);
+    }
     // SAFETY: the kernel gives a handler of this form a whole `siginfo_t`.
     let address = if info.is_null() { 0 } else { unsafe { (*info).si_addr() as usize } };
     if let Some(report) = CRASH_REPORT.get() {

@@ -75,6 +75,7 @@ impl Builder {
 
     /// Starts a detached thread.
     pub fn spawn(self, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let run = in_this_context(run);
         if_simulated!({
             task::spawn(self.name, Box::new(run));
             Ok(())
@@ -89,6 +90,17 @@ impl Builder {
         run: impl FnOnce() + Send + 'scope,
     ) -> io::Result<()> {
         if_simulated!(Err(io::ErrorKind::Unsupported.into()));
-        std::thread::Builder::new().name(self.name).spawn_scoped(scope, run).map(drop)
+        std::thread::Builder::new()
+            .name(self.name)
+            .spawn_scoped(scope, in_this_context(run))
+            .map(drop)
+    }
+}
+
+fn in_this_context(run: impl FnOnce() + Send) -> impl FnOnce() + Send {
+    let context = crate::context::current();
+    move || {
+        crate::context::replace(context);
+        run();
     }
 }

@@ -3,10 +3,9 @@
 use crate::container;
 use crate::container::env::Environment;
 use crate::subcommands;
-use config::{Action, CommandLine, Loaded};
+use config::{Action, CommandLine, Loaded, Supervised};
 use os::sys;
 use server::data::config_file::{self, Composed, ConfigFile};
-use server::data::host_level;
 use std::io::{Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -57,6 +56,17 @@ pub fn server(args: Vec<std::ffi::OsString>, sentinel: bool) -> ExitCode {
     node(&args, sentinel, None)
 }
 
+/// Runs `redoubt router`.
+pub fn router(args: Vec<std::ffi::OsString>) -> ExitCode {
+    let options = <router::Options as clap::Parser>::parse_from(args);
+    report_crashes();
+    let start = || router::start(runtime::Instance::new(""), options.with_environment()?);
+    runtime::process::run(start).map(ExitCode::from).unwrap_or_else(|why| {
+        eprintln!("redoubt router: {why}");
+        ExitCode::FAILURE
+    })
+}
+
 /// Runs a data server or a sentinel by its command line, and in a container by its environment.
 pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>) -> ExitCode {
     let line = CommandLine::parse(args, sentinel);
@@ -83,16 +93,21 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
             return ExitCode::SUCCESS;
         }
     }
+    // The process itself changes to `dir`, so that core dumps go there.
+    let instance = runtime::Instance::new("");
+    instance.enter();
     if line.sentinel {
         server::log::set_role(b'X');
     }
     match prepare(&line, environment) {
-        Ok((loaded, file)) => {
-            if line.sentinel {
-                server::sentinel::run(loaded, file)
+        Ok(options) => {
+            report_crashes();
+            let code = if line.sentinel {
+                runtime::process::run(|| server::sentinel::start(instance, options))
             } else {
-                server::data::run(loaded, file)
-            }
+                runtime::process::run(|| server::data::start(instance, options))
+            };
+            code.unwrap_or_else(server::Refusal::report).into()
         }
         Err(message) => {
             // Nothing more can be done if even the standard error is gone.
@@ -100,6 +115,17 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
             ExitCode::FAILURE
         }
     }
+}
+
+/// From now on a panic or a fatal signal leaves a report in the log, and ends the process.
+fn report_crashes() {
+    std::panic::set_hook(Box::new(|info| {
+        if server::crash::on_panic(info) {
+            std::process::exit(1);
+        }
+        std::process::abort();
+    }));
+    sys::on_crash_signals(server::crash::on_signal);
 }
 
 /// Puts the environment's lines behind the file's.
@@ -144,7 +170,7 @@ pub fn compose(
 fn prepare(
     line: &CommandLine,
     environment: Option<&Environment>,
-) -> Result<(Loaded, ConfigFile), Vec<u8>> {
+) -> Result<server::Options, Vec<u8>> {
     let in_environment = |why: String| {
         let hints = environment.into_iter().flat_map(Environment::warnings);
         let hints: String = hints.map(|hint| hint + "\n").collect();
@@ -229,31 +255,31 @@ fn prepare(
     if let Ok(absolute) = std::env::current_dir() {
         loaded.config.dir = config::Text::from(absolute.into_os_string().into_vec());
     }
-    server::log::set_level(host_level(loaded.config.loglevel));
-    if let Err(error) = server::log::set_file(loaded.config.logfile.non_empty_path()) {
+    if let Err(error) = server::data::configure_log(&loaded.config) {
         return Err(config::LoadError::General(format!(
             "Can't open the log file: {}",
             sys::reason(&error)
         ))
         .message(VERSION));
     }
-    server::log::use_system_log(&loaded.config);
     container::log_notes(&loaded);
     if let Some(environment) = environment.filter(|_| !line.sentinel) {
         container::explain_protected_mode(&loaded);
         container::find_role(&mut loaded.config, environment).map_err(in_environment)?;
     }
-    if loaded.config.daemonize
-        && let Err(error) = os::sys::daemonize()
-    {
+    // systemd would take the parent's exit for the end of the service.
+    let is_supervised = matches!(loaded.config.supervised, Supervised::Systemd | Supervised::Auto)
+        && runtime::process::is_supervised();
+    let daemonizes = loaded.config.daemonize && !is_supervised;
+    if daemonizes && let Err(error) = os::sys::daemonize() {
         return Err(format!("daemonizing: {error}\n").into_bytes());
     }
-    write_pid_file(&loaded);
+    write_pid_file(&loaded.config, daemonizes);
     let options = !line.options.is_empty() || line.stdin || !composed.variables.is_empty();
     let mut file = ConfigFile::new(path, composed, options);
     file.container = in_container;
     file.holds_role = file.path.as_deref().is_some_and(|path| holds_role(path, line));
-    Ok((loaded, file))
+    Ok(server::Options { loaded, file })
 }
 
 /// See [`ConfigFile::holds_role`].
@@ -297,11 +323,10 @@ pub fn install_renames(loaded: &Loaded) {
     assert!(in_time, "commands are renamed before they are looked up");
 }
 
-fn write_pid_file(loaded: &Loaded) {
-    let config = &loaded.config;
+fn write_pid_file(config: &config::Config, is_daemon: bool) {
     let path = match config.pidfile.non_empty_path() {
         Some(path) => path,
-        None if config.daemonize => Path::new("/var/run/redis.pid"),
+        None if is_daemon => Path::new("/var/run/redis.pid"),
         None => return,
     };
     if let Err(error) = std::fs::write(path, format!("{}\n", std::process::id())) {

@@ -45,7 +45,7 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
                 .usage(|| config::usage().into()),
             own("sentinel", "a sentinel, like redis-sentinel", |args| program::server(args, true))
                 .usage(|| config::usage().into()),
-            own("router", "one address that always reaches the master", router::main),
+            own("router", "one address that always reaches the master", program::router),
         ],
     ),
     (

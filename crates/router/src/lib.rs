@@ -18,4 +18,5 @@ mod topology;
 #[doc(hidden)]
 pub mod fuzz;
 
-pub use io::main;
+pub use io::{Router, start};
+pub use options::Options;

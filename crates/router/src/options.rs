@@ -93,10 +93,20 @@ pub struct Options {
     /// Host names under which it may be reached
     #[arg(long, value_name = "NAME", value_delimiter = ',', num_args = 1..)]
     pub http_allowed_hosts: Vec<String>,
+
+    /// The router's own user, for discovery.
+    #[arg(skip)]
+    pub user: Option<String>,
+    /// Its password.
+    #[arg(skip)]
+    pub password: Option<String>,
+    /// The password of the private keys.
+    #[arg(skip)]
+    pub tls_key_password: Option<String>,
 }
 
 impl Options {
-    pub fn settings(&self) -> Settings {
+    pub(crate) fn settings(&self) -> Settings {
         Settings {
             is_cluster: !self.cluster.is_empty(),
             splits_transactions: self.split_transactions,
@@ -105,6 +115,14 @@ impl Options {
             held_bytes_max: self.max_held_bytes,
             reply_bytes_max: self.max_reply_bytes,
         }
+    }
+}
+
+/// The addresses in the syntax of the `bind` directive; none means all.
+pub fn bind_words(ips: &[IpAddr]) -> Vec<String> {
+    match ips {
+        [] => runtime::listen::ALL.map(String::from).into(),
+        _ => ips.iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -94,7 +94,7 @@ pub use history::FailoverStats;
 pub use identity::GROUP_MARK;
 pub use machine::Sentinel;
 pub use question::Question;
-pub use status::{MasterStatus, NodeStatus, PeerStatus, Status};
+pub use status::{GroupReport, MasterStatus, NodeStatus, PeerStatus, Status, SyncStatus};
 pub use views::ReadViews;
 
 #[cfg(test)]

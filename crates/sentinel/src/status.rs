@@ -52,6 +52,36 @@ pub struct MasterStatus {
     pub peers: Vec<PeerStatus>,
 }
 
+/// What the metrics say about a group.
+#[derive(Clone, Debug)]
+pub struct GroupReport {
+    /// Its members.
+    pub status: MasterStatus,
+    /// The host and port that SENTINEL MASTER shows.
+    pub address: (String, u16),
+    /// The answer of SENTINEL CKQUORUM.
+    pub quorum: Result<String, String>,
+    /// The failovers that this sentinel has seen.
+    pub failovers: crate::FailoverStats,
+    /// `None` unless sync mode is on, or a node asks for it.
+    pub sync: Option<SyncStatus>,
+}
+
+/// A group's sync mode, as this sentinel sees it.
+#[derive(Clone, Debug)]
+pub struct SyncStatus {
+    /// The group is in sync mode.
+    pub is_on: bool,
+    /// This sentinel is a committed voter.
+    pub is_voter: bool,
+    /// The epoch of the in-sync set.
+    pub epoch: u64,
+    /// Its size.
+    pub copies: usize,
+    /// Why the group is blocked; empty if it is not.
+    pub trouble: membership::Trouble,
+}
+
 /// A data node.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {

@@ -400,21 +400,27 @@ fn is_seated(c: &Core, m: &Master) -> bool {
     is_on(c, m) && c.voters.get(&m.name).is_some_and(Voter::is_seated)
 }
 
+pub(crate) fn status(c: &Core, m: &Master) -> Option<crate::SyncStatus> {
+    let record = committed(c, m).filter(|record| record.is_on);
+    is_shown(c, m).then(|| crate::SyncStatus {
+        is_on: is_on(c, m) || m.node.facts.is_sync,
+        is_voter: is_seated(c, m),
+        epoch: record.map_or(0, |record| record.ballot.epoch),
+        copies: record.map_or(0, |record| record.members.len()),
+        trouble: trouble(c, m).unwrap_or_default(),
+    })
+}
+
 /// The fields that SENTINEL MASTER gains.
 pub(crate) fn fields(c: &Core, m: &Master) -> Vec<(&'static str, String)> {
-    if !is_shown(c, m) {
+    let Some(crate::SyncStatus { is_on, is_voter, epoch, copies, trouble }) = status(c, m) else {
         return Vec::new();
-    }
-    let (record, trouble) =
-        (committed(c, m).filter(|record| record.is_on), trouble(c, m).unwrap_or_default());
+    };
     vec![
-        (
-            "replication-mode",
-            if is_on(c, m) || m.node.facts.is_sync { "sync" } else { "async" }.to_owned(),
-        ),
-        ("sync-voter", u8::from(is_seated(c, m)).to_string()),
-        ("sync-epoch", record.map_or(0, |record| record.ballot.epoch).to_string()),
-        ("sync-copies", record.map_or(0, |record| record.members.len()).to_string()),
+        ("replication-mode", if is_on { "sync" } else { "async" }.to_owned()),
+        ("sync-voter", u8::from(is_voter).to_string()),
+        ("sync-epoch", epoch.to_string()),
+        ("sync-copies", copies.to_string()),
         ("sync-reason", trouble.reason),
         ("sync-detail", trouble.detail),
         ("sync-remedy", trouble.remedy),

@@ -27,23 +27,21 @@ thread_local! {
     static WORKER: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// From now on a crash of this process is reported.
-pub fn install(node: &Arc<Node>, started: Instant) {
+/// Names the node that reports describe. Of several in one process, the first counts.
+pub(crate) fn describe(node: &Arc<Node>) {
     // A simulation reports panics itself.
-    if os::process::is_simulated() || NODE.set((Arc::clone(node), started)).is_err() {
-        return;
+    if !os::process::is_simulated() {
+        NODE.get_or_init(|| (Arc::clone(node), Instant::now()));
     }
-    std::panic::set_hook(Box::new(on_panic));
-    sys::on_crash_signals(on_signal);
-    sys::large_signal_stack();
 }
 
 /// Says which worker runs on this thread.
-pub fn this_is_worker(index: usize) {
+pub(crate) fn this_is_worker(index: usize) {
     WORKER.set(Some(index));
 }
 
-fn on_panic(info: &PanicHookInfo<'_>) {
+/// Reports a panic. True if the process is then to exit rather than abort (`use-exit-on-panic`).
+pub fn on_panic(info: &PanicHookInfo<'_>) -> bool {
     let thread = std::thread::current();
     let text = info.payload_as_str().unwrap_or("(no text)");
     let place = info.location().map(ToString::to_string).unwrap_or_default();
@@ -52,15 +50,11 @@ fn on_panic(info: &PanicHookInfo<'_>) {
         format!("==> {place} {text} (thread '{}')", thread.name().unwrap_or("main")),
     ];
     report(&lines);
-    let exits = NODE.get().is_some_and(|(node, _)| node.settings().config.use_exit_on_panic);
-    if exits {
-        os::process::exit(1);
-    }
-    os::process::abort();
+    NODE.get().is_some_and(|(node, _)| node.settings().config.use_exit_on_panic)
 }
 
 /// What a signal's handler does before the signal takes its usual course.
-fn on_signal(signal: i32, address: usize) {
+pub fn on_signal(signal: i32, address: usize) {
     let mut lines = vec![format!("Redoubt {} crashed by signal: {signal}", version())];
     // SIGABRT has no address.
     if signal != sys::SIGABRT {

@@ -4,9 +4,46 @@
 //! and the simulator run the same code.
 
 pub mod bus;
-mod crash;
+pub mod crash;
 pub mod data;
 mod http;
 pub mod io;
-pub mod log;
 pub mod sentinel;
+mod system;
+
+pub use runtime::log;
+
+/// What a data server or a sentinel starts from.
+pub struct Options {
+    /// The configuration. Its `dir` is that of the instance, as an absolute path.
+    pub loaded: config::Loaded,
+    /// Where it came from.
+    pub file: data::config_file::ConfigFile,
+}
+
+/// Why a server does not start.
+#[derive(Debug)]
+pub enum Refusal {
+    /// A line for the log.
+    Log(String),
+    /// A text for standard error, about a mistake in the configuration file.
+    Print(String),
+}
+
+impl From<String> for Refusal {
+    fn from(why: String) -> Refusal {
+        Refusal::Log(why)
+    }
+}
+
+impl Refusal {
+    /// Writes it to the caller's log or to standard error, and returns the exit code.
+    pub fn report(self) -> u8 {
+        match self {
+            Refusal::Log(why) => log::warning(&why),
+            Refusal::Print(text) => eprint!("{text}"),
+        }
+        log::flush();
+        1
+    }
+}

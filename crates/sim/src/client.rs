@@ -2,7 +2,7 @@
 
 use crate::chaos::pick;
 use crate::history::{History, Outcome, Request};
-use crate::{HostId, NODE_PORT, Program, SENTINEL_PORT, World, group};
+use crate::{HostId, NODE_PORT, Program, ROUTER_PORT, SENTINEL_PORT, World, group};
 use os::net::{SocketAddr, TcpStream};
 use os::time::Duration;
 use resp::{ReplyParser, Value};
@@ -75,6 +75,8 @@ pub enum Route {
     Cluster,
     /// It uses this node only.
     Node(HostId),
+    /// It uses this router only.
+    Router(HostId),
 }
 
 /// Whom a client asks for the master.
@@ -89,7 +91,7 @@ impl Directory {
         let contacts = match route {
             Route::Sentinels => world.sentinels(),
             Route::Cluster => world.nodes(),
-            Route::Node(host) => vec![host],
+            Route::Node(host) | Route::Router(host) => vec![host],
         };
         Directory { route, contacts: contacts.iter().map(|host| world.sim.name(*host)).collect() }
     }
@@ -97,8 +99,10 @@ impl Directory {
     pub fn discover(&self, prng: &mut Prng, timeout_ms: u64) -> Option<SocketAddr> {
         let resolve = |name: &str, port| os::net::resolve(name, port).ok()?.next();
         let contact = &self.contacts[prng.below(self.contacts.len() as u64) as usize];
-        if self.route != Route::Sentinels {
-            return resolve(contact, NODE_PORT);
+        match self.route {
+            Route::Sentinels => {}
+            Route::Router(_) => return resolve(contact, ROUTER_PORT),
+            Route::Cluster | Route::Node(_) => return resolve(contact, NODE_PORT),
         }
         let mut sentinel = Connection::open(resolve(contact, SENTINEL_PORT)?, timeout_ms).ok()?;
         let reply = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", group::NAME]).ok()?;

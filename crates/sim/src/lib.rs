@@ -1,6 +1,6 @@
-//! The deterministic simulator: real data nodes, sentinels and cluster nodes on simulated hosts.
+//! The deterministic simulator: real data nodes, sentinels, cluster nodes and routers on simulated hosts.
 //!
-//! A [`World`] runs the `server` library over `os::sim`. One seed decides every delay and fault, so a
+//! A [`World`] runs the `server` and `router` libraries over `os::sim`. One seed decides every delay and fault, so a
 //! run replays exactly with the same build. A scenario reads like this:
 //!
 //! ```text
@@ -40,7 +40,7 @@ mod world;
 pub use check::loss;
 pub use os::sim::{HostId, Options as Hardware};
 pub use report::{Report, median};
-pub use world::{Line, NODE_PORT, Program, Refusal, SENTINEL_PORT, World};
+pub use world::{Line, NODE_PORT, Program, ROUTER_PORT, Refusal, SENTINEL_PORT, World};
 
 #[cfg(test)]
 mod tests;

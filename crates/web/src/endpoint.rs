@@ -70,6 +70,10 @@ struct Endpoint {
 
 /// Binds the sockets and serves them on a new thread.
 pub fn start(listen: Listen, source: Arc<dyn Source>) -> Result<(), String> {
+    // The server uses real threads and sockets, which would break a simulation's replay.
+    if os::process::is_simulated() {
+        return Ok(());
+    }
     let (probes, scrapes) = (Pool::new(4, TIMEOUT), Pool::new(16, TIMEOUT));
     let endpoint = Arc::new(Endpoint { source, probes, scrapes });
     let routes = Router::new().route("/metrics", get(metrics)).with_state(Arc::clone(&endpoint));
@@ -142,6 +146,12 @@ impl Login {
 }
 
 impl Denial {
+    /// `tls-auth-clients yes` applies to the request, and it came without a certificate.
+    pub fn no_certificate() -> Denial {
+        let why = "This server requires a client certificate (tls-auth-clients, http-tls).";
+        Denial::Forbidden(why.into())
+    }
+
     /// The user is known but may not run INFO.
     pub fn no_info_permission() -> Denial {
         Denial::Forbidden("This user needs the ACL permission +info.".into())

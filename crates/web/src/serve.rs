@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use socket2::{Domain, Socket, Type};
+use runtime::Instance;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -59,53 +59,37 @@ impl Peer {
     }
 }
 
-/// Binds the sockets and serves `routes` until the process ends. Returns the first address.
+/// Binds the sockets and serves `routes` until the caller's instance ends. Returns the first address.
 pub(crate) fn spawn(listen: Listen, routes: Router) -> Result<SocketAddr, String> {
     let failed = |error: io::Error| format!("Could not start the HTTP server: {error}");
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().thread_name("http-pool").build().map_err(failed)?;
-    let context = runtime.enter();
-    let mut listeners = Vec::new();
-    for word in &listen.bind {
-        let (host, port) = (word.trim_start_matches('-'), listen.port);
-        match bind(host, port) {
-            Ok(listener) => listeners.push(listener),
-            Err(error) if word.starts_with('-') && error.kind() != io::ErrorKind::AddrInUse => {}
-            Err(error) => {
-                return Err(format!("Could not listen for HTTP on {host}:{port}: {error}"));
-            }
-        }
-    }
+    let (stop, stopped) = tokio::sync::oneshot::channel();
+    // A tool such as the console has no instance, and serves until the process exits.
+    let instance = Instance::try_current().unwrap_or_else(|| Instance::new(""));
+    instance.on_end(move || _ = stop.send(()));
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().thread_name("http-pool").on_thread_start(move || instance.enter());
+    let executor = builder.build().map_err(failed)?;
+
+    let (port, options) = (listen.port, runtime::listen::Options { backlog: 128, mark: 0 });
+    let sockets = runtime::listen::open(&listen.bind, port, options).map_err(|error| {
+        format!("Could not listen for HTTP on {}:{port}: {}", error.host, error.cause)
+    })?;
+    let context = executor.enter();
+    let listeners =
+        sockets.into_iter().map(|(socket, _)| TcpListener::from_std(socket.into_std()?));
+    let listeners = listeners.collect::<io::Result<Vec<_>>>().map_err(failed)?;
     drop(context);
     let first = listeners.first().ok_or("Could not listen for HTTP: no address is available")?;
     let addr = first.local_addr().map_err(failed)?;
     let routes = routes
         .layer(DefaultBodyLimit::max(guard::BODY_BYTES_MAX))
         .layer(axum::middleware::from_fn(guard::limit_and_label));
-    std::thread::Builder::new()
-        .name("http".into())
-        .spawn(move || runtime.block_on(accept(listeners, listen.tls, routes)))
-        .map_err(failed)?;
+    executor.spawn(accept(listeners, listen.tls, routes));
+    runtime::spawn("http", move || {
+        _ = executor.block_on(stopped);
+        executor.shutdown_background();
+    })?;
     Ok(addr)
-}
-
-fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
-    let host = match host {
-        "*" => "0.0.0.0",
-        "::*" => "::",
-        other => other,
-    };
-    let addr = (host, port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
-    let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
-    if addr.is_ipv6() {
-        socket.set_only_v6(true)?;
-    }
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&addr.into())?;
-    socket.listen(128)?;
-    TcpListener::from_std(socket.into())
 }
 
 async fn accept(mut listeners: Vec<TcpListener>, tls: Option<TlsSource>, routes: Router) {

@@ -13,7 +13,7 @@ fn texts_of_a_small_cluster() {
         THREE.replace("1 connected", "1 disconnected").replace("2 connected", "2 disconnected");
     let (nodes, _) = expected.split_once("vars").expect("whole");
     assert_eq!(m.nodes_text(Asker::default()), nodes);
-    let info = m.info_text(0);
+    let info = m.info(0).to_string();
     for line in [
         "cluster_state:fail",
         "cluster_slots_assigned:16384",

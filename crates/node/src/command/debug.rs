@@ -172,14 +172,14 @@ fn log(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 fn sleep(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let seconds = stdx::parse_f64(args.at(2)).filter(|s| s.is_finite() && *s > 0.0).unwrap_or(0.0);
-    cx.node.host.sleep_all((seconds * 1e6) as u64);
+    cx.node.data_host().sleep_all((seconds * 1e6) as u64);
     ok(cx)
 }
 
 /// Ours: how many workers serve, for tests of connections that move.
 fn active_workers(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let workers = stdx::parse_i64(args.at(2)).and_then(|n| usize::try_from(n).ok());
-    cx.node.host.set_active_workers(
+    cx.node.data_host().set_active_workers(
         workers.ok_or(CommandError::new("ERR value is not an integer or out of range"))?,
     );
     ok(cx)
@@ -243,7 +243,7 @@ fn reload(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             "FENCED In sync mode, NOSAVE would discard acknowledged writes.",
         ));
     }
-    with_writes_held(cx, "RELOAD", |node| node.host.reload(save, flush))
+    with_writes_held(cx, "RELOAD", |node| node.data_host().reload(save, flush))
 }
 
 /// Replaces the data by a file's. What other workers or the master's stream wrote meanwhile would be lost here, and
@@ -358,7 +358,7 @@ fn leak(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 fn crash(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let how = String::from_utf8_lossy(args.at(1)).to_ascii_lowercase();
-    cx.node.host.crash(&how);
+    cx.node.data_host().crash(&how);
     // A host may outlive it (the simulator ends the node, not itself).
     Err(CommandError::new("ERR the process did not end"))
 }
@@ -369,7 +369,7 @@ fn load_aof(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
             "FENCED In sync mode, LOADAOF could discard acknowledged writes.",
         ));
     }
-    with_writes_held(cx, "LOADAOF", |node| node.host.load_aof())
+    with_writes_held(cx, "LOADAOF", |node| node.data_host().load_aof())
 }
 
 fn no_restart(_: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
@@ -467,10 +467,10 @@ impl Node {
 
     /// CONFIG REWRITE with a line for every directive.
     fn rewrite_whole_config(&self) -> std::result::Result<(), String> {
-        let old = self.host.read_config_file()?;
+        let old = self.data_host().read_config_file()?;
         let mut rewrite = Rewrite::new(&old);
         rewrite.force_all();
         self.settings.load().config.rewrite_into(&mut rewrite, false);
-        self.host.write_config_file(&rewrite.finish())
+        self.data_host().write_config_file(&rewrite.finish())
     }
 }

@@ -194,7 +194,9 @@ fn diagnosis(report: &MemoryReport) -> String {
 const MALLOC_STATS: Command<NodeFn> = Command::new(
     spec("memory|malloc-stats", 2).doc(SLOW, "Shows jemalloc's statistics.").tips(REPORT),
     |cx, _| {
-        let text = cx.node.host.malloc_stats();
+        let facts = cx.node.host.memory();
+        let (name, (allocated, active, resident)) = (facts.allocator_name, facts.allocator);
+        let text = format!("{name}: allocated {allocated} active {active} resident {resident}\n");
         cx.reply.verbatim("txt", text.as_bytes());
         Ok(After::Done)
     },

@@ -26,7 +26,7 @@ pub const SAVE: Command<NodeFn> = Command::new(
             return Err(CommandError::new("ERR Background save already in progress"));
         }
         cx.node.persistence.count_save();
-        cx.node.host.save().map_err(CommandError::owned)?;
+        cx.node.data_host().save().map_err(CommandError::owned)?;
         cx.reply.ok();
         Ok(After::Done)
     },
@@ -43,7 +43,8 @@ pub const BGSAVE: Command<NodeFn> = Command::new(
             2 if args.is(1, "schedule") => true,
             _ => return Err(CommandError::SYNTAX),
         };
-        let save = cx.node.host.bgsave(schedule || cx.in_exec).map_err(CommandError::owned)?;
+        let save =
+            cx.node.data_host().bgsave(schedule || cx.in_exec).map_err(CommandError::owned)?;
         // A transaction holds all stripes: the snapshot begins behind it.
         if save == Bgsave::Scheduled || cx.in_exec {
             cx.reply.simple("Background saving scheduled");
@@ -59,7 +60,7 @@ pub const BGREWRITEAOF: Command<NodeFn> = Command::new(
         .flags(ADMIN.union(Flags::NO_ASYNC_LOADING))
         .doc("O(1)", "Rewrites the append-only file in the background."),
     |cx, _| {
-        let answer = cx.node.host.bgrewriteaof(cx.in_exec).map_err(CommandError::owned)?;
+        let answer = cx.node.data_host().bgrewriteaof(cx.in_exec).map_err(CommandError::owned)?;
         if cx.in_exec {
             cx.reply.simple(answer);
             return Ok(After::Done);
@@ -132,7 +133,7 @@ fn shutdown(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     // First in line, then the news: it may fail at once.
     cx.node.block_on_shutdown(cx.worker, cx.session);
-    cx.node.host.shutdown(how);
+    cx.node.control.shutdown(how);
     Ok(After::Blocked)
 }
 
@@ -229,14 +230,14 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     for change in &prepared.changes {
         let name = change.directive.name;
-        if let Err(reason) = node.host.config_changed(&old.config, &prepared.config, &[name]) {
+        if let Err(reason) = node.control.config_changed(&old.config, &prepared.config, name) {
             // What was applied before this one is taken back.
             for undone in prepared.changes.iter().take_while(|c| c.directive.name != name) {
                 // The old value was in force a moment ago.
-                let _ = node.host.config_changed(
+                let _ = node.control.config_changed(
                     &prepared.config,
                     &old.config,
-                    &[undone.directive.name],
+                    undone.directive.name,
                 );
             }
             return Err(CommandError::owned(
@@ -276,7 +277,7 @@ fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 /// `dir` as it is shown and rewritten: a relative path would mean another folder from the next moment on.
 fn new_dir(node: &Node, old: &Config, new: &Config) -> std::result::Result<Text, String> {
-    let dir = node.host.absolute(&new.dir)?;
+    let dir = node.data_host().absolute(&new.dir)?;
     // The next manifest would name parts that stay in the old folder.
     if old.appendonly && dir != old.dir {
         return Err("the append-only file is on: turn it off first, and on again afterwards".into());
@@ -351,7 +352,7 @@ const CONFIG_HELP: Command<NodeFn> = Command::new(
 impl Node {
     /// Writes the configuration in force into its file.
     pub fn rewrite_config(&self) -> std::result::Result<(), String> {
-        let old = self.host.read_config_file()?;
+        let old = self.data_host().read_config_file()?;
         let config = &self.settings.load().config;
         // With a file of their own, users have no place in this one.
         let users = match config.aclfile.non_empty() {
@@ -359,7 +360,7 @@ impl Node {
             None => self.access.lines(),
         };
         let text = config.rewritten(&old, &users);
-        match self.host.write_config_file(&text) {
+        match self.data_host().write_config_file(&text) {
             Ok(()) => {
                 self.host.log(2, "CONFIG REWRITE executed with success.");
                 Ok(())

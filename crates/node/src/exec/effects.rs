@@ -84,7 +84,7 @@ impl Node {
         }
         if !changes.trash.is_empty() || !changes.tables.is_empty() {
             // At once: what waited for the end of a pipeline or script would count against `maxmemory`.
-            self.host.free(changes.trash, changes.tables);
+            self.free(changes.trash, changes.tables);
         }
     }
 

@@ -54,6 +54,11 @@ impl TcpStream {
         on_backend!(self, real => set_client_options(SockRef::from(real), keepalive_secs), _ => Ok(()))
     }
 
+    /// Makes closing reset the connection, and drop what the peer has not received.
+    pub fn discard_unsent_on_close(&self) -> io::Result<()> {
+        on_backend!(self, real => SockRef::from(real).set_linger(Some(Duration::ZERO)), sim => sim.discard_unsent_on_close())
+    }
+
     forward! {
         fn local_addr(&self) -> io::Result<SocketAddr>;
         fn peer_addr(&self) -> io::Result<SocketAddr>;
@@ -120,6 +125,11 @@ impl TcpListener {
         )
     }
 
+    /// The socket itself, for a library that does its own polling.
+    pub fn into_std(self) -> io::Result<std::net::TcpListener> {
+        on_backend!(self, real => Ok(real.into()), _ => Err(io::ErrorKind::Unsupported.into()))
+    }
+
     /// The next connection and its peer.
     pub fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         on_backend!(
@@ -133,7 +143,7 @@ impl TcpListener {
 /// Listens on a Unix socket.
 pub fn listen_unix(path: &Path) -> io::Result<UnixListener> {
     if_simulated!(Err(io::ErrorKind::Unsupported.into()));
-    UnixListener::bind(path)
+    UnixListener::bind(crate::context::locate(path))
 }
 
 fn set_client_options(socket: SockRef<'_>, keepalive_secs: u32) -> io::Result<()> {

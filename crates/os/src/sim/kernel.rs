@@ -34,6 +34,7 @@ pub(super) struct Task {
     /// The earliest queued [`Event::Run`] for this turn.
     pub due_us: u64,
     pub unparked: bool,
+    pub context: Option<Arc<dyn crate::context::Context>>,
 }
 
 #[derive(Default)]
@@ -183,6 +184,7 @@ impl Kernel {
             turn: 0,
             due_us: u64::MAX,
             unparked: false,
+            context: None,
         });
         self.wake(id);
     }

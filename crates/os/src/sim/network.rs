@@ -40,6 +40,8 @@ pub(super) struct SocketState {
     pub open: bool,
     pub connected: bool,
     pub fin_sent: bool,
+    /// `SO_LINGER` is zero.
+    pub discards_unsent: bool,
     pub fin_received: bool,
     pub errno: Option<i32>,
     pub received: VecDeque<u8>,
@@ -246,6 +248,12 @@ impl Kernel {
             (state.watch.take(), !std::mem::take(&mut state.received).is_empty());
         if !state.connected || state.errno.is_some() {
             state.in_flight = VecDeque::new();
+        } else if state.discards_unsent {
+            // What is on the wire still arrives; what awaits retransmission does not.
+            if state.backoff_us > 0 {
+                state.in_flight = VecDeque::new();
+            }
+            self.send(id, Packet::Reset);
         } else {
             self.send(id, if has_unread { Packet::Reset } else { Packet::Fin });
         }

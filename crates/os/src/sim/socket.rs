@@ -156,6 +156,11 @@ impl Stream {
         Ok(())
     }
 
+    pub(crate) fn discard_unsent_on_close(&self) -> Result<()> {
+        self.state(|state| state.discards_unsent = true);
+        Ok(())
+    }
+
     pub(crate) fn set_nonblocking(&self, on: bool) -> Result<()> {
         self.state(|state| state.blocking = !on);
         Ok(())

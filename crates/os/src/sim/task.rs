@@ -55,6 +55,14 @@ pub fn current() -> TaskId {
     with(|kernel| kernel.task).expect("only a simulated thread can wait")
 }
 
+/// Outside threads there is no context.
+pub fn with_context<R>(f: impl FnOnce(&mut Option<Arc<dyn crate::context::Context>>) -> R) -> R {
+    with(|kernel| match kernel.task {
+        Some(task) => f(&mut kernel.tasks[task.0].context),
+        None => f(&mut None),
+    })
+}
+
 /// False outside threads and during unwinding, where every wait times out at once.
 fn can_wait() -> bool {
     !std::thread::panicking() && with(|kernel| kernel.task.is_some())

@@ -1,16 +1,16 @@
 //! Moves bytes between one session and its sockets.
 
-use super::log::Throttle;
+use super::credentials::Credentials;
 use super::socket::Socket;
 use crate::buffer::Buffer;
 use crate::session::{Context, Link, Session};
-use mio::event::Event;
-use mio::net::TcpStream;
-use mio::{Registry, Token};
+use os::mio::event::Event;
+use os::mio::net::TcpStream;
+use os::mio::{Poll, Token};
+use runtime::log::Throttle;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use stdx::MonoMs;
-use tls::{Channel, ClientSettings};
 
 /// Time for a client to finish its TLS handshake, or to read its last replies.
 const STALL_MS: u64 = 30_000;
@@ -19,8 +19,8 @@ const LINGER_MS: u64 = 1000;
 
 /// What the event loop lends to its clients.
 pub struct Shared {
-    pub registry: Registry,
-    pub tls: Option<ClientSettings>,
+    pub poll: Poll,
+    pub credentials: Credentials,
     pub scratch: Vec<u8>,
     pub log: Throttle,
 }
@@ -210,11 +210,10 @@ impl Client {
     }
 
     fn connect(&self, shared: &Shared, link: &Link) -> io::Result<Socket> {
-        let tls = shared.tls.as_ref().map(|tls| Channel::connect(tls, &link.node.ip().to_string()));
         Socket::new(
-            TcpStream::connect(link.node)?,
-            tls.transpose()?,
-            &shared.registry,
+            TcpStream::connect_from(link.node, None)?,
+            shared.credentials.channel_to(link.node)?,
+            shared.poll.registry(),
             token(self.index, link.id),
         )
     }

@@ -1,68 +1,89 @@
 //! The router's own login and certificates.
 
 use crate::options::Options;
+use runtime::tls::{Disk, Tls};
 use std::env::VarError;
-use tls::{ClientAuth, ClientSettings, ServerSettings};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tls::{Channel, ClientAuth};
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Credentials {
     /// The AUTH command for discovery. It is never sent on a client's link.
     pub login: Option<Vec<String>>,
-    pub for_clients: Option<ServerSettings>,
-    pub for_nodes: Option<ClientSettings>,
+    pub tls: Arc<Tls>,
+    is_upstream_tls: bool,
 }
 
 impl Credentials {
     pub fn load(options: &Options) -> Result<Credentials, String> {
-        let login = match (secret("REDOUBT_ROUTER_USER")?, secret("REDOUBT_ROUTER_PASSWORD")?) {
-            (Some(_), None) => {
-                return Err("REDOUBT_ROUTER_USER needs REDOUBT_ROUTER_PASSWORD".into());
-            }
-            (user, Some(password)) => {
-                Some(["AUTH".into()].into_iter().chain(user).chain([password]).collect())
-            }
-            (None, None) => None,
-        };
-        let for_clients =
-            (options.tls_port != 0).then(|| tls_settings(options, options.tls_auth_clients));
-        Ok(Credentials {
-            login,
-            for_clients: for_clients.transpose()?.map(|settings| settings.server),
-            for_nodes: options.tls_upstream.then(|| tls_for_nodes(options)).transpose()?,
-        })
+        let login = options.password.clone().map(|password| {
+            ["AUTH".into()].into_iter().chain(options.user.clone()).chain([password]).collect()
+        });
+        let tls = Arc::default();
+        load_tls(&tls, options).transpose()?;
+        Ok(Credentials { login, tls, is_upstream_tls: options.tls_upstream })
+    }
+
+    /// Reads the certificates again.
+    pub fn reload(&self, options: &Options) {
+        if let Some(result) = load_tls(&self.tls, options) {
+            runtime::tls::report_reload(result);
+        }
+    }
+
+    /// The TLS state of a new connection to a node or sentinel, if those use TLS.
+    pub fn channel_to(&self, node: SocketAddr) -> io::Result<Option<Channel>> {
+        self.is_upstream_tls.then(|| self.tls.connect(&node.ip().to_string())).transpose()
     }
 }
 
-fn path(option: &Option<String>) -> String {
-    option.clone().unwrap_or_default()
-}
-
-pub fn tls_settings(options: &Options, auth_clients: ClientAuth) -> Result<tls::Settings, String> {
-    let password = secret("REDOUBT_ROUTER_TLS_KEY_PASSWORD")?.unwrap_or_default().into_bytes();
-    let options = tls::ServerOptions {
+/// `None` if nothing uses TLS.
+fn load_tls(tls: &Tls, options: &Options) -> Option<Result<(), String>> {
+    let path = |option: &Option<String>| option.clone().unwrap_or_default();
+    let (cert, key) = (path(&options.tls_client_cert_file), path(&options.tls_client_key_file));
+    let (cacert, serves) =
+        (path(&options.tls_ca_cert_file), options.tls_port != 0 || options.http_tls);
+    if options.tls_upstream && cacert.is_empty() {
+        return Some(Err("--tls-upstream needs --tls-ca-cert-file".into()));
+    }
+    if !(serves || options.tls_upstream && options.tls_cert_file.is_some()) {
+        let client = tls::ClientOptions { cacert, cert, key, ..Default::default() };
+        return options.tls_upstream.then(|| tls.load_client(&client));
+    }
+    let password = options.tls_key_password.clone().unwrap_or_default().into_bytes();
+    let server = tls::ServerOptions {
         cert_file: path(&options.tls_cert_file),
         key_file: path(&options.tls_key_file),
         key_file_pass: password.clone(),
-        client_cert_file: path(&options.tls_client_cert_file),
-        client_key_file: path(&options.tls_client_key_file),
+        client_cert_file: cert,
+        client_key_file: key,
         client_key_file_pass: password,
-        ca_cert_file: path(&options.tls_ca_cert_file),
-        auth_clients,
+        ca_cert_file: cacert,
+        auth_clients: options.client_auth(),
         ..Default::default()
     };
-    let settings = tls::Settings::new(&options, &Disk, || super::now().0 / 1000)?;
-    settings.notes.iter().for_each(|note| super::log::warning(note));
-    Ok(settings)
+    Some(tls.load(&server, options.http_tls))
 }
 
-fn tls_for_nodes(options: &Options) -> Result<ClientSettings, String> {
-    let cacert =
-        options.tls_ca_cert_file.clone().ok_or("--tls-upstream needs --tls-ca-cert-file")?;
-    if options.tls_cert_file.is_some() {
-        return Ok(tls_settings(options, ClientAuth::No)?.client);
+impl Options {
+    /// Adds the secrets from the environment.
+    pub fn with_environment(mut self) -> Result<Options, String> {
+        self.user = secret("REDOUBT_ROUTER_USER")?;
+        self.password = secret("REDOUBT_ROUTER_PASSWORD")?;
+        self.tls_key_password = secret("REDOUBT_ROUTER_TLS_KEY_PASSWORD")?;
+        if self.user.is_some() && self.password.is_none() {
+            return Err("REDOUBT_ROUTER_USER needs REDOUBT_ROUTER_PASSWORD".into());
+        }
+        Ok(self)
     }
-    let (cert, key) = (path(&options.tls_client_cert_file), path(&options.tls_client_key_file));
-    ClientSettings::new(&tls::ClientOptions { cacert, cert, key, ..Default::default() }, &Disk)
+
+    /// `--tls-auth-clients`, if there is a TLS port or an HTTPS endpoint with a CA for it to apply to.
+    pub(super) fn client_auth(&self) -> ClientAuth {
+        let applies = self.tls_port != 0 || (self.http_tls && self.tls_ca_cert_file.is_some());
+        if applies { self.tls_auth_clients } else { ClientAuth::No }
+    }
 }
 
 fn variable(name: &str) -> Result<Option<String>, String> {
@@ -82,23 +103,11 @@ fn secret(name: &str) -> Result<Option<String>, String> {
         (None, Some(path)) => path,
     };
     let error = |why: &str| format!("{name}_FILE={}: {why}", path.escape_debug());
-    let bytes = tls::Files::read(&Disk, &path).map_err(|why| error(&why))?;
+    let bytes = tls::Files::read(&Disk::default(), &path).map_err(|why| error(&why))?;
     let text = textfile::decode(&bytes).map_err(|why| error(&why.to_string()))?;
     let text = String::from_utf8(text).map_err(|_| error("it is not UTF-8"))?;
     match text.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>()[..] {
         [line] => Ok(Some(line.to_owned())),
         _ => Err(error("the file must have exactly one line")),
-    }
-}
-
-struct Disk;
-
-impl tls::Files for Disk {
-    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
-        std::fs::read(path).map_err(|error| os::sys::reason(&error))
-    }
-
-    fn list(&self, _: &str) -> Result<Vec<String>, String> {
-        Err("the router reads no certificate directory".into())
     }
 }

@@ -5,13 +5,13 @@ use super::{lock, log, now};
 use crate::options::Options;
 use crate::topology::{Liveness, Node, Reports, Topology, parse_cluster_nodes};
 use net::{Client, Stream};
+use os::thread::{self, Thread};
+use os::time::{Duration, Instant};
 use resp::Value;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::thread::{self, Thread};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 
 /// A sentinel may delay its answer for a second during a failover.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,12 +32,12 @@ pub struct Discovery {
     /// The last error of each failing source, so that it is logged once.
     errors: Mutex<BTreeMap<Source, String>>,
     publish: Box<dyn Fn(Topology) + Send + Sync>,
-    threads: OnceLock<Vec<Thread>>,
+    threads: Mutex<Vec<Thread>>,
 }
 
 /// The lowest address of a name, so that the choice is stable and prefers IPv4.
 fn resolve(host: &str, port: u16) -> Option<SocketAddr> {
-    (host, port).to_socket_addrs().ok()?.min()
+    os::net::resolve(host, port).ok()?.min()
 }
 
 impl Discovery {
@@ -56,24 +56,20 @@ impl Discovery {
             threads,
         });
         let builder = || thread::Builder::new().name("discovery".into());
-        let mut threads = Vec::new();
         for source in options.sentinel.clone() {
             let (discovery, name) = (Arc::clone(&discovery), options.master.clone());
-            threads.push(builder().spawn(move || discovery.watch_sentinel(&source, &name))?);
+            builder().spawn(move || discovery.watch_sentinel(&source, &name))?;
         }
         for index in (0..CLUSTER_THREADS).filter(|_| !options.cluster.is_empty()) {
             let (discovery, seeds) = (Arc::clone(&discovery), options.cluster.clone());
-            threads.push(builder().spawn(move || discovery.watch_cluster(index, &seeds))?);
+            builder().spawn(move || discovery.watch_cluster(index, &seeds))?;
         }
-        discovery
-            .threads
-            .get_or_init(|| threads.iter().map(|handle| handle.thread().clone()).collect());
         Ok(discovery)
     }
 
     /// Has the polling threads ask again now.
     pub fn refresh(&self) {
-        self.threads.get().into_iter().flatten().for_each(Thread::unpark);
+        lock(&self.threads).iter().for_each(Thread::unpark);
     }
 
     pub fn topology(&self) -> Topology {
@@ -81,16 +77,22 @@ impl Discovery {
     }
 
     /// A connection that has not logged in, and the address that it reached.
-    pub fn connect(&self, address: impl ToSocketAddrs) -> io::Result<(Client, SocketAddr)> {
-        let mut stream = Stream::connect(address.to_socket_addrs()?, TIMEOUT)?;
+    pub fn connect(
+        &self,
+        address: impl IntoIterator<Item = SocketAddr>,
+    ) -> io::Result<(Client, SocketAddr)> {
+        let mut stream = Stream::connect(address, TIMEOUT)?;
         let peer = stream.peer().ok_or(ErrorKind::NotConnected)?;
-        if let Some(settings) = &self.credentials.for_nodes {
-            stream.start_tls(tls::Channel::connect(settings, &peer.ip().to_string())?)?;
+        if let Some(channel) = self.credentials.channel_to(peer)? {
+            stream.start_tls(channel)?;
         }
         Ok((Client::new(stream, REPLY_BYTES_MAX), peer))
     }
 
-    fn log_in(&self, address: impl ToSocketAddrs) -> io::Result<(Client, SocketAddr)> {
+    fn log_in(
+        &self,
+        address: impl IntoIterator<Item = SocketAddr>,
+    ) -> io::Result<(Client, SocketAddr)> {
         let (mut client, peer) = self.connect(address)?;
         if let Some(login) = &self.credentials.login
             && client.call(login)?.is_error("WRONGPASS")
@@ -124,18 +126,20 @@ impl Discovery {
     }
 
     fn watch_sentinel(&self, source: &Source, name: &str) {
-        while let Err(error) = self.follow_sentinel(source, name) {
+        while let Err(error) = self.follow_sentinel(source, name)
+            && !runtime::has_ended()
+        {
             self.report_error(source, &error);
         }
     }
 
     /// Asks after each event, and regularly in case the router's user may not subscribe.
     fn follow_sentinel(&self, source: &Source, name: &str) -> io::Result<()> {
-        let (mut client, peer) = self.log_in(source)?;
-        let (mut events, _) = self.log_in(peer)?;
+        let (mut client, peer) = self.log_in(os::net::resolve(&source.0, source.1)?)?;
+        let (mut events, _) = self.log_in([peer])?;
         events.send(&EVENTS)?;
         events.set_timeout(POLL);
-        loop {
+        while !runtime::has_ended() {
             let master = ask_sentinel(&mut client, name)?;
             self.report(source, peer, vec![master.clone()]);
             match events.receive() {
@@ -147,11 +151,13 @@ impl Discovery {
                 _ => {}
             }
         }
+        Ok(())
     }
 
     /// The threads divide the seeds and the known nodes among themselves.
     fn watch_cluster(&self, index: usize, seeds: &[Source]) {
-        for round in 0_usize.. {
+        lock(&self.threads).push(thread::current());
+        for round in (0_usize..).take_while(|_| !runtime::has_ended()) {
             let topology = self.topology();
             let known = topology.nodes().map(|node| (node.ip().to_string(), node.port()));
             let sources = seeds.iter().cloned().chain(known.filter(|node| !seeds.contains(node)));
@@ -167,7 +173,8 @@ impl Discovery {
     }
 
     fn follow_node(&self, source: &Source, is_seed: bool) -> io::Result<()> {
-        let ((mut client, peer), began) = (self.log_in(source)?, Instant::now());
+        let ((mut client, peer), began) =
+            (self.log_in(os::net::resolve(&source.0, source.1)?)?, Instant::now());
         while began.elapsed() < CLUSTER_TURN {
             let reply = client.call_ok(&["CLUSTER", "NODES"])?;
             let nodes =

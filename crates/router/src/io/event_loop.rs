@@ -3,22 +3,22 @@
 use super::client::{self, Client, Next, Shared};
 use super::credentials::Credentials;
 use super::discovery::Discovery;
-use super::socket::{self, Socket};
+use super::socket::Socket;
 use super::{log, now};
-use crate::options::Options;
+use crate::options::{Options, bind_words};
 use crate::session::{Context, Session};
 use crate::topology::Topology;
-use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token, Waker};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use os::mio::net::{TcpListener, TcpStream};
+use os::mio::{Events, Interest, Poll, Token, Waker};
+use os::mpsc;
+use runtime::listen;
 use slab::Slab;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, mpsc};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::MonoMs;
-use tls::{Channel, ServerSettings};
 
 const WAKER: Token = Token(usize::MAX);
 const LISTENER: Token = Token(usize::MAX - 1);
@@ -29,9 +29,20 @@ const SHUTDOWN_MS: u64 = 3000;
 /// File descriptors that clients must leave to listeners, discovery and HTTP.
 const RESERVED_FILES: u64 = 64;
 
-enum Message {
+pub enum Message {
     Topology(Topology),
     ShutDown,
+}
+
+/// How other threads reach the event loop.
+#[derive(Clone)]
+pub struct Mailbox(mpsc::Sender<Message>, Arc<Waker>);
+
+impl Mailbox {
+    pub fn send(&self, message: Message) {
+        // Both fail only after the loop has ended.
+        _ = (self.0.send(message), self.1.wake());
+    }
 }
 
 struct Entry {
@@ -44,14 +55,13 @@ struct Entry {
     buffered_bytes: usize,
 }
 
-pub struct EventLoop<'a> {
+pub struct EventLoop {
     pub cx: Context,
     pub discovery: Arc<Discovery>,
-    options: &'a Options,
-    poll: Poll,
+    options: Arc<Options>,
     shared: Shared,
     messages: mpsc::Receiver<Message>,
-    listeners: Vec<(TcpListener, Option<ServerSettings>)>,
+    listeners: Vec<(TcpListener, bool)>,
     clients: Slab<Entry>,
     ready: Vec<usize>,
     timers: BTreeSet<(MonoMs, usize)>,
@@ -60,48 +70,33 @@ pub struct EventLoop<'a> {
     exit_at: Option<MonoMs>,
 }
 
-fn listen(
-    options: &Options,
-    credentials: &Credentials,
-) -> io::Result<Vec<(TcpListener, Option<ServerSettings>)>> {
-    let all = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
-    let ips = if options.bind.is_empty() { &all[..] } else { &options.bind };
-    let mut listeners = Vec::new();
-    for (port, tls) in [(options.port, &None), (options.tls_port, &credentials.for_clients)] {
-        for addr in ips.iter().filter(|_| port != 0).map(|ip| SocketAddr::new(*ip, port)) {
-            match socket::listen(addr) {
-                Ok(listener) => listeners.push((listener, tls.clone())),
-                // The host may have no IPv6.
-                Err(error)
-                    if options.bind.is_empty()
-                        && addr.is_ipv6()
-                        && error.kind() != ErrorKind::AddrInUse => {}
-                Err(error) => {
-                    return Err(io::Error::other(format!("cannot listen on {addr}: {error}")));
-                }
-            }
+/// The listeners, each with whether it takes TLS clients.
+fn listen(options: &Options, poll: &Poll) -> io::Result<Vec<(TcpListener, bool)>> {
+    let (bind, mut listeners) = (bind_words(&options.bind), Vec::new());
+    let ports = [(options.port, false), (options.tls_port, true)];
+    for (port, is_tls) in ports.into_iter().filter(|(port, _)| *port != 0) {
+        let opened = listen::open(&bind, port, listen::Options { backlog: 4096, mark: 0 });
+        let opened = opened.map_err(|listen::Error { host, cause }| {
+            let addr = stdx::show_host_port(&host, port);
+            io::Error::other(format!("cannot listen on {addr}: {cause}"))
+        })?;
+        for (mut listener, addr) in opened {
+            poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+            log::notice(&format!("Listening on {addr}"));
+            listeners.push((listener, is_tls));
         }
     }
     Ok(listeners)
 }
 
-impl<'a> EventLoop<'a> {
-    pub fn new(options: &'a Options, credentials: Credentials) -> io::Result<Self> {
+impl EventLoop {
+    pub fn new(options: Arc<Options>, credentials: Credentials) -> io::Result<(Self, Mailbox)> {
         let poll = Poll::new()?;
-        let mut listeners = listen(options, &credentials)?;
-        for (listener, _) in &mut listeners {
-            poll.registry().register(listener, LISTENER, Interest::READABLE)?;
-            log::notice(&format!("Listening on {}", listener.local_addr()?));
-        }
-        let (waker, (sender, messages)) =
-            (Arc::new(Waker::new(poll.registry(), WAKER)?), mpsc::channel());
-        // Both fail only after the loop has ended.
-        let send = move |message| _ = (sender.send(message), waker.wake());
-        let (mut signals, on_signal) =
-            (signal_hook::iterator::Signals::new([SIGTERM, SIGINT])?, send.clone());
-        let watch_signals = move || signals.forever().for_each(|_| on_signal(Message::ShutDown));
-        std::thread::Builder::new().name("signals".into()).spawn(watch_signals)?;
-        Ok(EventLoop {
+        let listeners = listen(&options, &poll)?;
+        let (sender, messages) = mpsc::channel();
+        let mailbox = Mailbox(sender, Arc::new(Waker::new(poll.registry(), WAKER)?));
+        let for_discovery = mailbox.clone();
+        let event_loop = EventLoop {
             cx: Context {
                 now: now(),
                 settings: options.settings(),
@@ -110,16 +105,15 @@ impl<'a> EventLoop<'a> {
                 stats: Arc::default(),
             },
             shared: Shared {
-                registry: poll.registry().try_clone()?,
-                tls: credentials.for_nodes.clone(),
+                poll,
+                credentials: credentials.clone(),
                 scratch: vec![0; READ_BYTES],
                 log: log::Throttle::default(),
             },
-            discovery: Discovery::start(options, credentials, move |new| {
-                send(Message::Topology(new))
+            discovery: Discovery::start(&options, credentials, move |new| {
+                for_discovery.send(Message::Topology(new))
             })?,
             options,
-            poll,
             messages,
             listeners,
             clients: Slab::new(),
@@ -128,7 +122,8 @@ impl<'a> EventLoop<'a> {
             buffered_bytes: 0,
             open_files_max: os::sys::raise_open_files(1 << 20),
             exit_at: None,
-        })
+        };
+        Ok((event_loop, mailbox))
     }
 
     pub fn run(&mut self) -> io::Result<()> {
@@ -136,7 +131,7 @@ impl<'a> EventLoop<'a> {
         while self.exit_at.is_none_or(|exit_at| self.cx.now < exit_at && !self.clients.is_empty()) {
             let wake_at = self.timers.first().map_or(tick_at, |timer| timer.0.min(tick_at));
             let timeout_ms = if self.ready.is_empty() { wake_at.since(self.cx.now) } else { 0 };
-            match self.poll.poll(&mut events, Some(Duration::from_millis(timeout_ms))) {
+            match self.shared.poll.poll(&mut events, Some(Duration::from_millis(timeout_ms))) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 result => result?,
             }
@@ -148,7 +143,7 @@ impl<'a> EventLoop<'a> {
                     self.schedule(index);
                 }
             }
-            let has_event = |token| events.iter().any(|event| event.token() == token);
+            let has_event = |token| (&events).into_iter().any(|event| event.token() == token);
             if has_event(WAKER) {
                 self.take_messages();
             }
@@ -237,6 +232,7 @@ impl<'a> EventLoop<'a> {
                 Message::Topology(topology) => self.set_topology(topology),
                 Message::ShutDown => {
                     log::notice("Shutting down after the requests in flight");
+                    runtime::process::notify_supervisor("STOPPING=1\n");
                     self.exit_at.get_or_insert(self.cx.now + SHUTDOWN_MS);
                     self.listeners.clear();
                     self.for_each_client(|client, cx| client.shut_down(cx.now));
@@ -276,7 +272,7 @@ impl<'a> EventLoop<'a> {
             loop {
                 match self.listeners[at].0.accept() {
                     Ok((stream, peer)) => {
-                        if let Err(error) = self.admit(stream, peer, self.listeners[at].1.clone()) {
+                        if let Err(error) = self.admit(stream, peer, self.listeners[at].1) {
                             self.shared.log.warning(format!("Refused a client: {error}"));
                         }
                     }
@@ -291,26 +287,22 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    fn admit(
-        &mut self,
-        mut stream: TcpStream,
-        peer: SocketAddr,
-        tls: Option<ServerSettings>,
-    ) -> io::Result<()> {
+    fn admit(&mut self, mut stream: TcpStream, peer: SocketAddr, is_tls: bool) -> io::Result<()> {
         let files_per_client = 1 + self.cx.topology.masters().len().max(1) as u64;
         let by_files = self.open_files_max.saturating_sub(RESERVED_FILES) / files_per_client;
         let (limit, name) =
             (by_files, "the open file limit").min((self.options.maxclients.into(), "--maxclients"));
         if self.clients.len() as u64 >= limit {
             self.cx.stats.limit_closes.increment();
-            if tls.is_none() {
+            if !is_tls {
                 stream.write_all(b"-ERR max number of clients reached\r\n")?;
             }
             return Err(io::Error::other(format!("{name} allows {limit} clients")));
         }
-        let (index, tls) =
-            (self.clients.vacant_key(), tls.as_ref().map(Channel::accept).transpose()?);
-        let socket = Socket::new(stream, tls, &self.shared.registry, client::token(index, 0))?;
+        let index = self.clients.vacant_key();
+        let tls = is_tls.then(|| self.shared.credentials.tls.accept()).transpose()?;
+        let socket =
+            Socket::new(stream, tls, self.shared.poll.registry(), client::token(index, 0))?;
         let session =
             Session::new(self.options.protected_mode && !peer.ip().to_canonical().is_loopback());
         let client = Client::new(self.cx.now, index, peer, socket, session);

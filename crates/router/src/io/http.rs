@@ -1,9 +1,9 @@
 //! The router's metrics and probes. It has no users of its own, so a master checks the logins.
 
-use super::credentials::tls_settings;
+use super::credentials::Credentials;
 use super::discovery::Discovery;
 use super::lock;
-use crate::options::Options;
+use crate::options::{Options, bind_words};
 use crate::stats::Stats;
 use std::sync::{Arc, Mutex};
 use web::endpoint::{Denial, Login, Probe, Source, check_login};
@@ -11,49 +11,51 @@ use web::metrics::Metrics;
 
 const ACCEPTED_MAX: usize = 16;
 
-struct Endpoint {
+pub struct Endpoint {
     discovery: Arc<Discovery>,
     stats: Arc<Stats>,
-    is_protected: bool,
-    /// The latest accepted logins, each with whether protected mode applied. They stay valid while no master can be asked, which is
+    options: Arc<Options>,
+    /// The latest accepted logins, each with whether the nodes had to need a password. They stay valid while no master can be asked, which is
     /// when the metrics matter most.
     accepted: Mutex<Vec<(Option<Login>, bool)>>,
 }
 
+/// Serves the endpoint if `--http-port` is set.
 pub fn start(
-    options: &Options,
+    options: &Arc<Options>,
+    credentials: &Credentials,
     discovery: Arc<Discovery>,
     stats: Arc<Stats>,
-) -> Result<(), String> {
-    let bind = match [&options.http_bind, &options.bind].into_iter().find(|ips| !ips.is_empty()) {
-        Some(ips) => ips.iter().map(ToString::to_string).collect(),
-        None => vec!["*".into(), "-::*".into()],
-    };
-    let tls = options.http_tls.then(|| tls_settings(options, tls::ClientAuth::No)).transpose()?;
-    let tls = tls.map(|tls| Arc::new(move || Some(tls.server.clone())) as web::TlsSource);
+) -> Result<Arc<Endpoint>, String> {
+    let tls = Arc::clone(&credentials.tls);
     let listen = web::Listen {
-        bind,
+        bind: bind_words(if options.http_bind.is_empty() {
+            &options.bind
+        } else {
+            &options.http_bind
+        }),
         port: options.http_port,
         allowed_hosts: options.http_allowed_hosts.clone(),
-        tls,
+        tls: options.http_tls.then(|| Arc::new(move || tls.for_http()) as web::TlsSource),
     };
-    let endpoint = Endpoint {
-        discovery,
-        stats,
-        is_protected: options.protected_mode,
-        accepted: Mutex::default(),
-    };
-    web::endpoint::start(listen, Arc::new(endpoint))
+    let options = Arc::clone(options);
+    let endpoint = Arc::new(Endpoint { discovery, stats, options, accepted: Mutex::default() });
+    if listen.port != 0 {
+        web::endpoint::start(listen, endpoint.clone())?;
+    }
+    Ok(endpoint)
 }
 
 impl Endpoint {
-    fn ask_master(&self, login: Option<&Login>, is_guarded: bool) -> Result<(), Denial> {
+    /// `if_open` is the verdict if the nodes need no password.
+    fn ask_master(&self, login: Option<&Login>, if_open: Option<Denial>) -> Result<(), Denial> {
         let masters: Vec<_> = self.discovery.topology().live_masters().take(2).collect();
         let unavailable = |_| Denial::Unavailable("No master could check the login.".into());
-        let (mut client, _) = self.discovery.connect(&masters[..]).map_err(unavailable)?;
-        if is_guarded && !client.call(&["HELLO", "2"]).map_err(unavailable)?.is_error("NOAUTH") {
-            let why = "The router is running in protected mode and the nodes need no password.";
-            return Err(Denial::Forbidden(why.into()));
+        let (mut client, _) = self.discovery.connect(masters).map_err(unavailable)?;
+        if let Some(denial) = if_open
+            && !client.call(&["HELLO", "2"]).map_err(unavailable)?.is_error("NOAUTH")
+        {
+            return Err(denial);
         }
         check_login(&mut client, login)
     }
@@ -72,8 +74,20 @@ impl Source for Endpoint {
     }
 
     fn authorize(&self, peer: web::Peer, login: Option<&Login>) -> Result<(), Denial> {
-        let request = (login.cloned(), self.is_protected && !peer.is_local());
-        let verdict = self.ask_master(login, request.1);
+        let options = &self.options;
+        let lacks_certificate =
+            options.client_auth() == tls::ClientAuth::Required && !peer.has_certificate;
+        let if_open = if lacks_certificate && options.http_tls {
+            return Err(Denial::no_certificate());
+        } else if options.protected_mode && !peer.is_local() {
+            let why = "The router is running in protected mode and the nodes need no password.";
+            Some(Denial::Forbidden(why.into()))
+        } else {
+            // Certificates are then the only login.
+            (lacks_certificate && options.port == 0).then(Denial::no_certificate)
+        };
+        let request = (login.cloned(), if_open.is_some());
+        let verdict = self.ask_master(login, if_open);
         let mut accepted = lock(&self.accepted);
         if matches!(verdict, Err(Denial::Unavailable(_))) && accepted.contains(&request) {
             return Ok(());

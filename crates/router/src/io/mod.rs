@@ -1,45 +1,67 @@
-//! The router's process: startup, the event loop, and the threads that discover masters.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods)] // Sockets, files, clocks and threads live here.
+//! The router's driver: startup, the event loop, and the threads that discover masters. It reaches the system only through `os`.
 
 mod client;
 mod credentials;
 mod discovery;
 mod event_loop;
 mod http;
-mod log;
 mod socket;
 
 use crate::options::Options;
-use clap::Parser;
 use credentials::Credentials;
-use event_loop::EventLoop;
-use std::ffi::OsString;
-use std::process::ExitCode;
+use event_loop::{EventLoop, Mailbox, Message};
+use runtime::{Handle, Instance, Role, Signal, log};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use stdx::MonoMs;
 
-/// Runs `redoubt router` with the arguments after the subcommand, until SIGTERM or SIGINT.
-pub fn main(args: Vec<OsString>) -> ExitCode {
-    match run(&Options::parse_from(args)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("redoubt router: {error}");
-            ExitCode::FAILURE
+/// A running router.
+pub struct Router {
+    options: Arc<Options>,
+    credentials: Credentials,
+    mailbox: Mailbox,
+    endpoint: Arc<http::Endpoint>,
+}
+
+/// Starts a router, and returns when it listens.
+pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, String> {
+    instance.start(move || {
+        log::set_role(b'R');
+        if options.port == 0 && options.tls_port == 0 {
+            return Err("--port and --tls-port are both 0, so there is nothing to listen on".into());
         }
+        let (credentials, options) = (Credentials::load(&options)?, Arc::new(options));
+        let (mut event_loop, mailbox) = EventLoop::new(Arc::clone(&options), credentials.clone())
+            .map_err(|error| error.to_string())?;
+        let (discovery, stats) = (&event_loop.discovery, &event_loop.cx.stats);
+        let endpoint =
+            http::start(&options, &credentials, Arc::clone(discovery), Arc::clone(stats))?;
+        log::notice("Ready to accept connections");
+        runtime::spawn("router", move || {
+            let result = event_loop.run();
+            drop(event_loop);
+            let result = result.inspect_err(|error| log::warning(&format!("Cannot poll: {error}")));
+            runtime::end(result.is_err().into());
+        })?;
+        Instance::current().set_ready();
+        Ok(Router { options, credentials, mailbox, endpoint })
+    })
+}
+
+impl Router {
+    /// Its probes and metrics.
+    pub fn endpoint(&self) -> Arc<dyn web::endpoint::Source> {
+        self.endpoint.clone()
     }
 }
 
-fn run(options: &Options) -> Result<(), String> {
-    if options.port == 0 && options.tls_port == 0 {
-        return Err("--port and --tls-port are both 0, so there is nothing to listen on".into());
+impl Role for Router {
+    fn signal(&self, signal: Signal) {
+        match signal {
+            Signal::Terminate | Signal::Interrupt => self.mailbox.send(Message::ShutDown),
+            Signal::Reload => self.credentials.reload(&self.options),
+            Signal::ChildExited => {}
+        }
     }
-    let credentials = Credentials::load(options)?;
-    let mut event_loop = EventLoop::new(options, credentials).map_err(|error| error.to_string())?;
-    if options.http_port != 0 {
-        http::start(options, Arc::clone(&event_loop.discovery), Arc::clone(&event_loop.cx.stats))?;
-    }
-    log::notice("Ready to accept connections");
-    event_loop.run().map_err(|error| error.to_string())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -4,8 +4,9 @@ use resp::Reply;
 
 use super::show::write_map;
 use super::{NO_SUCH_MASTER, wrong_number};
-use crate::history::FailoverStats;
 use crate::machine::Sentinel;
+use crate::model::Master;
+use crate::status::GroupReport;
 
 impl Sentinel {
     /// `HISTORY name [after-id]`: oldest first.
@@ -40,11 +41,21 @@ impl Sentinel {
         }
     }
 
-    /// Writes the replies to SENTINEL MASTER and SENTINEL CKQUORUM without advancing the machine.
-    pub fn report(&self, name: &str, replies: &mut Reply) -> Option<FailoverStats> {
-        let history = self.c.history.groups.get(&self.masters.get(name)?.id);
-        self.show_master(name, replies);
-        self.ckquorum(name, replies);
-        Some(history.map(|group| group.stats.clone()).unwrap_or_default())
+    /// Reports on each group, without advancing the machine.
+    pub fn reports(&self) -> Vec<GroupReport> {
+        let report = |m: &Master| GroupReport {
+            status: self.master_status(m),
+            address: self.c.told(&m.node.addr, &m.node.views, self.c.seen()),
+            quorum: self.ckquorum(&m.name),
+            failovers: self
+                .c
+                .history
+                .groups
+                .get(&m.id)
+                .map(|group| group.stats.clone())
+                .unwrap_or_default(),
+            sync: crate::sync::status(&self.c, m),
+        };
+        self.masters.values().map(report).collect()
     }
 }

@@ -160,7 +160,10 @@ impl Sentinel {
             "myid" => reply.text(&self.c.myid),
             "info-cache" => self.show_info_cache(&args[2..], reply),
             "pending-scripts" => self.show_scripts(reply),
-            "ckquorum" => self.ckquorum(&args[2], reply),
+            "ckquorum" => match self.ckquorum(&args[2]) {
+                Ok(text) => reply.simple(&text),
+                Err(text) => reply.error(&text),
+            },
             "get-master-addr-by-name" | "get-primary-addr-by-name" => {
                 self.master_addr(&args[2], reply);
             }
@@ -283,8 +286,8 @@ impl Sentinel {
         CommandOutcome::Done
     }
 
-    fn ckquorum(&self, name: &str, reply: &mut Reply) {
-        let Some(m) = self.masters.get(name) else { return reply.error(NO_SUCH_MASTER) };
+    fn ckquorum(&self, name: &str) -> Result<String, String> {
+        let m = self.masters.get(name).ok_or(NO_SUCH_MASTER)?;
         let c = &self.c;
         let peers = m.peers.values().filter(|p| p.s_down.is_none() && !p.cannot_vote);
         let usable = u64::from(c.disk.error.is_none()) + peers.count() as u64;
@@ -321,14 +324,11 @@ impl Sentinel {
             missing.push("Every replica refuses the commands of a failover");
         }
         if missing.is_empty() {
-            reply.simple(&format!(
+            Ok(format!(
                 "OK {usable} usable Sentinels. Quorum and failover authorization can be reached{warnings}"
-            ));
+            ))
         } else {
-            reply.error(&format!(
-                "NOQUORUM {usable} usable Sentinels. {}{warnings}",
-                missing.join(". ")
-            ));
+            Err(format!("NOQUORUM {usable} usable Sentinels. {}{warnings}", missing.join(". ")))
         }
     }
 
@@ -379,19 +379,22 @@ impl Sentinel {
         parts.join("\r\n")
     }
 
-    fn info_section(&self, seen: Seen<'_>) -> String {
+    /// The numbers at the top of INFO sentinel.
+    pub fn counters(&self) -> resp::info::Fields {
         let c = &self.c;
         let tilt_for = c.tilt.map_or(-1, |since| (c.now().since(since) / 1000) as i64);
-        let mut text = format!(
-            "# Sentinel\r\nsentinel_masters:{}\r\nsentinel_tilt:{}\r\n\
-             sentinel_tilt_since_seconds:{tilt_for}\r\nsentinel_running_scripts:{}\r\n\
-             sentinel_scripts_queue_length:{}\r\nsentinel_simulate_failure_flags:{}\r\n",
-            self.masters.len(),
-            u8::from(c.tilt.is_some()),
-            c.scripts.running(),
-            c.scripts.queue.len(),
-            c.simulate_failure
-        );
+        resp::info::Fields::default()
+            .with("sentinel_masters", self.masters.len())
+            .with("sentinel_tilt", c.tilt.is_some())
+            .with("sentinel_tilt_since_seconds", tilt_for)
+            .with("sentinel_running_scripts", c.scripts.running())
+            .with("sentinel_scripts_queue_length", c.scripts.queue.len())
+            .with("sentinel_simulate_failure_flags", u64::from(c.simulate_failure))
+    }
+
+    fn info_section(&self, seen: Seen<'_>) -> String {
+        let c = &self.c;
+        let mut text = format!("# Sentinel\r\n{}", self.counters());
         for (index, m) in self.masters.values().enumerate() {
             let status = if m.o_down.is_some() {
                 "odown"

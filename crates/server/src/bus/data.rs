@@ -89,7 +89,7 @@ fn empty(node: &Node) {
         node.become_master();
         node.log_emptied();
     });
-    node.host().free(Vec::new(), tables);
+    node.free(Vec::new(), tables);
     node.end_all_waits();
     node.lead_in_cluster();
     node.forget_history();

@@ -7,8 +7,6 @@
 use super::data::Order;
 use super::watch::Watch;
 use crate::io::addr::plain_ip;
-use crate::io::disk::Disk;
-use crate::io::links::{Links, Seen, conn_of};
 use crate::io::worker::Shared;
 use cluster::{ConnId, Facts, Input, LogLevel, Output, PersistToken};
 use node::Node;
@@ -16,7 +14,8 @@ use os::mio::net::TcpListener;
 use os::mio::{Events, Interest, Poll, Token};
 use os::mpsc::{Receiver, Sender};
 use os::time::Duration;
-use sentinel::ConnectError;
+use runtime::links::{ConnectError, Links, Seen, conn_of};
+use runtime::state_file::Writer;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -49,7 +48,7 @@ pub struct Driver {
     poll: Poll,
     listeners: Vec<TcpListener>,
     links: Links,
-    disk: Arc<Disk<PersistToken>>,
+    disk: Arc<Writer<PersistToken>>,
     news: Receiver<News>,
     orders: Sender<Order>,
     happened: VecDeque<Happened>,
@@ -70,7 +69,7 @@ impl Driver {
         poll: Poll,
         mut listeners: Vec<TcpListener>,
         links: Links,
-        disk: Arc<Disk<PersistToken>>,
+        disk: Arc<Writer<PersistToken>>,
         news: Receiver<News>,
         orders: Sender<Order>,
     ) -> Result<Driver, String> {
@@ -101,11 +100,11 @@ impl Driver {
         Arc::clone(&self.shared.node)
     }
 
-    /// Runs until the process ends.
+    /// Runs until the instance ends.
     pub fn run(mut self) {
         let node = self.node();
         let mut events = Events::with_capacity(256);
-        loop {
+        while !self.shared.instance.has_ended() {
             self.take_settings(&node);
             self.carry_out(&node);
             self.publish(&node);
@@ -186,7 +185,7 @@ impl Driver {
             self.settings_version = version;
             node.cluster_settings_changed();
             let encrypted = node.settings().config.tls_cluster;
-            self.links.encrypt(encrypted.then(|| Arc::clone(&self.shared)));
+            self.links.encrypt(encrypted.then(|| Arc::clone(&self.shared.tls)));
         }
     }
 
@@ -273,7 +272,7 @@ impl Driver {
     fn act(&mut self, node: &Node, output: Output) {
         match output {
             Output::Connect { conn, addr } => {
-                let source = crate::io::courier::source_address(&self.shared);
+                let source = crate::io::migrate::source_address(&self.shared);
                 let opened = source.map_err(|_| ConnectError::Unreachable).and_then(|source| {
                     self.links.connect(self.poll.registry(), conn.0, addr, source)
                 });

@@ -4,7 +4,7 @@
 //! say in between is listed at the head of `cluster/src/moves.rs`; the protocol is in `docs/internals/slot-migration.md`.
 
 use crate::data::breaks::Breaks;
-use crate::io::courier;
+use crate::io::migrate;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use cluster::{Cluster, ImportState, NodeId, Now, SlotSet};
@@ -127,7 +127,7 @@ struct Import<'a> {
 
 impl<'a> Link<'a> {
     fn open(shared: &'a Arc<Shared>, wanted: &'a Wanted) -> Result<Link<'a>, String> {
-        let connection = courier::connect(shared, &wanted.ip, wanted.port, PATIENCE);
+        let connection = migrate::connect(shared, &wanted.ip, wanted.port, PATIENCE);
         let connection =
             connection.map_err(|_| format!("no connection to {}:{}", wanted.ip, wanted.port))?;
         let mut link = Link { shared, wanted, connection, first: None };
@@ -403,7 +403,7 @@ impl<'a> Import<'a> {
         node.log().append_getack();
         node.wake_streams(usize::MAX);
         let synced = || {
-            node.host().write_file();
+            node.data_host().write_file();
             self.check_file().is_ok() && node.commit().committed() >= file
         };
         let begun = Instant::now();

@@ -11,9 +11,7 @@ mod file;
 mod import;
 mod watch;
 
-use crate::data::{random_hex, random_seed, server_spawn};
-use crate::io::disk::Disk;
-use crate::io::links::Links;
+use crate::data::{random_hex, random_seed};
 use crate::io::listen;
 use crate::io::worker::Shared;
 use crate::log::NOTICE;
@@ -25,6 +23,8 @@ use node::Node;
 use os::mio::net::TcpListener;
 use os::mio::{Poll, Waker};
 use os::mpsc::channel;
+use runtime::links::Links;
+use runtime::state_file::Writer;
 use std::sync::Arc;
 
 /// What is ready before the data are loaded.
@@ -39,11 +39,7 @@ pub struct Bus {
 impl Bus {
     /// Locks and reads `nodes.conf`, opens the port of the bus, and makes the node one of a cluster.
     pub fn open(node: &Node, config: &Config) -> Result<Bus, String> {
-        let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
-        let waker = Arc::new(
-            Waker::new(poll.registry(), driver::WAKE)
-                .map_err(|error| format!("eventfd: {error}"))?,
-        );
+        let (poll, waker) = crate::io::poll_and_waker(driver::WAKE)?;
         let port = port(config)?;
         let (file, conf) = NodesFile::open(config.cluster_config_file.as_path())?;
         let listeners = listen::bus(config, port)?;
@@ -71,7 +67,7 @@ impl Bus {
     pub fn spawn(self, shared: &Arc<Shared>) -> Result<(), String> {
         let Bus { poll, waker, file, listeners, .. } = self;
         let (news, wait_news) = channel::<News>();
-        let disk: Arc<Disk<PersistToken>> = Disk::new(file.path().to_path_buf());
+        let disk: Arc<Writer<PersistToken>> = Writer::new(file.path().to_path_buf());
         disk.spawn(|_| false, {
             let waker = Arc::clone(&waker);
             move |token, result| {
@@ -82,14 +78,14 @@ impl Bus {
             }
         })?;
         let (orders, wait_orders) = channel();
-        server_spawn("cluster-data", {
+        runtime::spawn("cluster-data", {
             let shared = Arc::clone(shared);
             move || data::run(&shared, &wait_orders, &waker)
         })?;
         let links = Links::default();
         let driver =
             Driver::new(Arc::clone(shared), poll, listeners, links, disk, wait_news, orders)?;
-        server_spawn("cluster", move || driver.run())?;
+        runtime::spawn("cluster", move || driver.run())?;
         crate::log::write(NOTICE, "The cluster bus is listening");
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Observations for the cluster machine that may block, and so have their own threads: whether the data side can
 //! serve, and where the host names of lost nodes point.
 
-use crate::data::server_spawn;
 use crate::io::worker::Shared;
 use cluster::Input;
 use keyspace::StripeMask;
@@ -22,13 +21,13 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts the threads, which run until the process ends.
+    /// Starts the threads, which run until the instance ends.
     pub fn spawn(shared: &Shared) -> Result<Watch, String> {
         let steps = Arc::new(AtomicU64::new(0));
         let (node, counter) = (Arc::clone(&shared.node), Arc::clone(&steps));
-        server_spawn("cluster-probe", move || probe_stripes(&node, &counter))?;
+        runtime::spawn("cluster-probe", move || probe_stripes(&node, &counter))?;
         let node = Arc::clone(&shared.node);
-        server_spawn("cluster-names", move || resolve_names(&node))?;
+        runtime::spawn("cluster-names", move || resolve_names(&node))?;
         Ok(Watch { steps, seen: 0 })
     }
 
@@ -58,7 +57,7 @@ impl Watch {
 }
 
 fn probe_stripes(node: &Node, steps: &AtomicU64) {
-    loop {
+    while !runtime::has_ended() {
         os::thread::sleep(PROBE_PERIOD);
         for stripe in 0..node.keyspace().stripes() {
             steps.fetch_add(1, Relaxed);
@@ -69,7 +68,7 @@ fn probe_stripes(node: &Node, steps: &AtomicU64) {
 }
 
 fn resolve_names(node: &Node) {
-    loop {
+    while !runtime::has_ended() {
         os::thread::sleep(RESOLVE_PERIOD);
         for (id, name) in node.drive_cluster(|machine, _| machine.names_to_resolve()) {
             // The name is meant for clients, and need not resolve here.

@@ -97,8 +97,8 @@ impl ReadOnce {
 }
 
 impl Read for ReadOnce {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read(room)?;
+    fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read(space)?;
         self.read += read as u64;
         if self.read - self.uncached >= READ_KEPT {
             self.uncached = self.read;

@@ -1,10 +1,8 @@
-//! The configuration file on disk: reading it with its includes, replacing it.
+//! The configuration file on disk: reading it with its includes, and what CONFIG REWRITE may write.
 
 use config::{Config, Included, LoadError, Loaded, Loader, Problem};
 use std::ffi::OsStr;
-use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// A configuration line and the variable that it comes from.
@@ -173,79 +171,4 @@ fn read(path: &Path) -> Result<Vec<u8>, LoadError> {
         path: path.display().to_string().into_bytes().into(),
         reason: os::sys::reason(&error),
     })
-}
-
-const EIO: i32 = 5;
-
-/// Replaces a configuration file: beside it, synced, renamed. Where a rename is impossible (a file
-/// that is mounted by itself into a container) it is written in place, after a copy was kept.
-/// Files that hold passwords are for their owner alone.
-pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
-    let mode = match os::fs::metadata(path) {
-        Ok(meta) if !secret => meta.permissions().mode() & 0o777,
-        Ok(meta) => meta.permissions().mode() & 0o700,
-        Err(_) if secret => 0o600,
-        Err(_) => 0o644,
-    };
-    match rename_over(path, text, mode) {
-        Ok(()) => super::snapshot::sync_folder_of(path),
-        // On a failing disk, writing in place would only destroy the old contents.
-        Err(error) if error.raw_os_error() == Some(EIO) => Err(error),
-        Err(error) => in_place(path, text, mode).map_err(|second| {
-            io::Error::new(
-                second.kind(),
-                format!("{error}; writing in place failed as well: {second}"),
-            )
-        }),
-    }
-}
-
-/// Like [`replace`], for a file that must never be torn. It fails rather than write in place.
-pub fn replace_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
-    rename_over(path, text, 0o644).and_then(|()| super::snapshot::sync_folder_of(path))
-}
-
-/// Reads such a file, and makes it durable: its writer may have been killed just after the rename.
-pub fn read_durably(path: &Path) -> io::Result<Vec<u8>> {
-    let text = os::fs::read(path)?;
-    // A failing disk is no reason to stay down. The next save reports it.
-    let _ = super::snapshot::sync_folder_of(path);
-    Ok(text)
-}
-
-fn rename_over(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
-    let mut temp = path.as_os_str().to_owned();
-    temp.push(format!(".{}.tmp", os::process::id()));
-    let temp = PathBuf::from(temp);
-    let renamed = write_synced(&temp, text, mode).and_then(|()| os::fs::rename(&temp, path));
-    renamed.inspect_err(|_| _ = os::fs::remove_file(&temp))
-}
-
-fn write_synced(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
-    let mut file =
-        os::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
-    // An old file keeps its mode when it is opened: set it in any case.
-    file.set_permissions(os::fs::Permissions::from_mode(mode))?;
-    file.write_all(text)?;
-    file.sync_all()
-}
-
-fn in_place(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = os::fs::OpenOptions::new().write(true).open(path)?;
-    let old = os::fs::read(path).unwrap_or_default();
-    let copy = std::env::temp_dir().join(format!(
-        "redoubt-{}-{}",
-        os::process::id(),
-        path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default()
-    ));
-    // Without a copy a crash in the next line would lose the file; with a read-only place for
-    // copies we still have to try.
-    let kept = write_synced(&copy, &old, mode & 0o600).is_ok();
-    file.write_all(text)?;
-    file.set_len(text.len() as u64)?;
-    file.sync_all()?;
-    if kept {
-        let _ = os::fs::remove_file(&copy);
-    }
-    Ok(())
 }

@@ -63,7 +63,7 @@ const ROUND: Duration = Duration::from_millis(25);
 /// After this many rounds without a change, only every fourth round runs.
 const QUIET_AFTER: u64 = 80;
 
-/// Runs until the process ends.
+/// Runs until the instance ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
     let (mut round, mut schedule) = (0u64, Schedule::default());
@@ -73,6 +73,9 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     loop {
         let rounds = if round > active_in + QUIET_AFTER { 4 - round % 4 } else { 1 };
         os::thread::sleep(ROUND * rounds as u32);
+        if shared.instance.has_ended() {
+            return;
+        }
         round += rounds;
         // Loading and eviction show only in the memory in use, which is compared in MiB.
         let state = (node.dirty(), node.settings_version(), memory::allocated() >> 20);
@@ -120,7 +123,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             }
             node.log().trim();
             tools.role_file().refresh(node);
-            tools.note_peak();
+            tools.system.note_peak();
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Each Redoubt sentinel listens on a channel of its own at every node, and is asked there. A
 //! cluster replica of any make is sent CLUSTER FAILOVER.
 
-use crate::io::courier::Couriers;
+use crate::io::migrate::MigrateClients;
 use crate::io::worker::Shared;
 use crate::log::NOTICE;
 use cluster::Cluster;
@@ -82,7 +82,7 @@ fn ask_replicas(shared: &Arc<Shared>, number: u64, until: MonoMs) {
                 let _ = decline.send((host, port));
             }
         };
-        Couriers::send(shared, parcel, Box::new(back));
+        MigrateClients::send(shared, parcel, Box::new(back));
     });
 }
 

@@ -1,33 +1,33 @@
-//! What the node asks of the process: clocks, files, snapshots, the end.
+//! What a data node asks of its server: files, snapshots, other servers, shutdown.
 
 use super::aof::{self, AofControl, AofTask};
 use super::cache::ReadOnce;
-use super::config_file::{self, ConfigFile};
+use super::config_file::ConfigFile;
 use super::cron::Trash;
 use super::load::{self, Expired, LoadHow, LoadReport};
 use super::oom::OomScore;
 use super::role_file::RoleFile;
 use super::snapshot::{Aborted, Job};
-use crate::io::courier::Couriers;
-use crate::io::listen;
+use crate::io::migrate::MigrateClients;
 use crate::io::worker::Shared;
 use crate::log::WARNING;
+use crate::system::System;
 use config::{Config, LogLevel, Text};
 use keyspace::DbStripe;
 use node::{
-    AofState, Bgsave, Broken, Delivery, Export, Host, MemoryFacts, Message, Now, Parcel,
-    ProcessFacts, ReplicationHost, ShutdownHow, Worker,
+    AofState, Bgsave, Broken, ControlHost, DebugHost, Delivery, Export, Host, Message, Parcel,
+    PeerHost, ReplicationHost, ShutdownHow, StateHost, StorageHost, Worker,
 };
 use os::fs::File;
-use os::memory;
 use os::mio::Waker;
 use os::mpsc::{RecvTimeoutError, Sender, channel};
 use os::sys;
-use os::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use os::time::Duration;
 use replication::{ConnId, JobId, RdbFilter, Transport};
+use runtime::state_file;
 use std::cell::Cell;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use structures::Entry;
 
@@ -37,12 +37,6 @@ const FREE_WAITING_MAX: i64 = 16;
 /// It does so only up to this [`keyspace::effort_to_free`] of all its values together, which may take a millisecond or two.
 const FREE_HERE_MAX: usize = 2048;
 
-/// For how long the figures of allocator and kernel are good. Source: redis 7.0 `server.c:cronUpdateMemoryStats`.
-const SAMPLE_LASTS: Duration = Duration::from_millis(100);
-
-/// A wall clock that is off by more than this was set, us.
-const CLOCK_SET_US: u64 = 100;
-
 const RELOAD_FAILED: &str = "ERR Error trying to load the RDB dump, check server logs.";
 
 /// What the node's host and the jobs share.
@@ -51,10 +45,7 @@ pub struct Tools {
     snapshots: Mutex<Sender<Job>>,
     trash: Mutex<Sender<Trash>>,
     link_waker: Arc<Waker>,
-    started_us: u64,
-    started_unix_us: i64,
-    /// The wall clock less the monotonic one; 0 at first.
-    wall_ahead_us: AtomicI64,
+    pub(super) system: Arc<System>,
     /// Weak, because the node owns its host: a simulation has to free both.
     shared: OnceLock<std::sync::Weak<Shared>>,
     /// Snapshots that nobody wants any more.
@@ -65,41 +56,29 @@ pub struct Tools {
     pub aof: AofControl,
     /// Who is ended first when memory runs out.
     pub oom_score: OomScore,
-    peak: AtomicU64,
-    startup_memory: AtomicU64,
-    memory_sample: Mutex<Option<(Instant, MemoryFacts)>>,
-    facts: OnceLock<ProcessFacts>,
     role_file: OnceLock<RoleFile>,
 }
 
 impl Tools {
-    /// Tools of a process that started at `started`.
+    /// Tools that are not attached yet.
     pub fn new(
         file: ConfigFile,
         snapshots: Sender<Job>,
         trash: Sender<Trash>,
         link_waker: Arc<Waker>,
-        started: Instant,
+        system: Arc<System>,
     ) -> Tools {
-        let unix_us =
-            SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as i64);
         Tools {
             file,
             snapshots: Mutex::new(snapshots),
             trash: Mutex::new(trash),
             link_waker,
-            started_us: sys::boottime_us() - started.elapsed().as_micros() as u64,
-            started_unix_us: unix_us - started.elapsed().as_micros() as i64,
-            wall_ahead_us: AtomicI64::new(0),
+            system,
             shared: OnceLock::new(),
             aborted: Aborted::default(),
             received: Mutex::new(None),
             aof: AofControl::default(),
             oom_score: OomScore::default(),
-            peak: AtomicU64::new(0),
-            startup_memory: AtomicU64::new(0),
-            memory_sample: Mutex::new(None),
-            facts: OnceLock::new(),
             role_file: OnceLock::new(),
         }
     }
@@ -107,8 +86,7 @@ impl Tools {
     /// The workers exist.
     pub fn attach(&self, shared: &Arc<Shared>) {
         let _ = self.shared.set(Arc::downgrade(shared));
-        os::process::retain(shared.clone());
-        self.startup_memory.store(memory::allocated(), Ordering::Relaxed);
+        self.system.note_startup_memory();
     }
 
     pub(super) fn shared(&self) -> Arc<Shared> {
@@ -185,11 +163,6 @@ impl Tools {
         }
     }
 
-    /// Looks at the memory in use, for its peak.
-    pub fn note_peak(&self) {
-        self.peak.fetch_max(memory::allocated(), Ordering::Relaxed);
-    }
-
     /// Begins a background save, also for who has scheduled one. False if one runs.
     pub fn start_bgsave(&self) -> bool {
         let node = &self.shared().node;
@@ -204,77 +177,54 @@ impl Tools {
 const NO_SNAPSHOTS: &str = "the snapshot thread has exited";
 const SAVING: &str = "ERR Background save already in progress";
 
-/// The node's host.
+/// The data node's host.
 pub struct ProcessHost(pub Arc<Tools>);
 
-impl Host for ProcessHost {
-    fn now(&self) -> Now {
-        let mono_us = self.mono_us();
-        let unix_us = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(self.0.started_unix_us, |d| d.as_micros() as i64);
-        // All threads go by one distance between the clocks, or their times would cross. It changes when the wall clock
-        // was set, not when this thread was held up between the two readings.
-        let (seen, mut ahead) =
-            (unix_us - mono_us as i64, self.0.wall_ahead_us.load(Ordering::Relaxed));
-        if seen.abs_diff(ahead) > CLOCK_SET_US
-            && (ahead == 0 || self.mono_us() - mono_us < CLOCK_SET_US / 4)
-        {
-            self.0.wall_ahead_us.store(seen, Ordering::Relaxed);
-            ahead = seen;
+impl ControlHost for ProcessHost {
+    fn shutdown(&self, how: ShutdownHow) {
+        super::shutdown::begin(&self.0, how);
+    }
+
+    fn config_changed(&self, old: &Config, new: &Config, name: &str) -> Result<(), String> {
+        let shared = self.0.shared();
+        if ["proc-title-template", "port", "bind", "tls-port"].contains(&name) {
+            super::title::show(new, false, self.0.file.path.as_deref());
         }
-        Now { unix_us: mono_us as i64 + ahead, mono_us }
+        match name {
+            "oom-score-adj" | "oom-score-adj-values" => {
+                self.0.oom_score.follow(new, shared.node.is_replica()).map_err(|error| {
+                    format!("Failed to set current oom_score_adj: {}", sys::reason(&error))
+                })?;
+            }
+            "loglevel" => crate::log::set_level(level_number(new.loglevel)),
+            "dir" => {
+                // As with chdir, it must be a directory that this user may enter.
+                let dir = new.dir.as_path();
+                os::fs::metadata(dir.join(".")).map_err(|error| sys::reason(&error))?;
+                shared.instance.set_dir(dir.into());
+            }
+            "maxclients" => {
+                let wanted = u64::from(new.maxclients) + super::SPARE_FILES;
+                if sys::raise_open_files(wanted) < wanted {
+                    return Err(format!(
+                        "The operating system is not able to handle the specified number of clients, try with {}",
+                        sys::raise_open_files(0).saturating_sub(super::SPARE_FILES)
+                    ));
+                }
+            }
+            "appendonly" if new.appendonly != old.appendonly => {
+                self.0.set_appendonly(new.appendonly)?
+            }
+            _ => shared.reconfigure(old, new, name)?,
+        }
+        Ok(())
     }
+}
 
-    #[inline]
-    fn mono_us(&self) -> u64 {
-        // Time in suspend counts: the other nodes' timers ran on.
-        // A start at zero would make the first moment look like 'never'.
-        sys::boottime_us() - self.0.started_us + 1_000_000
-    }
-
+impl StorageHost for ProcessHost {
     fn save(&self) -> Result<(), String> {
         // Why a file could not be written is for the log alone, as in Redis.
         self.0.save_and_wait().map_err(|why| if why == SAVING { why } else { "ERR".into() })
-    }
-
-    fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
-        self.0.bgrewriteaof(in_exec)
-    }
-
-    fn load_aof(&self) -> Result<(), String> {
-        let node = &self.0.shared().node;
-        if node.aof().state() == AofState::On {
-            self.0.aof.sync_and_wait().map_err(|why| format!("ERR {why}"))?;
-        }
-        let _apart =
-            node.persistence().reload_lock().write().unwrap_or_else(PoisonError::into_inner);
-        node.begin_loading();
-        load::flush_all(node);
-        // The counters of the link's worker are borrowed; it has nothing to do while this runs.
-        let mut worker = Worker::new(node, node.workers(), node.host().mono_us());
-        worker.now = node.now();
-        let files = aof::Files::new(&node.settings().config);
-        let result = files
-            .read_manifest()
-            .and_then(|manifest| aof::load::load(node, &mut worker, &files, &manifest));
-        if let Err(why) = result {
-            // A node that has half of its data must not go on.
-            crate::log::write(WARNING, &why);
-            os::process::exit(1);
-        }
-        node.mark_clean();
-        node.persistence().end_loading();
-        crate::log::write(WARNING, "Append Only File loaded by DEBUG LOADAOF");
-        Ok(())
-    }
-
-    fn wake_file(&self) {
-        self.0.aof.wake();
-    }
-
-    fn write_file(&self) {
-        self.0.aof.write_for_replies(&self.0.shared().node);
     }
 
     fn bgsave(&self, schedule: bool) -> Result<Bgsave, String> {
@@ -292,6 +242,101 @@ impl Host for ProcessHost {
         if self.0.start_bgsave() { Ok(Bgsave::Started) } else { Err(SAVING.into()) }
     }
 
+    fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
+        self.0.bgrewriteaof(in_exec)
+    }
+
+    fn wake_file(&self) {
+        self.0.aof.wake();
+    }
+
+    fn write_file(&self) {
+        self.0.aof.write_for_replies(&self.0.shared().node);
+    }
+
+    fn free(&self, mut entries: Vec<Entry>, tables: Vec<DbStripe>) {
+        let node = &self.0.shared().node;
+        if node.stats().pending_frees() >= FREE_WAITING_MAX
+            && entries.iter().map(keyspace::effort_to_free).sum::<usize>() <= FREE_HERE_MAX
+        {
+            entries.clear();
+        }
+        if entries.is_empty() && tables.is_empty() {
+            return;
+        }
+        let count =
+            entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
+        node.stats().count_queued_frees(count);
+        // The thread lives as long as the process; without it the values are freed here.
+        let _ = self.0.trash.lock().unwrap_or_else(PoisonError::into_inner).send((entries, tables));
+    }
+}
+
+impl StateHost for ProcessHost {
+    fn read_config_file(&self) -> Result<Vec<u8>, String> {
+        let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
+        match os::fs::read(path) {
+            Ok(bytes) => Ok(bytes),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(format!("ERR Rewriting config file: {error}")),
+        }
+    }
+
+    fn write_config_file(&self, text: &[u8]) -> Result<(), String> {
+        let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
+        let config = &self.0.shared().node.settings().config;
+        let has_password = |line: &str| line.starts_with("user ") && line.contains(" #");
+        let secret = !config.requirepass.as_bytes().is_empty()
+            || !config.masterauth.as_bytes().is_empty()
+            || String::from_utf8_lossy(text).lines().any(has_password);
+        let text = self.0.file.fit_to_keep(&self.read_config_file()?, text)?;
+        state_file::replace(path, &text, secret).map_err(|error| error.to_string())
+    }
+
+    fn absolute(&self, dir: &Text) -> Result<Text, String> {
+        let path = os::fs::canonicalize(dir.as_path()).map_err(|error| sys::reason(&error))?;
+        Ok(Text::from(path.into_os_string().into_encoded_bytes()))
+    }
+
+    fn role_changed(&self, is_replica: bool) {
+        crate::log::set_role(if is_replica { b'S' } else { b'M' });
+        self.0.aof.task(AofTask::Tell);
+    }
+
+    fn save_role(&self) {
+        self.0.role_file().save(&self.0.shared().node);
+    }
+}
+
+impl PeerHost for ProcessHost {
+    fn carry(&self, parcel: Parcel, worker: usize, ticket: u64) {
+        let shared = &self.0.shared();
+        let node = Arc::clone(&shared.node);
+        let back = move |delivery| {
+            node.tell_worker(worker, Message::Carried { ticket, delivery });
+        };
+        MigrateClients::send(shared, parcel, Box::new(back));
+    }
+
+    fn carry_and_wait(&self, parcel: Parcel) -> Delivery {
+        let (answer, answered) = channel();
+        // Nobody else holds the other end.
+        let back = move |delivery| drop(answer.send(delivery));
+        MigrateClients::send(&self.0.shared(), parcel, Box::new(back));
+        answered.recv().unwrap_or(Delivery { answers: Vec::new(), broken: Some(Broken::Read) })
+    }
+
+    fn export_slots(&self, export: Arc<Export>) {
+        self.0.shared().node.persistence().begin_transfer();
+        self.0.snapshot(Job::Slots(export));
+    }
+
+    fn announce_address(&self) {
+        super::moved::announce(self.0.shared());
+    }
+}
+
+impl DebugHost for ProcessHost {
     fn reload(&self, save: bool, flush: bool) -> Result<(), String> {
         let node = &self.0.shared().node;
         // Not the name that CONFIG SET gives while it saves.
@@ -325,191 +370,42 @@ impl Host for ProcessHost {
             if begun.get() {
                 // As at a start. Source: redis 7.0 `rdb.c:rdbReportError`.
                 crate::log::write(WARNING, "Terminating server after rdb file reading failure.");
-                os::process::exit(1);
+                runtime::end_and_park(1);
             }
         }
         node.persistence().end_loading();
         result.map(drop).map_err(|_| RELOAD_FAILED.into())
     }
 
-    fn role_changed(&self, is_replica: bool) {
-        crate::log::set_role(if is_replica { b'S' } else { b'M' });
-        self.0.aof.task(AofTask::Tell);
-    }
-
-    fn shutdown(&self, how: ShutdownHow) {
-        super::ending::begin(&self.0, how);
-    }
-
-    fn read_config_file(&self) -> Result<Vec<u8>, String> {
-        let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
-        match os::fs::read(path) {
-            Ok(bytes) => Ok(bytes),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(format!("ERR Rewriting config file: {error}")),
+    fn load_aof(&self) -> Result<(), String> {
+        let node = &self.0.shared().node;
+        if node.aof().state() == AofState::On {
+            self.0.aof.sync_and_wait().map_err(|why| format!("ERR {why}"))?;
         }
-    }
-
-    fn write_config_file(&self, text: &[u8]) -> Result<(), String> {
-        let path = self.0.file.path.as_ref().ok_or(config::NO_CONFIG_FILE)?;
-        let config = &self.0.shared().node.settings().config;
-        let has_password = |line: &str| line.starts_with("user ") && line.contains(" #");
-        let secret = !config.requirepass.as_bytes().is_empty()
-            || !config.masterauth.as_bytes().is_empty()
-            || String::from_utf8_lossy(text).lines().any(has_password);
-        let text = self.0.file.fit_to_keep(&self.read_config_file()?, text)?;
-        config_file::replace(path, &text, secret).map_err(|error| error.to_string())
-    }
-
-    fn save_role(&self) {
-        self.0.role_file().save(&self.0.shared().node);
-    }
-
-    fn read_acl_file(&self, path: &Text) -> Result<Vec<u8>, String> {
-        os::fs::read(path.as_path()).map_err(|error| sys::reason(&error))
-    }
-
-    fn write_acl_file(&self, path: &Text, text: &[u8]) -> Result<(), String> {
-        config_file::replace(path.as_path(), text, true).map_err(|error| sys::reason(&error))
-    }
-
-    fn absolute(&self, folder: &Text) -> Result<Text, String> {
-        let path = os::fs::canonicalize(folder.as_path()).map_err(|error| sys::reason(&error))?;
-        Ok(Text::from(path.into_os_string().into_encoded_bytes()))
-    }
-
-    fn config_changed(&self, old: &Config, new: &Config, names: &[&str]) -> Result<(), String> {
-        if names
-            .iter()
-            .any(|name| ["proc-title-template", "port", "bind", "tls-port"].contains(name))
-        {
-            super::title::show(new, false, self.0.file.path.as_deref());
+        let _apart =
+            node.persistence().reload_lock().write().unwrap_or_else(PoisonError::into_inner);
+        node.begin_loading();
+        load::flush_all(node);
+        // The counters of the link's worker are borrowed; it has nothing to do while this runs.
+        let mut worker = Worker::new(node, node.workers(), node.host().mono_us());
+        worker.now = node.now();
+        let files = aof::Files::new(&node.settings().config);
+        let result = files
+            .read_manifest()
+            .and_then(|manifest| aof::load::load(node, &mut worker, &files, &manifest));
+        if let Err(why) = result {
+            // A node that has half of its data must not go on.
+            crate::log::write(WARNING, &why);
+            runtime::end_and_park(1);
         }
-        for name in names {
-            match *name {
-                "port" => self.listen_again(new, &[listen::Kind::Tcp])?,
-                "unixsocket" => self.listen_again(new, &[listen::Kind::Unix])?,
-                "bind" => {
-                    use listen::Kind::{Extra, Tcp, Tls};
-                    self.listen_again(new, &[Tcp, Extra, Tls])
-                        .map_err(|_| "Failed to bind to specified addresses.")?;
-                }
-                "tls-port" => {
-                    if old.tls_port == 0 || new.tls_port == 0 {
-                        self.0.shared().tls.configure(new)?;
-                    }
-                    self.listen_again(new, &[listen::Kind::Tls])?;
-                }
-                "announce-view" => {
-                    let ports = |config: &Config| listen::extra_listeners(config);
-                    if ports(old) != ports(new) {
-                        self.listen_again(new, &[listen::Kind::Extra])?;
-                    }
-                }
-                name if crate::io::tls::is_setting(name) => self.0.shared().tls.configure(new)?,
-                "oom-score-adj" | "oom-score-adj-values" => {
-                    let is_replica = self.0.shared().node.is_replica();
-                    self.0.oom_score.follow(new, is_replica).map_err(|error| {
-                        format!("Failed to set current oom_score_adj: {}", sys::reason(&error))
-                    })?;
-                }
-                "loglevel" => crate::log::set_level(level_number(new.loglevel)),
-                "dir" => os::process::set_current_dir(new.dir.as_path())
-                    .map_err(|error| sys::reason(&error))?,
-                "maxclients" => {
-                    let wanted = u64::from(new.maxclients) + super::SPARE_FILES;
-                    if sys::raise_open_files(wanted) < wanted {
-                        return Err(format!(
-                            "The operating system is not able to handle the specified number of clients, try with {}",
-                            sys::raise_open_files(0).saturating_sub(super::SPARE_FILES)
-                        ));
-                    }
-                }
-                "appendonly" if new.appendonly != old.appendonly => {
-                    self.0.set_appendonly(new.appendonly)?
-                }
-                _ => {}
-            }
-        }
+        node.mark_clean();
+        node.persistence().end_loading();
+        crate::log::write(WARNING, "Append Only File loaded by DEBUG LOADAOF");
         Ok(())
     }
 
-    fn announce_address(&self) {
-        super::moved::announce(self.0.shared());
-    }
-
-    fn gateways(&self) -> Vec<std::net::IpAddr> {
-        os::gateway::gateways()
-    }
-
-    fn memory(&self) -> MemoryFacts {
-        let used_memory = memory::allocated();
-        let mut sample = self.0.memory_sample.lock().unwrap_or_else(PoisonError::into_inner);
-        // Ratios are made of the sample and the present figure: they have to fit together.
-        sample.take_if(|(at, facts)| {
-            at.elapsed() >= SAMPLE_LASTS
-                || facts.used_memory.abs_diff(used_memory) > used_memory / 16
-        });
-        let (_, sampled) = sample.get_or_insert_with(|| {
-            let facts = MemoryFacts {
-                used_memory,
-                used_memory_peak: 0,
-                used_memory_startup: self.0.startup_memory.load(Ordering::Relaxed),
-                rss: memory::resident(),
-                allocator: memory::of_allocator(),
-                allocator_name: "jemalloc-5.3.1",
-                total_system_memory: memory::total(),
-            };
-            (Instant::now(), facts)
-        });
-        let used_memory_peak =
-            self.0.peak.fetch_max(used_memory, Ordering::Relaxed).max(used_memory);
-        MemoryFacts { used_memory, used_memory_peak, ..*sampled }
-    }
-
-    fn facts(&self) -> &ProcessFacts {
-        self.0.facts.get_or_init(|| ProcessFacts {
-            pid: os::process::id(),
-            os: sys::uname(),
-            executable: os::process::current_exe()
-                .map(|path| path.display().to_string())
-                .unwrap_or_default(),
-            config_file: self.0.file.shown(),
-            supervised: if std::env::var_os("NOTIFY_SOCKET").is_some() { "systemd" } else { "no" },
-        })
-    }
-
-    fn cpu_seconds(&self, thread: bool) -> (f64, f64) {
-        sys::cpu_seconds(thread)
-    }
-
-    fn used_memory(&self) -> u64 {
-        memory::allocated()
-    }
-
-    fn free(&self, mut entries: Vec<Entry>, tables: Vec<DbStripe>) {
-        let node = &self.0.shared().node;
-        if node.stats().pending_frees() >= FREE_WAITING_MAX
-            && entries.iter().map(keyspace::effort_to_free).sum::<usize>() <= FREE_HERE_MAX
-        {
-            entries.clear();
-        }
-        if entries.is_empty() && tables.is_empty() {
-            return;
-        }
-        let count =
-            entries.len() as i64 + tables.iter().map(|table| table.len() as i64).sum::<i64>();
-        node.stats().count_queued_frees(count);
-        // The thread lives as long as the process; without it the values are freed here.
-        let _ = self.0.trash.lock().unwrap_or_else(PoisonError::into_inner).send((entries, tables));
-    }
-
-    fn random_hex(&self, digits: usize) -> String {
-        super::random_hex(digits)
-    }
-
     fn sleep_all(&self, usec: u64) {
-        let until = self.now().mono_us + usec;
+        let until = self.0.system.now().mono_us + usec;
         self.0.shared().sleep_until_us.store(until, Ordering::Release);
         os::thread::sleep(os::time::Duration::from_micros(usec));
     }
@@ -518,67 +414,17 @@ impl Host for ProcessHost {
         self.0.shared().handover.set_active(workers);
     }
 
-    fn carry(&self, parcel: Parcel, worker: usize, ticket: u64) {
-        let shared = &self.0.shared();
-        let node = Arc::clone(&shared.node);
-        let back = move |delivery| {
-            node.tell_worker(worker, Message::Carried { ticket, delivery });
-        };
-        Couriers::send(shared, parcel, Box::new(back));
-    }
-
-    fn carry_and_wait(&self, parcel: Parcel) -> Delivery {
-        let (answer, answered) = channel();
-        // Nobody else holds the other end.
-        let back = move |delivery| drop(answer.send(delivery));
-        Couriers::send(&self.0.shared(), parcel, Box::new(back));
-        answered.recv().unwrap_or(Delivery { answers: Vec::new(), broken: Some(Broken::Read) })
-    }
-
-    fn export_slots(&self, export: Arc<Export>) {
-        self.0.shared().node.persistence().begin_transfer();
-        self.0.snapshot(Job::Slots(export));
-    }
-
-    fn log(&self, level: u8, line: &str) {
-        crate::log::write(level, line);
-    }
-
-    fn purge_memory(&self) {
-        memory::purge();
-    }
-
-    fn malloc_stats(&self) -> String {
-        let facts = self.memory();
-        format!(
-            "{}: allocated {} active {} resident {}\n",
-            facts.allocator_name, facts.allocator.0, facts.allocator.1, facts.allocator.2
-        )
-    }
-
     fn crash(&self, how: &str) {
         crate::log::write(WARNING, &format!("DEBUG {how}: exiting on request"));
         match how {
             "segfault" => sys::segfault(),
-            "panic" => panic!("DEBUG PANIC called at Unix time {}", self.now().unix().secs()),
+            "panic" => {
+                panic!("DEBUG PANIC called at Unix time {}", self.0.system.now().unix().secs())
+            }
             "assert" => assert!(how.is_empty(), "DEBUG ASSERT called"),
-            "restart" | "crash-and-recover" => os::process::exit(0),
+            "restart" | "crash-and-recover" => runtime::end_and_park(0),
             _ => os::process::abort(),
         }
-    }
-}
-
-impl ProcessHost {
-    /// Opens the sockets of these kinds anew; the others stay. If that fails everything stays as it is.
-    fn listen_again(&self, new: &Config, kinds: &[listen::Kind]) -> Result<(), String> {
-        let shared = &self.0.shared();
-        let mut opened = shared
-            .listening
-            .reopen(kinds, new)
-            .map_err(|_| "Unable to listen on this port. Check server logs.")?;
-        shared.new_listeners.lock().unwrap_or_else(PoisonError::into_inner).append(&mut opened);
-        shared.node.tell_worker(0, node::Message::Resume);
-        Ok(())
     }
 }
 
@@ -617,20 +463,4 @@ impl ReplicationHost for ReplicationDriver {
         // Fails only if the counter is full: then the driver is being woken already.
         let _ = self.0.link_waker.wake();
     }
-}
-
-/// Tells systemd that the server is ready. Source: sd_notify(3).
-pub fn notify_supervisor(state: &str) {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let Ok(socket) = std::os::unix::net::UnixDatagram::unbound() else { return };
-    // An abstract socket is written with `@` in the environment.
-    let shown = path.to_string_lossy().into_owned();
-    let _ = match shown.strip_prefix('@') {
-        Some(name) => {
-            use std::os::linux::net::SocketAddrExt;
-            std::os::unix::net::SocketAddr::from_abstract_name(name.as_bytes())
-                .and_then(|addr| socket.send_to_addr(state.as_bytes(), &addr))
-        }
-        None => socket.send_to(state.as_bytes(), &path),
-    };
 }

@@ -169,7 +169,7 @@ impl LinkDriver {
     pub fn run(mut self) {
         let node = self.node();
         let mut events = Events::with_capacity(16);
-        loop {
+        while !self.shared.instance.has_ended() {
             self.worker.now = node.now();
             let now = self.worker.now.mono();
             self.drain(&node);
@@ -327,7 +327,7 @@ impl LinkDriver {
                 .map_err(|_| format!("`bind-source-addr {text}` is not an address"))
         });
         let unsent = request.clone();
-        let spawned = super::server_spawn("connect", move || {
+        let spawned = runtime::spawn("connect", move || {
             let connected = os::net::resolve(host.as_str(), port).and_then(|addrs| {
                 let source = source.transpose().map_err(std::io::Error::other)?;
                 let mut last = std::io::Error::other("the host name does not resolve");
@@ -435,7 +435,7 @@ impl LinkDriver {
     /// one: a master that goes on from here does not select it again.
     fn close_connection(&mut self, node: &Node) {
         if let Some(mut connection) = self.connection.take() {
-            connection.stream.say_farewell();
+            connection.stream.send_close_notify();
             connection.stream.deregister(self.poll.registry());
         }
         if let Some(applier) = self.applier.take() {

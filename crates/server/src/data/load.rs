@@ -1,13 +1,13 @@
 //! Loading an RDB into the keyspace: at start, after a full synchronization, DEBUG RELOAD.
 
-mod crew;
+mod pool;
 
 use super::breaks::delay_load;
-use crew::{Found, Store, store_beside};
 use keyspace::{DbStripe, ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, StripeMask};
 use node::Node;
 use persistence::rdb::DecodeOptions;
 use persistence::rdb::{Event, Loaded, RdbReader, ReadOptions};
+use pool::{Found, Store, store_beside};
 use std::io::Read;
 use structures::Entry;
 
@@ -212,7 +212,7 @@ fn read<R: Read>(
             }
             Event::Key(record) => {
                 if how.replace {
-                    make_room(node, db, key_options, record.key);
+                    make_space(node, db, key_options, record.key);
                 }
                 let late = record.expire_at.is_some_and(|at| at <= key_options.now.0);
                 if late && how.expired == Expired::DropAndTell {
@@ -273,7 +273,7 @@ pub fn has_no_key(path: &std::path::Path) -> Result<bool, String> {
 }
 
 /// Takes the key out that one of the file is to replace (DEBUG RELOAD MERGE).
-fn make_room(node: &Node, db: usize, options: KeyOptions, key: &[u8]) {
+fn make_space(node: &Node, db: usize, options: KeyOptions, key: &[u8]) {
     let mut mask = StripeMask::default();
     mask.add(node.keyspace().stripe_of(key));
     Keys::new(node.keyspace().hold(mask), db, options).remove(key);
@@ -291,7 +291,7 @@ fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
 
 /// Empties all databases; the tables are freed elsewhere.
 pub fn flush_all(node: &Node) {
-    node.host().free(Vec::new(), take_all(node));
+    node.free(Vec::new(), take_all(node));
 }
 
 /// Empties all databases, and returns their tables.

@@ -6,7 +6,7 @@ mod cache;
 pub mod config_file;
 pub mod cores;
 mod cron;
-mod ending;
+mod delete;
 mod handover;
 pub mod host;
 mod link;
@@ -14,7 +14,7 @@ pub mod load;
 mod moved;
 mod oom;
 mod role_file;
-mod scrap;
+mod shutdown;
 mod snapshot;
 mod spill;
 mod sync;
@@ -23,46 +23,72 @@ pub mod title;
 use crate::bus::Bus;
 use crate::io::leftovers;
 use crate::io::listen;
-use crate::io::worker::{EventLoop, Handover, Shared, WAKER};
+use crate::io::worker::{self, EventLoop, Shared};
 use crate::log::{NOTICE, WARNING};
+use crate::system::System;
+use crate::{Options, Refusal};
 use aof::tail::Place;
-use config::{Config, Loaded};
+use config::Config;
 use config_file::ConfigFile;
 use cores::Work;
 use host::{ProcessHost, ReplicationDriver, Tools};
 use load::{Expired, LoadHow, LoadReport};
-use node::{DataFile, Mailbox, Node, NodeOptions, Worker, master_options, replica_options};
+use node::{DataFile, Node, NodeOptions, Worker, master_options, replica_options};
 use os::fs::File;
 use os::mio::{Poll, Waker};
 use os::mpsc::channel;
 use os::sys;
 use os::time::{Duration, Instant};
 use replication::{Log, MasterSide, ReplId, ReplicaLink};
+use runtime::{Handle, Instance, Role, Signal};
 use std::path::Path;
-use std::process::ExitCode;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use stdx::Prng;
+use web::endpoint::Source;
 
 /// Number of lock stripes. More than any sensible number of cores, so that two workers seldom meet.
 const STRIPES: usize = 64;
 /// Descriptors that are not clients: files, listeners, links.
 const SPARE_FILES: u64 = 32;
 
-/// Runs a data server until it ends.
-pub fn run(loaded: Loaded, file: ConfigFile) -> ExitCode {
-    match start(loaded, file) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            crate::log::write(WARNING, &why);
-            ExitCode::FAILURE
+/// A running data server.
+pub struct Server {
+    shared: Arc<Shared>,
+    tools: Arc<Tools>,
+    endpoint: Arc<dyn Source>,
+}
+
+impl Server {
+    /// Its node.
+    pub fn node(&self) -> &Arc<Node> {
+        &self.shared.node
+    }
+
+    /// Its probes and metrics.
+    pub fn endpoint(&self) -> Arc<dyn Source> {
+        Arc::clone(&self.endpoint)
+    }
+}
+
+impl Role for Server {
+    fn signal(&self, signal: Signal) {
+        match signal {
+            Signal::Terminate => shutdown::on_signal(&self.tools, role::Cause::Terminate),
+            Signal::Interrupt => shutdown::on_signal(&self.tools, role::Cause::Interrupt),
+            Signal::Reload => self.shared.reload_certificates(),
+            Signal::ChildExited => {}
         }
     }
 }
 
-/// Everything up to the first request. Comes back only with an error.
-fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
+/// Starts a data server, and returns when it listens. It becomes ready once it has loaded its data.
+pub fn start(instance: Instance, options: Options) -> Result<Handle<Server>, Refusal> {
+    instance.start(move || Ok(build(options)?))
+}
+
+fn build(Options { loaded, mut file }: Options) -> Result<Server, String> {
     let started = Instant::now();
+    let system = Arc::new(System::new(file.shown()));
     note_directives(&loaded.config);
     file.shared_dir = loaded.shared_dir;
     let users = loaded.users;
@@ -77,40 +103,34 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
     }
     let workers = worker_count(&config);
 
-    let mut polls = Vec::new();
-    let mut mailboxes = Vec::new();
-    for _ in 0..workers {
-        let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
-        let waker =
-            Waker::new(poll.registry(), WAKER).map_err(|error| format!("eventfd: {error}"))?;
-        mailboxes.push(Mailbox::new(Box::new(move || {
-            // Fails only if the counter is full: then the worker is being woken already.
-            let _ = waker.wake();
-        })));
-        polls.push(poll);
-    }
-    let link_poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
-    let link_waker = Arc::new(
-        Waker::new(link_poll.registry(), link::LinkDriver::WAKE)
-            .map_err(|error| format!("eventfd: {error}"))?,
-    );
+    let (polls, mailboxes): (Vec<_>, Vec<_>) =
+        (0..workers).map(|_| worker::poll_and_mailbox()).collect::<Result<_, _>>()?;
+    let (link_poll, link_waker) = crate::io::poll_and_waker(link::LinkDriver::WAKE)?;
 
     let seed = random_seed();
     let mut prng = Prng::new(seed);
     let (snapshot_jobs, snapshot_queue) = channel();
     let (trash, trash_queue) = channel();
-    let tools = Arc::new(Tools::new(file, snapshot_jobs, trash, Arc::clone(&link_waker), started));
+    let tools = Arc::new(Tools::new(
+        file,
+        snapshot_jobs,
+        trash,
+        Arc::clone(&link_waker),
+        Arc::clone(&system),
+    ));
     let log = Arc::new(Log::new(random_replid(), config.repl_backlog_size));
     // One runner more than workers: the link to the master runs commands, too.
-    let node = Arc::new(Node::new(NodeOptions {
+    let node = Node::new(NodeOptions {
         config: config.clone(),
         mailboxes,
         runners: workers + 1,
         stripes: STRIPES,
-        host: Box::new(ProcessHost(Arc::clone(&tools))),
+        host: system,
+        control: Box::new(ProcessHost(Arc::clone(&tools))),
+        data_host: Some(Box::new(ProcessHost(Arc::clone(&tools)))),
         run_id: random_hex(40),
         log: Arc::clone(&log),
-    }));
+    });
     let now = stdx::MonoMs(started.elapsed().as_millis() as u64);
     let master = MasterSide::new(
         now,
@@ -123,22 +143,12 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
         ReplicaLink::new(Arc::clone(&log), replica_options(&config), Prng::new(random_seed()));
     node.repl().install(master, link, Box::new(ReplicationDriver(Arc::clone(&tools))));
 
-    let shared = Arc::new(Shared {
-        node: Arc::clone(&node),
-        in_container: tools.file.container.is_some(),
-        handover: Handover::new(workers),
-        queues: crate::io::replica::SnapshotQueues::default(),
-        new_listeners: Mutex::default(),
-        listening: listen::Listening::default(),
-        couriers: crate::io::courier::Couriers::default(),
-        tls: crate::io::tls::Tls::default(),
-        sleep_until_us: AtomicU64::new(0),
-    });
+    let shared = Shared::new(node, tools.file.container.is_some())?;
+    let node = Arc::clone(&shared.node);
     tools.attach(&shared);
     title::show(&config, false, tools.file.path.as_deref());
-    crate::crash::install(&node, started);
+    crate::crash::describe(&node);
 
-    shared.tls.configure_at_start(&config)?;
     let listeners = listen::all(&config)?;
     shared.listening.note(&listeners);
     let bus = config.cluster_enabled.then(|| Bus::open(&node, &config)).transpose()?;
@@ -156,30 +166,29 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
     node.settle_password(loaded.password_wins);
     leftovers::remove(Path::new("."));
     leftovers::remove(&aof::Files::new(&config).dir);
-    server_spawn("snapshot", {
+    runtime::spawn("snapshot", {
         let (shared, tools) = (Arc::clone(&shared), Arc::clone(&tools));
         move || snapshot::run(&shared, &snapshot_queue, &tools)
     })?;
-    server_spawn("free", {
+    runtime::spawn("free", {
         let node = Arc::clone(&node);
         move || {
             cores::keep_to(&node.settings().config, Work::Background);
             cron::free(&node, &trash_queue);
         }
     })?;
-    ending::spawn_signals(&tools)?;
     // First of all: until it is over, the cluster changes no role.
     node.begin_loading();
     if let Some(bus) = bus {
         bus.spawn(&shared)?;
     }
-    crate::http::start(&shared, None)?;
+    let endpoint = crate::http::start(&shared, None)?;
 
     // The data is loaded by a thread of its own. When that takes long, clients are served
     // meanwhile (-LOADING); when not, the first one finds everything there.
     let startup = Startup {
         shared: Arc::clone(&shared),
-        tools,
+        tools: Arc::clone(&tools),
         config: config.clone(),
         link_poll,
         link_waker,
@@ -188,35 +197,30 @@ fn start(loaded: Loaded, mut file: ConfigFile) -> Result<(), String> {
         seed: prng.next_u64(),
     };
     let (loaded, wait_loaded) = channel();
-    server_spawn("load", move || match startup.load() {
+    runtime::spawn("load", move || match startup.load() {
         // Nobody waits any more if it took long.
         Ok(()) => drop(loaded.send(())),
         Err(why) => {
             crate::log::write(WARNING, &why);
-            os::process::exit(1);
+            runtime::end(1);
         }
     })?;
-    // An error ends the process; the end of the wait means that it takes long.
+    // A timeout means that loading takes long.
     let _ = wait_loaded.recv_timeout(LOADING_GRACE);
 
     let mut listeners = Some(listeners);
     for (index, poll) in polls.into_iter().enumerate() {
         let worker = Worker::new(&node, index, prng.next_u64());
-        let mine = if index == 0 { listeners.take().unwrap_or_default() } else { Vec::new() };
-        let event_loop = EventLoop::new(Arc::clone(&shared), poll, worker, mine)
-            .map_err(|error| format!("event loop: {error}"))?;
-        if index + 1 == workers {
+        let event_loop =
+            EventLoop::new(Arc::clone(&shared), poll, worker, listeners.take().unwrap_or_default())
+                .map_err(|error| format!("event loop: {error}"))?;
+        let config = config.clone();
+        runtime::spawn("worker", move || {
             cores::keep_to(&config, Work::Serve);
             event_loop.run();
-        } else {
-            let config = config.clone();
-            server_spawn("worker", move || {
-                cores::keep_to(&config, Work::Serve);
-                event_loop.run();
-            })?;
-        }
+        })?;
     }
-    Ok(())
+    Ok(Server { shared, tools, endpoint })
 }
 
 /// How long the first clients wait for the data, before they are told that it is being loaded.
@@ -283,18 +287,15 @@ impl Startup {
             node.mark_clean();
         }
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
-        // With another master's history it would take its own master for one that came back empty, or take its place.
-        if let Some(restored) =
-            restored.filter(|_| config.replicaof.is_some() && !node.has_only_foreign_keys())
-        {
-            restore_replica(&node, &restored);
+        if let Some(restored) = restored.filter(|_| config.replicaof.is_some()) {
+            restored.apply(&node, true, &[]);
         }
         let mut writer =
             aof::Writer::new(Arc::clone(&node), Arc::clone(&self.tools), files, manifest);
         if config.appendonly {
             writer.open_at_start()?;
         }
-        server_spawn("aof", {
+        runtime::spawn("aof", {
             let node = Arc::clone(&node);
             move || {
                 cores::keep_to(&node.settings().config, Work::Background);
@@ -303,12 +304,12 @@ impl Startup {
         })?;
         // The data are loaded: this thread has only to start those that serve.
         cores::keep_to(config, Work::Serve);
-        server_spawn("cron", {
+        runtime::spawn("cron", {
             let (shared, tools) = (Arc::clone(&self.shared), Arc::clone(&self.tools));
             move || cron::run(&shared, &tools)
         })?;
         self.sync.spawn(Arc::clone(&node), data)?;
-        server_spawn("link", {
+        runtime::spawn("link", {
             let (poll, waker) = (self.link_poll, self.link_waker);
             let driver = link::LinkDriver::new(
                 Arc::clone(&self.shared),
@@ -327,32 +328,23 @@ impl Startup {
     }
 }
 
-/// A history that the append-only file tells at its end is gone on with. The file may lack what
-/// replicas of the history have got: as with an RDB, a master begins a history of its own there, so
-/// that only those who hold no more than the file can go on without a full synchronization.
+/// Where the AOF ends in a history. A master takes that history up here, with the AOF's tail as its backlog.
 fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option<Restored> {
     let Place { history, tail, is_torn } =
         place.filter(|place| (place.history.db as usize) < node.keyspace().databases())?;
     let replid = ReplId::parse(&history.id)?;
-    if is_torn {
-        if config.replicaof.is_none() {
-            node.log().restore_near(replid, history.offset);
-        }
-        return None;
-    }
-    let restored = Restored { replid, offset: history.offset, stream_db: history.db };
-    crate::log::write(
-        NOTICE,
-        &format!(
+    let restored = Restored { replid, offset: history.offset, stream_db: history.db, is_torn };
+    if !is_torn {
+        crate::log::notice(&format!(
             "The AOF ends at offset {} of replication ID {replid} and provides {} bytes of backlog",
             history.offset,
             tail.len()
-        ),
-    );
-    if config.replicaof.is_none() {
-        node.log().restore_as_master(restored.replid, restored.offset, restored.stream_db, &tail);
+        ));
     }
-    Some(restored)
+    if config.replicaof.is_none() {
+        restored.apply(node, false, &tail);
+    }
+    (!is_torn).then_some(restored)
 }
 
 /// As in Redis, the RDB is not looked at when the append-only file is on.
@@ -448,19 +440,36 @@ fn worker_count(config: &Config) -> usize {
     config.worker_threads().unwrap_or(cores).clamp(1, 64)
 }
 
-pub(crate) fn server_spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    os::thread::Builder::new()
-        .name(name.to_string())
-        .spawn(run)
-        .map(|_| ())
-        .map_err(|error| format!("starting the thread '{name}': {error}"))
-}
-
 /// Where a data set that was loaded had come in its history.
 struct Restored {
     replid: ReplId,
     offset: u64,
     stream_db: u32,
+    is_torn: bool,
+}
+
+impl Restored {
+    /// Does with the history what the role machine decides. `backlog` is the end of the stream, as far as the file has it.
+    fn apply(&self, node: &Node, is_replica: bool, backlog: &[u8]) {
+        let Restored { replid, offset, stream_db, is_torn } = *self;
+        let has_only_foreign_keys = is_replica && node.has_only_foreign_keys();
+        let facts = role::HistoryFacts { is_replica, is_torn, has_only_foreign_keys };
+        match node.role().ask(|role| role.restore_history(facts)) {
+            role::Restore::Nothing => {}
+            role::Restore::AsMaster => {
+                node.log().restore_as_master(replid, offset, stream_db, backlog)
+            }
+            role::Restore::AsAncestor => node.log().restore_near(replid, offset),
+            role::Restore::AsReplica { keeps_data } => {
+                node.log().restore_as_replica(replid, offset, stream_db);
+                let mut link = node.repl().link();
+                link.note_restored();
+                if keeps_data {
+                    link.keep_data();
+                }
+            }
+        }
+    }
 }
 
 fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
@@ -482,7 +491,7 @@ fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
     // first that happens in it.
     let restore = |report: &LoadReport| {
         if let Some(restored) = restored_of(node, report) {
-            node.log().restore_as_master(restored.replid, restored.offset, restored.stream_db, &[]);
+            restored.apply(node, false, &[]);
         }
     };
     let is_master = config.replicaof.is_none();
@@ -513,17 +522,7 @@ fn restored_of(node: &Node, report: &LoadReport) -> Option<Restored> {
     // Above that the offsets of the stream would leave what INFO and ACK can say.
     let offset = report.repl_offset.filter(|&offset| offset <= i64::MAX as u64 / 2)?;
     let stream_db = report.selected_db(node).ok()?;
-    Some(Restored { replid, offset, stream_db })
-}
-
-/// A replica goes on from where its file ends. (A master has taken its history up while it loaded.)
-fn restore_replica(node: &Node, restored: &Restored) {
-    node.log().restore_as_replica(restored.replid, restored.offset, restored.stream_db);
-    let mut link = node.repl().link();
-    link.note_restored();
-    if node.role().ask(role::RoleMachine::awaits_decision) {
-        link.keep_data();
-    }
+    Some(Restored { replid, offset, stream_db, is_torn: false })
 }
 
 fn announce_ready(config: &Config) {
@@ -536,7 +535,7 @@ fn announce_ready(config: &Config) {
     if config.unixsocket.non_empty().is_some() {
         crate::log::write(NOTICE, "Ready to accept connections unix");
     }
-    host::notify_supervisor("READY=1\nSTATUS=Ready to accept connections\n");
+    Instance::current().set_ready();
 }
 
 /// Random lower-case hexadecimal digits from the operating system.
@@ -558,6 +557,28 @@ pub fn random_seed() -> u64 {
     let mut bytes = [0; 8];
     sys::fill_random(&mut bytes);
     u64::from_ne_bytes(bytes)
+}
+
+/// Applies the logging directives to the caller's instance.
+pub fn configure_log(config: &Config) -> std::io::Result<()> {
+    use config::SyslogFacility as Facility;
+    crate::log::set_level(host_level(config.loglevel));
+    if config.syslog_enabled {
+        // Source: RFC 3164 section 4.1.1.
+        let facility = match config.syslog_facility {
+            Facility::User => 1,
+            Facility::Local0 => 16,
+            Facility::Local1 => 17,
+            Facility::Local2 => 18,
+            Facility::Local3 => 19,
+            Facility::Local4 => 20,
+            Facility::Local5 => 21,
+            Facility::Local6 => 22,
+            Facility::Local7 => 23,
+        };
+        crate::log::use_system_log(&config.syslog_ident.to_str(), facility);
+    }
+    config.logfile.non_empty_path().map_or(Ok(()), crate::log::set_file)
 }
 
 pub use host::level_number as host_level;

@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Tries every known address, in the background.
 pub fn announce(shared: Arc<Shared>) {
     // Without a thread, the next call tries again.
-    let _ = super::server_spawn("announce", move || {
+    let _ = runtime::spawn("announce", move || {
         let identity = shared.node.role().ask(|role| role.identity().clone());
         for peer in &identity.peers {
             if let Err(error) = tell(&shared, &identity, peer) {

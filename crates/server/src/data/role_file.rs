@@ -1,11 +1,12 @@
 //! Keeps the role machine's [`Record`] and [`Identity`] in the data directory.
 
-use super::config_file::{self, ConfigFile};
+use super::config_file::ConfigFile;
 use crate::log::WARNING;
 use config::Config;
 use node::Node;
 use os::fs;
 use role::{Assignment, Boot, Endpoint, Identity, Input, Record, Remember};
+use runtime::state_file;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -97,7 +98,7 @@ impl RoleFile {
                 .cloned()
         });
         if let Some(identity) = changed
-            && config_file::replace(&self.identity_path, identity.text().as_bytes(), false).is_ok()
+            && state_file::replace(&self.identity_path, identity.text().as_bytes(), false).is_ok()
         {
             *stored = Some(identity);
         }
@@ -113,7 +114,7 @@ impl RoleFile {
         if stored.watched && !record.watched {
             let _ = fs::remove_file(self.path.with_file_name(WATCHED_MARKER));
         }
-        let result = config_file::replace(&self.path, record.text().as_bytes(), false);
+        let result = state_file::replace(&self.path, record.text().as_bytes(), false);
         match result {
             Ok(()) => *stored = record,
             // Deleting works on a full disk, and keeps the old role from coming back.
@@ -133,7 +134,7 @@ fn compare_masters(node: &Arc<Node>, assignment: Assignment) {
         return;
     };
     let node = Arc::clone(node);
-    let spawned = super::server_spawn("role", move || {
+    let spawned = runtime::spawn("role", move || {
         let resolve = |at: Endpoint| -> Vec<SocketAddr> {
             os::net::resolve(at.host.as_str(), at.port).into_iter().flatten().collect()
         };

@@ -7,13 +7,12 @@
 use super::aof::{AofControl, AofTask, Files, NewBase, tail};
 use super::cache::{SyncedFile, Wanted};
 use super::cores::{self, Work};
+use super::delete;
 use super::host::Tools;
-use super::scrap;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use keyspace::{PassEncoder, SlotBits};
 use node::{AofState, Export, Node};
-use os::fs::File;
 use os::memory::{Apart, allocate_apart};
 use os::mpsc::{Receiver, Sender};
 use os::time::Instant;
@@ -32,9 +31,9 @@ use walk::{abandon, walk};
 
 mod aside;
 mod compress;
-mod crew;
 mod encoder;
 mod export;
+mod pool;
 mod replicas;
 mod sink;
 mod walk;
@@ -193,7 +192,7 @@ fn save_unless(
     let result = write_file(node, &temp, wanted, is_void, begun).and_then(|dirty| {
         let renamed = state.while_renaming(|| match is_void() {
             true => Err(io::Error::other("the data set was replaced")),
-            false => scrap::replace(&temp, &path),
+            false => delete::replace(&temp, &path),
         });
         renamed.map(|()| dirty)
     });
@@ -208,12 +207,6 @@ fn save_unless(
             Err(format!("Error saving the data set to {}: {error}", path.display()))
         }
     }
-}
-
-/// A rename is durable once the folder is.
-pub fn sync_folder_of(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
 }
 
 /// Returns the count of changes that the file has. It is read at the cut: a script that is taken back lowers it.

@@ -1,10 +1,10 @@
 //! The thread and the files of `replication-mode sync`.
 
-use super::config_file;
 use crate::io::votes::VotesFile;
 use node::{DataFile, Node, SyncDisk, SyncDriver, SyncFile};
 use os::mpsc::{Receiver, channel};
 use os::time::{Duration, Instant};
+use runtime::state_file;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ struct Files {
 
 impl SyncDisk for Files {
     fn save_state(&mut self, text: &str) -> Result<(), String> {
-        config_file::replace_atomically(&self.state, text.as_bytes())
+        state_file::replace_atomically(&self.state, text.as_bytes())
             .map_err(|error| error.to_string())
     }
 
@@ -44,7 +44,7 @@ impl SyncThread {
     /// Reads the files. A damaged one stops the start, because the node might otherwise serve without its group.
     pub fn open(node: &Node, suffix: &str) -> Result<SyncThread, String> {
         let state = os::folder().join(format!("redoubt-sync{suffix}"));
-        let saved = match config_file::read_durably(&state) {
+        let saved = match state_file::read_durably(&state) {
             Ok(text) => SyncFile::parse(&text).map(Some),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
@@ -67,8 +67,8 @@ impl SyncThread {
     /// Starts the thread.
     pub fn spawn(mut self, node: Arc<Node>, data: Option<DataFile>) -> Result<(), String> {
         self.driver.loaded(&node, data);
-        super::server_spawn("sync", move || {
-            loop {
+        runtime::spawn("sync", move || {
+            while !runtime::has_ended() {
                 match self.driver.step(&node, &mut self.files) {
                     Some(ms) => _ = self.wakeups.recv_timeout(Duration::from_millis(ms)),
                     None => _ = self.wakeups.recv(),

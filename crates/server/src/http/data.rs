@@ -50,7 +50,7 @@ pub fn metrics(node: &Node, out: &mut Metrics) {
     let status = node.status(|section| !is_busy || WITHOUT_STRIPES.contains(&section));
     let (shard, cluster_info) = node.cluster_summary().unzip();
     out.add_status(&status.sections, shard.as_deref());
-    out.add_info_text(&cluster_info.unwrap_or_default());
+    out.add_fields(&cluster_info.unwrap_or_default());
 
     let config = &node.shared_settings().config;
     // Like redis_exporter, report empty databases, but only the usual ones.

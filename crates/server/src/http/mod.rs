@@ -4,7 +4,7 @@ mod data;
 mod sentinel;
 
 use crate::io::worker::Shared;
-use crate::sentinel::Brain;
+use crate::sentinel::SharedMachine;
 use config::{Config, TlsAuthClients};
 use node::InfoAccess;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use web::metrics::Metrics;
 
 struct Process {
     shared: Arc<Shared>,
-    sentinel: Option<Arc<Brain>>,
+    sentinel: Option<Arc<SharedMachine>>,
 }
 
 /// The file descriptors that the endpoint may need.
@@ -25,33 +25,37 @@ pub fn descriptors(config: &Config) -> u64 {
     }
 }
 
-/// Starts the endpoint if `http-port` is set. Call it after the users are loaded.
-pub fn start(shared: &Arc<Shared>, sentinel: Option<&Arc<Brain>>) -> Result<(), String> {
+/// Returns the probes and metrics, and serves them if `http-port` is set. Call it after the users are loaded.
+pub fn start(
+    shared: &Arc<Shared>,
+    sentinel: Option<&Arc<SharedMachine>>,
+) -> Result<Arc<dyn Source>, String> {
     let config = &shared.node.shared_settings().config;
-    // The endpoint uses real threads and sockets, which would break a simulation's replay.
-    if config.http_port == 0 || os::process::is_simulated() {
-        return Ok(());
+    let source = Arc::new(Process { shared: Arc::clone(shared), sentinel: sentinel.cloned() });
+    if config.http_port == 0 {
+        return Ok(source);
     }
-    let for_tls = Arc::clone(shared);
-    let tls: web::TlsSource = Arc::new(move || for_tls.tls.for_http());
+    let for_tls = Arc::clone(&shared.tls);
+    let tls: web::TlsSource = Arc::new(move || for_tls.for_http());
     let listen = web::Listen {
         bind: config.http_bind.clone(),
         port: config.http_port,
         allowed_hosts: config.http_allowed_hosts.clone(),
         tls: config.http_tls.then_some(tls),
     };
-    let process = Process { shared: Arc::clone(shared), sentinel: sentinel.cloned() };
-    web::endpoint::start(listen, Arc::new(process))?;
+    web::endpoint::start(listen, source.clone())?;
     let line = format!("The HTTP endpoint is listening on port {}", config.http_port);
     crate::log::write(crate::log::NOTICE, &line);
-    Ok(())
+    Ok(source)
 }
 
 impl Source for Process {
     fn probe(&self, probe: Probe) -> Result<(), String> {
         match &self.sentinel {
             None => data::probe(&self.shared.node, probe),
-            Some(brain) if probe == Probe::Ready => sentinel::readiness(brain).map_err(Into::into),
+            Some(machine) if probe == Probe::Ready => {
+                sentinel::readiness(machine).map_err(Into::into)
+            }
             Some(_) => Err("sentinel".into()),
         }
     }
@@ -71,8 +75,7 @@ impl Source for Process {
             && (config.http_tls || certificate_is_login)
             && !peer.has_certificate
         {
-            let why = "This server requires a client certificate (tls-auth-clients, http-tls).";
-            return Err(Denial::Forbidden(why.into()));
+            return Err(Denial::no_certificate());
         }
         let login = login.map(|login| (login.user.as_slice(), login.password.as_slice()));
         match node.info_access(&peer.addr.to_string(), login) {
@@ -86,9 +89,9 @@ impl Source for Process {
         let node = &self.shared.node;
         match &self.sentinel {
             None => data::metrics(node, out),
-            Some(brain) => {
+            Some(machine) => {
                 out.add_status(&node.status(|_| true).sections, None);
-                sentinel::metrics(brain, out);
+                sentinel::metrics(machine, out);
             }
         }
         out.flag(

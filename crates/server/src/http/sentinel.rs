@@ -1,59 +1,45 @@
 //! The readiness and metrics of a sentinel.
 
-use crate::sentinel::Brain;
-use resp::{Protocol, Reply, ReplyParser, Value};
-use sentinel::{FailoverStats, MasterStatus, Status};
+use crate::sentinel::SharedMachine;
+use sentinel::{FailoverStats, GroupReport, MasterStatus, SyncStatus};
 use web::metrics::{Labels, Metrics};
-use web::replies::{Record, text};
-
-fn status(brain: &Brain) -> (Status, String) {
-    brain.with_machine(|machine| (machine.status(), machine.info(None, &[b"sentinel"], &[])))
-}
 
 /// A sentinel is ready once it can take part in a failover. It stays ready when other members fail.
-pub fn readiness(brain: &Brain) -> Result<(), &'static str> {
-    let (status, info) = status(brain);
-    let info = Record::from_info(&info);
+pub fn readiness(machine: &SharedMachine) -> Result<(), &'static str> {
+    let (status, groups) = machine.with_machine(|machine| (machine.status(), machine.reports()));
     let has_discovered = |group: &MasterStatus| {
         let mut nodes = group.replicas.iter().chain([&group.node]);
         nodes.any(|node| !node.runid.is_empty()) && group.peers.len() as u64 + 1 >= group.quorum
     };
     if !status.masters.iter().all(has_discovered) {
         Err("discovering")
-    } else if status.muted || info.int("sentinel_sync_voting") < info.int("sentinel_sync_groups") {
+    } else if status.muted || groups.iter().flat_map(|group| &group.sync).any(|sync| !sync.is_voter)
+    {
         Err("not-voter")
     } else {
         Ok(())
     }
 }
 
-pub fn metrics(brain: &Brain, out: &mut Metrics) {
-    let (status, info) = status(brain);
-    out.add_info_text(&info);
-    for group in &status.masters {
-        let mut replies = Reply::new(Protocol::Resp2);
-        let failovers = brain.with_machine(|machine| machine.report(&group.name, &mut replies));
-        let mut parser = ReplyParser::new();
-        parser.feed(replies.bytes());
-        // It may have been removed since the status was taken.
-        if let (Some(failovers), Ok(Some(fields)), Ok(Some(quorum))) =
-            (failovers, parser.next(), parser.next())
-        {
-            let fields = Record::from_pairs(&fields);
-            members(group, &fields, &quorum, out);
-            failover_metrics(group, &failovers, out);
-            sync_metrics(&group.name, &fields, out);
-        }
+pub fn metrics(machine: &SharedMachine, out: &mut Metrics) {
+    let (counters, groups) =
+        machine.with_machine(|machine| (machine.counters(), machine.reports()));
+    out.add_fields(&counters);
+    for group in &groups {
+        members(group, out);
+        failover_metrics(&group.status, &group.failovers, out);
+        sync_metrics(&group.status.name, group.sync.as_ref(), out);
     }
 }
 
-fn members(group: &MasterStatus, fields: &Record, quorum: &Value, out: &mut Metrics) {
+fn members(report: &GroupReport, out: &mut Metrics) {
+    let GroupReport { status: group, address: (host, port), quorum, .. } = report;
     let state = match (group.o_down, group.s_down) {
         (Some(_), _) => "odown",
         (None, Some(_)) => "sdown",
         (None, None) => "ok",
     };
-    let (name, address) = (("master_name", group.name.as_str()), fields.address());
+    let (name, address) = (("master_name", group.name.as_str()), format!("{host}:{port}"));
     let labels = [("master_address", address.as_str()), name, ("master_status", state)];
     out.flag("redis_sentinel_master_status", "Whether the master is up.", &labels, state == "ok");
     let replicas_up = group.replicas.iter().filter(|node| !node.s_down).count();
@@ -66,9 +52,9 @@ fn members(group: &MasterStatus, fields: &Record, quorum: &Value, out: &mut Metr
     ] {
         out.gauge(name, help, &labels[..2], count as f64);
     }
-    let (message, is_ok) = (text(quorum), !matches!(quorum, Value::Error(_)));
+    let (is_ok, Ok(message) | Err(message)) = (quorum.is_ok(), quorum);
     let help = "Whether a failover could be authorized.";
-    out.flag("redis_sentinel_master_ckquorum_status", help, &[name, ("message", &message)], is_ok);
+    out.flag("redis_sentinel_master_ckquorum_status", help, &[name, ("message", message)], is_ok);
 }
 
 fn failover_metrics(group: &MasterStatus, stats: &FailoverStats, out: &mut Metrics) {
@@ -93,19 +79,18 @@ fn failover_metrics(group: &MasterStatus, stats: &FailoverStats, out: &mut Metri
     }
 }
 
-fn sync_metrics(group: &str, fields: &Record, out: &mut Metrics) {
-    let (group, is_sync) = (("master_name", group), fields.get("replication-mode") == "sync");
+fn sync_metrics(group: &str, sync: Option<&SyncStatus>, out: &mut Metrics) {
+    let (group, is_sync) = (("master_name", group), sync.is_some_and(|sync| sync.is_on));
     out.flag("redoubt_sentinel_sync_mode", "Whether the group is in sync mode.", &[group], is_sync);
-    for (field, help) in [
-        ("voter", "Whether this sentinel is a committed voter."),
-        ("epoch", "Epoch of the in-sync set."),
-        ("copies", "Nodes in the in-sync set, the master included."),
+    let Some(sync) = sync else { return };
+    for (name, help, value) in [
+        ("voter", "Whether this sentinel is a committed voter.", sync.is_voter.into()),
+        ("epoch", "Epoch of the in-sync set.", sync.epoch),
+        ("copies", "Nodes in the in-sync set, the master included.", sync.copies as u64),
     ] {
-        if let Some(value) = fields.int(&format!("sync-{field}")) {
-            out.gauge(&format!("redoubt_sentinel_sync_{field}"), help, &[group], value as f64);
-        }
+        out.gauge(&format!("redoubt_sentinel_sync_{name}"), help, &[group], value as f64);
     }
-    let (reason, remedy) = (fields.get("sync-reason"), fields.get("sync-remedy"));
+    let (reason, remedy) = (sync.trouble.reason.as_str(), sync.trouble.remedy.as_str());
     if !reason.is_empty() {
         let labels = [group, ("reason", reason), ("remedy", remedy)];
         out.flag("redoubt_sentinel_sync_problem", "Why the group is blocked.", &labels, true);

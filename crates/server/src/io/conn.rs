@@ -49,7 +49,7 @@ pub struct Conn {
     pub is_watched: bool,
     /// Messages that came while a runner had the session. They must follow its replies.
     pub postponed: Option<Box<Postponed>>,
-    /// Bytes of the pushes that it has caused since it was last read while all mailboxes had room.
+    /// Bytes of the pushes that it has caused since it was last read while all mailboxes had space.
     pub pushed_bytes: usize,
     /// Bytes of the arguments of the command that waits.
     pub argv_bytes: usize,

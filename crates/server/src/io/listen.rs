@@ -2,9 +2,8 @@
 
 use config::Config;
 use os::mio::net::{TcpListener, UnixListener};
-use os::sys;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use runtime::listen;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::{Mutex, PoisonError};
 
@@ -120,23 +119,6 @@ fn of_kind(kind: Kind, config: &Config) -> Result<Vec<Listener>, String> {
     }
 }
 
-/// One address of `bind`: the address, and whether its lack is no error.
-fn parse_bind(word: &str) -> (Result<IpAddr, String>, bool) {
-    let optional = word.starts_with('-');
-    let word = word.strip_prefix('-').unwrap_or(word);
-    let ip = match word {
-        "*" => Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
-        "::*" => Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
-        _ => word.parse().or_else(|_| resolve(word)),
-    };
-    (ip, optional)
-}
-
-fn resolve(name: &str) -> Result<IpAddr, String> {
-    let mut found = os::net::resolve(name, 0).map_err(|error| format!("{name}: {error}"))?;
-    found.next().map(|addr| addr.ip()).ok_or_else(|| format!("{name}: no address"))
-}
-
 /// Opens the sockets of `bind` and `port`.
 fn tcp(config: &Config) -> Result<Vec<Listener>, String> {
     Ok(open(config, &config.bind, config.port)?.into_iter().map(Listener::Tcp).collect())
@@ -201,60 +183,18 @@ fn extra(config: &Config) -> Result<Vec<Listener>, String> {
     Ok(listeners)
 }
 
-/// An address that this machine lacks is skipped if it is marked optional.
-/// Source: redis 7.0 `server.c:listenToPort`.
 fn open(config: &Config, bind: &[String], port: u16) -> Result<Vec<TcpListener>, String> {
-    if port == 0 {
-        return Ok(Vec::new());
-    }
-    let mut listeners = Vec::new();
-    for word in bind {
-        let (ip, optional) = parse_bind(word);
-        let opened = ip.and_then(|ip| {
-            open_tcp(SocketAddr::new(ip, port), config).map_err(|error| (ip, error)).map_err(
-                |(_, error)| match error.kind() {
-                    io::ErrorKind::AddrInUse => {
-                        format!("bind: Address already in use ({word}:{port})")
-                    }
-                    _ => format!("bind: {error} ({word}:{port})"),
-                },
-            )
-        });
-        match opened {
-            Ok(listener) => listeners.push(listener),
-            Err(why) if optional && !why.contains("in use") => {
-                crate::log::write(
-                    crate::log::VERBOSE,
-                    &format!("Skipping optional address {word}: {why}"),
-                );
-            }
-            Err(why) => {
-                crate::log::write(
-                    crate::log::WARNING,
-                    &format!(
-                        "Warning: Could not create server TCP listening socket {}:{port}: {why}",
-                        word.trim_start_matches('-')
-                    ),
-                );
-                return Err(why);
-            }
+    let options = listen::Options { backlog: config.tcp_backlog, mark: config.socket_mark_id };
+    match listen::open(if port == 0 { &[] } else { bind }, port, options) {
+        Ok(listeners) => Ok(listeners.into_iter().map(|(listener, _)| listener).collect()),
+        Err(listen::Error { host, cause }) => {
+            let why = format!("bind: {} ({host}:{port})", os::sys::reason(&cause));
+            crate::log::warning(&format!(
+                "Warning: Could not create server TCP listening socket {host}:{port}: {why}"
+            ));
+            Err(why)
         }
     }
-    Ok(listeners)
-}
-
-fn open_tcp(addr: SocketAddr, config: &Config) -> io::Result<TcpListener> {
-    let socket = TcpListener::bind(addr)?;
-    if config.socket_mark_id != 0
-        && let Err(error) = socket.set_mark(config.socket_mark_id)
-    {
-        // Redis goes on as well, and says nothing.
-        let why = sys::reason(&error);
-        let text = format!("Could not set socket-mark-id on port {}: {why}", addr.port());
-        crate::log::write(crate::log::WARNING, &text);
-    }
-    socket.listen(config.tcp_backlog.max(1) as i32)?;
-    Ok(socket)
 }
 
 /// Opens the unix socket, if one is configured.
@@ -267,7 +207,7 @@ fn unix(config: &Config) -> Result<Option<Listener>, String> {
     if !config.unixsocketgroup.is_empty() {
         let group = config.unixsocketgroup.to_str();
         group_id(&group)
-            .and_then(|id| std::os::unix::fs::chown(path, None, Some(id)))
+            .and_then(|id| std::os::unix::fs::chown(os::context::locate(path), None, Some(id)))
             .map_err(|error| format!("Failed to apply unixsocketgroup {group}: {error}"))?;
     }
     if config.unixsocketperm != 0 {

@@ -8,14 +8,24 @@
 pub mod addr;
 pub mod balance;
 pub mod conn;
-pub mod courier;
-pub mod disk;
 pub mod gather;
 pub mod leftovers;
-pub mod links;
 pub mod listen;
+pub mod migrate;
+mod reconfigure;
 pub mod replica;
-pub mod stream;
 pub mod tls;
 pub mod votes;
 pub mod worker;
+
+pub use runtime::stream;
+
+use os::mio::{Poll, Token, Waker};
+use std::sync::Arc;
+
+/// A poll, and a waker whose events carry `token`.
+pub fn poll_and_waker(token: Token) -> Result<(Poll, Arc<Waker>), String> {
+    let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
+    let waker = Waker::new(poll.registry(), token).map_err(|error| format!("eventfd: {error}"))?;
+    Ok((poll, Arc::new(waker)))
+}

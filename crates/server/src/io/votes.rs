@@ -3,10 +3,10 @@
 //! Two processes must never vote from one file, and containers on the same port may share a directory. So each process
 //! locks a file, and takes the next name if that one is in use. A process that never votes creates nothing.
 
-use crate::data::config_file;
 use crate::log::WARNING;
 use membership::Voters;
 use os::fs::File;
+use runtime::state_file;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -39,7 +39,7 @@ impl VotesFile {
         else {
             return Ok((file, Voters::default()));
         };
-        let voters = config_file::read_durably(&path)
+        let voters = state_file::read_durably(&path)
             .map_err(|error| error.to_string())
             .and_then(|text| Voters::parse(&text));
         let voters = voters.map_err(|why| {
@@ -66,7 +66,7 @@ impl VotesFile {
     /// Replaces the file durably.
     pub fn save(&mut self, text: &str) -> io::Result<()> {
         let path = self.lock(false).and_then(|path| path.ok_or(ErrorKind::ResourceBusy.into()));
-        let result = path.and_then(|path| config_file::replace_atomically(&path, text.as_bytes()));
+        let result = path.and_then(|path| state_file::replace_atomically(&path, text.as_bytes()));
         if let (false, Err(error)) =
             (std::mem::replace(&mut self.has_failed, result.is_err()), &result)
         {

@@ -27,13 +27,15 @@ use super::listen::{self, Listener};
 use super::replica::{self, Pumped, ReplicaFeed, SnapshotQueues};
 use super::stream::Stream;
 use node::connection::{BlockedOn, State};
-use node::{ClientInfo, Message, Next, Node, ReplicaTask, Session, Worker};
+use node::{ClientInfo, Mailbox, Message, Next, Node, ReplicaTask, Session, Worker};
 use os::mio::event::Source;
 use os::mio::{Events, Interest, Poll, Token};
 use os::time::Duration;
 use replication::commit::Dependency;
 use replication::{ConnId, MasterInput, Position};
 use resp::Reply;
+use runtime::Instance;
+use runtime::tls::Tls;
 use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -93,8 +95,10 @@ impl Handover {
     }
 }
 
-/// What all workers of a process share.
+/// What all workers of a server share.
 pub struct Shared {
+    /// Its directory, log and end.
+    pub instance: Instance,
     /// The node.
     pub node: Arc<Node>,
     /// The process is a container's entry point.
@@ -109,11 +113,38 @@ pub struct Shared {
     /// What it listens on, or is about to.
     pub listening: listen::Listening,
     /// Ways to other servers, for MIGRATE.
-    pub couriers: super::courier::Couriers,
+    pub migrate_clients: super::migrate::MigrateClients,
     /// Settings of new TLS connections.
-    pub tls: super::tls::Tls,
+    pub tls: Arc<Tls>,
     /// DEBUG SLEEP: no worker runs anything before this monotonic time in microseconds.
     pub sleep_until_us: std::sync::atomic::AtomicU64,
+}
+
+impl Shared {
+    /// For a node of the caller's instance. It reads the certificates.
+    pub fn new(node: Node, in_container: bool) -> Result<Arc<Shared>, String> {
+        let shared = Arc::new(Shared {
+            instance: Instance::current(),
+            in_container,
+            handover: Handover::new(node.workers()),
+            queues: SnapshotQueues::default(),
+            new_listeners: Mutex::default(),
+            listening: listen::Listening::default(),
+            migrate_clients: Default::default(),
+            tls: Arc::new(super::tls::at_start(&node.shared_settings().config)?),
+            sleep_until_us: Default::default(),
+            node: Arc::new(node),
+        });
+        os::process::retain(shared.clone());
+        Ok(shared)
+    }
+}
+
+/// A poll for a worker, and the mailbox that wakes it.
+pub fn poll_and_mailbox() -> Result<(Poll, Mailbox), String> {
+    let (poll, waker) = super::poll_and_waker(WAKER)?;
+    // It fails only if the counter is full: then the worker is being woken already.
+    Ok((poll, Mailbox::new(Box::new(move || _ = waker.wake()))))
 }
 
 /// One worker's loop.
@@ -245,7 +276,7 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Runs until the process ends.
+    /// Runs until the instance ends.
     pub fn run(mut self) {
         self.tick();
         self.turn_began_us = self.worker.now.mono_us;
@@ -371,7 +402,7 @@ impl EventLoop {
         {
             ms = ms.min((until.0 - now.unix().0).max(0) as u64);
         }
-        // Nobody tells when a mailbox has room again.
+        // Nobody tells when a mailbox has space again.
         Duration::from_millis(if self.yielding.is_empty() { ms } else { ms.min(1) })
     }
 
@@ -396,7 +427,7 @@ impl EventLoop {
 
     fn close(&mut self, at: usize) {
         let Some(mut conn) = self.conns.try_remove(at) else { return };
-        conn.stream.say_farewell();
+        conn.stream.send_close_notify();
         let id = conn.session.id();
         // Closing the socket ends its registration.
         self.by_client.remove(&id);

@@ -48,8 +48,8 @@ pub fn set(node: &Node, pairs: &[&[u8]]) -> Result<(), String> {
         old.config.prepare_set(pairs, SetRules::default()).map_err(|error| error.to_string())?;
     // One name is enough: the host reloads all TLS settings at once.
     if let Some(change) = prepared.changes.first() {
-        node.host()
-            .config_changed(&old.config, &prepared.config, &[change.directive.name])
+        node.control()
+            .config_changed(&old.config, &prepared.config, change.directive.name)
             .map_err(|why| SetError::not_applied(change.name, &why).to_string())?;
     }
     node.set_config(prepared.config);

@@ -3,9 +3,10 @@
 use super::state::{self, line_of};
 use super::{Refusal, note};
 use crate::data::config_file::Composed;
-use crate::data::config_file::{self, ConfigFile};
+use crate::data::config_file::ConfigFile;
 use config::{AnnounceViews, Config, LoadError, Loaded};
 use os::fs::File;
+use runtime::state_file;
 use sentinel::SentinelConf;
 use std::io::{ErrorKind, Read};
 use std::net::IpAddr;
@@ -125,7 +126,7 @@ fn state_in_dir(
     };
     let lines: Vec<Vec<u8>> = loaded.sentinel.iter().map(|line| line.text.to_vec()).collect();
     let text = state::merged(configuration, &lines, shared, old.as_deref());
-    config_file::replace(&path, &text, true).map_err(|error| {
+    state_file::replace(&path, &text, true).map_err(|error| {
         refusal(&format!(
             "the sentinel's state can't be kept in {}: {}; mount a volume that user {} may write",
             path.display(),

@@ -5,14 +5,14 @@
 //! what a step brings about at once (a connection refused on the spot) is kept as an event of its
 //! own, so that the machine is never called from within its own outputs.
 
-use super::brain::Brain;
+use super::machine::SharedMachine;
 use super::names::Names;
 use super::scripts::Scripts;
-use crate::io::disk::Disk;
-use crate::io::links::{Links, Seen, conn_of};
 use os::mio::{Events, Poll, Token, Waker};
 use os::mpsc::{Receiver, Sender};
-use sentinel::{ConnId, ConnectError, Input, LogLevel, Output, PersistToken};
+use runtime::links::{self, Links, Seen, conn_of};
+use runtime::state_file::Writer;
+use sentinel::{CloseReason, ConnId, ConnectError, Input, LogLevel, Output, PersistToken};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -36,27 +36,37 @@ pub enum News {
     Resolved(String, Option<IpAddr>),
     /// A child process may have ended.
     ChildEnded,
-    /// The process ends, and is to be told when all that the machine has asked for is on its way.
-    Ending(Sender<()>),
+    /// The sentinel shuts down, and waits until the machine's last outputs are carried out.
+    ShutDown(Sender<()>),
+}
+
+/// How other threads reach the driver.
+#[derive(Clone)]
+pub struct Inbox(pub Sender<News>, pub Arc<Waker>);
+
+impl Inbox {
+    pub fn send(&self, news: News) {
+        // Both fail only after the driver has ended.
+        _ = (self.0.send(news), self.1.wake());
+    }
 }
 
 /// What an output has brought about at once.
 enum Happened {
-    Refused(ConnId, ConnectError),
+    Refused(ConnId, links::ConnectError),
     Look(ConnId),
     ScriptStarted(sentinel::ScriptId, Option<i64>),
 }
 
 /// The driver.
 pub struct Driver {
-    brain: Arc<Brain>,
+    machine: Arc<SharedMachine>,
     poll: Poll,
-    waker: Arc<Waker>,
-    disk: Arc<Disk<PersistToken>>,
+    disk: Arc<Writer<PersistToken>>,
     /// To the thread that writes the votes.
     votes: Sender<String>,
     news: Receiver<News>,
-    news_sender: Sender<News>,
+    inbox: Inbox,
     source: Option<IpAddr>,
     links: Links,
     names: Names,
@@ -66,24 +76,22 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// A driver with its own poll; `waker` is the poll's, `news` the channel that helpers write to.
+    /// A driver with its own poll, which `inbox` wakes.
     pub fn new(
-        brain: Arc<Brain>,
+        machine: Arc<SharedMachine>,
         poll: Poll,
-        waker: Arc<Waker>,
-        (disk, votes): (Arc<Disk<PersistToken>>, Sender<String>),
-        news: (Sender<News>, Receiver<News>),
+        (disk, votes): (Arc<Writer<PersistToken>>, Sender<String>),
+        (inbox, news): (Inbox, Receiver<News>),
         source: Option<IpAddr>,
         links: Links,
     ) -> Driver {
         Driver {
-            brain,
+            machine,
             poll,
-            waker,
             disk,
             votes,
-            news: news.1,
-            news_sender: news.0,
+            news,
+            inbox,
             source,
             links,
             names: Names::default(),
@@ -93,10 +101,10 @@ impl Driver {
         }
     }
 
-    /// Runs until the process ends.
+    /// Runs until the instance ends.
     pub fn run(mut self) {
         let mut events = Events::with_capacity(256);
-        loop {
+        while !runtime::has_ended() {
             self.carry_out();
             // Turns that were cut short go on without waiting.
             let wait = if self.happened.is_empty() { self.time_left() } else { Duration::ZERO };
@@ -122,17 +130,17 @@ impl Driver {
                 self.take_news(news);
             }
             self.carry_out();
-            self.brain.timeout();
+            self.machine.timeout();
         }
     }
 
     fn time_left(&self) -> Duration {
-        let until = self.brain.next_timeout();
-        Duration::from_millis(until.since(self.brain.now().mono))
+        let until = self.machine.next_timeout();
+        Duration::from_millis(until.since(self.machine.now().mono))
     }
 
     fn input(&mut self, input: Input<'_>) {
-        self.brain.input(input);
+        self.machine.input(input);
         self.carry_out();
     }
 
@@ -141,9 +149,7 @@ impl Driver {
     fn take_happened(&mut self) {
         match self.happened.pop_front() {
             None => {}
-            Some(Happened::Refused(conn, error)) => {
-                self.input(Input::ConnectFailed { conn, error })
-            }
+            Some(Happened::Refused(conn, error)) => self.input(connect_failed(conn, error)),
             Some(Happened::Look(conn)) => self.look(conn),
             Some(Happened::ScriptStarted(id, Some(pid))) => {
                 self.input(Input::ScriptStarted { id, pid })
@@ -164,9 +170,9 @@ impl Driver {
             match self.links.look(self.poll.registry(), conn.0, &mut buffer) {
                 Seen::Nothing => break,
                 Seen::Connected(local) => self.input(Input::Connected { conn, local }),
-                Seen::Failed(error) => self.input(Input::ConnectFailed { conn, error }),
+                Seen::Failed(error) => self.input(connect_failed(conn, error)),
                 Seen::Bytes(n) => self.input(Input::Received { conn, bytes: &buffer[..n] }),
-                Seen::Closed(how) => self.input(Input::Closed { conn, how }),
+                Seen::Closed(how) => self.input(closed(conn, how)),
             }
         }
         self.buffer = buffer;
@@ -180,11 +186,11 @@ impl Driver {
             }
             News::VotesSaved(is_ok) => self.input(Input::VotesSaved { is_ok }),
             News::Resolved(host, addr) => {
-                self.names.done(&host, &self.news_sender, &self.waker);
+                self.names.done(&host, &self.inbox);
                 self.input(Input::Resolved { host: &host, addr });
             }
-            News::Ending(done) => {
-                self.brain.with_machine(sentinel::Sentinel::say_goodbye);
+            News::ShutDown(done) => {
+                self.machine.with_machine(sentinel::Sentinel::say_goodbye);
                 self.carry_out();
                 // Its wait has a limit.
                 let _ = done.send(());
@@ -200,7 +206,7 @@ impl Driver {
     // ---- what is to be done --------------------------------------------------------------
 
     fn carry_out(&mut self) {
-        while let Some(output) = self.brain.next_output() {
+        while let Some(output) = self.machine.next_output() {
             self.act(output);
         }
     }
@@ -224,12 +230,12 @@ impl Driver {
                 self.happened.retain(|h| !matches!(h, Happened::Refused(c, _) if *c == conn));
             }
             Output::Persist { token, text } => {
-                self.disk.write(token, self.brain.with_rest(text));
+                self.disk.write(token, self.machine.with_rest(text));
             }
             // The thread lives as long as the process.
             Output::SaveVotes { text } => _ = self.votes.send(text),
             Output::Publish { channel, payload, views } => {
-                self.brain.publish(&channel, &payload, &views);
+                self.machine.publish(&channel, &payload, &views);
             }
             Output::Log { level, line } => crate::log::write(log_level(level), &line),
             Output::RunScript { id, argv } => {
@@ -237,13 +243,28 @@ impl Driver {
                 self.happened.push_back(Happened::ScriptStarted(id, pid));
             }
             Output::KillScript { id } => self.scripts.kill(id),
-            Output::Resolve { host } => self.names.resolve(host, &self.news_sender, &self.waker),
-            Output::Exit { status } => {
-                crate::log::flush();
-                os::process::exit(status);
-            }
+            Output::Resolve { host } => self.names.resolve(host, &self.inbox),
+            Output::Exit { status } => runtime::end_and_park(status as u8),
         }
     }
+}
+
+fn connect_failed(conn: ConnId, error: links::ConnectError) -> Input<'static> {
+    let error = match error {
+        links::ConnectError::Refused => ConnectError::Refused,
+        links::ConnectError::TimedOut => ConnectError::TimedOut,
+        links::ConnectError::Unreachable => ConnectError::Unreachable,
+    };
+    Input::ConnectFailed { conn, error }
+}
+
+fn closed(conn: ConnId, how: links::CloseReason) -> Input<'static> {
+    let how = match how {
+        links::CloseReason::Fin => CloseReason::Fin,
+        links::CloseReason::Reset => CloseReason::Reset,
+        links::CloseReason::Error => CloseReason::Error,
+    };
+    Input::Closed { conn, how }
 }
 
 fn log_level(level: LogLevel) -> u8 {

@@ -1,10 +1,7 @@
 //! Looking host names up, each on a thread of its own: name servers may take many seconds.
 
-use super::driver::News;
-use os::mio::Waker;
-use os::mpsc::Sender;
+use super::driver::{Inbox, News};
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 
 /// Look-ups at a time; more wait.
 const LOOKUPS_MAX: usize = 16;
@@ -18,7 +15,7 @@ pub struct Names {
 
 impl Names {
     /// Looks a name up, unless that is being done.
-    pub fn resolve(&mut self, host: String, news: &Sender<News>, waker: &Arc<Waker>) {
+    pub fn resolve(&mut self, host: String, inbox: &Inbox) {
         if self.running.contains(&host) || self.waiting.contains(&host) {
             return;
         }
@@ -27,25 +24,23 @@ impl Names {
             return;
         }
         self.running.insert(host.clone());
-        let (own_news, own_waker, name) = (news.clone(), Arc::clone(waker), host.clone());
+        let (own_inbox, name) = (inbox.clone(), host.clone());
         let started = os::thread::Builder::new().name("resolve".into()).spawn(move || {
             let addr = os::net::resolve(name.as_str(), 0).ok().and_then(|mut found| found.next());
             let addr = addr.map(|addr| crate::io::addr::plain_ip(addr.ip()));
-            // The driver lives as long as the process.
-            let _ = own_news.send(News::Resolved(name, addr));
-            let _ = own_waker.wake();
+            own_inbox.send(News::Resolved(name, addr));
         });
         if started.is_err() {
             // No thread to be had: as if the name server were silent.
-            let _ = news.send(News::Resolved(host, None));
+            inbox.send(News::Resolved(host, None));
         }
     }
 
     /// A look-up has ended.
-    pub fn done(&mut self, host: &str, news: &Sender<News>, waker: &Arc<Waker>) {
+    pub fn done(&mut self, host: &str, inbox: &Inbox) {
         self.running.remove(host);
         if let Some(next) = self.waiting.pop_front() {
-            self.resolve(next, news, waker);
+            self.resolve(next, inbox);
         }
     }
 }

@@ -118,8 +118,8 @@ impl World {
 
     fn check_epochs(&mut self, host: HostId) -> Result<(), String> {
         let checks = &mut self.checks.sentinels;
-        let check = |brain: &server::sentinel::Brain| {
-            brain.with_machine(|machine| checks.check_epochs(host, machine))
+        let check = |machine: &server::sentinel::SharedMachine| {
+            machine.with_machine(|machine| checks.check_epochs(host, machine))
         };
         self.sim.inspect(host, check).unwrap_or(Ok(()))
     }

@@ -155,7 +155,8 @@ impl Client {
     fn connect(&mut self, addr: SocketAddr) -> Option<Connection> {
         let mut connection =
             Connection::open(addr, pick(&mut self.prng, &[200, 400, 2500])).ok()?;
-        (self.directory.route == Route::Cluster || connection.is_master()).then_some(connection)
+        let needs_check = matches!(self.directory.route, Route::Sentinels | Route::Node(_));
+        (!needs_check || connection.is_master()).then_some(connection)
     }
 
     /// Sends a pipeline, and returns where the next one for this tag should go.

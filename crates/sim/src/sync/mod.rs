@@ -7,6 +7,8 @@ mod load;
 mod nemesis;
 mod promise;
 mod recovery;
+#[cfg(test)]
+mod router_tests;
 mod setup;
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@ use node::Node;
 use resp::info::Fields;
 use sentinel::{MasterStatus, Sentinel, Status};
 use server::io::worker::Shared;
-use server::sentinel::Brain;
+use server::sentinel::SharedMachine;
 use stdx::UnixMs;
 
 impl World {
@@ -25,7 +25,7 @@ impl World {
 
     /// Looks at a sentinel's state machine.
     pub fn sentinel<R>(&self, host: HostId, f: impl FnOnce(&mut Sentinel) -> R) -> Option<R> {
-        self.sim.inspect(host, |brain: &Brain| brain.with_machine(f))
+        self.sim.inspect(host, |machine: &SharedMachine| machine.with_machine(f))
     }
 
     /// Looks at a cluster node's state machine.

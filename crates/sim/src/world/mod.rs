@@ -11,7 +11,7 @@ use crate::{Hardware, HostId, Report};
 use os::sim::{Observation, Simulation};
 pub use outsiders::Refusal;
 use process::Machine;
-pub use process::{NODE_PORT, Program, SENTINEL_PORT};
+pub use process::{NODE_PORT, Program, ROUTER_PORT, SENTINEL_PORT};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -10,6 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 pub const NODE_PORT: u16 = 6379;
 /// The port of every sentinel.
 pub const SENTINEL_PORT: u16 = 26379;
+/// The port of every router.
+pub const ROUTER_PORT: u16 = 6400;
 const CONFIG_FILE: &str = "/redoubt.conf";
 
 /// What a host runs, and where its configuration comes from.
@@ -25,6 +27,8 @@ pub enum Program {
     NodeInContainer,
     /// A sentinel with a file that it rewrites.
     Sentinel,
+    /// A router. Its configuration is its arguments. Random faults of servers spare it.
+    Router,
     /// Threads of a client.
     Client,
     /// Sends [`World::command`]s. Random faults spare it.
@@ -38,6 +42,7 @@ impl Program {
             Program::Sentinel => ("sentinel", 1),
             Program::Client => ("client", 2),
             Program::Operator => ("operator", 3),
+            Program::Router => ("router", 4),
             _ => ("node", 0),
         }
     }
@@ -97,10 +102,27 @@ impl World {
         host
     }
 
+    /// Starts a router for the sentinels, or without any for the cluster, with further arguments.
+    pub fn add_router(&mut self, arguments: &str) -> HostId {
+        let (option, sources) = match self.sentinels() {
+            sentinels if sentinels.is_empty() => ("--cluster", self.nodes()),
+            sentinels => ("--sentinel", sentinels),
+        };
+        let source = |host| format!("{option} {}:{} ", self.sim.name(host), self.addr(host).port());
+        let sources: String = sources.into_iter().map(source).collect();
+        let host = self.add(Program::Router, &(sources + arguments));
+        self.start(host);
+        host
+    }
+
     /// Replaces the host's arguments or configuration file, for its next start.
     pub fn configure(&mut self, host: HostId, config: &str) {
         let base = match self.machines[host].program {
             Program::Sentinel => "",
+            Program::Router => {
+                self.machines[host].config = format!("--protected-mode no {config}");
+                return;
+            }
             _ => "enable-debug-command yes\nrepl-diskless-sync-delay 0\n",
         };
         self.machines[host].config =
@@ -203,8 +225,12 @@ impl World {
 
     /// Where clients reach the host's server now.
     pub fn addr(&self, host: HostId) -> SocketAddr {
-        let is_sentinel = self.machines[host].program == Program::Sentinel;
-        SocketAddr::new(self.sim.ip(host), if is_sentinel { SENTINEL_PORT } else { NODE_PORT })
+        let port = match self.machines[host].program {
+            Program::Sentinel => SENTINEL_PORT,
+            Program::Router => ROUTER_PORT,
+            _ => NODE_PORT,
+        };
+        SocketAddr::new(self.sim.ip(host), port)
     }
 }
 
@@ -214,6 +240,13 @@ fn has_file(program: Program) -> bool {
 
 /// The simulator's counterpart of the binary's `main`.
 fn serve(program: Program, text: String) {
+    let instance = runtime::Instance::new("");
+    if program == Program::Router {
+        let options = <router::Options as clap::Parser>::try_parse_from(text.split_whitespace());
+        let options = options.unwrap_or_else(|error| panic!("invalid arguments: {error}"));
+        let code = runtime::process::run(|| router::start(instance, options));
+        os::process::exit(code.unwrap_or_else(|why| panic!("{why}")).into());
+    }
     let is_sentinel = program == Program::Sentinel;
     let mut loaded = config_file::load(text.as_bytes(), is_sentinel)
         .unwrap_or_else(|error| panic!("invalid configuration: {error}\n{text}"));
@@ -221,8 +254,11 @@ fn serve(program: Program, text: String) {
     let composed = Composed { text: text.into_bytes(), ..Composed::default() };
     let mut file = ConfigFile::new(has_file(program).then(|| CONFIG_FILE.into()), composed, true);
     file.container = (program == Program::NodeInContainer).then(Container::default);
-    let run = if is_sentinel { server::sentinel::run } else { server::data::run };
-    // A server returns only if it cannot start.
-    run(loaded, file);
-    os::process::exit(1);
+    let options = server::Options { loaded, file };
+    let code = if is_sentinel {
+        runtime::process::run(|| server::sentinel::start(instance, options))
+    } else {
+        runtime::process::run(|| server::data::start(instance, options))
+    };
+    os::process::exit(code.unwrap_or_else(server::Refusal::report).into());
 }

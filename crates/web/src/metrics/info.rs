@@ -72,11 +72,9 @@ impl Metrics {
         self.add_sync(&info, shard);
     }
 
-    /// Adds the plain fields of a text in INFO's format.
-    pub fn add_info_text(&mut self, text: &str) {
-        for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
-            self.add_field(name, &value.into());
-        }
+    /// Adds those of the fields for which redis_exporter has a metric.
+    pub fn add_fields(&mut self, fields: &Fields) {
+        fields.0.iter().for_each(|(name, value)| self.add_field(name, value));
     }
 
     /// Adds the key counts of one database.

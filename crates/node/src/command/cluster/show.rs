@@ -20,7 +20,7 @@ fn asker(cx: &NodeCtx<'_, '_>) -> (bool, Option<String>) {
 /// CLUSTER INFO
 pub fn info(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     let exceeded = cx.node.cluster.links_exceeded.load(Relaxed);
-    let text = cx.node.call_cluster(|machine, _| machine.info_text(exceeded));
+    let text = cx.node.call_cluster(|machine, _| machine.info(exceeded)).to_string();
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(After::Done)
 }

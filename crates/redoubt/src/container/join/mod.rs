@@ -26,10 +26,7 @@ struct Dialer {
 
 impl Dialer {
     fn new(config: &Config, use_tls: bool, login: Vec<Vec<u8>>) -> Result<Dialer, String> {
-        let tls = use_tls.then(Tls::default);
-        if let Some(tls) = &tls {
-            tls.configure_at_start(config)?;
-        }
+        let tls = use_tls.then(|| server::io::tls::at_start(config)).transpose()?;
         Ok(Dialer { tls, login })
     }
 

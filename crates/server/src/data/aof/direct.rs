@@ -53,10 +53,10 @@ impl Direct {
             plain.seek(SeekFrom::Start(from))?;
             plain.read_exact(&mut self.begun)?;
         }
-        let mut room = self.buffer.bytes();
-        room.write_all(&self.begun)?;
-        batch.iter().try_for_each(|slice| room.write_all(slice))?;
-        let filled = DiskBuffer::BYTES - room.len();
+        let mut space = self.buffer.bytes();
+        space.write_all(&self.begun)?;
+        batch.iter().try_for_each(|slice| space.write_all(slice))?;
+        let filled = DiskBuffer::BYTES - space.len();
         self.begun.clear();
         self.begun
             .extend_from_slice(&self.buffer.bytes()[filled - filled % BLOCK as usize..filled]);
@@ -72,9 +72,9 @@ impl Direct {
 
     /// Writes the first so many bytes of the buffer at offset `from`, and padding up to `to`.
     fn finish(&mut self, filled: usize, from: u64, to: u64) -> Result<()> {
-        let mut room = &mut self.buffer.bytes()[filled..];
-        padding::between(from + filled as u64, to).try_for_each(|lines| room.write_all(lines))?;
-        let filled = DiskBuffer::BYTES - room.len();
+        let mut space = &mut self.buffer.bytes()[filled..];
+        padding::between(from + filled as u64, to).try_for_each(|lines| space.write_all(lines))?;
+        let filled = DiskBuffer::BYTES - space.len();
         self.file.seek(SeekFrom::Start(from))?;
         self.file.write_all(&self.buffer.bytes()[..filled])
     }

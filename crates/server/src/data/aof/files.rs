@@ -56,7 +56,7 @@ impl Files {
     /// Makes the folder.
     pub fn make_dir(&self) -> Result<(), String> {
         match os::fs::create_dir(&self.dir) {
-            Ok(()) => super::super::snapshot::sync_folder_of(&self.dir),
+            Ok(()) => runtime::state_file::sync_dir_of(&self.dir),
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
             Err(_) if os::fs::metadata(&self.dir).is_ok_and(|m| m.is_dir()) => Ok(()),
             Err(_) => Err(ErrorKind::NotADirectory.into()),
@@ -171,7 +171,7 @@ impl Files {
                 NOTICE,
                 &format!("Removing the history file {name} in the background"),
             );
-            match crate::data::scrap::remove(&self.part(&info.name)) {
+            match crate::data::delete::remove(&self.part(&info.name)) {
                 Ok(()) => false,
                 Err(error) => error.kind() != std::io::ErrorKind::NotFound,
             }

@@ -198,9 +198,9 @@ impl Part<'_> {
         }
         // A few `#` at the end may be of a command that Redis has not written whole, behind padding of ours.
         // And zeros before the padding may be those of a value.
-        let mut has_room_at = |at| padding::stands_at(file, at, super::part::BEHIND / 2);
-        let has_room = has_room_at(end)? || has_room_at(padded)?;
-        let torn = if has_room { padding::torn_batch(file, end)? } else { None };
+        let mut has_space_at = |at| padding::stands_at(file, at, super::part::BEHIND / 2);
+        let has_space = has_space_at(end)? || has_space_at(padded)?;
+        let torn = if has_space { padding::torn_batch(file, end)? } else { None };
         self.had_zeros.set(end < padded);
         let text = match torn {
             Some(from) => format!(

@@ -1,15 +1,15 @@
 //! The append-only file: its folder, its thread, loading it.
 //!
-//! Who has the pen ([`pen::Pen`]) takes what the log has for the file and writes it, with a checksum
+//! The holder of the writer lock ([`appender::Appender`]) takes what the log has for the file and writes it, with a checksum
 //! behind each batch: under `always` the file's thread, which syncs it, too; otherwise the worker that
 //! has replies to send, and the thread syncs beside it. Replies whose effects are not in the file
 //! yet (under `always`: on disk) wait at the gate ([`replication::commit`]).
 
+mod appender;
 mod direct;
 pub mod files;
 pub mod load;
 mod part;
-mod pen;
 mod switch;
 pub mod tail;
 mod writer;
@@ -17,11 +17,11 @@ mod writer;
 pub use files::Files;
 pub use writer::Writer;
 
+use appender::Appender;
 use node::{AofState, Node};
 use os::mpsc::{Sender, channel};
 use os::thread::Thread;
 use os::time::{Duration, Instant};
-use pen::Pen;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, Weak};
@@ -60,7 +60,7 @@ pub struct NewBase {
 
 /// A sync that takes this long under `everysec` makes writers wait.
 const STALL: Duration = Duration::from_secs(2);
-/// How often a worker tries for the pen: another one writes for some microseconds.
+/// How often a worker tries the writer lock: another one writes for some microseconds.
 const TRIES: usize = 200;
 /// How long the file's thread sleeps between two tries.
 const TRY_AGAIN: Duration = Duration::from_micros(20);
@@ -75,7 +75,7 @@ pub struct AofControl {
     tasks: Mutex<Vec<AofTask>>,
     thread: OnceLock<Thread>,
     /// The [`Writer`] owns it. A strong reference here would keep a simulated node from being freed.
-    pen: OnceLock<Weak<Mutex<Pen>>>,
+    appender: OnceLock<Weak<Mutex<Appender>>>,
     syncing: Mutex<Syncing>,
     /// Held while the file is turned on or off, or a rewrite begins. It has what CONFIG SET said of `appendonly` last, which
     /// the settings tell only a moment later.
@@ -216,41 +216,41 @@ impl AofControl {
         }
     }
 
-    fn set_pen(&self, pen: &Arc<Mutex<Pen>>) {
-        assert!(self.pen.set(Arc::downgrade(pen)).is_ok(), "there is one pen");
+    fn set_appender(&self, appender: &Arc<Mutex<Appender>>) {
+        assert!(self.appender.set(Arc::downgrade(appender)).is_ok(), "there is one appender");
     }
 
-    fn try_pen(pen: &Mutex<Pen>) -> Option<MutexGuard<'_, Pen>> {
-        match pen.try_lock() {
-            Ok(pen) => Some(pen),
-            Err(TryLockError::Poisoned(pen)) => Some(pen.into_inner()),
+    fn try_appender(appender: &Mutex<Appender>) -> Option<MutexGuard<'_, Appender>> {
+        match appender.try_lock() {
+            Ok(appender) => Some(appender),
+            Err(TryLockError::Poisoned(appender)) => Some(appender.into_inner()),
             Err(TryLockError::WouldBlock) => None,
         }
     }
 
-    /// The pen, for the file's thread. It sleeps between its tries and does not wait in the lock, so
+    /// The writer lock, for the file's thread. It sleeps between its tries and does not wait in the lock, so
     /// that the simulator's threads can take turns while one of them writes.
-    fn pen(pen: &Mutex<Pen>) -> MutexGuard<'_, Pen> {
+    fn appender(appender: &Mutex<Appender>) -> MutexGuard<'_, Appender> {
         loop {
-            if let Some(pen) = Self::try_pen(pen) {
-                return pen;
+            if let Some(appender) = Self::try_appender(appender) {
+                return appender;
             }
             os::thread::sleep(TRY_AGAIN);
         }
     }
 
     /// A worker is about to send replies: writes what the log has for the file. If somebody else
-    /// has the pen all the time, the replies wait at the gate until that one lets it go.
+    /// has the lock all the time, the replies wait at the gate until that one lets it go.
     pub fn write_for_replies(&self, node: &Node) {
         if node.file_lag() > MUCH {
             return self.wake();
         }
-        let Some(pen) = self.pen.get().and_then(Weak::upgrade) else { return };
+        let Some(appender) = self.appender.get().and_then(Weak::upgrade) else { return };
         for _ in 0..TRIES {
-            if let Some(mut pen) = Self::try_pen(&pen) {
-                pen.write_for_replies();
-                let at_cut = pen.is_at_cut();
-                drop(pen);
+            if let Some(mut appender) = Self::try_appender(&appender) {
+                appender.write_for_replies();
+                let at_cut = appender.is_at_cut();
+                drop(appender);
                 if at_cut {
                     self.wake();
                 }

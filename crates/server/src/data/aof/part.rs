@@ -1,6 +1,6 @@
-//! The part of the append-only file that grows: batches with their checksums, and room ahead of them.
+//! The part of the append-only file that grows: batches with their checksums, and space ahead of them.
 //!
-//! Under `always` batches are written into room that was made before ([`persistence::aof::padding`]). What a write that
+//! Under `always` batches are written into space that was made before ([`persistence::aof::padding`]). What a write that
 //! fails has left is cut off, at once or before the next one.
 
 use super::direct::{self, BLOCK, Direct};
@@ -14,10 +14,10 @@ use std::path::Path;
 use std::sync::Arc;
 use structures::crc64::Crc64;
 
-/// Room is made for so many batches like the last one, within these bounds: in bytes. Writers wait meanwhile.
+/// Space is made for so many batches like the last one, within these bounds: in bytes. Writers wait meanwhile.
 const BATCHES_AHEAD: u64 = 8;
 const AHEAD: (u64, u64) = (256 << 10, 1 << 20);
-/// Room below so many batches is added to.
+/// Space below so many batches is added to.
 const BATCHES_LEFT: u64 = 2;
 /// Bytes of padding behind each batch, at least: by these a start knows that it may have holes.
 pub const BEHIND: u64 = 1024;
@@ -65,7 +65,7 @@ impl Batch {
 /// When a batch is synced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Synced {
-    /// It goes into room that is made before.
+    /// It goes into space that is made before.
     AtOnce,
     /// It tells how far the last sync went.
     Soon,
@@ -92,7 +92,7 @@ impl Part {
     pub fn open(path: &Path, fresh: bool) -> std::io::Result<Part> {
         if fresh {
             // What lies there is of a rewrite that came to nothing.
-            match crate::data::scrap::remove(path) {
+            match crate::data::delete::remove(path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -100,7 +100,7 @@ impl Part {
         let mut file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let twin = Arc::new(file.try_clone()?);
-        // A process that was killed has left room behind its last batch.
+        // A process that was killed has left space behind its last batch.
         let len = padding::data_len(&mut file)?;
         file.set_len(len)?;
         if len > 0 {
@@ -122,7 +122,7 @@ impl Part {
         })
     }
 
-    /// Bytes of whole batches, without the room behind them.
+    /// Bytes of whole batches, without the space behind them.
     pub fn bytes(&self) -> u64 {
         self.len
     }
@@ -157,30 +157,30 @@ impl Part {
         if batch.pieces.is_empty() && batch.history.is_none() {
             return Ok(());
         }
-        let into_room = when == Synced::AtOnce;
+        let into_space = when == Synced::AtOnce;
         if when != Synced::Soon && self.said_in.take().is_some() {
             // Seals begin anew, which ends what the last `#SYNCED` has said.
             self.sealed = false;
         }
-        if into_room {
+        if into_space {
             self.begin_seals()?;
         }
         let (head, tail) = self.lines_around(batch, stamp, when);
         let bytes = (head.len() + batch.bytes() + tail.len()) as u64;
-        if into_room {
-            self.make_room(bytes)?;
+        if into_space {
+            self.make_space(bytes)?;
         }
         let pieces = batch.pieces.iter().map(|piece| IoSlice::new(piece));
         let mut slices: Vec<IoSlice<'_>> =
             [IoSlice::new(&head)].into_iter().chain(pieces).chain([IoSlice::new(&tail)]).collect();
-        if !(into_room && self.write_directly(&slices, bytes)?) {
+        if !(into_space && self.write_directly(&slices, bytes)?) {
             write_all_of(&mut self.file, &mut slices)?;
         }
         self.sealed = true;
         self.is_blank &= batch.bytes() == 0;
         self.len += bytes;
         self.end = self.end.max(self.len);
-        if into_room {
+        if into_space {
             self.look_ahead(bytes);
         }
         Ok(())
@@ -248,7 +248,7 @@ impl Part {
         if self.said_in.take().is_some() {
             self.sealed = false;
             if self.begin_seals().is_err() {
-                self.give_up_room();
+                self.give_up_space();
             }
         }
     }
@@ -264,21 +264,21 @@ impl Part {
         Ok(())
     }
 
-    /// A batch of so many bytes is next. If there is no room for it, some is made and synced: a batch that is torn by
+    /// A batch of so many bytes is next. If there is no space for it, some is made and synced: a batch that is torn by
     /// a power failure must have padding behind it.
-    fn make_room(&mut self, bytes: u64) -> Result<(), Failed> {
+    fn make_space(&mut self, bytes: u64) -> Result<(), Failed> {
         if self.len + bytes + BEHIND <= self.end {
             return Ok(());
         }
         if self.pad(bytes + AHEAD.0).is_err() {
-            // A full disk: there may be room for this batch.
+            // A full disk: there may be space for this batch.
             self.torn = true;
             return Ok(self.cut()?);
         }
         self.file.sync_data().map_err(|error| Failed { error, in_sync: true })
     }
 
-    /// Readies it for batches that go into room. Where sealed bytes begin is said on its own, and is on disk with the room
+    /// Readies it for batches that go into space. Where sealed bytes begin is said on its own, and is on disk with the space
     /// before the first batch is written: by the last seal that is whole a start finds a torn one. It is said again where
     /// padding can't begin.
     fn begin_seals(&mut self) -> std::io::Result<()> {
@@ -291,39 +291,40 @@ impl Part {
         Ok(())
     }
 
-    /// There was a batch of so many bytes: room for more like it is on disk when it is.
+    /// There was a batch of so many bytes: space for more like it is on disk when it is.
     fn look_ahead(&mut self, bytes: u64) {
-        if room_to_add(self.end - self.len, bytes).is_some_and(|more| self.pad(more).is_err()) {
-            self.give_up_room();
+        if space_to_add(self.end - self.len, bytes).is_some_and(|more| self.pad(more).is_err()) {
+            self.give_up_space();
         }
     }
 
-    /// Adds to room that is running out, and syncs it.
-    pub fn add_room(&mut self) {
+    /// Adds to space that is running out, and syncs it.
+    pub fn add_space(&mut self) {
         let is_due = (1..AHEAD.0).contains(&(self.end - self.len)) && !self.torn;
         let Some(direct) = self.direct.as_mut().filter(|_| is_due) else { return };
         let to = self.end + AHEAD.0;
         match direct.pad(self.end, to).and_then(|()| self.file.sync_data()) {
             Ok(()) => self.end = to,
-            Err(_) => self.give_up_room(),
+            Err(_) => self.give_up_space(),
         }
     }
 
-    /// A full disk: there is room for batches, or the next one says that there is none.
-    fn give_up_room(&mut self) {
+    /// A full disk: there is space for batches, or the next one says that there is none.
+    fn give_up_space(&mut self) {
         self.torn = true;
         let _ = self.cut();
     }
 
-    /// Writes a batch of so many bytes into its room, past the page cache, and with it the room that is to be added.
+    /// Writes a batch of so many bytes into its space, past the page cache, and with it the space that is to be added.
     /// False if it is left to the plain way, which tells the reason if that fails, too.
     fn write_directly(&mut self, batch: &[IoSlice<'_>], bytes: u64) -> std::io::Result<bool> {
         let behind = self.len + bytes;
         let (Some(direct), Some(left)) = (&mut self.direct, self.end.checked_sub(behind)) else {
             return Ok(false);
         };
-        let to =
-            room_to_add(left, bytes).map_or(behind, |more| self.end + more).next_multiple_of(BLOCK);
+        let to = space_to_add(left, bytes)
+            .map_or(behind, |more| self.end + more)
+            .next_multiple_of(BLOCK);
         if to - self.len > direct::BYTES_MAX {
             return Ok(false);
         }
@@ -332,7 +333,7 @@ impl Part {
             Ok(()) => self.end = self.end.max(to),
             // A file system with larger blocks.
             Err(error) if error.kind() == ErrorKind::InvalidInput => self.direct = None,
-            // Perhaps only for the room that was to be added.
+            // Perhaps only for the space that was to be added.
             Err(_) => self.file.set_len(self.end)?,
         }
         self.file.seek(SeekFrom::Start(if result.is_ok() { behind } else { self.len }))?;
@@ -355,8 +356,8 @@ impl Part {
     }
 }
 
-/// Bytes of room to be added when `left` are left behind a batch of `bytes`.
-fn room_to_add(left: u64, bytes: u64) -> Option<u64> {
+/// Bytes of space to be added when `left` are left behind a batch of `bytes`.
+fn space_to_add(left: u64, bytes: u64) -> Option<u64> {
     (left < bytes * BATCHES_LEFT + BLOCK).then(|| (bytes * BATCHES_AHEAD).clamp(AHEAD.0, AHEAD.1))
 }
 
@@ -380,8 +381,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_without_a_batch_is_found_whatever_came_before() {
-        let path = std::path::PathBuf::from(format!("temp-room-{}.aof", std::process::id()));
+    fn space_without_a_batch_is_found_whatever_came_before() {
+        let path = std::path::PathBuf::from(format!("temp-space-{}.aof", std::process::id()));
         for (before, sealed) in (0..64).flat_map(|before| [(before, false), (before, true)]) {
             let mut part = Part::open(&path, true).unwrap();
             os::fs::remove_file(&path).unwrap();

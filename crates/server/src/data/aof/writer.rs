@@ -1,4 +1,4 @@
-//! The thread of the append-only file: it syncs, writes what no worker has written ([`super::pen`]),
+//! The thread of the append-only file: it syncs, writes what no worker has written ([`super::appender`]),
 //! and replaces the file's parts after a rewrite.
 //!
 //! A rewrite goes through it in two places. Where the pass begins, the log says 'cut': what was
@@ -6,12 +6,12 @@
 //! manifest at once. Replies wait meanwhile, so both were made just before. When the base file is whole,
 //! it replaces everything before that cut.
 
+use super::appender::{Appender, may_not_sync};
 use super::files::file_name;
 use super::part::Part;
-use super::pen::{Pen, may_not_sync};
 use super::{AofControl, AofTask, Files, NewBase};
+use crate::data::delete;
 use crate::data::host::Tools;
-use crate::data::scrap;
 use crate::log::{NOTICE, WARNING};
 use config::AppendFsync;
 use node::{AofState, Node};
@@ -41,7 +41,7 @@ const CACHED_MAX: u64 = 2 << 20;
 pub struct Writer {
     node: Arc<Node>,
     tools: Arc<Tools>,
-    pen: Arc<Mutex<Pen>>,
+    appender: Arc<Mutex<Appender>>,
     files: Files,
     manifest: Manifest,
     last_sync: Instant,
@@ -63,31 +63,31 @@ struct NextPart {
     after: Manifest,
 }
 
-/// The pen in the thread's hand. Workers that wanted it meanwhile, or whose replies may leave by what it has
+/// The writer lock, held by this thread. Workers that wanted it meanwhile, or whose replies may leave by what it has
 /// written, are told when it is let go.
 struct InHand<'a> {
-    pen: Option<MutexGuard<'a, Pen>>,
+    appender: Option<MutexGuard<'a, Appender>>,
     node: &'a Node,
     /// How far replies could leave when it was taken.
     open_to: u64,
 }
 
 impl Deref for InHand<'_> {
-    type Target = Pen;
-    fn deref(&self) -> &Pen {
-        self.pen.as_ref().expect("let go in `drop` only")
+    type Target = Appender;
+    fn deref(&self) -> &Appender {
+        self.appender.as_ref().expect("let go in `drop` only")
     }
 }
 
 impl DerefMut for InHand<'_> {
-    fn deref_mut(&mut self) -> &mut Pen {
-        self.pen.as_mut().expect("let go in `drop` only")
+    fn deref_mut(&mut self) -> &mut Appender {
+        self.appender.as_mut().expect("let go in `drop` only")
     }
 }
 
 impl Drop for InHand<'_> {
     fn drop(&mut self) {
-        self.pen = None;
+        self.appender = None;
         // Under `always` most replies wait for a sync: nobody is woken for nothing.
         if self.node.aof().is_written_by_workers() || self.node.commit().committed() != self.open_to
         {
@@ -99,12 +99,12 @@ impl Drop for InHand<'_> {
 impl Writer {
     /// The thread's state, with the manifest in force.
     pub fn new(node: Arc<Node>, tools: Arc<Tools>, files: Files, manifest: Manifest) -> Writer {
-        let pen = Arc::new(Mutex::new(Pen::new(Arc::clone(&node))));
-        tools.aof.set_pen(&pen);
+        let appender = Arc::new(Mutex::new(Appender::new(Arc::clone(&node))));
+        tools.aof.set_appender(&appender);
         Writer {
             node,
             tools,
-            pen,
+            appender,
             files,
             manifest,
             last_sync: Instant::now(),
@@ -114,9 +114,9 @@ impl Writer {
         }
     }
 
-    fn pen(&self) -> InHand<'_> {
-        let pen = Some(AofControl::pen(&self.pen));
-        InHand { pen, node: &self.node, open_to: self.node.commit().committed() }
+    fn appender(&self) -> InHand<'_> {
+        let appender = Some(AofControl::appender(&self.appender));
+        InHand { appender, node: &self.node, open_to: self.node.commit().committed() }
     }
 
     /// Goes on with the last incremental file, or begins one. Before anything else runs.
@@ -146,7 +146,7 @@ impl Writer {
                 let part = Part::open(&path, false).map_err(|error| fail("open", &error))?;
                 // A process that was killed may have named it a moment before.
                 self.files.sync_dir().map_err(|error| fail("sync the directory of", &error))?;
-                self.pen().set_part(Some(part));
+                self.appender().set_part(Some(part));
             }
             None => {
                 let info = self.manifest.next_incr(&self.files.filename);
@@ -157,7 +157,7 @@ impl Writer {
                 );
                 let path = self.files.part(&info.name);
                 let part = Part::open(&path, true).map_err(|error| fail("create", &error))?;
-                self.pen().set_part(Some(part));
+                self.appender().set_part(Some(part));
                 self.manifest.push_incr(info);
                 self.files
                     .write_manifest(&self.manifest)
@@ -182,7 +182,8 @@ impl Writer {
         // It runs for some microseconds and sleeps in syncs. Shorter than the workers' slices, so that none of them takes its
         // core when it has opened the gate, before the next sync has begun.
         sys::ask_for_slices_of(100);
-        loop {
+        let instance = runtime::Instance::current();
+        while !instance.has_ended() {
             for task in self.tools.aof.take_tasks() {
                 self.act(task);
             }
@@ -191,8 +192,8 @@ impl Writer {
             let wrote = self.turn();
             self.finish_rewrite();
             let (idle, unsynced) = {
-                let pen = self.pen();
-                (pen.is_idle(), pen.to_sync().is_some())
+                let appender = self.appender();
+                (appender.is_idle(), appender.to_sync().is_some())
             };
             if !idle {
                 self.sleep(RETRY, false);
@@ -207,7 +208,7 @@ impl Writer {
             {
                 let paused = Instant::now();
                 if !self.node.aof().group().has_slow_disk() {
-                    self.pen().use_pause();
+                    self.appender().use_pause();
                 }
                 self.sleep(Duration::from_micros(us).saturating_sub(paused.elapsed()), false);
             }
@@ -240,10 +241,10 @@ impl Writer {
                 self.stop();
                 let _ = done.send(());
             }
-            AofTask::Tell => self.pen().tell_history(),
+            AofTask::Tell => self.appender().tell_history(),
             AofTask::Prepare(answer) => {
                 self.ahead = None;
-                if self.node.aof().state() == AofState::On && !self.pen().has_part_to_spare() {
+                if self.node.aof().state() == AofState::On && !self.appender().has_part_to_spare() {
                     self.turn();
                     // What fails here is tried again at the cut, and reported there.
                     let synced = self.sync();
@@ -257,12 +258,12 @@ impl Writer {
             }
             AofTask::Rewritten { result: Err(why), .. } => self.rewrite_failed(&why),
             AofTask::Sync(answer) => {
-                self.pen().tell_history();
+                self.appender().tell_history();
                 self.turn();
-                let idle = self.pen().is_idle();
+                let idle = self.appender().is_idle();
                 let synced = if idle { self.sync() } else { Ok(()) };
-                self.pen().close_off();
-                let doubtful = self.pen().is_doubtful();
+                self.appender().close_off();
+                let doubtful = self.appender().is_doubtful();
                 let result = match (synced, self.node.aof().error()) {
                     (Err(error), _) => Err(sys::reason(&error)),
                     (Ok(()), _) if doubtful => {
@@ -281,21 +282,21 @@ impl Writer {
     /// written.
     fn turn(&mut self) -> bool {
         let mut wrote = {
-            let mut pen = self.pen();
+            let mut appender = self.appender();
             // Nobody moves it meanwhile.
             self.node.align_file_gate();
-            pen.take();
-            pen.write()
+            appender.take();
+            appender.write()
         };
-        while self.pen().is_at_cut() {
+        while self.appender().is_at_cut() {
             if let Err(error) = self.switch() {
-                self.pen().note_error("syncing", &error);
+                self.appender().note_error("syncing", &error);
                 return wrote;
             }
             wrote = true;
-            self.pen().write();
+            self.appender().write();
         }
-        if !self.pen().is_idle() {
+        if !self.appender().is_idle() {
             return wrote;
         }
         if self.policy() != AppendFsync::No
@@ -303,25 +304,25 @@ impl Writer {
             && !may_not_sync(&self.node)
             && self.sync().is_ok()
         {
-            self.pen().clear_error();
+            self.appender().clear_error();
         }
         wrote
     }
 
     /// Syncs what was written; workers go on writing meanwhile. A failure leaves it in doubt, and writes are refused.
     fn sync(&mut self) -> std::io::Result<()> {
-        let Some((file, upto)) = self.pen().to_sync() else { return Ok(()) };
+        let Some((file, upto)) = self.appender().to_sync() else { return Ok(()) };
         self.last_sync = Instant::now();
         let len = file.metadata().map_or(0, |metadata| metadata.len());
         self.tools.aof.begin_sync();
         let result = self.node.aof().while_syncing(|| file.sync_data());
         self.tools.aof.end_sync(&self.node);
         result.inspect_err(|error| {
-            let mut pen = self.pen();
-            pen.doubt();
-            pen.note_error("syncing", error);
+            let mut appender = self.appender();
+            appender.doubt();
+            appender.note_error("syncing", error);
         })?;
-        self.pen().note_synced(upto);
+        self.appender().note_synced(upto);
         // Nobody reads it. Its pages serve the next writes, and a container's memory does not fill up with them.
         sys::uncache(&file, len - len % CACHED_MAX);
         Ok(())
@@ -336,12 +337,12 @@ impl Writer {
         let state = self.node.aof().state();
         let waits = state == AofState::WaitRewrite;
         let goes_on = match state {
-            AofState::On => self.pen().has_part_to_spare(),
+            AofState::On => self.appender().has_part_to_spare(),
             // It has ended since the cut, whose rewrite is called off: it gets what came until then.
-            AofState::Off | AofState::WaitRewrite => self.pen().is_at_cut_of_whole_file(),
+            AofState::Off | AofState::WaitRewrite => self.appender().is_at_cut_of_whole_file(),
         };
         if goes_on {
-            self.pen().cut_done();
+            self.appender().cut_done();
             return Ok(());
         }
         let mut folder = None;
@@ -365,16 +366,16 @@ impl Writer {
                 waits.then_some(None)
             }
         };
-        let mut pen = self.pen();
-        pen.cut_done();
+        let mut appender = self.appender();
+        appender.cut_done();
         if let Some(part) = part {
-            pen.set_part(part);
+            appender.set_part(part);
         }
-        drop(pen);
+        drop(appender);
         // The new manifest is on disk before its part is synced for the first time.
         let result = folder.map_or(Ok(()), |folder| folder.sync_all());
         if result.is_err() {
-            self.pen().doubt();
+            self.appender().doubt();
         }
         result
     }
@@ -409,37 +410,37 @@ impl Writer {
 
     /// A whole base takes the place of everything before its cut.
     fn finish_rewrite(&mut self) {
-        if self.new_base.is_none() || !self.pen().is_idle() {
+        if self.new_base.is_none() || !self.appender().is_idle() {
             return;
         }
         // After an error the steps that were left came first, and the cut of this base may still be in
         // the log: without it the base would stand beside what it holds already.
         self.turn();
-        if !self.pen().is_idle() {
+        if !self.appender().is_idle() {
             return;
         }
         let Some(base) = self.new_base.take() else { return };
         if !self.tools.aof.is_current(base.generation) {
-            let _ = scrap::remove(&base.temp);
+            let _ = delete::remove(&base.temp);
             return self.rewrite_ended(None);
         }
         if let Some(why) = self.cut_failed.take() {
-            let _ = scrap::remove(&base.temp);
+            let _ = delete::remove(&base.temp);
             return self.rewrite_failed(&why);
         }
         match self.replace(&base) {
             Ok(()) => {
-                self.pen().trim();
+                self.appender().trim();
                 let size = self.files.size(&self.manifest).unwrap_or(0);
                 self.node.aof().set_sizes(size, size);
                 crate::log::write(NOTICE, "Background AOF rewrite finished successfully");
-                self.pen().rewritten();
+                self.appender().rewritten();
                 self.rewrite_ended(Some(true));
                 self.node.set_file_gate();
                 self.node.open_gate();
             }
             Err(error) => {
-                let _ = scrap::remove(&base.temp);
+                let _ = delete::remove(&base.temp);
                 match self.tools.aof.is_current(base.generation) {
                     true => self.rewrite_failed(&sys::reason(&error)),
                     false => self.rewrite_ended(None),
@@ -480,7 +481,7 @@ impl Writer {
     /// disk under `always`, before anybody is told that the rewrite is over.
     fn turn_on(&mut self, generation: u64) {
         {
-            let _pen = self.pen();
+            let _appender = self.appender();
             self.tools.aof.turn_on(&self.node, generation);
             self.node.align_file_gate();
         }
@@ -511,7 +512,7 @@ impl Writer {
         aof.end_rewrite(self.node.now().unix(), succeeded);
         // Its file stays: by now another part may have the name, and whoever takes the name clears it.
         self.ahead = None;
-        if self.pen().is_doubtful() {
+        if self.appender().is_doubtful() {
             aof.schedule_rewrite(true);
         }
     }
@@ -525,8 +526,8 @@ impl Writer {
                 &format!("Fail to fsync the AOF file: {}", sys::reason(&error)),
             );
         }
-        self.pen().put_away();
-        let _ = scrap::remove(&self.files.temp(".incr"));
+        self.appender().put_away();
+        let _ = delete::remove(&self.files.temp(".incr"));
         self.node.align_file_gate();
     }
 }

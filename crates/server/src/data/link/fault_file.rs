@@ -3,10 +3,10 @@
 //! The file `<dbfilename>.replica-fault` exists while the fault does, and holds the reason as one line. It is named after
 //! the RDB because servers may share a directory.
 
-use crate::data::snapshot::sync_folder_of;
 use crate::log::WARNING;
 use node::Node;
 use os::fs;
+use runtime::state_file::sync_dir_of;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
@@ -69,6 +69,6 @@ impl FaultFile {
                 removed => removed?,
             },
         }
-        sync_folder_of(&self.path)
+        sync_dir_of(&self.path)
     }
 }

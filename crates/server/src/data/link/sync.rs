@@ -14,8 +14,8 @@ use super::pipe::{Feed, Pipe, pipe};
 use super::validate::Validation;
 use super::{Helped, LinkDriver};
 use crate::data::cache::ReadOnce;
+use crate::data::delete;
 use crate::data::load::{self, LoadHow, LoadReport};
-use crate::data::scrap;
 use crate::log::{NOTICE, WARNING};
 use config::ReplDisklessLoad;
 use keyspace::DbStripe;
@@ -89,7 +89,7 @@ impl Loads {
     /// Starts the thread.
     pub fn start() -> Result<Loads, String> {
         let (queue, loads) = channel::<Box<dyn FnOnce() + Send>>();
-        crate::data::server_spawn("sync-load", move || {
+        runtime::spawn("sync-load", move || {
             while let Ok(load) = loads.recv() {
                 load();
             }
@@ -194,7 +194,7 @@ impl LinkDriver {
         match self.incoming.take_if(|incoming| incoming.link() == link) {
             Some(Incoming::File { path, file, .. }) => {
                 drop(file);
-                let _ = scrap::remove(&path);
+                let _ = delete::remove(&path);
             }
             Some(Incoming::Memory { loaded, .. }) => {
                 if let Some(tables) = loaded.and_then(|loaded| loaded.beside) {
@@ -242,7 +242,7 @@ impl LinkDriver {
                 drop(file);
                 self.note_load_begins(node, total, false);
                 if !self.give_up_own_data(node, link) {
-                    let _ = scrap::remove(&path);
+                    let _ = delete::remove(&path);
                     return self.note_load_ended(node);
                 }
                 say("Flushing old data");
@@ -320,7 +320,7 @@ impl LinkDriver {
         node.data_set_emptied();
         drop(held);
         node.end_all_waits();
-        node.host().free(Vec::new(), old);
+        node.free(Vec::new(), old);
         say("Discarding old DB in background");
         Ok(())
     }
@@ -449,7 +449,7 @@ impl LinkDriver {
 
 fn discard(node: &Node, tables: Vec<DbStripe>) {
     say("Discarding temporary DB in background");
-    node.host().free(Vec::new(), tables);
+    node.free(Vec::new(), tables);
 }
 
 /// Loads into tables of their own.
@@ -476,7 +476,7 @@ fn replace_data(
     let old = load::take_all(node);
     node.end_all_waits();
     match node.settings().config.replica_lazy_flush {
-        true => node.host().free(Vec::new(), old),
+        true => node.free(Vec::new(), old),
         // First, so that old and new data are never in memory together. Clients are answered meanwhile.
         false => crate::data::cron::free_tables(old),
     }
@@ -501,14 +501,14 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
             os::thread::sleep(os::time::Duration::from_millis(1));
         }
         if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
-            scrap::replace(&temp, path)?;
-            return scrap::remove(path);
+            delete::replace(&temp, path)?;
+            return delete::remove(path);
         }
         let file = File::open(&temp)?;
         file.sync_all()?;
         // What was not on disk yet when it was read.
         os::sys::uncache(&file, file.metadata()?.len());
-        scrap::replace(&temp, path)
+        delete::replace(&temp, path)
     };
     if let Ok(data) = &mut loaded
         && let Err(error) = keep()
@@ -525,6 +525,6 @@ fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
         let state = node.persistence();
         state.settle_flushes(state.save_start());
     }
-    let _ = scrap::remove(&temp);
+    let _ = delete::remove(&temp);
     loaded
 }

@@ -246,7 +246,7 @@ fn by_file(
             let mut fan_out = FanOut { node: &node, readers: vec![reader], is_in_pass: false };
             fan_out.send_file(file).unwrap_or_else(|error| end_sending(&node, conn, &error));
         };
-        if let Err(error) = crate::data::server_spawn("send-rdb", send) {
+        if let Err(error) = runtime::spawn("send-rdb", send) {
             end_sending(&shared.node, conn, &io::Error::other(error));
         }
     }

@@ -6,8 +6,8 @@
 
 use super::aside::Aside;
 use super::compress::Compressor;
-use super::crew::{Crew, beside, spare_cores};
 use super::note_lock;
+use super::pool::{Pool, beside, spare_cores};
 use super::sink::{Flow, PassSink};
 use crate::data::breaks::Breaks;
 use crate::log::NOTICE;
@@ -79,26 +79,26 @@ pub fn walk(
         begun: now,
         reported: now,
     };
-    let result = beside(node, helpers, STEP_BYTES, |crew| walk.all_stripes(crew));
+    let result = beside(node, helpers, STEP_BYTES, |pool| walk.all_stripes(pool));
     let result = result.and_then(|()| walk.finish());
     state.end_pass(walk.aside.held_max);
     result
 }
 
 impl Walk<'_> {
-    fn all_stripes(&mut self, crew: &Crew<'_>) -> io::Result<()> {
+    fn all_stripes(&mut self, pool: &Pool<'_>) -> io::Result<()> {
         let mut keys = vec![0; self.node.keyspace().stripes()];
-        while let Some(stripe) = crew.next_stripe() {
+        while let Some(stripe) = pool.next_stripe() {
             while self.step(stripe, &mut keys)? == PassProgress::More {
-                self.take_from(crew, &mut keys)?;
+                self.take_from(pool, &mut keys)?;
             }
-            // Its rest never comes, and until then nothing would be taken from the crew.
+            // Its rest never comes, and until then nothing would be taken from the pool.
             if self.in_value {
                 return Err(io::Error::other(LOST));
             }
         }
-        while crew.wait() {
-            self.take_from(crew, &mut keys)?;
+        while pool.wait() {
+            self.take_from(pool, &mut keys)?;
             self.breathe()?;
         }
         // All that is left, with the values that are written in parts.
@@ -121,9 +121,9 @@ impl Walk<'_> {
     }
 
     /// Writes what others have encoded, unless a value is being written in parts.
-    fn take_from(&mut self, crew: &Crew<'_>, keys: &mut [u64]) -> io::Result<()> {
+    fn take_from(&mut self, pool: &Pool<'_>, keys: &mut [u64]) -> io::Result<()> {
         while !self.in_value
-            && let Some(batch) = crew.take()
+            && let Some(batch) = pool.take()
         {
             keys[batch.stripe] = batch.keys;
             for handed in batch.out {

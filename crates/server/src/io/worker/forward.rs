@@ -223,7 +223,7 @@ struct Far {
 impl Far {
     fn connect(shared: &Shared, host: &str, port: u16) -> std::io::Result<Far> {
         let config = &shared.node.shared_settings().config;
-        let source = crate::io::courier::source_address(shared)?;
+        let source = crate::io::migrate::source_address(shared)?;
         let mut stream = Stream::connect_from(source, os::net::resolve(host, port)?, CONNECT)?;
         if config.tls_replication {
             stream.start_tls(shared.tls.connect(host)?)?;

@@ -82,7 +82,7 @@ struct Arrived {
 }
 
 impl Round {
-    /// An empty round with room for what it will hold.
+    /// An empty round with space for what it will hold.
     pub(super) fn new() -> Round {
         Round { bytes: vec![0; 2 * READ_BYTES], ..Round::default() }
     }
@@ -194,10 +194,10 @@ impl EventLoop {
     /// Reads behind the part of a request that has arrived already, and runs what is whole.
     fn read_to_conn(&mut self, at: usize) {
         let Some(conn) = self.conns.get_mut(at) else { return };
-        let (result, room) = read_into(conn);
+        let (result, space) = read_into(conn);
         let Some(read) = self.note_read(at, result) else { return };
         let keep = self.run_input(at);
-        self.after_read(at, keep, read == room);
+        self.after_read(at, keep, read == space);
     }
 
     /// Runs what is in a connection's own buffer. False if the connection has to be closed at once.
@@ -559,7 +559,7 @@ fn is_too_long(node: &Node, worker: &Worker, conn: &Conn, bytes: &[u8]) -> bool 
 
 const HTTP_WARNING: &str = "Possible SECURITY ATTACK detected. It looks like somebody is sending POST or Host: commands to Redis. This is likely due to an attacker attempting to use Cross Protocol Scripting to compromise your Redis instance. Connection aborted.";
 
-/// Reads behind the bytes that the connection has already; returns how much room there was.
+/// Reads behind the bytes that the connection has already; returns how much space there was.
 fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
     if conn.input_start > conn.input.len() / 4 {
         conn.input.drain(..conn.input_start);
@@ -567,13 +567,13 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
     }
     let have = conn.input.len();
     conn.decoder.make_room(&mut conn.input, conn.input_start, READ_BYTES);
-    // Room is filled with zeros first, however little comes.
-    let room = (conn.input.capacity() - have).min(8 * READ_BYTES);
-    conn.input.resize(have + room, 0);
+    // Space is filled with zeros first, however little comes.
+    let space = (conn.input.capacity() - have).min(8 * READ_BYTES);
+    conn.input.resize(have + space, 0);
     let result = conn.stream.read(&mut conn.input[have..]);
     let read = *result.as_ref().unwrap_or(&0);
     conn.input.truncate(have + read);
-    (result, room)
+    (result, space)
 }
 
 fn bytes_of(args: &Args<'_>) -> usize {

@@ -52,17 +52,17 @@ impl Standby {
     }
 
     /// The life of a worker thread: it serves the loop whenever it has it.
-    pub(super) fn run(self: &Arc<Self>, mut first: Option<Box<EventLoop>>) -> ! {
+    pub(super) fn run(self: &Arc<Self>, mut first: Option<Box<EventLoop>>) {
         sys::ask_for_slices_of(300);
         sys::ask_for_exact_timers();
         sys::large_signal_stack();
         let mut events = Events::with_capacity(1024);
-        loop {
+        while !runtime::has_ended() {
             self.serve(first.take().unwrap_or_else(|| self.wait_for_loop()), &mut events);
         }
     }
 
-    /// Returns when another thread has taken the loop over.
+    /// Returns when another thread has taken the loop over, or the instance has ended.
     fn serve(self: &Arc<Self>, mut event_loop: Box<EventLoop>, events: &mut Events) {
         let (node, index) = (event_loop.node(), event_loop.worker.index);
         crate::crash::this_is_worker(index);
@@ -87,6 +87,9 @@ impl Standby {
                 event_loop.finish_job(job, false);
             }
             event_loop.end_turn(events);
+            if event_loop.shared.instance.has_ended() {
+                return event_loop.shared.listening.end();
+            }
             event_loop.begin_turn(events);
             // After the turn has emptied the mailbox, so that no wakeup is lost.
             if event_loop.parking.has_jobs() {
@@ -103,7 +106,7 @@ impl Standby {
         state.serial += 1;
         if state.idle == 0 {
             let this = Arc::clone(self);
-            match crate::data::server_spawn("worker", move || this.run(None)) {
+            match runtime::spawn("worker", move || this.run(None)) {
                 Ok(()) => state.idle += 1,
                 // The job still runs, but the other connections wait for it.
                 Err(why) => crate::log::write(crate::log::WARNING, &why),

@@ -54,14 +54,14 @@ struct State {
 }
 
 /// Those who help.
-pub struct Crew<'a> {
+pub struct Pool<'a> {
     node: &'a Node,
     step_bytes: usize,
     state: Mutex<State>,
     /// Something waits, or nothing more comes.
     news: Condvar,
     /// Less waits than may.
-    room: Condvar,
+    space: Condvar,
 }
 
 /// How many threads may help a snapshot with one kind of work.
@@ -74,40 +74,40 @@ pub fn beside<R>(
     node: &Node,
     hands: usize,
     step_bytes: usize,
-    write: impl FnOnce(&Crew<'_>) -> R,
+    write: impl FnOnce(&Pool<'_>) -> R,
 ) -> R {
     let stripes = 0..node.keyspace().stripes();
     let state = State { stripes, waiting: VecDeque::new(), at_work: 0, ended: false };
-    let (news, room) = (Condvar::new(), Condvar::new());
-    let crew = Crew { node, step_bytes, state: Mutex::new(state), news, room };
+    let (news, space) = (Condvar::new(), Condvar::new());
+    let pool = Pool { node, step_bytes, state: Mutex::new(state), news, space };
     if hands == 0 {
-        return write(&crew);
+        return write(&pool);
     }
     scope(|scope| {
-        let crew = &crew;
-        let _end = End(crew);
+        let pool = &pool;
+        let _end = End(pool);
         for _ in 0..hands {
-            crew.lock().at_work += 1;
+            pool.lock().at_work += 1;
             let hand = Builder::new().name("snapshot".into());
-            if hand.spawn_scoped(scope, || crew.help()).is_err() {
-                crew.lock().at_work -= 1;
+            if hand.spawn_scoped(scope, || pool.help()).is_err() {
+                pool.lock().at_work -= 1;
             }
         }
-        write(crew)
+        write(pool)
     })
 }
 
 /// Sends the hands home, however `write` ends.
-struct End<'a>(&'a Crew<'a>);
+struct End<'a>(&'a Pool<'a>);
 
 impl Drop for End<'_> {
     fn drop(&mut self) {
         self.0.lock().ended = true;
-        self.0.room.notify_all();
+        self.0.space.notify_all();
     }
 }
 
-impl Crew<'_> {
+impl Pool<'_> {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -121,7 +121,7 @@ impl Crew<'_> {
     pub fn take(&self) -> Option<Batch> {
         let batch = self.lock().waiting.pop_front();
         if batch.is_some() {
-            self.room.notify_one();
+            self.space.notify_one();
         }
         batch
     }
@@ -164,7 +164,7 @@ impl Crew<'_> {
             let bytes: usize = state.waiting.iter().map(Batch::bytes).sum();
             (state.waiting.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX) && !state.ended
         };
-        let state = self.room.wait_while(self.lock(), full);
+        let state = self.space.wait_while(self.lock(), full);
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
         if state.ended {
             state.stripes = 0..0;

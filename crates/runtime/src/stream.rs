@@ -97,7 +97,7 @@ impl Stream {
         }
     }
 
-    /// True while both sides still have to prove themselves.
+    /// True until the TLS handshake is complete.
     #[inline]
     pub fn is_handshaking(&self) -> bool {
         match self {
@@ -106,11 +106,17 @@ impl Stream {
         }
     }
 
-    /// Says farewell, where the protocol has a word for it.
-    pub fn say_farewell(&mut self) {
+    /// Tells a TLS peer that nothing more comes.
+    pub fn send_close_notify(&mut self) {
         if let Stream::Tls(stream) = self {
             stream.channel.close(&mut stream.tcp);
         }
+    }
+
+    /// Whether it is encrypted.
+    #[inline]
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Stream::Tls(_))
     }
 
     /// The TCP socket, if it is one.

@@ -87,16 +87,17 @@ type Target = (String, u16);
 
 /// The ways to the threads.
 #[derive(Default)]
-pub struct Couriers {
+pub struct MigrateClients {
     queues: Mutex<BTreeMap<Target, Sender<Errand>>>,
 }
 
-impl Couriers {
+impl MigrateClients {
     /// Sends a parcel; `back` is told what has become of it, on another thread.
     pub fn send(shared: &Arc<Shared>, parcel: Parcel, back: Back) {
         let target = (parcel.host.clone(), parcel.port);
         let errand = Errand { parcel, back: Some(back) };
-        let mut queues = shared.couriers.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues =
+            shared.migrate_clients.queues.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(queue) = queues.get(&target) {
             // A thread ends only after it has left the table.
             let _ = queue.send(errand);
@@ -104,10 +105,10 @@ impl Couriers {
         }
         let (queue, errands) = channel();
         let _ = queue.send(errand);
-        let courier =
-            Courier { shared: Arc::clone(shared), target: target.clone(), connection: None };
+        let client =
+            MigrateClient { shared: Arc::clone(shared), target: target.clone(), connection: None };
         let spawned =
-            os::thread::Builder::new().name("courier".into()).spawn(move || courier.run(&errands));
+            os::thread::Builder::new().name("migrate".into()).spawn(move || client.run(&errands));
         // Without a thread the errand is dropped, and answered by that.
         if spawned.is_ok() {
             queues.insert(target, queue);
@@ -116,19 +117,19 @@ impl Couriers {
 }
 
 /// One thread.
-struct Courier {
+struct MigrateClient {
     shared: Arc<Shared>,
     target: Target,
     connection: Option<Connection>,
 }
 
-impl Courier {
+impl MigrateClient {
     fn run(mut self, errands: &Receiver<Errand>) {
         loop {
             let errand = match errands.recv_timeout(IDLE) {
                 Ok(errand) => errand,
                 Err(_) => {
-                    let queues = &self.shared.couriers.queues;
+                    let queues = &self.shared.migrate_clients.queues;
                     let mut queues = queues.lock().unwrap_or_else(PoisonError::into_inner);
                     match errands.try_recv() {
                         // It came at the last moment.

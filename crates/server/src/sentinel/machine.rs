@@ -69,7 +69,7 @@ struct Beside {
 }
 
 /// The machine with what belongs to it.
-pub struct Brain {
+pub struct SharedMachine {
     inner: Mutex<Inner>,
     node: Arc<Node>,
     waker: Arc<Waker>,
@@ -82,13 +82,13 @@ pub fn machine_time(now: node::Now) -> Now {
     Now { mono: now.mono(), unix: now.unix() }
 }
 
-impl Brain {
+impl SharedMachine {
     /// A machine whose driver is woken by `waker`.
-    pub fn new(machine: Sentinel, node: Arc<Node>, waker: Arc<Waker>) -> Brain {
+    pub fn new(machine: Sentinel, node: Arc<Node>, waker: Arc<Waker>) -> SharedMachine {
         let (outputs, held, askers) = (VecDeque::new(), Vec::new(), Vec::new());
         let mut inner = Inner { machine, outputs, held, askers, last_ticket: 0 };
         inner.collect();
-        Brain { inner: Mutex::new(inner), node, waker, at_start: OnceLock::new() }
+        SharedMachine { inner: Mutex::new(inner), node, waker, at_start: OnceLock::new() }
     }
 
     /// The node has the users of the configuration file; call it once, at start.
@@ -168,7 +168,7 @@ impl Brain {
         self.answer_askers(&mut inner, now);
     }
 
-    /// When [`Brain::timeout`] is due.
+    /// When [`SharedMachine::timeout`] is due.
     pub fn next_timeout(&self) -> MonoMs {
         let inner = self.lock();
         let askers = inner.askers.iter().map(|asker| asker.until);
@@ -362,74 +362,67 @@ impl Brain {
     }
 }
 
-/// What the node asks. Weak, because the brain owns the node: a simulation has to free both.
-pub struct Mode(pub Weak<Brain>);
+/// What the node asks. Weak, because the machine owns the node: a simulation has to free both.
+pub struct Mode(pub Weak<SharedMachine>);
 
 impl Mode {
-    fn brain(&self) -> Arc<Brain> {
+    fn machine(&self) -> Arc<SharedMachine> {
         self.0.upgrade().expect("retained until the process ends")
     }
 }
 
 impl SentinelMode for Mode {
     fn command(&self, client: &ClientInfo, args: &Args<'_>, reply: &mut Reply) -> Option<u64> {
-        self.brain().command(client, args, reply)
+        self.machine().command(client, args, reply)
     }
 
     fn info(&self, client: &ClientInfo, names: &[&[u8]], sections: &[(&str, String)]) -> String {
-        let view = self.brain().node.view_of(client);
-        self.brain().lock().machine.info(view.as_deref(), names, sections)
+        let view = self.machine().node.view_of(client);
+        self.machine().lock().machine.info(view.as_deref(), names, sections)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Brain, Mode, machine_time};
-    use crate::data::config_file::ConfigFile;
-    use crate::data::host::ProcessHost;
-    use crate::sentinel::host::{Ending, SentinelHost};
+    use super::{Mode, SharedMachine, machine_time};
+    use crate::sentinel::control::Control;
+    use crate::sentinel::driver::Inbox;
     use config::Config;
     use node::{ClientInfo, Host, Mailbox, Message, SentinelMode};
     use os::mio::{Poll, Token, Waker};
-    use os::time::Instant;
     use resp::{OwnedArgs, Protocol, Reply};
     use sentinel::{Input, Output, PersistToken, SentinelConf};
     use std::sync::Arc;
 
     const CLIENT: u64 = 5;
 
-    fn brain() -> Arc<Brain> {
+    fn machine() -> Arc<SharedMachine> {
         let poll = Poll::new().expect("epoll");
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("eventfd"));
         let config = Config::default();
-        let tools = crate::sentinel::tools(
-            ConfigFile::new(None, Default::default(), false),
-            &waker,
-            Instant::now(),
-        );
-        let disk = crate::io::disk::Disk::new("unused".into());
-        let ending = Ending::new(disk, (os::mpsc::channel().0, Arc::clone(&waker)), &config);
-        let host = SentinelHost::new(ProcessHost(Arc::new(tools)), Arc::new(ending));
+        let disk = runtime::state_file::Writer::new("unused".into());
+        let control = Control::new(disk, Inbox(os::mpsc::channel().0, Arc::clone(&waker)));
+        let host = Arc::new(crate::system::System::new(String::new()));
         let text =
             format!("sentinel myid {}\nsentinel monitor mymaster 127.0.0.1 1 2\n", "b".repeat(40));
         let conf = SentinelConf::parse(text.as_bytes()).expect("a good file");
         let options = crate::sentinel::machine_options(&config);
         let machine = sentinel::Sentinel::new(machine_time(host.now()), conf, options);
-        let node = crate::sentinel::node(&config, Mailbox::new(Box::new(|| {})), Box::new(host));
-        Arc::new(Brain::new(machine, Arc::new(node), waker))
+        let node = crate::sentinel::node(&config, Mailbox::new(Box::new(|| {})), host, control);
+        Arc::new(SharedMachine::new(machine, Arc::new(node), waker))
     }
 
-    fn ask(brain: &Arc<Brain>, words: &[&str]) -> (Option<u64>, String) {
+    fn ask(machine: &Arc<SharedMachine>, words: &[&str]) -> (Option<u64>, String) {
         let client =
             ClientInfo::new(CLIENT, 0, "127.0.0.1:9".into(), "127.0.0.1:1".into(), 9, false, 0);
         let mut reply = Reply::new(Protocol::Resp2);
         let args = OwnedArgs::from_parts(words);
-        let ticket = Mode(Arc::downgrade(brain)).command(&client, &args.as_args(), &mut reply);
+        let ticket = Mode(Arc::downgrade(machine)).command(&client, &args.as_args(), &mut reply);
         (ticket, String::from_utf8_lossy(reply.bytes()).into_owned())
     }
 
-    fn last_token(brain: &Brain) -> PersistToken {
-        let outputs = std::iter::from_fn(|| brain.next_output());
+    fn last_token(machine: &SharedMachine) -> PersistToken {
+        let outputs = std::iter::from_fn(|| machine.next_output());
         let tokens = outputs.filter_map(|output| match output {
             Output::Persist { token, .. } => Some(token),
             _ => None,
@@ -437,8 +430,8 @@ mod tests {
         tokens.last().expect("something was to be written")
     }
 
-    fn answers(brain: &Brain) -> Vec<(u64, String)> {
-        let messages = brain.node.mailbox(0).take().into_iter();
+    fn answers(machine: &SharedMachine) -> Vec<(u64, String)> {
+        let messages = machine.node.mailbox(0).take().into_iter();
         messages
             .filter_map(|message| match message {
                 Message::Unblock { client: CLIENT, ticket, bytes, .. } => {
@@ -451,52 +444,52 @@ mod tests {
 
     #[test]
     fn a_plain_question_is_answered_at_once() {
-        let brain = brain();
-        let (ticket, text) = ask(&brain, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+        let machine = machine();
+        let (ticket, text) = ask(&machine, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
         assert_eq!((ticket, text.as_str()), (None, "*2\r\n$9\r\n127.0.0.1\r\n$1\r\n1\r\n"));
     }
 
     #[test]
     fn a_promise_waits_for_its_own_state_of_the_disk() {
-        let brain = brain();
-        let first = last_token(&brain);
-        let (ticket, text) = ask(&brain, &["SENTINEL", "SET", "mymaster", "quorum", "1"]);
+        let machine = machine();
+        let first = last_token(&machine);
+        let (ticket, text) = ask(&machine, &["SENTINEL", "SET", "mymaster", "quorum", "1"]);
         let ticket = ticket.expect("it has to be kept first");
         assert_eq!(text, "", "nothing is said before");
-        brain.input(Input::Persisted { token: first });
-        assert!(answers(&brain).is_empty(), "an older state does not hold it");
-        brain.input(Input::Persisted { token: last_token(&brain) });
-        assert_eq!(answers(&brain), [(ticket, "+OK\r\n".to_string())]);
+        machine.input(Input::Persisted { token: first });
+        assert!(answers(&machine).is_empty(), "an older state does not hold it");
+        machine.input(Input::Persisted { token: last_token(&machine) });
+        assert_eq!(answers(&machine), [(ticket, "+OK\r\n".to_string())]);
     }
 
     #[test]
     fn the_log_level_goes_into_the_file_once_it_has_changed() {
-        let brain = brain();
-        brain.users_loaded();
+        let machine = machine();
+        machine.users_loaded();
         let old = b"port 1\nloglevel notice # by default\n".to_vec();
-        assert_eq!(brain.with_rest(old.clone()), old);
-        let _ = ask(&brain, &["SENTINEL", "CONFIG", "SET", "loglevel", "verbose"]);
-        assert_eq!(brain.with_rest(old.clone()), b"port 1\nloglevel verbose\n");
-        let _ = ask(&brain, &["SENTINEL", "CONFIG", "SET", "loglevel", "notice"]);
-        assert_eq!(brain.with_rest(old.clone()), old);
+        assert_eq!(machine.with_rest(old.clone()), old);
+        let _ = ask(&machine, &["SENTINEL", "CONFIG", "SET", "loglevel", "verbose"]);
+        assert_eq!(machine.with_rest(old.clone()), b"port 1\nloglevel verbose\n");
+        let _ = ask(&machine, &["SENTINEL", "CONFIG", "SET", "loglevel", "notice"]);
+        assert_eq!(machine.with_rest(old.clone()), old);
     }
 
     #[test]
     fn a_disk_that_fails_is_told_to_operators_and_keeps_votes_back() {
-        let brain = brain();
-        let (operator, _) = ask(&brain, &["SENTINEL", "FLUSHCONFIG"]);
+        let machine = machine();
+        let (operator, _) = ask(&machine, &["SENTINEL", "FLUSHCONFIG"]);
         let runid = "a".repeat(40);
         let vote = ["SENTINEL", "IS-MASTER-DOWN-BY-ADDR", "127.0.0.1", "1", "7", &runid];
-        let (voter, _) = ask(&brain, &vote);
+        let (voter, _) = ask(&machine, &vote);
         let voter = voter.expect("a vote reaches the disk before the wire");
-        let token = last_token(&brain);
-        brain.input(Input::PersistFailed { token, error: "No space left on device" });
-        let told = answers(&brain);
+        let token = last_token(&machine);
+        machine.input(Input::PersistFailed { token, error: "No space left on device" });
+        let told = answers(&machine);
         assert_eq!(told.len(), 1);
         assert_eq!(Some(told[0].0), operator);
         assert!(told[0].1.starts_with("-ERR Failed to save config file"), "{told:?}");
-        brain.input(Input::Persisted { token });
-        let told = answers(&brain);
+        machine.input(Input::Persisted { token });
+        let told = answers(&machine);
         assert_eq!(told.len(), 1);
         assert_eq!(told[0].0, voter);
         assert!(told[0].1.contains(&runid), "{told:?}");

@@ -1,15 +1,35 @@
-//! Connections between nodes, by numbers that their driver gives them: opening, reading, writing, and how
-//! they ended, in the words of the room `sentinel`. Used by the drivers of a sentinel and of a cluster's bus.
+//! Non-blocking connections between servers, under numbers that the driver gives them. A sentinel and the cluster bus use them.
 
-use crate::io::stream::Stream;
-use crate::io::worker::Shared;
+use crate::stream::Stream;
+use crate::tls::Tls;
 use os::mio::net::TcpStream;
 use os::mio::{Registry, Token};
-use sentinel::{CloseReason, ConnectError};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+
+/// How a connection ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseReason {
+    /// The peer closed it.
+    Fin,
+    /// The peer reset it.
+    Reset,
+    /// A timeout, a TLS failure or a local error.
+    Error,
+}
+
+/// Why a connection could not be opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectError {
+    /// Nothing listens at the address.
+    Refused,
+    /// There was no answer.
+    TimedOut,
+    /// There is no route, or something else failed.
+    Unreachable,
+}
 
 /// What one look at a connection has brought.
 pub enum Seen {
@@ -41,7 +61,7 @@ struct Link {
 pub struct Links {
     open: BTreeMap<u64, Link>,
     /// Where the settings of encrypted links are, if new ones are to be encrypted.
-    encrypted: Option<Arc<Shared>>,
+    encrypted: Option<Arc<Tls>>,
     /// What was said last of the handshakes that fail with each address: once is enough.
     complaints: BTreeMap<SocketAddr, String>,
 }
@@ -61,12 +81,12 @@ pub fn conn_of(token: Token) -> u64 {
 
 impl Links {
     /// Links that are encrypted, with the settings of `encrypted`, or not.
-    pub fn new(encrypted: Option<Arc<Shared>>) -> Links {
+    pub fn new(encrypted: Option<Arc<Tls>>) -> Links {
         Links { encrypted, ..Links::default() }
     }
 
     /// New links are encrypted, with these settings, or not.
-    pub fn encrypt(&mut self, encrypted: Option<Arc<Shared>>) {
+    pub fn encrypt(&mut self, encrypted: Option<Arc<Tls>>) {
         self.encrypted = encrypted;
     }
 
@@ -82,7 +102,7 @@ impl Links {
         tcp.set_nodelay(true)?;
         let mut stream = match &self.encrypted {
             None => Stream::Tcp(tcp),
-            Some(shared) => Stream::tls(tcp, shared.tls.accept()?),
+            Some(tls) => Stream::tls(tcp, tls.accept()?),
         };
         stream.register(registry, token_of(conn))?;
         // Every attempt comes from another port, and would be logged anew.
@@ -111,7 +131,7 @@ impl Links {
         let tcp = TcpStream::connect_from(addr, source).map_err(|error| connect_error(&error))?;
         let mut stream = match &self.encrypted {
             None => Stream::Tcp(tcp),
-            Some(shared) => match shared.tls.connect(&addr.ip().to_string()) {
+            Some(tls) => match tls.connect(&addr.ip().to_string()) {
                 Ok(channel) => Stream::tls(tcp, channel),
                 Err(_) => return Err(ConnectError::Unreachable),
             },
@@ -130,13 +150,13 @@ impl Links {
     pub fn close(&mut self, registry: &Registry, conn: u64) {
         if let Some(mut link) = self.open.remove(&conn) {
             if !link.connecting {
-                link.stream.say_farewell();
+                link.stream.send_close_notify();
             }
             link.stream.deregister(registry);
         }
     }
 
-    /// Sends bytes behind those that wait. True if the connection was found broken, and has to be
+    /// Sends bytes after those that wait. True if the connection was found broken, and has to be
     /// looked at.
     pub fn send(&mut self, conn: u64, bytes: &[u8]) -> bool {
         let Some(link) = self.open.get_mut(&conn) else { return false };
@@ -177,7 +197,10 @@ impl Links {
         }
         let line = match addr.port() {
             0 => format!("TLS connection from {} failed: {why}", addr.ip()),
-            _ => format!("TLS connection to {} failed: {why}", crate::io::addr::show(addr)),
+            _ => format!(
+                "TLS connection to {} failed: {why}",
+                SocketAddr::new(addr.ip().to_canonical(), addr.port())
+            ),
         };
         crate::log::write(crate::log::WARNING, &line);
         if self.complaints.len() < COMPLAINTS_MAX {
@@ -204,7 +227,7 @@ impl Link {
         match tcp.peer_addr().and_then(|_| tcp.local_addr()) {
             Ok(local) => {
                 self.connecting = false;
-                Seen::Connected(crate::io::addr::plain_ip(local.ip()))
+                Seen::Connected(local.ip().to_canonical())
             }
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotConnected | ErrorKind::InvalidInput) =>
@@ -289,9 +312,8 @@ fn close_reason(error: &io::Error) -> CloseReason {
 #[allow(clippy::disallowed_types, clippy::disallowed_methods)] // These tests use the real system.
 #[cfg(test)]
 mod tests {
-    use super::{Links, Seen, conn_of};
+    use super::{CloseReason, ConnectError, Links, Seen, conn_of};
     use os::mio::{Events, Poll};
-    use sentinel::{CloseReason, ConnectError};
     use std::io::{Read, Write};
     use std::net::{SocketAddr, TcpListener};
     use std::time::{Duration, Instant};

@@ -5,7 +5,6 @@
 //! Source: redis 7.0 `server.c:serverLogRaw`, RFC 3164 section 4.1.
 
 use super::month;
-use config::SyslogFacility;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
@@ -24,13 +23,8 @@ pub struct SystemLog {
 
 impl SystemLog {
     /// Lines will say that they are from `ident`.
-    pub fn new(daemon: &str, ident: &str, facility: SyslogFacility) -> SystemLog {
-        SystemLog {
-            daemon: daemon.into(),
-            ident: ident.into(),
-            facility: number(facility),
-            socket: None,
-        }
+    pub fn new(daemon: &str, ident: &str, facility: u8) -> SystemLog {
+        SystemLog { daemon: daemon.into(), ident: ident.into(), facility, socket: None }
     }
 
     /// Sends a line of one of our levels, said at this Unix second.
@@ -74,21 +68,6 @@ fn connect(daemon: &std::path::Path) -> std::io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-/// Source: RFC 3164 section 4.1.1.
-fn number(facility: SyslogFacility) -> u8 {
-    match facility {
-        SyslogFacility::User => 1,
-        SyslogFacility::Local0 => 16,
-        SyslogFacility::Local1 => 17,
-        SyslogFacility::Local2 => 18,
-        SyslogFacility::Local3 => 19,
-        SyslogFacility::Local4 => 20,
-        SyslogFacility::Local5 => 21,
-        SyslogFacility::Local6 => 22,
-        SyslogFacility::Local7 => 23,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,7 +84,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("redoubt-syslog-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         let shown = path.to_str().expect("a path");
-        let mut log = SystemLog::new(shown, "redis", SyslogFacility::Local0);
+        let mut log = SystemLog::new(shown, "redis", 16);
         log.send(NOTICE, 0, "to nobody");
         for round in ["first", "second"] {
             let daemon = UnixDatagram::bind(&path).expect("a socket");
@@ -126,7 +105,7 @@ mod tests {
             let line = SystemLog::new(DAEMON, "x", facility).line(level, 1_700_000_000, "text");
             String::from_utf8(line).expect("text")
         };
-        assert!(line(SyslogFacility::User, DEBUG).starts_with("<15>Nov 1"));
-        assert!(line(SyslogFacility::Local7, WARNING).starts_with("<188>Nov 1"));
+        assert!(line(1, DEBUG).starts_with("<15>Nov 1"));
+        assert!(line(23, WARNING).starts_with("<188>Nov 1"));
     }
 }

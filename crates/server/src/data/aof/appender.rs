@@ -1,6 +1,6 @@
 //! Writing what the log has for the append-only file.
 //!
-//! There is one pen, and who holds it writes. Under `everysec` and `no` that is mostly the worker
+//! The thread that holds the writer lock, which guards the [`Appender`], writes. Under `everysec` and `no` that is mostly the worker
 //! that has replies to send: a reply leaves when what it tells is in the file, so that a process
 //! that is killed has lost nothing that it has answered. Under `always` it is the file's thread,
 //! which syncs what has collected since its last sync.
@@ -43,7 +43,7 @@ pub struct Upto {
 }
 
 /// The file that grows, and what it has still to get.
-pub struct Pen {
+pub struct Appender {
     node: Arc<Node>,
     part: Option<Part>,
     steps: VecDeque<Step>,
@@ -65,10 +65,10 @@ pub struct Pen {
     spare: Vec<u8>,
 }
 
-impl Pen {
-    /// A pen without a file.
-    pub fn new(node: Arc<Node>) -> Pen {
-        Pen {
+impl Appender {
+    /// An appender without a file.
+    pub fn new(node: Arc<Node>) -> Appender {
+        Appender {
             node,
             part: None,
             steps: VecDeque::new(),
@@ -92,7 +92,7 @@ impl Pen {
         self.told = None;
     }
 
-    /// Takes the room off that was made for further batches.
+    /// Takes the space off that was made for further batches.
     pub fn trim(&mut self) {
         if let Some(part) = &mut self.part {
             // Padding that stays does no harm.
@@ -109,12 +109,12 @@ impl Pen {
         self.node.aof().grow(part.bytes() - before);
     }
 
-    /// The disk has nothing to do until the next writers have come: room that they would soon have to wait for is made now.
+    /// The disk has nothing to do until the next writers have come: space that they would soon have to wait for is made now.
     pub fn use_pause(&mut self) {
         // A sync that fails here must have been for nothing else.
         let Some(part) = self.part.as_mut().filter(|_| self.unsynced.is_none()) else { return };
         self.node.aof().set_busy_since(self.node.role().awake_at().0);
-        part.add_room();
+        part.add_space();
         self.node.aof().set_busy_since(0);
     }
 
@@ -201,7 +201,7 @@ impl Pen {
     }
 
     /// Writes what was taken, up to where a new file begins. True if something was written; what is
-    /// left then is told by [`Pen::is_idle`].
+    /// left then is told by [`Appender::is_idle`].
     pub fn write(&mut self) -> bool {
         let mut wrote = false;
         while let Some(Step::Write { .. }) = self.steps.front() {
@@ -286,7 +286,7 @@ impl Pen {
         self.told = None;
     }
 
-    /// Syncs with the pen in the hand: nobody else writes under `always`.
+    /// Syncs under the writer lock: nobody else writes under `always`.
     fn sync_here(&mut self) -> std::io::Result<()> {
         let Some((file, upto)) = self.to_sync() else { return Ok(()) };
         self.node
@@ -379,7 +379,7 @@ impl Pen {
     pub fn put_away(&mut self) {
         self.node.log().close_file();
         self.close_off();
-        *self = Pen::new(Arc::clone(&self.node));
+        *self = Appender::new(Arc::clone(&self.node));
         self.node.set_aof_error(None);
         self.node.commit().set_written(self.node.log().file_position(), false);
     }

@@ -28,7 +28,7 @@ pub fn replace(new: &Path, path: &Path) -> Result<()> {
     let old = hold(path);
     fs::rename(new, path)?;
     // Until then the name may come back to the old one, which has to be whole.
-    super::snapshot::sync_folder_of(path)?;
+    runtime::state_file::sync_dir_of(path)?;
     old.into_iter().for_each(free);
     Ok(())
 }
@@ -41,7 +41,7 @@ fn hold(path: &Path) -> Option<File> {
 
 fn free(file: File) {
     // Without a thread it is closed here.
-    let _ = super::server_spawn("scrap", move || {
+    let _ = runtime::spawn("delete", move || {
         // A backup may have linked it, or be reading it: then it is just closed.
         if let Some(file) = sys::reopen_if_ours_alone(file) {
             // The close frees what is left.

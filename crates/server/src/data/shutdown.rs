@@ -1,20 +1,17 @@
-//! The end of a data server: SHUTDOWN, SIGTERM, SIGINT.
+//! Carries out the shutdown of a data server, within the deadlines of a [`ShutdownPlan`].
 //!
-//! A thread of its own walks through it, so that no worker waits: replicas get what they lack, for
-//! at most `shutdown-timeout`; then the data set is saved if that is due, with writes held back, so
-//! that the file is what clients and replicas were told; then the process ends. Until the last step
-//! SHUTDOWN ABORT can call it off.
-//!
-//! On SHUTDOWN and SIGTERM a master first tries to hand over (`handover.rs`). On SIGTERM all of it keeps within
-//! [`WHOLE_MS`], for a container engine kills after ten seconds.
+//! It has its own thread, so that no worker waits. A master first looks for a successor (`handover.rs`), and replicas get what they
+//! lack. Then the data is saved while writes are held, so that the file matches what clients and replicas were told. SHUTDOWN ABORT
+//! can cancel it until the last step.
 //!
 //! Source: redis 7.0 `server.c:prepareForShutdown`, `finishShutdown`.
 
 use super::host::Tools;
 use crate::log::{NOTICE, WARNING};
-use config::{Config, ShutdownFlags};
+use config::ShutdownFlags;
 use node::{Node, ShutdownHow};
 use os::time::{Duration, Instant};
+use role::{Cause, ShutdownFacts, ShutdownPlan};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use stdx::MonoMs;
@@ -25,66 +22,56 @@ const LOOK: Duration = Duration::from_millis(10);
 const LAST_BYTES: Duration = Duration::from_millis(200);
 /// Longest time for snapshots in progress to be given up.
 const GIVING_UP: Duration = Duration::from_secs(1);
-/// SIGTERM with `shutdown-handover yes`: how long everything may take, and until when waiting for
-/// others has to be over.
-const WHOLE_MS: u64 = 7500;
-const HAND_OVER_MS: u64 = 4500;
-const WAITING_MS: u64 = 5000;
-/// So long others are waited for even where saving needs all the rest.
-const WAITING_LEAST_MS: u64 = 1500;
 /// How long the disk may take for `nodes.conf`.
 const NODES_CONF_MS: u64 = 1000;
 
-/// Who wants the process to end.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
-    Command,
-    Sigint,
-    Sigterm,
-}
-
-/// Begins to end the process; nothing if that has begun already.
+/// Begins a shutdown; nothing if that has begun already.
 pub fn begin(tools: &Arc<Tools>, how: ShutdownHow) {
-    begin_for(tools, how, By::Command);
+    begin_for(tools, how, Cause::Command);
 }
 
-fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: By) {
+fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: Cause) {
     let node = &tools.shared().node;
     let Some(number) = node.shutdown().begin(how) else { return };
     let thread = Arc::clone(tools);
-    let spawned = super::server_spawn("shutdown", move || end(&thread, number, how, by));
+    let spawned = runtime::spawn("shutdown", move || end(&thread, number, how, by));
     if let Err(why) = spawned {
         crate::log::write(WARNING, &why);
         match by {
-            By::Command => node.cancel_shutdown(number),
+            Cause::Command => node.cancel_shutdown(number),
             // No client waits for the thread of the signals.
-            By::Sigint | By::Sigterm => end(tools, number, how, by),
+            Cause::Interrupt | Cause::Terminate => end(tools, number, how, by),
         }
     }
 }
 
-fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
+fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
     let node = &tools.shared().node;
     // Redis's periodic work is what looks for signals: who has paused it has time for SHUTDOWN ABORT.
-    while by != By::Command && node.is_cron_paused() && node.shutdown().is_wanted(number) {
+    while by != Cause::Command && node.is_cron_paused() && node.shutdown().is_wanted(number) {
         os::thread::sleep(LOOK);
     }
     if !node.shutdown().is_wanted(number) {
         return;
     }
     crate::log::write(WARNING, "User requested shutdown...");
-    super::host::notify_supervisor("STOPPING=1\n");
+    runtime::process::notify_supervisor("STOPPING=1\n");
     let config = node.shared_settings().config.clone();
     let mono = || node.now().mono();
-    let begun = mono();
-    let in_time = by == By::Sigterm && config.shutdown_handover;
-    let timeout = u64::from(config.shutdown_timeout) * 1000;
-    // Handing over and waiting for replicas share one time.
-    let waiting = if in_time { waiting_ms(tools, &config, how) } else { timeout };
+    let saves = how.save.unwrap_or(!config.save.is_empty()) && !config.appendonly;
+    let facts = ShutdownFacts {
+        cause: by,
+        is_immediate: how.now,
+        wants_handover: config.shutdown_handover,
+        timeout_ms: u64::from(config.shutdown_timeout) * 1000,
+        is_obstructed: tools.awaits_first_aof(how) || node.scripts().is_busy(),
+        save_secs: node.persistence().last_bgsave_secs().filter(|_| saves),
+    };
+    let plan = ShutdownPlan::new(mono(), facts);
+    plan.warning().inspect(|text| crate::log::warning(text));
     let mut handed_over = false;
-    if waiting > 0 && may_hand_over(tools, &config, how, by) {
+    if let Some(until) = plan.handover_until() {
         let was_replica = node.is_replica();
-        let until = begun + HAND_OVER_MS.min(waiting);
         node.shutdown_waits_until(until);
         handed_over = super::handover::run(&tools.shared(), number, until) && !was_replica;
         if handed_over {
@@ -95,10 +82,10 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         }
     }
     save_cluster_config(node);
-    let patience = timeout.min(waiting.saturating_sub(mono().since(begun)));
-    // What is saved, and what replicas get, is what clients were told: nothing comes behind it.
-    if node.hold_writes_for_shutdown(number, !how.now && patience > 0) {
-        let until = mono() + patience;
+    let timeout_ms = plan.replicas_ms(mono());
+    // What is saved, and what replicas get, is what clients were told: nothing comes after it.
+    if node.hold_writes_for_shutdown(number, timeout_ms > 0) {
+        let until = mono() + timeout_ms;
         node.shutdown_waits_until(until);
         crate::log::write(NOTICE, "Waiting for replicas before shutting down.");
         while node.shutdown().is_wanted(number) && mono() < until && !node.replicas_have_all(mono())
@@ -112,10 +99,9 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     report_replicas(tools);
     let stopped = super::sync::Stopped::note(node);
     let has_aof = node.aof().state() == node::AofState::On;
-    // What another node has, too, or the append-only file, is not saved at any price.
     let follows = node.is_replica() && node.repl().is_link_up();
-    let is_kept = in_time && (handed_over || node.settings().config.appendonly || follows);
-    if !finish_files(tools, number, how, is_kept.then(|| begun + WHOLE_MS)) {
+    let has_other_copy = handed_over || node.settings().config.appendonly || follows;
+    if !finish_files(tools, number, how, plan.save_until(has_other_copy)) {
         crate::log::write(
             WARNING,
             "Errors trying to shut down the server. Check the logs for more information.",
@@ -124,8 +110,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
         return;
     }
     if !wants_save(tools, how) {
-        let ms = if in_time { (begun + WHOLE_MS).since(mono()) } else { WAITING_MS };
-        save_flush(tools, number, Duration::from_millis(ms.max(1)));
+        save_flush(tools, number, Duration::from_millis(plan.flush_save_ms(mono())));
     }
     if !node.shutdown().forbid_abort(number) {
         return;
@@ -159,40 +144,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: By) {
     }
     tools.shared().listening.end();
     crate::log::write(WARNING, "Redis is now ready to exit, bye bye...");
-    os::process::exit(0);
-}
-
-/// Whether a master tries to give its role away first. Ctrl-C is for all the processes of a terminal, so nobody is left to take it.
-fn may_hand_over(tools: &Tools, config: &Config, how: ShutdownHow, by: By) -> bool {
-    let asked = match by {
-        By::Sigint => false,
-        By::Sigterm => true,
-        // It is going to be refused; or the order to switch would be, with -BUSY.
-        By::Command => !tools.awaits_first_aof(how) && !tools.shared().node.scripts().is_busy(),
-    };
-    asked && config.shutdown_handover && !how.now
-}
-
-/// How long others may be waited for, on SIGTERM: what saving leaves, if it takes as long as the last
-/// time. Who is killed in the midst of it has saved nothing.
-fn waiting_ms(tools: &Tools, config: &Config, how: ShutdownHow) -> u64 {
-    let last = tools.shared().node.persistence().last_bgsave_secs();
-    let saves = how.save.unwrap_or(!config.save.is_empty()) && !config.appendonly;
-    let Some(secs) = last.filter(|&secs| saves && secs > 0) else {
-        return WAITING_MS;
-    };
-    // It was rounded down.
-    let saving = (secs + 1).saturating_mul(1000);
-    if saving > WHOLE_MS {
-        crate::log::write(
-            WARNING,
-            &format!(
-                "Saving took {secs} s the last time. A container engine kills after 10 s unless it is told to wait longer \
-                 (stop_grace_period)."
-            ),
-        );
-    }
-    WHOLE_MS.saturating_sub(saving).clamp(WAITING_LEAST_MS, WAITING_MS)
+    runtime::end(0);
 }
 
 /// Waits for `nodes.conf`, which is written in its own time: the next start must know this node's role and slots.
@@ -226,7 +178,7 @@ fn report_replicas(tools: &Tools) {
     }
 }
 
-/// Brings the append-only file and the RDB into their last state. False: the process must not end.
+/// Brings the append-only file and the RDB into their last state. False: the server must stay up.
 fn finish_files(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let shared = tools.shared();
     let aof = shared.node.aof();
@@ -247,7 +199,7 @@ fn wants_save(tools: &Tools, how: ShutdownHow) -> bool {
     how.save.unwrap_or(!tools.shared().node.settings().config.save.is_empty())
 }
 
-/// Saves if that is due. False: the process must not end.
+/// Saves if that is due. False: the server must stay up.
 fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> bool {
     let node = &tools.shared().node;
     // What is half loaded must not replace the file that it comes from.
@@ -256,7 +208,7 @@ fn save(tools: &Tools, number: u64, how: ShutdownHow, until: Option<MonoMs>) -> 
         return true;
     }
     crate::log::write(NOTICE, "Saving the final RDB snapshot before exiting.");
-    super::host::notify_supervisor("STATUS=Saving the final RDB snapshot\n");
+    runtime::process::notify_supervisor("STATUS=Saving the final RDB snapshot\n");
     let left = until.map(|until| {
         let left = until.since(node.now().mono());
         Duration::from_millis(left.max(1))
@@ -303,43 +255,24 @@ fn save_flush(tools: &Tools, number: u64, limit: Duration) {
     }
 }
 
-/// SIGTERM and SIGINT end the server in an orderly way; a second SIGINT ends it at once.
-pub fn spawn_signals(tools: &Arc<Tools>) -> Result<(), String> {
-    use os::signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGPIPE, SIGTERM, SIGXFSZ};
-    // The last one would end the process where a file outgrows `ulimit -f`: that is a full disk like any other.
-    let caught = [SIGTERM, SIGINT, SIGHUP, SIGPIPE, SIGALRM, SIGXFSZ];
-    let mut signals = os::signal_hook::iterator::Signals::new(caught)
-        .map_err(|error| format!("signals: {error}"))?;
-    let tools = Arc::clone(tools);
-    super::server_spawn("signals", move || {
-        for signal in signals.forever() {
-            let node = &tools.shared().node;
-            let config = node.shared_settings().config.clone();
-            let (name, by, flags) = match signal {
-                SIGTERM => ("SIGTERM", By::Sigterm, config.shutdown_on_sigterm),
-                SIGINT => ("SIGINT", By::Sigint, config.shutdown_on_sigint),
-                SIGALRM => {
-                    // Redis shows by it what it is doing, and goes on.
-                    crate::log::write(WARNING, "Received SIGALRM: stack traces are not supported");
-                    continue;
-                }
-                _ => continue,
-            };
-            if signal == SIGINT && node.shutdown().is_running() {
-                crate::log::write(WARNING, "You insist... exiting now.");
-                let _ = os::fs::remove_file(super::snapshot::temp_file());
-                os::process::exit(1);
-            }
-            crate::log::write(WARNING, &format!("Received {name} scheduling shutdown..."));
-            if node.persistence().is_loading() {
-                crate::log::write(
-                    WARNING,
-                    "Received shutdown signal during loading, scheduling shutdown.",
-                );
-            }
-            begin_for(&tools, how_of(flags), by);
+/// SIGTERM and SIGINT begin a shutdown. A second SIGINT ends the server at once.
+pub fn on_signal(tools: &Arc<Tools>, by: Cause) {
+    let node = &tools.shared().node;
+    let config = &node.shared_settings().config;
+    let (name, flags) = match by {
+        Cause::Interrupt if node.shutdown().is_running() => {
+            crate::log::write(WARNING, "You insist... exiting now.");
+            let _ = os::fs::remove_file(super::snapshot::temp_file());
+            return runtime::end(1);
         }
-    })
+        Cause::Interrupt => ("SIGINT", config.shutdown_on_sigint),
+        _ => ("SIGTERM", config.shutdown_on_sigterm),
+    };
+    crate::log::write(WARNING, &format!("Received {name} scheduling shutdown..."));
+    if node.persistence().is_loading() {
+        crate::log::write(WARNING, "Received shutdown signal during loading, scheduling shutdown.");
+    }
+    begin_for(tools, how_of(flags), by);
 }
 
 fn how_of(flags: ShutdownFlags) -> ShutdownHow {

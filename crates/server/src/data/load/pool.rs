@@ -78,7 +78,7 @@ struct State {
     failed: Option<String>,
 }
 
-struct Crew<'a> {
+struct Pool<'a> {
     keyspace: &'a Keyspace,
     state: Mutex<State>,
     /// Something waits, or nothing more comes.
@@ -88,7 +88,7 @@ struct Crew<'a> {
 /// Where the reader puts what it finds.
 pub struct Store<'a> {
     keyspace: &'a Keyspace,
-    crew: Option<&'a Crew<'a>>,
+    pool: Option<&'a Pool<'a>>,
     batch: Batch,
 }
 
@@ -101,22 +101,22 @@ pub fn store_beside<R>(
     let cores = available_parallelism().map_or(1, usize::from);
     let hands = (cores - 1).min(HANDS_MAX);
     if hands == 0 {
-        return read(&mut Store { keyspace, crew: None, batch: Batch::default() });
+        return read(&mut Store { keyspace, pool: None, batch: Batch::default() });
     }
-    let crew = Crew { keyspace, state: Mutex::default(), work: Condvar::new() };
+    let pool = Pool { keyspace, state: Mutex::default(), work: Condvar::new() };
     let result = scope(|scope| {
-        let (crew, mut started) = (&crew, 0);
+        let (pool, mut started) = (&pool, 0);
         for _ in 0..hands {
             let hand = Builder::new().name("load".into());
-            started += usize::from(hand.spawn_scoped(scope, move || crew.store_all()).is_ok());
+            started += usize::from(hand.spawn_scoped(scope, move || pool.store_all()).is_ok());
         }
-        let crew = (started > 0).then_some(crew);
-        let mut store = Store { keyspace, crew, batch: Batch::default() };
+        let pool = (started > 0).then_some(pool);
+        let mut store = Store { keyspace, pool, batch: Batch::default() };
         let result = read(&mut store)?;
         store.pass_on()?;
         Ok(result)
     });
-    match crew.lock().failed.take() {
+    match pool.lock().failed.take() {
         Some(why) => Err(why),
         None => result,
     }
@@ -131,7 +131,7 @@ impl Store<'_> {
         access: u32,
         offset: u64,
     ) -> Result<(), String> {
-        if self.crew.is_none() {
+        if self.pool.is_none() {
             let entry = match found {
                 Found::Text { key, value, expire_at } => Entry::new_str(key, value, expire_at),
                 Found::Built(entry) => entry,
@@ -161,11 +161,11 @@ impl Store<'_> {
 
     /// Gives the batch to who stores it, unless too many are on their way.
     fn pass_on(&mut self) -> Result<(), String> {
-        let Some(crew) = self.crew else { return Ok(()) };
+        let Some(pool) = self.pool else { return Ok(()) };
         if self.batch.items.is_empty() {
             return Ok(());
         }
-        let mut state = crew.lock();
+        let mut state = pool.lock();
         if let Some(why) = &state.failed {
             return Err(why.clone());
         }
@@ -175,21 +175,21 @@ impl Store<'_> {
         }
         let next = Batch { db: self.batch.db, ..state.spare.pop().unwrap_or_default() };
         state.waiting.push_back(std::mem::replace(&mut self.batch, next));
-        crew.work.notify_one();
+        pool.work.notify_one();
         Ok(())
     }
 }
 
 impl Drop for Store<'_> {
     fn drop(&mut self) {
-        if let Some(crew) = self.crew {
-            crew.lock().ended = true;
-            crew.work.notify_all();
+        if let Some(pool) = self.pool {
+            pool.lock().ended = true;
+            pool.work.notify_all();
         }
     }
 }
 
-impl Crew<'_> {
+impl Pool<'_> {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
