@@ -508,7 +508,7 @@ directives! {
         replica_announce_port: u16 = "replica-announce-port" | "slave-announce-port", int(0, 65535), "0", Runtime, 0, "Port that a replica announces to its master; 0 = `port`.";
         replication_mode: ReplicationMode = "replication-mode", CHOICE, "async", Runtime, 0, "With `sync`, a write is acknowledged when every member of the in-sync set has it (Redoubt only).";
         sync_min_copies: MinCopies = "sync-min-copies", Kind::Words("auto, or 1 to 64"), "auto", Runtime, 0, "Fewest copies, master included, with which sync mode accepts writes; auto = 2 once three nodes have been members for a minute, otherwise 1 (Redoubt only).";
-        sync_ack_timeout: u64 = "sync-ack-timeout", int(10, INT), "1000", Runtime, 0, "Milliseconds after which a replica that has not acknowledged a write leaves the in-sync set (Redoubt only).";
+        sync_ack_timeout: u64 = "sync-ack-timeout", int(10, INT), "1000", Runtime, 0, "Milliseconds without progress after which a replica that owes an acknowledgement leaves the in-sync set (Redoubt only).";
         min_replicas_to_write: u32 = "min-replicas-to-write" | "min-slaves-to-write", int(0, INT), "0", Runtime, 0, "Refuse writes unless this many replicas are within `min-replicas-max-lag`.";
         min_replicas_max_lag: u32 = "min-replicas-max-lag" | "min-slaves-max-lag", int(0, INT), "10", Runtime, 0, "Maximum seconds since a replica's last acknowledgement, for `min-replicas-to-write`.";
         repl_timeout: u32 = "repl-timeout", int(1, INT), "60", Runtime, 0, "Seconds of silence after which a replication link is closed.";

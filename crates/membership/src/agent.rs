@@ -2,6 +2,7 @@
 
 mod election;
 mod members;
+mod pace;
 mod seats;
 mod status;
 
@@ -38,6 +39,10 @@ pub struct Facts {
     pub is_leaving: bool,
     /// The offsets that connected replicas have acknowledged, by incarnation.
     pub acks: BTreeMap<Id, u64>,
+    /// The replicas whose connection this node is too busy to serve.
+    pub unserved: BTreeSet<Id>,
+    /// See [`Summary::busy_ms`].
+    pub busy_ms: u64,
     /// `replication-mode sync`
     pub wants_sync: bool,
     /// `sync-min-copies`; 0 for `auto`.
@@ -259,6 +264,7 @@ impl Agent {
                 facts.position
             },
             priority: Some(facts.priority).filter(|_| facts.unfit.is_none()),
+            busy_ms: facts.busy_ms,
             sees_vacancy,
             is_chosen: self.election.chosen_until.is_some(),
             hands_over: proposer.floor().owner == facts.incarnation

@@ -35,6 +35,8 @@ pub struct Summary {
     pub position: (Ballot, u64),
     /// Its `replica-priority`; `None` if it cannot be a member as a replica.
     pub priority: Option<u32>,
+    /// How long it has worked on its master's stream in all. While this grows, a late acknowledgement is no silence.
+    pub busy_ms: u64,
     /// It thinks that the group needs a master.
     pub sees_vacancy: bool,
     /// It is the target of a switchover.

@@ -60,6 +60,8 @@ pub struct Repl {
     /// Owners of streaming replicas, a bit for each worker.
     streaming: AtomicU64,
     link_up: AtomicBool,
+    /// What the link's thread is doing.
+    pub activity: replication::Activity,
     /// Replicas that are online and within `min-replicas-max-lag`.
     pub(crate) good_replicas: AtomicUsize,
     /// The former master's PSYNC FAILOVER is running, so it is about to count as a replica.

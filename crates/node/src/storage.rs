@@ -246,6 +246,11 @@ impl Persistence {
         self.transfers.fetch_sub(1, Relaxed);
     }
 
+    /// Whether another one is queued after the one that is running.
+    pub fn has_queued_transfer(&self) -> bool {
+        self.transfers.load(Relaxed) > 1
+    }
+
     /// Records the duration of a snapshot for replicas.
     pub fn note_transfer_secs(&self, secs: u64) {
         lock(&self.saves).last_snapshot_secs = Some(secs);

@@ -37,8 +37,8 @@ pub use master::{
     Transport, Upstream,
 };
 pub use replica::{
-    Binding, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus, MEMBER_CAPA,
-    Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome, ReplicaOptions, ReplicaOutput,
+    Activity, Binding, CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus,
+    MEMBER_CAPA, Place, ReplicaInput, ReplicaLink, ReplicaOfOutcome, ReplicaOptions, ReplicaOutput,
     SyncProgress, Whom,
 };
 pub use replid::{ReplId, ReplIds};

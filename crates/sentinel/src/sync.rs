@@ -10,7 +10,7 @@ pub(crate) use orders::{failover, hand_over};
 use crate::api::{ConnId, LogLevel, Output};
 use crate::core::Core;
 use crate::info::{self, Which, node_event};
-use crate::link::Pending;
+use crate::link::{Channel, Pending};
 use crate::model::{Master, Node, Role};
 use crate::timing::EPOCH_MAX;
 use crate::{Sentinel, hello, identity, order, switch};
@@ -189,11 +189,21 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
         Some(which) if is_new || which != Which::Master => follow(c, m, &which, record.ballot),
         _ => {}
     }
-    let is_answering = c.link(m.node.link).cmd.is_up() && !is_asked(c, &m.node);
     if leads(c, m, &m.node) {
         m.sync.unappointed_since = None;
-    } else if is_answering {
+    } else if has_had_its_say(c, &m.node) {
         m.sync.unappointed_since.get_or_insert(c.now());
+    }
+}
+
+/// Whether the node has answered all that it is going to be asked on this connection. A stalled process accepts new
+/// connections too, and silence takes `down-after-milliseconds`.
+fn has_had_its_say(c: &Core, node: &Node) -> bool {
+    let link = c.link(node.link);
+    let Channel::Up { conn, heard: true, .. } = link.cmd else { return false };
+    match node.sync.told {
+        Some((on, ..)) if on == conn => !is_asked(c, node),
+        _ => link.pending.is_empty() && !identity::is_checked(c, node),
     }
 }
 

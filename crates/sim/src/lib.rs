@@ -43,4 +43,6 @@ pub use report::{Report, median};
 pub use world::{Line, NODE_PORT, Program, ROUTER_PORT, Refusal, SENTINEL_PORT, World};
 
 #[cfg(test)]
+mod progress;
+#[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! What a master proposes: which replicas join and leave the in-sync set, and changed settings.
 
+use super::pace::{Pace, Sample};
 use super::{Agent, Since};
 use crate::{Id, Member, Record};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +8,7 @@ use stdx::MonoMs;
 
 /// Three members for this long raise the automatic minimum to two.
 const THREE_MS: u64 = 60_000;
-/// A replica that was too slow waits this long before it rejoins, doubled each time up to eight times as long.
+/// A replica that was silent waits this long before it rejoins, doubled each time up to eight times as long.
 const READMIT_MS: u64 = 500;
 /// A longer pause between two steps means that the master itself has stalled.
 const STALL_MS: u64 = 300;
@@ -24,12 +25,13 @@ enum Joining {
 
 #[derive(Debug, Default)]
 struct Replica {
-    /// An offset that it has yet to acknowledge, and since when.
-    owes: (u64, MonoMs),
+    pace: Pace,
+    /// See [`Sample::now`].
+    clock_ms: u64,
     was_linked: bool,
     is_late: bool,
     joining: Joining,
-    /// How often it was too slow.
+    /// How often it was silent.
     strikes: u32,
     readmit_at: MonoMs,
 }
@@ -54,6 +56,10 @@ impl Members {
 
     pub fn is_late(&self, member: &Member) -> bool {
         self.replicas.get(&member.incarnation).is_some_and(|replica| replica.is_late)
+    }
+
+    fn is_slow(&self, member: &Member) -> bool {
+        self.replicas.get(&member.incarnation).is_some_and(|replica| replica.pace.is_slow)
     }
 }
 
@@ -121,20 +127,23 @@ impl Agent {
         let replicas = &mut self.members.replicas;
         replicas.retain(|id, _| members.contains(id) || facts.acks.contains_key(id));
         for id in members.iter().chain(facts.acks.keys()) {
-            replicas.entry(*id).or_insert(Replica { owes: (end, now), ..Replica::default() });
+            replicas.entry(*id).or_default();
         }
         self.members.is_busy = false;
         for (id, replica) in replicas {
-            if pause_ms > STALL_MS {
-                replica.owes.1 = now.min(replica.owes.1 + (pause_ms - STALL_MS));
-            }
-            let (acked, lag_ms) = (facts.acks.get(id).copied(), now.since(replica.owes.1));
-            let has_paid = acked >= Some(replica.owes.0);
-            let is_slow = !has_paid && lag_ms >= facts.ack_timeout_ms;
-            if has_paid {
-                replica.owes = (end, now);
-            }
-            if is_slow
+            let acked = facts.acks.get(id).copied();
+            let step = if facts.unserved.contains(id) { 0 } else { pause_ms.min(STALL_MS) };
+            replica.clock_ms += step;
+            replica.pace.observe(Sample {
+                now: replica.clock_ms,
+                step,
+                timeout: facts.ack_timeout_ms,
+                end,
+                acked,
+                busy: self.roster.get(id).map_or(0, |node| node.busy_ms),
+            });
+            let Pace { is_silent, has_paid, keeps_up, .. } = replica.pace;
+            if is_silent
                 && !replica.is_late
                 && (members.contains(id) || replica.joining != Joining::No)
             {
@@ -142,16 +151,14 @@ impl Agent {
                 replica.strikes = replica.strikes.saturating_add(1);
             }
             replica.was_linked |= acked.is_some();
-            replica.is_late = is_slow || (replica.was_linked && acked.is_none());
+            replica.is_late = is_silent || (replica.was_linked && acked.is_none());
             // New sentinels find the members by their names.
             let is_eligible = may_add
                 && self
                     .roster
                     .get(id)
                     .is_some_and(|node| node.priority.is_some() && !node.member.name.is_empty());
-            let keeps_up = has_paid
-                && lag_ms <= pause_ms.max(facts.ack_timeout_ms / 4)
-                && now >= replica.readmit_at;
+            let keeps_up = keeps_up && now >= replica.readmit_at;
             replica.joining = match replica.joining {
                 _ if members.contains(id) || replica.is_late || !is_eligible => Joining::No,
                 Joining::No if keeps_up || (has_paid && is_short) => Joining::Awaited,
@@ -179,8 +186,9 @@ impl Agent {
         let is_unfit = |member: &Member| {
             self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
         };
-        let rules: [&dyn Fn(&Member) -> bool; 2] =
-            [&|member| self.members.is_late(member), &is_unfit];
+        let is_late = |member: &Member| self.members.is_late(member);
+        let rules: [&dyn Fn(&Member) -> bool; 3] =
+            [&is_late, &is_unfit, &|member| self.members.is_slow(member) || is_late(member)];
         for must_leave in rules {
             if record.members.iter().filter(|member| !must_leave(member)).count()
                 >= record.minimum()

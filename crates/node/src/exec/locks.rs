@@ -30,7 +30,12 @@ impl Node {
         from_master: bool,
     ) -> Result<Held<'_>, Unavailable> {
         if worker.mode == Mode::Blocking {
-            let give_up = || !from_master && self.scripts.is_busy();
+            let give_up = || {
+                if from_master {
+                    self.repl.activity.note_blocked();
+                }
+                !from_master && self.scripts.is_busy()
+            };
             return self.keyspace.hold_unless(mask, &give_up).ok_or(Unavailable::Busy);
         }
         self.keyspace.try_hold(mask).map_err(|obstacle| self.unavailable(obstacle))

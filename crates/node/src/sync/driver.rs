@@ -282,6 +282,8 @@ impl SyncDriver {
                 .into_iter()
                 .map(|(_, incarnation, offset)| (incarnation, offset))
                 .collect(),
+            unserved: node.commit.replicas().unserved(now),
+            busy_ms: if gate.is_on() { node.repl.activity.busy_ms(now) } else { 0 },
             wants_sync: config.replication_mode == ReplicationMode::Sync,
             min_copies: config.sync_min_copies.0,
             ack_timeout_ms: config.sync_ack_timeout,

@@ -4,11 +4,15 @@
 //! its place: WAIT asks [`Watermarks::count_acked`], admission asks [`Watermarks::good_replicas`] for `min-replicas-to-write`.
 //! The node's own progress is the log's end; it is not repeated here.
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
 use stdx::MonoMs;
 
 use crate::ConnId;
+
+/// See [`Watermarks::unserved`].
+const UNSERVED_MS: u64 = 250;
 
 /// One replica's progress.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +25,8 @@ struct Mark {
     fsync_offset: Option<u64>,
     /// When the last sign of life came.
     ack_at: MonoMs,
+    /// When its connection's worker last had a turn.
+    served_at: MonoMs,
     /// Only online replicas count for WAIT and `min-replicas-to-write`.
     online: bool,
 }
@@ -52,7 +58,14 @@ impl Watermarks {
     pub(crate) fn attach(&self, conn: ConnId, now: MonoMs) {
         let mut marks = self.lock();
         debug_assert!(marks.iter().all(|m| m.conn != conn));
-        marks.push(Mark { conn, ack_offset: None, fsync_offset: None, ack_at: now, online: false });
+        marks.push(Mark {
+            conn,
+            ack_offset: None,
+            fsync_offset: None,
+            ack_at: now,
+            served_at: now,
+            online: false,
+        });
     }
 
     /// The replica has its data and follows the stream from now on.
@@ -77,6 +90,19 @@ impl Watermarks {
         self.change(conn, |mark| mark.ack_at = now);
     }
 
+    /// The worker of this connection has sent what it could. It does so at least every 100 ms, unless it is held up.
+    pub fn note_served(&self, conn: ConnId, now: MonoMs) {
+        self.change(conn, |mark| mark.served_at = now);
+    }
+
+    /// The incarnations whose worker is held up, so that they get nothing and their acknowledgements are not read.
+    pub fn unserved(&self, now: MonoMs) -> BTreeSet<u64> {
+        let (acks, marks) = (self.in_sync.acks(), self.lock());
+        let is_unserved =
+            |conn| marks.iter().any(|m| m.conn == conn && now.since(m.served_at) > UNSERVED_MS);
+        acks.into_iter().filter(|(conn, ..)| is_unserved(*conn)).map(|(_, id, _)| id).collect()
+    }
+
     /// The replica is gone.
     pub(crate) fn detach(&self, conn: ConnId) {
         self.lock().retain(|m| m.conn != conn);
@@ -93,6 +119,13 @@ impl Watermarks {
     /// Source: redis 7.0 `replication.c:replicationCountAcksByOffset`.
     pub fn count_acked(&self, offset: u64) -> usize {
         self.lock().iter().filter(|m| m.online && m.ack_offset >= Some(offset)).count()
+    }
+
+    /// How many bytes up to `offset` the online replicas lack in all, without those that were silent for `silent_ms`.
+    pub fn bytes_missing(&self, offset: u64, now: MonoMs, silent_ms: u64) -> u64 {
+        let marks = self.lock();
+        let heard = marks.iter().filter(|m| m.online && now.since(m.ack_at) < silent_ms);
+        heard.map(|m| offset.saturating_sub(m.ack_offset.unwrap_or(0))).sum()
     }
 
     /// How many online replicas have `offset` on disk: the second answer of WAITAOF.
@@ -158,6 +191,17 @@ mod tests {
         assert_eq!(marks.good_replicas_ms(MonoMs(1500), 500), 1);
         marks.touch(ConnId(1), MonoMs(5000));
         assert_eq!(marks.of(ConnId(1), MonoMs(5100)), Some((0, 100)));
+    }
+
+    #[test]
+    fn a_member_whose_worker_is_held_up_is_unserved() {
+        let marks = Watermarks::new();
+        for id in 1..=2 {
+            marks.attach(ConnId(id), MonoMs(0));
+            marks.in_sync().ack(ConnId(id), 10 * id, 0);
+        }
+        marks.note_served(ConnId(1), MonoMs(900));
+        assert_eq!(marks.unserved(MonoMs(1000)), BTreeSet::from([20]));
     }
 
     #[test]

@@ -271,6 +271,11 @@ impl MasterSide {
         })
     }
 
+    /// Whether a replica waits for the next snapshot.
+    pub fn has_waiting_replica(&self) -> bool {
+        self.waiting().next().is_some()
+    }
+
     /// When the next snapshot has to start, if anybody waits for one and none is being made.
     pub(super) fn snapshot_due(&self) -> Option<MonoMs> {
         if self.job.is_some() {

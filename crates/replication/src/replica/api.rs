@@ -132,6 +132,11 @@ pub enum ReplicaInput<'a> {
         /// For INFO and the log.
         reason: &'a str,
     },
+    /// The incoming RDB cannot be written to its file. The node's own data is untouched.
+    DiskFailed {
+        /// For which attempt.
+        link: LinkId,
+    },
     /// The command or transaction after the log's offset failed, and nothing after it was applied. This is a fault.
     ApplyFailed {
         /// For INFO and the log.

@@ -28,6 +28,7 @@
 //! Source: redis 7.0 `replication.c:syncWithMaster`, `readSyncBulkPayload`, `replicationCron`,
 //! `replicationSetMaster`, `replicationUnsetMaster`.
 
+mod activity;
 mod api;
 mod fault;
 mod handshake;
@@ -41,6 +42,7 @@ use std::sync::Arc;
 
 use stdx::{MonoMs, Prng, ViewAddrs};
 
+pub use activity::Activity;
 pub use api::{
     CAME_BACK_EMPTY, Guard, IDENTITY_CAPA, LinkId, LinkState, LinkStatus, Place, ReplicaInput,
     ReplicaOfOutcome, ReplicaOptions, ReplicaOutput, SyncProgress, Whom,
@@ -62,6 +64,8 @@ const ACK_PERIOD_MS: u64 = 1000;
 /// A failed full synchronization is tried again at once; from the second failure on after this time,
 /// doubled each time up to `RETRY_MS`. (Redis retries some ten times a second.)
 const SYNC_BACKOFF_MS: u64 = 100;
+/// The pauses after full syncs that this node's disk could not store. Each attempt costs the master a snapshot.
+const DISK_RETRY_MS: [u64; 5] = [0, 2000, 8000, 30_000, 60_000];
 /// A master that ends each link within this time (it refuses our ACK, say) is asked only once a second, after so many.
 const SHORT_LINK_MS: u64 = 100;
 const SHORT_LINKS_MAX: u32 = 4;
@@ -165,6 +169,8 @@ pub struct ReplicaLink {
     read_offset: u64,
     /// Full synchronizations that failed since the last success.
     failed_syncs: u32,
+    /// Those of them that the disk could not store.
+    disk_failures: usize,
     /// When the last link came up, and how many in a row have ended at once.
     up_since: MonoMs,
     short_links: u32,
@@ -230,6 +236,7 @@ impl ReplicaLink {
             master_loaded_at: None,
             read_offset: 0,
             failed_syncs: 0,
+            disk_failures: 0,
             up_since: MonoMs(0),
             short_links: 0,
             ack_wanted: false,
@@ -311,7 +318,8 @@ impl ReplicaLink {
             && !self.keeps_data
             && !self.refuses_stranger
         {
-            if self.fault_retry_ms(now).is_some() {
+            let awaits_disk = self.disk_failures > 0 && matches!(self.state, State::Connect { .. });
+            if self.fault_retry_ms(now).is_some() || awaits_disk {
                 self.connect(now, How::AfterFailure);
                 return ReplicaOfOutcome::Started;
             }
@@ -523,6 +531,7 @@ impl ReplicaLink {
             ReplicaInput::RdbRejected { link, reason } if link == self.link => {
                 self.rdb_rejected(now, reason);
             }
+            ReplicaInput::DiskFailed { link } if link == self.link => self.disk_failed(now),
             ReplicaInput::ApplyFailed { reason, unsupported } => {
                 self.apply_failed(now, reason, unsupported);
             }
@@ -775,7 +784,7 @@ impl ReplicaLink {
         self.replacing = false;
         self.named = Named::No;
         (self.empty_refused, self.refused) = (0, None);
-        self.failed_syncs = 0;
+        (self.failed_syncs, self.disk_failures) = (0, 0);
         self.down_since = None;
         self.read_offset = self.log.offset();
         self.state = State::Connected { last_io: now, waiting: 0, next_ack: now + ACK_PERIOD_MS };

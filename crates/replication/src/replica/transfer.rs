@@ -10,8 +10,8 @@
 use stdx::{MonoMs, parse_u64};
 
 use super::{
-    Guard, How, LinkId, NEWLINE_PERIOD_MS, Named, REFUSED_RETRY_MS, RETRY_MS, ReplicaLink,
-    ReplicaOutput, SYNC_BACKOFF_MS, State, SyncProgress,
+    DISK_RETRY_MS, Guard, How, LinkId, NEWLINE_PERIOD_MS, Named, REFUSED_RETRY_MS, RETRY_MS,
+    ReplicaLink, ReplicaOutput, SYNC_BACKOFF_MS, State, SyncProgress,
 };
 use crate::event::printable;
 use crate::replid::ReplId;
@@ -197,6 +197,26 @@ impl ReplicaLink {
             printable(line)
         ));
         self.sync_failed(now);
+    }
+
+    /// Whether the disk has failed to store an RDB since the last sync.
+    pub fn has_disk_failed(&self) -> bool {
+        self.disk_failures > 0
+    }
+
+    pub(super) fn disk_failed(&mut self, now: MonoMs) {
+        if !matches!(self.state, State::Transfer(_) | State::Loading { .. }) {
+            return;
+        }
+        let wait = DISK_RETRY_MS[self.disk_failures.min(DISK_RETRY_MS.len() - 1)];
+        self.disk_failures += 1;
+        self.leave_link();
+        self.state = State::Connect { at: now + wait, how: How::AfterFailure };
+        self.warning(format!(
+            "The master's RDB cannot be stored. Free space in `dir`, or set repl-diskless-load swapdb. The next attempt \
+             is in {} s; REPLICAOF or CLUSTER REPLICATE starts it now.",
+            wait / 1000
+        ));
     }
 
     /// All of the RDB is here.

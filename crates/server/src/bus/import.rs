@@ -32,6 +32,10 @@ const AGREE: Duration = Duration::from_secs(5);
 const AGREE_AGAIN: Duration = Duration::from_millis(200);
 /// How long replicas may take to get the last of it. The source holds the slots for 3 seconds.
 const REPLICAS: Duration = Duration::from_millis(1500);
+/// Replicas that lag less than this are ready for that.
+const CAUGHT_UP: Duration = Duration::from_millis(300);
+/// How long they may take to catch up without any progress. They acknowledge every second.
+const NO_PROGRESS: Duration = Duration::from_secs(3);
 
 /// What is to be brought, and from where.
 pub struct Wanted {
@@ -225,6 +229,7 @@ impl<'a> Import<'a> {
         self.copy_snapshot()?;
         self.link.say("streaming");
         while self.take_log(true)?.lag > LAG_BYTES {}
+        self.let_replicas_catch_up()?;
         self.check_file()?;
         self.wait_for_agreement()?;
         self.link.say("handover");
@@ -240,6 +245,36 @@ impl<'a> Import<'a> {
         let pause_ms = begun.elapsed().as_millis() as u64;
         self.link.node().moves().update(&self.link.wanted.id, |one| one.pause_ms = pause_ms);
         result
+    }
+
+    /// Waits for this node's replicas while the source still serves, for as long as their lag shrinks.
+    fn let_replicas_catch_up(&mut self) -> Result<(), String> {
+        let (node, mut last_lag) = (self.link.node(), Duration::MAX);
+        loop {
+            let (offset, begun) = (node.log().offset(), Instant::now());
+            let missing = || {
+                let silent_ms = NO_PROGRESS.as_millis() as u64;
+                node.commit().replicas().bytes_missing(offset, node.now().mono(), silent_ms)
+            };
+            let (mut left, mut progress_at) = (missing(), begun);
+            if left > 0 {
+                node.log().append_getack();
+                node.wake_streams(usize::MAX);
+            }
+            while left > 0 {
+                if progress_at.elapsed() > NO_PROGRESS {
+                    return Ok(());
+                }
+                self.take_log(true)?;
+                if std::mem::replace(&mut left, missing()) > left {
+                    progress_at = Instant::now();
+                }
+            }
+            let lag = begun.elapsed();
+            if lag < CAUGHT_UP || lag >= std::mem::replace(&mut last_lag, lag) {
+                return Ok(());
+            }
+        }
     }
 
     fn claim(&mut self) -> Result<(), String> {

@@ -6,6 +6,7 @@
 mod ahead;
 mod beside;
 mod fault_file;
+mod lookout;
 mod pipe;
 mod sync;
 mod validate;
@@ -17,6 +18,7 @@ use crate::log::WARNING;
 use ahead::Ahead;
 use beside::{Beside, Request};
 use fault_file::FaultFile;
+use lookout::Lookout;
 use node::{Node, StreamApplier, Worker};
 use os::mio::net::TcpStream;
 use os::mio::{Events, Poll, Token, Waker};
@@ -47,6 +49,8 @@ enum Helped {
     Connected(LinkId, Option<Request>, std::io::Result<Box<Connected>>),
     Loaded(LinkId, Result<LoadedData, String>),
     Validated(LinkId, Result<(), String>),
+    /// With the link's address, if the master has left it.
+    Checked(LinkId, Option<std::net::SocketAddr>),
 }
 
 /// A socket, and what encrypts its bytes if `tls-replication` says so.
@@ -119,6 +123,7 @@ pub struct LinkDriver {
     incoming: Option<Incoming>,
     loads: Loads,
     fault_file: FaultFile,
+    lookout: Lookout,
     helped: Receiver<Helped>,
     helper: Sender<Helped>,
     /// What is read goes in here. Empty on a master.
@@ -140,6 +145,7 @@ impl LinkDriver {
         let (helper, helped) = channel();
         Ok(LinkDriver {
             fault_file: FaultFile::restore(&shared.node),
+            lookout: Lookout::default(),
             shared,
             tools,
             poll,
@@ -219,6 +225,7 @@ impl LinkDriver {
             self.read_beside(&node);
             self.read_ahead(&node);
             self.read(&node);
+            self.look_for_master(&node);
             self.after_round(&node);
         }
     }
@@ -244,6 +251,7 @@ impl LinkDriver {
                     total += bytes.len();
                     // Read after the bytes: the lease of a master in sync mode counts on that.
                     let now = node.now().mono();
+                    self.lookout.note_heard(now);
                     node.repl().link().handle_input(now, ReplicaInput::Data { link, bytes });
                 }
                 Err(why) => self.lose_connection(node, link, &why),
@@ -391,6 +399,7 @@ impl LinkDriver {
                 }
                 Helped::Loaded(link, result) => self.take_loaded(node, link, result),
                 Helped::Validated(link, result) => self.take_validated(node, link, result),
+                Helped::Checked(link, left) => self.take_checked(node, link, left),
             }
             self.drain(node);
         }
@@ -466,7 +475,12 @@ impl LinkDriver {
     /// sees a live link, and nothing piles up there.
     fn apply(&mut self, node: &Node, bytes: &[u8]) {
         let Some(applier) = &mut self.applier else { return };
-        if let Err(error) = applier.feed(node, &mut self.worker, bytes) {
+        let (activity, before) = (&node.repl().activity, node.log().offset());
+        activity.begin();
+        let result = applier.feed(node, &mut self.worker, bytes);
+        let is_partial = node.log().offset() == before && !applier.is_held();
+        activity.end(if is_partial { bytes.len() } else { 0 });
+        if let Err(error) = result {
             crate::log::write(
                 WARNING,
                 &format!("{error}, from the master. The link is closed, and a full sync follows."),

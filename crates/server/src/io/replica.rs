@@ -96,6 +96,8 @@ pub struct ReplicaFeed {
     stuck_since: Option<MonoMs>,
     /// The log's offset at its last turn, unless it has got everything then.
     offset_seen: Option<u64>,
+    /// When a turn was last reported to the watermarks.
+    served_at: MonoMs,
 }
 
 enum Step {
@@ -116,6 +118,9 @@ enum Step {
 /// Bytes sent to one replica before other connections get their turn, unless it falls behind.
 const TURN_BYTES: usize = 256 << 10;
 
+/// The shortest time between two reports of a turn.
+const SERVED_PERIOD_MS: u64 = 50;
+
 /// What sending came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pumped {
@@ -130,7 +135,7 @@ pub enum Pumped {
 impl ReplicaFeed {
     /// A feed without anything to send.
     pub(crate) fn new() -> ReplicaFeed {
-        ReplicaFeed { step: Step::Idle, stuck_since: None, offset_seen: None }
+        ReplicaFeed { step: Step::Idle, stuck_since: None, offset_seen: None, served_at: MonoMs(0) }
     }
 
     /// Sends a snapshot: its header goes out with the connection's replies.
@@ -232,6 +237,10 @@ pub fn pump(node: &Node, conn: &mut Conn, now: MonoMs, sent_total: &mut u64) -> 
     let Some(mut feed) = conn.feed.take() else { return Pumped::Waits };
     let before = *sent_total;
     let result = pump_feed(node, conn, &mut feed, now, sent_total);
+    if now.since(feed.served_at) >= SERVED_PERIOD_MS {
+        feed.served_at = now;
+        node.commit().replicas().note_served(ConnId(conn.session.id()), now);
+    }
     let is_stuck = *sent_total == before && feed.has_data_to_send(conn);
     feed.stuck_since = is_stuck.then(|| feed.stuck_since.unwrap_or(now));
     let stuck_ms = feed.stuck_since.map(|since| now.since(since));

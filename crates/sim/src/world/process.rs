@@ -137,6 +137,14 @@ impl World {
         }
     }
 
+    /// Changes the owner's configuration and the file, which a rewrite may have changed since.
+    pub fn edit_config(&mut self, host: HostId, edit: impl Fn(&str) -> String) {
+        self.machines[host].config = edit(&self.machines[host].config);
+        if has_file(self.machines[host].program) {
+            self.write_config(host, &edit(&self.config_text(host)));
+        }
+    }
+
     /// The configuration file as it is now.
     pub fn config_text(&self, host: HostId) -> String {
         String::from_utf8_lossy(self.sim.disk(host).read_file(CONFIG_FILE).unwrap_or_default())

@@ -5,13 +5,14 @@
 //! straight into tables beside the keyspace's, which take their place when everything is there; if
 //! the link breaks before that, nothing has happened. The old data are served meanwhile if they are
 //! an earlier state of the master's (the replication id is the same), else clients get `-LOADING`.
+//! A node without data whose disk could not store the file loads as under `on-empty-db`.
 //!
 //! Loading has a thread of its own; one begins when the one before it has cleared up.
 //!
 //! Source: redis 7.0 `replication.c:readSyncBulkPayload`, `useDisklessLoad`.
 
 use super::pipe::{Feed, Pipe, pipe};
-use super::validate::Validation;
+use super::validate::{Validation, may_have_data};
 use super::{Helped, LinkDriver};
 use crate::data::cache::ReadOnce;
 use crate::data::delete;
@@ -111,11 +112,13 @@ impl LinkDriver {
         same_history: bool,
     ) {
         let kept = node.repl().link().keeps_data();
+        let has_disk_failed = node.repl().link().has_disk_failed();
         let beside = match node.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.
             _ if kept => None,
             ReplDisklessLoad::Swapdb => Some(true),
             ReplDisklessLoad::OnEmptyDb if node.keyspace().key_count() == 0 => Some(false),
+            _ if has_disk_failed && !may_have_data(node) => Some(false),
             _ => None,
         };
         let to = if beside.is_some() { "to parser" } else { "to disk" };
@@ -163,7 +166,7 @@ impl LinkDriver {
                         "Opening the temp file needed for MASTER <-> REPLICA synchronization: {error}"
                     ),
                 );
-                self.lose_connection(node, link, "the disk failed");
+                self.note_disk_failed(node, link);
             }
         }
     }
@@ -180,13 +183,17 @@ impl LinkDriver {
                         ),
                     );
                     self.drop_incoming(node, link);
-                    self.lose_connection(node, link, "the disk failed");
+                    self.note_disk_failed(node, link);
                 } else if let Validation::Reading(feed) = validation {
                     feed.push(bytes);
                 }
             }
             _ => {}
         }
+    }
+
+    fn note_disk_failed(&self, node: &Node, link: LinkId) {
+        node.repl().link().handle_input(self.worker.now.mono(), ReplicaInput::DiskFailed { link });
     }
 
     /// Nothing more comes on this link, and what came is not wanted.

@@ -23,15 +23,20 @@ pub enum Validation {
     Failed(String),
 }
 
+/// False if a failed load would lose nothing.
+pub fn may_have_data(node: &Node) -> bool {
+    // Counting the keys would wait for a busy script.
+    node.scripts().is_busy() || node.scripts().has_functions() || node.keyspace().key_count() > 0
+}
+
 impl LinkDriver {
     pub(super) fn begin_validation(&mut self, link: LinkId) -> Validation {
         let (feed, pipe) = pipe(Arc::clone(&self.waker));
         self.run_on_loader(move |node| {
-            // Counting the keys would wait for a busy script.
-            let may_have_data = node.scripts().is_busy()
-                || node.scripts().has_functions()
-                || node.keyspace().key_count() > 0;
-            Helped::Validated(link, if may_have_data { load::validate(node, pipe) } else { Ok(()) })
+            Helped::Validated(
+                link,
+                if may_have_data(node) { load::validate(node, pipe) } else { Ok(()) },
+            )
         });
         Validation::Reading(feed)
     }

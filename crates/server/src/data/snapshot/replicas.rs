@@ -1,10 +1,14 @@
 //! Snapshots for replicas: into their queues while they are made, or by way of a file.
+//!
+//! A pass waits for its replicas, but not for one that takes nothing while others wait for that pass or the next one. The
+//! rest of that replica's snapshot goes to a file, from which it is served at its own pace.
 
 use super::sink::{CHUNK_BYTES, GLANCE, Outlet};
 use super::{Aborted, RdbOf, write_rdb};
+use crate::data::spill::Spill;
 use crate::io::replica::SnapshotQueue;
 use crate::io::worker::Shared;
-use crate::log::{VERBOSE, WARNING};
+use crate::log::{NOTICE, VERBOSE, WARNING};
 use node::Node;
 use os::fs::File;
 use os::time::{Duration, Instant};
@@ -14,12 +18,41 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// How long a replica that takes nothing may hold up others.
+const STUCK: Duration = Duration::from_secs(1);
+
 /// One replica that gets a snapshot.
 struct Reader {
     conn: ConnId,
     queue: Arc<SnapshotQueue>,
     /// Since when its queue is full.
     stuck_since: Option<Instant>,
+    /// What follows its queue, once the pass no longer waits for it.
+    overflow: Option<Spill>,
+}
+
+impl Reader {
+    /// Adds a chunk, if there is one, and refills the queue from the file. False if the replica is gone.
+    fn take(&mut self, chunk: Option<&Arc<Vec<u8>>>) -> io::Result<bool> {
+        let Some(overflow) = &mut self.overflow else {
+            return Ok(chunk.is_none_or(|chunk| self.queue.push(chunk)));
+        };
+        if let Some(chunk) = chunk {
+            // The RDB and the AOF need the disk too.
+            if overflow.end() > os::sys::free_bytes_here()? {
+                return Err(io::Error::other("half of the free disk space is used"));
+            }
+            overflow.push(0, chunk)?;
+        }
+        while self.queue.has_room(Duration::ZERO)
+            && let Some((_, bytes)) = overflow.pop()?
+        {
+            if !self.queue.push(&Arc::new(bytes)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 /// Gives the same bytes to several replicas.
@@ -32,10 +65,35 @@ struct FanOut<'a> {
 
 impl FanOut<'_> {
     fn give(&mut self, chunk: Vec<u8>) -> io::Result<()> {
-        let chunk = Arc::new(chunk);
-        self.readers.retain(|reader| reader.queue.push(&chunk));
-        self.readers.iter().for_each(|reader| wake_owner(self.node, reader.conn));
+        self.feed(Some(&Arc::new(chunk)))
+    }
+
+    fn feed(&mut self, chunk: Option<&Arc<Vec<u8>>>) -> io::Result<()> {
+        self.readers.retain_mut(|reader| {
+            let result = reader.take(chunk);
+            wake_owner(self.node, reader.conn);
+            result.inspect_err(|error| end_sending(self.node, reader.conn, error)).unwrap_or(false)
+        });
         self.is_wanted()
+    }
+
+    /// Stops waiting for the replicas that hold up others.
+    fn leave_stuck_behind(&mut self) {
+        let is_stuck = |reader: &Reader| reader.stuck_since.is_some_and(|at| at.elapsed() >= STUCK);
+        let others_wait = || {
+            self.readers.iter().any(|reader| reader.stuck_since.is_none())
+                || self.node.persistence().has_queued_transfer()
+                || self.node.repl().master().has_waiting_replica()
+        };
+        if !self.readers.iter().any(is_stuck) || !others_wait() {
+            return;
+        }
+        for reader in self.readers.iter_mut().filter(|reader| is_stuck(reader)) {
+            (reader.stuck_since, reader.overflow) = (None, Some(Spill::new("replica")));
+            let text =
+                "A stalled full sync holds up others: spilling the rest of its snapshot to disk";
+            crate::log::write(NOTICE, text);
+        }
     }
 
     fn is_wanted(&self) -> io::Result<()> {
@@ -44,31 +102,56 @@ impl FanOut<'_> {
             false => Ok(()),
         }
     }
+}
 
-    /// Sends a whole file, at the replicas' pace.
-    fn send_file(&mut self, mut file: File) -> io::Result<()> {
-        loop {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            if (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? == 0 {
-                self.end();
-                return Ok(());
+/// Sends the chunks that `next` gives and ends the snapshot, on a thread of its own and at the replica's pace.
+fn send_rest(
+    shared: &Shared,
+    reader: Reader,
+    mut next: impl FnMut() -> io::Result<Option<Vec<u8>>> + Send + 'static,
+) {
+    let (conn, queue, node) = (reader.conn, Arc::clone(&reader.queue), Arc::clone(&shared.node));
+    let send = move || {
+        let mut fan_out = FanOut { node: &node, readers: vec![reader], is_in_pass: false };
+        let mut send_all = || {
+            while let Some(chunk) = next()? {
+                fan_out.give(chunk)?;
+                while !fan_out.has_room(GLANCE)? {}
             }
-            self.give(chunk)?;
-            while !self.has_room(GLANCE)? {}
+            Ok(())
+        };
+        match send_all() {
+            Ok(()) => end_snapshot(&node, conn, &queue),
+            Err(error) => end_sending(&node, conn, &error),
         }
+    };
+    if let Err(error) = runtime::spawn("send-rdb", send) {
+        end_sending(&shared.node, conn, &io::Error::other(error));
     }
+}
 
-    fn end(&self) {
-        for reader in &self.readers {
-            reader.queue.end();
-            wake_owner(self.node, reader.conn);
+fn end_snapshot(node: &Node, conn: ConnId, queue: &SnapshotQueue) {
+    queue.end();
+    wake_owner(node, conn);
+}
+
+fn end_pass(shared: &Shared, readers: Vec<Reader>) {
+    for mut reader in readers {
+        match reader.overflow.take() {
+            Some(mut rest) => {
+                send_rest(shared, reader, move || Ok(rest.pop()?.map(|(_, bytes)| bytes)))
+            }
+            None => end_snapshot(&shared.node, reader.conn, &reader.queue),
         }
     }
 }
 
 impl Outlet for FanOut<'_> {
     fn has_room(&mut self, mut wait: Duration) -> io::Result<bool> {
-        for reader in &mut self.readers {
+        if self.readers.iter().any(|reader| reader.overflow.is_some()) {
+            self.feed(None)?;
+        }
+        for reader in self.readers.iter_mut().filter(|reader| reader.overflow.is_none()) {
             if reader.queue.has_room(wait) {
                 reader.stuck_since = None;
             } else {
@@ -78,6 +161,9 @@ impl Outlet for FanOut<'_> {
                 }
                 wait = Duration::ZERO;
             }
+        }
+        if self.is_in_pass {
+            self.leave_stuck_behind();
         }
         Ok(self.readers.iter().all(|reader| reader.stuck_since.is_none()))
     }
@@ -151,7 +237,7 @@ pub fn run(
                 FanOut { node, readers: open_queues(shared, job, conns), is_in_pass: true };
             let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
             write_rdb(node, fan_out, &how, &give_up, &mut started)
-                .map(|fan_out| fan_out.end())
+                .map(|fan_out| end_pass(shared, fan_out.readers))
                 .map(|()| 0)
         }
         Transport::Disk => by_file(shared, job, filter, &give_up, &mut started),
@@ -182,7 +268,7 @@ fn open_queues(shared: &Shared, job: JobId, conns: &[ConnId]) -> Vec<Reader> {
             // It has gone before it had a queue that could be closed.
             shared.queues.drop_conn(conn.0);
         }
-        Reader { conn, queue, stuck_since: None }
+        Reader { conn, queue, stuck_since: None, overflow: None }
     };
     conns.iter().map(open).collect()
 }
@@ -240,15 +326,12 @@ fn by_file(
     let readers = open_queues(shared, job, &conns);
     let now = node.now().mono();
     node.master_input(now, MasterInput::SnapshotEnded { job, length: Some(length) }, None);
-    for (reader, file) in readers.into_iter().zip(files) {
-        let (conn, node) = (reader.conn, Arc::clone(&shared.node));
-        let send = move || {
-            let mut fan_out = FanOut { node: &node, readers: vec![reader], is_in_pass: false };
-            fan_out.send_file(file).unwrap_or_else(|error| end_sending(&node, conn, &error));
-        };
-        if let Err(error) = runtime::spawn("send-rdb", send) {
-            end_sending(&shared.node, conn, &io::Error::other(error));
-        }
+    for (reader, mut file) in readers.into_iter().zip(files) {
+        send_rest(shared, reader, move || {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let length = (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+            Ok((length > 0).then_some(chunk))
+        });
     }
     Ok(length)
 }
