@@ -1,4 +1,4 @@
-//! `redoubt console`: the command line of the web console, and its link to `doctor`.
+//! `redoubt console`: the command line of the web console.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -6,20 +6,21 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
-use web::console::{Control, Credentials, DEFAULT_PORT, Finding, Target, split_address};
+use topology::Address;
+use topology::args::{Disk, TlsArgs};
+use web::console::{Control, DEFAULT_PORT, Target};
 
-use crate::doctor;
-use crate::shell::secure::{Disk, system_trust};
+use crate::doctor::diagnose;
 
 /// Serve a web console for a running Sentinel group, cluster or replication group.
 ///
 /// Pass any member; the others are discovered. If the nodes need a login, the page asks for it.
-#[derive(Debug, Parser)]
+#[derive(Parser)]
 #[command(name = "redoubt console", bin_name = "redoubt console")]
 pub(crate) struct Options {
     /// Sentinels or data nodes
-    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:26379", value_parser = address)]
-    addresses: Vec<String>,
+    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:26379")]
+    addresses: Vec<Address>,
     /// The console's port; 0 picks a free one
     #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
@@ -38,28 +39,13 @@ pub(crate) struct Options {
     /// The private key of --https-cert
     #[arg(long, value_name = "FILE", requires = "https_cert")]
     https_key: Option<String>,
-    /// Connect to the members with TLS
-    #[arg(long)]
-    tls: bool,
-    /// CA certificates that verify the members; by default the system's
-    #[arg(long, value_name = "FILE", requires = "tls")]
-    cacert: Option<String>,
-    /// Client certificate to show to the members
-    #[arg(long, value_name = "FILE", requires_all = ["tls", "key"])]
-    cert: Option<String>,
-    /// The private key of --cert
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    key: Option<String>,
-}
-
-fn address(text: &str) -> Result<String, &'static str> {
-    let parts = split_address(text).filter(|(host, _)| !host.contains(['/', '@', ' ']));
-    parts.map(|(host, port)| format!("{host}:{port}")).ok_or("expected HOST:PORT")
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 /// Runs `redoubt console` until SIGINT or SIGTERM.
 pub fn main(args: Vec<OsString>) -> ExitCode {
-    match run(Options::parse_from(std::iter::once("redoubt console".into()).chain(args))) {
+    match run(topology::args::parse(std::iter::once("redoubt console".into()).chain(args))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             eprintln!("redoubt console: {why}");
@@ -72,16 +58,9 @@ fn run(options: Options) -> Result<(), String> {
     // The first process of a container ignores signals that it does not handle.
     let signals = signal_hook::iterator::Signals::new(signal_hook::consts::TERM_SIGNALS);
     let mut signals = signals.map_err(|error| error.to_string())?;
-    let client = tls::ClientOptions {
-        cacert: options.cacert.unwrap_or_default(),
-        cert: options.cert.unwrap_or_default(),
-        key: options.key.unwrap_or_default(),
-        system_trust: system_trust(),
-        ..Default::default()
-    };
     let target = Target {
         seeds: options.addresses,
-        tls: options.tls.then(|| tls::ClientSettings::new(&client, &Disk)).transpose()?,
+        tls: options.tls.load()?,
         protected_mode: options.protected_mode == "yes",
         doctor: diagnose,
         control: None,
@@ -118,26 +97,4 @@ pub fn start_for_up(port: u16, control: Arc<dyn Control>) -> Result<String, Stri
         control: Some(control),
     };
     web::console::start(listen, target)
-}
-
-fn diagnose(
-    addresses: &[String],
-    credentials: &Credentials,
-    tls: Option<&tls::ClientSettings>,
-) -> Vec<Finding> {
-    let given = |text: &String| (!text.is_empty()).then(|| text.clone());
-    let shares_login = credentials.sentinel_password.is_empty();
-    let login = doctor::Login {
-        user: given(&credentials.user),
-        password: given(&credentials.password),
-        sentinel_user: given(if shares_login {
-            &credentials.user
-        } else {
-            &credentials.sentinel_user
-        }),
-        sentinel_password: given(&credentials.sentinel_password),
-        tls: tls.cloned(),
-    };
-    let findings = doctor::diagnose(addresses, &login).into_iter();
-    findings.map(|(group, grade, text)| Finding { group, grade, text }).collect()
 }

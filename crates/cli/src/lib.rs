@@ -18,7 +18,6 @@ mod console;
 mod doctor;
 mod drill;
 mod shell;
-mod sync_status;
 pub mod up;
 
 pub use bench::main as main_benchmark;

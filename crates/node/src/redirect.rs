@@ -25,6 +25,20 @@ impl Node {
         if self.turns_routers_away() { Err(CommandError::new(NOT_MASTER)) } else { Ok(()) }
     }
 
+    /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
+    /// a client's password, so it needs no login and reveals no ID.
+    pub(crate) fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
+        let node_id = self.role.ask(|role| role.identity().node.clone());
+        let cluster_id =
+            self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));
+        let own = [&*self.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
+        let is_own = |id: &[u8]| !id.is_empty() && own.iter().any(|own| own.as_bytes() == id);
+        match ids.split(|&byte| byte == b',').any(is_own) {
+            true => Ok(()),
+            false => Err(CommandError::new("WRONGNODE This node has none of the expected IDs.")),
+        }
+    }
+
     fn turns_routers_away(&self) -> bool {
         self.is_replica() || matches!(self.role.writes(), Writes::Refuse(_))
     }

@@ -11,6 +11,7 @@ mod check_config;
 mod completions;
 mod container;
 mod program;
+mod secrets;
 mod subcommands;
 
 use std::process::ExitCode;

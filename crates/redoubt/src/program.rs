@@ -20,6 +20,7 @@ pub fn main() -> ExitCode {
     let own = args.next().map(PathBuf::from).unwrap_or_default();
     let name = own.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let args: Vec<_> = args.collect();
+    crate::secrets::hide();
     match name.replacen("valkey-", "redis-", 1).as_str() {
         "redis-server" => return server(args, false),
         "redis-sentinel" => return server(args, true),
@@ -58,7 +59,7 @@ pub fn server(args: Vec<std::ffi::OsString>, sentinel: bool) -> ExitCode {
 
 /// Runs `redoubt router`.
 pub fn router(args: Vec<std::ffi::OsString>) -> ExitCode {
-    let options = <router::Options as clap::Parser>::parse_from(args);
+    let options: router::Options = topology::args::parse(args);
     report_crashes();
     let start = || router::start(runtime::Instance::new(""), options.with_environment()?);
     runtime::process::run(start).map(ExitCode::from).unwrap_or_else(|why| {

@@ -1,7 +1,6 @@
 //! Finds the boundaries of RESP replies without decoding them, so that they are relayed byte for byte.
 //!
-//! A *frame* is one whole value with everything nested in it. [`resp::ReplyParser`] does not fit here: it allocates each value,
-//! and rescans a large reply whenever more of it arrives.
+//! A *frame* is one whole value with everything nested in it. [`resp::ReplyParser`] does not fit here: it allocates each value.
 
 /// The peer does not speak RESP.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,6 +42,8 @@ pub fn header(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
 pub struct Framer {
     values_left: u64,
     payload_left: usize,
+    /// The length of an unfinished line that has been searched for its end already.
+    searched: usize,
 }
 
 impl Framer {
@@ -60,7 +61,12 @@ impl Framer {
             if self.payload_left > 0 || self.values_left == 0 {
                 return Ok((at, self.payload_left == 0));
             }
-            let Some(header) = header(&bytes[at..])? else { return Ok((at, false)) };
+            let (rest, searched) = (&bytes[at..], std::mem::take(&mut self.searched));
+            let has_no_end = searched > 0 && memchr::memchr(b'\n', &rest[searched..]).is_none();
+            let Some(header) = (if has_no_end { None } else { header(rest)? }) else {
+                self.searched = rest.len();
+                return Ok((at, false));
+            };
             at += header.len;
             self.payload_left = header.payload;
             self.values_left = (self.values_left - 1).saturating_add(header.children);
@@ -158,6 +164,15 @@ mod tests {
                 assert_eq!(framer.scan(&bytes[first..]), Ok((frame.len() - first, true)));
             }
         }
+    }
+
+    #[test]
+    fn a_long_line_is_not_searched_again() {
+        let mut framer = Framer::default();
+        assert_eq!(framer.scan(b"+abc"), Ok((0, false)));
+        // A second search of the first bytes would find this line feed.
+        assert_eq!(framer.scan(b"+a\r\ndef"), Ok((0, false)));
+        assert_eq!(framer.scan(b"+abcdef\r\n"), Ok((9, true)));
     }
 
     #[test]

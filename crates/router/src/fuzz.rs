@@ -1,31 +1,16 @@
 //! Entry points for the fuzz targets, which the unit tests also run on seeded input.
 
 use crate::session::{Context, Session, Settings};
-use crate::topology::{Liveness, Node, Reports, parse_cluster_nodes};
-use std::net::SocketAddr;
 use stdx::MonoMs;
-
-/// Parses and merges a CLUSTER NODES reply.
-pub fn cluster_nodes(text: &str) {
-    let literal = |host: &str, port| Some(SocketAddr::new(host.parse().ok()?, port));
-    if let Some(nodes) = parse_cluster_nodes(text, [127, 0, 0, 1].into(), literal) {
-        let mut reports = Reports::default();
-        reports.update(MonoMs(0), "", nodes);
-        for &(slot, node) in reports.topology().masters() {
-            assert_eq!(reports.topology().owner(slot), Some(node));
-        }
-    }
-}
+use topology::{Address, Claim, Liveness, Topology};
 
 /// A context whose masters have these ports and equal shares of the slots. More than one make a cluster.
 pub(crate) fn context(ports: &[u16]) -> Context {
-    let share = crate::topology::SLOTS / ports.len() as u16;
-    let nodes = ports.iter().zip(0..).map(|(&port, index)| Node {
+    let share = topology::SLOTS / ports.len() as u16;
+    let nodes = ports.iter().zip(0..).map(|(&port, index)| Claim {
         slots: vec![index * share..=(index + 1) * share - 1],
-        ..Node::sole_master(([127, 0, 0, 1], port).into(), 1, Liveness::Up)
+        ..Claim::sole_master(Address::new("127.0.0.1", port), 1, Liveness::Up)
     });
-    let mut reports = Reports::default();
-    reports.update(MonoMs(0), "", nodes.collect());
     let settings = Settings {
         is_cluster: ports.len() > 1,
         splits_transactions: true,
@@ -34,12 +19,13 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         held_bytes_max: 1 << 20,
         reply_bytes_max: 1 << 20,
     };
-    let topology = reports.topology().clone();
+    let topology = Topology::of(&nodes.collect::<Vec<_>>());
     Context {
         now: MonoMs(10_000),
         settings,
         topology,
         failover_at: None,
+        outages: Default::default(),
         stats: Default::default(),
     }
 }

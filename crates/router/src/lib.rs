@@ -13,7 +13,6 @@ mod options;
 mod replay;
 mod session;
 mod stats;
-mod topology;
 
 #[doc(hidden)]
 pub mod fuzz;

@@ -83,7 +83,7 @@ pub struct ConnectArgs {
     /// User of the data nodes
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Password of the sentinels; REDOUBT_SENTINEL_AUTH is safer [default: that of the data nodes]
+    /// Password of the sentinels; REDISCLI_SENTINEL_AUTH is safer [default: that of the data nodes]
     #[arg(long, value_name = "PASSWORD")]
     sentinel_pass: Option<OsString>,
     /// User of the sentinels
@@ -98,7 +98,7 @@ impl ConnectArgs {
     pub fn load(self) -> Result<Options, String> {
         let password = self.password.or_else(password_from_env);
         let sentinel_pass = (self.sentinel_pass)
-            .or_else(|| std::env::var_os("REDOUBT_SENTINEL_AUTH"))
+            .or_else(|| std::env::var_os("REDISCLI_SENTINEL_AUTH"))
             .or_else(|| password.clone().filter(|_| self.sentinel_user.is_some()));
         let login = |user, password: OsString| Login { user, password: password.into_vec() };
         Ok(Options {

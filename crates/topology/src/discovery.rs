@@ -20,6 +20,9 @@ use crate::{Address, Claim, Failure, Topology, Trust};
 
 /// The period of timeouts, and the pause before a failed source is tried again.
 const TICK_MS: u64 = 250;
+/// The pause after a source that answers but cannot be used.
+const UNUSABLE_MS: u64 = 5000;
+const WRONG_ID: &str = "it does not have the ID of the member that was at this address";
 const LOOKUP_MS: u64 = 1000;
 /// How long the answer of a silent source counts. It must expire, or a group that was rebuilt with lower epochs would be ignored.
 const ANSWER_MS: u64 = 30_000;
@@ -119,7 +122,7 @@ struct Contact {
     is_open: bool,
     /// The driver has to close it.
     is_dismissed: bool,
-    /// When it was last opened or closed.
+    /// When it was last opened, or when the pause after its closing began to count.
     since: Option<MonoMs>,
     failure: Option<Failure>,
     /// The ID in its last accepted answer.
@@ -205,7 +208,10 @@ impl Discovery {
                     self.set_failure(source, Some(failure));
                 }
                 if let Some(contact) = self.contacts.get_mut(&source) {
-                    (contact.is_open, contact.since) = (false, Some(now));
+                    let is_unusable = [Some(Failure::Untrusted), Some(Failure::other(WRONG_ID))]
+                        .contains(&contact.failure);
+                    let pause_ms = if is_unusable { UNUSABLE_MS } else { 0 };
+                    (contact.is_open, contact.since) = (false, Some(now + pause_ms));
                 }
             }
         }
@@ -232,8 +238,7 @@ impl Discovery {
         let (trust, contact) = (candidate.trust, self.contacts.entry(source).or_default());
         if candidate.ids.as_ref().is_some_and(|ids| !ids.contains(&answer.id)) {
             contact.is_dismissed = true;
-            let why = "it does not have the ID of the member that was at this address";
-            return self.set_failure(source, Some(Failure::other(why)));
+            return self.set_failure(source, Some(Failure::other(WRONG_ID)));
         }
         contact.id.clone_from(&answer.id);
         self.set_failure(source, None);

@@ -7,7 +7,6 @@ pub mod console;
 pub mod endpoint;
 mod guard;
 pub mod metrics;
-pub mod replies;
 mod serve;
 
 pub use serve::{CONNECTIONS_MAX, Listen, Peer, TlsSource};

@@ -35,7 +35,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     match run(options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(text) => {
-            eprintln!("{text}");
+            eprintln!("{}", crate::shell::render::harmless(text.as_bytes()));
             ExitCode::FAILURE
         }
     }

@@ -110,8 +110,8 @@ pub fn parse(args: Vec<OsString>) -> Result<Parsed, String> {
                 let version = env!("CARGO_PKG_VERSION");
                 return Ok(Parsed::Say(format!("redis-benchmark 7.0.15 (Redoubt {version})\n")));
             }
-            "-h" | "-p" | "-s" | "-a" | "--user" | "-u" | "--sni" | "--cacert" | "--cacertdir"
-            | "--cert" | "--key" | "--tls-ciphers" | "--tls-ciphersuites" => {
+            "-h" | "-p" | "-s" | "-a" | "--pass" | "--user" | "-u" | "--sni" | "--cacert"
+            | "--cacertdir" | "--cert" | "--key" | "--tls-ciphers" | "--tls-ciphersuites" => {
                 of_client.extend([arg, value()?]);
             }
             "--tls" | "--insecure" => of_client.push(arg),

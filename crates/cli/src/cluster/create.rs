@@ -25,7 +25,8 @@ pub fn run(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     for word in words {
         let word = String::from_utf8_lossy(word);
         let Some((host, port)) = host_and_port(&word) else {
-            return Err(Stop::Error(format!("Invalid address format: {word}")));
+            let shown = if topology::args::may_hold_password(&word) { "(a URL)" } else { &word };
+            return Err(Stop::Error(format!("Invalid address format: {shown}")));
         };
         let mut member = Member::connect(call, &host, port)?;
         must_be_empty(&mut member)?;
@@ -186,7 +187,8 @@ pub fn wait_for_agreement(group: &mut Group) -> Result<(), Stop> {
         if complaint.elapsed() >= COMPLAIN {
             complaint = Instant::now();
             let alone = group.members.iter().filter(|member| !knows_all(member, group));
-            let alone: Vec<String> = alone.map(|member| member.node.address()).collect();
+            let alone: Vec<String> =
+                alone.map(|member| member.node.address().to_string()).collect();
             say::warning(&format!(
                 "\nStill waiting. These nodes do not know all others yet: {}. Can the nodes reach \
                  each other's bus port (normally the port plus 10000)?",

@@ -24,9 +24,13 @@ pub fn call(call: &Call<'_>, group: &mut Group, command: &[Vec<u8>]) -> Result<(
             continue;
         }
         let answer = render::raw(&member.tool.ask(&words)?, b"\n");
-        let line = [address.as_bytes(), b": ", &answer, b"\n"].concat();
+        let line = [format!("{address}: ").as_bytes(), &answer, b"\n"].concat();
         // As for all that the manager says: the other nodes are called whoever listens.
-        let _ = crate::shell::emit(&line);
+        if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+            say::plain(&String::from_utf8_lossy(&line));
+        } else {
+            let _ = crate::shell::emit(&line);
+        }
     }
     Ok(())
 }

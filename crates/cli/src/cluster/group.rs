@@ -6,9 +6,9 @@ use super::say;
 use crate::shell::Options;
 use crate::shell::answer::Answer;
 use crate::shell::tool::{Failure, Tool};
-use crate::sync_status::SyncStatus;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use topology::{Info, SyncStatus};
 
 /// How long a node may answer that it loads its data.
 const LOADS: Duration = Duration::from_secs(10);
@@ -103,8 +103,7 @@ impl Member {
         let (host, port) = (self.node.host.clone(), self.node.port);
         self.node = Node { host, port, ..own.clone() };
         let info = self.ask(&["INFO", "replication"])?;
-        self.sync =
-            SyncStatus::from_info(&String::from_utf8_lossy(info.text().unwrap_or_default()));
+        self.sync = Info::parse(&String::from_utf8_lossy(info.text().unwrap_or_default())).sync();
         Ok(())
     }
 
@@ -220,7 +219,9 @@ impl Group {
                         node.address(),
                         node.id
                     ),
-                    Err(Stop::Error(text)) => eprintln!("{text}"),
+                    Err(Stop::Error(text)) => {
+                        eprintln!("{}", crate::shell::render::harmless(text.as_bytes()))
+                    }
                     Err(_) => {}
                 }
             }
@@ -255,7 +256,7 @@ impl Group {
 
     /// The address of a member.
     pub fn address(&self, index: usize) -> String {
-        self.members[index].node.address()
+        self.members[index].node.address().to_string()
     }
 
     /// How many replicas follow the member.

@@ -35,7 +35,7 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     };
     let mut newcomer = Member::connect(call, &host, port).map_err(|why| match why {
         Stop::Error(text) => {
-            eprintln!("{text}");
+            eprintln!("{}", crate::shell::render::harmless(text.as_bytes()));
             stop(format!("[ERR] Sorry, can't connect to node {new}"))
         }
         said => said,

@@ -100,7 +100,7 @@ pub fn run(options: &Options) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(Stop::Said) => ExitCode::FAILURE,
         Err(Stop::Error(text)) => {
-            eprintln!("{text}");
+            eprintln!("{}", crate::shell::render::harmless(text.as_bytes()));
             ExitCode::FAILURE
         }
     }

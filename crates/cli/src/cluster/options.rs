@@ -188,11 +188,8 @@ pub fn address(words: &[Vec<u8>]) -> Option<(String, u16)> {
 
 /// `host:port`; a bus port behind an `@` is of no interest here.
 pub fn host_and_port(text: &str) -> Option<(String, u16)> {
-    let text = text.split('@').next()?;
-    let (host, port) = text.rsplit_once(':')?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let port = port.parse().ok().filter(|port| *port > 0)?;
-    (!host.is_empty()).then(|| (host.to_owned(), port))
+    let text = text.split('@').next().filter(|_| !topology::args::may_hold_password(text))?;
+    text.parse().ok().map(|topology::Address { host, port }| (host, port))
 }
 
 #[cfg(test)]

@@ -9,17 +9,18 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::shell::emit;
+use crate::shell::render::harmless;
 
 /// As it is, without a line end.
 pub fn plain(text: &str) {
-    let _ = emit(text.as_bytes());
+    let _ = emit(harmless(text.as_bytes()).as_bytes());
 }
 
 /// In a colour where the terminal has some: redis-cli decides by the same variable, so that texts
 /// kept in files look alike.
 fn coloured(colour: &str, text: &str) {
     match std::env::var_os("TERM").is_some_and(|t| t.to_string_lossy().contains("xterm")) {
-        true => plain(&format!("\x1b[{colour}m{text}\x1b[0m")),
+        true => _ = emit(format!("\x1b[{colour}m{}\x1b[0m", harmless(text.as_bytes())).as_bytes()),
         false => plain(text),
     }
 }

@@ -2,28 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::sync_status::SyncStatus;
-
-/// Why an address could not be asked.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
-    /// Nobody answers there; the operating system's reason.
-    Unreachable(String),
-    /// It wants a password, or another one.
-    Password(String),
-    /// Protected mode keeps us out.
-    Protected,
-}
+use topology::{Address, ClusterNode, Failure, Info, View};
 
 /// A data node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFacts {
     /// Where it was asked.
-    pub addr: String,
+    pub addr: Address,
     /// Why it was not.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<Failure>,
     /// Fields of INFO.
-    pub info: BTreeMap<String, String>,
+    pub info: Info,
     /// Directives that matter; empty where CONFIG is not allowed.
     pub config: BTreeMap<String, String>,
     /// Whether it answered without a password.
@@ -32,21 +21,14 @@ pub struct NodeFacts {
     pub clock_ahead_ms: i64,
     /// What a migration to Redoubt would not carry over.
     pub unsupported: super::migration::Unsupported,
-    /// In a cluster: the address of each node, with the ID of its shard's master.
-    pub cluster: BTreeMap<String, String>,
-    /// In a cluster: the ID of this node's master, or its own.
-    pub shard: Option<String>,
+    /// Its CLUSTER NODES.
+    pub cluster: Vec<ClusterNode>,
 }
 
 impl NodeFacts {
     /// A field of INFO, or nothing.
     pub fn field(&self, name: &str) -> &str {
-        self.info.get(name).map_or("", String::as_str)
-    }
-
-    /// Its report on sync mode.
-    pub fn sync(&self) -> Option<SyncStatus> {
-        SyncStatus::from_fields(|name| self.info.get(name).map(String::as_str))
+        self.info.get(name)
     }
 
     /// Whether sync mode is in force.
@@ -56,25 +38,7 @@ impl NodeFacts {
 
     /// True for a node that says it is a master.
     pub fn is_master(&self) -> bool {
-        self.field("role") == "master"
-    }
-}
-
-/// An instance as a sentinel lists it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
-    /// `host:port`.
-    pub addr: String,
-    /// Its flags, comma separated.
-    pub flags: String,
-    /// All fields of the entry.
-    pub fields: BTreeMap<String, String>,
-}
-
-impl Listed {
-    /// True if the sentinel that lists it gets no answer there.
-    pub fn is_lost(&self) -> bool {
-        self.flags.split(',').any(|flag| matches!(flag, "s_down" | "disconnected"))
+        self.info.is_master()
     }
 }
 
@@ -82,23 +46,24 @@ impl Listed {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SentinelFacts {
     /// Where it was asked.
-    pub addr: String,
+    pub addr: Address,
     /// Why it was not.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<Failure>,
     /// What it calls its process: the same under all its addresses.
     pub run_id: String,
-    /// Whom it names as master.
-    pub master: Listed,
-    /// Sentinels that must agree.
-    pub quorum: u64,
-    /// The replicas that it lists.
-    pub replicas: Vec<Listed>,
-    /// The other sentinels that it lists.
-    pub sentinels: Vec<Listed>,
+    /// The members that it lists.
+    pub view: View,
     /// The reply to SENTINEL CKQUORUM.
     pub ckquorum: String,
     /// The reply to SENTINEL FLUSHCONFIG.
     pub flushed: String,
+}
+
+impl SentinelFacts {
+    /// How many sentinels must agree that the master is down.
+    pub fn quorum(&self) -> u64 {
+        self.view.master.number("quorum").unwrap_or(0)
+    }
 }
 
 /// Everything about one group.
@@ -130,4 +95,17 @@ pub struct Finding {
     pub grade: Grade,
     /// What, and what to do.
     pub text: String,
+}
+
+#[cfg(test)]
+pub fn at(addr: &str) -> Address {
+    addr.parse().unwrap()
+}
+
+#[cfg(test)]
+pub fn listed(addr: &str, flags: &str) -> topology::Instance {
+    let (ip, port) = addr.split_once(':').unwrap();
+    topology::Instance(
+        [("ip", ip), ("port", port), ("flags", flags), ("quorum", "2")].into_iter().collect(),
+    )
 }

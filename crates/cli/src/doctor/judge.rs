@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::facts::{Finding, Grade, Group, Listed, NodeFacts, SentinelFacts, Trouble};
-use super::look::{members_of, replicas_of};
+use topology::{Address, Failure, Instance};
+
+use super::facts::{Finding, Grade, Group, NodeFacts, SentinelFacts};
 
 /// Clocks that differ by more are worth a word.
 const CLOCKS_MS: i64 = 2000;
 /// Where a cluster node listens for others, above its port.
-const BUS_OFFSET: u32 = 10_000;
+const BUS_OFFSET: u16 = 10_000;
 
 /// Everything that is wrong with a group, worst first.
 pub fn findings(group: &Group) -> Vec<Finding> {
@@ -44,15 +45,18 @@ fn reachability(group: &Group, found: &mut Found) {
     for (addr, trouble, kind) in nodes.chain(sentinels) {
         match trouble {
             None => {}
-            Some(Trouble::Unreachable(why)) => found.add(
+            Some(Failure::Unreachable(why)) => found.add(
                 Grade::Broken,
-                format!("The {kind} at {addr} can't be reached from here ({why}). {}", where_is(group, addr)),
+                format!("The {kind} at {addr} can't be reached from here ({why}). {}", where_is(group, addr, why)),
             ),
-            Some(Trouble::Password(why)) => found.add(
+            Some(Failure::Denied(why)) => found.add(
                 Grade::Risk,
                 format!("The {kind} at {addr} rejected the password ({why}): pass it with -a or --sentinel-pass."),
             ),
-            Some(Trouble::Protected) => found.add(
+            Some(why @ Failure::Untrusted) => {
+                found.add(Grade::Risk, format!("The {kind} at {addr} was not checked: {why}."))
+            }
+            Some(Failure::Protected) => found.add(
                 Grade::Broken,
                 format!(
                     "The {kind} at {addr} is in protected mode: it has no password and accepts \
@@ -65,12 +69,13 @@ fn reachability(group: &Group, found: &mut Found) {
 }
 
 /// What may be the matter with a member that we can't reach, by what the sentinels say of it.
-fn where_is(group: &Group, addr: &str) -> &'static str {
-    let views = heard(group).flat_map(|sentinel| {
-        std::iter::once(&sentinel.master).chain(&sentinel.replicas).chain(&sentinel.sentinels)
-    });
-    let lost: Vec<bool> = views.filter(|listed| listed.addr == addr).map(Listed::is_lost).collect();
-    if lost.is_empty() {
+fn where_is(group: &Group, addr: &Address, why: &str) -> &'static str {
+    let views = heard(group).flat_map(|sentinel| sentinel.view.instances());
+    let lost: Vec<bool> =
+        views.filter(|listed| listed.address() == *addr).map(Instance::is_lost).collect();
+    if lost.is_empty() && why == "connection closed" {
+        "If it uses TLS, pass --tls and the certificates."
+    } else if lost.is_empty() {
         "Is it running?"
     } else if lost.iter().all(|&lost| lost) {
         "The sentinels can't reach it either: it is down."
@@ -90,8 +95,8 @@ fn heard(group: &Group) -> impl Iterator<Item = &SentinelFacts> {
 }
 
 fn masters(group: &Group, found: &mut Found) {
-    let masters: Vec<&str> =
-        asked(group).filter(|node| node.is_master()).map(|node| node.addr.as_str()).collect();
+    let masters: Vec<String> =
+        asked(group).filter(|node| node.is_master()).map(|node| node.addr.to_string()).collect();
     match masters.as_slice() {
         [] if asked(group).next().is_some() => {
             found.add(Grade::Broken, "No node reports the master role: all writes fail.");
@@ -111,37 +116,37 @@ fn masters(group: &Group, found: &mut Found) {
             ),
         ),
     }
-    let named: BTreeSet<&str> = heard(group).map(|s| s.master.addr.as_str()).collect();
+    let named: BTreeSet<_> = heard(group).map(|s| s.view.master.address().to_string()).collect();
     if named.len() > 1 {
-        let named: Vec<&str> = named.into_iter().collect();
+        let named: Vec<_> = named.into_iter().collect();
         found.add(
             Grade::Broken,
             format!("The sentinels report different masters: {}.", named.join(", ")),
         );
     }
     for sentinel in heard(group) {
-        let node = asked(group).find(|node| node.addr == sentinel.master.addr);
+        let node = asked(group).find(|node| node.addr == sentinel.view.master.address());
         if let Some(node) = node.filter(|node| !node.is_master()) {
             found.add(
                 Grade::Broken,
                 format!("The sentinels report {} as master, but it is a replica.", node.addr),
             );
         }
-        let known = std::iter::once(&sentinel.master).chain(&sentinel.replicas);
-        known.for_each(|listed| not_reached_by(group, sentinel, listed, found));
+        sentinel.view.nodes().for_each(|listed| not_reached_by(group, sentinel, listed, found));
         // One that refuses our password answers, too.
         let answers = |other: &&SentinelFacts| {
-            !matches!(other.trouble, Some(Trouble::Unreachable(_) | Trouble::Protected))
+            !matches!(other.trouble, Some(Failure::Unreachable(_) | Failure::Protected))
         };
-        for peer in sentinel.sentinels.iter().filter(|peer| peer.is_lost()) {
-            if group.sentinels.iter().filter(answers).any(|other| other.addr == peer.addr) {
+        for peer in sentinel.view.sentinels.iter().filter(|peer| peer.is_lost()) {
+            if group.sentinels.iter().filter(answers).any(|other| other.addr == peer.address()) {
                 found.add(
                     Grade::Broken,
                     format!(
                         "The sentinel at {} can't reach the one at {}, which is reachable from \
                          here: compare their passwords (`requirepass`, `sentinel sentinel-pass`), \
                          and their networks.",
-                        sentinel.addr, peer.addr
+                        sentinel.addr,
+                        peer.address()
                     ),
                 );
             }
@@ -150,34 +155,35 @@ fn masters(group: &Group, found: &mut Found) {
 }
 
 /// A sentinel takes a node for down that answers us: its password or its way there is wrong.
-fn not_reached_by(group: &Group, sentinel: &SentinelFacts, listed: &Listed, found: &mut Found) {
+fn not_reached_by(group: &Group, sentinel: &SentinelFacts, listed: &Instance, found: &mut Found) {
     // A node of another group is flagged as down although it answers.
     if listed.is_lost()
-        && !listed.fields.contains_key("stranger")
-        && asked(group).any(|node| node.addr == listed.addr)
+        && !listed.has("stranger")
+        && asked(group).any(|node| node.addr == listed.address())
     {
         found.add(
             Grade::Broken,
             format!(
                 "The sentinel at {} can't reach the node at {}, which is reachable from here: \
                  compare `sentinel auth-pass` with that node's password, and their networks.",
-                sentinel.addr, listed.addr
+                sentinel.addr,
+                listed.address()
             ),
         );
     }
 }
 
 fn replication(group: &Group, found: &mut Found) {
-    let mut masters: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut masters: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let port_of = |node: &NodeFacts| node.field("master_port").to_string();
     let mut histories = BTreeSet::new();
     for node in asked(group).filter(|node| node.field("role") == "slave") {
         let master = format!("{}:{}", node.field("master_host"), port_of(node));
-        masters.entry(master.clone()).or_default().push(&node.addr);
+        masters.entry(master.clone()).or_default().push(node.addr.to_string());
         if replica_fault(node, found) {
             continue;
         }
-        if node.field("master_link_status") == "up" {
+        if node.info.is_linked() {
             histories.insert(node.field("master_replid"));
             continue;
         }
@@ -248,7 +254,7 @@ fn replica_fault(node: &NodeFacts, found: &mut Found) -> bool {
 /// True while a full sync is under way, which begins with some seconds of waiting for other replicas.
 fn is_copying(group: &Group, replica: &NodeFacts) -> bool {
     let seen_by_master = |master: &NodeFacts| {
-        replicas_of(master).any(|(addr, state)| addr == replica.addr && state != "online")
+        master.info.replicas().any(|seen| seen.address == replica.addr && !seen.is_online)
     };
     replica.field("master_sync_in_progress") == "1"
         || asked(group).filter(|node| node.is_master()).any(seen_by_master)
@@ -261,7 +267,7 @@ fn chained(group: &Group) -> bool {
 }
 
 fn quorum(group: &Group, found: &mut Found) {
-    if group.nodes.iter().any(|node| node.shard.is_some()) {
+    if group.nodes.iter().any(|node| !node.cluster.is_empty()) {
         return;
     }
     if group.sentinels.is_empty() {
@@ -275,7 +281,7 @@ fn quorum(group: &Group, found: &mut Found) {
     let reached = group
         .sentinels
         .iter()
-        .filter(|s| !matches!(s.trouble, Some(Trouble::Unreachable(_) | Trouble::Protected)))
+        .filter(|s| !matches!(s.trouble, Some(Failure::Unreachable(_) | Failure::Protected)))
         .count() as u64;
     let majority = known / 2 + 1;
     if known < 3 {
@@ -298,7 +304,7 @@ fn quorum(group: &Group, found: &mut Found) {
             format!("Only {reached} of {known} sentinels answer: a failover needs {majority}."),
         );
     }
-    let quorums: BTreeSet<u64> = heard(group).map(|s| s.quorum).collect();
+    let quorums: BTreeSet<u64> = heard(group).map(|s| s.quorum()).collect();
     for quorum in &quorums {
         if *quorum > reached {
             found.add(
@@ -337,21 +343,17 @@ fn quorum(group: &Group, found: &mut Found) {
     }
 }
 
-fn host_of(addr: &str) -> &str {
-    addr.rsplit_once(':').map_or(addr, |(host, _)| host)
-}
-
-fn port_of(addr: &str) -> Option<u32> {
-    addr.rsplit_once(':')?.1.parse().ok()
-}
-
 fn places(group: &Group, found: &mut Found) {
-    let master = asked(group).find(|node| node.is_master()).map(|node| host_of(&node.addr));
+    let master = asked(group).find(|node| node.is_master()).map(|node| node.addr.host.as_str());
     let known = group.sentinels.len();
-    let beside = group.sentinels.iter().filter(|s| Some(host_of(&s.addr)) == master).count();
-    let quorum = heard(group).map(|sentinel| sentinel.quorum as usize).max().unwrap_or(0);
+    let beside = group.sentinels.iter().filter(|s| Some(s.addr.host.as_str()) == master).count();
+    let quorum = heard(group).map(|sentinel| sentinel.quorum() as usize).max().unwrap_or(0);
     let needed = quorum.max(known / 2 + 1);
-    if let Some(host) = master
+    // A trial on one machine is meant to be there.
+    let mut members =
+        group.nodes.iter().map(|n| &n.addr).chain(group.sentinels.iter().map(|s| &s.addr));
+    let is_trial = members.all(|addr| is_loopback(&addr.host));
+    if let Some(host) = master.filter(|_| !is_trial)
         && known > 1
         && beside > 0
         && known - beside < needed
@@ -369,12 +371,11 @@ fn places(group: &Group, found: &mut Found) {
         );
     }
     for sentinel in &group.sentinels {
-        let port = port_of(&sentinel.addr);
         let bus = group.nodes.iter().find(|node| {
-            host_of(&node.addr) == host_of(&sentinel.addr)
-                && port_of(&node.addr).map(|port| port + BUS_OFFSET) == port
+            node.addr.host == sentinel.addr.host
+                && node.addr.port.checked_add(BUS_OFFSET) == Some(sentinel.addr.port)
         });
-        if let Some(node) = bus.filter(|_| port.is_some()) {
+        if let Some(node) = bus {
             found.add(
                 Grade::Risk,
                 format!(
@@ -390,9 +391,10 @@ fn places(group: &Group, found: &mut Found) {
 /// Nodes that answer us, for we are on their machine, and nobody elsewhere.
 fn closed_to_others(group: &Group, found: &mut Found) {
     let sentinels = group.sentinels.iter().map(|s| s.addr.clone());
-    let nodes = asked(group).flat_map(|n| std::iter::once(n.addr.clone()).chain(members_of(n)));
-    let members: BTreeSet<String> = sentinels.chain(nodes).collect();
-    let elsewhere = members.iter().any(|addr| !is_loopback(host_of(addr)));
+    let nodes =
+        asked(group).flat_map(|n| std::iter::once(n.addr.clone()).chain(n.info.neighbors()));
+    let members: BTreeSet<_> = sentinels.chain(nodes).collect();
+    let elsewhere = members.iter().any(|addr| !is_loopback(&addr.host));
     // A whole group on one machine needs nobody elsewhere.
     if members.len() > 1 && !elsewhere {
         return;
@@ -463,7 +465,8 @@ fn safety(group: &Group, found: &mut Found) {
                 );
             }
         }
-        if node.info.get("config_file").is_some_and(String::is_empty) && !group.sentinels.is_empty()
+        if node.info.0.0.get("config_file").is_some_and(String::is_empty)
+            && !group.sentinels.is_empty()
         {
             found.add(
                 Grade::Advice,
@@ -481,11 +484,11 @@ fn safety(group: &Group, found: &mut Found) {
 fn strangers(group: &Group, found: &mut Found) {
     let history = |node: &NodeFacts| node.field("master_replid").to_owned();
     for master in asked(group).filter(|node| node.is_master() && !history(node).is_empty()) {
-        for addr in members_of(master) {
+        for addr in master.info.neighbors() {
             let Some(other) = asked(group).find(|node| node.addr == addr) else { continue };
             let shared = [history(other), other.field("master_replid2").to_owned()];
             // Who still waits for its first data has a history of its own.
-            let in_sync = other.is_master() || other.field("master_link_status") == "up";
+            let in_sync = other.is_master() || other.info.is_linked();
             if in_sync && !shared[0].is_empty() && !shared.contains(&history(master)) {
                 found.add(
                     Grade::Broken,

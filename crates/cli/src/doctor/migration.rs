@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use resp::Value;
+use topology::{Address, Failure, Info, Link, Record, text};
 
-use super::facts::{Finding, Grade, NodeFacts, Trouble};
-use super::look::{Link, fields, pairs, text_of};
+use super::facts::{Finding, Grade, NodeFacts};
 
 /// Replies of TYPE that need no attention.
 const SUPPORTED_TYPES: &[&str] = &["none", "string", "list", "set", "zset", "hash", "stream"];
@@ -30,26 +30,16 @@ pub struct Unsupported {
 pub fn inspect(link: &mut Link, node: &NodeFacts, keys_max: u64) -> Unsupported {
     let mut found = Unsupported::default();
     if node.is_master() && node.field("redoubt_version").is_empty() {
-        found.incomplete = found.gather(link, node, keys_max).err();
+        found.incomplete = found.gather(link, node, keys_max).err().map(|why| why.to_string());
     }
     found
 }
 
-/// Turns an error reply, or a broken connection, into its text.
-fn checked(reply: Result<Value, Trouble>) -> Result<Value, String> {
-    match reply {
-        Ok(error @ Value::Error(_)) => Err(text_of(&error)),
-        Ok(value) => Ok(value),
-        Err(Trouble::Unreachable(why) | Trouble::Password(why)) => Err(why),
-        Err(Trouble::Protected) => Err("protected mode".into()),
-    }
-}
-
 impl Unsupported {
-    fn gather(&mut self, link: &mut Link, node: &NodeFacts, keys_max: u64) -> Result<(), String> {
-        let modules = checked(link.call(&["MODULE", "LIST"])).ok();
+    fn gather(&mut self, link: &mut Link, node: &NodeFacts, keys_max: u64) -> Result<(), Failure> {
+        let modules = link.require(&["MODULE", "LIST"]).ok();
         self.modules = (modules.iter().flat_map(|list| list.as_array().unwrap_or_default()))
-            .filter_map(|module| pairs(module).remove("name"))
+            .filter_map(|module| Record::from_pairs(module).0.remove("name"))
             .filter(|name| !BUILT_IN_MODULES.contains(&name.as_str()))
             .collect();
         let major = node.field("redis_version").split('.').next().and_then(|n| n.parse().ok());
@@ -57,54 +47,55 @@ impl Unsupported {
             // Such a server has only the classic types.
             return Ok(());
         }
-        let stats = fields(&text_of(&checked(link.call(&["INFO", "commandstats"]))?));
-        self.commands = (stats.keys().filter_map(|name| name.strip_prefix("cmdstat_")))
+        let stats = Info::parse(&text(&link.require(&["INFO", "commandstats"])?));
+        self.commands = (stats.0.0.keys().filter_map(|name| name.strip_prefix("cmdstat_")))
             .map(str::to_ascii_uppercase)
             .filter(|name| is_unsupported_command(name))
             .collect();
         self.commands.sort();
         if self.modules.iter().any(|name| name == "search")
-            && let Ok(indexes) = link.call(&["FT._LIST"])
+            && let Ok(indexes) = link.require(&["FT._LIST"])
         {
             self.indexes = indexes.as_array().map_or(0, <[Value]>::len);
         }
         let mut budget = if keys_max == 0 { u64::MAX } else { keys_max };
-        for db in node.info.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()) {
+        for db in node.info.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()) {
             self.scan(link, db, &mut budget)?;
         }
         Ok(())
     }
 
-    fn scan(&mut self, link: &mut Link, db: u32, budget: &mut u64) -> Result<(), String> {
-        checked(link.call(&["SELECT", &db.to_string()]))?;
+    fn scan(&mut self, link: &mut Link, db: u32, budget: &mut u64) -> Result<(), Failure> {
+        link.require(&["SELECT", &db.to_string()])?;
         let mut cursor = "0".to_owned();
         while *budget > 0 {
-            let page = checked(link.call(&["SCAN", &cursor, "COUNT", "1000"]))?;
+            let page = link.require(&["SCAN", &cursor, "COUNT", "1000"])?;
             let Some([next, keys]) = page.as_array() else {
-                return Err("unexpected reply to SCAN".into());
+                return Err(Failure::Unreachable("unexpected reply to SCAN".into()));
             };
             let keys: Vec<&[u8]> =
                 keys.as_array().unwrap_or_default().iter().filter_map(Value::as_bytes).collect();
             let mut requests = Vec::new();
             keys.iter().for_each(|key| resp::encode_command(&mut requests, &[b"TYPE", *key]));
+            link.client.send_raw(&requests)?;
             for key in &keys {
-                let kind = text_of(&checked(link.exchange(&std::mem::take(&mut requests)))?);
+                let kind = text(&Failure::check(link.client.receive()?)?);
                 if !SUPPORTED_TYPES.contains(&kind.as_str()) {
                     let example = || (0, format!("'{}' in database {db}", key.escape_ascii()));
                     self.keys.entry(kind).or_insert_with(example).0 += 1;
                 }
             }
             *budget = budget.saturating_sub(keys.len() as u64);
-            cursor = text_of(next);
+            cursor = text(next);
             if cursor == "0" {
                 return Ok(());
             }
         }
-        Err("the limit was reached; `--scan-keys 0` checks all keys".into())
+        Err(Failure::Unreachable("the limit was reached; `--scan-keys 0` checks all keys".into()))
     }
 
     /// The findings for the master at `addr`.
-    pub fn findings(&self, addr: &str) -> Vec<Finding> {
+    pub fn findings(&self, addr: &Address) -> Vec<Finding> {
         let mut found = Vec::new();
         let mut add = |grade, text: String| {
             found.push(Finding { grade, text: format!("The master at {addr} {text}") });

@@ -14,9 +14,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
+use topology::args::ConnectArgs;
+use topology::{Address, Member, printable};
 
 use facts::{Grade, Group};
-pub use look::Login;
 
 /// How many keys of a Redis or Valkey master [`diagnose`] checks.
 const QUICK_SCAN_KEYS: u64 = 10_000;
@@ -26,44 +27,31 @@ const QUICK_SCAN_KEYS: u64 = 10_000;
 /// Pass a sentinel, or data nodes if there are no sentinels; the other members are discovered.
 /// Nothing is changed. Exit code: 0 when nothing is wrong, 1 when there are risks or something is broken, 2
 /// when nobody answered. Advice alone is 0.
-#[derive(Debug, Parser)]
+#[derive(Parser)]
 #[command(name = "redoubt doctor", bin_name = "redoubt doctor")]
 struct Options {
     /// Members, as HOST:PORT
     #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:26379")]
-    addresses: Vec<String>,
-    /// Password of the data nodes; also read from REDISCLI_AUTH
-    #[arg(short = 'a', long = "pass", value_name = "PASSWORD")]
-    password: Option<String>,
-    /// User of the data nodes
-    #[arg(long, value_name = "USER")]
-    user: Option<String>,
-    /// Password of the sentinels
-    #[arg(long, value_name = "PASSWORD")]
-    sentinel_pass: Option<String>,
+    addresses: Vec<Address>,
     /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load; 0 checks all
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     scan_keys: u64,
+    #[command(flatten)]
+    connection: ConnectArgs,
 }
 
 /// Runs `redoubt doctor`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let words = std::iter::once(OsString::from("redoubt doctor")).chain(args);
-    let options = match Options::try_parse_from(words) {
-        Ok(options) => options,
-        Err(error) => {
-            // Help and version are no errors; clap knows which stream is right.
-            let _ = error.print();
-            return if error.use_stderr() { ExitCode::from(2) } else { ExitCode::SUCCESS };
+    let options: Options = topology::args::parse(words);
+    let seeds: Vec<_> = options.addresses.into_iter().map(Member::seed).collect();
+    let groups = match options.connection.load() {
+        Ok(connection) => look::look(&seeds, &connection, options.scan_keys),
+        Err(why) => {
+            eprintln!("redoubt doctor: {why}");
+            return ExitCode::from(2);
         }
     };
-    let login = Login {
-        user: options.user,
-        password: options.password.or_else(|| std::env::var("REDISCLI_AUTH").ok()),
-        sentinel_password: options.sentinel_pass,
-        ..Login::default()
-    };
-    let groups = look::look(&options.addresses, &login, options.scan_keys);
     let mut worst = None;
     for group in &groups {
         worst = worst.max(report(group));
@@ -81,17 +69,21 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The findings as data: the group's name, `broken`, `risk` or `advice`, and the text.
-pub fn diagnose(addresses: &[String], login: &Login) -> Vec<(String, &'static str, String)> {
+/// The findings, for the console.
+pub fn diagnose(members: &[Member], options: &topology::Options) -> Vec<web::console::Finding> {
     let mut all = Vec::new();
-    for group in look::look(addresses, login, QUICK_SCAN_KEYS) {
+    for group in look::look(members, options, QUICK_SCAN_KEYS) {
         for finding in judge::findings(&group) {
             let grade = match finding.grade {
                 Grade::Broken => "broken",
                 Grade::Risk => "risk",
                 Grade::Advice => "advice",
             };
-            all.push((group.name.clone(), grade, finding.text));
+            all.push(web::console::Finding {
+                group: group.name.clone(),
+                grade,
+                text: finding.text,
+            });
         }
     }
     all
@@ -102,9 +94,11 @@ fn report(group: &Group) -> Option<Grade> {
     let name = if group.name.is_empty() { "The nodes" } else { group.name.as_str() };
     let mode = sync::summary(group).map(|text| format!(", {text}")).unwrap_or_default();
     println!(
-        "{name}: {} data node(s), {} sentinel(s){mode}",
+        "{}: {} data node(s), {} sentinel(s){}",
+        printable(name),
         group.nodes.len(),
-        group.sentinels.len()
+        group.sentinels.len(),
+        printable(&mode)
     );
     let findings = judge::findings(group);
     for finding in &findings {
@@ -113,7 +107,7 @@ fn report(group: &Group) -> Option<Grade> {
             Grade::Risk => "RISK",
             Grade::Advice => "advice",
         };
-        println!("  {grade:<7} {}", finding.text);
+        println!("  {grade:<7} {}", printable(&finding.text));
     }
     if findings.is_empty() {
         println!("  nothing is wrong");

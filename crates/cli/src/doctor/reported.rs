@@ -47,14 +47,13 @@ const NODE_FIELDS: &[(&str, &str)] = &[
 pub fn findings(group: &Group) -> Vec<Finding> {
     let mut found = Vec::new();
     for sentinel in &group.sentinels {
-        for entry in
-            [&sentinel.master].into_iter().chain(&sentinel.replicas).chain(&sentinel.sentinels)
-        {
+        for entry in sentinel.view.instances() {
             for &(name, grade, what, remedy) in ENTRY_FIELDS {
-                let Some(detail) = entry.fields.get(name) else { continue };
+                let Some(detail) = entry.0.0.get(name) else { continue };
                 let text = format!(
                     "The sentinel at {} {what} {} ({detail}). {remedy}",
-                    sentinel.addr, entry.addr
+                    sentinel.addr,
+                    entry.address()
                 );
                 found.push(Finding { grade, text });
             }

@@ -1,24 +1,24 @@
 //! Findings about `replication-mode sync`.
 
 use super::facts::{Finding, Grade, Group};
-use crate::sync_status::VoterStatus;
+use topology::{Address, VoterStatus};
 
 /// The mode and the number of copies, for the group's heading.
 pub fn summary(group: &Group) -> Option<String> {
-    let master = group.nodes.iter().filter_map(|node| node.sync()).find(|sync| sync.master)?;
+    let master = group.nodes.iter().filter_map(|node| node.info.sync()).find(|sync| sync.master)?;
     Some(format!("sync mode: {}", master.summary()))
 }
 
 /// What the nodes and sentinels report, with their remedies.
 pub fn findings(group: &Group) -> Vec<Finding> {
     let mut found = Vec::new();
-    let mut add = |grade, kind: &str, addr: &str, what: &str| {
+    let mut add = |grade, kind: &str, addr: &Address, what: &str| {
         found.push(Finding { grade, text: format!("The {kind} at {addr} {what}") });
     };
     let is_sync = group.nodes.iter().any(|node| node.is_master() && node.is_sync());
     for node in group.nodes.iter().filter(|node| node.trouble.is_none()) {
         let kind = if node.is_master() { "master" } else { "replica" };
-        let Some(sync) = node.sync() else {
+        let Some(sync) = node.info.sync() else {
             if is_sync && !node.is_master() {
                 let what =
                     "replicates asynchronously: it does not count as a copy and is never promoted.";
@@ -39,8 +39,7 @@ pub fn findings(group: &Group) -> Vec<Finding> {
         }
     }
     for sentinel in group.sentinels.iter().filter(|sentinel| sentinel.trouble.is_none()) {
-        let status =
-            VoterStatus::from_fields(|name| sentinel.master.fields.get(name).map(String::as_str));
+        let status = sentinel.view.master.sync();
         if let Some(warning) = status.as_ref().and_then(VoterStatus::warning) {
             add(Grade::Broken, "sentinel", &sentinel.addr, &warning);
         } else if is_sync && !status.is_some_and(|status| status.voter) {

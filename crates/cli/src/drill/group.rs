@@ -3,14 +3,15 @@
 //! Machine `i` has data node `i` and sentinel `i`, as far as these exist. Node `i` belongs to shard `i % shards`.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use net::{Client, Stream};
+use net::Client;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use topology::{Link, Login, Member};
 
 use super::health;
 use super::network::Network;
@@ -26,7 +27,6 @@ const POLL: Duration = Duration::from_millis(50);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a group may take to form or recover, in addition to ten times `--down-after`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
-const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// All servers. Dropping it kills them.
 pub struct Group<'a> {
@@ -40,16 +40,10 @@ pub struct Group<'a> {
     interrupted: Arc<AtomicBool>,
 }
 
-/// Connects from a machine and logs in.
-pub fn log_in(
-    from: IpAddr,
-    to: SocketAddr,
-    password: &str,
-    timeout: Duration,
-) -> io::Result<Client> {
-    let mut client = Client::new(Stream::connect_from(Some(from), [to], timeout)?, REPLY_BYTES_MAX);
-    client.call_ok(&["AUTH", password])?;
-    Ok(client)
+/// How to connect from a machine and log in.
+pub fn connection(from: IpAddr, password: &str, timeout: Duration) -> topology::Options {
+    let (login, source) = (Some(Login::password(password)), Some(from));
+    topology::Options { login, source, timeout, ..Default::default() }
 }
 
 fn random_id() -> io::Result<String> {
@@ -207,10 +201,18 @@ impl<'a> Group<'a> {
     }
 
     /// A connection that bypasses the proxy.
-    pub fn connect(&self, process: &Process) -> io::Result<Client> {
+    pub fn link(&self, process: &Process) -> io::Result<Link> {
         let address = process.port.private;
-        log_in(address.ip(), address, &self.password, QUERY_TIMEOUT)
-            .map_err(|error| io::Error::other(format!("{}: {error}", process.name)))
+        Link::open(
+            &Member::seed(address.into()),
+            &connection(address.ip(), &self.password, QUERY_TIMEOUT),
+        )
+        .map_err(|error| io::Error::other(format!("{}: {error}", process.name)))
+    }
+
+    /// The same, for single commands.
+    pub fn connect(&self, process: &Process) -> io::Result<Client> {
+        Ok(self.link(process)?.client)
     }
 
     /// Repeats `attempt` until it succeeds. A timeout is reported with the last error.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use net::Client;
 use resp::Value;
 
-use super::group::{Group, NAME, log_in};
+use super::group::{Group, NAME, connection};
 use super::process::Process;
 use super::report::Counts;
 
@@ -226,7 +226,8 @@ impl Worker {
     }
 
     fn connect(&self, to: SocketAddr) -> Option<Client> {
-        let mut link = log_in(self.ip, to, &self.shared.password, LOGIN_TIMEOUT).ok()?;
+        let mut link =
+            connection(self.ip, &self.shared.password, LOGIN_TIMEOUT).log_in(&to.into()).ok()?;
         link.set_timeout(REPLY_TIMEOUT);
         Some(link)
     }
@@ -244,9 +245,7 @@ impl Worker {
             }
         } else {
             let mut sentinel = self.connect(sentinels[informant % sentinels.len()])?;
-            let reply = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME]).ok()?;
-            let [ip, port] = reply.as_array()? else { return None };
-            format!("{}:{}", ip.as_str()?, port.as_str()?)
+            topology::current_master(&mut sentinel, NAME).ok()?.1.address.to_string()
         };
         named.parse().ok().filter(|address| nodes.contains(address))
     }

@@ -143,7 +143,7 @@ fn argument_list(value: &Answer, depth: usize) -> Vec<Argument> {
 }
 
 fn text_of(value: &Answer) -> String {
-    String::from_utf8_lossy(value.text().unwrap_or_default()).into_owned()
+    super::render::harmless(value.text().unwrap_or_default())
 }
 
 /// The entries of a map, or of an array of names and values in turn.

@@ -88,7 +88,7 @@ pub fn no_connection(options: &Options, error: &io::Error) -> String {
         Some(path) => path.to_string_lossy().into_owned(),
         None => format!("{}:{}", options.host, options.port),
     };
-    format!("Could not connect to Redis at {place}: {}", error_text(error))
+    format!("Could not connect to Redis at {}: {}", topology::printable(&place), error_text(error))
 }
 
 /// Tries every address of the name, as the resolver orders them, but those of the version that was asked for
@@ -115,12 +115,7 @@ fn in_order(mut addresses: Vec<SocketAddr>, ip_version: Option<u8>) -> Vec<Socke
 
 /// The system's words for an error, without what Rust adds to them.
 pub fn error_text(error: &io::Error) -> String {
-    let text = error.to_string();
-    let text = text.strip_prefix("failed to lookup address information: ").unwrap_or(&text);
-    match text.rfind(" (os error ") {
-        Some(at) => text[..at].to_owned(),
-        None => text.to_owned(),
-    }
+    os::sys::reason(error).replace("failed to lookup address information: ", "")
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use options::{Mode, Parsed};
 pub(crate) use session::emit;
 use session::{Outcome, Session};
 use tool::Failure;
+use topology::args::password_from_env;
 
 const HELP: &str = "\
 redoubt cli: a client compatible with redis-cli
@@ -163,7 +164,7 @@ fn run(mut options: Options) -> io::Result<ExitCode> {
             Ok(Some(code)) => Ok(code),
             Ok(None) => one_command(options, Arc::new(AtomicBool::new(false))),
             Err(Failure(text)) => {
-                eprintln!("{text}");
+                eprintln!("{}", render::harmless(text.as_bytes()));
                 Ok(ExitCode::FAILURE)
             }
         };
@@ -307,8 +308,4 @@ fn one_command(options: Options, call_off: Arc<AtomicBool>) -> io::Result<ExitCo
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn password_from_env() -> Option<OsString> {
-    ["REDISCLI_AUTH", "VALKEYCLI_AUTH"].into_iter().find_map(std::env::var_os)
 }

@@ -258,6 +258,9 @@ fn flag(options: &mut Options, name: &str) -> bool {
 fn with_value(options: &mut Options, name: &str, value: OsString) -> Result<(), String> {
     let text = value.to_string_lossy().into_owned();
     match name {
+        "-h" if topology::args::may_hold_password(&text) => {
+            return Err("-h takes a host name. Pass a URL with -u.".into());
+        }
         "-h" => options.host = text,
         "-p" => {
             options.port = text.parse().map_err(|_| "Invalid server port.".to_owned())?;

@@ -47,6 +47,17 @@ fn push_raw(out: &mut Vec<u8>, answer: &Answer, delimiter: &[u8]) {
     }
 }
 
+/// A server's text for a terminal: control characters other than line ends and tabs are escaped.
+pub fn harmless(text: &[u8]) -> String {
+    let text = String::from_utf8_lossy(text);
+    let escape = |part: &str| {
+        let ending =
+            ["\r\n", "\n", "\t"].into_iter().find(|ending| part.ends_with(ending)).unwrap_or("");
+        topology::printable(&part[..part.len() - ending.len()]) + ending
+    };
+    text.split_inclusive(['\n', '\t']).map(escape).collect()
+}
+
 fn bool_text(value: bool) -> &'static [u8] {
     if value { b"(true)" } else { b"(false)" }
 }

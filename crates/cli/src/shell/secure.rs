@@ -2,22 +2,14 @@
 
 use std::fmt;
 use std::io;
-use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tls::{Channel, ClientOptions, ClientSettings, Files};
+use tls::{Channel, ClientOptions, ClientSettings};
+use topology::args::{Disk, system_trust};
 
-use super::link::error_text;
 use super::options::Options;
 
-/// Where systems keep what they trust.
-const SYSTEM_TRUST: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 /// Longest time for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(60);
 
@@ -58,27 +50,4 @@ fn settings(options: ClientOptions) -> Result<ClientSettings, String> {
     let settings = ClientSettings::new(&options, &Disk)?;
     *last = Some((options, settings.clone()));
     Ok(settings)
-}
-
-/// The files in which the system may keep its trusted certificates.
-pub fn system_trust() -> Vec<String> {
-    let named = std::env::var("SSL_CERT_FILE").ok();
-    named.into_iter().chain(SYSTEM_TRUST.map(str::to_owned)).collect()
-}
-
-/// Reads certificates from the file system.
-pub struct Disk;
-
-impl Files for Disk {
-    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
-        std::fs::read(path).map_err(|error| error_text(&error))
-    }
-
-    fn list(&self, folder: &str) -> Result<Vec<String>, String> {
-        let entries = std::fs::read_dir(Path::new(folder)).map_err(|error| error_text(&error))?;
-        Ok(entries
-            .filter_map(Result::ok)
-            .map(|entry| entry.path().to_string_lossy().into_owned())
-            .collect())
-    }
 }

@@ -144,20 +144,20 @@ impl Session {
             words.extend(self.options.user.clone());
             words.push(password);
             if let Answer::Error(text) = self.ask(&words)? {
-                eprintln!("AUTH failed: {}", String::from_utf8_lossy(&text));
+                eprintln!("AUTH failed: {}", render::harmless(&text));
             }
         }
         if self.db != 0 {
             let words = [b"SELECT".to_vec(), self.db.to_string().into_bytes()];
             if let Answer::Error(text) = self.ask(&words)? {
-                eprintln!("SELECT {} failed: {}", self.db, String::from_utf8_lossy(&text));
+                eprintln!("SELECT {} failed: {}", self.db, render::harmless(&text));
                 self.db = 0;
             }
         }
         if self.options.protocol == Some(3)
             && let Answer::Error(text) = self.ask(&[b"HELLO".to_vec(), b"3".to_vec()])?
         {
-            eprintln!("HELLO 3 failed: {}", String::from_utf8_lossy(&text));
+            eprintln!("HELLO 3 failed: {}", render::harmless(&text));
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Session {
                 let slot = target.slot;
                 let line =
                     format!("-> Redirected to slot [{slot}] located at {host}:{}\n", target.port);
-                emit(line.as_bytes())?;
+                emit(render::harmless(line.as_bytes()).as_bytes())?;
             }
             self.set_address(host, target.port);
             if !self.connect() {
@@ -334,8 +334,15 @@ impl Session {
 
     fn print(&self, words: &[Vec<u8>], answer: &Answer) -> io::Result<()> {
         if let (Answer::Error(text), true, false) = (answer, self.options.error_exit, self.many) {
-            return io::stderr().write_all(&[text, &b"\n"[..]].concat());
+            return writeln!(io::stderr(), "{}", render::harmless(text));
         }
+        // Only `--raw` passes control characters to a terminal. LOLWUT draws with them.
+        let is_exact = self.options.raw == Some(true)
+            || !io::stdout().is_terminal()
+            || words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"lolwut"));
+        let emit = |text: &[u8]| {
+            if is_exact { emit(text) } else { emit(render::harmless(text).as_bytes()) }
+        };
         if render::is_plain_text(words) {
             return emit(&render::raw(answer, &self.options.delimiter));
         }

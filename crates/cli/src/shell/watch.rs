@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use topology::Record;
+
 use super::answer::Answer;
 use super::options::{Form, Mode, Options};
 use super::session::emit;
@@ -16,19 +18,11 @@ fn interval(options: &Options, otherwise: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::from_secs(1))
 }
 
-/// The number behind `name:` in the text of INFO.
-fn field(info: &str, name: &str) -> i64 {
-    info.lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        .and_then(|value| value.trim().parse().ok())
-        .unwrap_or(0)
-}
-
 /// Keys of all databases.
-fn keys(info: &str) -> i64 {
-    info.lines()
-        .filter(|line| line.starts_with("db"))
-        .filter_map(|line| line.split_once(":keys=")?.1.split(',').next()?.parse::<i64>().ok())
+fn keys(info: &Record) -> i64 {
+    let databases = info.0.iter().filter(|(name, _)| name.starts_with("db"));
+    databases
+        .filter_map(|(_, line)| Record::from_list(line).int("keys"))
         .fold(0, i64::saturating_add)
 }
 
@@ -59,7 +53,9 @@ pub fn stat(options: &Options) -> Result<(), Failure> {
             Answer::Error(text) => {
                 return Err(Failure(format!("ERROR: {}", String::from_utf8_lossy(&text))));
             }
-            answer => String::from_utf8_lossy(answer.text().unwrap_or_default()).into_owned(),
+            answer => {
+                Record::from_info(&String::from_utf8_lossy(answer.text().unwrap_or_default()))
+            }
         };
         let mut text = String::new();
         if line.is_multiple_of(20) {
@@ -67,21 +63,23 @@ pub fn stat(options: &Options) -> Result<(), Failure> {
                      keys       mem      clients blocked requests            connections          \n";
         }
         line += 1;
-        let requests = field(&info, "total_commands_processed");
+        let requests = info.int("total_commands_processed").unwrap_or(0);
         let gained = if before == 0 { 0 } else { requests.saturating_sub(before) };
         before = requests;
         let children =
             [("rdb_bgsave_in_progress", 1), ("aof_rewrite_in_progress", 2), ("loading", 4)];
-        let children: i64 =
-            children.iter().map(|(name, bit)| if field(&info, name) != 0 { *bit } else { 0 }).sum();
+        let children: i64 = children
+            .iter()
+            .map(|(name, bit)| if info.int(name).unwrap_or(0) != 0 { *bit } else { 0 })
+            .sum();
         text += &format!(
             "{:<11}{:<8} {:<8}{:<8}{:<19} {:<12}{}\n",
             keys(&info),
-            human(field(&info, "used_memory")),
-            field(&info, "connected_clients"),
-            field(&info, "blocked_clients"),
+            human(info.int("used_memory").unwrap_or(0)),
+            info.int("connected_clients").unwrap_or(0),
+            info.int("blocked_clients").unwrap_or(0),
             format!("{requests} (+{gained})"),
-            field(&info, "total_connections_received"),
+            info.int("total_connections_received").unwrap_or(0),
             match children {
                 0 => "",
                 1 => "SAVE",
@@ -379,7 +377,7 @@ mod tests {
     fn info_is_read() {
         let info =
             "# Keyspace\r\nused_memory:123\r\ndb0:keys=5,expires=0\r\ndb3:keys=7,expires=1\r\n";
-        assert_eq!((keys(info), field(info, "used_memory"), field(info, "used")), (12, 123, 0));
+        assert_eq!(keys(&Record::from_info(info)), 12);
         assert_eq!(human(1023), "1023B");
         assert_eq!(human(1536), "1.50K");
         assert_eq!(human(5 << 20), "5.00M");

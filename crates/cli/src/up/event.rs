@@ -19,7 +19,7 @@ pub struct Event {
 impl Event {
     /// Something that happens now.
     pub fn now(source: &str, text: impl Into<String>) -> Event {
-        Event { at: unix_now().0, source: source.into(), text: text.into() }
+        Event { at: unix_now().0, source: source.into(), text: topology::printable(&text.into()) }
     }
 
     /// The event as a line of text, with the date.

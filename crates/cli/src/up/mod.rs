@@ -19,7 +19,6 @@ mod event;
 mod hints;
 mod layout;
 mod leftovers;
-mod link;
 mod model;
 mod notices;
 mod options;
@@ -38,7 +37,6 @@ use options::UpOptions;
 use supervisor::Show;
 
 pub(crate) use hints::program;
-pub(crate) use link::{info_fields, map_fields};
 pub(crate) use options::parse as parse_options;
 pub(crate) use plan::random_id;
 pub use spawn::{CHILD_SUBCOMMAND, child_main};

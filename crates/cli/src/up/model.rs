@@ -10,7 +10,8 @@ use super::snapshot::{
     ClusterPlace, MemberState, MemberStatus, NodeStatus, SentinelStatus, Snapshot, Vote,
 };
 use super::state::{Kind, MemberRecord};
-use super::watch::{Address, NodeFacts, SentinelFacts, Update};
+use super::watch::{NodeFacts, SentinelFacts, Update};
+use topology::Address;
 
 mod readiness;
 
@@ -208,7 +209,7 @@ impl Model {
     }
 
     fn port_name(&self, port: u16) -> String {
-        self.address_name(&(self.plan.state.ip.clone(), port))
+        self.address_name(&Address::new(&self.plan.state.ip, port))
     }
 
     /// What has changed in a node's place among the others.
@@ -262,13 +263,13 @@ impl Model {
     pub fn address_name(&self, address: &Address) -> String {
         match self.node_at(address) {
             Some(index) => self.members[index].record.name.clone(),
-            None => format!("{}:{}", address.0, address.1),
+            None => topology::printable(&address.to_string()),
         }
     }
 
     /// The node that listens there. All members are on this machine, so the port says it.
     fn node_at(&self, address: &Address) -> Option<usize> {
-        self.of_kind(Kind::Node).find(|index| self.members[*index].record.port == address.1)
+        self.of_kind(Kind::Node).find(|index| self.members[*index].record.port == address.port)
     }
 
     /// The node that more than half of the answering sentinels call the master. Before any
@@ -379,9 +380,9 @@ impl Model {
         // The master's own account of this replica: both offsets are of the same moment.
         let account = replica.and_then(|facts| {
             let master = self.members[self.node_at(facts.follows.as_ref()?)?].node.as_ref()?;
-            let seen = master.replicas.iter().find(|r| r.port == member.record.port)?;
-            (seen.online && facts.link_up)
-                .then(|| ((master.offset - seen.offset).max(0), seen.lag_s))
+            let seen = master.replicas.iter().find(|r| r.address.port == member.record.port)?;
+            (seen.is_online && facts.link_up)
+                .then(|| ((master.offset - seen.ack_offset).max(0), seen.lag_s))
         });
         NodeStatus {
             member: self.member_status(member),
@@ -426,7 +427,7 @@ impl Model {
         let vote = member.vote.as_ref().filter(|_| member.child.is_some());
         SentinelStatus {
             member: self.member_status(member),
-            master_address: address.map(|(ip, port)| format!("{ip}:{port}")),
+            master_address: address.map(|address| topology::printable(&address.to_string())),
             master: address
                 .and_then(|address| self.node_at(address))
                 .map(|index| self.members[index].record.name.clone()),

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::event::Event;
-use crate::sync_status::{SyncStatus, VoterStatus};
+use topology::{SyncStatus, VoterStatus};
 
 /// How a member's process is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -27,7 +27,7 @@ use super::spawn;
 use super::state::{Kind, ProcessId, State};
 use super::view::{Action, View};
 use super::watch::{self, Target, Update};
-use super::{console, hints, leftovers, link, notices};
+use super::{console, hints, leftovers, notices};
 
 mod cluster;
 mod orders;
@@ -180,7 +180,6 @@ fn start_watchers(plan: &Plan, to: &Sender<Message>) {
             port: record.port,
             password: plan.password.clone(),
             conf: plan::conf_path(&plan.layout, record),
-            cluster: plan.state.cluster,
         };
         let sink = || {
             let to = to.clone();
@@ -334,8 +333,10 @@ impl Supervisor {
             let is_async = node.sync.as_ref().is_none_or(|sync| sync.is_overruled());
             if self.wants_sync && node.role_text() == "master" && is_async {
                 // After a failure the next round asks again.
-                let _ = link::connect(node.member.port, self.model.plan.password.as_deref())
-                    .and_then(|mut link| link.call(&["CONFIG", "SET", "replication-mode", "sync"]));
+                let _ = watch::connect(node.member.port, self.model.plan.password.as_deref())
+                    .and_then(|mut link| {
+                        link.require(&["CONFIG", "SET", "replication-mode", "sync"])
+                    });
                 has_asked = true;
             }
         }

@@ -3,27 +3,25 @@
 //! One thread per member and one more per sentinel: a member that is paused holds up only those
 //! who ask it. What they learn goes to the supervisor as [`Update`]s.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use net::Client;
 use resp::Value;
+use topology::{
+    Address, Failure, Instance, Link, Login, Member, Options, Replica, Report, SyncStatus, View,
+    VoterStatus, items, text,
+};
 
 use super::conf::ConfFile;
-use super::link::{connect, info_fields, map_fields, open};
 use super::plan::MASTER_NAME;
-use crate::cluster::nodes::{self, Node};
-use crate::sync_status::{SyncStatus, VoterStatus};
 
+/// A member that does not answer for this long is shown as silent.
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two questions to the same member.
 const PERIOD: Duration = Duration::from_millis(250);
 /// Between two attempts to listen to a sentinel's events: short, so that few are missed.
 const RELISTEN: Duration = Duration::from_millis(50);
-
-/// A host and a port, as a node or sentinel names them.
-pub type Address = (String, u16);
 
 /// What a data node says of itself.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -47,7 +45,7 @@ pub struct NodeFacts {
     /// Its replication offset.
     pub offset: i64,
     /// Its replicas, if it is a master.
-    pub replicas: Vec<ReplicaFacts>,
+    pub replicas: Vec<Replica>,
     /// What it says of its cluster, if it is in one.
     pub cluster: Option<ClusterFacts>,
     /// Its report on sync mode.
@@ -69,19 +67,6 @@ pub struct ClusterFacts {
     pub missed: Vec<u16>,
     /// Ports of nodes that most masters do not reach: they are taken for down.
     pub down: Vec<u16>,
-}
-
-/// What a master says of one replica.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ReplicaFacts {
-    /// The port that the replica announces.
-    pub port: u16,
-    /// True once it is in step.
-    pub online: bool,
-    /// The offset that it has acknowledged last.
-    pub offset: i64,
-    /// Seconds since then.
-    pub lag_s: i64,
 }
 
 /// What a sentinel thinks.
@@ -146,44 +131,55 @@ pub struct Target {
     pub password: Option<String>,
     /// Its configuration file.
     pub conf: PathBuf,
-    /// It is a node of a cluster.
-    pub cluster: bool,
 }
 
 /// Where updates go; false when nobody wants them any more.
 pub trait Sink: Fn(Update) -> bool + Send + 'static {}
 impl<T: Fn(Update) -> bool + Send + 'static> Sink for T {}
 
+fn local(port: u16, password: Option<&str>) -> (Address, Options) {
+    let options =
+        Options { login: password.map(Login::password), timeout: TIMEOUT, ..Options::default() };
+    (Address::new("127.0.0.1", port), options)
+}
+
+/// Connects to a member and logs in.
+pub fn connect(port: u16, password: Option<&str>) -> Result<Link, Failure> {
+    let (address, options) = local(port, password);
+    let mut link = Link::open(&Member::seed(address), &options)?;
+    // Identifies the polling connections in CLIENT LIST.
+    link.client.call(&["CLIENT", "SETNAME", "redoubt-up"])?;
+    Ok(link)
+}
+
 /// Watches a data node until the sink is closed.
 pub fn watch_node(target: &Target, sink: impl Sink) {
-    let member = target.member;
-    poll(
-        target,
-        |link| ask_node(link, target.cluster),
-        |facts| sink(Update::Node { member, facts }),
-    );
+    let ask = |link: &mut Link| {
+        Ok(node_facts(&Report::collect(link, &["replication", "persistence", "cluster"])?))
+    };
+    poll(target, ask, |facts| sink(Update::Node { member: target.member, facts }));
 }
 
 /// Watches a sentinel until the sink is closed.
 pub fn watch_sentinel(target: &Target, sink: impl Sink) {
-    let (member, conf) = (target.member, target.conf.clone());
-    let ask = move |link: &mut Client| {
-        let mut facts = ask_sentinel(link)?;
+    let ask = |link: &mut Link| {
+        let report = Report::collect(link, &["server"])?;
+        let mut facts = report.view(MASTER_NAME).map(sentinel_facts).unwrap_or_default();
+        facts.my_id = text(&link.optional(&["SENTINEL", "MYID"])?);
         // No command tells the current epoch; the file does, and is never behind.
-        if let Ok(text) = std::fs::read_to_string(&conf) {
-            let epoch = ConfFile::parse(&text).number("sentinel current-epoch");
-            facts.current_epoch = epoch.unwrap_or(0).max(facts.config_epoch);
-        }
+        let conf = std::fs::read_to_string(&target.conf).unwrap_or_default();
+        let epoch = ConfFile::parse(&conf).number("sentinel current-epoch");
+        facts.current_epoch = epoch.unwrap_or(0).max(facts.config_epoch);
         Ok(facts)
     };
-    poll(target, ask, |facts| sink(Update::Sentinel { member, facts }));
+    poll(target, ask, |facts| sink(Update::Sentinel { member: target.member, facts }));
 }
 
 /// Watches the router until the sink is closed. It gets no login, which would wait for a master.
 pub fn watch_router(target: &Target, sink: impl Sink) {
-    let mut link = None;
+    let ((address, options), mut link) = (local(target.port, None), None);
     loop {
-        link = link.or_else(|| open(target.port).ok());
+        link = link.or_else(|| options.log_in(&address).ok());
         let reply = link.as_mut().and_then(|link| link.call(&["ROUTER", "PING"]).ok());
         link = link.filter(|_| reply.is_some());
         let routes = reply.map(|reply| reply.as_str() == Some("PONG"));
@@ -196,23 +192,19 @@ pub fn watch_router(target: &Target, sink: impl Sink) {
 
 fn poll<T>(
     target: &Target,
-    ask: impl Fn(&mut Client) -> io::Result<T>,
+    ask: impl Fn(&mut Link) -> Result<T, Failure>,
     tell: impl Fn(Option<T>) -> bool,
 ) {
-    let mut link: Option<Client> = None;
+    let mut link = None;
     loop {
-        let mut answer = link.as_mut().map(&ask);
-        // A failover ends the clients' links to a node that takes another role; such a link is made
-        // anew at once. One that hangs is given up until the next time.
-        let hangs = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
-        if !matches!(&answer, Some(Err(error)) if hangs(error)) && !matches!(answer, Some(Ok(_))) {
+        let began = std::time::Instant::now();
+        let mut facts = link.as_mut().and_then(|link| ask(link).ok());
+        // A role change closes a node's connections, so a quick failure is tried again at once.
+        if facts.is_none() && began.elapsed() < TIMEOUT {
             link = connect(target.port, target.password.as_deref()).ok();
-            answer = link.as_mut().map(&ask);
+            facts = link.as_mut().and_then(|link| ask(link).ok());
         }
-        let facts = answer.and_then(Result::ok);
-        if facts.is_none() {
-            link = None;
-        }
+        link = link.filter(|_| facts.is_some());
         if !tell(facts) {
             return;
         }
@@ -224,7 +216,8 @@ fn poll<T>(
 pub fn listen(target: &Target, sink: impl Sink) {
     loop {
         // A sentinel that is down is noticed by the one who asks it, not here.
-        if let Ok(mut link) = connect(target.port, target.password.as_deref())
+        if let Ok(mut link) =
+            connect(target.port, target.password.as_deref()).map(|link| link.client)
             && link.send(&["PSUBSCRIBE", "*"]).is_ok()
         {
             loop {
@@ -245,273 +238,108 @@ pub fn listen(target: &Target, sink: impl Sink) {
 }
 
 fn message(value: &Value) -> Option<(String, String)> {
-    match value.as_array()? {
-        [kind, _, channel, payload] if kind.as_bytes() == Some(b"pmessage") => {
-            let text =
-                |value: &Value| Some(String::from_utf8_lossy(value.as_bytes()?).into_owned());
-            Some((text(channel)?, text(payload)?))
-        }
-        _ => None,
-    }
+    let [kind, _, channel, payload] = items(value) else { return None };
+    (text(kind) == "pmessage").then(|| (text(channel), text(payload)))
 }
 
-fn ask_node(link: &mut Client, cluster: bool) -> io::Result<NodeFacts> {
-    let loading = link.call(&["PING"])?.is_error("LOADING");
-    let info = link.call(&["INFO", "replication"])?;
-    let mut facts = node_facts(info.as_str().unwrap_or_default());
-    facts.loading = loading;
-    let info = link.call(&["INFO", "persistence"])?;
-    let info = info.as_str().unwrap_or_default();
-    facts.percent = percent(info);
-    facts.save_rate =
-        info_fields(info).get("current_save_bytes_per_sec").and_then(|rate| rate.parse().ok());
-    if cluster && !loading {
-        let info = link.call(&["CLUSTER", "INFO"])?;
-        let nodes = link.call(&["CLUSTER", "NODES"])?;
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        facts.cluster = Some(cluster_facts(&text(&info), &text(&nodes)));
-    }
-    Ok(facts)
-}
-
-fn cluster_facts(info: &str, nodes: &str) -> ClusterFacts {
-    let nodes = nodes::parse(nodes);
-    let own = nodes.iter().find(|node| node.is_myself);
-    let with = |flag: &str| nodes.iter().filter(|n| n.is(flag)).map(|n| n.port).collect();
-    ClusterFacts {
-        serves: info_fields(info).get("cluster_state") == Some(&"ok"),
-        slots: own.map_or(String::new(), Node::slot_text),
-        config_epoch: own.map_or(0, |node| node.config_epoch),
-        known: nodes.iter().filter(|node| !node.is("handshake")).count(),
-        missed: with("fail?"),
-        down: with("fail"),
-    }
-}
-
-fn percent(info: &str) -> Option<u8> {
-    let fields = info_fields(info);
-    let number = |name: &str| fields.get(name).and_then(|text| text.parse::<f64>().ok());
-    let saving = number("current_fork_perc").filter(|percent| *percent > 0.0);
-    // What is whole is over in a moment: it needs no third digit.
-    number("loading_loaded_perc").or(saving).map(|percent| percent.clamp(0.0, 99.0) as u8)
-}
-
-fn node_facts(info: &str) -> NodeFacts {
-    let fields = info_fields(info);
-    let field = |name: &str| fields.get(name).copied();
-    let number = |name: &str| field(name).and_then(|text| text.parse::<i64>().ok());
-    let role = field("role").unwrap_or_default().to_owned();
-    let is_master = role == "master";
+fn node_facts(report: &Report) -> NodeFacts {
+    let info = &report.info;
+    let saving = info.number::<f64>("current_fork_perc").filter(|percent| *percent > 0.0);
+    let offset = if info.is_master() { "master_repl_offset" } else { "slave_repl_offset" };
+    let flagged = |flag| report.cluster.iter().filter(|n| n.is(flag)).map(|n| n.port).collect();
     NodeFacts {
-        loading: false,
-        percent: None,
-        save_rate: None,
-        follows: field("master_host")
-            .map(str::to_owned)
-            .zip(number("master_port").and_then(|port| u16::try_from(port).ok())),
-        link_up: field("master_link_status") == Some("up"),
-        syncing: number("master_sync_in_progress") == Some(1),
-        link_down_s: number("master_link_down_since_seconds"),
-        offset: number(if is_master { "master_repl_offset" } else { "slave_repl_offset" })
-            .unwrap_or(0),
-        replicas: (0..number("connected_slaves").unwrap_or(0).clamp(0, 1000))
-            .filter_map(|n| field(&format!("slave{n}")).map(replica_facts))
-            .collect(),
-        cluster: None,
-        sync: SyncStatus::from_fields(field),
-        role,
+        loading: info.get("loading") == "1",
+        // What is whole is over in a moment: it needs no third digit.
+        percent: info
+            .number("loading_loaded_perc")
+            .or(saving)
+            .map(|n: f64| n.clamp(0.0, 99.0) as u8),
+        save_rate: info.number("current_save_bytes_per_sec"),
+        role: info.get("role").into(),
+        follows: info.upstream(),
+        link_up: info.is_linked(),
+        syncing: info.get("master_sync_in_progress") == "1",
+        link_down_s: info.int("master_link_down_since_seconds"),
+        offset: info.int(offset).unwrap_or(0),
+        replicas: info.replicas().collect(),
+        cluster: report.myself().filter(|_| info.get("loading") != "1").map(|own| ClusterFacts {
+            serves: info.get("cluster_state") == "ok",
+            slots: own.slot_text(),
+            config_epoch: own.config_epoch,
+            known: report.cluster.len(),
+            missed: flagged("fail?"),
+            down: flagged("fail"),
+        }),
+        sync: info.sync(),
     }
 }
 
-/// `ip=…,port=…,state=online,offset=…,lag=…`
-fn replica_facts(text: &str) -> ReplicaFacts {
-    let fields: BTreeMap<&str, &str> =
-        text.split(',').filter_map(|part| part.split_once('=')).collect();
-    let number =
-        |name: &str| fields.get(name).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
-    ReplicaFacts {
-        port: u16::try_from(number("port")).unwrap_or(0),
-        online: fields.get("state") == Some(&"online"),
-        offset: number("offset"),
-        lag_s: number("lag"),
-    }
-}
-
-fn ask_sentinel(link: &mut Client) -> io::Result<SentinelFacts> {
-    let my_id = link.call(&["SENTINEL", "MYID"])?.as_str().unwrap_or_default().to_owned();
-    let address = link.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME])?;
-    let master = link.call(&["SENTINEL", "MASTER", MASTER_NAME])?;
-    let replicas = link.call(&["SENTINEL", "REPLICAS", MASTER_NAME])?;
-    let peers = link.call(&["SENTINEL", "SENTINELS", MASTER_NAME])?;
-    Ok(sentinel_facts(my_id, &address, &master, &replicas, &peers))
-}
-
-fn sentinel_facts(
-    my_id: String,
-    address: &Value,
-    master: &Value,
-    replicas: &Value,
-    peers: &Value,
-) -> SentinelFacts {
-    let fields = map_fields(master);
-    let number =
-        |name: &str| fields.get(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-    let address = match address.as_array() {
-        Some([ip, port]) => ip
-            .as_str()
-            .map(str::to_owned)
-            .zip(port.as_i64().and_then(|port| u16::try_from(port).ok())),
-        _ => None,
+fn sentinel_facts(view: &View) -> SentinelFacts {
+    let (master, flags) =
+        (&view.master, |entry: &Instance| entry.flags().map(Into::into).collect());
+    let peer_facts = |peer: &Instance| PeerFacts {
+        id: peer.get("runid").into(),
+        flags: flags(peer),
+        vote: match peer.get("voted-leader") {
+            "" | "?" => None,
+            leader => peer.number("voted-leader-epoch").map(|epoch| (leader.into(), epoch)),
+        },
     };
-    let down = |value: &&Value| flags(&map_fields(value)).iter().any(|flag| flag == "s_down");
+    let state = master.get("failover-state");
     SentinelFacts {
-        my_id,
-        master: address,
-        flags: flags(&fields),
-        failover_state: fields
-            .get("failover-state")
-            .filter(|state| **state != "none")
-            .map(|state| (*state).to_owned()),
-        config_epoch: number("config-epoch"),
-        current_epoch: number("config-epoch"),
-        quorum: number("quorum"),
-        sync: VoterStatus::from_fields(|name| fields.get(name).copied()),
-        replicas: number("num-slaves"),
-        sentinels: peers.as_array().unwrap_or_default().iter().map(peer_facts).collect(),
-        replicas_down: replicas.as_array().unwrap_or_default().iter().filter(down).count() as u64,
-    }
-}
-
-fn flags(fields: &BTreeMap<&str, &str>) -> Vec<String> {
-    fields.get("flags").map(|text| text.split(',').map(str::to_owned).collect()).unwrap_or_default()
-}
-
-fn peer_facts(value: &Value) -> PeerFacts {
-    let fields = map_fields(value);
-    let field = |name: &str| fields.get(name).copied().unwrap_or_default();
-    let vote = field("voted-leader");
-    PeerFacts {
-        id: field("runid").to_owned(),
-        flags: flags(&fields),
-        vote: (!matches!(vote, "" | "?"))
-            .then(|| Some((vote.to_owned(), field("voted-leader-epoch").parse().ok()?)))
-            .flatten(),
+        master: Some(view.current_master().address()),
+        flags: flags(master),
+        failover_state: (!matches!(state, "" | "none")).then(|| state.into()),
+        config_epoch: master.config_epoch(),
+        quorum: master.number("quorum").unwrap_or(0),
+        sync: master.sync(),
+        replicas: master.number("num-slaves").unwrap_or(0),
+        sentinels: view.sentinels.iter().map(peer_facts).collect(),
+        replicas_down: view.replicas.iter().filter(|node| node.is("s_down")).count() as u64,
+        ..SentinelFacts::default()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use topology::{ClusterNode, Info, Record};
 
-    #[test]
-    fn a_master_and_a_replica() {
-        let facts = node_facts(
-            "# Replication\r\nrole:master\r\nconnected_slaves:1\r\n\
-             slave0:ip=127.0.0.1,port=6380,state=online,offset=90,lag=1\r\nmaster_repl_offset:100\r\n",
-        );
-        assert_eq!((facts.role.as_str(), facts.offset), ("master", 100));
-        assert_eq!(
-            facts.replicas,
-            [ReplicaFacts { port: 6380, online: true, offset: 90, lag_s: 1 }]
-        );
-        let facts = node_facts(
-            "role:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:6379\r\nmaster_link_status:down\r\n\
-             master_sync_in_progress:1\r\nslave_repl_offset:7\r\nmaster_link_down_since_seconds:3\r\n",
-        );
-        assert_eq!(facts.follows, Some(("127.0.0.1".into(), 6379)));
-        assert!(!facts.link_up && facts.syncing);
-        assert_eq!((facts.offset, facts.link_down_s), (7, Some(3)));
-        assert_eq!(node_facts("nonsense"), NodeFacts::default());
+    fn node(info: &str, table: &str) -> NodeFacts {
+        let (info, cluster) =
+            (Info::parse(&info.replace(' ', "\n")), ClusterNode::parse_all(table).unwrap());
+        node_facts(&Report { info, cluster, ..Report::default() })
     }
 
     #[test]
     fn how_far_it_is() {
-        assert_eq!(percent("loading:0\r\ncurrent_fork_perc:0.00\r\n"), None);
-        assert_eq!(percent("loading:0\r\ncurrent_fork_perc:41.90\r\n"), Some(41));
-        assert_eq!(percent("current_fork_perc:0.00\r\nloading_loaded_perc:100.00\r\n"), Some(99));
+        assert_eq!(node("current_fork_perc:0.00", "").percent, None);
+        assert_eq!(node("current_fork_perc:41.90", "").percent, Some(41));
+        assert_eq!(node("current_fork_perc:0.00 loading_loaded_perc:100.00", "").percent, Some(99));
     }
 
     #[test]
     fn a_node_of_a_cluster() {
-        let facts = cluster_facts(
-            "cluster_state:ok\r\ncluster_slots_assigned:16384\r\n",
-            "a 127.0.0.1:1@10001 myself,master - 0 0 7 connected 0-5 9\n\
-             b 127.0.0.1:2@10002 master,fail - 0 0 2 disconnected 10\n\
-             c 127.0.0.1:3@10003 slave,fail? a 0 0 7 connected\n\
-             d 127.0.0.1:4@10004 handshake - 0 0 0 connected\n",
-        );
-        let expected = ClusterFacts {
-            serves: true,
-            slots: "0-5 9".into(),
-            config_epoch: 7,
-            known: 3,
-            missed: vec![3],
-            down: vec![2],
-        };
-        assert_eq!(facts, expected);
-        assert_eq!(cluster_facts("", ""), ClusterFacts::default());
+        let table = "a 127.0.0.1:1@10001 myself,master - 0 0 7 connected 0-5 9\n\
+                     b 127.0.0.1:2@10002 master,fail - 0 0 2 disconnected 10\n\
+                     c 127.0.0.1:3@10003 slave,fail? a 0 0 7 connected\n";
+        let (slots, missed, down) = ("0-5 9".into(), vec![3], vec![2]);
+        let expected =
+            ClusterFacts { serves: true, slots, config_epoch: 7, known: 3, missed, down };
+        assert_eq!(node("cluster_state:ok", table).cluster, Some(expected));
     }
 
     #[test]
-    fn a_sentinel() {
-        let bulk = |text: &str| Value::Bulk(text.as_bytes().to_vec());
-        let list = |words: &[&str]| Value::Array(words.iter().map(|w| bulk(w)).collect());
-        let facts = sentinel_facts(
-            "me".into(),
-            &list(&["10.0.0.1", "6379"]),
-            &list(&[
-                "flags",
-                "master,s_down,o_down",
-                "config-epoch",
-                "3",
-                "quorum",
-                "2",
-                "num-slaves",
-                "2",
-                "failover-state",
-                "wait_start",
-            ]),
-            &Value::Array(vec![list(&["flags", "slave"]), list(&["flags", "slave,s_down"])]),
-            &Value::Array(vec![
-                list(&[
-                    "runid",
-                    "b",
-                    "flags",
-                    "sentinel",
-                    "voted-leader",
-                    "me",
-                    "voted-leader-epoch",
-                    "4",
-                ]),
-                list(&[
-                    "runid",
-                    "c",
-                    "flags",
-                    "sentinel",
-                    "voted-leader",
-                    "?",
-                    "voted-leader-epoch",
-                    "0",
-                ]),
-            ]),
-        );
-        assert_eq!(facts.master, Some(("10.0.0.1".into(), 6379)));
-        assert_eq!(facts.failover_state.as_deref(), Some("wait_start"));
+    fn a_leader_names_the_replica_that_it_has_promoted() {
+        let entry = |text| Instance(Record::from_list(text));
+        let facts = sentinel_facts(&View {
+            master: entry("ip=a,port=1,config-epoch=3,quorum=2,failover-state=reconf_slaves"),
+            replicas: vec![entry("ip=b,port=2,flags=promoted"), entry("flags=s_down")],
+            sentinels: vec![entry("voted-leader=me,voted-leader-epoch=4"), entry("voted-leader=?")],
+        });
+        assert_eq!(facts.master, Some(Address::new("b", 2)));
         assert_eq!((facts.config_epoch, facts.quorum, facts.replicas_down), (3, 2, 1));
         assert_eq!(facts.sentinels[0].vote, Some(("me".into(), 4)));
         assert_eq!(facts.sentinels[1].vote, None);
-        assert_eq!(
-            sentinel_facts(String::new(), &Value::Null, &Value::Null, &Value::Null, &Value::Null),
-            SentinelFacts::default()
-        );
-    }
-
-    #[test]
-    fn events() {
-        let bulk = |text: &str| Value::Bulk(text.as_bytes().to_vec());
-        let value = Value::Array(vec![bulk("pmessage"), bulk("*"), bulk("+sdown"), bulk("x y")]);
-        assert_eq!(message(&value), Some(("+sdown".into(), "x y".into())));
-        let value = Value::Array(vec![bulk("psubscribe"), bulk("*"), Value::Int(1)]);
-        assert_eq!(message(&value), None);
     }
 }

@@ -199,6 +199,10 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         } else if args.is(at, "router") {
             cx.node.greet_router(&cx.session.info)?;
             at += 1;
+        } else if args.is(at, "expect") && more == 1 {
+            cx.node.confirm_identity(args.at(at + 1))?;
+            cx.reply.ok();
+            return Ok(After::Done);
         } else {
             return Err(CommandError::quoting(&[
                 b"ERR Syntax error in HELLO option '",

@@ -11,11 +11,11 @@ pub use merge::{Merge, Merged};
 
 use crate::command::{Command, Kind};
 use crate::frame;
-use crate::topology::Topology;
 use database::{Database, KeyNames};
 use resp::{Args, Protocol};
 use std::collections::BTreeMap;
 use stdx::key_hash_slot;
+use topology::Topology;
 
 pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const SYNTAX: &str = "ERR syntax error";

@@ -10,16 +10,17 @@ use tls::{Channel, ClientAuth};
 
 #[derive(Clone)]
 pub struct Credentials {
-    /// The AUTH command for discovery. It is never sent on a client's link.
-    pub login: Option<Vec<String>>,
+    /// For discovery. It is never sent on a client's link.
+    pub login: Option<topology::Login>,
     pub tls: Arc<Tls>,
     is_upstream_tls: bool,
 }
 
 impl Credentials {
     pub fn load(options: &Options) -> Result<Credentials, String> {
-        let login = options.password.clone().map(|password| {
-            ["AUTH".into()].into_iter().chain(options.user.clone()).chain([password]).collect()
+        let login = (options.password.clone()).map(|password| topology::Login {
+            user: options.user.clone(),
+            password: password.into(),
         });
         let tls = Arc::default();
         load_tls(&tls, options).transpose()?;

@@ -2,12 +2,10 @@
 
 use super::client::{self, Client, Next, Shared};
 use super::credentials::Credentials;
-use super::discovery::Discovery;
 use super::socket::Socket;
-use super::{log, now};
+use super::{discovery, log, now};
 use crate::options::{Options, bind_words};
 use crate::session::{Context, Session};
-use crate::topology::Topology;
 use os::mio::net::{TcpListener, TcpStream};
 use os::mio::{Events, Interest, Poll, Token, Waker};
 use os::mpsc;
@@ -19,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::MonoMs;
+use topology::{Health, Topology, Watcher};
 
 const WAKER: Token = Token(usize::MAX);
 const LISTENER: Token = Token(usize::MAX - 1);
@@ -57,7 +56,7 @@ struct Entry {
 
 pub struct EventLoop {
     pub cx: Context,
-    pub discovery: Arc<Discovery>,
+    pub discovery: Arc<Watcher>,
     options: Arc<Options>,
     shared: Shared,
     messages: mpsc::Receiver<Message>,
@@ -102,6 +101,7 @@ impl EventLoop {
                 settings: options.settings(),
                 topology: Topology::default(),
                 failover_at: None,
+                outages: Default::default(),
                 stats: Arc::default(),
             },
             shared: Shared {
@@ -110,7 +110,7 @@ impl EventLoop {
                 scratch: vec![0; READ_BYTES],
                 log: log::Throttle::default(),
             },
-            discovery: Discovery::start(&options, credentials, move |new| {
+            discovery: discovery::start(&options, credentials, move |new| {
                 for_discovery.send(Message::Topology(new))
             })?,
             options,
@@ -262,6 +262,9 @@ impl EventLoop {
             } else if new.is_down(node) && !old.is_down(node) {
                 log::warning(&format!("The master {node} is reported down"));
             }
+        }
+        if new.health() == Health::NoSource && old.health() != Health::NoSource {
+            log::warning("No sentinel or cluster node answers, so a failover would go unnoticed");
         }
         let has_new_owners = !new.has_same_owners(&old);
         self.for_each_client(|client, cx| client.session.topology_changed(cx, has_new_owners));

@@ -1,18 +1,18 @@
 //! The router's metrics and probes. It has no users of its own, so a master checks the logins.
 
 use super::credentials::Credentials;
-use super::discovery::Discovery;
 use super::lock;
 use crate::options::{Options, bind_words};
 use crate::stats::Stats;
 use std::sync::{Arc, Mutex};
+use topology::{Health, Watcher};
 use web::endpoint::{Denial, Login, Probe, Source, check_login};
 use web::metrics::Metrics;
 
 const ACCEPTED_MAX: usize = 16;
 
 pub struct Endpoint {
-    discovery: Arc<Discovery>,
+    discovery: Arc<Watcher>,
     stats: Arc<Stats>,
     options: Arc<Options>,
     /// The latest accepted logins, each with whether the nodes had to need a password. They stay valid while no master can be asked, which is
@@ -24,7 +24,7 @@ pub struct Endpoint {
 pub fn start(
     options: &Arc<Options>,
     credentials: &Credentials,
-    discovery: Arc<Discovery>,
+    discovery: Arc<Watcher>,
     stats: Arc<Stats>,
 ) -> Result<Arc<Endpoint>, String> {
     let tls = Arc::clone(&credentials.tls);
@@ -49,11 +49,18 @@ pub fn start(
 impl Endpoint {
     /// `if_open` is the verdict if the nodes need no password.
     fn ask_master(&self, login: Option<&Login>, if_open: Option<Denial>) -> Result<(), Denial> {
-        let masters: Vec<_> = self.discovery.topology().live_masters().take(2).collect();
-        let unavailable = |_| Denial::Unavailable("No master could check the login.".into());
-        let (mut client, _) = self.discovery.connect(masters).map_err(unavailable)?;
+        let (topology, options) = (self.discovery.topology(), self.discovery.options());
+        let unavailable = || Denial::Unavailable("No master could check the login.".into());
+        let connect = |master: std::net::SocketAddr| {
+            let (mut client, _) = options.connect(&master.into()).ok()?;
+            let ids = topology.ids(master).collect::<Vec<_>>().join(",");
+            let reply = client.call(&["HELLO", "2", "EXPECT", &ids]).ok()?;
+            (ids.is_empty() || !reply.is_error("WRONGNODE")).then_some(client)
+        };
+        let mut client =
+            topology.live_masters().take(2).find_map(connect).ok_or_else(unavailable)?;
         if let Some(denial) = if_open
-            && !client.call(&["HELLO", "2"]).map_err(unavailable)?.is_error("NOAUTH")
+            && !client.call(&["HELLO", "2"]).map_err(|_| unavailable())?.is_error("NOAUTH")
         {
             return Err(denial);
         }
@@ -67,7 +74,8 @@ impl Source for Endpoint {
         match probe {
             // It stays ready during a failover: that is when it holds requests.
             Probe::Ready if !topology.masters().is_empty() => Ok(()),
-            Probe::Master if topology.is_up() => Ok(()),
+            Probe::Master if topology.health() == Health::Up => Ok(()),
+            Probe::Master if topology.health() == Health::NoSource => Err("no source".into()),
             Probe::Ready | Probe::Master => Err("no master".into()),
             Probe::Replica => Err("router".into()),
         }
@@ -101,9 +109,11 @@ impl Source for Endpoint {
     }
 
     fn metrics(&self, out: &mut Metrics) {
-        let (stats, is_up) = (&self.stats, self.discovery.topology().is_up());
+        let (stats, health) = (&self.stats, self.discovery.topology().health());
+        let (is_up, has_source) = (health == Health::Up, health != Health::NoSource);
         for (name, help, value) in [
             ("master_up", "Whether every master is known and none is reported down", is_up.into()),
+            ("source_up", "Whether a sentinel or cluster node answers", has_source.into()),
             ("clients", "Connected clients", stats.clients.get()),
             ("buffered_bytes", "Requests and replies in the buffers", stats.buffered_bytes.get()),
         ] {

@@ -113,7 +113,10 @@ impl Session {
         for link in &mut self.links {
             match kind {
                 _ if !cx.settings.is_cluster || Some(link.node) == self.home => {}
-                Kind::Auth | Kind::Hello | Kind::Setting | Kind::Tracking => {
+                Kind::Auth | Kind::Hello => {
+                    link.send_setup(Setup::Login, &frame::command(args.iter()))
+                }
+                Kind::Setting | Kind::Tracking => {
                     link.send_setup(Setup::Restore, &frame::command(args.iter()));
                 }
                 Kind::Reset => link.health = Health::Broken,

@@ -164,6 +164,9 @@ impl Session {
             "router" if cx.topology.live_masters().next().is_none() => {
                 return Err("MASTERDOWN The router knows no live master.".into());
             }
+            "router" if cx.topology.health() == topology::Health::NoSource => {
+                return Err("MASTERDOWN No sentinel or cluster node answers the router.".into());
+            }
             "router" => self.answer(call, b"+PONG\r\n"),
             // A node's redirections and notifications would lead the client away from the router.
             _ => self.answer(call, frame::OK),

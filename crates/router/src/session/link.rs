@@ -1,6 +1,6 @@
 //! A session's connections to nodes: which one a request takes, and when one is given up.
 
-use super::setup::Setup;
+use super::setup::{Gate, Setup};
 use super::state::Writes;
 use super::{Context, HIGH_WATER, Pace, Session};
 use crate::buffer::Buffer;
@@ -53,6 +53,7 @@ pub struct Link {
     /// When the node last sent something, or the health changed.
     pub(super) heard_at: MonoMs,
     pub(super) expected: VecDeque<Expected>,
+    pub(super) gate: Gate,
     pub(super) framer: Framer,
     /// How much of the input the framer has seen.
     pub(super) scanned: usize,
@@ -141,6 +142,7 @@ impl Session {
             health: Health::Connecting,
             heard_at: cx.now,
             expected: VecDeque::new(),
+            gate: Gate::default(),
             framer: Framer::default(),
             scanned: 0,
             is_streaming: false,
@@ -208,6 +210,7 @@ impl Session {
         if has_new_owners {
             (self.pace, self.needs_restore) = (Pace::Draining, true);
             self.backoff = Default::default();
+            cx.outages.clear();
             if cx.settings.is_cluster {
                 // The new owner of a slot does not know who has cached its keys.
                 self.invalidate_cache();

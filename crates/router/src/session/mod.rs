@@ -20,6 +20,7 @@
 mod deliver;
 mod intake;
 mod link;
+mod outage;
 mod queue;
 mod replies;
 mod send;
@@ -34,12 +35,12 @@ use crate::buffer::Buffer;
 use crate::cluster::Scope;
 use crate::frame;
 use crate::stats::Stats;
-use crate::topology::Topology;
 use queue::Queue;
 use state::State;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use stdx::MonoMs;
+use topology::Topology;
 
 /// A buffer of this size applies back-pressure to whatever fills it.
 const HIGH_WATER: usize = 256 << 10;
@@ -63,6 +64,7 @@ pub struct Context {
     pub topology: Topology,
     /// When a node last stopped being a master.
     pub failover_at: Option<MonoMs>,
+    pub outages: outage::Outages,
     pub stats: Arc<Stats>,
 }
 

@@ -239,6 +239,9 @@ impl Session {
 
     fn answered(&mut self, cx: &Context, at: usize, number: usize) {
         let request = &self.queue[number];
+        if !request.traits.kind.changes_state() || request.traits.is_write {
+            cx.outages.end(self.links[at].node, request.traits.is_write);
+        }
         if request.traits.is_write && (request.slot.is_some() || !cx.settings.is_cluster) {
             self.links[at].written_slot = request.slot.or(Some(0));
             if self.state.writes == Writes::Reported {

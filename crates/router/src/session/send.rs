@@ -55,12 +55,11 @@ impl Session {
                 return self.queue.settle(number, &reply);
             }
             let link = self.ready_link(cx, number);
-            if link.is_none() || self.queue[number].is_replay {
-                let deadline = *self.held_since.get_or_insert(cx.now) + cx.settings.hold_timeout_ms;
-                if self.is_due(cx, deadline) {
-                    self.time_out(cx, number);
-                    if self.queue.can_deliver() { return } else { continue }
-                }
+            if (link.is_none() || self.queue[number].is_replay)
+                && self.has_held_too_long(cx, number)
+            {
+                self.time_out(cx, number);
+                if self.queue.can_deliver() { return } else { continue }
             }
             let Some(at) = link else { return };
             self.transmit(cx, number, at);

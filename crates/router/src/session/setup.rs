@@ -1,6 +1,7 @@
 //! The router's own commands on a link: checking the node, and restoring the client's state.
 //!
-//! The checks use HELLO, which every user may run.
+//! The checks use HELLO, which every user may run. An address is not an identity, so the node must also have an ID that the topology
+//! expects there. Redoubt confirms that before any login. Other servers are asked as soon as they allow it.
 
 use super::link::{Expected, Health, Link};
 use super::{Context, Session};
@@ -14,10 +15,14 @@ const DENIED: &str = "DENIED The router is running in protected mode and the nod
 /// What the reply to one of these commands is good for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Setup {
-    /// Identifies the router to a Redoubt node. Other servers answer with a syntax error.
+    /// Identifies the router to a Redoubt node, which confirms its ID. Other servers answer with a syntax error.
     Announce,
     /// Shows whether the node needs a login, or else its role.
     Probe,
+    /// Must succeed before anything else is sent: Redis 8.8 may not answer a failed AUTH inside a pipeline.
+    Login,
+    /// Shows the ID of a node that has not confirmed it.
+    Identify,
     /// Selects the protocol and shows the role.
     Verify,
     /// Must succeed.
@@ -26,10 +31,58 @@ pub enum Setup {
     Ignore,
 }
 
+/// Holds back a link's setup commands until the reply that they depend on.
+#[derive(Default)]
+pub struct Gate {
+    is_closed: bool,
+    waiting: Vec<(Setup, Vec<u8>)>,
+    /// The topology has IDs for the node, and they have not been compared yet.
+    is_unidentified: bool,
+}
+
 impl Link {
     pub(super) fn send_setup(&mut self, setup: Setup, bytes: &[u8]) {
+        if self.gate.is_closed {
+            return self.gate.waiting.push((setup, bytes.to_vec()));
+        }
         self.output.extend(bytes);
         self.expected.push_back(Expected::Setup(setup));
+        self.gate.is_closed = matches!(setup, Setup::Probe | Setup::Login | Setup::Identify);
+    }
+
+    /// Checks the node's identity as far as this reply allows, and sends what has waited for it. False if the node may be a stranger.
+    fn pass_gate(&mut self, cx: &Context, setup: Setup, reply: &[u8]) -> bool {
+        let gate = &mut self.gate;
+        // Without proof, only the sources vouch for the node.
+        let is_vouched_for = !cx.topology.is_down(self.node);
+        match (setup, frame::is_error(reply)) {
+            (Setup::Announce, true) => return !reply.starts_with(b"-WRONGNODE"),
+            (Setup::Announce, false) => gate.is_unidentified = false,
+            (Setup::Probe, true) if gate.is_unidentified && !is_vouched_for => return false,
+            (Setup::Identify, true) if !is_vouched_for => return false,
+            (Setup::Identify, false) => {
+                let text = String::from_utf8_lossy(frame::string(reply).unwrap_or_default());
+                let info = topology::Info::parse(&text);
+                let shown = [&text, info.get("run_id"), info.get("redoubt_node_id")];
+                if !cx.topology.ids(self.node).any(|id| shown.contains(&id)) {
+                    return false;
+                }
+            }
+            (Setup::Probe | Setup::Login | Setup::Verify, false) if gate.is_unidentified => {
+                gate.is_unidentified = false;
+                let words =
+                    if cx.settings.is_cluster { ["CLUSTER", "MYID"] } else { ["INFO", "server"] };
+                gate.waiting.insert(0, (Setup::Identify, frame::command(words)));
+            }
+            _ => {}
+        }
+        if self.expected.is_empty() {
+            gate.is_closed = false;
+            for (setup, bytes) in std::mem::take(&mut gate.waiting) {
+                self.send_setup(setup, &bytes);
+            }
+        }
+        true
     }
 
     pub(super) fn verify(&mut self, protocol: Protocol) {
@@ -41,12 +94,21 @@ impl Link {
 impl Session {
     pub(super) fn start_setup(&mut self, cx: &Context, at: usize) {
         let (link, state) = (&mut self.links[at], &self.state);
-        link.send_setup(Setup::Announce, &frame::command(["HELLO", "2", "ROUTER"]));
+        let ids = cx.topology.ids(link.node).collect::<Vec<_>>().join(",");
+        link.gate.is_unidentified = !ids.is_empty();
+        let expected = ["EXPECT", &ids].into_iter().filter(|_| !ids.is_empty());
+        link.send_setup(
+            Setup::Announce,
+            &frame::command(["HELLO", "2", "ROUTER"].into_iter().chain(expected)),
+        );
         link.send_setup(Setup::Probe, &frame::command(["HELLO", "2"]));
         if link.is_check && self.nodes_need_login == Some(false) {
             return;
         }
-        for command in state.login.iter().chain(state.settings()) {
+        if let Some(login) = &state.login {
+            link.send_setup(Setup::Login, login);
+        }
+        for command in state.settings() {
             link.send_setup(Setup::Restore, command);
         }
         if state.login.is_some() || state.protocol == Protocol::Resp3 {
@@ -115,8 +177,11 @@ impl Session {
         match (setup, error.as_deref()) {
             (Setup::Ignore, _) => {}
             (_, Some(error)) if is_transient(error) => is_usable = false,
+            (Setup::Identify, _) => {}
             (Setup::Announce, Some(error))
-                if error.starts_with("NOAUTH") || error.starts_with("ERR Syntax") => {}
+                if ["NOAUTH", "ERR Syntax", "WRONGNODE"]
+                    .iter()
+                    .any(|code| error.starts_with(code)) => {}
             (Setup::Probe, Some(error)) if error.starts_with("NOAUTH") => {
                 self.nodes_need_login = Some(true)
             }
@@ -132,6 +197,10 @@ impl Session {
             (_, None) => {}
         }
         let link = &mut self.links[at];
+        if is_usable && !self.is_closed && !link.pass_gate(cx, setup, reply) {
+            self.warning = Some(format!("{} does not have the expected node's ID", link.node));
+            is_usable = false;
+        }
         if !is_usable {
             (link.health, self.wants_refresh) = (Health::Broken, true);
         } else if link.health == Health::Connecting && link.expected.is_empty() {

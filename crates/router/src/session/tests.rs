@@ -247,3 +247,48 @@ fn no_sequence_of_commands_replies_and_faults_panics() {
         );
     }
 }
+
+/// What the session has sent on its only link since the last call, after the node has answered with `replies`.
+fn exchange(session: &mut Session, cx: &Context, replies: &str) -> String {
+    session.links[0].input.extend(replies.as_bytes());
+    session.receive(cx, 0);
+    session.step(cx);
+    let sent = session.links.first_mut().map(|link| std::mem::take(&mut link.output));
+    let sent = sent.unwrap_or_default();
+    let words = frame::frames(&sent).flat_map(frame::elements).filter_map(frame::string);
+    String::from_utf8(words.collect::<Vec<_>>().join(&b' ')).unwrap()
+}
+
+fn with_master(id: &str, liveness: topology::Liveness) -> Context {
+    let master = topology::Claim::sole_master(topology::Address::new("127.0.0.1", 1), 1, liveness);
+    let topology = Topology::of(&[topology::Claim { ids: vec![id.into()], ..master }]);
+    Context { topology, ..context(&[1]) }
+}
+
+#[test]
+fn a_login_is_restored_on_its_own_and_the_node_is_identified_before_any_request() {
+    let cx = with_master("ours", topology::Liveness::Up);
+    for (run_id, expected) in [("ours", "HELLO 2"), ("else", "")] {
+        let mut session = Session::new(false);
+        session.state.login = Some(frame::command(["AUTH", "pw"]));
+        session.input.extend(b"GET k\r\n");
+        session.step(&cx);
+        assert_eq!(exchange(&mut session, &cx, ""), "HELLO 2 ROUTER EXPECT ours HELLO 2");
+        assert_eq!(exchange(&mut session, &cx, "-ERR Syntax error\r\n-NOAUTH\r\n"), "AUTH pw");
+        assert_eq!(exchange(&mut session, &cx, "+OK\r\n"), "INFO server");
+        assert_eq!(exchange(&mut session, &cx, &format!("$11\r\nrun_id:{run_id}\r\n")), expected);
+    }
+}
+
+#[test]
+fn a_master_that_has_long_been_down_gets_one_attempt_and_no_login_without_proof() {
+    let cx = with_master("ours", topology::Liveness::Down);
+    let mut session = Session::new(false);
+    session.state.login = Some(frame::command(["AUTH", "pw"]));
+    session.input.extend(b"GET k\r\n");
+    session.step(&cx);
+    exchange(&mut session, &cx, "");
+    assert!(session.output.is_empty());
+    assert_eq!(exchange(&mut session, &cx, "-ERR Syntax error\r\n-NOAUTH\r\n"), "");
+    assert!(session.output.starts_with(b"-MASTERDOWN"));
+}

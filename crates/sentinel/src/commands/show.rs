@@ -89,6 +89,7 @@ impl Sentinel {
         if m.forget_after > 0 {
             fields.push(("forget-after", m.forget_after.to_string()));
         }
+        fields.extend(m.node.node_id.clone().map(|id| ("node-id", id)));
         fields.extend(crate::sync::fields(&self.c, m));
         fields.extend(self.c.disk.error.clone().map(|error| ("disk-error", error)));
         self.problem_fields(&mut fields, &m.node);

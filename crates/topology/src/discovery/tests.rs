@@ -118,7 +118,7 @@ fn names_keep_their_addresses_while_dns_fails() {
     assert_eq!(world.run(1000), Some(2));
     // A successor without an address still ends the old master's term.
     world.answers.insert(11, says("a", Address::new("three", 1), 3));
-    assert_eq!((world.run(1000), world.health()), (None, Health::MasterDown));
+    assert_eq!((world.run(UNUSABLE_MS + 1000), world.health()), (None, Health::MasterDown));
 }
 
 #[test]

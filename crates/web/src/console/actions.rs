@@ -2,13 +2,12 @@
 
 use resp::Value;
 use serde::Deserialize;
+use topology::{Failure, Kind, Record, is_denial, text};
 
-use super::link::{Failure, Kind, is_denial};
+use super::overview::{Group, Layout, Overview};
 use super::session::Session;
-use super::topology::{Group, Layout, Topology};
 use super::watch::{Members, Watch};
 use super::{Action, Error, lock};
-use crate::replies::{Record, text};
 
 #[derive(Deserialize)]
 pub struct Switchover {
@@ -29,7 +28,7 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         match failure {
             Failure::Denied(why) => Error::Forbidden(why),
-            Failure::Unreachable(why) => Error::Conflict(why),
+            other => Error::Conflict(other.to_string()),
         }
     }
 }
@@ -38,7 +37,7 @@ impl From<Failure> for Error {
 ///
 /// ACLs are checked before syntax. ACL DRYRUN would itself need an administrator.
 fn may_run(watch: &Watch, node: &str, command: &str) -> Result<bool, Failure> {
-    let mut link = watch.connect(node, Some(Kind::Node))?;
+    let mut link = watch.connect(node)?;
     let reply = link.client.call(&[command, "PERMISSION-CHECK"])?;
     if is_denial(&reply) {
         return Ok(false);
@@ -52,16 +51,16 @@ fn master_changed() -> Error {
 }
 
 pub fn switch_over(watch: &Watch, members: &Members, order: &Switchover) -> Result<String, Error> {
-    let topology = Topology::new(members);
+    let overview = Overview::new(members);
     let is_meant = |group: &&Group| group.name == order.group && group.master == order.master;
-    let group = topology.groups.iter().find(is_meant).ok_or_else(master_changed)?;
-    if topology.layout == Layout::Cluster {
+    let group = overview.groups.iter().find(is_meant).ok_or_else(master_changed)?;
+    if overview.layout == Layout::Cluster {
         let is_replica =
             |address: &&String| group.nodes.contains(*address) && **address != group.master;
         let replica = order.replica.as_ref().filter(is_replica);
         let replica = replica
             .ok_or_else(|| Error::Conflict("That is not a replica of this shard.".into()))?;
-        watch.connect(replica, Some(Kind::Node))?.require(&["CLUSTER", "FAILOVER"])?;
+        watch.connect(replica)?.require(&["CLUSTER", "FAILOVER"])?;
     } else {
         ask_sentinels(watch, members, group)?;
     }
@@ -70,7 +69,7 @@ pub fn switch_over(watch: &Watch, members: &Members, order: &Switchover) -> Resu
 
 fn ask_sentinels(watch: &Watch, members: &Members, group: &Group) -> Result<(), Error> {
     for view in group.views.iter().filter(|view| view.is_up && view.master == group.master) {
-        let mut link = watch.connect(&view.sentinel, Some(Kind::Sentinel))?;
+        let mut link = watch.connect(&view.sentinel)?;
         // A sentinel without a password would obey a read-only user.
         if !link.needs_login && !may_run(watch, &group.master, "FAILOVER")? {
             return Err(Error::Forbidden("This user needs the ACL permission +failover.".into()));
@@ -94,8 +93,8 @@ fn ask_sentinels(watch: &Watch, members: &Members, group: &Group) -> Result<(), 
 pub fn check_control(session: &Session, members: &Members) -> bool {
     let running = members.iter().filter(|(_, member)| {
         let is_paused = member.process.as_ref().is_some_and(|process| process.state == "paused");
-        let is_down = matches!(member.failure, Some(Failure::Unreachable(_)));
-        member.kind == Some(Kind::Node) && !is_down && !is_paused
+        let is_down = matches!(member.failure, Some(Failure::Unreachable(_) | Failure::Protected));
+        member.who.kind == Some(Kind::Node) && !is_down && !is_paused
     });
     let answers =
         running.filter_map(|(address, _)| match may_run(&session.watch, address, "SHUTDOWN") {
@@ -105,7 +104,7 @@ pub fn check_control(session: &Session, members: &Members) -> bool {
     let answer = answers.min();
     let mut known = lock(&session.may_control);
     *known = answer.or(*known);
-    known.unwrap_or(session.watch.credentials.is_anonymous())
+    known.unwrap_or(session.watch.is_anonymous())
 }
 
 pub fn control(

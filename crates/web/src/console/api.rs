@@ -11,9 +11,8 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde_json::{Value, json};
 
-use super::link::{Credentials, user_or_default};
-use super::session::{Session, Sessions};
-use super::topology::{self, Topology};
+use super::overview::{self, Overview};
+use super::session::{Credentials, Session, Sessions};
 use super::watch::{MEMBERS_MAX, Members};
 use super::{Error, actions, unix_ms};
 use crate::Peer;
@@ -97,10 +96,13 @@ async fn logout(caller: Caller, _: Json<Value>) -> Json<Value> {
 
 async fn state(caller: Caller) -> Reply {
     let work = |session: &Session, members: &Members| {
-        let login = &session.watch.credentials;
-        let mut state = json!(Topology::new(members));
+        let login = session.watch.options.login.as_ref();
+        let mut state = json!(Overview::new(members));
         state["time"] = json!(unix_ms());
-        state["user"] = json!((!login.is_anonymous()).then(|| user_or_default(&login.user)));
+        state["user"] = json!(
+            (!session.watch.is_anonymous())
+                .then(|| login.and_then(|login| login.user.as_deref()).unwrap_or("default"))
+        );
         state["is_truncated"] = json!(members.len() >= MEMBERS_MAX);
         Ok(state)
     };
@@ -108,13 +110,13 @@ async fn state(caller: Caller) -> Reply {
 }
 
 async fn failovers(caller: Caller) -> Reply {
-    caller.run(|_, members| Ok(json!(topology::failovers(members)))).await
+    caller.run(|_, members| Ok(json!(overview::failovers(members)))).await
 }
 
 async fn slowlog(caller: Caller) -> Reply {
     let work = |_: &Session, members: &Members| {
         let (mut entries, mut errors) = (Vec::new(), Vec::new());
-        for (node, member) in topology::Directory::new(members).distinct() {
+        for (node, member) in overview::Directory::new(members).distinct() {
             entries.extend(member.report.slowlog.iter().map(|entry| (node, entry)));
             errors.extend(member.report.slowlog_error.iter().map(|error| (node, error)));
         }
@@ -127,10 +129,9 @@ async fn slowlog(caller: Caller) -> Reply {
 
 async fn doctor(caller: Caller, _: Json<Value>) -> Reply {
     let work = |session: &Session, members: &Members| {
-        let (target, credentials) = (&session.watch.target, &session.watch.credentials);
-        let directory = topology::Directory::new(members);
-        let addresses: Vec<_> = directory.distinct().map(|(address, _)| address.clone()).collect();
-        Ok(json!((target.doctor)(&addresses, credentials, target.tls.as_ref())))
+        let directory = overview::Directory::new(members);
+        let all: Vec<_> = directory.distinct().map(|(_, member)| member.who.clone()).collect();
+        Ok(json!((session.watch.target.doctor)(&all, &session.watch.options)))
     };
     caller.run(work).await
 }

@@ -5,20 +5,17 @@
 mod actions;
 mod api;
 mod assets;
-mod link;
+mod overview;
 mod report;
 mod session;
 mod timeline;
-mod topology;
 mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-
-pub use link::{Credentials, split_address};
-pub use report::ClusterNode;
+use topology::{Address, Member, Options};
 
 use crate::{Listen, guard, serve};
 
@@ -26,14 +23,14 @@ use crate::{Listen, guard, serve};
 pub const DEFAULT_PORT: u16 = 8379;
 
 /// Runs `doctor` on some members.
-pub type Doctor = fn(&[String], &Credentials, Option<&tls::ClientSettings>) -> Vec<Finding>;
+pub type Doctor = fn(&[Member], &Options) -> Vec<Finding>;
 
 /// What the console shows.
 pub struct Target {
-    /// Members from which the others are discovered, as `host:port`.
-    pub seeds: Vec<String>,
+    /// Members from which the others are discovered.
+    pub seeds: Vec<Address>,
     /// Connect to members with TLS.
-    pub tls: Option<tls::ClientSettings>,
+    pub tls: Option<topology::Tls>,
     /// Admit only local browsers while the nodes need no password.
     pub protected_mode: bool,
     /// The source of findings.

@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use serde::Deserialize;
+use topology::{Failure, Kind, Login, Options};
 
-use super::link::{Credentials, Failure, Kind};
 use super::watch::{Member, Members, Watch};
 use super::{Error, Target, actions, lock};
 use crate::Peer;
@@ -16,6 +17,33 @@ use crate::Peer;
 /// One more login ends the session that was idle longest.
 const SESSIONS_MAX: usize = 16;
 const EXPIRE_AFTER: Duration = Duration::from_secs(30 * 60);
+
+/// The fields of the login form. An empty user is `default`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Credentials {
+    user: String,
+    password: String,
+    sentinel_user: String,
+    /// If empty, sentinels that ask for a login get that of the data nodes.
+    sentinel_password: String,
+}
+
+impl From<Credentials> for Options {
+    fn from(form: Credentials) -> Options {
+        let login = |user: String, password: String| Login {
+            user: (!user.is_empty()).then_some(user),
+            password: password.into(),
+        };
+        Options {
+            sentinel_login: Some(login(form.sentinel_user, form.sentinel_password))
+                .filter(|login| !login.password.is_empty()),
+            login: Some(login(form.user, form.password))
+                .filter(|login| login.user.is_some() || !login.password.is_empty()),
+            ..Options::default()
+        }
+    }
+}
 
 pub struct Session {
     pub watch: Arc<Watch>,
@@ -31,7 +59,7 @@ pub struct Sessions {
 
 impl Sessions {
     pub fn new(target: Target) -> Sessions {
-        let watch = Watch::new(Arc::new(target), Credentials::default());
+        let watch = Watch::new(Arc::new(target), Options::default());
         let first = Arc::clone(&watch);
         // Discover the members while the seeds are known to be up.
         std::thread::spawn(move || first.members());
@@ -41,7 +69,7 @@ impl Sessions {
 
     /// Returns a token if the nodes accept the credentials.
     pub fn log_in(&self, peer: Peer, credentials: Credentials) -> Result<String, Error> {
-        let watch = Watch::new(Arc::clone(&self.anonymous.watch.target), credentials);
+        let watch = Watch::new(Arc::clone(&self.anonymous.watch.target), credentials.into());
         watch.learn_from(&self.anonymous.watch);
         let session = Session { watch, may_control: Mutex::default() };
         let members = session.admit(peer)?;
@@ -82,7 +110,7 @@ impl Session {
     /// Sentinels cannot vouch, because they often have no password. While no data node answers, their last answers count.
     pub fn admit(&self, peer: Peer) -> Result<Members, Error> {
         let members = self.watch.members();
-        let is_anonymous = self.watch.credentials.is_anonymous();
+        let is_anonymous = self.watch.is_anonymous();
         if is_anonymous && members.values().any(|member| member.needs_login) {
             return Err(Error::Login(String::new()));
         }
@@ -90,14 +118,14 @@ impl Session {
             Some(Failure::Denied(why)) => Some(Error::Login(why.clone())),
             _ => None,
         };
-        let nodes = || members.values().filter(|member| member.kind == Some(Kind::Node));
+        let nodes = || members.values().filter(|member| member.who.kind == Some(Kind::Node));
         let any_answers = nodes().any(|node| node.is_up() || denial(node).is_some());
         let vouches = |node: &Member| if any_answers { node.is_up() } else { node.has_answered() };
         // An open node accepts any password, so it vouches only if no node needs one.
         let needs_login = nodes().any(|node| node.needs_login);
         if !nodes().any(|node| vouches(node) && node.needs_login == needs_login) {
             let failure = members.values().find_map(|member| member.failure.as_ref());
-            let why = failure.map_or("none is known", Failure::text);
+            let why = failure.map_or("none is known".into(), Failure::to_string);
             let silence = Error::Unavailable(format!("No data node answers: {why}."));
             return Err(members.values().find_map(denial).unwrap_or(silence));
         }

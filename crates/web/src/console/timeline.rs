@@ -7,7 +7,7 @@ mod tests;
 
 pub use explain::Failover;
 
-use crate::replies::Record;
+use topology::Record;
 
 /// How long after an incident's last event a straggler still belongs to it.
 const STRAGGLER_MS: i64 = 5000;

@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use super::link::{Credentials, Failure, Kind, Link, TIMEOUT, split_address};
+use topology::{Failure, Kind, Link, Options, Trust};
+
 use super::report::{Report, overhear_sentinel};
 use super::{Process, Target, lock, unix_ms};
 
+pub const TIMEOUT: Duration = Duration::from_secs(3);
 pub const MEMBERS_MAX: usize = 256;
 const INTERVAL_MS: i64 = 1000;
 const IDLE_AFTER: Duration = Duration::from_secs(30);
@@ -19,8 +21,8 @@ const RELOGIN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub struct Member {
-    /// Unknown for a seed that has not answered.
-    pub kind: Option<Kind>,
+    /// Its kind is unknown for a seed that has not answered. Its trust is the highest that anybody has given it.
+    pub who: topology::Member,
     /// The last report. It is kept while the member is unreachable, and dropped when it refuses the login.
     pub report: Arc<Report>,
     pub failure: Option<Failure>,
@@ -52,54 +54,65 @@ pub type Members = BTreeMap<String, Member>;
 
 struct State {
     members: Members,
+    seeds: Vec<topology::Address>,
     asked_at: Instant,
     overheard_at: Option<Instant>,
-    /// Some members come from a hello. Any publisher can forge one, so they must never get a password.
+    /// Some members come from an overheard hello.
     has_hearsay: bool,
 }
 
 pub struct Watch {
     pub target: Arc<Target>,
-    pub credentials: Credentials,
+    pub options: Options,
     state: Mutex<State>,
     polled: Condvar,
 }
 
 impl Watch {
-    pub fn new(target: Arc<Target>, credentials: Credentials) -> Arc<Watch> {
+    pub fn new(target: Arc<Target>, options: Options) -> Arc<Watch> {
         let state = State {
             members: Members::new(),
+            seeds: target.seeds.iter().flat_map(topology::Address::expand).collect(),
             asked_at: Instant::now(),
             overheard_at: None,
             has_hearsay: false,
         };
-        Arc::new(Watch { target, credentials, state: Mutex::new(state), polled: Condvar::new() })
+        let options =
+            Options { is_strict: true, tls: target.tls.clone(), timeout: TIMEOUT, ..options };
+        Arc::new(Watch { target, options, state: Mutex::new(state), polled: Condvar::new() })
     }
 
     /// Takes over the addresses that another watch has found, since the seeds may be down by now.
     pub fn learn_from(self: &Arc<Self>, other: &Watch) {
-        let known = match &*lock(&other.state) {
-            State { has_hearsay: true, .. } => return,
-            state => state.members.clone(),
+        let known: Vec<_> = {
+            let state = lock(&other.state);
+            let all = state.members.values().map(|member| member.who.clone());
+            all.filter(|who| who.trust > Trust::Hearsay || !state.has_hearsay).collect()
         };
         let mut state = lock(&self.state);
-        known.iter().for_each(|(address, member)| self.list(&mut state, address, member.kind));
+        known.into_iter().for_each(|who| self.list(&mut state, who));
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        self.options.login.is_none() && self.options.sentinel_login.is_none()
     }
 
     /// The latest reports. Waits for members that are being polled for the first time.
     pub fn members(self: &Arc<Self>) -> Members {
         let processes = self.target.control.as_ref().map(|control| control.processes());
+        let seeds = self.seeds();
         let mut state = lock(&self.state);
         state.asked_at = Instant::now();
-        let stopped = state.members.iter().filter(|(_, member)| member.poller == Poller::Stopped);
-        let stopped: Vec<_> = stopped.map(|(address, _)| address.clone()).collect();
-        for address in stopped.iter().chain(&self.target.seeds) {
-            self.list(&mut state, address, None);
+        let stopped = state.members.values().filter(|member| member.poller == Poller::Stopped);
+        let stopped: Vec<_> = stopped.map(|member| member.who.clone()).collect();
+        for who in stopped.into_iter().chain(seeds.into_iter().map(topology::Member::seed)) {
+            self.list(&mut state, who);
         }
         for process in processes.into_iter().flatten() {
-            let kind = if process.is_sentinel { Kind::Sentinel } else { Kind::Node };
-            self.list(&mut state, &process.address, Some(kind));
-            if let Some(member) = state.members.get_mut(&process.address) {
+            let Ok(address) = process.address.parse() else { continue };
+            let kind = Some(if process.is_sentinel { Kind::Sentinel } else { Kind::Node });
+            self.list(&mut state, topology::Member { address, kind, trust: Trust::Full });
+            if let Some(member) = state.members.get_mut(&process.address.replace(['[', ']'], "")) {
                 member.process = Some(process);
             }
         }
@@ -110,18 +123,34 @@ impl Watch {
         waited.unwrap_or_else(PoisonError::into_inner).0.members.clone()
     }
 
-    pub fn connect(&self, address: &str, kind: Option<Kind>) -> Result<Link, Failure> {
-        Link::open(address, kind, &self.credentials, self.target.tls.as_ref())
+    /// Every address of the seeds. They are looked up again only while no member answers, so a slow DNS does not delay the page.
+    fn seeds(&self) -> Vec<topology::Address> {
+        let has_answer = lock(&self.state).members.values().any(Member::is_up);
+        if !has_answer {
+            let seeds = self.target.seeds.iter().flat_map(topology::Address::expand).collect();
+            lock(&self.state).seeds = seeds;
+        }
+        lock(&self.state).seeds.clone()
     }
 
-    /// Notes that an address belongs to the group, and has it polled.
-    fn list(self: &Arc<Self>, state: &mut State, address: &str, kind: Option<Kind>) {
+    /// Connects to a listed member.
+    pub fn connect(&self, address: &str) -> Result<Link, Failure> {
+        let who = lock(&self.state).members.get(address).map(|member| member.who.clone());
+        Link::open(
+            &who.ok_or(Failure::Unreachable("it is no longer a member".into()))?,
+            &self.options,
+        )
+    }
+
+    /// Notes that a member belongs to the group, and has it polled.
+    fn list(self: &Arc<Self>, state: &mut State, who: topology::Member) {
+        let address = &who.address.to_string();
         let is_full = state.members.len() >= MEMBERS_MAX && !state.members.contains_key(address);
-        if is_full || split_address(address).is_none() {
+        if is_full || address.parse::<topology::Address>().is_err() {
             return;
         }
         let member = state.members.entry(address.into()).or_insert_with(|| Member {
-            kind,
+            who: who.clone(),
             report: Arc::default(),
             failure: None,
             needs_login: false,
@@ -129,7 +158,8 @@ impl Watch {
             listed_at: Instant::now(),
             poller: Poller::Stopped,
         });
-        member.kind = member.kind.or(kind);
+        member.who.kind = member.who.kind.or(who.kind);
+        member.who.trust = member.who.trust.max(who.trust);
         member.listed_at = Instant::now();
         if member.poller == Poller::Stopped {
             let (watch, address) = (Arc::downgrade(self), address.to_owned());
@@ -145,11 +175,11 @@ impl Watch {
         let mut state = lock(&self.state);
         let is_idle = state.asked_at.elapsed() > IDLE_AFTER;
         // If its whole kind is gone, its address is the way back.
-        let kind = state.members.get(address)?.kind;
+        let kind = state.members.get(address)?.who.kind;
         let has_peer = state
             .members
             .iter()
-            .any(|(other, member)| other != address && member.kind == kind && member.is_up());
+            .any(|(other, member)| other != address && member.who.kind == kind && member.is_up());
         let member = state.members.get_mut(address)?;
         if is_idle {
             member.poller = Poller::Stopped;
@@ -163,40 +193,37 @@ impl Watch {
 
     /// Polls once, and returns the connection if it is still usable.
     fn poll(self: &Arc<Self>, address: &str, last: &Member, link: Option<Link>) -> Option<Link> {
-        let link = link.filter(|link| link.opened.elapsed() < RELOGIN_AFTER);
-        let collect = |mut link| Ok((Report::collect(&mut link, address, &last.report)?, link));
+        let collect = |mut link| Ok((Report::collect(&mut link, &last.report)?, link));
         // A role change closes the connections of a healthy node, so a quick failure is tried again.
         let started = Instant::now();
         let result =
             link.map(collect).filter(|result| result.is_ok() || started.elapsed() > TIMEOUT / 2);
-        let result = result.unwrap_or_else(|| self.connect(address, last.kind).and_then(collect));
+        let result = result.unwrap_or_else(|| self.connect(address).and_then(collect));
         let mut state = lock(&self.state);
         self.polled.notify_all();
         let member = state.members.get_mut(address)?;
         member.poller = Poller::Running;
         member.failure = result.as_ref().err().cloned();
-        if let Some(Failure::Denied(_)) = member.failure {
+        if let Some(Failure::Denied(_) | Failure::Untrusted) = member.failure {
             member.report = Arc::default();
             member.needs_login = true;
         }
         let (report, link) = result.ok()?;
-        let neighbors = report.neighbors();
+        let neighbors = report.neighbors(member.who.trust);
         let may_have_sentinels =
             report.cluster.is_empty() && report.info.int("pubsub_channels") > Some(0);
-        member.kind = Some(link.kind);
+        member.who.kind = Some(link.kind);
         member.needs_login = link.needs_login;
         member.report = Arc::new(report);
-        for (address, kind) in neighbors {
-            self.list(&mut state, &address, Some(kind));
-        }
-        if may_have_sentinels && self.credentials.is_anonymous() {
+        neighbors.into_iter().for_each(|who| self.list(&mut state, who));
+        if may_have_sentinels && self.is_anonymous() {
             self.find_sentinel(&mut state, address);
         }
         Some(link)
     }
 
     fn find_sentinel(self: &Arc<Self>, state: &mut State, node: &str) {
-        let has_one = state.members.values().any(|member| member.kind == Some(Kind::Sentinel));
+        let has_one = state.members.values().any(|member| member.who.kind == Some(Kind::Sentinel));
         if has_one || state.overheard_at.is_some_and(|at| at.elapsed() < RELOGIN_AFTER) {
             return;
         }
@@ -204,11 +231,12 @@ impl Watch {
         let (watch, node) = (Arc::clone(self), node.to_owned());
         // A later poll tries again.
         let _ = spawn(move || {
-            let link = watch.connect(&node, Some(Kind::Node)).ok();
+            let link = watch.connect(&node).ok();
             if let Some(address) = link.and_then(overhear_sentinel) {
                 let mut state = lock(&watch.state);
                 state.has_hearsay = true;
-                watch.list(&mut state, &address, Some(Kind::Sentinel));
+                let (kind, trust) = (Some(Kind::Sentinel), Trust::Hearsay);
+                watch.list(&mut state, topology::Member { address, kind, trust });
             }
         });
     }
@@ -219,10 +247,13 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
 }
 
 fn poll_until_idle(watch: &Weak<Watch>, address: &str) {
-    let mut link = None;
+    let (mut link, mut logged_in_at) = (None, Instant::now());
     while let Some(watch) = watch.upgrade()
         && let Some(member) = watch.due(address)
     {
+        if logged_in_at.elapsed() >= RELOGIN_AFTER {
+            (link, logged_in_at) = (None, Instant::now());
+        }
         link = watch.poll(address, &member, link);
         drop(watch);
         // All members are polled at the same instant, so that their offsets can be compared.

@@ -1,15 +1,20 @@
 //! Each trouble as a change of a healthy group.
 
 use super::findings;
-use crate::doctor::facts::{Grade, Group, Listed, NodeFacts, SentinelFacts, Trouble};
+use crate::doctor::facts::{Grade, Group, NodeFacts, SentinelFacts, at, listed};
+use topology::{Failure, Info, Instance, Record, View};
+
+fn set(entry: &mut Instance, name: &str, value: &str) {
+    entry.0.0.insert(name.into(), value.into());
+}
 
 fn node(addr: &str, info: &[(&str, &str)]) -> NodeFacts {
     let map = |pairs: &[(&str, &str)]| {
         pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
     };
     NodeFacts {
-        addr: addr.into(),
-        info: map(info),
+        addr: at(addr),
+        info: Info(Record(map(info))),
         config: map(&[
             ("save", "3600 1"),
             ("appendonly", "no"),
@@ -30,17 +35,12 @@ fn healthy() -> Group {
         ("master_link_status", "up"),
     ];
     let sentinel = |n: u8| SentinelFacts {
-        addr: format!("10.0.1.{n}:26379"),
-        master: Listed {
-            addr: "10.0.0.1:6379".into(),
-            flags: "master".into(),
-            ..Listed::default()
+        addr: at(&format!("10.0.1.{n}:26379")),
+        view: View {
+            master: listed("10.0.0.1:6379", "master"),
+            replicas: vec![listed("10.0.0.2:6379", "slave"), listed("10.0.0.3:6379", "slave")],
+            sentinels: Vec::new(),
         },
-        quorum: 2,
-        replicas: vec![
-            Listed { addr: "10.0.0.2:6379".into(), flags: "slave".into(), ..Listed::default() },
-            Listed { addr: "10.0.0.3:6379".into(), flags: "slave".into(), ..Listed::default() },
-        ],
         ckquorum: "OK 3 usable Sentinels.".into(),
         ..SentinelFacts::default()
     };
@@ -65,7 +65,7 @@ fn nothing_is_wrong_with_a_healthy_group() {
 fn a_first_sync_is_no_trouble() {
     let mut group = healthy();
     let tell = |node: &mut NodeFacts, name: &str, value: &str| {
-        node.info.insert(name.into(), value.into());
+        node.info.0.0.insert(name.into(), value.into());
     };
     tell(&mut group.nodes[0], "slave0", "ip=10.0.0.2,port=6379,state=wait_bgsave,offset=0");
     tell(&mut group.nodes[0], "master_replid", "a");
@@ -83,27 +83,29 @@ type Case = (fn(&mut Group), Grade, &'static str);
 fn each_trouble_has_its_words() {
     let cases: &[Case] = &[
         (
-            |g| g.nodes[1].trouble = Some(Trouble::Unreachable("timed out".into())),
+            |g| g.nodes[1].trouble = Some(Failure::Unreachable("timed out".into())),
             Grade::Broken,
             "can't be reached from here (timed out)",
         ),
         (
             |g| {
-                g.nodes[1].trouble = Some(Trouble::Unreachable("refused".into()));
-                g.sentinels.iter_mut().for_each(|s| s.replicas[0].flags = "s_down,slave".into());
+                g.nodes[1].trouble = Some(Failure::Unreachable("refused".into()));
+                g.sentinels
+                    .iter_mut()
+                    .for_each(|s| set(&mut s.view.replicas[0], "flags", "s_down,slave"));
             },
             Grade::Broken,
             "(refused). The sentinels can't reach it either: it is down.",
         ),
         (
             |g| {
-                g.nodes[1].trouble = Some(Trouble::Unreachable("timed out".into()));
-                g.sentinels[0].replicas[0].flags = "s_down,slave".into();
+                g.nodes[1].trouble = Some(Failure::Unreachable("timed out".into()));
+                set(&mut g.sentinels[0].view.replicas[0], "flags", "s_down,slave");
             },
             Grade::Broken,
             "an address that only works inside its own network",
         ),
-        (|g| g.nodes[1].trouble = Some(Trouble::Protected), Grade::Broken, "protected mode"),
+        (|g| g.nodes[1].trouble = Some(Failure::Protected), Grade::Broken, "protected mode"),
         (
             |g| {
                 g.nodes[0].open = true;
@@ -117,7 +119,7 @@ fn each_trouble_has_its_words() {
             |g| {
                 g.sentinels.clear();
                 g.nodes.truncate(1);
-                g.nodes[0].addr = "127.0.0.1:6379".into();
+                g.nodes[0].addr = at("127.0.0.1:6379");
                 g.nodes[0].config.insert("bind".into(), "127.0.0.1 -::1".into());
             },
             Grade::Risk,
@@ -125,67 +127,63 @@ fn each_trouble_has_its_words() {
         ),
         (
             |g| {
-                let listed = |n| Listed {
-                    addr: format!("10.0.1.{n}:26379"),
-                    flags: "s_down,sentinel".into(),
-                    ..Listed::default()
-                };
-                g.sentinels[0].sentinels = vec![listed(2), listed(3)];
+                let lost = |n| listed(&format!("10.0.1.{n}:26379"), "s_down,sentinel");
+                g.sentinels[0].view.sentinels = vec![lost(2), lost(3)];
             },
             Grade::Broken,
             "The sentinel at 10.0.1.1:26379 can't reach the one at 10.0.1.2:26379",
         ),
         (
             |g| {
-                g.nodes[1].info.insert("master_link_status".into(), "down".into());
-                g.nodes[1].info.insert("master_sync_in_progress".into(), "1".into());
+                g.nodes[1].info.0.0.insert("master_link_status".into(), "down".into());
+                g.nodes[1].info.0.0.insert("master_sync_in_progress".into(), "1".into());
             },
             Grade::Advice,
             "is doing a full sync",
         ),
         (
             |g| {
-                g.nodes[1].info.insert("master_host".into(), "10.0.0.9".into());
-                g.nodes[1].info.insert("master_replid".into(), "b".into());
+                g.nodes[1].info.0.0.insert("master_host".into(), "10.0.0.9".into());
+                g.nodes[1].info.0.0.insert("master_replid".into(), "b".into());
             },
             Grade::Risk,
             "Replicas follow different masters",
         ),
         (
-            |g| g.sentinels[1].trouble = Some(Trouble::Password("NOAUTH".into())),
+            |g| g.sentinels[1].trouble = Some(Failure::Denied("NOAUTH".into())),
             Grade::Risk,
             "rejected the password",
         ),
         (
-            |g| drop(g.nodes[1].info.insert("role".into(), "master".into())),
+            |g| drop(g.nodes[1].info.0.0.insert("role".into(), "master".into())),
             Grade::Broken,
             "2 nodes report the master role",
         ),
         (
-            |g| drop(g.nodes[0].info.insert("role".into(), "slave".into())),
+            |g| drop(g.nodes[0].info.0.0.insert("role".into(), "slave".into())),
             Grade::Broken,
             "No node reports the master role",
         ),
         (
-            |g| g.sentinels[2].master.addr = "10.0.0.9:6379".into(),
+            |g| set(&mut g.sentinels[2].view.master, "ip", "10.0.0.9"),
             Grade::Broken,
             "report different masters",
         ),
         (
-            |g| g.sentinels[0].master.flags = "s_down,master".into(),
+            |g| set(&mut g.sentinels[0].view.master, "flags", "s_down,master"),
             Grade::Broken,
             "compare `sentinel auth-pass`",
         ),
         (
             |g| {
-                g.nodes[1].info.insert("master_link_status".into(), "down".into());
+                g.nodes[1].info.0.0.insert("master_link_status".into(), "down".into());
                 g.nodes[1].config.insert("masterauth".into(), "other".into());
             },
             Grade::Broken,
             "Its `masterauth` is not the master's password",
         ),
         (
-            |g| drop(g.nodes[1].info.insert("master_port".into(), "7000".into())),
+            |g| drop(g.nodes[1].info.0.0.insert("master_port".into(), "7000".into())),
             Grade::Risk,
             "Replicas follow different masters",
         ),
@@ -193,25 +191,24 @@ fn each_trouble_has_its_words() {
         (|g| g.sentinels.truncate(2), Grade::Risk, "2 sentinel(s)"),
         (
             |g| {
-                g.sentinels
-                    .push(SentinelFacts { addr: "10.0.1.4:1".into(), ..g.sentinels[0].clone() })
+                g.sentinels.push(SentinelFacts { addr: at("10.0.1.4:1"), ..g.sentinels[0].clone() })
             },
             Grade::Advice,
             "use an odd number",
         ),
         (
-            |g| g.sentinels.iter_mut().for_each(|s| s.quorum = 4),
+            |g| g.sentinels.iter_mut().for_each(|s| set(&mut s.view.master, "quorum", "4")),
             Grade::Broken,
             "The quorum is 4, but 3 sentinel(s) answer",
         ),
         (
-            |g| g.sentinels.iter_mut().for_each(|s| s.quorum = 1),
+            |g| g.sentinels.iter_mut().for_each(|s| set(&mut s.view.master, "quorum", "1")),
             Grade::Advice,
             "below the majority",
         ),
         (
             |g| {
-                let gone = || Some(Trouble::Unreachable("refused".into()));
+                let gone = || Some(Failure::Unreachable("refused".into()));
                 g.sentinels[0].trouble = gone();
                 g.sentinels[1].trouble = gone();
             },
@@ -226,7 +223,7 @@ fn each_trouble_has_its_words() {
         (
             |g| {
                 let tell = |node: &mut NodeFacts, name: &str, value: &str| {
-                    node.info.insert(name.into(), value.into());
+                    node.info.0.0.insert(name.into(), value.into());
                 };
                 tell(&mut g.nodes[0], "slave0", "ip=10.0.0.2,port=6379,state=online");
                 tell(&mut g.nodes[0], "master_replid", "a");
@@ -243,7 +240,7 @@ fn each_trouble_has_its_words() {
         (
             |g| {
                 for (n, s) in g.sentinels.iter_mut().enumerate() {
-                    s.addr = format!("10.0.0.1:{}", 26379 + n);
+                    s.addr = at(&format!("10.0.0.1:{}", 26379 + n));
                 }
             },
             Grade::Risk,
@@ -251,14 +248,14 @@ fn each_trouble_has_its_words() {
         ),
         (
             |g| {
-                g.sentinels[0].addr = "10.0.0.1:1".into();
-                g.sentinels[1].addr = "10.0.0.1:2".into();
+                g.sentinels[0].addr = at("10.0.0.1:1");
+                g.sentinels[1].addr = at("10.0.0.1:2");
             },
             Grade::Risk,
             "The master and 2 of 3 sentinels are on one machine (10.0.0.1)",
         ),
         (
-            |g| g.sentinels[0].addr = "10.0.0.1:16379".into(),
+            |g| g.sentinels[0].addr = at("10.0.0.1:16379"),
             Grade::Risk,
             "the cluster bus port of 10.0.0.1:6379",
         ),
@@ -273,7 +270,7 @@ fn each_trouble_has_its_words() {
             "`min-replicas-to-write` is 0",
         ),
         (
-            |g| drop(g.nodes[0].info.insert("config_file".into(), String::new())),
+            |g| drop(g.nodes[0].info.0.0.insert("config_file".into(), String::new())),
             Grade::Advice,
             "without a configuration file",
         ),
@@ -299,15 +296,15 @@ fn problems_that_members_report_are_shown() {
         ("disk-error", "master", "cannot vote on 10.0.0.1:6379 (why)"),
     ] {
         let mut group = healthy();
-        group.sentinels[0].master.fields.insert(field.into(), "why".into());
-        group.sentinels[0].master.flags = flags.into();
+        set(&mut group.sentinels[0].view.master, field, "why");
+        set(&mut group.sentinels[0].view.master, "flags", flags);
         let found = findings(&group);
         assert!(found.iter().any(|one| one.text.contains(words)), "{found:#?}");
         assert_eq!(found.iter().any(|one| one.text.contains("can't reach")), field == "last-error");
     }
     for (field, words) in [("master_stranger", "another group"), ("redoubt_replaced", "replaced")] {
         let mut group = healthy();
-        group.nodes[1].info.insert(field.into(), "1".into());
+        group.nodes[1].info.0.0.insert(field.into(), "1".into());
         assert!(findings(&group)[0].text.contains(words));
     }
 }

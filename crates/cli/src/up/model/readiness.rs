@@ -61,7 +61,7 @@ impl Model {
         let Some(sync) = &node.sync else { return Some("is not in sync mode".into()) };
         // Nodes are polled at different moments, so the master's count may trail its replicas' reports.
         let follows = self.members.iter().filter_map(|m| m.node.as_ref()?.follows.as_ref());
-        let replicas = follows.filter(|(_, port)| *port == member.record.port).count() as u64;
+        let replicas = follows.filter(|master| master.port == member.record.port).count() as u64;
         (!sync.is_ready() || sync.copies <= replicas).then(|| sync.summary())
     }
 

@@ -3,7 +3,8 @@
 use super::*;
 use crate::up::layout::Layout;
 use crate::up::state::{ProcessId, State};
-use crate::up::watch::{PeerFacts, ReplicaFacts};
+use crate::up::watch::PeerFacts;
+use topology::Replica;
 
 fn model() -> Model {
     let record = |name: &str, kind, port| MemberRecord {
@@ -39,11 +40,12 @@ fn model() -> Model {
 }
 
 fn at(port: u16) -> Option<Address> {
-    Some(("127.0.0.1".into(), port))
+    Some(Address::new("127.0.0.1", port))
 }
 
 fn master_facts() -> NodeFacts {
-    let replica = ReplicaFacts { port: 2, online: true, offset: 90, lag_s: 1 };
+    let replica =
+        Replica { address: Address::new("", 2), is_online: true, ack_offset: 90, lag_s: 1 };
     NodeFacts {
         role: "master".into(),
         offset: 100,

@@ -95,10 +95,10 @@ fn picture_of(snapshot: &Snapshot, width: u16, height: u16, state: &mut ViewStat
 #[test]
 fn a_blocked_master_shows_its_whole_remedy() {
     let mut snapshot = snapshot();
-    snapshot.nodes[0].sync = crate::sync_status::SyncStatus::from_info(
+    snapshot.nodes[0].sync = topology::Info::parse(
         "role:master\nreplication_mode:sync\nsync_state:blocked\nsync_copies:1\nsync_reason:too-few-copies\n\
          sync_detail:One of two copies is left.\nsync_remedy:Start a replica, or run CONFIG SET sync-min-copies 1.",
-    );
+    ).sync();
     let lines = picture_of(&snapshot, 80, 24, &mut ViewState::default());
     let expected = [
         "sync:   node-1 1 copy, blocked",

@@ -2,8 +2,8 @@
 
 use super::{Environment, SENTINEL_PORT};
 use crate::container::join::{group, shard};
-use config::HostPort;
 use std::collections::BTreeMap;
+use topology::Address;
 
 /// Refuses a role in `REDOUBT_REPLICATION_MODE`, whose name is close to Bitnami's variable.
 pub fn check_mode(vars: &BTreeMap<String, String>) -> Result<(), String> {
@@ -52,7 +52,7 @@ impl Environment {
     }
 
     /// If this node places itself in a cluster: all nodes, and the replicas per master.
-    pub fn cluster_to_join(&self) -> Result<Option<(Vec<HostPort>, u16)>, String> {
+    pub fn cluster_to_join(&self) -> Result<Option<(Vec<Address>, u16)>, String> {
         if !self.is_yes(shard::VARIABLE)? {
             return Ok(None);
         }
@@ -63,14 +63,18 @@ impl Environment {
     }
 
     /// A list of distinct `host` or `host:port`.
-    fn addresses(&self, variable: &str, default_port: &str) -> Result<Vec<HostPort>, String> {
+    fn addresses(&self, variable: &str, default_port: &str) -> Result<Vec<Address>, String> {
         let mut addresses = Vec::new();
         for item in self.list(variable) {
+            if item.contains("://") || item.contains('@') {
+                return Err(format!("{variable}: expected HOST or HOST:PORT, not a URL."));
+            }
             let text =
                 if item.contains(':') { item.into() } else { format!("{item}:{default_port}") };
-            let address = stdx::parse_host_port(&text)
-                .map(|(host, port)| HostPort { host, port })
-                .ok_or_else(|| format!("{variable}: {item:?} is not HOST or HOST:PORT."))?;
+            let address =
+                stdx::parse_host_port(&text)
+                    .map(|(host, port)| Address { host, port })
+                    .ok_or_else(|| format!("{variable}: {item:?} is not HOST or HOST:PORT."))?;
             if addresses.contains(&address) {
                 return Err(format!("{variable}: {item:?} is listed twice."));
             }

@@ -3,22 +3,22 @@
 //! It waits for a majority and never falls back to a configured role, because a node that guesses
 //! may start as a second master.
 
-use super::{Dialer, ask_all, retry, show};
+use super::{connection, retry};
 use config::{Config, HostPort};
 use server::log::{self, NOTICE};
-use std::net::ToSocketAddrs;
+use topology::{Address, Failure, ask_all};
 
 pub const VARIABLE: &str = "REDOUBT_SENTINELS";
 
 /// Whom to ask.
 pub struct Sentinels {
-    pub addresses: Vec<HostPort>,
+    pub addresses: Vec<Address>,
     pub master_name: String,
     pub password: Option<String>,
 }
 
 /// A sentinel's configuration epoch and master.
-type Answer = Result<(u64, HostPort), String>;
+type Answer = Result<(u64, Address), String>;
 
 /// Blocks until the sentinels name the master. `None` means that it is this node.
 pub fn find_master(sentinels: &Sentinels, config: &Config) -> Result<Option<HostPort>, String> {
@@ -27,29 +27,26 @@ pub fn find_master(sentinels: &Sentinels, config: &Config) -> Result<Option<Host
             "{VARIABLE} cannot be combined with cluster mode or a configured master."
         ));
     }
-    let login = sentinels.password.iter().map(|password| password.clone().into_bytes()).collect();
-    let dialer = Dialer::new(config, config.tls_replication, login)?;
-    let ask = |address: &HostPort| {
-        let reply = dialer.call(address, &["SENTINEL", "MASTER", &sentinels.master_name])?;
-        read_answer(&reply).ok_or_else(|| format!("{}: unexpected reply", show(address)))
+    let password = sentinels.password.as_deref().map(str::as_bytes);
+    let options = connection(config, config.tls_replication, password)?;
+    let ask = |address: &Address| {
+        let link = options.log_in(address).map_err(Failure::from);
+        match link.and_then(|mut link| topology::current_master(&mut link, &sentinels.master_name))
+        {
+            Ok((_, master)) => Ok((master.config_epoch, master.address)),
+            Err(error) => Err(format!("{address}: {error}")),
+        }
     };
-    let master = interruptible(|| retry(VARIABLE, || newest(&ask_all(&sentinels.addresses, ask))));
+    let addresses = || sentinels.addresses.iter().flat_map(Address::expand).collect::<Vec<_>>();
+    let master = interruptible(|| retry(VARIABLE, || newest(&ask_all(&addresses(), ask))));
     let is_master = is_this_node(&master, config);
     let role = if is_master { "the master," } else { "a replica of" };
-    log::write(NOTICE, &format!("{VARIABLE}: starting as {role} {}", show(&master)));
-    Ok((!is_master).then_some(master))
-}
-
-fn read_answer(reply: &resp::Value) -> Option<(u64, HostPort)> {
-    let field = |name| {
-        reply.as_array()?.chunks_exact(2).find(|pair| pair[0].as_str() == Some(name))?[1].as_str()
-    };
-    let master = HostPort { host: field("ip")?.into(), port: field("port")?.parse().ok()? };
-    Some((field("config-epoch")?.parse().ok()?, master))
+    log::write(NOTICE, &format!("{VARIABLE}: starting as {role} {master}"));
+    Ok((!is_master).then_some(HostPort { host: master.host, port: master.port }))
 }
 
 /// The master of the highest epoch, if a majority has answered.
-fn newest(answers: &[Answer]) -> Result<HostPort, String> {
+fn newest(answers: &[Answer]) -> Result<Address, String> {
     let errors: Vec<_> = answers.iter().filter_map(|answer| answer.clone().err()).collect();
     match answers.iter().flatten().max_by_key(|(config_epoch, _)| config_epoch) {
         Some((_, master)) if errors.len() * 2 < answers.len() => Ok(master.clone()),
@@ -57,7 +54,7 @@ fn newest(answers: &[Answer]) -> Result<HostPort, String> {
     }
 }
 
-fn is_this_node(master: &HostPort, config: &Config) -> bool {
+fn is_this_node(master: &Address, config: &Config) -> bool {
     let port = match config.replica_announce_port {
         0 if config.tls_replication && config.tls_port != 0 => config.tls_port,
         0 => config.port,
@@ -67,8 +64,11 @@ fn is_this_node(master: &HostPort, config: &Config) -> bool {
     let is_name = |host: &str| !host.is_empty() && host.parse::<std::net::IpAddr>().is_err();
     // Two names are never compared by address: a cached record of the master may hold this node's.
     let is_local = || {
-        let mut addresses = (master.host.as_str(), port).to_socket_addrs().into_iter().flatten();
-        addresses.any(|address| os::sys::is_local_address(address.ip()))
+        master
+            .resolve()
+            .into_iter()
+            .flatten()
+            .any(|address| os::sys::is_local_address(address.ip()))
     };
     master.port == port
         && (master.host.eq_ignore_ascii_case(&announced)
@@ -97,8 +97,8 @@ fn interruptible<T>(wait: impl FnOnce() -> T) -> T {
 mod tests {
     use super::*;
 
-    fn at(host: &str) -> HostPort {
-        HostPort { host: host.into(), port: 6379 }
+    fn at(host: &str) -> Address {
+        Address::new(host, 6379)
     }
 
     #[test]
@@ -117,6 +117,6 @@ mod tests {
         config.replica_announce_ip = "node-1".into();
         assert!(is_this_node(&at("node-1"), &config));
         assert!(!is_this_node(&at("localhost"), &config));
-        assert!(!is_this_node(&HostPort { port: 6380, ..at("node-1") }, &config));
+        assert!(!is_this_node(&Address { port: 6380, ..at("node-1") }, &config));
     }
 }

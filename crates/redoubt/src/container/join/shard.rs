@@ -8,53 +8,55 @@
 //! - A node that has slots, or whose master has slots, is never given another role.
 //! - A node is forgotten only if it has no slots and a new node answers under its host name.
 
-use super::{Dialer, ask_all, retry, show};
-use cluster::{ConfNode, Flags, NodeId, NodesConf, SLOTS};
-use config::{Config, HostPort};
+use super::{connection, retry};
+use config::Config;
 use server::log::{self, NOTICE};
-use std::net::ToSocketAddrs;
+use topology::{Address, ClusterNode, Liveness, Options, SLOTS, ask_all};
 
 pub const VARIABLE: &str = "REDOUBT_CLUSTER_JOIN";
 
 /// One node's CLUSTER NODES.
 struct View {
-    own: ConfNode,
-    nodes: Vec<ConfNode>,
+    own: ClusterNode,
+    nodes: Vec<ClusterNode>,
 }
 
 impl View {
-    fn parse(text: &[u8]) -> Option<View> {
-        let file = [text, b"\nvars currentEpoch 0 lastVoteEpoch 0\n"].concat();
-        let conf = NodesConf::parse(&file).ok()??;
-        Some(View { own: conf.myself()?.clone(), nodes: conf.nodes })
+    fn parse(text: &str) -> Option<View> {
+        let nodes = ClusterNode::parse_all(text)?;
+        Some(View { own: nodes.iter().find(|node| node.is_myself)?.clone(), nodes })
     }
 
-    fn find(&self, id: NodeId) -> Option<&ConfNode> {
+    fn find(&self, id: &str) -> Option<&ClusterNode> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
     /// The master of this node's shard, if it has slots.
-    fn slot_owner(&self) -> Option<&ConfNode> {
-        self.find(self.own.master.unwrap_or(self.own.id)).filter(|node| !node.slots.is_empty())
+    fn slot_owner(&self) -> Option<&ClusterNode> {
+        self.find(self.own.shard()).filter(|node| !node.slots.is_empty())
     }
 }
 
 /// What to do next. Numbers are positions in the list of nodes.
 #[derive(Debug, PartialEq)]
-enum Step {
+enum Step<'a> {
     Meet { node: usize, bus_port: u16 },
     TakeSlots(u16, u16),
-    Replicate { node: usize, master: NodeId },
-    Forget { node: usize, id: NodeId },
+    Replicate { node: usize, master: &'a str },
+    Forget { node: usize, id: &'a str },
 }
 
 /// The next steps of node `me`: none when it is in place, or else the reason to wait.
-fn plan(views: &[Result<View, String>], me: usize, shard_size: usize) -> Result<Vec<Step>, String> {
+fn plan(
+    views: &[Result<View, String>],
+    me: usize,
+    shard_size: usize,
+) -> Result<Vec<Step<'_>>, String> {
     let view = |node: usize| views[node].as_ref().map_err(|error| format!("waiting for {error}"));
     let mine = view(me)?;
     let reachable = || (0..views.len()).filter_map(|node| Some((node, view(node).ok()?)));
     let meetings: Vec<_> = reachable()
-        .filter(|(_, other)| mine.find(other.own.id).is_none())
+        .filter(|(_, other)| mine.find(&other.own.id).is_none())
         .map(|(node, other)| Step::Meet { node, bus_port: other.own.bus_port })
         .collect();
     if !meetings.is_empty() {
@@ -63,10 +65,10 @@ fn plan(views: &[Result<View, String>], me: usize, shard_size: usize) -> Result<
 
     let shard = me / shard_size;
     let members = shard * shard_size..(shard + 1) * shard_size;
-    let is_live = |id| reachable().any(|(_, other)| other.own.id == id);
+    let is_live = |id: &str| reachable().any(|(_, other)| other.own.id == id);
     let known = || reachable().flat_map(|(at, view)| view.nodes.iter().map(move |node| (at, node)));
     let predecessors: Vec<_> = known()
-        .filter(|(_, node)| node.hostname == mine.own.hostname && !is_live(node.id))
+        .filter(|(_, node)| node.hostname == mine.own.hostname && !is_live(&node.id))
         .collect();
     if let Some((_, owner)) = predecessors.iter().find(|(_, node)| !node.slots.is_empty()) {
         return Err(format!(
@@ -78,25 +80,25 @@ fn plan(views: &[Result<View, String>], me: usize, shard_size: usize) -> Result<
     if mine.own.slots.is_empty() && mine.own.master.is_none() {
         let follow = |master| Ok(vec![Step::Replicate { node: me, master }]);
         if let Some(owner) = members.clone().find_map(|node| view(node).ok()?.slot_owner()) {
-            return match is_live(owner.id) {
-                true => follow(owner.id),
+            return match is_live(&owner.id) {
+                true => follow(owner.id.as_str()),
                 false => Err(format!("waiting for the shard's master {}", owner.id)),
             };
         }
         // A member that does not answer may have slots.
         members.clone().try_for_each(|node| view(node).map(drop))?;
-        let first = &view(members.start)?.own;
-        let leader = first.master.unwrap_or(first.id);
+        let leader = view(members.start)?.own.shard();
         if leader != mine.own.id {
             return follow(leader);
         }
         let bound = |shard| (usize::from(SLOTS) * shard / (views.len() / shard_size)) as u16;
         let (from, to) = (bound(shard), bound(shard + 1) - 1);
-        let overlaps =
-            |node: &&ConfNode| node.slots.iter().any(|&(start, end)| end >= from && start <= to);
+        let overlaps = |node: &&ClusterNode| {
+            node.slots.iter().any(|run| *run.end() >= from && *run.start() <= to)
+        };
         let owners: Vec<_> = known().map(|(_, node)| node).filter(overlaps).collect();
         // If the operator gives up on a dead owner, its slots fall to this node.
-        if let Some(dead) = owners.iter().find(|owner| !is_live(owner.id)) {
+        if let Some(dead) = owners.iter().find(|owner| !is_live(&owner.id)) {
             return Err(format!("waiting for the master {}", dead.id));
         }
         if owners.is_empty() {
@@ -105,22 +107,22 @@ fn plan(views: &[Result<View, String>], me: usize, shard_size: usize) -> Result<
         }
     }
 
-    let master = mine.own.master.unwrap_or(mine.own.id);
-    let replace = |&(node, old): &(usize, &ConfNode)| {
-        if !old.flags.has(Flags::FAIL) && !old.flags.has(Flags::PFAIL) && old.connected {
+    let master = mine.own.shard();
+    let steps = predecessors.into_iter().map(|(node, old)| {
+        if old.liveness() == Liveness::Up && old.is_connected {
             return Err(format!("waiting for {}, which had this host name, to fail", old.id));
         }
         // A master without slots is never failed over, so its replicas have to be moved.
-        Ok(match view(node)?.own.master == Some(old.id) {
+        Ok(match view(node)?.own.master.as_ref() == Some(&old.id) {
             true => Step::Replicate { node, master },
-            false => Step::Forget { node, id: old.id },
+            false => Step::Forget { node, id: &old.id },
         })
-    };
-    predecessors.iter().map(replace).collect()
+    });
+    steps.collect()
 }
 
 /// Joins the cluster in the background.
-pub fn join(config: &Config, nodes: Vec<HostPort>, replicas: u16) -> Result<(), String> {
+pub fn join(config: &Config, nodes: Vec<Address>, replicas: u16) -> Result<(), String> {
     let shard_size = usize::from(replicas) + 1;
     if !config.cluster_enabled {
         return Err(format!("{VARIABLE} needs cluster mode and the list REDIS_NODES."));
@@ -139,14 +141,14 @@ pub fn join(config: &Config, nodes: Vec<HostPort>, replicas: u16) -> Result<(), 
             "{VARIABLE}: REDIS_CLUSTER_ANNOUNCE_HOSTNAME ({hostname:?}) must appear once in REDIS_NODES."
         ));
     };
-    let login = config.requirepass.non_empty().into_iter().map(<[u8]>::to_vec).collect();
-    let dialer = Dialer::new(config, config.tls_cluster, login)?;
+    let options = connection(config, config.tls_cluster, config.requirepass.non_empty())?;
     std::thread::spawn(move || {
         // The server does not listen yet.
         std::thread::sleep(super::RETRY_DELAY);
         retry(VARIABLE, || {
-            let steps = plan(&ask_all(&nodes, |node| look(&dialer, node)), me, shard_size)?;
-            let sent = steps.iter().map(|step| execute(&dialer, &nodes, me, step));
+            let views = ask_all(&nodes, |node| look(&options, node));
+            let steps = plan(&views, me, shard_size)?;
+            let sent = steps.iter().map(|step| execute(&options, &nodes, me, step));
             let sent: Vec<_> = sent.map(|result| result.unwrap_or_else(|error| error)).collect();
             if sent.is_empty() { Ok(()) } else { Err(sent.join("; ")) }
         });
@@ -155,21 +157,33 @@ pub fn join(config: &Config, nodes: Vec<HostPort>, replicas: u16) -> Result<(), 
     Ok(())
 }
 
-fn look(dialer: &Dialer, node: &HostPort) -> Result<View, String> {
-    match dialer.call(node, &["CLUSTER", "NODES"])?.as_bytes().and_then(View::parse) {
+/// The error names the node.
+fn call(options: &Options, node: &Address, command: &str) -> Result<String, String> {
+    let words: Vec<_> = command.split(' ').collect();
+    let reply = options.log_in(node).and_then(|mut client| client.call_ok(&words));
+    reply.map(|reply| topology::text(&reply)).map_err(|error| format!("{node}: {error}"))
+}
+
+fn look(options: &Options, node: &Address) -> Result<View, String> {
+    match View::parse(&call(options, node, "CLUSTER NODES")?) {
         Some(view) if view.own.hostname == node.host => Ok(view),
         // A cached DNS record can lead to any node, also one of another cluster.
-        Some(view) => Err(format!("{}: it announces the name {:?}", show(node), view.own.hostname)),
-        None => Err(format!("{}: unexpected reply", show(node))),
+        Some(view) => Err(format!("{node}: it announces the name {:?}", view.own.hostname)),
+        None => Err(format!("{node}: unexpected reply")),
     }
 }
 
 /// Returns a description for the log.
-fn execute(dialer: &Dialer, nodes: &[HostPort], me: usize, step: &Step) -> Result<String, String> {
+fn execute(
+    options: &Options,
+    nodes: &[Address],
+    me: usize,
+    step: &Step<'_>,
+) -> Result<String, String> {
     let (target, command) = match *step {
         Step::Meet { node, bus_port } => {
-            let HostPort { host, port } = &nodes[node];
-            let address = (host.as_str(), *port).to_socket_addrs().into_iter().flatten().next();
+            let Address { host, port } = &nodes[node];
+            let address = nodes[node].resolve().into_iter().flatten().next();
             let ip = address.ok_or_else(|| format!("{host} does not resolve"))?.ip();
             (me, format!("CLUSTER MEET {ip} {port} {bus_port}"))
         }
@@ -177,7 +191,7 @@ fn execute(dialer: &Dialer, nodes: &[HostPort], me: usize, step: &Step) -> Resul
         Step::Replicate { node, master } => (node, format!("CLUSTER REPLICATE {master}")),
         Step::Forget { node, id } => (node, format!("CLUSTER FORGET {id}")),
     };
-    dialer.call(&nodes[target], &command.split(' ').collect::<Vec<_>>())?;
+    call(options, &nodes[target], &command)?;
     Ok(if target == me { command } else { format!("{command} on {}", nodes[target].host) })
 }
 
@@ -185,8 +199,8 @@ fn execute(dialer: &Dialer, nodes: &[HostPort], me: usize, step: &Step) -> Resul
 mod tests {
     use super::*;
 
-    fn id(number: usize) -> NodeId {
-        NodeId::parse(format!("{number:040}").as_bytes()).unwrap()
+    fn id(number: usize) -> &'static str {
+        ["0", "1", "2", "3", "4", "5", "6"][number]
     }
 
     /// Six nodes that agree. A role is slots, `^N` for a replica of N, or `-`. A seventh role is that
@@ -202,13 +216,13 @@ mod tests {
                     ""
                 };
                 let state = match role.strip_prefix('^') {
-                    Some(master) => format!("slave {master:0>40} 0 0 0 connected"),
+                    Some(master) => format!("slave {master} 0 0 0 connected"),
                     None => format!("master - 0 0 0 connected {}", role.trim_matches('-')),
                 };
                 format!("{} 127.0.0.1:1@2,host-{} {flag}{state}\n", id(n), n % 6)
             };
             let text: String = roles.split(' ').enumerate().map(line).collect();
-            Ok(View::parse(text.as_bytes()).unwrap())
+            Ok(View::parse(&text).unwrap())
         };
         (0..6).map(view).collect()
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::{Entry, Event, Incident, Names, sync};
-use crate::replies::Record;
+use topology::Record;
 
 /// Of a longer incident, the beginning and the end are shown.
 const STEPS_MAX: usize = 120;

@@ -2,7 +2,7 @@
 
 use super::explain::{Loss, Outcome};
 use super::{Event, Failover, merge};
-use crate::replies::Record;
+use topology::Record;
 
 /// Each line is `time sentinel master event fields`, with a selection's replicas after `|`.
 fn explain(history: &str) -> Vec<Failover> {

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use topology::{Address, ClusterNode, Failure, Instance, Kind, Record, Trust, View};
+
 use super::Process;
-use super::link::{Failure, Kind};
-use super::report::{ClusterNode, Report, View};
 use super::timeline::{self, Failover};
 use super::watch::{Member, Members};
-use crate::replies::Record;
 
 const FAILOVERS_MAX: usize = 50;
 /// The INFO fields that the page uses, by prefix.
@@ -45,7 +44,7 @@ pub enum Layout {
 }
 
 #[derive(Serialize)]
-pub struct Topology {
+pub struct Overview {
     pub layout: Layout,
     pub groups: Vec<Group>,
     members: BTreeMap<String, Summary>,
@@ -97,14 +96,17 @@ pub struct Directory<'a> {
 
 impl<'a> Directory<'a> {
     pub fn new(members: &'a Members) -> Self {
-        let named = |by: fn(&Report) -> Vec<(String, Kind)>| -> BTreeSet<String> {
-            members
-                .values()
-                .flat_map(|member| by(&member.report))
-                .map(|(address, _)| address)
+        let named = |is_announcement: bool| -> BTreeSet<String> {
+            let reports = members.values().map(|member| &member.report);
+            let reports = reports.filter(|report| {
+                is_announcement != (report.views.is_empty() && report.cluster.is_empty())
+            });
+            reports
+                .flat_map(|report| report.neighbors(Trust::Hearsay))
+                .map(|other| other.address.to_string())
                 .collect()
         };
-        let (announced, listed) = (named(Report::announced), named(Report::neighbors));
+        let (announced, listed) = (named(true), named(false));
         let mut ranked: Vec<_> =
             members.iter().filter(|(_, member)| member.has_answered()).collect();
         ranked.sort_by_key(|(address, member)| {
@@ -120,6 +122,10 @@ impl<'a> Directory<'a> {
         run_id.and_then(|id| self.by_run_id.get(id)).map_or(address, |best| best).to_owned()
     }
 
+    fn name(&self, address: Address) -> String {
+        self.canonical(&address.to_string())
+    }
+
     pub fn distinct(&self) -> impl Iterator<Item = (&'a String, &'a Member)> {
         self.members.iter().filter(|(address, _)| self.canonical(address) == **address)
     }
@@ -129,44 +135,42 @@ impl<'a> Directory<'a> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (address, member) in self.distinct() {
             for view in &member.report.views {
-                groups.entry(view.master.get("name")).or_default().push((address, member, view));
+                groups.entry(view.name()).or_default().push((address, member, view));
             }
         }
         groups
     }
 
     fn upstream(&self, address: &str) -> Option<String> {
-        Some(self.canonical(&self.members.get(address)?.report.upstream()?))
+        Some(self.name(self.members.get(address)?.report.info.upstream()?))
     }
 
     fn sentinel_group(&self, name: &str, views: &[(&String, &Member, &View)]) -> Group {
-        let address = |entry: &Record| self.canonical(&entry.address());
+        let address = |entry: &Instance| self.name(entry.address());
         let any_is_up = views.iter().any(|(_, member, _)| member.is_up());
         let current = views.iter().filter(|(_, member, _)| member.is_up() == any_is_up);
         let current = current.map(|(_, _, view)| *view);
-        let newest = current.clone().max_by_key(|view| view.master.int("config-epoch"));
+        let newest = current.clone().max_by_key(|view| view.master.config_epoch());
         let peers = current.clone().flat_map(|view| &view.sentinels).map(address);
         let sentinels: BTreeSet<_> =
             peers.chain(views.iter().map(|(own, ..)| (*own).clone())).collect();
         let views = sentinels.into_iter().map(|sentinel| {
             let member = self.members.get(&sentinel).filter(|member| member.is_up());
             let view = member.and_then(|member| member.report.view(name));
-            let entries = view.into_iter().flat_map(|view| view.nodes().chain(&view.sentinels));
+            let entries = view.into_iter().flat_map(View::instances);
             SentinelView {
                 sentinel,
                 is_up: view.is_some(),
                 master: view.map(|view| address(&view.master)).unwrap_or_default(),
-                down: entries
-                    .filter(|entry| entry.has_flag("s_down") || entry.has_flag("disconnected"))
-                    .map(address)
-                    .collect(),
-                fields: view.map(|view| view.master.clone()).unwrap_or_default(),
-                has_history: view.is_some_and(|view| view.has_history),
+                down: entries.filter(|entry| entry.is_lost()).map(address).collect(),
+                fields: view.map(|view| view.master.0.clone()).unwrap_or_default(),
+                has_history: member
+                    .is_some_and(|member| member.report.histories.contains_key(name)),
             }
         });
         Group {
             name: name.into(),
-            master: newest.map(|view| address(&view.master)).unwrap_or_default(),
+            master: newest.map(|view| address(view.current_master())).unwrap_or_default(),
             nodes: current.flat_map(View::nodes).map(address).collect(),
             views: views.collect(),
             slots: Vec::new(),
@@ -179,7 +183,12 @@ impl<'a> Directory<'a> {
         let best = tables.max_by_key(|member| {
             let table = member.report.cluster.iter();
             let replicas = table.clone().filter(|node| node.master.is_some()).count();
-            (member.is_up(), table.clone().map(|node| node.epoch).max(), table.len(), replicas)
+            (
+                member.is_up(),
+                table.clone().map(|node| node.config_epoch).max(),
+                table.len(),
+                replicas,
+            )
         });
         best.map_or(&[], |member| &member.report.cluster)
     }
@@ -187,15 +196,14 @@ impl<'a> Directory<'a> {
     fn shards(&self, table: &[ClusterNode]) -> Vec<Group> {
         let masters = table.iter().filter(|node| node.master.is_none() && !node.slots.is_empty());
         let mut masters: Vec<_> = masters.collect();
-        masters.sort_by_key(|master| master.slots[0]);
+        masters.sort_by_key(|master| *master.slots[0].start());
         let shard = |(index, master): (usize, &&ClusterNode)| {
-            let nodes =
-                table.iter().filter(|node| *node.master.as_ref().unwrap_or(&node.id) == master.id);
+            let nodes = table.iter().filter(|node| node.shard() == master.id);
             Group {
                 name: format!("Shard {}", index + 1),
-                master: self.canonical(&master.address),
-                nodes: nodes.map(|node| self.canonical(&node.address)).collect(),
-                slots: master.slots.clone(),
+                master: self.name(master.address()),
+                nodes: nodes.map(|node| self.name(node.address())).collect(),
+                slots: master.slots.iter().map(|run| run.clone().into_inner()).collect(),
                 views: Vec::new(),
             }
         };
@@ -214,7 +222,10 @@ impl<'a> Directory<'a> {
                     all.insert(migration.get("id").to_owned(), migration.clone());
                 }
             }
-            for (slot, source, dest) in report.cluster.iter().flat_map(|node| &node.open_slots) {
+            let Some(own) = report.myself() else { continue };
+            let leaving = own.migrating.iter().map(|(slot, dest)| (slot, &own.id, dest));
+            let arriving = own.importing.iter().map(|(slot, source)| (slot, source, &own.id));
+            for (slot, source, dest) in leaving.chain(arriving) {
                 let slot = slot.to_string();
                 let fields = [
                     ("slots", &*slot),
@@ -232,7 +243,7 @@ impl<'a> Directory<'a> {
             .filter(|(name, _)| ["source", "dest"].contains(&name.as_str()))
         {
             if let Some(node) = table.iter().find(|node| node.id == *id) {
-                *id = self.canonical(&node.address);
+                *id = self.name(node.address());
             }
         }
         all.sort_by_key(|one| {
@@ -244,7 +255,7 @@ impl<'a> Directory<'a> {
     /// Puts each node that no sentinel or shard lists with the master at the top of its replication chain.
     fn add_remaining(&self, groups: &mut Vec<Group>, name: &str) {
         for (address, member) in self.distinct() {
-            if member.kind != Some(Kind::Node)
+            if member.who.kind != Some(Kind::Node)
                 || groups.iter().any(|group| group.nodes.contains(address))
             {
                 continue;
@@ -273,7 +284,7 @@ impl<'a> Directory<'a> {
             .and_then(|master| master.report.info.int("master_repl_offset"))
             .zip(info.int("slave_repl_offset"));
         let sum = |prefix: &str, field: &str| -> f64 {
-            let lines = info.0.iter().filter(|(name, _)| {
+            let lines = info.0.0.iter().filter(|(name, _)| {
                 let command = name.strip_prefix(prefix).and_then(|rest| rest.split('|').next());
                 command.is_some_and(|command| !HOUSEKEEPING.contains(&command))
             });
@@ -284,12 +295,13 @@ impl<'a> Directory<'a> {
         let is_shown = |name: &String| SHOWN_FIELDS.iter().any(|prefix| name.starts_with(prefix));
         let failure = member.failure.as_ref();
         Summary {
-            is_sentinel: member.kind == Some(Kind::Sentinel),
-            error: (!member.is_up()).then(|| failure.map_or("no answer", Failure::text).to_owned()),
-            is_denied: matches!(failure, Some(Failure::Denied(_))),
+            is_sentinel: member.who.kind == Some(Kind::Sentinel),
+            error: (!member.is_up())
+                .then(|| failure.map_or("no answer".into(), Failure::to_string)),
+            is_denied: matches!(failure, Some(Failure::Denied(_) | Failure::Untrusted)),
             process: member.process.clone(),
             time: member.report.time,
-            info: info.0.iter().filter(|(name, _)| is_shown(name)).collect(),
+            info: info.0.0.iter().filter(|(name, _)| is_shown(name)).collect(),
             follows,
             lag: offsets.map(|(master, own)| master.saturating_sub(own).max(0)),
             keys: sum("db", "keys"),
@@ -299,8 +311,8 @@ impl<'a> Directory<'a> {
     }
 }
 
-impl Topology {
-    pub fn new(members: &Members) -> Topology {
+impl Overview {
+    pub fn new(members: &Members) -> Overview {
         let directory = Directory::new(members);
         let (views, table) = (directory.views(), directory.cluster_table());
         let (layout, mut groups, remaining) = if !table.is_empty() {
@@ -315,7 +327,7 @@ impl Topology {
         let members = directory
             .distinct()
             .map(|(address, member)| (address.clone(), directory.summary(address, member)));
-        Topology {
+        Overview {
             layout,
             groups,
             members: members.collect(),
@@ -331,15 +343,17 @@ pub fn failovers(members: &Members) -> Vec<Failover> {
     for (group, views) in directory.views() {
         let peers = views.iter().flat_map(|(_, _, view)| &view.sentinels);
         let ids: Record =
-            peers.map(|peer| (peer.get("runid").to_owned(), peer.address())).collect();
+            peers.map(|peer| (peer.get("runid").to_owned(), peer.address().to_string())).collect();
         let name = |address_or_id: &str| {
             let address = directory
                 .canonical(ids.0.get(address_or_id).map_or(address_or_id, |address| address));
             let process = members.get(&address).and_then(|member| member.process.as_ref());
             process.map_or(address, |process| process.name.clone())
         };
-        let events = views.iter().flat_map(|(sentinel, _, view)| {
-            view.events.iter().map(|event| (sentinel.as_str(), event.as_ref()))
+        let events = views.iter().flat_map(|(sentinel, member, _)| {
+            let events =
+                member.report.histories.get(group).into_iter().flat_map(|history| &history.events);
+            events.map(|event| (sentinel.as_str(), event.as_ref()))
         });
         all.extend(timeline::merge(group, events.collect(), &name));
     }

@@ -1,0 +1,65 @@
+//! When a held request gives up.
+//!
+//! Holding bridges a failover. Once an outage has outlasted the hold timeout, more waiting only ties up the clients, so a request then
+//! gets one short attempt. An outage starts when the master is reported down or when any session first has to hold a request for it.
+
+use super::{Context, Session};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use stdx::MonoMs;
+
+/// Time for one connection attempt. A request that waits no longer than this shows no outage.
+const ATTEMPT_MS: u64 = 250;
+/// An outage in which no request was held for this long may have ended unseen.
+const GAP_MS: u64 = 10_000;
+
+/// The master, if one is known, and whether the requests write. A master may refuse only writes.
+type Key = (Option<SocketAddr>, bool);
+
+/// The outages that sessions have met, each with its first and latest sign.
+#[derive(Default)]
+pub struct Outages(RefCell<BTreeMap<Key, (MonoMs, MonoMs)>>);
+
+impl Outages {
+    /// A master has run a request.
+    #[inline]
+    pub(super) fn end(&self, node: SocketAddr, is_write: bool) {
+        let mut all = self.0.borrow_mut();
+        if !all.is_empty() {
+            all.retain(|key, _| key.0.is_some_and(|other| other != node || (key.1 && !is_write)));
+        }
+    }
+
+    /// The slots have new owners.
+    pub(super) fn clear(&self) {
+        self.0.borrow_mut().clear();
+    }
+
+    /// Returns when the outage began.
+    fn note(&self, cx: &Context, key: Key, held_since: MonoMs, is_failing: bool) -> Option<MonoMs> {
+        let mut all = self.0.borrow_mut();
+        all.retain(|_, (_, latest)| cx.now.since(*latest) < GAP_MS);
+        if is_failing {
+            all.entry(key).or_insert((held_since, cx.now)).1 = cx.now;
+        }
+        all.get(&key).map(|(first, _)| *first)
+    }
+}
+
+impl Session {
+    /// Whether this request, which cannot be sent or was refused, has been held long enough.
+    pub(super) fn has_held_too_long(&mut self, cx: &Context, number: usize) -> bool {
+        let (request, timeout_ms) = (&self.queue[number], cx.settings.hold_timeout_ms);
+        let held_since = *self.held_since.get_or_insert(cx.now);
+        let slot = request.slot.or((!cx.settings.is_cluster).then_some(0));
+        let node = slot.map_or(self.home, |slot| cx.topology.owner(slot));
+        let key = (node, request.traits.is_write);
+        let is_failing = self.backoff.is_active(cx.now) || self.is_due(cx, held_since + ATTEMPT_MS);
+        let reported = node.and_then(|node| cx.topology.down_since(node));
+        let began =
+            cx.outages.note(cx, key, held_since, is_failing).into_iter().chain(reported).min();
+        let deadline = began.map_or(held_since, |began| began.min(held_since)) + timeout_ms;
+        self.is_due(cx, deadline) && (is_failing || timeout_ms < ATTEMPT_MS)
+    }
+}
