@@ -18,7 +18,10 @@ fn memory() {
         ("memory usage k samples -1", "-ERR syntax error"),
         ("memory usage k foo 0", "-ERR syntax error"),
         ("memory purge", "+OK"),
-        ("memory malloc-stats", "$12 allocated 1\n"),
+        (
+            "memory malloc-stats",
+            "$60 test-1.0: allocated 3145728 active 4194304 resident 5242880\n",
+        ),
         ("memory doctor x", "-ERR wrong number of arguments for 'memory|doctor' command"),
     ]);
     let usage = kit.value("memory usage k").as_i64().expect("a number");
