@@ -1,6 +1,5 @@
 """The append-only file while it begins, and what a start makes of odd ones."""
 
-import os
 
 import pytest
 
@@ -99,14 +98,16 @@ def test_a_relative_folder_is_made_absolute(world):
     (node.dir / "sub" / "sub").mkdir(parents=True)
     for step, folder in (("sub", "sub"), ("sub", "sub/sub"), ("..", "sub")):
         assert node.cmd("CONFIG", "SET", "dir", step) == "OK"
-        assert node.cmd("CONFIG", "GET", "dir")[1] == os.readlink(f"/proc/{node.pid}/cwd") == str(node.dir / folder)
+        assert node.cmd("CONFIG", "GET", "dir")[1] == str(node.dir / folder)
+        (node.dir / folder / "dump.rdb").unlink(missing_ok=True)
+        assert node.cmd("SAVE") == "OK" and (node.dir / folder / "dump.rdb").is_file()
     assert "No such file or directory" in node.raw().command("CONFIG", "SET", "dir", "none")
 
 
 def test_a_refused_config_set_leaves_the_folder_alone(world):
     node = world.server(PRODUCT, "enable-protected-configs yes")
     assert "maxclients" in node.raw().command("CONFIG", "SET", "dir", str(world.dir), "appendonly", "yes", "maxclients", 4_000_000_000)
-    assert os.readlink(f"/proc/{node.pid}/cwd") == str(node.dir)
+    assert node.cmd("SAVE") == "OK" and (node.dir / "dump.rdb").is_file() and not (world.dir / "dump.rdb").exists()
 
 
 @pytest.mark.redoubt_only
