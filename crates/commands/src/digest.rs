@@ -86,7 +86,7 @@ fn add_value(digest: &mut Digest, entry: &Entry) {
     digest.mix(&type_number.to_be_bytes());
     match entry.value() {
         ValueRef::Str(text) => text.with(|text| digest.mix(text)),
-        ValueRef::List(list) => list.iter().for_each(|elem| digest.mix_elem(elem)),
+        ValueRef::List(list) => list.iter().for_each(|item| digest.mix_elem(item.elem())),
         ValueRef::Set(set) => {
             set.iter().for_each(|member| member.with(|text| digest.fold(text)));
         }

@@ -8,6 +8,7 @@
 //! newer versions or Redoubt added say so.
 
 use crate::checks;
+use crate::memory::{Databases, Maxmemory};
 use crate::text::{Text, lossy};
 use crate::types::{
     AclPubsubDefault, Allowed, AppendFsync, ClusterEndpointType, EmptyMasterGuard, HostPort,
@@ -27,8 +28,6 @@ pub type Check = fn(&[u8]) -> Result<(), String>;
 pub enum Kind {
     /// `yes` or `no`.
     Bool,
-    /// `yes` or `no`; a file may say `yes` so that it loads, CONFIG SET is refused with this reason.
-    OnlyInFile(&'static str),
     /// A decimal number between both bounds (inclusive).
     Int(i64, u64),
     /// A decimal number that is brought between both bounds.
@@ -39,6 +38,8 @@ pub enum Kind {
     MemoryRaised(u64, u64),
     /// Bytes, or `n%` of `maxmemory`.
     MemoryOrPercent,
+    /// Bytes, or `n%` of the container's or machine's memory.
+    MemoryOrShare,
     /// An octal number between both bounds.
     Octal(i64, i64),
     /// One word out of a list.
@@ -276,11 +277,6 @@ const fn memory(min: u64, max: u64) -> Kind {
 }
 
 const BOOL: Kind = Kind::Bool;
-/// The text of a Redis without its own allocator, which clients know how to take.
-const NO_DEFRAG: Kind = Kind::OnlyInFile(
-    "Active defragmentation cannot be enabled: it requires a Redis server compiled with a \
-     modified Jemalloc like the one shipped by default with the Redis source distribution",
-);
 const CHOICE: Kind = Kind::Choice;
 /// An empty text is a value of its own.
 const TEXT: Kind = Kind::Text { empty_is_unset: false, check: None };
@@ -442,8 +438,9 @@ directives! {
         sanitize_dump_payload: SanitizeDumpPayload = "sanitize-dump-payload", CHOICE, "no", Runtime, NO_EFFECT, "Deep checks of payloads; here every payload is always checked.";
     }
     "Memory" {
-        maxmemory: u64 = "maxmemory", memory(0, u64::MAX), "0", Runtime, 0, "Memory limit for data; 0 = no limit.";
+        maxmemory: Maxmemory = "maxmemory", Kind::MemoryOrShare, "0", Runtime, 0, "Memory limit for data; 0 = no limit. A percentage is Redoubt only.";
         maxmemory_policy: MaxmemoryPolicy = "maxmemory-policy", CHOICE, "noeviction", Runtime, 0, "Which keys to evict at `maxmemory`.";
+        eviction_databases: Databases = "eviction-databases", Kind::Words("`all`, or database numbers"), "all", Runtime, 0, "Databases whose keys may be evicted (Redoubt only).";
         maxmemory_samples: u32 = "maxmemory-samples", int(1, INT), "5", Runtime, 0, "Keys sampled per eviction.";
         maxmemory_eviction_tenacity: u32 = "maxmemory-eviction-tenacity", int(0, 100), "10", Runtime, 0, "How long one eviction may take.";
         maxmemory_clients: MemoryOrPercent = "maxmemory-clients", Kind::MemoryOrPercent, "0", Runtime, 0, "Memory of all clients together; 0 = no limit.";
@@ -455,13 +452,13 @@ directives! {
         lazyfree_lazy_server_del: bool = "lazyfree-lazy-server-del", BOOL, "no", Runtime, 0, "Replicate UNLINK instead of DEL where SPOP and RESTORE remove a key.";
         lazyfree_lazy_user_del: bool = "lazyfree-lazy-user-del", BOOL, "no", Runtime, 0, "DEL works as UNLINK.";
         lazyfree_lazy_user_flush: bool = "lazyfree-lazy-user-flush", BOOL, "no", Runtime, NO_EFFECT, "FLUSHALL and FLUSHDB work as with ASYNC.";
-        activedefrag: bool = "activedefrag", NO_DEFRAG, "no", Runtime, NO_EFFECT, "Move values to lessen fragmentation.";
-        active_defrag_ignore_bytes: u64 = "active-defrag-ignore-bytes", memory(1, LONG), "100mb", Runtime, NO_EFFECT, "Minimum waste for defragmentation to start.";
-        active_defrag_threshold_lower: u32 = "active-defrag-threshold-lower", int(0, 1000), "10", Runtime, NO_EFFECT, "Percentage of waste for defragmentation to start.";
-        active_defrag_threshold_upper: u32 = "active-defrag-threshold-upper", int(0, 1000), "100", Runtime, NO_EFFECT, "Percentage of waste for maximum effort.";
-        active_defrag_cycle_min: u32 = "active-defrag-cycle-min", int(1, 99), "1", Runtime, NO_EFFECT, "Minimum effort in percent of CPU.";
-        active_defrag_cycle_max: u32 = "active-defrag-cycle-max", int(1, 99), "25", Runtime, NO_EFFECT, "Maximum effort in percent of CPU.";
-        active_defrag_max_scan_fields: u64 = "active-defrag-max-scan-fields", int(1, LONG), "1000", Runtime, NO_EFFECT, "Largest value handled in one go.";
+        activedefrag: bool = "activedefrag", BOOL, "no", Runtime, 0, "Move values to lessen fragmentation.";
+        active_defrag_ignore_bytes: u64 = "active-defrag-ignore-bytes", memory(1, LONG), "100mb", Runtime, 0, "Minimum waste for defragmentation to start.";
+        active_defrag_threshold_lower: u32 = "active-defrag-threshold-lower", int(0, 1000), "10", Runtime, 0, "Percentage of waste for defragmentation to start.";
+        active_defrag_threshold_upper: u32 = "active-defrag-threshold-upper", int(0, 1000), "100", Runtime, 0, "Percentage of waste for maximum effort.";
+        active_defrag_cycle_min: u32 = "active-defrag-cycle-min", int(1, 99), "1", Runtime, 0, "Minimum effort in percent of CPU.";
+        active_defrag_cycle_max: u32 = "active-defrag-cycle-max", int(1, 99), "25", Runtime, 0, "Maximum effort in percent of CPU.";
+        active_defrag_max_scan_fields: u64 = "active-defrag-max-scan-fields", int(1, LONG), "1000", Runtime, 0, "Allocations examined while a stripe is locked; values above 128 count as 128.";
         jemalloc_bg_thread: bool = "jemalloc-bg-thread", BOOL, "yes", Runtime, 0, "Return memory to the system after ten seconds of disuse.";
     }
     "Snapshots" {
@@ -526,7 +523,7 @@ directives! {
         hash_max_listpack_entries: u64 = "hash-max-listpack-entries" | "hash-max-ziplist-entries", int(0, LONG), "512", Runtime, 0, "Maximum fields of a listpack hash.";
         hash_max_listpack_value: u64 = "hash-max-listpack-value" | "hash-max-ziplist-value", memory(0, LONG), "64", Runtime, 0, "Longest field or value of a listpack hash.";
         list_max_listpack_size: i32 = "list-max-listpack-size" | "list-max-ziplist-size", int(i32::MIN as i64, INT), "-2", Runtime, 0, "Size of a list node: elements, or -1 to -5 for 4 to 64 kB.";
-        list_compress_depth: u32 = "list-compress-depth", int(0, INT), "0", Runtime, NO_EFFECT, "List nodes at each end that stay uncompressed; 0 = all.";
+        list_compress_depth: u32 = "list-compress-depth", int(0, INT), "0", Runtime, 0, "List nodes at each end that stay uncompressed; 0 = all.";
         set_max_intset_entries: u64 = "set-max-intset-entries", int(0, LONG), "512", Runtime, 0, "Maximum elements of an intset.";
         set_max_listpack_entries: u64 = "set-max-listpack-entries", int(0, LONG), "128", Runtime, 0, "Maximum elements of a listpack set (since 7.2).";
         set_max_listpack_value: u64 = "set-max-listpack-value", memory(0, LONG), "64", Runtime, 0, "Longest element of a listpack set (since 7.2).";

@@ -9,6 +9,7 @@ mod checks;
 mod command_line;
 mod directives;
 mod load;
+mod memory;
 mod reference;
 mod rewrite;
 mod substitutes;
@@ -25,6 +26,7 @@ pub use load::{
     COMMAND_EXISTS, Included, LoadError, Loaded, Loader, NO_SUCH_COMMAND, Problem, SourceLine,
     nearest_name, nearest_of, refuse_module, refuse_module_setting,
 };
+pub use memory::{Databases, Maxmemory};
 pub use reference::reference_page;
 pub use rewrite::{NO_CONFIG_FILE, REWRITE_MARKER, Rewrite};
 pub use syntax::normalize;

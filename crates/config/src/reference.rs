@@ -91,12 +91,13 @@ fn value_text(row: &Directive) -> String {
         max => format!("to {max}"),
     };
     match row.kind {
-        Kind::Bool | Kind::OnlyInFile(_) => "yes, no".into(),
+        Kind::Bool => "yes, no".into(),
         Kind::Int(min, max) => format!("number {min} {}", upto(max)),
         Kind::Capped(min, max) => format!("number, capped to {min} to {max}"),
         Kind::Memory(min, max) => format!("size {min} {}", upto(max)),
         Kind::MemoryRaised(floor, _) => format!("size, raised to {floor}"),
         Kind::MemoryOrPercent => "size, or n% of `maxmemory`".into(),
+        Kind::MemoryOrShare => "size, or n% of the container's or machine's memory".into(),
         Kind::Octal(min, max) => format!("octal {min:o} to {max:o}"),
         Kind::Choice => row.choices().join(", "),
         Kind::Text { .. } => "text".into(),

@@ -4,8 +4,6 @@
 
 /// Directive, values and their substitute.
 const SUBSTITUTES: &[(&str, &[&str], &str)] = &[
-    ("maxmemory-policy", &["allkeys-lrm"], "allkeys-lru"),
-    ("maxmemory-policy", &["volatile-lrm"], "volatile-lru"),
     ("repl-diskless-load", &["flushdb", "flush-before-load"], "on-empty-db"),
     ("cluster-slot-stats-enabled", &["cpu", "net", "mem"], "yes"),
     ("shutdown-on-sigint", &["safe", "failover"], "default"),

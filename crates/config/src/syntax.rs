@@ -85,9 +85,10 @@ pub(crate) fn values_of(row: &Directive, words: &[Vec<u8>]) -> Vec<Vec<u8>> {
         [one] if row.takes_words() && !one.is_empty() => split_words(one).unwrap_or_default(),
         _ => words.to_vec(),
     };
-    let has_sizes =
-        matches!(row.kind, Kind::Memory(..) | Kind::MemoryRaised(..) | Kind::MemoryOrPercent)
-            || row.name == "client-output-buffer-limit";
+    let has_sizes = matches!(
+        row.kind,
+        Kind::Memory(..) | Kind::MemoryRaised(..) | Kind::MemoryOrPercent | Kind::MemoryOrShare
+    ) || row.name == "client-output-buffer-limit";
     if has_sizes {
         values.dedup_by(|unit, number| {
             let is_unit = unit == b"%"

@@ -68,12 +68,16 @@ choices! {
         VolatileRandom = "volatile-random",
         /// The key that expires first.
         VolatileTtl = "volatile-ttl",
+        /// Among keys with a time to live, the least recently modified (Redis 8).
+        VolatileLrm = "volatile-lrm",
         /// The least recently used key.
         AllkeysLru = "allkeys-lru",
         /// The least frequently used key.
         AllkeysLfu = "allkeys-lfu",
         /// Any key.
         AllkeysRandom = "allkeys-random",
+        /// The least recently modified key (Redis 8).
+        AllkeysLrm = "allkeys-lrm",
         /// Nothing: writes get an error.
         Noeviction = "noeviction",
     }

@@ -47,7 +47,7 @@ pub(crate) trait Value {
     }
 }
 
-fn line(row: &Directive, value: &[u8]) -> Vec<u8> {
+pub(crate) fn line(row: &Directive, value: &[u8]) -> Vec<u8> {
     join(&[row.name.as_bytes(), value])
 }
 
@@ -81,7 +81,7 @@ fn words_line(row: &Directive, words: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The single word of a directive that takes one.
-fn one<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], String> {
+pub(crate) fn one<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], String> {
     match words {
         [word] => Ok(word),
         _ => Err("wrong number of arguments".into()),
@@ -89,12 +89,9 @@ fn one<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], String> {
 }
 
 impl Value for bool {
-    fn set(&mut self, row: &Directive, words: &[&[u8]], origin: Origin) -> Result<(), String> {
+    fn set(&mut self, _: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
         *self = match one(words)? {
-            word if word.eq_ignore_ascii_case(b"yes") => match (row.kind, origin) {
-                (Kind::OnlyInFile(reason), Origin::Command) => return Err(reason.into()),
-                _ => true,
-            },
+            word if word.eq_ignore_ascii_case(b"yes") => true,
             word if word.eq_ignore_ascii_case(b"no") => false,
             _ => return Err("argument must be 'yes' or 'no'".into()),
         };

@@ -90,6 +90,7 @@ fn names_defaults_and_mutability() {
         "cluster-databases",
         "cluster-slot-stats-enabled",
         "empty-master-guard",
+        "eviction-databases",
         "extra-ports",
         "http-allowed-hosts",
         "http-bind",
@@ -129,6 +130,12 @@ fn is_side_effect(reply: &str) -> bool {
     reply.contains("operating system is not able") || reply.contains("Failed to set current oom")
 }
 
+/// Redis 8 lists two more policies in its error.
+fn with_newer_policies(text: &str) -> String {
+    text.replace("volatile-ttl, ", "volatile-ttl, volatile-lrm, ")
+        .replace("allkeys-random, ", "allkeys-random, allkeys-lrm, ")
+}
+
 #[test]
 fn config_set_session() {
     let mut config = load_ok("save \"\"").config;
@@ -140,6 +147,11 @@ fn config_set_session() {
         if is_side_effect(&reply) || args[1] == b"{unixsocket}" {
             continue;
         }
+        // 7.0 has no percentage here, and the recorded build cannot defragment.
+        if args == [&b"maxmemory"[..], b"10%"] || args == [&b"activedefrag"[..], b"yes"] {
+            continue;
+        }
+        let reply = with_newer_policies(&reply);
         let ours = match config.prepare_set(&args, SetRules::default()) {
             Ok(prepared) => {
                 config = prepared.config;
@@ -180,7 +192,7 @@ fn files() {
             Err(error) => text(&error.message(VERSION)),
         };
         let expected = text(&row[1][0]).replace("requirepass a b", "requirepass (redacted)");
-        assert_eq!(ours, expected, "{}", text(source));
+        assert_eq!(ours, with_newer_policies(&expected), "{}", text(source));
     }
 }
 
@@ -306,7 +318,7 @@ fn command_line_values() {
         let line = command_line(args);
         load(&line.config_text(b"", b""), line.sentinel).unwrap().config
     };
-    assert_eq!(values(&["--maxmemory 700mb"]).maxmemory, 700 << 20);
+    assert_eq!(values(&["--maxmemory 700mb"]).maxmemory.bytes, 700 << 20);
     assert_eq!(values(&["--logfile", "--my--log--file"]).logfile, "--my--log--file");
     assert!(values(&["--save", ""]).save.is_empty());
     assert!(values(&["--save"]).save.is_empty());
@@ -516,9 +528,6 @@ fn where_we_differ_from_7_0() {
         let error = set(&config, &["maxmemory", size]).unwrap_err();
         assert!(error.ends_with("argument must be a memory value"), "{error}");
     }
-    // A file may ask for defragmentation; a client is told that there is none.
-    assert!(load_ok("activedefrag yes").config.activedefrag);
-    assert!(set(&config, &["activedefrag", "yes"]).unwrap_err().contains("Active defrag"));
     // A file that includes itself.
     let mut loader = Loader::new(false);
     let endless =
@@ -607,9 +616,9 @@ fn secrets_are_masked() {
 
 #[test]
 fn without_effect() {
-    let config = load_ok("activedefrag yes\nport 1\ntimeout 20\nactiverehashing yes\n").config;
+    let config = load_ok("dynamic-hz no\nport 1\ntimeout 20\nactiverehashing yes\n").config;
     let names: Vec<&str> = config.without_effect().iter().map(|row| row.name).collect();
-    assert_eq!(names, ["activedefrag"]);
+    assert_eq!(names, ["dynamic-hz"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The access field of a key: 24 bits that say how lately, or how often, it was used.
 //!
-//! Under an LRU policy they are the second of the last access, modulo 2^24. Under an LFU policy they
+//! Under an LRU policy they are the second of the last access, modulo 2^24, and under LRM that of the last change. Under an LFU policy they
 //! are the minute of the last decay (16 bits) over a counter (8 bits) that grows logarithmically.
 //! Source: redis 7.0 `evict.c` (LFU), `object.c:createObject` (start values).
 
@@ -12,6 +12,8 @@ use structures::Entry;
 pub enum MemoryPolicy {
     /// Seconds of the last access, modulo 2^24.
     Lru,
+    /// Seconds of the last change, modulo 2^24.
+    Lrm,
     /// A logarithmic counter of accesses and the minute of its last decay.
     Lfu {
         /// `lfu-log-factor`: the larger, the slower the counter grows.
@@ -23,7 +25,7 @@ pub enum MemoryPolicy {
 
 const LRU_CLOCK_MAX: u32 = 0x00ff_ffff;
 /// The counter of a new key, so that it is not the first to go.
-const LFU_START: u32 = 5;
+pub(crate) const LFU_START: u32 = 5;
 
 /// The clock of the access field under LRU: seconds, modulo 2^24.
 pub fn lru_clock(now: UnixMs) -> u32 {
@@ -37,7 +39,7 @@ fn lfu_minutes(now: UnixMs) -> u32 {
 impl MemoryPolicy {
     /// True for LFU.
     pub fn is_lfu(self) -> bool {
-        self != MemoryPolicy::Lru
+        matches!(self, MemoryPolicy::Lfu { .. })
     }
 
     /// Notes an access. `noise` is a state of pseudo-random numbers that the call moves on.
@@ -45,6 +47,7 @@ impl MemoryPolicy {
     pub(crate) fn touch(self, entry: &mut Entry, now: UnixMs, noise: &mut u64) {
         match self {
             MemoryPolicy::Lru => entry.set_access(lru_clock(now)),
+            MemoryPolicy::Lrm => {}
             MemoryPolicy::Lfu { log_factor, decay_minutes } => {
                 let count = decayed(entry.access(), now, decay_minutes);
                 let count = count + u32::from(grows(count, log_factor, noise));
@@ -57,7 +60,7 @@ impl MemoryPolicy {
     #[inline]
     pub(crate) fn first(self, now: UnixMs) -> u32 {
         match self {
-            MemoryPolicy::Lru => lru_clock(now),
+            MemoryPolicy::Lru | MemoryPolicy::Lrm => lru_clock(now),
             MemoryPolicy::Lfu { .. } => lfu_minutes(now) << 8 | LFU_START,
         }
     }
@@ -67,7 +70,7 @@ impl MemoryPolicy {
     /// Source: redis 7.0 `object.c:objectSetLRUOrLFU`.
     pub fn given(self, now: UnixMs, idle_secs: Option<u64>, frequency: Option<u8>) -> Option<u32> {
         match self {
-            MemoryPolicy::Lru => idle_secs.map(|idle| {
+            MemoryPolicy::Lru | MemoryPolicy::Lrm => idle_secs.map(|idle| {
                 let clock = lru_clock(now);
                 match u32::try_from(idle) {
                     Ok(idle) if idle <= clock => clock - idle,
@@ -85,7 +88,9 @@ impl MemoryPolicy {
     /// Seconds since the last access (LRU), or the counter as it is after its decay (LFU).
     pub fn reading(self, access: u32, now: UnixMs) -> u32 {
         match self {
-            MemoryPolicy::Lru => lru_clock(now).wrapping_sub(access) & 0x00ff_ffff,
+            MemoryPolicy::Lru | MemoryPolicy::Lrm => {
+                lru_clock(now).wrapping_sub(access) & 0x00ff_ffff
+            }
             MemoryPolicy::Lfu { decay_minutes, .. } => decayed(access, now, decay_minutes),
         }
     }

@@ -3,6 +3,7 @@
 //! Every change of an entry goes through here, so that a running snapshot sees the old state first
 //! and the count of volatile keys stays right.
 
+use crate::numbered::NumberedCounts;
 use crate::slots::SlotIndex;
 use crate::snapshot::{Fate, StripePass, TablePass};
 use std::collections::BTreeSet;
@@ -47,6 +48,8 @@ pub struct DbStripe {
     pub(crate) extended_streams: BTreeSet<Box<[u8]>>,
     /// The keys of each slot, in cluster mode.
     pub(crate) slots: Option<Box<SlotIndex>>,
+    /// Counted in cluster mode.
+    pub(crate) numbered: NumberedCounts,
     pub(crate) pass: Option<TablePass>,
 }
 
@@ -115,6 +118,7 @@ impl DbStripe {
         }
         if let Some(slots) = &mut self.slots {
             slots.add(hash, entry.key());
+            self.numbered.change(entry.key(), 1, entry.stamp().is_some().into());
         }
         if crate::streams::is_extended(&entry) {
             self.extended_streams.insert(entry.key().into());
@@ -172,6 +176,7 @@ impl DbStripe {
         }
         if let Some(slots) = &mut self.slots {
             slots.remove(hash, entry.key());
+            self.numbered.change(entry.key(), -1, -isize::from(entry.stamp().is_some()));
         }
         self.forget_fields(entry);
         self.extended_streams.remove(entry.key());
@@ -192,11 +197,14 @@ impl DbStripe {
         let Some(entry) = self.get_write(hash, key, pass) else { return false };
         let old = entry.stamp();
         entry.set_stamp(at);
-        self.note_stamp(hash, old, at);
+        self.note_stamp(hash, key, old, at);
         true
     }
 
-    fn note_stamp(&mut self, hash: u64, old: Option<i64>, new: Option<i64>) {
+    fn note_stamp(&mut self, hash: u64, key: &[u8], old: Option<i64>, new: Option<i64>) {
+        if self.slots.is_some() {
+            self.numbered.change(key, 0, isize::from(new.is_some()) - isize::from(old.is_some()));
+        }
         self.volatile = self.volatile + usize::from(new.is_some()) - usize::from(old.is_some());
         if let Some(at) = new {
             // A longer life needs no new note: the old one puts the key back when its tick comes.
@@ -254,7 +262,7 @@ impl DbStripe {
         };
         if at != old {
             entry.set_stamp(at);
-            self.note_stamp(hash, old, at);
+            self.note_stamp(hash, key, old, at);
         }
         if let Stored::Instead(gone) = &mut stored {
             self.forget_fields(gone);

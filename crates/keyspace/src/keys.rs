@@ -197,13 +197,18 @@ impl<'a> Keys<'a> {
         let in_time = self.in_time(key).is_some();
         let hash = self.hash_of(key);
         let Keys { held, db, options, changes, .. } = self;
-        let StripeData { dbs, stats, noise, .. } = held.of_key(hash, key);
+        let recency = &held.space().recency;
+        let StripeData { dbs, stats, noise, read_notes, .. } = held.of_key(hash, key);
         let found = if in_time { dbs[*db].get_touch(hash, key) } else { None };
         match found {
             Some(entry) => {
                 stats.hits += 1;
                 if touch {
+                    let before = entry.access();
                     options.policy.touch(entry, options.now, noise);
+                    if entry.access() != before {
+                        recency.note(read_notes, options.policy, (*db, hash), before, entry);
+                    }
                 }
                 Some(entry)
             }
@@ -554,8 +559,13 @@ impl<'a> Keys<'a> {
     /// A key has changed, without count or event: tells watchers and who waits for the key.
     #[inline]
     pub fn signal(&mut self, key: &[u8]) {
-        let db = self.db;
-        let (_, stripe) = self.locate(key);
+        let (db, KeyOptions { policy, now, .. }) = (self.db, self.options);
+        let (hash, stripe) = self.locate(key);
+        if policy == MemoryPolicy::Lrm
+            && let Some(entry) = stripe.dbs[db].get_touch(hash, key)
+        {
+            entry.set_access(policy.first(now));
+        }
         stripe.touch(db, key);
         if stripe.has_waiters() {
             self.wake(key);

@@ -100,6 +100,8 @@ pub struct StripeData {
     pub(crate) stats: KeyspaceStats,
     /// State of the pseudo-random numbers that LFU counting draws.
     pub(crate) noise: u64,
+    /// See `recency.rs`.
+    pub(crate) read_notes: Vec<u8>,
 }
 
 /// Keys with a time, counted by the notes of the expiry index: some may be stale.
@@ -142,6 +144,7 @@ impl StripeData {
             time: 0,
             stats: KeyspaceStats::default(),
             noise: 0,
+            read_notes: Vec::new(),
         }
     }
 
@@ -406,6 +409,7 @@ pub struct Keyspace {
     is_claimed: AtomicBool,
     /// Threads that have waited for one lock for over a second.
     stalled: AtomicUsize,
+    pub(crate) recency: CachePadded<crate::recency::Recency>,
 }
 
 type Guards<'a> = SmallVec<[MutexGuard<'a, StripeData>; 1]>;
@@ -430,6 +434,7 @@ impl Keyspace {
             claim: Mutex::new(()),
             is_claimed: flag(),
             stalled: AtomicUsize::new(0),
+            recency: CachePadded::default(),
         }
     }
 

@@ -89,7 +89,7 @@ fn is_small(entry: &Entry) -> bool {
         ValueRef::Str(StrRef::Paged(text)) => text.len() <= PAGED_MAX,
         // The table counts these; see `fields.rs`.
         ValueRef::Hash(hash) if hash.knows_times() => false,
-        ValueRef::List(list) => list.nodes().take(NODES_MAX + 1).count() <= NODES_MAX,
+        ValueRef::List(list) => list.node_count() <= NODES_MAX,
         ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::Zset(_) => {
             matches!(entry.encoding_name(), "listpack" | "intset") && entry.mem_usage() <= BYTES_MAX
         }

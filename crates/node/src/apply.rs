@@ -80,7 +80,7 @@ fn stops_stream(worker: &Worker, command: &str, error: &str) -> bool {
     let changes_nothing = matches!(command, "ping" | "replconf" | "publish" | "spublish");
     // A replica that takes writes, or evicts keys, differs from its master on purpose. A full sync would undo that.
     let config = &worker.settings.config;
-    let evicts = config.maxmemory > 0 && !config.replica_ignore_maxmemory;
+    let evicts = config.maxmemory.bytes > 0 && !config.replica_ignore_maxmemory;
     let is_local_conflict = (evicts || !config.replica_read_only) && is_data_error(command, error);
     !changes_nothing && !is_local_conflict
 }
@@ -256,6 +256,7 @@ impl StreamApplier {
                 Next::Continue
             };
         }
+        node.take_read_notes(&args);
         node.make_room_for_stream(worker);
         let (session, reply) = (&mut self.session, &mut self.reply);
         let mut prepared = node.prepare(session.db, &args, node.last_command(session));

@@ -1,5 +1,5 @@
 //! What connections cost in memory, and who has to go when all of them together cost too much
-//! (`maxmemory-clients`).
+//! (`maxmemory-clients`, or the process's hard limit).
 //!
 //! The worker that owns a connection tells its bytes at the end of a batch, but only when they have
 //! moved to another size class, and again from time to time: so a request that leaves a connection
@@ -9,13 +9,15 @@
 //!
 //! Source: redis 7.0 `server.c:updateClientMemUsageAndBucket`, `networking.c:evictClients`.
 
-use crate::{ClientInfo, ClientKind, Node, lock, registry};
+use crate::{Buffer, ClientInfo, ClientKind, Node, lock, registry};
 use config::Config;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 /// The least limit that is taken: with less nobody could talk to the server.
 const LIMIT_MIN: u64 = 128 * 1024;
+/// Smaller connections are not ended for the sake of the hard limit: that would gain nothing.
+const WORTH_ENDING: u64 = 128 * 1024;
 
 /// The sum of all connections' memory.
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ pub(crate) fn limit(config: &Config) -> u64 {
     let bytes = match config.maxmemory_clients {
         config::MemoryOrPercent::Bytes(bytes) => bytes,
         config::MemoryOrPercent::Percent(percent) => {
-            (config.maxmemory as f64 * f64::from(percent) / 100.0) as u64
+            (config.maxmemory.bytes as f64 * f64::from(percent) / 100.0) as u64
         }
     };
     if bytes == 0 { 0 } else { bytes.max(LIMIT_MIN) }
@@ -72,8 +74,10 @@ impl Node {
             return false;
         }
         self.count_client(info, new);
-        let limit = self.settings.load().client_memory_max;
-        limit > 0 && self.client_memory.total.load(Relaxed) > limit
+        if new >= WORTH_ENDING {
+            self.free_memory();
+        }
+        self.clients_are_too_much()
     }
 
     /// Ends the account of a connection that is gone.
@@ -94,8 +98,16 @@ impl Node {
 
     /// True if there is a limit and it is passed.
     pub fn clients_are_too_much(&self) -> bool {
-        let limit = self.settings.load().client_memory_max;
-        limit > 0 && self.client_memory_total() > limit
+        self.client_memory_total() > self.client_limit().0
+    }
+
+    /// The limit for all connections, and whether it is `maxmemory-clients`.
+    fn client_limit(&self) -> (u64, bool) {
+        let allowed = self.allowance(Buffer::Clients, self.client_memory_total());
+        match self.settings.load().client_memory_max {
+            configured if (1..=allowed).contains(&configured) => (configured, true),
+            _ => (allowed, false),
+        }
     }
 
     /// `evicted_clients` of INFO.
@@ -111,21 +123,26 @@ impl Node {
         going.clone()
     }
 
-    /// Ends the largest connections until all of them together are within `maxmemory-clients`.
+    /// Ends the largest connections until all of them together are within their limit.
     pub fn evict_clients(&self) {
-        let limit = self.settings.load().client_memory_max;
         // Whoever is at it already will see this one, too.
         let Ok(_round) = self.client_memory.evicting.try_lock() else { return };
-        if limit == 0 || self.client_memory_total() <= limit {
+        let (mut limit, is_configured) = self.client_limit();
+        if !is_configured {
+            // The memory of connections that were evicted before is about to be free.
+            limit += self.clients_that_go().iter().map(|(_, bytes)| bytes).sum::<u64>();
+        }
+        if self.client_memory_total() <= limit {
             return;
         }
+        let least = if is_configured { 1 } else { WORTH_ENDING };
         let mut largest: Vec<(u64, Arc<ClientInfo>)> = self
             .clients
             .all()
             .into_iter()
             .filter(|client| !client.no_evict.load(Relaxed) && !client.killed.load(Relaxed))
             .map(|client| (client.accounted.load(Relaxed), client))
-            .filter(|(bytes, _)| *bytes > 0)
+            .filter(|(bytes, _)| *bytes >= least)
             .collect();
         // The one that came last goes first among equals.
         largest.sort_by_key(|(bytes, client)| std::cmp::Reverse((*bytes, client.id)));
@@ -143,7 +160,7 @@ impl Node {
             // Its memory is as good as free.
             self.count_client(&client, 0);
         }
-        if self.client_memory_total() > limit {
+        if is_configured && self.client_memory_total() > limit {
             self.host.log(3, "Over client maxmemory after evicting all evictable clients");
         }
     }
@@ -177,7 +194,7 @@ mod tests {
         assert_eq!(limit(&config), 1 << 30);
         config.maxmemory_clients = MemoryOrPercent::Percent(5);
         assert_eq!(limit(&config), 0);
-        config.maxmemory = 1 << 30;
+        config.maxmemory = config::Maxmemory::bytes(1 << 30);
         assert_eq!(limit(&config), (1u64 << 30) * 5 / 100);
     }
 }

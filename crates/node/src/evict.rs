@@ -4,12 +4,13 @@
 //! the best of the pool goes, until enough is free. Whoever is about to run a command does the work,
 //! before it holds any stripe; the cron does what is left over when no command comes. Memory in use
 //! is looked at every millisecond or every 64 KiB of requests, since that reads the counters of all
-//! threads. The log beyond the backlog does not count, so that slow replicas feed no eviction.
+//! threads. The log beyond the backlog does not count, so that slow replicas feed no eviction, and neither do
+//! client buffers beyond their share.
 //! Source: redis 7.0 `evict.c`.
 
-use crate::{Node, Worker, lock};
+use crate::{Node, Settings, Worker, lock};
 use config::{Config, MaxmemoryPolicy};
-use keyspace::{Candidate, EventClass, StripeMask};
+use keyspace::{Candidate, EventClass, STRIPES_MAX, StripeMask};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -37,6 +38,8 @@ pub struct Eviction {
 struct Pool {
     best: Vec<(u64, Candidate)>,
     drawn: Vec<Candidate>,
+    /// Evictable keys of each stripe when it was sampled last.
+    keys: [u64; STRIPES_MAX],
     rng: Prng,
 }
 
@@ -63,7 +66,7 @@ impl Eviction {
             over: AtomicBool::new(false),
             exceeded_since: AtomicU64::new(0),
             exceeded: AtomicU64::new(0),
-            pool: Mutex::new(Pool { best: Vec::new(), drawn: Vec::new(), rng: Prng::new(seed) }),
+            pool: Mutex::new(Pool::new(seed)),
         }
     }
 
@@ -100,13 +103,13 @@ impl Node {
     /// is in use than allowed although all was evicted that may be.
     #[inline]
     pub(crate) fn look_for_room(&self, worker: &mut Worker) {
-        worker.has_room = worker.settings.config.maxmemory == 0 || self.has_room(worker);
+        worker.has_room = !worker.settings.memory.is_limited() || self.has_room(worker);
     }
 
     /// The same before a command of the master's stream, which runs whether there is room or not.
     #[inline]
     pub(crate) fn make_room_for_stream(&self, worker: &mut Worker) {
-        if worker.settings.config.maxmemory != 0 {
+        if worker.settings.memory.data != 0 {
             self.has_room(worker);
         }
     }
@@ -118,15 +121,17 @@ impl Node {
         let (now, input) =
             (worker.now.mono_us, self.stats.workers[worker.index].net_input.load(Relaxed));
         if now < worker.next_look.at_us && input < worker.next_look.at_input {
-            return !self.eviction.over.load(Acquire);
+            return !self.eviction.over.load(Acquire) && self.memory.last_free() >= 0;
         }
         let settings = Arc::clone(&worker.settings);
-        let (fits, more) = self.make_room(&settings.config, worker.now.unix());
+        let (fits, more) = self.make_room(&settings, worker.now.unix());
         worker.next_look = match more {
             true => NextLook::default(),
             false => NextLook { at_us: now + LOOK_US, at_input: input + LOOK_BYTES },
         };
-        fits
+        // After eviction, which may have freed some.
+        let free = self.free_memory();
+        fits && free >= 0
     }
 
     /// Compares the memory in use with `maxmemory` and evicts what is too much, in bounded time.
@@ -134,12 +139,12 @@ impl Node {
     pub fn check_memory(&self) {
         let settings = self.settings.load_full();
         let config = &settings.config;
-        if config.maxmemory == 0 || (self.is_replica() && config.replica_ignore_maxmemory) {
+        if settings.memory.data == 0 || (self.is_replica() && config.replica_ignore_maxmemory) {
             self.eviction.over.store(false, Release);
             self.eviction.note(false, self.host.mono_us());
             return;
         }
-        self.make_room(config, self.host.now().unix());
+        self.make_room(&settings, self.host.now().unix());
     }
 
     /// Bytes in use for a running snapshot alone.
@@ -157,17 +162,42 @@ impl Node {
             .saturating_add(self.snapshot_memory())
     }
 
-    /// Bytes in use above `maxmemory`, as far as they count.
-    fn excess(&self, max: u64) -> u64 {
-        let not_data = self.not_counted_for_evict();
+    /// Bytes in use that count against `maxmemory`.
+    pub(crate) fn counted_memory(&self) -> u64 {
+        let settings = self.settings.load();
         // No key goes for these. They are looked at first: one may be closed in between.
         let going: u64 = self.clients_that_go().iter().map(|(_, bytes)| bytes).sum();
-        self.host.used_memory().saturating_sub(not_data + going).saturating_sub(max)
+        let clients = match settings.config.maxmemory_policy {
+            MaxmemoryPolicy::Noeviction => 0,
+            _ => self.client_memory_total().saturating_sub(settings.memory.share()),
+        };
+        let not_data = self.not_counted_for_evict() + going + clients;
+        self.host.used_memory().saturating_sub(not_data)
+    }
+
+    /// Bytes in use above `maxmemory`, as far as they count.
+    fn excess(&self, settings: &Settings) -> u64 {
+        match settings.memory.data {
+            0 => 0,
+            max => self.counted_memory().saturating_sub(max),
+        }
+    }
+
+    /// Whether writes are refused for lack of memory.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        let settings = self.settings.load();
+        let cannot_evict = settings.config.maxmemory_policy == MaxmemoryPolicy::Noeviction
+            || self.eviction.over.load(Acquire);
+        self.free_memory() < 0 || (cannot_evict && self.excess(&settings) > 0)
     }
 
     /// (True if a command that needs memory may run; true if there is more to be evicted.)
-    fn make_room(&self, config: &Config, now: UnixMs) -> (bool, bool) {
-        let excess = self.excess(config.maxmemory);
+    fn make_room(&self, settings: &Settings, now: UnixMs) -> (bool, bool) {
+        let config = &settings.config;
+        let mut excess = self.excess(settings);
+        if excess > 0 && self.fit_backlog(settings) {
+            excess = self.excess(settings);
+        }
         let begun = self.host.mono_us();
         let outcome = if excess == 0 {
             Outcome::Enough
@@ -181,7 +211,7 @@ impl Node {
         } else if self.scripts.is_busy() {
             Outcome::Running
         } else {
-            self.evict(config, now, excess)
+            self.evict(settings, now, excess)
         };
         self.eviction.over.store(outcome == Outcome::Nothing, Release);
         self.eviction.note(outcome != Outcome::Enough, self.host.mono_us());
@@ -192,9 +222,8 @@ impl Node {
         (outcome != Outcome::Nothing, outcome == Outcome::Running)
     }
 
-    fn evict(&self, config: &Config, now: UnixMs, mut excess: u64) -> Outcome {
-        let mut pool = lock(&self.eviction.pool);
-        let policy = self.settings.load().policy;
+    fn evict(&self, settings: &Settings, now: UnixMs, mut excess: u64) -> Outcome {
+        let (config, mut pool) = (&settings.config, lock(&self.eviction.pool));
         let until = tenacity_us(config.maxmemory_eviction_tenacity)
             .map(|budget| self.host.mono_us() + budget);
         let (mut freed, mut count) = (0, 0u32);
@@ -202,19 +231,19 @@ impl Node {
             if self.must_not_evict(config, now) {
                 break Outcome::Enough;
             }
-            let victim = match pool.next(self, config, policy, now) {
+            let victim = match pool.next(self, settings, now) {
                 Ok(victim) => victim,
-                Err(_) if count > 0 && self.excess(config.maxmemory) == 0 => break Outcome::Enough,
+                Err(_) if count > 0 && self.excess(settings) == 0 => break Outcome::Enough,
                 Err(outcome) => break outcome,
             };
-            freed += self.timed(&["eviction-del"], || self.evict_one(config, &victim, now));
+            freed += self.timed(&["eviction-del"], || self.evict_one(&victim, now));
             count += 1;
             if freed >= excess {
                 // With freeing elsewhere the allocator's word would come too early.
                 if config.lazyfree_lazy_eviction {
                     break Outcome::Enough;
                 }
-                (excess, freed) = (self.excess(config.maxmemory), 0);
+                (excess, freed) = (self.excess(settings), 0);
                 if excess == 0 {
                     break Outcome::Enough;
                 }
@@ -236,15 +265,18 @@ impl Node {
     }
 
     /// Removes one key if it is still there; returns the bytes that this frees, about.
-    fn evict_one(&self, config: &Config, victim: &Candidate, now: UnixMs) -> u64 {
+    fn evict_one(&self, victim: &Candidate, now: UnixMs) -> u64 {
         let stripe = self.keyspace.stripe_of(&victim.key);
         let Ok(mut held) = self.keyspace.try_hold(StripeMask::of(stripe)) else { return 0 };
+        // The latest ones: a database may have become protected since the key was drawn.
+        let settings = self.settings.load();
+        let config = &settings.config;
         if self.must_not_evict(config, now) || self.is_copy(&victim.key) {
             // Since the look before; under the lock it stays so.
             return 0;
         }
-        let volatile = is_volatile(config.maxmemory_policy);
-        let Some((entry, freed)) = held.stripe(stripe).evict(victim.db, &victim.key, volatile)
+        let Some((entry, freed)) =
+            held.stripe(stripe).evict(victim.db, &victim.key, settings.evictable())
         else {
             return 0;
         };
@@ -268,26 +300,36 @@ fn tenacity_us(tenacity: u32) -> Option<u64> {
     }
 }
 
-fn is_volatile(policy: MaxmemoryPolicy) -> bool {
-    use MaxmemoryPolicy::*;
-    matches!(policy, VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl)
-}
-
 impl Pool {
+    fn new(seed: u64) -> Pool {
+        Pool { best: Vec::new(), drawn: Vec::new(), keys: [0; STRIPES_MAX], rng: Prng::new(seed) }
+    }
+
+    /// Draws a stripe by its number of keys: a hash tag, or a numbered database of the router, puts any number of them
+    /// into one. Stripes that looked empty keep a chance, so that their counts are renewed.
+    fn draw_stripe(&mut self, stripes: usize) -> usize {
+        let keys = &self.keys[..stripes];
+        let all: u64 = keys.iter().sum();
+        let least = 1 + all / (8 * stripes as u64);
+        let mut draw = self.rng.below(all + least * stripes as u64);
+        let is_drawn =
+            |count: &u64| draw.checked_sub(count + least).map(|rest| draw = rest).is_none();
+        keys.iter().position(is_drawn).unwrap_or(0)
+    }
+
     /// The next key to go, or why there is none.
     fn next(
         &mut self,
         node: &Node,
-        config: &Config,
-        policy: keyspace::MemoryPolicy,
+        settings: &Settings,
         now: UnixMs,
     ) -> Result<Candidate, Outcome> {
         use MaxmemoryPolicy::*;
-        let space = &node.keyspace;
-        let volatile = is_volatile(config.maxmemory_policy);
+        let (space, config, policy) = (&node.keyspace, &settings.config, settings.policy);
+        let rule = settings.evictable();
         let random = matches!(config.maxmemory_policy, AllkeysRandom | VolatileRandom);
         let samples = if random { 1 } else { config.maxmemory_samples as usize };
-        let first = self.rng.below(space.stripes() as u64) as usize;
+        let first = self.draw_stripe(space.stripes());
         let mut skipped = false;
         for offset in 0..space.stripes() {
             let stripe = (first + offset) % space.stripes();
@@ -295,7 +337,8 @@ impl Pool {
                 skipped = true;
                 continue;
             };
-            held.stripe(stripe).sample(volatile, samples, &mut self.rng, &mut self.drawn);
+            self.keys[stripe] =
+                held.stripe(stripe).sample(rule, samples, &mut self.rng, &mut self.drawn) as u64;
             drop(held);
             self.drawn.retain(|candidate| !node.is_copy(&candidate.key));
             if random && !self.drawn.is_empty() {
@@ -355,7 +398,7 @@ mod tests {
 
     #[test]
     fn the_pool_keeps_the_best_and_gives_the_best_first() {
-        let mut pool = Pool { best: Vec::new(), drawn: Vec::new(), rng: Prng::new(1) };
+        let mut pool = Pool::new(1);
         let mut rng = Prng::new(2);
         let mut scores: Vec<u64> = (0..200).map(|_| rng.below(1000)).collect();
         for (at, &score) in scores.iter().enumerate() {

@@ -90,7 +90,7 @@ impl Node {
             // Who asks hears of keys that go for lack of room before the reply. Source: redis 7.2 `server.c:processCommand`.
             let mut before = Vec::new();
             let mut own = Own { id: session.info.id, after: &mut before };
-            self.limit_tracking(worker.settings.config.tracking_table_max_keys, &mut own);
+            self.limit_tracking(worker.settings.memory.tracking_keys, &mut own);
             reply.buffer_mut().extend_from_slice(&before);
         }
         let mark = reply.mark();
@@ -100,7 +100,7 @@ impl Node {
                 false => None,
             };
         let start_us = worker.now.mono_us;
-        let next = match worker.settings.config.client_output_buffer_limit.normal.hard_bytes {
+        let next = match self.reply_limit(&worker.settings, prepared.command) {
             0 => self.process(worker, session, prepared, args, reply),
             bytes => self.within_limit(bytes, session, reply, |session, reply| {
                 self.process(worker, session, prepared, args, reply)
@@ -203,7 +203,7 @@ impl Node {
             match self.admit(worker, session, command, args) {
                 Admission::Run => {
                     // The invalidation of a key evicted for this command precedes its reply.
-                    if worker.settings.config.maxmemory != 0
+                    if worker.settings.memory.data != 0
                         && !session.info.track().is_empty()
                         && let Some(mailbox) = self.mailboxes.get(worker.index)
                         && mailbox.is_signalled()
@@ -222,6 +222,11 @@ impl Node {
             && !runs_inside_multi(command.spec.name)
         {
             multi.push(command, args);
+            let limit = worker.settings.config.client_query_buffer_limit;
+            if multi.bytes as u64 > limit && !master && !session.importing {
+                self.note_over_query_limit(&session.info);
+                return Next::Close;
+            }
             session.publish_state();
             reply.simple("QUEUED");
             return Next::Continue;

@@ -73,9 +73,6 @@ impl Node {
         }
         let (now, config) = (self.now(), &self.settings.load().config);
         let refusal = self.refuse_writes(config, Writer::Command);
-        let evicts = config.maxmemory_policy.as_str() != "noeviction";
-        let counted =
-            || self.host.memory().used_memory.saturating_sub(self.not_counted_for_evict());
         Some(if let Some(why) = self.why_unavailable() {
             why
         } else if let Some(refusal) = refusal {
@@ -88,7 +85,7 @@ impl Node {
             "paused"
         } else if self.has_busy_script() {
             "busy-script"
-        } else if config.maxmemory > 0 && !evicts && counted() > config.maxmemory {
+        } else if self.is_out_of_memory() {
             "out-of-memory"
         } else {
             return None;

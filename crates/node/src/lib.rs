@@ -27,6 +27,7 @@ mod health;
 mod host;
 mod import;
 mod mailbox;
+mod memory;
 mod migrate;
 mod monitors;
 mod moves;
@@ -78,6 +79,7 @@ pub use host::{
 };
 pub use import::ImportApplier;
 pub use mailbox::{Mailbox, Message};
+pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit, ReadNotes};
 pub use migrate::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};
 pub use moves::{SlotMove, SlotMoves};
 pub use node::{Node, NodeOptions};

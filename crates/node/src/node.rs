@@ -102,6 +102,8 @@ pub struct Node {
     pub(crate) shutdown: crate::Shutdown,
     /// What is done about `maxmemory`.
     pub(crate) eviction: Eviction,
+    /// Memory outside the keyspace.
+    pub(crate) memory: crate::memory::Memory,
     /// What connections cost.
     pub(crate) client_memory: crate::client_memory::ClientMemory,
     /// How far active expiry has come.
@@ -177,7 +179,7 @@ impl Node {
         let databases = databases as usize;
         let role = Role::new(now.mono(), &options.config);
         let access = Access::new(&options.config);
-        let settings = derive_settings(options.config, 1 << 30);
+        let settings = derive_settings(options.config, 1 << 30, crate::MemoryLimit::default());
         let started = now.unix().secs();
         Node {
             keyspace: Keyspace::new(databases, options.stripes, by),
@@ -209,6 +211,7 @@ impl Node {
             pauses: crate::Pauses::default(),
             shutdown: crate::Shutdown::default(),
             eviction: Eviction::new(started as u64),
+            memory: crate::memory::Memory::default(),
             client_memory: crate::client_memory::ClientMemory::default(),
             debug: DebugSwitches {
                 active_expire: true.into(),
@@ -237,7 +240,7 @@ impl Node {
         self.role_config_changed(&config);
         self.log.set_backlog_size(config.repl_backlog_size);
         let packed = self.debug.quicklist_packed_threshold.load(Ordering::Relaxed);
-        let mut settings = derive_settings(config, packed);
+        let mut settings = derive_settings(config, packed, self.memory.limit());
         settings.env.skips_checksums = self.debug.skips_checksums.load(Ordering::Relaxed);
         self.settings.store(Arc::new(settings));
         self.version.fetch_add(1, Ordering::AcqRel);
@@ -362,7 +365,13 @@ impl Node {
 }
 
 /// What commands need of a configuration.
-fn derive_settings(config: Config, quicklist_packed_threshold: usize) -> Settings {
+fn derive_settings(
+    mut config: Config,
+    quicklist_packed_threshold: usize,
+    limit: crate::MemoryLimit,
+) -> Settings {
+    config.maxmemory.resolve(limit.total());
+    let memory = crate::MemoryBudget::new(&config, limit);
     let limits = Settings::limits(&config, quicklist_packed_threshold);
     let env = commands::Env {
         now: UnixMs(0),
@@ -385,11 +394,12 @@ fn derive_settings(config: Config, quicklist_packed_threshold: usize) -> Setting
             log_factor: config.lfu_log_factor,
             decay_minutes: config.lfu_decay_time,
         },
+        MaxmemoryPolicy::AllkeysLrm | MaxmemoryPolicy::VolatileLrm => MemoryPolicy::Lrm,
         _ => MemoryPolicy::Lru,
     };
     let notify = event_classes(config.notify_keyspace_events);
     let client_memory_max = crate::client_memory::limit(&config);
-    Settings { config, env, policy, client_memory_max, notify }
+    Settings { config, env, policy, client_memory_max, memory, notify }
 }
 
 /// The event classes of `notify-keyspace-events`; none if events would go to no channel.

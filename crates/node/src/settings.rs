@@ -16,11 +16,21 @@ pub struct Settings {
     pub policy: MemoryPolicy,
     /// `maxmemory-clients` in bytes, 0 for no limit.
     pub client_memory_max: u64,
+    /// The limits on memory.
+    pub memory: crate::MemoryBudget,
     /// Classes of keyspace events to publish, 0 unless `K` or `E` is among them.
     pub notify: u32,
 }
 
 impl Settings {
+    /// Which keys eviction may take, unless the policy is `noeviction`.
+    pub(crate) fn evictable(&self) -> keyspace::Evictable<'_> {
+        keyspace::Evictable {
+            volatile: self.config.maxmemory_policy.as_str().starts_with("volatile"),
+            databases: self.config.eviction_databases.listed(),
+        }
+    }
+
     /// The limits that a configuration sets for data structures.
     pub fn limits(config: &Config, quicklist_packed_threshold: usize) -> Limits {
         Limits {

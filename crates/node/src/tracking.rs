@@ -397,7 +397,7 @@ impl Node {
     /// Goes on with what commands have left of too many keys; called from time to time.
     pub fn check_tracking(&self) {
         if self.tracking.is_active() {
-            let max = self.settings.load().config.tracking_table_max_keys;
+            let max = self.settings.load().memory.tracking_keys;
             self.limit_tracking(max, &mut Own { id: 0, after: &mut Vec::new() });
         }
     }

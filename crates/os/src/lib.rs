@@ -9,7 +9,7 @@
 //! | [`mio`] | non-blocking sockets and polling |
 //! | [`thread`], [`mpsc`], [`sync`] | threads, channels, condition variables |
 //! | [`process`], [`signal_hook`] | process id, exit, signals |
-//! | [`memory`], [`gateway`] | allocator statistics, default routes |
+//! | [`memory`], [`cgroup`], [`gateway`] | allocator statistics, memory limits, default routes |
 //!
 //! Names and behaviour are those of `std`, `mio` and `signal-hook`; only differences are documented.
 //! Without the `sim` feature every call forwards to the real one. With it, calls made inside a
@@ -22,6 +22,7 @@
 #[macro_use]
 mod dispatch;
 
+pub mod cgroup;
 pub mod context;
 pub mod fs;
 pub mod gateway;

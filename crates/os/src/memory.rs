@@ -80,20 +80,99 @@ pub fn allocate_apart(with: Apart) {
     }
 }
 
+/// Whether a block should move to another slab: its own is emptier than those of its size class are on average, give or
+/// take an eighth, and is not the one being filled.
+pub fn is_in_sparse_slab(block: structures::SmallBlock<'_>) -> bool {
+    if_simulated!(false);
+    static QUERY: OnceLock<Option<[usize; 3]>> = OnceLock::new();
+    let query = QUERY.get_or_init(|| {
+        let mut name = [0; 3];
+        tikv_jemalloc_ctl::raw::name_to_mib(b"experimental.utilization.query\0", &mut name).ok()?;
+        // Only the binary counts its bytes, and its allocator is jemalloc.
+        (structures::bytes_in_use() > 0).then_some(name)
+    });
+    let Some(name) = query else { return false };
+    let (mut address, mut answer) = (block.address(), [0usize; 6]);
+    let mut len = size_of_val(&answer);
+    // SAFETY: this control reads one pointer and writes six words. The pointer lies in a live small block of the global
+    // allocator, which is jemalloc (see above), and jemalloc knows every page of a slab.
+    let status = unsafe {
+        tikv_jemalloc_sys::mallctlbymib(
+            name.as_ptr(),
+            name.len(),
+            answer.as_mut_ptr().cast(),
+            &raw mut len,
+            (&raw mut address).cast(),
+            size_of_val(&address),
+        )
+    };
+    let [current, free, slots, slab_bytes, class_free, class_slots] = answer;
+    let (used, class_used) = (slots - free, class_slots - class_free);
+    status == 0
+        && free > 0
+        && !(current..current + slab_bytes).contains(&address.addr())
+        && used * class_slots <= (class_used + class_used / 8) * slots
+}
+
+/// Turns the calling thread's cache of blocks on or off. With it, a moved block would land in the hole that the previous
+/// one has left.
+pub fn use_thread_cache(on: bool) {
+    if_simulated!();
+    // SAFETY: this control takes a `bool`. If it fails, defragmentation gains less.
+    let _ = unsafe { tikv_jemalloc_ctl::raw::write(b"thread.tcache.enabled\0", on) };
+}
+
+/// The process's address space, resident set, and the part of that which files back; in bytes.
+fn statm() -> [u64; 3] {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let mut pages = statm.split_whitespace().map(|n| n.parse().unwrap_or(0));
+    [(); 3].map(|()| pages.next().unwrap_or(0) * sys::page_size())
+}
+
 /// Resident set of the process, bytes.
 pub fn resident() -> u64 {
     if_simulated!(SIMULATED_BYTES);
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages: u64 = statm.split_whitespace().nth(1).and_then(|n| n.parse().ok()).unwrap_or(0);
-    pages * sys::page_size()
+    statm()[1]
+}
+
+/// Resident bytes that the kernel cannot reclaim, as it can those of files.
+pub fn resident_anonymous() -> u64 {
+    if_simulated!(SIMULATED_BYTES);
+    let [_, resident, files] = statm();
+    resident.saturating_sub(files)
+}
+
+/// The cgroup's memory limit, if it is below the machine's memory.
+pub fn container_limit() -> Option<u64> {
+    static TOTAL: OnceLock<u64> = OnceLock::new();
+    crate::cgroup::memory_limit().filter(|limit| limit < TOTAL.get_or_init(total))
+}
+
+/// Bytes that the process can still take under its cgroup's limit and its address space limit; `None` without either.
+pub fn available() -> Option<u64> {
+    if_simulated!(None);
+    let address_space = rustix::process::getrlimit(rustix::process::Resource::As).current;
+    let by_address_space = address_space.map(|limit| limit.saturating_sub(statm()[0]));
+    let by_cgroup = container_limit().map(|limit| limit.saturating_sub(resident_anonymous()));
+    by_address_space.into_iter().chain(by_cgroup).min()
 }
 
 /// Physical memory of the machine, bytes.
 pub fn total() -> u64 {
     if_simulated!(1 << 30);
+    meminfo("MemTotal:")
+}
+
+/// Swap space of the machine, bytes.
+pub fn total_swap() -> u64 {
+    if_simulated!(0);
+    meminfo("SwapTotal:")
+}
+
+fn meminfo(field: &str) -> u64 {
     let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kb = info.lines().find_map(|line| {
-        line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()
+        line.strip_prefix(field)?.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()
     });
     kb.unwrap_or(0) * 1024
 }

@@ -93,6 +93,20 @@ impl Reply {
         self.limit.is_some_and(|limit| self.buffer.len() > limit)
     }
 
+    /// Preallocates for a string of `len` bytes. False if it has to be left out; the reply is over its limit then.
+    #[inline]
+    pub fn reserve_string(&mut self, len: usize) -> bool {
+        if self.limit.is_some_and(|limit| self.buffer.len() + len > limit) {
+            if !self.is_over_limit() {
+                self.limit = Some(self.buffer.len());
+                self.buffer.push(b'$');
+            }
+            return false;
+        }
+        self.buffer.reserve(len + 16);
+        true
+    }
+
     /// The present end of the reply.
     pub fn mark(&self) -> ReplyMark {
         ReplyMark(self.buffer.len())
@@ -162,11 +176,9 @@ impl Reply {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if self.is_over_limit() {
-            return;
+        if self.reserve_string(bytes.len()) {
+            push_bulk(&mut self.buffer, bytes);
         }
-        self.buffer.reserve(bytes.len() + 16);
-        push_bulk(&mut self.buffer, bytes);
     }
 
     /// A bulk string from text.

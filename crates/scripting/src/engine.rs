@@ -102,6 +102,8 @@ pub struct Engine {
     suspicious: usize,
     /// Bytes in use after the last run.
     memory: usize,
+    /// The most that it may use.
+    limit: usize,
 }
 
 // SAFETY: a Lua state is tied to no thread; mlua's handles are `!Send` only because they share
@@ -154,6 +156,7 @@ impl Engine {
             room,
             suspicious: 0,
             memory: 0,
+            limit: MEMORY_MAX,
         };
         engine.collect();
         Ok(engine)
@@ -162,6 +165,15 @@ impl Engine {
     /// Bytes that the interpreter uses.
     pub fn memory(&self) -> usize {
         self.memory
+    }
+
+    /// Lets the next run allocate only so many bytes, or as many as the interpreter's own limit allows.
+    pub fn limit_growth(&mut self, bytes: Option<usize>) {
+        let limit = bytes.map_or(MEMORY_MAX, |bytes| MEMORY_MAX.min(self.memory + bytes));
+        if std::mem::replace(&mut self.limit, limit) != limit {
+            // It fails only for an interpreter that mlua has not made.
+            let _ = self.lua.set_memory_limit(limit);
+        }
     }
 
     /// True if what is compiled takes so much that running scripts would lack memory: time for a fresh one.
@@ -197,6 +209,7 @@ impl Engine {
         let mut run = Run { host, scratch, words, killed: false };
         let result = self.run_protected(script, name, keys, argv, &mut run, reply);
         self.room = (std::mem::take(run.scratch.buffer_mut()), run.words);
+        self.limit_growth(None);
         self.clean_up();
         match result {
             Ok(done) => done,

@@ -345,7 +345,7 @@ fn big_collections(limits: &Limits) {
         (0..N).for_each(|i| list.push_back(&key(&mut k, i)[6..], limits));
     });
     timed("list, each element of 1 M walked", N, || {
-        assert_eq!(list.iter().map(|elem| elem.len() as u64).sum::<u64>(), 10 * N);
+        assert_eq!(list.iter().map(|elem| elem.elem().len() as u64).sum::<u64>(), 10 * N);
     });
 }
 

@@ -24,7 +24,7 @@ use crate::size::{CLASSES, class_index, class_size};
 use crate::table::TableEntry;
 use crate::thin::ThinStr;
 use crate::value::{StrRef, Value, ValueRef};
-use crate::{Hash, List, PagedStr, Set, Stream, Zset};
+use crate::{Defrag, DefragCursor, Hash, List, PagedStr, Set, Stream, Zset};
 use smallvec::SmallVec;
 use std::alloc::dealloc;
 use std::mem::ManuallyDrop;
@@ -521,6 +521,32 @@ impl Entry {
     pub fn stream_mut(&mut self) -> Option<&mut Stream> {
         // SAFETY: an entry of this kind holds a `Stream` in its slot (invariant).
         (self.kind() == Kind::Stream).then(|| unsafe { &mut *self.at(self.shape().slot_at()) })
+    }
+}
+
+impl Entry {
+    /// Moves the entry and its value out of sparse slabs. False if the step ended within the value: call it again with
+    /// the same cursor.
+    pub fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        let slot = self.shape().slot_at();
+        // SAFETY: the slot holds a live value of the kind, borrowed exclusively with `self`. The allocation has this
+        // layout (invariant), nothing in it points into it, and `self` is the only pointer to it.
+        unsafe {
+            let is_done = match self.kind() {
+                Kind::Embedded | Kind::Int | Kind::Paged => true,
+                Kind::Raw => {
+                    (*self.at::<ThinStr>(slot)).defrag(defrag);
+                    true
+                }
+                Kind::List => (*self.at::<List>(slot)).defrag(cursor, defrag),
+                Kind::Set => (*self.at::<Set>(slot)).defrag(cursor, defrag),
+                Kind::Hash => (*self.at::<Hash>(slot)).defrag(cursor, defrag),
+                Kind::Zset => (*self.at::<Zset>(slot)).defrag(cursor, defrag),
+                Kind::Stream => (*self.at::<Stream>(slot)).defrag(cursor, defrag),
+            };
+            self.0 = defrag.block(self.0, layout(self.allocated()));
+            is_done
+        }
     }
 }
 

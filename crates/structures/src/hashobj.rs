@@ -12,7 +12,7 @@ use crate::items::Field;
 use crate::listpack::{self, Corrupt, HEADER, Listpack, ListpackIter, corrupt};
 use crate::set::scan_table;
 use crate::table::{Table, TableIter};
-use crate::{Elem, Limits};
+use crate::{Defrag, DefragCursor, Elem, Limits};
 use stdx::Prng;
 use timed::{TimedPack, TimedTable, stays_packed};
 
@@ -282,6 +282,22 @@ impl Hash {
             Repr::TimedTable(timed) => Some(&mut timed.table),
             Repr::Listpack(_) | Repr::TimedPack(_) => None,
         }
+    }
+
+    /// See [`crate::Entry::defrag`].
+    pub(crate) fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        let is_done =
+            self.table_mut().is_none_or(|table| table.defrag(cursor, defrag, Field::defrag));
+        match &mut self.0 {
+            Repr::Listpack(pack) => pack.defrag(defrag),
+            Repr::Table(table) => defrag.boxed(table),
+            Repr::TimedPack(timed) => {
+                timed.pack.defrag(defrag);
+                defrag.boxed(timed);
+            }
+            Repr::TimedTable(timed) => defrag.boxed(timed),
+        }
+        is_done
     }
 
     fn become_table(&mut self) {

@@ -80,6 +80,10 @@ impl fmt::Debug for Intset {
 }
 
 impl Intset {
+    pub(crate) fn defrag(&mut self, defrag: &mut crate::Defrag<'_>) {
+        self.0.defrag(defrag);
+    }
+
     /// An empty set, 2 bytes wide.
     pub fn new() -> Intset {
         Intset(PackBuf::from_slice(&[2, 0, 0, 0, 0, 0, 0, 0]))

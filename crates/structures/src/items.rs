@@ -119,6 +119,12 @@ impl<const PRE: usize> Member<PRE> {
     pub(crate) fn mem_usage(&self) -> usize {
         class_size(Self::size(self.text().len()))
     }
+
+    /// A [`MemberRef`] that was taken before must not be read afterwards.
+    pub(crate) fn defrag(&mut self, defrag: &mut crate::Defrag<'_>) {
+        // SAFETY: allocated with this layout (invariant); this is the only owning pointer.
+        self.0 = unsafe { defrag.block(self.0, layout(Self::size(self.text().len()))) };
+    }
 }
 
 impl SetMember {
@@ -403,6 +409,12 @@ impl Field {
         // Two counts stand before a shared value.
         let apart = self.shared().map_or(0, |text| class_size(2 * size_of::<usize>() + text.len()));
         class_size(head + field + value) + apart
+    }
+
+    pub(crate) fn defrag(&mut self, defrag: &mut crate::Defrag<'_>) {
+        let (head, field, value) = self.lengths();
+        // SAFETY: allocated with this layout (invariant); this is the only pointer.
+        self.0 = unsafe { defrag.block(self.0, layout(head + field + value)) };
     }
 }
 

@@ -8,11 +8,12 @@
 //! Two rules hold everywhere:
 //! - One allocation per thing where it can be done, asked for in the allocator's own size classes
 //!   ([`class_size`]), so that growing inside a class is free and nothing is lost to rounding.
-//! - `unsafe` lives in `alloc`, `crc64`, `pack`, `table`, `items`, `thin`, `entry` and `zset/big` only. The other
+//! - `unsafe` lives in `alloc`, `crc64`, `defrag`, `pack`, `table`, `items`, `thin`, `entry` and `zset/big` only. The other
 //!   collections and the sorted set's tree are safe code.
 
 mod alloc;
 pub mod crc64;
+mod defrag;
 mod due;
 mod elem;
 mod entry;
@@ -37,13 +38,14 @@ mod value;
 mod zset;
 
 pub use alloc::{SmallSteps, bytes_in_use};
+pub use defrag::{Defrag, DefragCursor, SmallBlock};
 pub use due::ExpireIndex;
 pub use elem::Elem;
 pub use entry::Entry;
 pub use hashobj::{FIELD_TIME_MAX, Hash, HashIter};
 pub use intset::{Intset, IntsetIter};
 pub use limits::Limits;
-pub use list::{List, ListIter, ListNode, ListNodeOwned};
+pub use list::{List, ListElem, ListIter, ListNode, ListNodeOwned};
 pub use listpack::{Corrupt, Listpack, ListpackIter};
 pub use paged::{PAGE_SIZE, PagedStr};
 pub use parts::{LongField, Part, PartsFrame, PartsHead, SomeParts};

@@ -12,7 +12,7 @@ pub struct Limits {
     pub hash_max_listpack_value: usize,
     /// `list-max-listpack-size`: -1 to -5 for 4 to 64 KiB per node, else elements per node.
     pub list_max_listpack_size: i32,
-    /// `list-compress-depth`: kept for CONFIG; nodes are not compressed in memory.
+    /// `list-compress-depth`: nodes at each end of a list that stay uncompressed; 0 for all.
     pub list_compress_depth: u32,
     /// `set-max-intset-entries`: most members of a set of integers.
     pub set_max_intset_entries: usize,

@@ -8,16 +8,23 @@
 //! Copies share their nodes, so a copy of a big list costs a pointer for each node. The nodes at the
 //! ends, which change all the time, are copied instead, unless they are one long element.
 //!
-//! Nodes are not compressed in memory; `list-compress-depth` is accepted and has no effect.
+//! With `list-compress-depth`, nodes away from the ends are compressed. Every operation works on any node, so
+//! which ones are compressed affects only speed and memory.
 //!
 //! Source: redis 7.2 `t_list.c:listTypeTryConversionRaw`, `quicklist.c`.
 
-use crate::listpack::{self, HEADER, Listpack, ListpackIter};
+use crate::defrag::{Defrag, DefragCursor};
+use crate::listpack::{HEADER, Listpack};
 use crate::{Elem, Limits};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
+mod compress;
+mod iter;
 mod node;
 
+use compress::Compressor;
+pub use iter::{ListElem, ListIter};
 use node::{Node, NodeLimit};
 
 /// Bytes up to which a node grows by elements that replace shorter ones: twice the largest size that can be configured.
@@ -37,6 +44,7 @@ struct Quick {
     len: usize,
     /// The limits of the last change that had any, for conversions at removals.
     limit: NodeLimit,
+    compressor: Compressor,
 }
 
 /// A sequence of byte strings.
@@ -44,12 +52,12 @@ struct Quick {
 pub struct List(Repr);
 
 /// One node of a list, as the codecs see it.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub enum ListNode<'a> {
     /// A single big element.
     Plain(&'a [u8]),
-    /// The bytes of a listpack of elements.
-    Packed(&'a [u8]),
+    /// A listpack of elements; a copy if the node is compressed.
+    Packed(Cow<'a, Listpack>),
 }
 
 /// A node to be appended to a list by the codecs.
@@ -166,18 +174,6 @@ impl List {
         (position < len).then_some(position)
     }
 
-    /// The element with this index; negative ones count from the end.
-    pub fn get(&self, index: i64) -> Option<Elem<'_>> {
-        let position = self.position(index)?;
-        match &self.0 {
-            Repr::Packed(pack) => pack.get(position),
-            Repr::Quick(quick) => {
-                let (n, inside) = quick.locate(position);
-                quick.nodes[n].get(inside)
-            }
-        }
-    }
-
     /// Replaces the element with this index; false if there is none.
     pub fn set(&mut self, index: i64, text: &[u8], limits: &Limits) -> bool {
         let Some(position) = self.position(index) else { return false };
@@ -188,7 +184,11 @@ impl List {
                     pack.replace_elem(at, Elem::Bytes(text));
                 }
             }
-            Repr::Quick(quick) => quick.replace(position, text),
+            Repr::Quick(quick) => {
+                let (n, inside) = quick.locate(position);
+                quick.replace(n, inside, text);
+                quick.compress_around(n);
+            }
         }
         self.shrink();
         true
@@ -206,6 +206,7 @@ impl List {
             Repr::Quick(quick) => {
                 let Some((n, inside)) = quick.find(pivot) else { return false };
                 quick.insert(n, inside + usize::from(!before), text);
+                quick.compress_around(n);
             }
         }
         true
@@ -251,33 +252,20 @@ impl List {
         n
     }
 
-    /// All elements.
-    pub fn iter(&self) -> ListIter<'_> {
-        self.range(0, usize::MAX)
-    }
-
-    /// The `len` elements from position `start` on (or as many as there are).
-    pub fn range(&self, start: usize, len: usize) -> ListIter<'_> {
-        let total = self.len();
-        let start = start.min(total);
-        let left = len.min(total - start);
-        ListIter { list: self, start, left, front: None, back: None }
-    }
-
-    /// The `len` elements from position `start` from the tail (0: the last) on, towards the head.
-    pub fn range_rev(&self, start: usize, len: usize) -> std::iter::Rev<ListIter<'_>> {
-        let total = self.len();
-        let end = total - start.min(total);
-        let len = len.min(end);
-        self.range(end - len, len).rev()
+    /// Number of nodes; a small list is a single one.
+    pub fn node_count(&self) -> usize {
+        match &self.0 {
+            Repr::Packed(pack) => usize::from(!pack.is_empty()),
+            Repr::Quick(quick) => quick.nodes.len(),
+        }
     }
 
     /// The list's nodes; a small list is a single packed one.
     pub fn nodes(&self) -> impl Iterator<Item = ListNode<'_>> {
         let (packed, quick) = match &self.0 {
             Repr::Packed(pack) if pack.is_empty() => (None, None),
-            Repr::Packed(pack) => (Some(ListNode::Packed(pack.as_bytes())), None),
-            Repr::Quick(quick) => (None, Some(quick.nodes.iter().map(Node::show))),
+            Repr::Packed(pack) => (Some(ListNode::Packed(Cow::Borrowed(pack))), None),
+            Repr::Quick(quick) => (None, Some(quick.nodes.iter().map(Node::content))),
         };
         packed.into_iter().chain(quick.into_iter().flatten())
     }
@@ -292,7 +280,7 @@ impl List {
             ListNodeOwned::Plain(text) => Node::plain(&text),
         };
         if self.is_empty() {
-            let mut quick = Quick { nodes: VecDeque::new(), len: 0, limit };
+            let mut quick = Quick::new(limit);
             quick.push_node(node);
             self.0 = Repr::Quick(Box::new(quick));
             self.try_pack(limit);
@@ -326,33 +314,17 @@ impl List {
         quick.nodes.iter().filter(|node| !node.is_shared()).map(Node::mem_usage).sum()
     }
 
-    /// Node `n` of the list, or its only listpack.
-    fn node(&self, n: usize) -> Option<NodeIter<'_>> {
-        match &self.0 {
-            Repr::Packed(pack) if n == 0 => Some(NodeIter::Packed(pack.iter())),
-            Repr::Packed(_) => None,
-            Repr::Quick(quick) => quick.nodes.get(n).map(Node::iter),
-        }
-    }
-
-    /// An iterator over the node of `position` that stands before it, and the node's number.
-    fn node_from(&self, position: usize) -> (usize, NodeIter<'_>) {
-        match &self.0 {
-            Repr::Packed(pack) => (0, node::iter_from(pack, position)),
-            Repr::Quick(quick) => {
-                let (n, inside) = quick.locate(position);
-                (n, quick.nodes[n].iter_from(inside))
+    /// See [`crate::Entry::defrag`].
+    pub(crate) fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        match &mut self.0 {
+            Repr::Packed(pack) => {
+                pack.defrag(defrag);
+                true
             }
-        }
-    }
-
-    /// An iterator over the node of `position` that ends behind it, and the node's number.
-    fn node_until(&self, position: usize) -> (usize, NodeIter<'_>) {
-        match &self.0 {
-            Repr::Packed(pack) => (0, node::iter_until(pack, position)),
             Repr::Quick(quick) => {
-                let (n, inside) = quick.locate(position);
-                (n, quick.nodes[n].iter_until(inside))
+                let is_done = defrag.nodes(&mut quick.nodes, cursor, Node::defrag);
+                defrag.boxed(quick);
+                is_done
             }
         }
     }
@@ -360,7 +332,7 @@ impl List {
     fn become_quick(&mut self, limit: NodeLimit) -> &mut Quick {
         if let Repr::Packed(pack) = &mut self.0 {
             let pack = std::mem::take(pack);
-            let mut quick = Quick { nodes: VecDeque::new(), len: 0, limit };
+            let mut quick = Quick::new(limit);
             if !pack.is_empty() {
                 quick.push_node(Node::packed(pack));
             }
@@ -396,12 +368,48 @@ impl List {
 }
 
 impl Quick {
+    fn new(limit: NodeLimit) -> Quick {
+        Quick { nodes: VecDeque::new(), len: 0, limit, compressor: Compressor::default() }
+    }
+
+    /// Compresses node `n` unless it is near an end. One more is spared at the head, where pushes are collected in a
+    /// small node and then merged into the second one.
+    fn compress(&mut self, n: usize) {
+        let depth = self.limit.depth;
+        if depth > 0 && n > depth && n + depth < self.nodes.len() {
+            self.nodes[n].compress(&mut self.compressor);
+        }
+    }
+
+    /// A node was added at the tail.
+    fn compress_before_tail(&mut self) {
+        self.compress(self.nodes.len().saturating_sub(self.limit.depth + 1));
+    }
+
+    /// After a change to node `n`, which may have split it or merged it with its neighbors.
+    fn compress_around(&mut self, n: usize) {
+        (n.saturating_sub(1)..n + 4).for_each(|n| self.compress(n));
+        self.compress(self.limit.depth + 1);
+        self.compress_before_tail();
+        self.decompress_ends();
+    }
+
+    /// Decompresses the nodes that removals have brought near an end.
+    fn decompress_ends(&mut self) {
+        let count = self.nodes.len();
+        for n in 0..self.limit.depth.min(count) {
+            self.nodes[n].decompress();
+            self.nodes[count - 1 - n].decompress();
+        }
+    }
+
     fn push_node(&mut self, node: Node) {
         self.len += node.len();
         if let Some(last) = self.nodes.back_mut() {
             last.share();
         }
         self.nodes.push_back(node);
+        self.compress_before_tail();
     }
 
     fn push_front(&mut self, text: &[u8]) {
@@ -409,9 +417,14 @@ impl Quick {
         match self.nodes.front_mut() {
             Some(node) if node.has_room(text, self.limit.of_head()) => node.push_front(text),
             _ => {
+                let count = self.nodes.len();
                 self.merge_with_next(0);
                 self.nodes.front_mut().into_iter().for_each(Node::share);
                 self.nodes.push_front(Node::at_end(text, self.limit));
+                // After a merge no further node has left the head.
+                if self.nodes.len() > count {
+                    self.compress(self.limit.depth + 1);
+                }
             }
         }
     }
@@ -423,6 +436,7 @@ impl Quick {
             last => {
                 last.into_iter().for_each(Node::share);
                 self.nodes.push_back(Node::at_end(text, self.limit));
+                self.compress_before_tail();
             }
         }
     }
@@ -510,14 +524,15 @@ impl Quick {
         }
     }
 
-    /// Replaces the element at `position`.
-    fn replace(&mut self, position: usize, text: &[u8]) {
-        let (n, inside) = self.locate(position);
+    /// Replaces the element at `inside` in node `n`.
+    fn replace(&mut self, n: usize, inside: usize, text: &[u8]) {
         let limit = self.limit;
         let node = &mut self.nodes[n];
         if node.is_plain() {
             *node = Node::of(text, limit);
-        } else if !limit.is_large(text.len()) && node.mem_usage() + text.len() <= REPLACED_MAX {
+        } else if !limit.is_large(text.len())
+            && node.packed_len().is_some_and(|bytes| bytes + text.len() <= REPLACED_MAX)
+        {
             node.replace(inside, text);
         } else {
             // The node is cut around the element that gets a node of its own.
@@ -540,8 +555,12 @@ impl Quick {
         let place = |nth: usize| if from_tail { count - 1 - nth } else { nth };
         while seen < count && removed < most {
             let node = &mut self.nodes[place(seen)];
+            let was_compressed = node.is_compressed();
             removed += node.remove(text, most - removed, from_tail);
             if node.len() > 0 {
+                if was_compressed {
+                    node.compress(&mut self.compressor);
+                }
                 // Emptied nodes gather behind those that stay; the others are not looked at.
                 self.nodes.swap(place(kept), place(seen));
                 kept += 1;
@@ -549,6 +568,7 @@ impl Quick {
             seen += 1;
         }
         self.drop_nodes(if from_tail { count - seen..count - kept } else { kept..seen });
+        self.decompress_ends();
         self.len -= removed;
         removed
     }
@@ -582,88 +602,16 @@ impl Quick {
             at += 1;
             inside = 0;
         }
+        let has_dropped = !emptied.is_empty();
         self.drop_nodes(emptied);
+        if start > 0 && start + n < self.len {
+            self.compress_around(first);
+        } else if has_dropped {
+            self.decompress_ends();
+        }
         self.len -= n;
     }
 }
-
-/// Walks the elements of one node.
-enum NodeIter<'a> {
-    Packed(ListpackIter<'a>),
-    Plain(Option<&'a [u8]>),
-}
-
-impl<'a> NodeIter<'a> {
-    fn next(&mut self) -> Option<Elem<'a>> {
-        match self {
-            NodeIter::Packed(iter) => iter.next(),
-            NodeIter::Plain(text) => text.take().map(Elem::Bytes),
-        }
-    }
-
-    fn next_back(&mut self) -> Option<Elem<'a>> {
-        match self {
-            NodeIter::Packed(iter) => iter.next_back(),
-            NodeIter::Plain(text) => text.take().map(Elem::Bytes),
-        }
-    }
-}
-
-/// Walks a range of a [`List`] from either end.
-pub struct ListIter<'a> {
-    list: &'a List,
-    /// Position of the next element from the front.
-    start: usize,
-    left: usize,
-    front: Option<(usize, NodeIter<'a>)>,
-    back: Option<(usize, NodeIter<'a>)>,
-}
-
-impl<'a> Iterator for ListIter<'a> {
-    type Item = Elem<'a>;
-
-    fn next(&mut self) -> Option<Elem<'a>> {
-        if self.left == 0 {
-            return None;
-        }
-        let list = self.list;
-        let (n, iter) = self.front.get_or_insert_with(|| list.node_from(self.start));
-        loop {
-            if let Some(elem) = iter.next() {
-                self.start += 1;
-                self.left -= 1;
-                return Some(elem);
-            }
-            *n += 1;
-            *iter = list.node(*n)?;
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl<'a> DoubleEndedIterator for ListIter<'a> {
-    fn next_back(&mut self) -> Option<Elem<'a>> {
-        if self.left == 0 {
-            return None;
-        }
-        let list = self.list;
-        let last = self.start + self.left - 1;
-        let (n, iter) = self.back.get_or_insert_with(|| list.node_until(last));
-        loop {
-            if let Some(elem) = iter.next_back() {
-                self.left -= 1;
-                return Some(elem);
-            }
-            *n = n.checked_sub(1)?;
-            *iter = list.node(*n)?;
-        }
-    }
-}
-
-impl ExactSizeIterator for ListIter<'_> {}
 
 #[cfg(test)]
 mod tests;

@@ -436,6 +436,15 @@ impl Listpack {
 
 /// What the collections use: positions as byte offsets of entries.
 impl Listpack {
+    /// A copy of what [`Listpack::as_bytes`] has returned.
+    pub(crate) fn from_own_bytes(bytes: &[u8]) -> Listpack {
+        Listpack(PackBuf::from_slice(bytes))
+    }
+
+    pub(crate) fn defrag(&mut self, defrag: &mut crate::Defrag<'_>) {
+        self.0.defrag(defrag);
+    }
+
     /// Offset of the end mark.
     #[inline]
     pub(crate) fn end(&self) -> usize {

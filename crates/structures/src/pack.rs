@@ -119,6 +119,11 @@ impl<F: PackFormat> PackBuf<F> {
         }
     }
 
+    pub(crate) fn defrag(&mut self, defrag: &mut crate::Defrag<'_>) {
+        // SAFETY: allocated with the layout of its length (invariant); this is the only pointer.
+        self.ptr = unsafe { defrag.block(self.ptr, layout(self.len())) };
+    }
+
     /// Reallocates from the class of `old` to that of `new` bytes, if they differ.
     fn resize(&mut self, old: usize, new: usize) {
         let (from, to) = (layout(old), layout(new));

@@ -12,7 +12,7 @@ use crate::intset::{Intset, IntsetIter};
 use crate::items::SetMember;
 use crate::listpack::{Corrupt, Listpack, ListpackIter, SAFETY_LIMIT, corrupt};
 use crate::table::{Table, TableIter};
-use crate::{Elem, Limits, listpack};
+use crate::{Defrag, DefragCursor, Elem, Limits, listpack};
 use stdx::{Prng, parse_i64};
 
 /// Redis never lets an intset hold more, whatever is configured.
@@ -264,6 +264,20 @@ impl Set {
             Repr::Table(table) => Some(table),
             _ => None,
         }
+    }
+
+    /// See [`crate::Entry::defrag`].
+    pub(crate) fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        match &mut self.0 {
+            Repr::Intset(set) => set.defrag(defrag),
+            Repr::Listpack(pack) => pack.defrag(defrag),
+            Repr::Table(table) => {
+                let is_done = table.defrag(cursor, defrag, SetMember::defrag);
+                defrag.boxed(table);
+                return is_done;
+            }
+        }
+        true
     }
 
     /// Changes the encoding to a table.

@@ -10,9 +10,9 @@
 //!
 //! Source: redis 7.0 `t_stream.c`, `stream.h`.
 
-use crate::Limits;
 use crate::listpack::{Corrupt, Listpack, SAFETY_LIMIT, corrupt};
 use crate::size::class_size;
+use crate::{Defrag, DefragCursor, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -119,6 +119,15 @@ impl Stream {
     pub fn meta(&self) -> StreamMeta {
         let Inner { len, first_id, last_id, max_deleted_id, entries_added, .. } = *self.0;
         StreamMeta { len, first_id, last_id, max_deleted_id, entries_added }
+    }
+
+    /// See [`crate::Entry::defrag`]. Consumer groups stay where they are.
+    pub(crate) fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        let is_done = defrag.nodes(&mut self.0.nodes, cursor, |(_, node), defrag| {
+            defrag.unshared(&mut node.0).into_iter().for_each(|pack| pack.defrag(defrag));
+        });
+        defrag.boxed(&mut self.0);
+        is_done
     }
 
     /// The highest ID so far.

@@ -25,7 +25,7 @@
 //! has two tables to search, and memory follows the number of keys closely: about 12.5 bytes per
 //! key at every size, where doubling would swing between 11 and 19.
 //!
-//! Buckets live in segments, four per doubling and at most 4 MiB long, that are never moved or copied. A segment is
+//! Buckets live in segments, four per doubling and at most 4 MiB long, that growth never moves or copies. A segment is
 //! allocated untouched, and a bucket of it is first written when the table reaches it, so a big new
 //! segment costs no time and no resident memory up front. The directory of segments stays in cache.
 //!
@@ -41,6 +41,7 @@
 //! from start to end is always visited, whatever was split or merged in between (some twice).
 //! Positions are the same in all tables with one hash, so a cursor survives a change of table.
 
+use crate::defrag::{Defrag, DefragCursor};
 use crate::hash::hash_bytes;
 use crate::parts::{COST_MIN, PartsHead, Watch};
 use smallvec::SmallVec;
@@ -471,6 +472,29 @@ impl<E: TableEntry> Table<E> {
         // SAFETY: the chain belongs to this table, which is borrowed exclusively.
         unsafe { self.chain(cursor).for_each_mut(f) };
         self.next_cursor(cursor)
+    }
+
+    /// Goes on defragmenting the buckets, and calls `visit` on their entries. True at the table's end.
+    pub fn defrag(
+        &mut self,
+        cursor: &mut DefragCursor,
+        defrag: &mut Defrag<'_>,
+        mut visit: impl FnMut(&mut E, &mut Defrag<'_>),
+    ) -> bool {
+        while let Some(at) = cursor.bucket.filter(|_| self.buckets > 0) {
+            if defrag.is_spent() {
+                return false;
+            }
+            defrag.spend();
+            if at == 0 {
+                self.segments.defrag(defrag);
+            }
+            // SAFETY: the chain belongs to this table, which is borrowed exclusively.
+            unsafe { self.chain(at).defrag(defrag) };
+            let next = self.scan_mut(at, &mut |entry| visit(entry, defrag));
+            cursor.bucket = (next != 0).then_some(next);
+        }
+        true
     }
 
     /// How far a walk gets from `cursor` with `budget`, where an entry takes `cost` of it: to the end of the bucket, or

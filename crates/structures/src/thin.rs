@@ -172,6 +172,13 @@ impl ThinStr {
         true
     }
 
+    pub(crate) fn defrag(&mut self, defrag: &mut crate::Defrag<'_>) {
+        if !self.is_shared() {
+            // SAFETY: allocated with this layout (invariant); this is the sole owner.
+            self.0 = unsafe { defrag.block(self.0, layout(self.head().capacity)) };
+        }
+    }
+
     /// Bytes requested from the allocator; shared ones count in full.
     pub(crate) fn mem_usage(&self) -> usize {
         HEAD + self.capacity()

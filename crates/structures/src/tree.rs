@@ -12,6 +12,7 @@
 //!
 //! Rejected: a skip list (Redis): about twice the memory and a cache miss per step.
 
+use crate::defrag::Defrag;
 use crate::table::prefetch;
 use smallvec::SmallVec;
 
@@ -331,6 +332,31 @@ impl<T: Copy + Default> Node<T> {
         removed
     }
 
+    fn defrag_leaf(
+        &mut self,
+        rank: usize,
+        defrag: &mut Defrag<'_>,
+        replace: &mut dyn FnMut(T, &mut Defrag<'_>) -> T,
+    ) -> usize {
+        match self {
+            Node::Leaf(leaf) => {
+                defrag.boxed(leaf);
+                let len = leaf.len;
+                leaf.items[rank..len].iter_mut().for_each(|item| *item = replace(*item, defrag));
+                len - rank
+            }
+            Node::Inner(inner) => {
+                if rank == 0 {
+                    defrag.boxed(inner);
+                }
+                let (i, inside) = inner.child_with(rank);
+                let visited = inner.children[i].defrag_leaf(inside, defrag, replace);
+                inner.set_first(i, inner.children[i].first());
+                visited
+            }
+        }
+    }
+
     fn mem_usage(&self) -> usize {
         match self {
             Node::Leaf(_) => size_of::<Leaf<T>>(),
@@ -437,6 +463,17 @@ impl<T: Copy + Default> Tree<T> {
                 }
             }
         }
+    }
+
+    /// Defragments the leaf that holds `rank`, which must be below the length, and replaces its items from that rank
+    /// on. Returns how many those were.
+    pub(crate) fn defrag_leaf(
+        &mut self,
+        rank: usize,
+        defrag: &mut Defrag<'_>,
+        replace: &mut dyn FnMut(T, &mut Defrag<'_>) -> T,
+    ) -> usize {
+        self.root.as_mut().expect("a tree with pairs has a root").defrag_leaf(rank, defrag, replace)
     }
 
     /// How many pairs at the beginning satisfy `holds`, which must be true for a beginning of the

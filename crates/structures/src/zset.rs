@@ -11,7 +11,7 @@
 use crate::items::ScoredMember;
 use crate::listpack::{self, Corrupt, HEADER, Listpack, ListpackIter, corrupt};
 use crate::set::scan_table;
-use crate::{Elem, Limits};
+use crate::{Defrag, DefragCursor, Elem, Limits};
 use std::cmp::Ordering;
 use stdx::{Prng, format_f64};
 
@@ -534,6 +534,21 @@ impl Zset {
         match &mut self.0 {
             Repr::Big(big) => Some(big),
             Repr::Listpack(_) => None,
+        }
+    }
+
+    /// See [`crate::Entry::defrag`].
+    pub(crate) fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        match &mut self.0 {
+            Repr::Listpack(pack) => {
+                pack.defrag(defrag);
+                true
+            }
+            Repr::Big(big) => {
+                let is_done = big.defrag(cursor, defrag);
+                defrag.boxed(big);
+                is_done
+            }
         }
     }
 

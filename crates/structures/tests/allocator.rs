@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::SeqCst};
 use stdx::Prng;
 use structures::hash::hash_bytes;
 use structures::{
-    Entry, Hash, Limits, List, Pending, Set, StrRef, Stream, StreamGroup, StreamId, Table, TrimTo,
-    UNKNOWN_READ, Value, ValueRef, Zset,
+    Defrag, DefragCursor, Entry, Hash, Limits, List, Pending, Set, StrRef, Stream, StreamGroup,
+    StreamId, Table, TrimTo, UNKNOWN_READ, Value, ValueRef, Zset,
 };
 
 struct Checking;
@@ -246,6 +246,40 @@ fn step(
     }
 }
 
+/// Moves every block of an entry, in small steps. Returns how many there were.
+fn move_all(entry: &mut Entry) -> u64 {
+    let (mut cursor, mut moved) = (DefragCursor::default(), 0);
+    loop {
+        let mut defrag = Defrag::new(&|_| true, 3);
+        let is_done = entry.defrag(&mut cursor, &mut defrag);
+        moved += defrag.hits;
+        if is_done {
+            return moved;
+        }
+    }
+}
+
+#[test]
+fn a_large_sorted_set_keeps_its_order_while_it_is_moved_and_changed() {
+    let (limits, mut prng) = (Limits::default(), Prng::new(7));
+    let mut entry = Entry::new(b"z", Value::Zset(Box::new(Zset::new())), None);
+    let (mut model, mut cursor) = (std::collections::BTreeSet::new(), DefragCursor::default());
+    for _ in 0..30_000 {
+        // With equal scores every search reads members through the tree's pointers.
+        let (zset, member) = (entry.zset_mut().unwrap(), format!("m{}", prng.below(9000)));
+        match prng.chance(75) {
+            true => _ = (zset.insert(member.as_bytes(), 0.0, &limits), model.insert(member)),
+            false => assert_eq!(zset.remove(member.as_bytes()).is_some(), model.remove(&member)),
+        }
+        if entry.defrag(&mut cursor, &mut Defrag::new(&|_| true, 5)) {
+            cursor = DefragCursor::default();
+        }
+    }
+    assert!(move_all(&mut entry) > model.len() as u64);
+    let members = entry.zset_mut().unwrap().iter().map(|(member, _)| member.to_vec());
+    assert!(members.eq(model.into_iter().map(String::into_bytes)));
+}
+
 #[test]
 fn all_memory_is_given_back_as_it_was_taken() {
     let limits = Limits {
@@ -254,6 +288,7 @@ fn all_memory_is_given_back_as_it_was_taken() {
         set_max_listpack_entries: 20,
         zset_max_listpack_entries: 20,
         list_max_listpack_size: -1,
+        list_compress_depth: 1,
         stream_node_max_entries: 5,
         quicklist_packed_threshold: 2_000,
         ..Limits::default()
@@ -264,8 +299,15 @@ fn all_memory_is_given_back_as_it_was_taken() {
         let mut prng = Prng::new(2024);
         let mut table: Table<Entry> = Table::new();
         let mut model = BTreeMap::new();
+        let (mut cursor, mut moved) = (DefragCursor::default(), 0);
         for round in 0..120_000 {
             step(&mut table, &mut model, &mut prng, &limits);
+            if round % 16 == 0 {
+                let mut defrag = Defrag::new(&|_| true, 20);
+                if table.defrag(&mut cursor, &mut defrag, |entry, _| moved += move_all(entry)) {
+                    cursor = DefragCursor::default();
+                }
+            }
             if round % 5_000 == 0 {
                 assert_eq!(table.len(), model.len());
                 for entry in table.iter() {
@@ -277,6 +319,7 @@ fn all_memory_is_given_back_as_it_was_taken() {
             }
         }
         model.clear();
+        assert!(moved > 100_000, "{moved}");
         assert!(table.len() > 100);
     }
     COUNTED.set(false);

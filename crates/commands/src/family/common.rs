@@ -69,11 +69,10 @@ pub fn bulk_str(reply: &mut Reply, text: StrRef<'_>) {
 /// Writes the bytes `start..end` of a string value, which must lie in it, as a bulk string. A
 /// string in pages is copied piece by piece into the reply, never as a whole beside it.
 pub fn bulk_str_range(reply: &mut Reply, text: StrRef<'_>, start: usize, end: usize) {
-    if reply.is_over_limit() {
+    if !reply.reserve_string(end - start) {
         return;
     }
     let buffer = reply.buffer_mut();
-    buffer.reserve(end - start + 16);
     buffer.push(b'$');
     stdx::push_i64(buffer, (end - start) as i64);
     buffer.extend_from_slice(b"\r\n");

@@ -306,7 +306,11 @@ fn change(space: &Keyspace, prng: &mut Prng, now: i64) {
         11 => {
             drop(keys);
             let stripe = space.stripe_of(&key);
-            space.hold(StripeMask::of(stripe)).stripe(stripe).evict(db, &key, false);
+            space.hold(StripeMask::of(stripe)).stripe(stripe).evict(
+                db,
+                &key,
+                crate::Evictable { volatile: false, databases: None },
+            );
         }
         12 => drop(keys.peek(&key).is_some()),
         13 => keys.set_string(&key, &vec![b'l'; prng.below(200_000) as usize], SetTtl::Keep),

@@ -31,7 +31,7 @@ fn encode(out: &mut Vec<u8>, entry: &Entry) {
     let mut value = Vec::new();
     match entry.value() {
         ValueRef::Str(text) => text.push_to(&mut value),
-        ValueRef::List(list) => list.iter().for_each(|elem| elem.push_to(&mut value)),
+        ValueRef::List(list) => list.iter().for_each(|item| item.elem().push_to(&mut value)),
         _ => unreachable!("the tests store strings and lists"),
     }
     for part in [entry.key(), &value] {

@@ -345,7 +345,7 @@ fn skip_checksum(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 
 fn client_eviction(cx: &mut NodeCtx<'_, '_>, _: &Args<'_>) -> Result {
     let config = &cx.worker.settings.config;
-    if config.maxmemory_clients.bytes(config.maxmemory) == 0 {
+    if config.maxmemory_clients.bytes(config.maxmemory.bytes) == 0 {
         return Err(CommandError::new("ERR maxmemory-clients is disabled."));
     }
     Err(CommandError::new("ERR clients are not evicted yet"))
@@ -459,7 +459,7 @@ const HELP_LINES: &[&str] = &[
 
 impl Node {
     /// Tells workers of a switch that their settings are made of, beside the configuration.
-    fn publish_settings(&self) {
+    pub(crate) fn publish_settings(&self) {
         let _one_at_a_time = lock(&self.config_lock);
         let config = self.settings.load().config.clone();
         self.set_config(config);

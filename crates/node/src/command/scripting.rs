@@ -1,6 +1,6 @@
 //! EVAL and its relatives, SCRIPT.
 
-use crate::script::{EvalBy, eval, keep};
+use crate::script::{EvalBy, eval};
 use crate::{After, NodeCtx, NodeFn};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, keynum};
 use resp::Args;
@@ -196,10 +196,7 @@ const SHOW: Command<NodeFn> = Command::new(
 );
 
 fn load(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    let sha = scripting::sha1_hex(args.at(2));
-    if cx.node.scripts.get(sha.as_bytes()).is_none() {
-        keep(cx, args.at(2), sha.clone())?;
-    }
+    let sha = crate::script::load(cx, args.at(2))?;
     cx.reply.text(&sha);
     Ok(After::Done)
 }

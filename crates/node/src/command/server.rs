@@ -318,6 +318,8 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         cx.node.persistence.reset_stats();
         cx.node.aof.reset_stats();
         cx.node.eviction.reset_exceeded(cx.worker.now.mono_us);
+        cx.node.memory.defrag.reset(cx.worker.now.mono_us);
+        cx.node.scripts.reset_stats();
         cx.node.repl.master().reset_stats();
         cx.keys.each_stripe(keyspace::StripeData::reset_stats);
         cx.reply.ok();

@@ -71,7 +71,10 @@ impl Node {
         let needs_memory = flags.contains(Flags::DENYOOM)
             || (session.multi.is_some()
                 && !matches!(spec.name, "exec" | "discard" | "quit" | "reset"));
-        if !worker.has_room && needs_memory {
+        let budget = &worker.settings.memory;
+        let queued = || session.multi.as_ref().map_or(0, |multi| multi.bytes);
+        let fits = || self.can_store(budget, args.encoded().map_or(0, <[u8]>::len) + queued());
+        if needs_memory && (!worker.has_room || (budget.is_limited() && !fits())) {
             return Admission::refuse("OOM command not allowed when used memory > 'maxmemory'.");
         }
         if (is_write || spec.name == "ping")

@@ -5,6 +5,7 @@
 //! scripts, compiled from the shared cache when needed; functions share one, since a library may
 //! keep values between calls, and run one at a time.
 
+mod cache;
 mod host;
 mod later;
 mod run;
@@ -12,7 +13,7 @@ mod share;
 mod store;
 
 pub(crate) use later::Later;
-pub(crate) use run::{EvalBy, Evaluator, Found, Recent, declared, eval, fcall, keep};
+pub(crate) use run::{EvalBy, Evaluator, Found, Recent, declared, eval, fcall, load};
 pub(crate) use share::ScriptStart;
 pub use store::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
 

@@ -1,6 +1,7 @@
 //! EVAL, EVALSHA, FCALL: from arguments to a run.
 //! Source: redis 7.0 `eval.c:evalGenericCommand`, `functions.c:fcallCommandGeneric`.
 
+use super::cache::Origin;
 use super::host::{ScriptHost, may_start};
 use super::share::Shared;
 use super::store::Fate;
@@ -12,7 +13,7 @@ use scripting::{Compiled, Engine, Failure, Flags, Kind};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 type Result<T> = std::result::Result<T, CommandError>;
 
@@ -54,13 +55,16 @@ impl Found {
         let epoch = node.scripts.epoch.load(Ordering::Acquire);
         if let Some(Recent { script, .. }) = recent.as_ref().filter(|recent| recent.epoch == epoch)
             && name == if by == EvalBy::Sha { script.sha.as_bytes() } else { &script.body }
+            && !script.is_evicted.load(Ordering::Relaxed)
         {
+            script.note_use();
             return Found::Cached(Arc::clone(script));
         }
         let sha = (by == EvalBy::Source).then(|| scripting::sha1_hex(name));
         match node.scripts.get(sha.as_ref().map_or(name, String::as_bytes)) {
             None => Found::Unknown(sha.unwrap_or_default()),
             Some(script) => {
+                script.note_use();
                 if script.body.len() <= RECENT_MAX {
                     *recent = Some(Recent { script: Arc::clone(&script), epoch });
                 }
@@ -98,7 +102,10 @@ pub(crate) fn declared(node: &Node, command: &CommandSpec, args: &Args<'_>) -> O
 /// A worker's interpreter for scripts.
 pub(crate) struct Evaluator {
     engine: Engine,
-    compiled: BTreeMap<String, Compiled>,
+    /// By SHA1, each with the script that it was compiled from.
+    compiled: BTreeMap<String, (Weak<Script>, Compiled)>,
+    /// See [`super::Scripts::has_evicted_much`].
+    evicted_seen: u64,
     epoch: u64,
     /// Its bytes, as told last.
     told: u64,
@@ -120,7 +127,8 @@ impl Evaluator {
         if stale {
             let engine = Engine::new(Kind::Eval, ABOUT, &cx.node.scripts.random)
                 .map_err(|text| CommandError::owned(format!("ERR {text}")))?;
-            let fresh = Evaluator { engine, compiled: BTreeMap::new(), epoch, told: 0 };
+            let fresh =
+                Evaluator { engine, compiled: BTreeMap::new(), evicted_seen: 0, epoch, told: 0 };
             cx.worker.evaluator = Some(Box::new(fresh));
         }
         match &mut cx.worker.evaluator {
@@ -130,14 +138,17 @@ impl Evaluator {
     }
 
     /// The interpreter, and a script compiled for it.
-    fn compiled(&mut self, script: &Script) -> Result<(&mut Engine, &Compiled)> {
+    fn compiled(&mut self, node: &Node, script: &Arc<Script>) -> Result<(&mut Engine, &Compiled)> {
         if !self.compiled.contains_key(&script.sha) {
+            if node.scripts.has_evicted_much(&mut self.evicted_seen) {
+                self.compiled.retain(|_, (script, _)| script.strong_count() > 0);
+            }
             let compiled = self.engine.compile(&script.body[script.code_at..]);
             let compiled = compiled.map_err(|text| CommandError::quoting(&[&text]))?;
-            self.compiled.insert(script.sha.clone(), compiled);
+            self.compiled.insert(script.sha.clone(), (Arc::downgrade(script), compiled));
         }
         match self.compiled.get(&script.sha) {
-            Some(compiled) => Ok((&mut self.engine, compiled)),
+            Some((_, compiled)) => Ok((&mut self.engine, compiled)),
             None => Err(NO_INTERPRETER),
         }
     }
@@ -154,15 +165,33 @@ impl Node {
 }
 
 /// Compiles a script and keeps it in the cache.
-pub(crate) fn keep(cx: &mut NodeCtx<'_, '_>, body: &[u8], sha: String) -> Result<Arc<Script>> {
+fn keep(cx: &mut NodeCtx<'_, '_>, body: &[u8], sha: String, origin: Origin) -> Result<Arc<Script>> {
     let (flags, source) =
         scripting::header::script(body).map_err(|text| CommandError::quoting(&[&text]))?;
-    let (beyond, heavy) = (AtomicBool::new(false), AtomicBool::new(false));
+    let [beyond, heavy, is_used, is_evicted] = [false; 4].map(AtomicBool::new);
     let (body, code_at) = (body.to_vec(), body.len() - source.len());
-    let script = Arc::new(Script { sha, body, code_at, flags, beyond, heavy });
-    Evaluator::of(cx)?.compiled(&script)?;
-    cx.node.scripts.add(Arc::clone(&script));
+    let script = Arc::new(Script { sha, body, code_at, flags, beyond, heavy, is_used, is_evicted });
+    let node = cx.node;
+    Evaluator::of(cx)?.compiled(node, &script)?;
+    node.scripts.add(&script, origin, cache_bytes_max(cx));
     Ok(script)
+}
+
+/// The cache's part of its share of `maxmemory`: each worker has the scripts once more, compiled.
+fn cache_bytes_max(cx: &NodeCtx<'_, '_>) -> u64 {
+    let budget = &cx.worker.settings.memory;
+    let share = budget.share().min(if budget.hard > 0 { budget.hard / 10 } else { u64::MAX });
+    (share / (1 + cx.node.workers() as u64)).max(2 << 20)
+}
+
+/// SCRIPT LOAD. Returns the script's SHA1.
+pub(crate) fn load(cx: &mut NodeCtx<'_, '_>, body: &[u8]) -> Result<String> {
+    let sha = scripting::sha1_hex(body);
+    match cx.node.scripts.get(sha.as_bytes()) {
+        Some(known) => cx.node.scripts.add(&known, Origin::Load, cache_bytes_max(cx)),
+        None => _ = keep(cx, body, sha.clone(), Origin::Load)?,
+    }
+    Ok(sha)
 }
 
 type Words<'a> = SmallVec<[&'a [u8]; 6]>;
@@ -205,13 +234,13 @@ pub(crate) fn eval(
     {
         Found::Cached(script) => script,
         Found::Unknown(_) if by == EvalBy::Sha => return Err(NO_SCRIPT),
-        Found::Unknown(sha) => keep(cx, args.at(1), sha)?,
+        Found::Unknown(sha) => keep(cx, args.at(1), sha, Origin::Eval)?,
     };
     Evaluator::of(cx)?;
     let Some(mut evaluator) = cx.worker.evaluator.take() else { return Err(NO_INTERPRETER) };
     let start = Start { name: &script.sha, flags: script.flags, read_only, script: Some(&script) };
     let result = evaluator
-        .compiled(&script)
+        .compiled(cx.node, &script)
         .and_then(|(engine, code)| run(cx, args, &start, engine, code, &keys, &argv));
     let memory = evaluator.engine.memory() as u64;
     if memory.abs_diff(evaluator.told) >= TELL_STEP {
@@ -273,6 +302,8 @@ fn run(
 ) -> Result<After> {
     let from_master = cx.session.info.master.load(Ordering::Relaxed);
     may_start(cx.node, cx.worker, start.flags, start.read_only, from_master)?;
+    let budget = &cx.worker.settings.memory;
+    engine.limit_growth(budget.is_container.then(|| cx.node.memory.script_growth_max(budget)));
     let running = Arc::new(Running {
         is_function: start.script.is_none(),
         called: OnceLock::new(),

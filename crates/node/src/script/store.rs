@@ -1,5 +1,6 @@
-//! The cache of scripts, the libraries of functions, and what runs at this moment.
+//! Scripts, the libraries of functions, and what runs at this moment.
 
+use super::cache::{Cache, Origin};
 use super::{ABOUT, BUSY_EVAL, BUSY_FUNCTION};
 use crate::lock;
 use commands::CommandError;
@@ -24,6 +25,19 @@ pub struct Script {
     pub beyond: AtomicBool,
     /// It was seen to change values whose changes are not taken back.
     pub heavy: AtomicBool,
+    /// It was called since the cache last looked for one to evict.
+    pub(super) is_used: AtomicBool,
+    /// It has left the cache.
+    pub(super) is_evicted: AtomicBool,
+}
+
+impl Script {
+    #[inline]
+    pub(super) fn note_use(&self) {
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 /// A running script has neither written nor been told to end.
@@ -130,7 +144,7 @@ pub struct ScriptMemory {
 /// Everything about scripts that workers share.
 #[derive(Default)]
 pub struct Scripts {
-    cache: Mutex<BTreeMap<String, Arc<Script>>>,
+    cache: Mutex<Cache>,
     /// Grows when the cache is flushed: workers forget what they have compiled.
     pub(crate) epoch: AtomicU64,
     pub(crate) functions: Mutex<Functions>,
@@ -144,8 +158,6 @@ pub struct Scripts {
     pub(crate) again: AtomicU64,
     /// Scripts that run for too long.
     pub(crate) late: AtomicUsize,
-    /// Bytes of the scripts in the cache.
-    cached_bytes: AtomicU64,
     /// Bytes of the interpreters of all workers, by worker.
     pub(crate) vm_eval: Mutex<BTreeMap<usize, u64>>,
     /// `later` may have entries.
@@ -174,29 +186,45 @@ impl Scripts {
     pub fn get(&self, sha: &[u8]) -> Option<Arc<Script>> {
         let sha = std::str::from_utf8(sha).ok()?;
         if sha.bytes().any(|b| b.is_ascii_uppercase()) {
-            return lock(&self.cache).get(&sha.to_ascii_lowercase()).cloned();
+            return lock(&self.cache).get(&sha.to_ascii_lowercase());
         }
-        lock(&self.cache).get(sha).cloned()
+        lock(&self.cache).get(sha)
     }
 
-    /// Keeps a script.
-    pub fn add(&self, script: Arc<Script>) {
-        let bytes = script.body.len() as u64 + 144;
-        if lock(&self.cache).insert(script.sha.clone(), script).is_none() {
-            self.cached_bytes.fetch_add(bytes, Ordering::Relaxed);
-        }
+    /// Keeps a script, and evicts others to stay within `bytes_max`.
+    pub(crate) fn add(&self, script: &Arc<Script>, origin: Origin, bytes_max: u64) {
+        lock(&self.cache).add(script, origin, bytes_max);
     }
 
     /// Forgets all scripts.
     pub fn flush(&self) {
         lock(&self.cache).clear();
-        self.cached_bytes.store(0, Ordering::Relaxed);
         self.epoch.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Number of cached scripts, and their bytes.
     pub fn cached(&self) -> (usize, u64) {
-        (lock(&self.cache).len(), self.cached_bytes.load(Ordering::Relaxed))
+        let cache = lock(&self.cache);
+        (cache.len(), cache.bytes)
+    }
+
+    /// Scripts evicted since the counters were reset.
+    pub(crate) fn evicted(&self) -> u64 {
+        lock(&self.cache).evicted
+    }
+
+    pub(crate) fn reset_stats(&self) {
+        lock(&self.cache).evicted = 0;
+    }
+
+    /// Whether enough was evicted since `seen` to be worth a look at each compiled script; `seen` is renewed then.
+    pub(super) fn has_evicted_much(&self, seen: &mut u64) -> bool {
+        let cache = lock(&self.cache);
+        let is_much = cache.evicted_bytes - *seen > cache.bytes / 4;
+        if is_much {
+            *seen = cache.evicted_bytes;
+        }
+        is_much
     }
 
     /// What all of this takes.

@@ -112,6 +112,9 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("allocator_resident", resident),
     ]);
     with_human(out, "total_system_memory", facts.total_system_memory);
+    if let Some(limit) = src.node.memory.limit().container {
+        with_human(out, "container_memory_limit", limit);
+    }
     let scripts = src.node.scripts.memory();
     out.integers(&[("used_memory_lua", scripts.vm_eval), ("used_memory_vm_eval", scripts.vm_eval)]);
     out.add("used_memory_lua_human", human_bytes(scripts.vm_eval));
@@ -126,8 +129,8 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.add("used_memory_vm_total_human", human_bytes(scripts.vm_eval + scripts.vm_functions));
     out.add("used_memory_functions", scripts.library_bytes);
     with_human(out, "used_memory_scripts", scripts.cached_bytes + scripts.library_bytes);
-    with_human(out, "maxmemory", config.maxmemory);
-    out.add("maxmemory_policy", config.maxmemory_policy.as_str());
+    with_human(out, "maxmemory", config.maxmemory.bytes);
+    policy(src, out);
     out.add("allocator_frag_ratio", Value::Float(ratio(active, allocated), 2));
     out.add("allocator_frag_bytes", difference(active, allocated));
     out.add("allocator_rss_ratio", Value::Float(ratio(resident, active), 2));
@@ -148,9 +151,22 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
         ("mem_aof_buffer", src.node.file_buffer_bytes()),
     ]);
     out.add("mem_allocator", facts.allocator_name);
-    out.add("active_defrag_running", 0);
+    out.add("active_defrag_running", u64::from(src.node.memory.defrag.effort()));
     out.add("lazyfree_pending_objects", pending);
     out.add("lazyfreed_objects", src.node.stats.lazyfreed.load(Relaxed));
+}
+
+/// Job queues refuse or warn of a server that may evict their keys, so a client gets the policy of its own database.
+fn policy(src: &Source<'_>, out: &mut Fields) {
+    let policy = src.config.maxmemory_policy.as_str();
+    let Some(listed) = src.config.eviction_databases.listed() else {
+        return out.add("maxmemory_policy", policy);
+    };
+    let is_protected = src.client.is_some_and(|client| !listed.contains(&client.db.load(Relaxed)));
+    out.add("maxmemory_policy", if is_protected { "noeviction" } else { policy });
+    out.add("eviction_policy", policy);
+    let numbers: Vec<String> = listed.iter().map(u32::to_string).collect();
+    out.add("eviction_databases", numbers.join(","));
 }
 
 fn with_human(out: &mut Fields, name: &'static str, bytes: u64) {

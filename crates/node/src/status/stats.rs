@@ -50,6 +50,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.add("expire_cycle_cpu_milliseconds", expiry.usec / 1000);
     out.add("evicted_keys", keyspace.evicted);
     out.add("evicted_clients", src.node.evicted_clients());
+    out.add("evicted_scripts", node.scripts.evicted());
     let (exceeded, present) = src.node.eviction.exceeded_ms(src.now.mono_us);
     out.integers(&[
         ("total_eviction_exceeded_time", exceeded),
@@ -64,14 +65,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     out.zeroes(&["latest_fork_usec", "total_forks"]);
     out.add("migrate_cached_sockets", node.migrations.connections.load(Relaxed));
     out.add("slave_expires_tracked_keys", src.walk.own_times);
-    out.zeroes(&[
-        "active_defrag_hits",
-        "active_defrag_misses",
-        "active_defrag_key_hits",
-        "active_defrag_key_misses",
-        "total_active_defrag_time",
-        "current_active_defrag_time",
-    ]);
+    out.integers(&node.memory.defrag.fields(src.now.mono_us));
     let tracking = node.tracking.counts();
     let commands_usec = stats.commands_usec();
     let (cycles, cycle_usec) = (rates.mean(5), rates.mean(6));

@@ -25,7 +25,8 @@ pub(super) fn overruled() -> Trouble {
 
 /// Why a replica with these settings may lack its master's writes.
 pub(super) fn why_diverging(config: &Config) -> Option<&'static str> {
-    let evicts = !config.replica_ignore_maxmemory && config.maxmemory != 0;
+    let evicts =
+        !config.replica_ignore_maxmemory && config.maxmemory != config::Maxmemory::default();
     (!config.replica_read_only || evicts).then_some(
         "replica-read-only or replica-ignore-maxmemory has been off since its last full sync",
     )

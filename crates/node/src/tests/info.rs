@@ -48,7 +48,7 @@ const FIELDS: &[(&str, &str)] = &[
          total_net_output_bytes total_net_repl_input_bytes total_net_repl_output_bytes instantaneous_input_kbps \
          instantaneous_output_kbps instantaneous_input_repl_kbps instantaneous_output_repl_kbps rejected_connections \
          sync_full sync_partial_ok sync_partial_err [expired_subkeys] expired_keys expired_stale_perc \
-         expired_time_cap_reached_count expire_cycle_cpu_milliseconds evicted_keys evicted_clients total_eviction_exceeded_time \
+         expired_time_cap_reached_count expire_cycle_cpu_milliseconds evicted_keys evicted_clients evicted_scripts total_eviction_exceeded_time \
          current_eviction_exceeded_time keyspace_hits keyspace_misses pubsub_channels pubsub_patterns \
          pubsubshard_channels latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys \
          active_defrag_hits active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
@@ -288,7 +288,7 @@ fn keys_by_database() {
 fn clients_and_memory() {
     let mut kit = Kit::new(|config| {
         config.maxclients = 77;
-        config.maxmemory = 100 << 20;
+        config.maxmemory = config::Maxmemory::bytes(100 << 20);
     });
     let mut other = kit.connect();
     kit.line_of(&mut other, "blpop q1 q2 100");

@@ -34,7 +34,7 @@ pub fn draft_commands(
         ValueRef::Str(text) => set_command(out, relieve, key, text)?,
         ValueRef::List(list) => {
             for element in list.iter() {
-                push_elem(batch.begin_element(&mut out.bytes, b"RPUSH", 1), element);
+                push_elem(batch.begin_element(&mut out.bytes, b"RPUSH", 1), element.elem());
                 out.relieve_if_full(relieve)?;
             }
         }

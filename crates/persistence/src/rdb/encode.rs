@@ -289,11 +289,11 @@ fn put_pages<S: Sink>(out: &mut S, pages: &PagedStr, compress: bool) -> Result<(
 }
 
 fn put_list<S: Sink>(out: &mut S, list: &List, compress: bool) -> Result<(), S::Error> {
-    push_length(out.bytes(), list.nodes().count() as u64);
+    push_length(out.bytes(), list.node_count() as u64);
     for node in list.nodes() {
-        let (container, bytes) = match node {
-            ListNode::Plain(bytes) => (NODE_PLAIN, bytes),
-            ListNode::Packed(bytes) => (NODE_PACKED, bytes),
+        let (container, bytes) = match &node {
+            ListNode::Plain(bytes) => (NODE_PLAIN, *bytes),
+            ListNode::Packed(pack) => (NODE_PACKED, pack.as_bytes()),
         };
         push_length(out.bytes(), container);
         out.string(bytes, compress);

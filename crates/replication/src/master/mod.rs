@@ -376,6 +376,15 @@ impl MasterSide {
         self.hold_pings = hold;
     }
 
+    /// Sends replicas a command that changes no data, unless keepalives are held back.
+    pub fn append_message(&self, command: &[u8]) {
+        if !self.end_stands_still() {
+            let targets = crate::Targets::REPLICAS;
+            let part = crate::Part { db: None, commands: command, count: 1, targets };
+            self.log.append(&crate::AppendRecord::new(&[part]));
+        }
+    }
+
     /// Replicas have to reach the log's end, so nothing is added. They acknowledge each second unasked.
     /// Source: redis 7.0 `server.c:beforeSleep`, `replication.c:replicationCron`.
     fn end_stands_still(&self) -> bool {

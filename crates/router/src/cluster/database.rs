@@ -4,8 +4,7 @@
 
 use crate::frame;
 use commands::{CommandSpec, Flags, Group};
-
-const MARK: &str = "{redoubt-db";
+use keyspace::NUMBERED_PREFIX;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Database(pub u16);
@@ -15,7 +14,7 @@ impl Database {
     pub fn stored(self, key: &[u8]) -> Vec<u8> {
         match self.0 {
             0 => key.to_vec(),
-            number => [format!("{MARK}{number}}}").as_bytes(), key].concat(),
+            number => [format!("{NUMBERED_PREFIX}{number}}}").as_bytes(), key].concat(),
         }
     }
 
@@ -26,19 +25,26 @@ impl Database {
 
     /// The database of a stored name, and the key within it.
     pub fn split(stored: &[u8]) -> (Database, &[u8]) {
-        let numbered = || {
-            let rest = stored.strip_prefix(MARK.as_bytes())?;
-            let end = rest.iter().position(|&byte| byte == b'}')?;
-            let number = u16::try_from(stdx::parse_i64(&rest[..end])?).ok()?;
-            (number != 0).then(|| (Database(number), &rest[end + 1..]))
-        };
-        numbered().unwrap_or((Database(0), stored))
+        let (number, key) = keyspace::split_numbered(stored);
+        (Database(number), key)
     }
 
     /// The key that a stored name has here, unless it belongs to another database.
     pub fn visible(self, stored: &[u8]) -> Option<&[u8]> {
         let (database, key) = Database::split(stored);
         (database == self).then_some(key)
+    }
+
+    /// The text of a node's INFO with the `maxmemory_policy` of this database, which the node cannot know.
+    pub fn with_own_policy(self, info: &[u8]) -> Vec<u8> {
+        let text = String::from_utf8_lossy(info);
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+        let fields = ["maxmemory_policy:", "eviction_policy:", "eviction_databases:"].map(field);
+        let [Some(shown), Some(policy), Some(listed)] = fields else { return info.to_vec() };
+        let is_listed = listed.split(',').any(|number| number.parse() == Ok(self.0));
+        let own = if is_listed { policy } else { "noeviction" };
+        let [shown, own] = [shown, own].map(|policy| format!("maxmemory_policy:{policy}"));
+        replace(info, shown.as_bytes(), own.as_bytes())
     }
 
     /// Appends a reply without this database's prefix in its key names.

@@ -126,8 +126,8 @@ impl Merge {
             Merge::Flushed { cursor: 0 } => out = frame::OK.to_vec(),
             Merge::Flushed { cursor } => return scan(Purpose::Flush, *cursor),
             Merge::Info => {
-                let text =
-                    replace(frame::string(&replies[0])?, b"_mode:cluster", b"_mode:standalone");
+                let text = scope.database.with_own_policy(frame::string(&replies[0])?);
+                let text = replace(&text, b"_mode:cluster", b"_mode:standalone");
                 resp::push_bulk(
                     &mut out,
                     &replace(&text, b"cluster_enabled:1", b"cluster_enabled:0"),

@@ -65,6 +65,7 @@ pub struct EventLoop {
     ready: Vec<usize>,
     timers: BTreeSet<(MonoMs, usize)>,
     buffered_bytes: usize,
+    memory: super::memory::MemoryGuard,
     open_files_max: u64,
     exit_at: Option<MonoMs>,
 }
@@ -120,6 +121,7 @@ impl EventLoop {
             ready: Vec::new(),
             timers: BTreeSet::new(),
             buffered_bytes: 0,
+            memory: Default::default(),
             open_files_max: os::sys::raise_open_files(1 << 20),
             exit_at: None,
         };
@@ -207,11 +209,17 @@ impl EventLoop {
     }
 
     fn enforce_total(&mut self) {
-        while self.buffered_bytes > self.options.max_total_bytes
+        let unparsed = self.clients.iter().map(|(_, entry)| entry.client.session.unparsed_bytes());
+        let by_memory = self.memory.limit(self.buffered_bytes, || unparsed.max().unwrap_or(0));
+        let (limit, name) = match by_memory {
+            Some(limit) if limit < self.options.max_total_bytes => (limit, "free memory"),
+            _ => (self.options.max_total_bytes, "--max-total-bytes"),
+        };
+        while self.buffered_bytes > limit
             && let Some((index, entry)) =
                 self.clients.iter_mut().max_by_key(|(_, entry)| entry.buffered_bytes)
         {
-            entry.client.session.exceed(&self.cx, "--max-total-bytes");
+            entry.client.session.exceed(&self.cx, name);
             self.buffered_bytes -= std::mem::take(&mut entry.buffered_bytes);
             self.schedule(index);
         }

@@ -5,6 +5,7 @@ mod credentials;
 mod discovery;
 mod event_loop;
 mod http;
+mod memory;
 mod socket;
 
 use crate::options::Options;

@@ -187,6 +187,11 @@ impl Session {
         self.output.len() + self.queue.reply_bytes() + unparsed
     }
 
+    /// Bytes of requests and replies that may not have arrived whole.
+    pub fn unparsed_bytes(&self) -> usize {
+        self.input.len() + self.links.iter().map(|link| link.input.len()).sum::<usize>()
+    }
+
     pub fn buffered_bytes(&self) -> usize {
         let unsent: usize = self.links.iter().map(|link| link.output.len()).sum();
         self.held_bytes() + self.reply_bytes() + unsent

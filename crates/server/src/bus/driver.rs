@@ -311,11 +311,15 @@ impl Driver {
         if self.links.send(conn, bytes) {
             self.happened.push_back(Happened::Look(conn));
         }
-        let limit = node.settings().config.cluster_link_sendbuf_limit;
         let waiting = self.links.waiting_on(conn);
-        if limit > 0 && waiting as u64 > limit {
+        let allowed = node.allowance(node::Buffer::Replica, waiting as u64);
+        let limit = match node.settings().config.cluster_link_sendbuf_limit {
+            0 => allowed,
+            configured => configured.min(allowed),
+        };
+        if waiting as u64 > limit {
             let line = format!(
-                "Closing a cluster bus link: {waiting} bytes are queued, and cluster-link-sendbuf-limit is {limit}"
+                "Closing a cluster bus link: {waiting} bytes are queued, and cluster-link-sendbuf-limit or the free memory allows {limit}"
             );
             crate::log::write(crate::log::WARNING, &line);
             node.cluster().count_overflowed_link();

@@ -3,11 +3,12 @@
 
 use super::breaks::Breaks;
 use super::host::Tools;
+use super::memory::MemoryCron;
 use super::snapshot::Job;
 use crate::io::worker::Shared;
 use crate::log::WARNING;
 use keyspace::{DbStripe, StripeMask};
-use node::{Node, Schedule};
+use node::{Node, ReadNotes, Schedule};
 use os::memory;
 use os::mpsc::{Receiver, RecvTimeoutError};
 use os::time::{Duration, Instant};
@@ -68,6 +69,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let node = &*shared.node;
     let (mut round, mut schedule) = (0u64, Schedule::default());
     let (mut rated_as_replica, mut was_replica) = (None, false);
+    let (mut memory_cron, mut read_notes) = (MemoryCron::new(node), ReadNotes::default());
     rehash(node, 0);
     let (mut active_in, mut seen, mut has_ttls) = (0, (0, 0, 0), true);
     loop {
@@ -102,8 +104,11 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         tools.aof.watch(node);
         node.check_tracking();
         node.do_later();
-        if node.settings().config.maxmemory > 0 {
-            node.check_memory();
+        if memory_cron.run(node, ROUND) {
+            active_in = round;
+        }
+        if round.is_multiple_of(20) {
+            read_notes.send(node);
         }
         if round.is_multiple_of(4) {
             node.sample_rates();

@@ -11,6 +11,7 @@ mod handover;
 pub mod host;
 mod link;
 pub mod load;
+pub mod memory;
 mod moved;
 mod oom;
 mod role_file;
@@ -131,6 +132,7 @@ fn build(Options { loaded, mut file }: Options) -> Result<Server, String> {
         run_id: random_hex(40),
         log: Arc::clone(&log),
     });
+    memory::read_limit(&node);
     let now = stdx::MonoMs(started.elapsed().as_millis() as u64);
     let master = MasterSide::new(
         now,

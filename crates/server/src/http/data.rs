@@ -62,7 +62,7 @@ pub fn metrics(node: &Node, out: &mut Metrics) {
     }
     for (name, value) in [
         ("redis_config_maxclients", f64::from(config.maxclients)),
-        ("redis_config_maxmemory", config.maxmemory as f64),
+        ("redis_config_maxmemory", config.maxmemory.bytes as f64),
         ("redis_config_io_threads", f64::from(config.io_threads)),
     ] {
         out.gauge(name, "The directive's value.", &[], value);

@@ -90,6 +90,7 @@ fn build(Options { mut loaded, file }: Options) -> Result<Server, Refusal> {
     let disk = Writer::new(source.path.clone());
     let control = Control::new(Arc::clone(&disk), inbox.clone());
     let node = node(&config, mailbox, Arc::clone(&system), control.clone());
+    crate::data::memory::read_limit(&node);
     let shared = Shared::new(node, file.container.is_some())?;
     let (node, now) = (Arc::clone(&shared.node), shared.node.now());
     control.attach(&shared);

@@ -1,5 +1,6 @@
 //! One node of a quicklist, and the limits that decide what goes into one.
 
+use super::compress::Compressed;
 use super::*;
 use std::sync::Arc;
 
@@ -23,24 +24,27 @@ pub(super) struct NodeLimit {
     count: usize,
     /// Size from which an element is not packed.
     large: usize,
+    /// `list-compress-depth`.
+    pub(super) depth: usize,
 }
 
 impl NodeLimit {
     /// Source: redis 7.2 `quicklist.c:quicklistNodeLimit`.
     pub(super) fn new(limits: &Limits) -> NodeLimit {
         let large = limits.quicklist_packed_threshold;
+        let depth = limits.list_compress_depth as usize;
         let fill = limits.list_max_listpack_size;
         if fill >= 0 {
-            NodeLimit { bytes: usize::MAX, count: (fill as usize).max(1), large }
+            NodeLimit { bytes: usize::MAX, count: (fill as usize).max(1), large, depth }
         } else {
             let level = (fill.unsigned_abs() as usize - 1).min(BYTES.len() - 1);
-            NodeLimit { bytes: BYTES[level], count: usize::MAX, large }
+            NodeLimit { bytes: BYTES[level], count: usize::MAX, large, depth }
         }
     }
 
     /// The limit for shrinking to a listpack.
     pub(super) fn halved(self) -> NodeLimit {
-        NodeLimit { bytes: self.bytes / 2, count: self.count / 2, large: self.large }
+        NodeLimit { bytes: self.bytes / 2, count: self.count / 2, ..self }
     }
 
     /// The limit for pushes to the head, each of which moves all that the node has.
@@ -72,6 +76,7 @@ impl NodeLimit {
 enum Body {
     Own(Listpack),
     Shared(Arc<Listpack>),
+    Compressed(Arc<Compressed>),
     Plain(Arc<[u8]>),
 }
 
@@ -127,6 +132,7 @@ impl Node {
         match &self.body {
             Body::Own(_) => false,
             Body::Shared(pack) => Arc::strong_count(pack) > 1,
+            Body::Compressed(node) => Arc::strong_count(node) > 1,
             Body::Plain(text) => Arc::strong_count(text) > 1,
         }
     }
@@ -144,19 +150,44 @@ impl Node {
         matches!(self.body, Body::Plain(_))
     }
 
-    /// The node's listpack, or the single big element.
-    fn content(&self) -> Result<&Listpack, &[u8]> {
+    pub(super) fn is_compressed(&self) -> bool {
+        matches!(self.body, Body::Compressed(_))
+    }
+
+    #[inline]
+    pub(super) fn content(&self) -> ListNode<'_> {
         match &self.body {
-            Body::Own(pack) => Ok(pack),
-            Body::Shared(pack) => Ok(pack),
-            Body::Plain(text) => Err(text),
+            Body::Own(pack) => ListNode::Packed(Cow::Borrowed(pack)),
+            Body::Shared(pack) => ListNode::Packed(Cow::Borrowed(pack)),
+            Body::Compressed(node) => ListNode::Packed(Cow::Owned(node.decompress())),
+            Body::Plain(text) => ListNode::Plain(text),
         }
     }
 
-    pub(super) fn show(&self) -> ListNode<'_> {
-        match self.content() {
-            Ok(pack) => ListNode::Packed(pack.as_bytes()),
-            Err(text) => ListNode::Plain(text),
+    /// Length of the node's listpack when it is not compressed; `None` for a plain node.
+    #[inline]
+    pub(super) fn packed_len(&self) -> Option<usize> {
+        match &self.body {
+            Body::Own(pack) => Some(pack.byte_len()),
+            Body::Shared(pack) => Some(pack.byte_len()),
+            Body::Compressed(node) => Some(node.byte_len),
+            Body::Plain(_) => None,
+        }
+    }
+
+    /// Compresses a packed node between others, if that saves memory.
+    pub(super) fn compress(&mut self, compressor: &mut Compressor) {
+        if let Body::Shared(pack) = &self.body
+            && let Some(compressed) = compressor.compress(pack)
+        {
+            self.body = Body::Compressed(Arc::new(compressed));
+        }
+    }
+
+    #[inline]
+    pub(super) fn decompress(&mut self) {
+        if let Body::Compressed(node) = &self.body {
+            self.body = Body::Shared(Arc::new(node.decompress()));
         }
     }
 
@@ -164,6 +195,7 @@ impl Node {
         match &self.body {
             Body::Own(pack) => pack.mem_usage(),
             Body::Shared(pack) => COUNTS + size_of::<Listpack>() + pack.mem_usage(),
+            Body::Compressed(node) => COUNTS + node.mem_usage(),
             Body::Plain(text) => COUNTS + text.len(),
         }
     }
@@ -171,7 +203,7 @@ impl Node {
     /// The node's listpack, if it is one within `limit`.
     /// Source: redis 7.2 `t_list.c:listTypeTryConvertQuicklist`.
     pub(super) fn take_pack_within(&mut self, limit: NodeLimit) -> Option<Listpack> {
-        if self.content().ok()?.byte_len() > limit.bytes || self.len > limit.count {
+        if self.packed_len()? > limit.bytes || self.len > limit.count {
             return None;
         }
         self.len = 0;
@@ -181,44 +213,42 @@ impl Node {
     /// Whether one more element may be packed into this node.
     /// Source: redis 7.2 `quicklist.c:_quicklistNodeAllowInsert`.
     pub(super) fn has_room(&self, text: &[u8], limit: NodeLimit) -> bool {
-        self.content().is_ok_and(|pack| {
+        self.packed_len().is_some_and(|bytes| {
             !limit.is_large(text.len())
-                && !limit.exceeded(pack.byte_len() + text.len() + OVERHEAD, self.len + 1)
+                && !limit.exceeded(bytes + text.len() + OVERHEAD, self.len + 1)
         })
     }
 
     /// Source: redis 7.2 `quicklist.c:_quicklistNodeAllowMerge`.
     pub(super) fn may_merge(a: &Node, b: &Node, limit: NodeLimit) -> bool {
-        let (Ok(a_pack), Ok(b_pack)) = (a.content(), b.content()) else { return false };
-        let bytes = a_pack.byte_len() + b_pack.byte_len() - HEADER - 1;
-        !limit.exceeded(bytes, a.len + b.len)
+        let (Some(a_bytes), Some(b_bytes)) = (a.packed_len(), b.packed_len()) else { return false };
+        !limit.exceeded(a_bytes + b_bytes - HEADER - 1, a.len + b.len)
     }
 
     pub(super) fn append(&mut self, right: Node) {
-        self.pack().append(right.content().expect("only packed nodes are merged"));
+        let ListNode::Packed(pack) = right.content() else {
+            unreachable!("only packed nodes are merged")
+        };
+        self.pack().append(&pack);
         self.len += right.len;
-    }
-
-    pub(super) fn get(&self, inside: usize) -> Option<Elem<'_>> {
-        match self.content() {
-            Ok(pack) => pack.get(inside),
-            Err(text) => (inside == 0).then_some(Elem::Bytes(text)),
-        }
     }
 
     pub(super) fn find(&self, text: &[u8]) -> Option<usize> {
         match self.content() {
-            Ok(pack) => pack.find(text, 0),
-            Err(own) => (*own == *text).then_some(0),
+            ListNode::Packed(pack) => pack.find(text, 0),
+            ListNode::Plain(own) => (*own == *text).then_some(0),
         }
     }
 
     /// The listpack of a node that was found to have room, or is otherwise known to be packed.
     fn pack(&mut self) -> &mut Listpack {
+        self.decompress();
         match &mut self.body {
             Body::Own(pack) => pack,
             Body::Shared(pack) => Arc::make_mut(pack),
-            Body::Plain(_) => unreachable!("a plain node has no room and no parts"),
+            Body::Compressed(_) | Body::Plain(_) => {
+                unreachable!("a plain node has no room and no parts")
+            }
         }
     }
 
@@ -270,38 +300,18 @@ impl Node {
         removed
     }
 
-    pub(super) fn iter(&self) -> NodeIter<'_> {
-        match self.content() {
-            Ok(pack) => NodeIter::Packed(pack.iter()),
-            Err(text) => NodeIter::Plain(Some(text)),
+    pub(super) fn defrag(&mut self, defrag: &mut Defrag<'_>) {
+        match &mut self.body {
+            Body::Own(pack) => pack.defrag(defrag),
+            Body::Shared(pack) => {
+                defrag.unshared(pack).into_iter().for_each(|pack| pack.defrag(defrag))
+            }
+            Body::Compressed(node) => {
+                defrag.unshared(node).into_iter().for_each(|node| node.defrag(defrag))
+            }
+            Body::Plain(_) => defrag.spend(),
         }
     }
-
-    pub(super) fn iter_from(&self, inside: usize) -> NodeIter<'_> {
-        match self.content() {
-            Ok(pack) => iter_from(pack, inside),
-            Err(text) => NodeIter::Plain(Some(text)),
-        }
-    }
-
-    pub(super) fn iter_until(&self, inside: usize) -> NodeIter<'_> {
-        match self.content() {
-            Ok(pack) => iter_until(pack, inside),
-            Err(text) => NodeIter::Plain(Some(text)),
-        }
-    }
-}
-
-/// The elements from number `inside` on.
-pub(super) fn iter_from(pack: &Listpack, inside: usize) -> NodeIter<'_> {
-    let at = pack.seek(inside).unwrap_or(pack.end());
-    NodeIter::Packed(ListpackIter::between(pack, at, pack.end()))
-}
-
-/// The elements up to number `inside`, included.
-pub(super) fn iter_until(pack: &Listpack, inside: usize) -> NodeIter<'_> {
-    let end = pack.seek(inside + 1).unwrap_or(pack.end());
-    NodeIter::Packed(ListpackIter::between(pack, listpack::HEADER, end))
 }
 
 /// Removes up to `most` elements equal to `text`, from the tail or the head.

@@ -17,8 +17,8 @@ fn text(prng: &mut Prng) -> Vec<u8> {
 fn check(list: &List, model: &VecDeque<Vec<u8>>) {
     assert_eq!(list.len(), model.len());
     assert_eq!(list.is_empty(), model.is_empty());
-    assert!(list.iter().map(Elem::to_vec).eq(model.iter().cloned()));
-    assert!(list.iter().rev().map(Elem::to_vec).eq(model.iter().rev().cloned()));
+    assert!(list.iter().map(ListElem::to_vec).eq(model.iter().cloned()));
+    assert!(list.iter().rev().map(ListElem::to_vec).eq(model.iter().rev().cloned()));
     // The codecs' view, and back.
     let mut again = List::new();
     let mut count = 0;
@@ -26,13 +26,13 @@ fn check(list: &List, model: &VecDeque<Vec<u8>>) {
         count += 1;
         let node = match node {
             ListNode::Plain(text) => ListNodeOwned::Plain(text.to_vec()),
-            ListNode::Packed(bytes) => {
-                ListNodeOwned::Packed(Listpack::from_bytes(bytes.to_vec()).unwrap())
+            ListNode::Packed(pack) => {
+                ListNodeOwned::Packed(Listpack::from_bytes(pack.as_bytes().to_vec()).unwrap())
             }
         };
         again.push_node(node, &Limits::default());
     }
-    assert!(again.iter().map(Elem::to_vec).eq(model.iter().cloned()));
+    assert!(again.iter().map(ListElem::to_vec).eq(model.iter().cloned()));
     if list.encoding() == "listpack" {
         assert!(count <= 1);
     }
@@ -109,12 +109,12 @@ fn step(list: &mut List, model: &mut VecDeque<Vec<u8>>, prng: &mut Prng, limits:
             assert_eq!(list.remove(count, &wanted), remove(model, count, &wanted));
         }
         12 => {
-            assert_eq!(list.get(index).map(Elem::to_vec), position.map(|p| model[p].clone()));
+            assert_eq!(list.get(index).map(ListElem::to_vec), position.map(|p| model[p].clone()));
             let (start, n) = (prng.below(len as u64 + 2) as usize, prng.below(50) as usize);
             let expected = model.iter().skip(start).take(n).cloned();
-            assert!(list.range(start, n).map(Elem::to_vec).eq(expected));
+            assert!(list.range(start, n).map(ListElem::to_vec).eq(expected));
             let expected = model.iter().rev().skip(start).take(n).cloned();
-            assert!(list.range_rev(start, n).map(Elem::to_vec).eq(expected));
+            assert!(list.range_rev(start, n).map(ListElem::to_vec).eq(expected));
         }
         13 if prng.chance(90) => {}
         13 => {
@@ -143,6 +143,14 @@ fn behaves_as_a_deque() {
         Limits { list_max_listpack_size: 0, ..base },
         Limits { list_max_listpack_size: 20, quicklist_packed_threshold: 150, ..base },
         Limits { quicklist_packed_threshold: 30, ..base },
+        Limits { list_max_listpack_size: 4, list_compress_depth: 1, ..base },
+        Limits { list_max_listpack_size: -1, list_compress_depth: 1, ..base },
+        Limits {
+            list_max_listpack_size: 6,
+            list_compress_depth: 3,
+            quicklist_packed_threshold: 250,
+            ..base
+        },
     ];
     for (i, limits) in cases.iter().enumerate() {
         let mut prng = Prng::new(100 + i as u64);
@@ -235,7 +243,10 @@ fn big_elements_get_nodes_of_their_own() {
     let plain = list.nodes().filter(|node| matches!(node, ListNode::Plain(_))).count();
     assert_eq!(plain, 2);
     assert_eq!(list.len(), 1001);
-    assert!(list.get(500).unwrap().eq_bytes(&big) && list.get(700).unwrap().eq_bytes(&big));
+    assert!(
+        list.get(500).unwrap().elem().eq_bytes(&big)
+            && list.get(700).unwrap().elem().eq_bytes(&big)
+    );
     assert!(list.set(700, b"small", &limits));
     assert_eq!(list.remove(0, &big), 1);
     assert!(list.nodes().all(|node| matches!(node, ListNode::Packed(_))));
@@ -261,4 +272,57 @@ fn loading_gives_the_encoding_that_redis_gives() {
     let mut list = List::new();
     list.push_node(ListNodeOwned::Plain(vec![b'x'; 5]), &limits);
     assert_eq!((list.encoding(), list.len()), ("quicklist", 1));
+}
+
+/// A job of about 1 KB that differs from others in its ID alone.
+fn job(prng: &mut Prng) -> Vec<u8> {
+    let mut fixed = Prng::new(1);
+    let common: String = (0..60).map(|_| format!("{:016x}", fixed.next_u64())).collect();
+    format!("{:016x}{common}", prng.next_u64()).into_bytes()
+}
+
+/// The numbers of the nodes that are not compressed, and the number of all.
+fn uncompressed(list: &List) -> (Vec<usize>, usize) {
+    let Repr::Quick(quick) = &list.0 else { panic!("the list is short") };
+    let count = quick.nodes.len();
+    ((0..count).filter(|&n| !quick.nodes[n].is_compressed()).collect(), count)
+}
+
+#[test]
+fn a_queue_is_compressed_between_its_ends() {
+    let limits = Limits { list_compress_depth: 2, ..Limits::default() };
+    for push in [List::push_front, List::push_back] {
+        let (mut list, mut prng) = (List::new(), Prng::new(2));
+        (0..5000).for_each(|_| push(&mut list, &job(&mut prng), &limits));
+        // Without a dictionary, each node of eight jobs would hold one in full.
+        assert!(list.mem_usage() / list.len() < 70, "{}", list.mem_usage() / list.len());
+        let before = (list.clone(), list.iter().map(ListElem::to_vec).collect::<Vec<_>>());
+        let pivot = list.get(2000).unwrap().to_vec();
+        assert!(list.insert(&pivot, true, &job(&mut prng), &limits));
+        assert!(list.set(3000, &job(&mut prng), &limits));
+        assert_eq!(list.remove(1, &pivot), 1);
+        (0..100).for_each(|_| drop(list.pop_back()));
+        let (plain, count) = uncompressed(&list);
+        assert_eq!(plain, [0, 1, 2, count - 2, count - 1]);
+        assert!(before.0.iter().map(ListElem::to_vec).eq(before.1));
+    }
+}
+
+#[test]
+fn loaded_nodes_are_compressed_and_outlive_the_setting() {
+    let (mut plain, mut prng) = (List::new(), Prng::new(3));
+    (0..500).for_each(|_| plain.push_back(&job(&mut prng), &Limits::default()));
+    let (mut list, limits) = (List::new(), Limits { list_compress_depth: 1, ..Limits::default() });
+    for node in plain.nodes() {
+        let ListNode::Packed(pack) = node else { panic!("no job is large") };
+        list.push_node(ListNodeOwned::Packed(pack.into_owned()), &limits);
+    }
+    assert_eq!(uncompressed(&list).0, [0, 1, list.node_count() - 1]);
+    for list in [&mut list, &mut plain] {
+        list.push_front(b"without compression", &Limits::default());
+    }
+    while let Some(job) = plain.pop_back() {
+        assert_eq!(list.pop_back(), Some(job));
+    }
+    assert!(list.is_empty());
 }

@@ -431,6 +431,21 @@ impl<E: TableEntry> Chain<E> {
         }
     }
 
+    /// Moves children to other allocations.
+    pub(super) unsafe fn defrag(self, defrag: &mut Defrag<'_>) {
+        let mut parent = self.first;
+        // SAFETY: all pieces are live and ours. A child comes from `allocate` with this layout, and only its parent
+        // points to it.
+        unsafe {
+            while let Some(mut child) = parent.child() {
+                let words = ptr::NonNull::new_unchecked(child.words);
+                child.words = defrag.block(words, Piece::<E>::layout(child.half)).as_ptr();
+                parent.set_child(Some(child));
+                parent = child;
+            }
+        }
+    }
+
     /// Number of entries.
     pub(super) unsafe fn count(self) -> usize {
         let mut count = 0;

@@ -1,4 +1,4 @@
-//! The memory of a table's buckets: segments that are never moved, and the hint for prefetching.
+//! The memory of a table's buckets: segments that growth never moves, and the hint for prefetching.
 
 use super::bucket::BUCKET;
 use super::*;
@@ -99,6 +99,25 @@ impl Segments {
         if buckets == 0 {
             self.bases = Vec::new();
         }
+    }
+
+    /// Moves the segments, and their directory, to other allocations.
+    pub(super) fn defrag(&mut self, defrag: &mut Defrag<'_>) {
+        // Later segments are too large for a slab.
+        for (segment, base) in self.bases.iter_mut().enumerate().take(8 * PARTS) {
+            let shift = segment_span(segment).0 * BUCKET;
+            // SAFETY: undoing the shift of `cover` gives the segment's allocation. Buckets are only found through
+            // `bases`; the hint is never dereferenced.
+            let moved = unsafe {
+                let memory = ptr::NonNull::new_unchecked(base.wrapping_add(shift));
+                defrag.block(memory, segment_layout(segment))
+            };
+            *base = moved.as_ptr().wrapping_sub(shift);
+            if let Some(hint) = &self.hint {
+                hint.bases[segment].store(*base, Ordering::Relaxed);
+            }
+        }
+        defrag.vec(&mut self.bases);
     }
 
     /// Tells the hint the table's present size.

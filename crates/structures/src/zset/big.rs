@@ -10,6 +10,7 @@
 //! not below the last one that was handed out. A member that changes is named, once, and skipped by
 //! the walk wherever it goes; its pair is copied out if it had not had its turn.
 
+use crate::defrag::{Defrag, DefragCursor};
 use crate::hash::hash_bytes;
 use crate::items::{MemberRef, ScoredMember};
 use crate::parts::{Account, COST_MIN, PartsHead};
@@ -169,6 +170,26 @@ impl Big {
             watch.before_change(hash, text, Some(score), None);
         }
         self.table.remove(hash, text).expect("a member of the tree is in the table")
+    }
+
+    /// First the table's buckets, then the tree leaf by leaf, with the members. True at the end.
+    pub(super) fn defrag(&mut self, cursor: &mut DefragCursor, defrag: &mut Defrag<'_>) -> bool {
+        let Big { tree, table, .. } = self;
+        if !table.defrag(cursor, defrag, |_, _| {}) {
+            return false;
+        }
+        while cursor.index < tree.len() && !defrag.is_spent() {
+            cursor.index += tree.defrag_leaf(cursor.index, defrag, &mut |item, defrag| {
+                // SAFETY: a member in the tree is in the table, and its text is not used after the lookup. The tree
+                // replaces each of its copies of the pointer with the one that is returned.
+                let text = unsafe { item.text() };
+                let member = table.get_mut(hash_bytes(text), text);
+                let member = member.expect("a member of the tree is in the table");
+                member.defrag(defrag);
+                member.as_ref()
+            });
+        }
+        cursor.index >= tree.len()
     }
 
     pub(super) fn range(&self, start: usize, len: usize) -> BigIter<'_> {

@@ -55,9 +55,7 @@ fn twin_list(list: &List, limits: &Limits) -> List {
     for node in list.nodes() {
         let node = match node {
             ListNode::Plain(bytes) => ListNodeOwned::Plain(bytes.to_vec()),
-            ListNode::Packed(bytes) => ListNodeOwned::Packed(
-                Listpack::from_bytes(bytes.to_vec()).expect("a list's own listpack is sound"),
-            ),
+            ListNode::Packed(pack) => ListNodeOwned::Packed(pack.into_owned()),
         };
         twin.push_node(node, limits);
     }

@@ -5,7 +5,7 @@ use crate::family::common::*;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use keyspace::EventClass;
 use resp::Args;
-use structures::{Elem, List};
+use structures::{List, ListElem};
 
 /// LLEN key
 pub const LLEN: Command<DataFn> = Command::new(
@@ -34,7 +34,10 @@ pub const LINDEX: Command<DataFn> = Command::new(
 fn lindex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     // A missing key answers before a bad index does.
     match ctx.keys.list(args.at(1))? {
-        Some(list) => bulk_elem_or_null(ctx.reply, list.get(int(args.at(2))?)),
+        Some(list) => {
+            let element = list.get(int(args.at(2))?);
+            bulk_elem_or_null(ctx.reply, element.as_ref().map(ListElem::elem));
+        }
         None => ctx.reply.null(),
     }
     Ok(Effect::None)
@@ -109,7 +112,7 @@ impl Search {
             Some(count) => count as usize,
         };
         let before = usize::try_from(self.rank - 1).unwrap_or(usize::MAX);
-        let matches = |(_, element): &(usize, Elem<'_>)| element.eq_bytes(text);
+        let matches = |(_, element): &(usize, ListElem<'_>)| element.elem().eq_bytes(text);
         let last = list.len().wrapping_sub(1);
         if self.from_tail {
             let found = list.iter().rev().enumerate().take(most).filter(matches);

@@ -8,6 +8,7 @@ use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at, keynum,
 };
 use resp::Args;
+use structures::ListElem;
 
 /// LPOP key [count]
 pub const LPOP: Command<DataFn> = Command::new(
@@ -62,7 +63,7 @@ pub(super) fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: End) -> Result<boo
         End::Left => (0, 0),
         End::Right => (-1, list.len().saturating_sub(1)),
     };
-    bulk_elem_or_null(ctx.reply, list.get(index));
+    bulk_elem_or_null(ctx.reply, list.get(index).as_ref().map(ListElem::elem));
     list.delete_range(position, 1);
     popped(ctx, key, end, 1);
     Ok(true)
@@ -81,11 +82,11 @@ pub(super) fn pop_many(
     ctx.reply.array(count);
     match end {
         End::Left => {
-            list.range(0, count).for_each(|element| bulk_elem(ctx.reply, element));
+            list.range(0, count).for_each(|element| bulk_elem(ctx.reply, element.elem()));
             list.delete_range(0, count);
         }
         End::Right => {
-            list.range_rev(0, count).for_each(|element| bulk_elem(ctx.reply, element));
+            list.range_rev(0, count).for_each(|element| bulk_elem(ctx.reply, element.elem()));
             list.delete_range(list.len() - count, count);
         }
     }

@@ -26,7 +26,7 @@ fn lrange(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::None);
     };
     ctx.reply.array(len);
-    list.range(start, len).for_each(|element| bulk_elem(ctx.reply, element));
+    list.range(start, len).for_each(|element| bulk_elem(ctx.reply, element.elem()));
     Ok(Effect::None)
 }
 

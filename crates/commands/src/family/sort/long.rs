@@ -40,15 +40,25 @@ pub(super) struct Elements {
 impl<'a> FromIterator<Elem<'a>> for Elements {
     fn from_iter<T: IntoIterator<Item = Elem<'a>>>(elements: T) -> Elements {
         let mut all = Elements::default();
-        for element in elements {
-            element.push_to(&mut all.bytes);
-            all.ends.push(all.bytes.len());
-        }
+        elements.into_iter().for_each(|element| all.push(element));
+        all
+    }
+}
+
+impl<'a> FromIterator<structures::ListElem<'a>> for Elements {
+    fn from_iter<T: IntoIterator<Item = structures::ListElem<'a>>>(elements: T) -> Elements {
+        let mut all = Elements::default();
+        elements.into_iter().for_each(|element| all.push(element.elem()));
         all
     }
 }
 
 impl Elements {
+    fn push(&mut self, element: Elem<'_>) {
+        element.push_to(&mut self.bytes);
+        self.ends.push(self.bytes.len());
+    }
+
     pub fn len(&self) -> usize {
         self.ends.len()
     }

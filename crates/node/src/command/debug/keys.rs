@@ -106,13 +106,15 @@ fn list_facts(list: &List, config: &config::Config) -> String {
     for node in list.nodes() {
         nodes += 1;
         bytes += match node {
-            ListNode::Plain(text) | ListNode::Packed(text) => text.len(),
+            ListNode::Plain(text) => text.len(),
+            ListNode::Packed(pack) => pack.byte_len(),
         };
     }
     let average = list.len() as f64 / nodes.max(1) as f64;
     format!(
-        " ql_nodes:{nodes} ql_avg_node:{average:.2} ql_listpack_max:{} ql_compressed:0 ql_uncompressed_size:{bytes}",
-        config.list_max_listpack_size
+        " ql_nodes:{nodes} ql_avg_node:{average:.2} ql_listpack_max:{} ql_compressed:{} ql_uncompressed_size:{bytes}",
+        config.list_max_listpack_size,
+        u8::from(config.list_compress_depth > 0)
     )
 }
 
@@ -132,7 +134,7 @@ fn listpack_of(entry: &Entry) -> Option<Vec<u8>> {
             _ => None,
         },
         ValueRef::List(list) if list.encoding() == "listpack" => match list.nodes().next() {
-            Some(ListNode::Packed(bytes)) => Some(bytes.to_vec()),
+            Some(ListNode::Packed(pack)) => Some(pack.as_bytes().to_vec()),
             _ => None,
         },
         ValueRef::List(_) | ValueRef::Str(_) => None,
@@ -173,10 +175,10 @@ fn nodes_text(list: &List, full: bool) -> Vec<String> {
             format!("node {number}: plain, {} bytes: {}", text.len(), resp::quote(text))
         }
         ListNode::Plain(text) => format!("node {number}: plain, {} bytes", text.len()),
-        ListNode::Packed(bytes) if full => {
-            format!("node {number}: packed, {}", elements_text(bytes.to_vec()))
+        ListNode::Packed(pack) if full => {
+            format!("node {number}: packed, {}", elements_text(pack.as_bytes().to_vec()))
         }
-        ListNode::Packed(bytes) => format!("node {number}: packed, {} bytes", bytes.len()),
+        ListNode::Packed(pack) => format!("node {number}: packed, {} bytes", pack.byte_len()),
     };
     let head = format!("{} elements", list.len());
     std::iter::once(head).chain(list.nodes().enumerate().map(node_text)).collect()

@@ -195,8 +195,13 @@ impl AofControl {
     /// Redis ends the process at the first write that fails, unless `replica-ignore-disk-write-errors`
     /// (7.0 `server.c:processCommand`). Who has a full disk would lose the copy in memory, too.
     fn bound_replica(&self, node: &Node) {
-        let max = node.settings().config.replica_aof_memory_max;
-        if max == 0 || !node.is_replica() || node.log().file_pending_bytes() as u64 <= max {
+        let pending = if node.is_replica() { node.log().file_pending_bytes() as u64 } else { 0 };
+        let allowed = node.allowance(node::Buffer::Replica, pending);
+        let max = match node.settings().config.replica_aof_memory_max {
+            0 => allowed,
+            configured => configured.min(allowed),
+        };
+        if pending <= max {
             return;
         }
         // Nobody is promoted while a stripe is held: the writes of a master are never dropped.

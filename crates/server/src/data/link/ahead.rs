@@ -2,13 +2,12 @@
 //! caught up. What is not read here piles up at the master, which ends the link at its limit; and the next full
 //! synchronization would fare no better.
 //!
-//! As much as a master would keep for a replica waits in memory, the rest in files: up to `replica-sync-spill-max`,
-//! and half of the free disk at most. Beyond that nothing is read.
+//! As much as a master would keep for a replica waits in memory, but at most a share of `maxmemory`; the rest in
+//! files: up to `replica-sync-spill-max`, and half of the free disk at most. Beyond that nothing is read.
 
 use super::{Connection, LinkDriver, READ_TURN};
 use crate::data::spill::Spill;
 use crate::log::{NOTICE, WARNING};
-use config::Config;
 use node::{Node, Worker};
 use os::sys;
 use replication::ReplicaInput;
@@ -33,13 +32,19 @@ struct Limits {
 }
 
 impl Limits {
-    /// As the configuration has them.
-    fn of(config: &Config) -> Limits {
-        let memory = match config.client_output_buffer_limit.replica.hard_bytes {
+    /// As the configuration and the free memory allow, while `held` bytes wait in memory.
+    fn of(node: &Node, held: u64) -> Limits {
+        let settings = node.settings();
+        let files = settings.config.replica_sync_spill_max;
+        let configured = match settings.config.client_output_buffer_limit.replica.hard_bytes {
             0 => u64::MAX,
             bytes => bytes,
         };
-        Limits { memory, files: config.replica_sync_spill_max }
+        let share = if files > 0 { settings.memory.share() } else { u64::MAX };
+        Limits {
+            memory: configured.min(share).min(node.allowance(node::Buffer::Elastic, held)),
+            files,
+        }
     }
 }
 
@@ -143,16 +148,11 @@ impl Ahead {
 
 impl Connection {
     /// Reads on behind what waits, for one turn. False if there is no room for more.
-    pub(super) fn read_ahead(
-        &mut self,
-        buffer: &mut [u8],
-        worker: &Worker,
-        config: &Config,
-    ) -> bool {
+    pub(super) fn read_ahead(&mut self, buffer: &mut [u8], worker: &Worker, node: &Node) -> bool {
         let Some(mut ahead) = self.ahead.take() else { return true };
         let (mut total, mut has_room) = (0, true);
         while self.readable && total < AHEAD_TURN && has_room {
-            has_room = ahead.make_room(Limits::of(config), worker.now.mono());
+            has_room = ahead.make_room(Limits::of(node, ahead.memory_bytes), worker.now.mono());
             if has_room {
                 // What has come is applied before anybody hears of an end.
                 let bytes = self.read(buffer, worker).unwrap_or_default();
@@ -176,7 +176,7 @@ impl LinkDriver {
         let Some(connection) = self.connection.as_mut().filter(|c| c.ahead.is_some()) else {
             return;
         };
-        connection.read_ahead(&mut self.buffer, &self.worker, &node.settings().config);
+        connection.read_ahead(&mut self.buffer, &self.worker, node);
         let (link, waiting) = (connection.link, connection.waiting_bytes());
         let input = ReplicaInput::ReadAhead { link, waiting };
         node.repl().link().handle_input(self.worker.now.mono(), input);

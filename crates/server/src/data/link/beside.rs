@@ -136,8 +136,7 @@ impl LinkDriver {
             beside.connection.output.push(b'\n');
             beside.connection.flush();
         }
-        let config = &node.settings().config;
-        beside.is_full = !beside.connection.read_ahead(&mut self.buffer, &self.worker, config);
+        beside.is_full = !beside.connection.read_ahead(&mut self.buffer, &self.worker, node);
     }
 
     fn drop_beside(&mut self) {

@@ -116,7 +116,7 @@ impl LinkDriver {
         let beside = match node.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.
             _ if kept => None,
-            ReplDisklessLoad::Swapdb => Some(true),
+            ReplDisklessLoad::Swapdb if node.has_memory_for_second_copy() => Some(true),
             ReplDisklessLoad::OnEmptyDb if node.keyspace().key_count() == 0 => Some(false),
             _ if has_disk_failed && !may_have_data(node) => Some(false),
             _ => None,
@@ -480,9 +480,10 @@ fn replace_data(
     node: &Node,
     load: impl FnOnce(&Node) -> Result<LoadReport, String>,
 ) -> Result<LoadedData, String> {
+    let lazily = node.settings().config.replica_lazy_flush && node.has_memory_for_second_copy();
     let old = load::take_all(node);
     node.end_all_waits();
-    match node.settings().config.replica_lazy_flush {
+    match lazily {
         true => node.free(Vec::new(), old),
         // First, so that old and new data are never in memory together. Clients are answered meanwhile.
         false => crate::data::cron::free_tables(old),

@@ -71,10 +71,11 @@ impl<'a> Aside<'a> {
         self.waiting.pop_front()
     }
 
-    /// More is held than `snapshot-memory-max`.
+    /// More is held than `snapshot-memory-max`, or than the process's hard limit leaves.
     pub fn is_over_limit(&self) -> bool {
-        let max = self.node.settings().config.snapshot_memory_max;
-        max > 0 && self.node.keyspace().snapshot_held() > max
+        let (max, held) =
+            (self.node.settings().config.snapshot_memory_max, self.node.keyspace().snapshot_held());
+        (max > 0 && held > max) || held > self.node.allowance(node::Buffer::Elastic, held)
     }
 
     /// Takes away what writers left in all stripes, and keeps within the limit as far as that is up to what waits.

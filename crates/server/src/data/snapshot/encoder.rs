@@ -33,10 +33,12 @@ pub fn for_rdb(config: &Config) -> PassEncoder {
     use MaxmemoryPolicy::*;
     DECAY_MINUTES.store(config.lfu_decay_time, Relaxed);
     match (config.rdbcompression, config.maxmemory_policy) {
-        (true, AllkeysLru | VolatileLru) => encoder::<true, IDLE_TIME>(),
+        (true, AllkeysLru | VolatileLru | AllkeysLrm | VolatileLrm) => encoder::<true, IDLE_TIME>(),
         (true, AllkeysLfu | VolatileLfu) => encoder::<true, FREQUENCY>(),
         (true, _) => encoder::<true, NOTHING>(),
-        (false, AllkeysLru | VolatileLru) => encoder::<false, IDLE_TIME>(),
+        (false, AllkeysLru | VolatileLru | AllkeysLrm | VolatileLrm) => {
+            encoder::<false, IDLE_TIME>()
+        }
         (false, AllkeysLfu | VolatileLfu) => encoder::<false, FREQUENCY>(),
         (false, _) => encoder::<false, NOTHING>(),
     }

@@ -379,6 +379,9 @@ fn run_batches(
             }
             if ahead.batch.is_empty() {
                 alive = !is_too_long(node, worker, conn, rest);
+                if alive && !node.has_memory_for(rest.len()) {
+                    refuse_large_request(node, conn, reply);
+                }
                 break;
             }
             if ahead.prepared.len() > 1 {
@@ -547,14 +550,20 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
 fn is_too_long(node: &Node, worker: &Worker, conn: &Conn, bytes: &[u8]) -> bool {
     let too_long = bytes.len() as u64 > worker.settings.config.client_query_buffer_limit;
     if too_long {
-        node.stats().count_over_query_limit();
-        let id = conn.session.id();
-        crate::log::write(
-            crate::log::WARNING,
-            &format!("Closing client that reached max query buffer length: id={id}"),
-        );
+        node.note_over_query_limit(&conn.session.info);
     }
     too_long
+}
+
+/// Ends a connection whose request would get the process killed if it were read to its end and run.
+#[cold]
+fn refuse_large_request(node: &Node, conn: &mut Conn, reply: &mut Reply) {
+    const ERROR: &str = "OOM The request is too large for the memory that is left.";
+    node.stats().count_error(ERROR);
+    let text = format!("Closing client id={}: {ERROR}", conn.session.id());
+    crate::log::write(crate::log::WARNING, &text);
+    reply.error(ERROR);
+    conn.closing = true;
 }
 
 const HTTP_WARNING: &str = "Possible SECURITY ATTACK detected. It looks like somebody is sending POST or Host: commands to Redis. This is likely due to an attacker attempting to use Cross Protocol Scripting to compromise your Redis instance. Connection aborted.";

@@ -1,0 +1,277 @@
+//! Memory outside the keyspace, and the limit at which the kernel would kill the process.
+//!
+//! Two rules make data the last thing to give way:
+//!
+//! 1. Under `maxmemory`, no buffer or cache displaces keys by more than its [share](MemoryBudget::share). Beyond that it shrinks, spills,
+//!    or is not counted.
+//! 2. Near the hard limit, buffers give way in the order of [`Buffer`]. Writes are refused last, when only the reserve is left.
+//!
+//! The second rule looks at the memory that is free at the moment, so nothing is refused that would have fitted.
+
+mod backlog;
+mod defrag;
+mod recency;
+
+pub use defrag::DefragStats;
+pub use recency::ReadNotes;
+
+use crate::{Node, Settings, lock};
+use config::Config;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+
+/// Requests and replies below this size are never refused for their size.
+const LARGE_BYTES: usize = 256 << 10;
+
+/// [`Node::free_memory`] without a hard limit.
+const UNLIMITED: i64 = i64::MAX / 4;
+
+/// The memory that the process may have. The default is an unknown amount.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryLimit {
+    /// The cgroup's limit, if it is below the machine's memory.
+    pub container: Option<u64>,
+    /// The machine's memory.
+    pub physical: u64,
+    /// The machine's swap space.
+    pub swap: u64,
+}
+
+impl MemoryLimit {
+    /// What a percentage in `maxmemory` refers to.
+    pub fn total(&self) -> u64 {
+        self.container.unwrap_or(self.physical)
+    }
+}
+
+/// The limits that follow from the configuration and the [`MemoryLimit`], in bytes; 0 = none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryBudget {
+    /// Where the process would be killed. Outside a container it is watched only if `maxmemory` is set.
+    pub hard: u64,
+    /// `maxmemory`, lowered if it is too close to the hard limit.
+    pub data: u64,
+    /// The hard limit is a container's.
+    pub is_container: bool,
+    /// `tracking-table-max-keys`; its default is lowered to fit a share.
+    pub tracking_keys: u64,
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(config: &Config, limit: MemoryLimit) -> MemoryBudget {
+        const DEFAULT_TRACKING_KEYS: u64 = 1_000_000;
+        const TRACKED_KEY_BYTES: u64 = 128;
+        let maxmemory = config.maxmemory.bytes;
+        let machine = if maxmemory > 0 { limit.physical + limit.swap } else { 0 };
+        let mut budget = MemoryBudget {
+            hard: limit.container.unwrap_or(machine),
+            data: maxmemory,
+            is_container: limit.container.is_some(),
+            tracking_keys: config.tracking_table_max_keys,
+        };
+        if budget.hard > 0 {
+            let most = budget.hard.saturating_sub(3 * budget.reserve()).max(budget.hard / 2);
+            budget.data = maxmemory.min(most);
+        }
+        if budget.tracking_keys == DEFAULT_TRACKING_KEYS {
+            budget.tracking_keys = DEFAULT_TRACKING_KEYS.min(budget.share() / TRACKED_KEY_BYTES);
+        }
+        budget
+    }
+
+    /// What stays free below the hard limit, for the kernel and for what is allocated between two checks.
+    pub fn reserve(&self) -> u64 {
+        self.hard / 32 + (4 << 20).min(self.hard / 8)
+    }
+
+    /// How much of `maxmemory` one kind of buffer may take from the data: a tenth, and at least 1 MiB.
+    pub fn share(&self) -> u64 {
+        if self.data == 0 { u64::MAX } else { (self.data / 10).max(1 << 20) }
+    }
+
+    /// Whether there is any limit.
+    #[inline]
+    pub fn is_limited(&self) -> bool {
+        self.hard | self.data != 0
+    }
+}
+
+/// What gives way near the hard limit, in this order.
+#[derive(Clone, Copy, Debug)]
+pub enum Buffer {
+    /// It can shrink or spill to disk, which harms nobody.
+    Elastic,
+    /// It is kept for another node, or for a replica's AOF, which has to start over without it.
+    Replica,
+    /// It belongs to clients, which are disconnected.
+    Clients,
+}
+
+/// The state of this module.
+pub(crate) struct Memory {
+    limit: Mutex<MemoryLimit>,
+    /// Resident bytes beyond those in use, at the last measurement.
+    overhead: AtomicU64,
+    /// The last result of [`Node::free_memory`].
+    free: AtomicI64,
+    /// The replicas' output limit is below the configured one.
+    limits_replicas: AtomicBool,
+    backlog: backlog::Fitted,
+    pub(crate) defrag: DefragStats,
+}
+
+impl Default for Memory {
+    fn default() -> Memory {
+        Memory {
+            limit: Mutex::default(),
+            overhead: AtomicU64::new(0),
+            free: AtomicI64::new(UNLIMITED),
+            limits_replicas: AtomicBool::new(false),
+            backlog: backlog::Fitted::default(),
+            defrag: DefragStats::default(),
+        }
+    }
+}
+
+impl Memory {
+    pub(crate) fn limit(&self) -> MemoryLimit {
+        *lock(&self.limit)
+    }
+
+    /// [`Node::free_memory`] as of its last call.
+    #[inline]
+    pub(crate) fn last_free(&self) -> i64 {
+        self.free.load(Relaxed)
+    }
+
+    /// How much a script may allocate. Its result is copied once more. Scripts that acknowledge jobs, and so free
+    /// memory, must run even when none is left.
+    pub(crate) fn script_growth_max(&self, budget: &MemoryBudget) -> usize {
+        (self.last_free() / 2).max(budget.reserve() as i64 / 2) as usize
+    }
+
+    /// The longest reply to a read. Its buffer is copied as it grows.
+    #[inline]
+    pub(crate) fn reply_max(&self) -> u64 {
+        (self.last_free() / 2).max(LARGE_BYTES as i64) as u64
+    }
+}
+
+impl Node {
+    /// Tells the node how much memory the process may have, at the start and when that changes.
+    pub fn set_memory_limit(&self, limit: MemoryLimit) {
+        if std::mem::replace(&mut *lock(&self.memory.limit), limit) != limit {
+            self.publish_settings();
+            self.free_memory();
+        }
+    }
+
+    /// What an operator should know about `maxmemory` and the container's limit.
+    pub fn memory_warning(&self) -> Option<String> {
+        let Settings { config, memory, .. } = &**self.settings.load();
+        let (limit, data) = (memory.hard >> 20, memory.data >> 20);
+        if config.maxmemory.bytes == 0 && memory.is_container {
+            return Some(format!(
+                "The memory limit of this container is {limit} MB, but maxmemory is not set. Near the limit, writes are refused and no key is evicted. Set maxmemory, for example to 75%."
+            ));
+        }
+        (memory.data < config.maxmemory.bytes).then(|| {
+            format!(
+                "maxmemory is too high for the {limit} MB that this process may have, and is applied as {data} MB. Set it to 75% or less."
+            )
+        })
+    }
+
+    /// Takes a measurement of the resident memory that the kernel cannot reclaim.
+    pub fn note_resident(&self, bytes: u64) {
+        self.memory.overhead.store(bytes.saturating_sub(self.host.used_memory()), Relaxed);
+    }
+
+    /// Bytes up to the hard limit, less the reserve. Writes are refused while it is negative.
+    pub fn free_memory(&self) -> i64 {
+        let budget = self.settings.load().memory;
+        let taken =
+            || budget.reserve() + self.host.used_memory() + self.memory.overhead.load(Relaxed);
+        let free = if budget.hard == 0 { UNLIMITED } else { budget.hard as i64 - taken() as i64 };
+        self.memory.free.store(free, Relaxed);
+        free
+    }
+
+    /// The most that a buffer may hold now without the process being killed, given the bytes that it has.
+    pub fn allowance(&self, buffer: Buffer, held: u64) -> u64 {
+        let reserve = self.settings.load().memory.reserve();
+        let (margin, least) = match buffer {
+            Buffer::Elastic => (2 * reserve, 1 << 20),
+            Buffer::Replica => (reserve, reserve),
+            Buffer::Clients => (reserve / 2, reserve),
+        };
+        held.saturating_add_signed(self.memory.last_free() - margin as i64).max(least)
+    }
+
+    /// Whether there is memory to run a request that has `bytes` in its buffer: a write is copied to the keyspace and to the log.
+    #[inline]
+    pub fn has_memory_for(&self, bytes: usize) -> bool {
+        bytes < LARGE_BYTES || 2 * bytes as i64 <= self.free_memory()
+    }
+
+    /// Whether a full sync may load the master's data before it frees this node's.
+    pub fn has_memory_for_second_copy(&self) -> bool {
+        self.host.used_memory() as i64 <= self.free_memory()
+    }
+
+    /// Whether a write or transaction of this size can be stored, if need be after evicting all else.
+    #[inline]
+    pub(crate) fn can_store(&self, budget: &MemoryBudget, bytes: usize) -> bool {
+        bytes < LARGE_BYTES
+            || ((budget.data == 0 || bytes as u64 <= budget.data) && self.has_memory_for(bytes))
+    }
+
+    /// Fits the backlog and the replicas' output limit to the free memory. Call it often, without stripes.
+    pub fn fit_buffers(&self) {
+        let settings = self.settings.load_full();
+        self.free_memory();
+        self.fit_backlog(&settings);
+        let configured = settings.config.client_output_buffer_limit.replica.hard_bytes;
+        let allowed = self.allowance(Buffer::Replica, self.log.stats().histlen);
+        let is_lower = allowed < if configured == 0 { settings.memory.hard } else { configured };
+        // CONFIG SET stores its options under this lock, and they must not be replaced with older ones.
+        if (is_lower || self.memory.limits_replicas.load(Relaxed))
+            && let Ok(_config) = self.config_lock.try_lock()
+        {
+            let mut options = crate::master_options(&self.settings.load().config);
+            if is_lower {
+                options.output_limit.hard_bytes = allowed;
+            }
+            self.repl.master().set_options(self.host.now().mono(), options);
+            self.memory.limits_replicas.store(is_lower, Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::Maxmemory;
+
+    const MB: u64 = 1 << 20;
+
+    fn budget(maxmemory: u64, container: Option<u64>) -> MemoryBudget {
+        let config = Config { maxmemory: Maxmemory::bytes(maxmemory), ..Config::default() };
+        MemoryBudget::new(&config, MemoryLimit { container, physical: 4096 * MB, swap: 1024 * MB })
+    }
+
+    #[test]
+    fn without_maxmemory_and_container_nothing_is_limited() {
+        let budget = budget(0, None);
+        assert!(!budget.is_limited());
+        assert_eq!((budget.share(), budget.tracking_keys), (u64::MAX, 1_000_000));
+    }
+
+    #[test]
+    fn maxmemory_is_lowered_only_near_the_hard_limit() {
+        assert_eq!(budget(192 * MB, Some(256 * MB)).data, 192 * MB);
+        assert_eq!(budget(1024 * MB, Some(256 * MB)).data, 220 * MB);
+        assert_eq!(budget(4096 * MB, None).data, 4096 * MB);
+        assert_eq!(budget(0, Some(256 * MB)).data, 0);
+    }
+}

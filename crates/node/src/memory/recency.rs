@@ -1,0 +1,60 @@
+//! Tells replicas which keys are read, so that a promoted one keeps the hot keys.
+//!
+//! The keyspace's notes travel in the replication stream as the argument of a PING, which Redis and older versions
+//! ignore. Like a Pub/Sub message it stays out of the AOF.
+
+use crate::Node;
+use config::MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
+use resp::Args;
+
+const PREFIX: &[u8] = b"redoubt-reads-1 ";
+/// The most bytes per period.
+const BYTES_MAX: u64 = 512 << 10;
+/// Without writes, notes take this many periods (a minute) to fill the backlog.
+const PERIODS_PER_BACKLOG: u64 = 120;
+
+/// The master's side.
+#[derive(Default)]
+pub struct ReadNotes {
+    /// The stream offset after the last call.
+    offset: u64,
+}
+
+impl ReadNotes {
+    /// Sends the notes since the last call. Call it twice a second, without stripes.
+    pub fn send(&mut self, node: &Node) {
+        let settings = node.settings.load_full();
+        let policy = settings.config.maxmemory_policy;
+        let is_wanted = settings.memory.data > 0
+            && matches!(policy, AllkeysLru | VolatileLru | AllkeysLfu | VolatileLfu)
+            && !node.is_replica()
+            && node.repl.streaming() != 0;
+        let budget = is_wanted.then(|| {
+            // The faster keys are written, the sooner they are evicted, and the fresher the notes have to be.
+            let log = node.log.stats();
+            let by_writes = log.offset.saturating_sub(self.offset) / 10;
+            by_writes.max(log.size / PERIODS_PER_BACKLOG).min(BYTES_MAX)
+        });
+        let notes = node.keyspace.take_read_notes(budget.unwrap_or(0) as usize);
+        if is_wanted && !notes.is_empty() && !node.paused(node.now().unix(), true) {
+            let mut ping = Vec::new();
+            resp::encode_command(&mut ping, &[b"PING", &[PREFIX, &notes].concat()[..]]);
+            node.repl.master().append_message(&ping);
+            node.wake_streams(usize::MAX);
+        }
+        self.offset = node.log.offset();
+    }
+}
+
+impl Node {
+    /// Applies the notes in a command of the master's stream, if it has any. No stripe may be held.
+    #[inline]
+    pub(crate) fn take_read_notes(&self, args: &Args<'_>) {
+        if args.len() == 2
+            && let Some(notes) = args.at(1).strip_prefix(PREFIX)
+            && args.is(0, "ping")
+        {
+            self.keyspace.apply_read_notes(notes, self.settings.load().policy, self.now().unix());
+        }
+    }
+}
