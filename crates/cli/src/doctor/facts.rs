@@ -21,6 +21,8 @@ pub struct NodeFacts {
     pub clock_ahead_ms: i64,
     /// What a migration to Redoubt would not carry over.
     pub unsupported: super::migration::Unsupported,
+    /// Job queues that it may evict.
+    pub queues: super::queues::EvictableQueues,
     /// Its CLUSTER NODES.
     pub cluster: Vec<ClusterNode>,
 }

@@ -24,6 +24,7 @@ pub fn findings(group: &Group) -> Vec<Finding> {
     safety(group, &mut found);
     strangers(group, &mut found);
     found.0.extend(asked(group).flat_map(|node| node.unsupported.findings(&node.addr)));
+    found.0.extend(asked(group).flat_map(|node| node.queues.findings(&node.addr)));
     found.0.sort_by_key(|finding| std::cmp::Reverse(finding.grade));
     found.0
 }

@@ -68,6 +68,7 @@ fn ask_node(link: &mut Link, report: &Report, scan_keys: u64) -> Result<NodeFact
         node.clock_ahead_ms =
             secs.saturating_mul(1000).saturating_add(micros / 1000).saturating_sub(ours);
     }
+    node.queues = super::queues::inspect(link, &node, scan_keys);
     node.unsupported = super::migration::inspect(link, &node, scan_keys);
     Ok(node)
 }

@@ -7,6 +7,7 @@ mod facts;
 mod judge;
 mod look;
 mod migration;
+mod queues;
 mod reported;
 mod sync;
 
@@ -33,7 +34,7 @@ struct Options {
     /// Members, as HOST:PORT
     #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:26379")]
     addresses: Vec<Address>,
-    /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load; 0 checks all
+    /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load, and of each evictable database for job queues; 0 checks all
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     scan_keys: u64,
     #[command(flatten)]
