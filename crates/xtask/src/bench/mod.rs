@@ -5,6 +5,7 @@
 
 mod aof;
 mod big_values;
+mod cache_and_queue;
 mod cluster;
 mod commands;
 mod durability;
@@ -37,7 +38,7 @@ use crate::{e2e, paths};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, growth, stalls, sync, sync-mode, router, scrape, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, scrape, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -83,6 +84,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("commands", commands::run),
     ("survey", survey::run),
     ("memory", memory::run),
+    ("cache-and-queue", cache_and_queue::run),
     ("growth", growth::run),
     ("stalls", stalls::run),
     ("sync", sync::run),
@@ -120,7 +122,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.program.is_none() {
         e2e::build_product()?;
     }
-    if is_wanted("peers") || is_wanted("sync-mode") {
+    if is_wanted("peers") || is_wanted("cache-and-queue") || is_wanted("sync-mode") {
         // While the network is still reachable.
         crate::newer::install()?;
     }

@@ -25,7 +25,7 @@ pub struct Options {
     only: Vec<String>,
     /// What `peers` compares with: a name or a command line, such as "old/redoubt server".
     #[arg(long, default_values = ["redis-8.8", "valkey-9.1"])]
-    peer: Vec<String>,
+    pub(super) peer: Vec<String>,
     /// Writes the tables of `peers` into docs/benchmarks.md.
     #[arg(long, conflicts_with_all = ["only", "peer"])]
     update_docs: bool,
