@@ -260,7 +260,8 @@ mod tests {
 
     #[test]
     fn the_replica_of_a_lost_master_without_slots_is_moved() {
-        let steps = plan(&cluster("- ^6 0-16383 - - - -"), 0, 2).unwrap();
+        let views = cluster("- ^6 0-16383 - - - -");
+        let steps = plan(&views, 0, 2).unwrap();
         assert!(steps.contains(&Step::Replicate { node: 1, master: id(0) }));
     }
 }
