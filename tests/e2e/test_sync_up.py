@@ -1,5 +1,7 @@
 """`redoubt up --sync` and `--router`, and what `status` and `doctor` say about them."""
 
+from pathlib import Path
+
 import pytest
 
 from harness import free_port
@@ -27,6 +29,8 @@ def test_status_and_doctor_show_copies_and_the_remedy(world):
 
     cli(up, "node-1", "config", "set", "sync-min-copies", 2)
     up.until("the minimum applies", lambda status: status["nodes"][0]["sync"]["min_copies"] == 2)
+    assert "tolerates no failure" not in report
+    assert "tolerates no failure" in up.tool(*doctor, check=False).stdout
     up.on_dir("kill", "node-2")
     status = up.until("writes are blocked", lambda status: status["nodes"][0]["sync"]["state"] == "blocked")
     remedy = status["nodes"][0]["sync"]["problem"]["remedy"]
@@ -55,6 +59,17 @@ def test_a_directory_changes_its_mode_and_keeps_it_on_other_ports(world):
             up.on_dir("down")
             up.up()
             assert "replicates asynchronously (mixed-modes)" in up.on_dir("status").stdout
+
+
+def test_a_restart_does_not_wait_for_replicas_that_need_the_sentinels(world):
+    up = Up(world)
+    up.up("--sync", "--replicas", 1)
+    log = Path(up.node("node-2")["log"])
+    up.on_dir("down")
+    before = log.read_text()
+    up.up()
+    # The replica retries every second until the sentinels have appointed the master.
+    assert log.read_text()[len(before):].count("is not the master in this replica's sync record") < 15
 
 
 def test_sync_needs_three_sentinels(world):

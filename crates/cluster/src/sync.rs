@@ -73,6 +73,10 @@ pub struct ShardView {
     pub is_migrating: bool,
     /// What the record should say about slots.
     pub moves: Moves,
+    /// This node has slots, a master or a replica. A new node has none, and is alone in a shard of its own.
+    pub has_joined: bool,
+    /// The shard of its master, or else its own.
+    pub shard: String,
 }
 
 #[derive(Debug, Default)]
@@ -126,6 +130,7 @@ impl Cluster {
                 shard: shard_of(node),
                 host: node.ip.as_str().to_owned(),
                 link: if ix == self.me { Some(0) } else { link },
+                run: node.report.map(|report| report.run),
                 is_gone: node.doubtful()
                     && silent_ms > self.options.node_timeout.saturating_mul(GONE_TIMEOUTS),
                 foreign: (node.data_received.is_some() && node.understands & OURS == 0)
@@ -169,6 +174,10 @@ impl Cluster {
                 || !self.moves.outgoing.is_empty()
                 || !self.moves.incoming.is_empty(),
             moves: self.sync.moves.clone(),
+            has_joined: self.me().votes()
+                || self.me().master.is_some()
+                || self.replicas_of(self.me).next().is_some(),
+            shard: shard_of(self.node(self.me().master.unwrap_or(self.me))),
         }
     }
 

@@ -1,6 +1,7 @@
 //! A data node's part in its group. The timers here affect availability only: [`Proposer`] refuses what is unsafe.
 
 mod election;
+mod founding;
 mod members;
 mod pace;
 mod seats;
@@ -10,6 +11,7 @@ pub use status::Service;
 
 use crate::{Ballot, Id, Moves, Order, Poll, Proposer, Record, Report, Summary, Trouble};
 use election::Election;
+use founding::Founding;
 use members::Members;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{MonoMs, Prng};
@@ -29,8 +31,16 @@ pub struct Facts {
     pub is_loading: bool,
     /// `replica-priority`
     pub priority: u32,
-    /// Why it cannot be a member as a replica.
-    pub unfit: Option<&'static str>,
+    /// Why it cannot be a member as a replica, and the remedy.
+    pub unfit: Option<(&'static str, &'static str)>,
+    /// Its settings allow its promotion.
+    pub may_lead: bool,
+    /// It has neither save points nor an AOF.
+    pub is_volatile: bool,
+    /// Its state file does not yet tell who it is, or whether its AOF is complete.
+    pub is_unsaved: bool,
+    /// It started in sync mode, and has not served since.
+    pub needs_record: bool,
     /// It follows no master.
     pub is_master: bool,
     /// Replies wait for the last step's [`Agent::awaited`].
@@ -47,12 +57,24 @@ pub struct Facts {
     pub wants_sync: bool,
     /// `sync-min-copies`; 0 for `auto`.
     pub min_copies: u32,
+    /// It has been 1 since the automatic minimum was raised, which undoes that.
+    pub resets_minimum: bool,
     /// `sync-ack-timeout`
     pub ack_timeout_ms: u64,
     /// Why no first record may be written.
     pub obstacle: Option<Trouble>,
     /// Why the journal cannot be saved.
     pub disk_error: Option<String>,
+    /// Why this master would refuse writes in any mode.
+    pub refusal: Option<Trouble>,
+    /// See [`Summary::survivor`].
+    pub survivor: Option<String>,
+    /// Where a group has stopped for this node's call.
+    pub usurper: Option<String>,
+    /// In a cluster, the shard's other nodes that answer on the bus.
+    pub siblings: Vec<String>,
+    /// It follows a master, and the link is up.
+    pub is_linked: bool,
     /// Seconds since 1970. A new generation starts here, to outrank those that nobody present remembers.
     pub unix_secs: u64,
     /// In a cluster, the nodes that should be voters. All sentinels should.
@@ -79,6 +101,7 @@ pub struct Agent {
     roster: BTreeMap<Id, Summary>,
     summary: Summary,
     election: Election,
+    founding: Founding,
     members: Members,
 }
 
@@ -110,6 +133,7 @@ impl Agent {
             roster: BTreeMap::new(),
             summary: Summary::default(),
             election: Election::default(),
+            founding: Founding::default(),
             members: Members::default(),
         }
     }
@@ -176,6 +200,13 @@ impl Agent {
         self.foreign.retain(|name, _| is_reachable(name));
     }
 
+    /// Whether most voters of the newest record have polled, counting those for which `is_recent` holds.
+    pub fn hears_most_voters(&self, is_recent: impl Fn(&str) -> bool) -> bool {
+        let answers =
+            |id| self.polls.values().any(|poll| poll.vote.id == id && is_recent(&poll.from));
+        self.record().is_some_and(|record| record.is_quorum(answers))
+    }
+
     /// The node has become a replica.
     pub fn resign(&mut self) {
         self.proposer.resign();
@@ -190,6 +221,7 @@ impl Agent {
             self.proposer.reincarnate(self.facts.incarnation);
         }
         self.merge_rosters();
+        self.watch_voters();
         self.tend_election();
         self.tend_members(pause);
         let summary = self.summarize();
@@ -263,7 +295,8 @@ impl Agent {
             } else {
                 facts.position
             },
-            priority: Some(facts.priority).filter(|_| facts.unfit.is_none()),
+            priority: Some(facts.priority)
+                .filter(|_| facts.unfit.is_none() && (!facts.is_unsaved || self.is_member())),
             busy_ms: facts.busy_ms,
             sees_vacancy,
             is_chosen: self.election.chosen_until.is_some(),
@@ -272,6 +305,11 @@ impl Agent {
                 && (facts.is_leaving || !facts.is_master),
             sealed: (proposer.journal().seal > proposer.floor())
                 .then(|| proposer.journal().clone()),
+            may_lead: facts.may_lead,
+            is_volatile: facts.is_volatile,
+            cannot_save: facts.disk_error.is_some(),
+            needs_successor: self.needs_successor(),
+            survivor: facts.survivor.clone(),
         }
     }
 
@@ -302,6 +340,7 @@ impl Agent {
             is_active: self.is_active(),
             trouble: self.trouble(),
             callers: Vec::new(),
+            strays: Vec::new(),
         }
     }
 }

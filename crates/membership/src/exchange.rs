@@ -39,6 +39,8 @@ pub struct Peer {
     pub host: String,
     /// Changes when a connection with it is replaced; `None` while it does not answer.
     pub link: Option<u64>,
+    /// Changes when it restarts.
+    pub run: Option<u64>,
     /// It has been failed for long enough to lose its seats.
     pub is_gone: bool,
     /// Its address, if it is another make of server.
@@ -56,7 +58,7 @@ struct Sent {
 #[derive(Debug)]
 struct Client {
     shard: String,
-    /// `None` for a node of another group.
+    /// `None` for a node of another group, and after a restart.
     summary: Option<Summary>,
     heard: MonoMs,
     told: Option<Poll>,
@@ -65,7 +67,7 @@ struct Client {
 /// See the module's documentation.
 #[derive(Debug)]
 pub struct Exchange {
-    /// This node's votes. Save them between [`Exchange::receive`] and [`Exchange::take_messages`].
+    /// This node's votes. Polls show only what has been saved.
     pub voters: Voters,
     prng: Prng,
     me: String,
@@ -76,6 +78,8 @@ pub struct Exchange {
     announced: Option<(crate::Stamp, MonoMs)>,
     /// The shards seen since the last time that votes were forgotten.
     seen: (BTreeSet<String>, MonoMs),
+    /// When `peers` was read.
+    peers_at: MonoMs,
     outbox: Vec<(String, Envelope)>,
 }
 
@@ -91,6 +95,7 @@ impl Exchange {
             clients: BTreeMap::new(),
             announced: None,
             seen: (BTreeSet::new(), now),
+            peers_at: now,
             outbox: Vec::new(),
         }
     }
@@ -105,11 +110,16 @@ impl Exchange {
         }
         for (name, client) in &mut self.clients {
             client.told.take_if(|_| peers.get(name) != self.peers.get(name));
+            // A restarted node reports only once it has loaded. A report since the last table may be the new process's.
+            let run = |peers: &BTreeMap<String, Peer>| peers.get(name)?.run;
+            let has_restarted =
+                run(&peers).zip(run(&self.peers)).is_some_and(|(new, old)| new != old);
+            client.summary.take_if(|_| has_restarted && client.heard < self.peers_at);
         }
         self.sent
             .retain(|name, sent| peers.get(name).is_some_and(|peer| peer.link == Some(sent.link)));
         self.clients.retain(|_, client| now.since(client.heard) < 3 * REFRESH_MS);
-        (self.me, self.peers) = (me, peers);
+        (self.me, self.peers, self.peers_at) = (me, peers, now);
         if now.since(self.seen.1) > FORGET_MS {
             let (seen, _) = std::mem::replace(&mut self.seen, (BTreeSet::new(), now));
             self.voters.retain(|shard| seen.contains(shard));
@@ -138,6 +148,12 @@ impl Exchange {
     /// The nodes of this shard that have not said whether they know a record.
     pub fn silent_siblings(&self) -> Vec<&str> {
         self.nodes_of(self.shard()).map(String::as_str).filter(|name| !self.hears(name)).collect()
+    }
+
+    /// The other nodes of this shard that answer on the bus.
+    pub fn linked_siblings(&self) -> Vec<String> {
+        let is_linked = |name: &&String| **name != self.me && self.peers[*name].link.is_some();
+        self.nodes_of(self.shard()).filter(is_linked).cloned().collect()
     }
 
     /// The addresses of nodes that are another make of server.

@@ -8,6 +8,7 @@
 //! | [`Vote`], [`Proposer`], [`Ledger`] | The rules that safety depends on. They read no clock, and are model-checked |
 //! | [`Agent`] | When a data node campaigns, and what a master proposes |
 //! | [`Voters`] | The votes of one process, and the roster that it relays between data nodes |
+//! | [`Call`] | How a node that has lost its sentinels is found |
 //! | [`Exchange`] | Who talks to whom in a cluster |
 //!
 //! A voter sends a [`Poll`] and a node a [`Report`]. Both carry the sender's whole state, so messages may be lost, repeated
@@ -25,6 +26,7 @@ macro_rules! waived {
 }
 
 mod agent;
+mod call;
 mod exchange;
 mod ledger;
 mod message;
@@ -37,6 +39,7 @@ mod vote;
 mod voters;
 
 pub use agent::{Agent, Facts, Service};
+pub use call::{CALL_MS, CALL_VALID_MS, Call, OVERDUE_MS, SPLIT_REPLY};
 pub use exchange::{Envelope, Exchange, Peer};
 pub use ledger::{Export, Import, Ledger, Moves, Slots};
 pub use message::{Order, Poll, Report, Summary, decode, encode};

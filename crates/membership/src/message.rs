@@ -45,12 +45,32 @@ pub struct Summary {
     pub hands_over: bool,
     /// Its journal, while it is sealed.
     pub sealed: Option<Journal>,
+    /// Its settings allow its promotion, even if something else keeps it from being a member for now.
+    pub may_lead: bool,
+    /// It has no persistence.
+    pub is_volatile: bool,
+    /// Its state file cannot be saved.
+    pub cannot_save: bool,
+    /// It is the master, and that blocks the group.
+    pub needs_successor: bool,
+    /// The address of a caller that [outranks](crate::Call::outranks) this group.
+    pub survivor: Option<String>,
 }
 
 impl Summary {
     /// Whether this node holds everything that a member has acknowledged.
     pub fn holds(&self, member: &Member) -> bool {
         member.node == self.member.node && self.covers.contains(&member.incarnation)
+    }
+
+    /// Whether its settings let this node become master. Older releases say so only through `priority`.
+    pub fn is_promotable(&self) -> bool {
+        self.may_lead || self.priority.is_some()
+    }
+
+    /// Whether this node has no data, and cannot have left any on a disk.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.is_volatile && !self.has_loaded_file && self.position.0 == Ballot::default()
     }
 }
 
@@ -72,6 +92,8 @@ pub struct Report {
     pub trouble: Option<Trouble>,
     /// Addresses of nodes that have tried to replicate from it.
     pub callers: Vec<String>,
+    /// Addresses of new replicas that follow it because it was the master.
+    pub strays: Vec<String>,
 }
 
 /// An operator's command, passed on by a sentinel.
@@ -113,6 +135,12 @@ pub struct Poll {
     pub down_after_ms: u64,
     /// Void once a ballot above that of `committed` has won.
     pub order: Option<Order>,
+    /// Nodes that are loading their data, and report afterwards.
+    pub loading: Vec<String>,
+    /// While it has no record: the nodes that may have one, and have not answered.
+    pub unheard: Vec<String>,
+    /// See [`Summary::survivor`].
+    pub survivor: Option<String>,
 }
 
 impl Poll {

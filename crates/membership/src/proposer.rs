@@ -190,7 +190,9 @@ impl Proposer {
             Phase::Reading { ballot, promised } if vote.promised == *ballot => {
                 promised.insert(vote.id);
             }
-            Phase::Writing { record, accepted } if vote.accepted.as_ref() == Some(record) => {
+            Phase::Writing { record, accepted }
+                if vote.accepted.as_ref().map(Record::stamp) == Some(record.stamp()) =>
+            {
                 accepted.insert(vote.id);
                 if record.is_quorum(|id| accepted.contains(&id)) || waived!(WriteToQuorum) {
                     let record = record.clone();
@@ -208,7 +210,7 @@ impl Proposer {
             return;
         }
         self.journal.proposed.retain(|record| record.stamp() > committed.stamp());
-        let is_own = matches!(&self.phase, Phase::Writing { record, .. } if **record == *committed);
+        let is_own = matches!(&self.phase, Phase::Writing { record, .. } if record.stamp() == committed.stamp());
         self.tenure =
             (is_own && committed.is_on && committed.master().is_some()).then_some(committed.ballot);
         if self.attempt() <= Some(committed.ballot) {
@@ -302,16 +304,23 @@ impl Proposer {
     }
 
     /// Proposes `best` as the only member and announces possible loss. False unless the record has been read and each
-    /// member's node has said that this incarnation `is_lost`.
-    pub fn salvage(&mut self, best: &Member, is_lost: impl Fn(&Member) -> bool) -> bool {
+    /// member `is_lost`: its node has said so, or in a cache an empty node has taken its place. `is_volatile` says
+    /// that `best` has no persistence.
+    pub fn salvage(
+        &mut self,
+        best: &Member,
+        is_volatile: bool,
+        is_lost: impl Fn(&Member) -> bool,
+    ) -> bool {
         let is_due = |record: &Record| {
-            record.has_node(self.me.node)
+            record.may_salvage(&self.me)
                 && (record.members.iter().all(&is_lost) || waived!(SalvageLast))
         };
         let Some(record) = self.successor().filter(is_due) else { return false };
         self.write(Record {
             members: vec![best.clone()],
             loss_epoch: record.ballot.epoch,
+            is_cache: record.is_cache && is_volatile,
             ..record
         });
         true

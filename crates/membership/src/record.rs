@@ -32,7 +32,7 @@ pub struct Member {
     pub node: Id,
     /// Lasts as long as the node's log only grows. A restart, a full sync or an apply error ends it.
     pub incarnation: Id,
-    /// Its address or cluster ID. Safety never depends on it.
+    /// Its address or cluster ID. Only the announced loss of a cache depends on it.
     pub name: String,
 }
 
@@ -46,6 +46,9 @@ pub struct Seat {
 }
 
 /// What the voters agree on.
+///
+/// Older releases drop the fields that they do not know. So a new field's default must be safe, and records are compared by
+/// their stamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
     /// Tells unrelated groups apart.
@@ -70,6 +73,12 @@ pub struct Record {
     pub loss_epoch: u64,
     /// The slots of a cluster shard.
     pub ledger: Ledger,
+    /// No member has persistence.
+    #[serde(default)]
+    pub is_cache: bool,
+    /// A node without data founded this generation on its own.
+    #[serde(default)]
+    pub began_empty: bool,
 }
 
 impl Record {
@@ -86,6 +95,12 @@ impl Record {
     /// Whether some incarnation of this node is a member.
     pub fn has_node(&self, node: Id) -> bool {
         self.members.iter().any(|member| member.node == node)
+    }
+
+    /// Whether this node may propose to go on without the members' data: it was one, or has replaced one of a cache.
+    pub fn may_salvage(&self, node: &Member) -> bool {
+        self.has_node(node.node)
+            || (self.is_cache && self.members.iter().any(|member| member.name == node.name))
     }
 
     /// Whether this incarnation is a member.

@@ -20,4 +20,12 @@ impl Trouble {
             [reason, detail, remedy].map(|text| text.replace(char::is_control, "?"));
         Trouble { reason, detail, remedy }
     }
+
+    /// Whether giving up writes could end this.
+    pub fn may_need_loss(&self) -> bool {
+        !matches!(
+            &*self.reason,
+            "catching-up" | "not-member" | "loading" | "too-few-replicas" | "disk-stalled"
+        )
+    }
 }

@@ -109,6 +109,14 @@ impl Stream {
         self.cancel = Some(flag);
     }
 
+    /// This side's address, unless it is a Unix socket.
+    pub fn local(&self) -> Option<SocketAddr> {
+        match &self.socket {
+            Socket::Tcp(tcp, _) => tcp.local_addr().ok(),
+            Socket::Unix(_) => None,
+        }
+    }
+
     /// The address that was reached; `None` for a Unix socket.
     pub fn peer(&self) -> Option<SocketAddr> {
         if let Socket::Tcp(_, addr) = self.socket { Some(addr) } else { None }

@@ -100,7 +100,7 @@ pub use slowlog::{LatencyMonitor, SlowEntry, SlowLog};
 pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};
-pub use sync::{DataFile, SyncDisk, SyncDriver, SyncFile};
+pub use sync::{CallOutcome, Callee, DataFile, SyncDisk, SyncDriver, SyncFile, SyncStore};
 pub use tracking::{Track, Tracking, TrackingCounts};
 pub use worker::{Mode, Now, Worker};
 

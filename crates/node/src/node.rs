@@ -238,6 +238,7 @@ impl Node {
     /// Puts a configuration in force.
     pub fn set_config(&self, config: Config) {
         self.role_config_changed(&config);
+        self.sync.note_minimum(&config);
         self.log.set_backlog_size(config.repl_backlog_size);
         let packed = self.debug.quicklist_packed_threshold.load(Ordering::Relaxed);
         let mut settings = derive_settings(config, packed, self.memory.limit());

@@ -4,6 +4,7 @@
 //! only while the group's record appoints it.
 
 mod admission;
+mod calls;
 mod driver;
 mod file;
 mod orders;
@@ -11,7 +12,8 @@ mod sentinels;
 mod settings;
 mod shard;
 
-pub use driver::{SyncDisk, SyncDriver};
+pub use calls::{CallOutcome, Callee};
+pub use driver::{SyncDisk, SyncDriver, SyncStore};
 pub use file::{DataFile, SyncFile};
 
 use crate::{Node, lock};
@@ -20,8 +22,8 @@ use membership::{Id, Poll, Report, Trouble};
 use replication::commit::InSync;
 use resp::info::Fields;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Mutex, OnceLock};
 use stdx::MonoMs;
 
@@ -53,6 +55,10 @@ enum Event {
     Leave,
     /// The process is ending, and this file has every write that it acknowledged.
     Stopping(DataFile),
+    /// A write of one of the driver's files has ended.
+    Saved(SyncStore, Result<(), String>),
+    /// A call to this address has ended.
+    Called(String, CallOutcome),
 }
 
 /// The driver's last results.
@@ -67,6 +73,14 @@ struct Published {
     successors: Vec<Id>,
     copies: usize,
     has_stopped: bool,
+    /// Its record is not that of the group or shard that it is meant for.
+    is_outsider: bool,
+    /// It is a master that would refuse writes in any mode.
+    is_refusing: bool,
+    /// It is a member that the master can do without.
+    is_removable: bool,
+    group_name: String,
+    was_master: bool,
 }
 
 /// The shared state. Its locks are leaves.
@@ -77,6 +91,12 @@ pub(crate) struct SyncSide {
     published: Mutex<Published>,
     /// Replicas that began a handshake lately: when, and whether they hold a record.
     callers: Mutex<BTreeMap<String, (MonoMs, bool)>>,
+    calls: Mutex<calls::Received>,
+    /// `sync-min-copies` has been 1 since the driver last cleared this.
+    resets_minimum: AtomicBool,
+    /// The incarnation for which the AOF is called complete; 0 for none.
+    aof_owner: AtomicU64,
+    mark_aof_end: OnceLock<Box<dyn Fn(Id, u64) + Send + Sync>>,
     /// Messages for the cluster bus that wait at the gate.
     messages: Mutex<VecDeque<shard::GatedMessage>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -91,6 +111,11 @@ impl SyncSide {
 
     pub(crate) fn wake(&self) {
         self.wake.get().iter().for_each(|wake| wake());
+    }
+
+    /// The driver may not see a value that is changed again at once.
+    pub(crate) fn note_minimum(&self, config: &Config) {
+        self.resets_minimum.fetch_or(config.sync_min_copies.0 == 1, SeqCst);
     }
 
     fn send(&self, event: Event) {
@@ -133,6 +158,32 @@ impl Node {
         lock(&self.sync.published).has_stopped
     }
 
+    /// Answers a call of [`SyncDisk::save`].
+    pub fn sync_saved(&self, store: SyncStore, result: Result<(), String>) {
+        self.sync.send(Event::Saved(store, result));
+    }
+
+    /// Sets what stores an incarnation and the offset that its AOF has reached; see [`DataFile::mark`].
+    pub fn mark_aof_end_with(&self, mark: Box<dyn Fn(Id, u64) + Send + Sync>) {
+        let _ = self.sync.mark_aof_end.set(mark);
+    }
+
+    /// The AOF is fsynced up to a line with this offset. Call it before anybody is told.
+    pub fn note_aof_end(&self, offset: u64) {
+        let owner = self.sync.aof_owner.load(SeqCst);
+        self.sync
+            .mark_aof_end
+            .get()
+            .iter()
+            .filter(|_| owner != 0)
+            .for_each(|mark| mark(owner, offset));
+    }
+
+    /// Whether this replica's master still waits for it, and can be expected to stop once it hears of the shutdown.
+    pub fn is_leaving_in_sync_set(&self) -> bool {
+        self.is_replica() && self.repl.is_link_up() && lock(&self.sync.published).is_removable
+    }
+
     /// Adds the fields of INFO replication.
     pub(crate) fn sync_info(&self, config: &Config, out: &mut Fields) {
         let (gate, shown) = (self.in_sync(), lock(&self.sync.published).clone());
@@ -149,7 +200,7 @@ impl Node {
         let is_ok = if self.is_replica() {
             shown.trouble.is_none()
         } else {
-            self.sync.access() == Access::Serve
+            self.sync.access() == Access::Serve && !shown.is_refusing
         };
         let state = match shown.copies {
             _ if !is_ok || !is_member => "blocked",
@@ -164,7 +215,7 @@ impl Node {
         out.add("sync_reason", trouble.reason);
         out.add("sync_detail", trouble.detail);
         out.add("sync_remedy", trouble.remedy);
-        out.add("sync_member", u64::from(is_member));
+        out.add("sync_member", u64::from(is_member && !shown.is_outsider));
         out.add("sync_copies", shown.copies as u64);
         out.add("sync_min_copies", record.minimum() as u64);
         out.add("sync_voters", record.voters.len() as u64);

@@ -3,6 +3,7 @@
 //! It leads no failover. It stores the group's record, says whether the master is down, and relays what the data nodes
 //! report; they elect the master among themselves. Then it tells clients and points the other nodes at the winner.
 
+mod calls;
 mod orders;
 
 pub(crate) use orders::{failover, hand_over};
@@ -23,6 +24,9 @@ use stdx::MonoMs;
 const POLL_MS: u64 = 1000;
 /// How long the node at the master's address may be without a tenure, as it is in a switchover.
 const UNAPPOINTED_MS: u64 = 1000;
+/// How long the group must be blocked before that is announced, and the same while it is starting.
+const BLOCKED_MS: u64 = 1000;
+const STARTING_MS: u64 = 5000;
 
 /// The exchange with one data node.
 #[derive(Debug, Default)]
@@ -37,6 +41,8 @@ pub(crate) struct Contact {
     pub has_rung: bool,
     /// It has tried to replicate from a node of the group.
     has_called: bool,
+    /// It has replicated from a master without a record, so it has none either.
+    is_new: bool,
     order: Option<Order>,
 }
 
@@ -50,7 +56,14 @@ pub(crate) struct Progress {
     /// When the last record was heard of.
     heard_at: MonoMs,
     unappointed_since: Option<MonoMs>,
+    /// The run ID of the process at the master's address, if that may be named to clients.
+    confirmed: Option<String>,
     blocked: Option<String>,
+    blocked_since: Option<MonoMs>,
+    /// The group has been seen serving.
+    has_served: bool,
+    /// A caller that outranks the group, and when it called.
+    survivor: Option<(String, MonoMs)>,
     switchover: Option<orders::Switchover>,
 }
 
@@ -114,6 +127,34 @@ pub(crate) fn is_unappointed(c: &mut Core, m: &Master) -> bool {
     m.sync.unappointed_since.is_some_and(|since| c.io.due(since, UNAPPOINTED_MS))
 }
 
+/// Whether clients must not be sent to the master's address: what answers there may be a replica, or lack the data.
+pub(crate) fn withholds_master(c: &Core, m: &Master) -> bool {
+    if committed(c, m).is_some_and(|record| record.is_on) {
+        m.sync.confirmed.as_ref() != Some(&m.node.runid) || c.link(m.node.link).proof.is_some()
+    } else {
+        // A master that waits for the first record refuses commands, and tells why.
+        m.node.facts.wants_sync && m.node.facts.is_sync && m.node.role == Role::Replica
+    }
+}
+
+/// Whether a node is loading the files that it started with.
+fn is_loading(c: &Core, node: &Node) -> bool {
+    node.is_loading
+        && c.link(node.link).cmd.is_up()
+        && node.identity.stranger.is_none()
+        && report_of(c, node).is_none()
+}
+
+/// Whether a node may hold a record that it has not shown yet.
+fn is_unheard(c: &Core, node: &Node) -> bool {
+    let is_other_kind =
+        node.identity.stranger.is_some() || (node.info_at.is_some() && !node.facts.is_sync);
+    let has_answered = report_of(c, node).is_some()
+        || node.sync.foreign.is_some()
+        || (is_other_kind && !node.sync.has_called && !node.is_loading);
+    !has_answered && !node.sync.is_new
+}
+
 /// The reply to a poll.
 pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Value) {
     let has_record = committed(c, m).is_some_and(|record| record.is_on);
@@ -141,7 +182,9 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
     } else {
         report.callers.clone()
     };
+    let strays = report.strays.clone();
     node.sync.report = Some((conn, report));
+    strays.iter().for_each(|address| discover(c, m, address, false));
     callers.iter().for_each(|address| discover(c, m, address, true));
 }
 
@@ -160,6 +203,10 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
     announce(c, m);
     let Some(record) = committed(c, m).filter(|_| is_on(c, m)).cloned() else {
         (m.sync.unappointed_since, m.sync.followed) = (None, None);
+        if m.node.role == Role::Master && !m.node.facts.is_sync {
+            m.sync.confirmed = Some(m.node.runid.clone());
+        }
+        note_new_nodes(c, m);
         return;
     };
     if !m.failover.is_idle() {
@@ -190,9 +237,23 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
         _ => {}
     }
     if leads(c, m, &m.node) {
-        m.sync.unappointed_since = None;
+        (m.sync.unappointed_since, m.sync.confirmed) = (None, Some(m.node.runid.clone()));
     } else if has_had_its_say(c, &m.node) {
         m.sync.unappointed_since.get_or_insert(c.now());
+    }
+    // A master that is handing over stays named, because it holds its clients' commands for the successor.
+    if c.link(m.node.link).proof.is_some() || is_unappointed(c, m) {
+        m.sync.confirmed = None;
+    }
+}
+
+/// A node with a record follows only an appointed master.
+fn note_new_nodes(c: &Core, m: &mut Master) {
+    if report_of(c, &m.node).is_some_and(|report| report.group.is_none()) {
+        for node in m.replicas.values_mut() {
+            node.sync.is_new |=
+                m.node.facts.replicas.iter().any(|(host, port)| node.addr.is(host, *port));
+        }
     }
 }
 
@@ -279,8 +340,14 @@ fn announce(c: &mut Core, m: &mut Master) {
             );
         }
     }
+    let trouble = trouble(c, m);
+    m.sync.has_served |= trouble.is_none() && leads(c, m, &m.node);
     let trouble =
-        trouble(c, m).filter(|trouble| !matches!(&*trouble.reason, "not-appointed" | "no-record"));
+        trouble.filter(|trouble| !matches!(&*trouble.reason, "not-appointed" | "no-record"));
+    m.sync.blocked_since = m.sync.blocked_since.or(Some(c.now())).filter(|_| trouble.is_some());
+    let patience = if m.sync.has_served { BLOCKED_MS } else { STARTING_MS };
+    let trouble =
+        trouble.filter(|_| m.sync.blocked_since.is_some_and(|since| c.io.due(since, patience)));
     let reason = trouble.as_ref().map(|trouble| trouble.reason.clone());
     if std::mem::replace(&mut m.sync.blocked, reason) != m.sync.blocked
         && let Some(Trouble { reason, detail, .. }) = trouble
@@ -351,6 +418,16 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
         quorum: m.quorum as usize,
         down_after_ms: m.down_after,
         order: node.sync.order,
+        loading: m
+            .nodes()
+            .filter(|node| is_loading(c, node))
+            .map(|node| name_of(c, node))
+            .collect(),
+        unheard: (m.replicas.values())
+            .filter(|node| !is_on(c, m) && is_unheard(c, node))
+            .map(|node| name_of(c, node))
+            .collect(),
+        survivor: calls::survivor(c, m),
         ..c.voters.poll(&m.name, roster)?
     })
 }

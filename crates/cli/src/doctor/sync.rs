@@ -9,6 +9,17 @@ pub fn summary(group: &Group) -> Option<String> {
     Some(format!("sync mode: {}", master.summary()))
 }
 
+/// That one more failure would stop writes, to follow a master's name.
+fn tolerance_notice(sync: &topology::SyncStatus) -> Option<String> {
+    let (copies, minimum) = (sync.copies, sync.min_copies);
+    (sync.master && sync.is_in_force() && sync.state == "ok" && copies <= minimum).then(|| {
+        format!(
+            "tolerates no failure: it has {copies} copies, and writes need {minimum}. Add a replica, or run CONFIG SET \
+             sync-min-copies 1 on it. Setting `auto` afterwards keeps the minimum at 1 until there are three nodes."
+        )
+    })
+}
+
 /// What the nodes and sentinels report, with their remedies.
 pub fn findings(group: &Group) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -34,7 +45,11 @@ pub fn findings(group: &Group) -> Vec<Finding> {
                 &warning,
             );
         }
-        if let Some(notice) = sync.loss_notice() {
+        if let Some(problem) = sync.problem.as_ref().filter(|_| sync.warning().is_none()) {
+            let (reason, detail, remedy) = (&problem.reason, &problem.detail, &problem.remedy);
+            add(Grade::Risk, kind, &node.addr, &format!("reports {reason}. {detail} {remedy}"));
+        }
+        for notice in [tolerance_notice(&sync), sync.loss_notice()].into_iter().flatten() {
             add(Grade::Advice, kind, &node.addr, &notice);
         }
     }

@@ -296,7 +296,11 @@ impl Supervisor {
             Phase::Replicas(since) => {
                 let in_step = |index: usize| {
                     let facts = self.model.members[index].node.as_ref();
-                    facts.is_some_and(|facts| facts.link_up || facts.role == "master")
+                    facts.is_some_and(|facts| {
+                        // In sync mode no replica syncs until the sentinels have appointed the master.
+                        let awaits_voters = facts.sync.as_ref().is_some_and(|it| it.is_in_force());
+                        facts.link_up || facts.role == "master" || awaits_voters
+                    })
                 };
                 let all = self.model.of_kind(Kind::Node).all(in_step);
                 if all || since.elapsed() > START_PATIENCE {

@@ -4,7 +4,8 @@
 //! that the others can follow it without a full sync.
 
 use super::{Agent, Since};
-use crate::{Ballot, Ledger, Member, Record, Request, Summary, VOTERS_MIN};
+use crate::call::LISTEN_MS;
+use crate::{Ballot, Member, Record, Request, Summary, VOTERS_MIN};
 use std::cmp::Reverse;
 use stdx::MonoMs;
 
@@ -41,35 +42,6 @@ impl Agent {
     /// Makes this member campaign at once, although the group has a master.
     pub fn choose(&mut self, now: MonoMs) {
         self.election.chosen_until = Some(now + CHOSEN_MS);
-    }
-
-    /// Starts a new generation with this node's data and the voters that it can reach.
-    pub fn accept_loss(&mut self) {
-        self.polls.append(&mut self.foreign);
-        let known = self.polls.values().filter_map(|poll| poll.committed.as_ref());
-        let group =
-            known.max_by_key(|record| record.stamp()).or(self.record()).map(|record| record.group);
-        for poll in self.polls.values() {
-            self.proposer.see_ballot(poll.vote.promised);
-            poll.newest().iter().for_each(|record| self.proposer.see_ballot(record.ballot));
-        }
-        let ledger = self.record().map(|record| record.ledger.clone()).unwrap_or_default();
-        self.found(group, ledger, true);
-    }
-
-    fn found(&mut self, group: Option<u64>, ledger: Ledger, accepts_loss: bool) {
-        let (group, voters) =
-            (group.unwrap_or_else(|| self.prng.next_u64()), self.available_seats());
-        let contents = Record {
-            group,
-            voters,
-            ledger,
-            min_copies: self.facts.min_copies,
-            ..Record::default()
-        };
-        if !contents.voters.is_empty() {
-            self.proposer.found(self.facts.unix_secs, accepts_loss, contents);
-        }
     }
 
     /// Whether a replica should stop acknowledging, so that the old master's log stops growing during an election.
@@ -127,16 +99,6 @@ impl Agent {
         self.proposer.attempt().is_none() && !self.proposer.journal().proposed.is_empty()
     }
 
-    fn write_first_record(&mut self) {
-        let agreeing = self.polls.values().filter(|poll| poll.is_master).count();
-        let is_master = self.facts.is_master && (self.in_cluster() || agreeing == self.polls.len());
-        let is_due =
-            self.facts.wants_sync && is_master && self.now.since(self.started) >= GATHER_MS;
-        if is_due && self.facts.obstacle.is_none() && self.available_seats().len() >= VOTERS_MIN {
-            self.found(self.proposer.newest().map(|record| record.group), Ledger::default(), false);
-        }
-    }
-
     fn observe(&mut self, record: &Record) {
         let (now, leads) = (self.now, self.proposer.tenure().is_some());
         let is_vacant = !leads && self.lacks_master();
@@ -144,7 +106,7 @@ impl Agent {
         let is_sealable = (self.proposer.is_sealed() || !self.has_quorum())
             && self.available_seats().len() >= VOTERS_MIN
             && record.members.iter().all(is_present);
-        let is_lost = record.members.iter().all(|member| self.is_lost(member));
+        let is_lost = record.members.iter().all(|member| self.is_lost(record, member));
         let (highest, election) = (self.proposer.highest(), &mut self.election);
         election.vacant.track(now, is_vacant);
         election.sealable.track(now, is_sealable);
@@ -163,16 +125,52 @@ impl Agent {
         self.roster.values().chain([&self.summary])
     }
 
-    fn is_lost(&self, member: &Member) -> bool {
-        self.nodes()
-            .any(|node| node.member.node == member.node && node.lost.contains(&member.incarnation))
-            && !self.nodes().any(|node| node.holds(member))
+    pub(super) fn is_absent(&self, member: &Member) -> bool {
+        self.nodes().all(|node| node.member.node != member.node)
+    }
+
+    /// Whether a member's data is gone. An empty node at its address shows that only in a cache: elsewhere it may be a
+    /// volume that failed to mount.
+    pub(super) fn is_lost(&self, record: &Record, member: &Member) -> bool {
+        let says_so = |node: &Summary| {
+            node.member.node == member.node && node.lost.contains(&member.incarnation)
+        };
+        let replaces = |node: &Summary| node.member.name == member.name && node.is_blank();
+        let is_replaced = record.is_cache && self.is_absent(member) && self.nodes().any(replaces);
+        is_replaced || (self.nodes().any(says_so) && !self.nodes().any(|node| node.holds(member)))
     }
 
     fn master_is_down(&self) -> bool {
         let down =
             || self.polls.values().filter(|poll| poll.master_is_down && self.is_current(poll));
-        self.facts.master_has_failed || down().any(|poll| down().count() >= poll.quorum)
+        // A member that cannot take over goes on acknowledging.
+        let is_asked = self.facts.unfit.is_none()
+            && self.proposer.tenure().is_none()
+            && self.leader().is_some_and(|leader| leader.needs_successor);
+        self.facts.master_has_failed || is_asked || down().any(|poll| down().count() >= poll.quorum)
+    }
+
+    /// Whether this node may claim the record.
+    pub(super) fn is_candidate(record: &Record, node: &Summary) -> bool {
+        // The master may resume, whatever its settings. A record without one names the node that is to become it.
+        let may_resume = match record.master() {
+            Some(master) => node.holds(master),
+            None => node.may_lead || node.is_master,
+        };
+        node.tenure.is_none()
+            && (node.priority.is_some() || may_resume)
+            && record.members.iter().any(|member| node.holds(member))
+    }
+
+    /// The node to go on with once every member has lost its data.
+    pub(super) fn best_remaining(&self, record: &Record) -> Option<&Summary> {
+        let was_master = |node: &Summary| {
+            let master = record.master().or(record.members.first());
+            node.is_master && master.is_some_and(|master| master.node == node.member.node)
+        };
+        self.nodes()
+            .filter(|node| node.is_promotable() || was_master(node))
+            .max_by_key(|node| (node.position, node.has_loaded_file, node.priority.map(Reverse)))
     }
 
     fn lacks_master(&self) -> bool {
@@ -195,18 +193,19 @@ impl Agent {
             return self.is_member();
         }
         if !self.is_member() {
-            let rank =
-                record.members.iter().position(|member| member.node == self.proposer.me().node);
-            return rank.is_some_and(|rank| {
-                election.all_lost.at_least(now, GATHER_MS + rank as u64 * TURN_MS)
-            });
+            let me = self.proposer.me();
+            let rank = (record.members.iter().position(|member| member.node == me.node))
+                .or_else(|| record.members.iter().position(|member| member.name == me.name));
+            // A member may only have moved, and then it calls.
+            let is_replaced = record.members.iter().any(|member| self.is_absent(member));
+            let wait = if is_replaced { LISTEN_MS } else { GATHER_MS };
+            return record.may_salvage(me)
+                && self.best_remaining(record).is_some()
+                && rank.is_some_and(|rank| {
+                    election.all_lost.at_least(now, wait + rank as u64 * TURN_MS)
+                });
         }
-        let is_candidate = |node: &Summary| {
-            let was_master = record.master().is_none_or(|master| node.holds(master));
-            node.tenure.is_none()
-                && (node.priority.is_some() || was_master)
-                && record.members.iter().any(|member| node.holds(member))
-        };
+        let is_candidate = |node: &Summary| Agent::is_candidate(record, node);
         let merit = |node: &Summary| {
             let is_running = record.has_incarnation(node.member.incarnation);
             (is_running, node.position.1, node.priority.map(Reverse), node.member.incarnation)
@@ -221,7 +220,7 @@ impl Agent {
             wait += HANDOVER_MS;
         }
         // A file may have been rolled back unnoticed, so a restarted node gives the others time to bring more.
-        let is_absent = |member: &Member| self.nodes().all(|node| node.member.node != member.node);
+        let is_absent = |member: &Member| self.is_absent(member);
         if !record.has_incarnation(me.member.incarnation) && record.members.iter().any(is_absent) {
             wait += self.polls.values().map(|poll| poll.down_after_ms).max().unwrap_or(0);
         }
@@ -240,15 +239,15 @@ impl Agent {
         };
         let usable: Vec<&Member> = record.members.iter().filter(is_usable).collect();
         let lost: Vec<&Member> =
-            record.members.iter().filter(|member| self.is_lost(member)).collect();
-        let best = self
-            .nodes()
-            .max_by_key(|node| (node.position, node.has_loaded_file, node.priority.map(Reverse)));
-        let best = best.map(|node| node.member.clone()).unwrap_or_default();
+            record.members.iter().filter(|member| self.is_lost(record, member)).collect();
+        let best = self.best_remaining(record).cloned();
         // Below the minimum nothing is written, so absent members stay complete and are worth keeping.
         let keeps_all = usable.len() < record.minimum();
         if !self.proposer.claim(|member| keeps_all || usable.contains(&member))
-            && !self.proposer.salvage(&best, |member| lost.contains(&member))
+            && !best.is_some_and(|best| {
+                self.proposer
+                    .salvage(&best.member, best.is_volatile, |member| lost.contains(&member))
+            })
         {
             self.proposer.resign();
         }

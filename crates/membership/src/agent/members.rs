@@ -1,7 +1,7 @@
 //! What a master proposes: which replicas join and leave the in-sync set, and changed settings.
 
 use super::pace::{Pace, Sample};
-use super::{Agent, Since};
+use super::{Agent, Service, Since};
 use crate::{Id, Member, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
@@ -102,20 +102,47 @@ impl Agent {
         let is_stalled = self.proposer.awaited().any(|member| self.members.is_late(member));
         self.members.stalled.track(self.now, is_stalled);
         // A voter that cannot save elects nobody, and still tells of a successor.
-        let answers = |id| self.polls.values().any(|poll| poll.vote.id == id);
-        self.members.unheard.track(self.now, !next.is_quorum(answers));
+        self.members.unheard.track(self.now, !self.hears_most_voters(|_| true));
         let nodes: BTreeSet<Id> = next.members.iter().map(|member| member.node).collect();
         self.members.three.track(self.now, nodes.len() >= 3 && !is_stalled);
 
         next.had_three |= self.members.three.at_least(self.now, THREE_MS);
+        next.had_three &= !self.facts.resets_minimum;
         next.min_copies = self.facts.min_copies;
         next.ledger.advance(&self.facts.moves);
         next.is_on = self.facts.wants_sync || next.ledger.partners().next().is_some();
         self.choose_members(&mut next);
+        self.describe_members(&mut next);
         self.choose_voters(&mut next);
         if self.has_quorum() {
             self.proposer.amend(|record| *record = next);
         }
+    }
+
+    /// Keeps the members' names current, and whether any of them has persistence.
+    fn describe_members(&self, record: &mut Record) {
+        let was_cache = std::mem::replace(&mut record.is_cache, true);
+        for member in &mut record.members {
+            // A member that has just been added is always in the roster.
+            let node = self.nodes().find(|node| node.member.incarnation == member.incarnation);
+            record.is_cache &= node.map_or(was_cache, |node| node.is_volatile);
+            if let Some(node) = node.filter(|node| !node.member.name.is_empty()) {
+                member.name.clone_from(&node.member.name);
+            }
+        }
+    }
+
+    /// Whether this master's disk keeps it from making the change that would let it serve again.
+    pub(super) fn needs_successor(&self) -> bool {
+        let Some(record) = self.proposer.tenure().and(self.proposer.committed()) else {
+            return false;
+        };
+        let would_help = self.copies() >= record.minimum()
+            || self.facts.acks.keys().any(|id| !record.has_incarnation(*id));
+        // The members stop acknowledging once they are asked, which must not withdraw the request.
+        self.facts.disk_error.is_some()
+            && matches!(self.service(), Some(Service::Stalled | Service::ReadOnly))
+            && (would_help || self.summary.needs_successor)
     }
 
     fn watch_replicas(&mut self, record: &Record, pause_ms: u64) {
@@ -184,7 +211,9 @@ impl Agent {
             record.members.push(node.member.clone());
         }
         let is_unfit = |member: &Member| {
-            self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
+            // When everything stops at once, each member's file is worth keeping in the record.
+            !self.facts.is_leaving
+                && self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
         };
         let is_late = |member: &Member| self.members.is_late(member);
         let rules: [&dyn Fn(&Member) -> bool; 3] =

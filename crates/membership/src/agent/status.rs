@@ -2,6 +2,7 @@
 
 use super::Agent;
 use crate::{Member, Record, Trouble, VOTERS_MIN};
+use std::collections::BTreeSet;
 
 /// How long a master waits for the voters to remove a member before it refuses commands.
 const REMOVAL_MS: u64 = 1000;
@@ -21,6 +22,8 @@ pub enum Service {
     Stalled,
     /// Most voters are silent too, so this master may have been replaced. Waiting replies are discarded.
     CutOff,
+    /// This group was founded in place of one that still exists.
+    Displaced,
 }
 
 fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
@@ -47,15 +50,36 @@ impl Agent {
         let is_unheard = self.members.unheard.at_least(self.now, UNHEARD_MS);
         Some(match is_short {
             _ if is_unheard && has_stalled(DISCARD_MS) => Service::CutOff,
+            _ if self.survivor().is_some() => Service::Displaced,
             _ if has_stalled(if is_short { 0 } else { REMOVAL_MS }) => Service::Stalled,
             true => Service::ReadOnly,
             false => Service::Full,
         })
     }
 
+    /// Whether this node's record is not the one that counts at its address.
+    pub fn is_displaced(&self) -> bool {
+        self.survivor().is_some()
+            || (self.polls.is_empty() && !self.foreign.is_empty() && self.service().is_none())
+    }
+
+    /// The nodes that are loading their data, if a member is absent and may be one of them.
+    fn loading(&self, record: &Record) -> Option<String> {
+        let is_sibling = |member: &&Member| self.facts.siblings.contains(&member.name);
+        let is_silent = |name: &&str| self.nodes().all(|node| node.member.name != *name);
+        let absent = || record.members.iter().filter(|member| self.is_absent(member));
+        let polled = self.polls.values().flat_map(|poll| &poll.loading);
+        let names = polled.chain(absent().filter(is_sibling).map(|member| &member.name));
+        let names: BTreeSet<&str> = names.map(String::as_str).filter(is_silent).collect();
+        (!names.is_empty() && absent().next().is_some()).then(|| Vec::from_iter(names).join(", "))
+    }
+
     /// What keeps this node from serving, from being a member, or from changing the mode.
     pub fn trouble(&self) -> Option<Trouble> {
         let trouble = match self.record() {
+            Some(_) if self.survivor().is_some() || self.facts.usurper.is_some() => {
+                return self.why_split();
+            }
             None => self.facts.wants_sync.then(|| self.why_no_record()),
             Some(record) if self.service().is_some() => self.why_master_is_blocked(record),
             Some(record) => self.why_not_in_sync(record),
@@ -64,12 +88,13 @@ impl Agent {
             Trouble::new(
                 "disk-error",
                 &format!("The sync state file cannot be saved: {error}."),
-                "Make `dir` writable, or free space in it.",
+                "Free space in `dir`, make it writable, or repair its disk.",
             )
         }))
     }
 
-    fn or_accept_loss(&self, remedy: &str) -> String {
+    /// Adds the last resort. `absent` names the nodes that may hold more.
+    fn or_accept_loss(&self, remedy: &str, absent: &str) -> String {
         let name = self.polls.values().next().map_or("<name>", |poll| &poll.group_name);
         let command = if self.in_cluster() {
             "CLUSTER FAILOVER"
@@ -77,15 +102,26 @@ impl Agent {
             &format!("SENTINEL FAILOVER {name}")
         };
         format!(
-            "{remedy} If that is impossible, stop the old master and run {command} ACCEPT-LOSS."
+            "{remedy} If that is impossible, stop {absent} for good and run {command} ACCEPT-LOSS."
         )
     }
 
     fn why_no_record(&self) -> Trouble {
         let voters = self.available_seats().len();
         let kind = if self.in_cluster() { "cluster nodes" } else { "Redoubt sentinels" };
-        match &self.facts.obstacle {
-            Some(obstacle) => obstacle.clone(),
+        let is_alone = self.facts.is_linked && self.polls.is_empty() && !self.in_cluster();
+        match self.obstacle() {
+            Some(obstacle) => obstacle,
+            None if self.is_gathering() => {
+                Trouble::new("no-record", "The group has no sync record yet.", "Wait a moment.")
+            }
+            None if is_alone => Trouble::new(
+                "too-few-voters",
+                "No Redoubt sentinel monitors this replica. A replica of a replica is not monitored.",
+                &format!(
+                    "Run at least {VOTERS_MIN} {kind}, and point this replica at their master with REPLICAOF."
+                ),
+            ),
             None if voters < VOTERS_MIN => Trouble::new(
                 "too-few-voters",
                 &format!("Sync mode needs {VOTERS_MIN} {kind} as voters, and has {voters}."),
@@ -93,7 +129,7 @@ impl Agent {
                     "Run at least {VOTERS_MIN} {kind} with a writable `dir`, or CONFIG SET replication-mode async."
                 ),
             ),
-            None if !self.facts.is_master
+            None if self.facts.is_linked
                 && !self.roster.values().any(|node| node.is_master && node.wants_sync) =>
             {
                 Trouble::new(
@@ -105,20 +141,34 @@ impl Agent {
             None => Trouble::new(
                 "no-record",
                 "The group has no sync record yet.",
-                "Wait a moment, and check that all voters know the same master.",
+                "Wait a moment, and check that the master runs and that all voters know it.",
             ),
         }
     }
 
-    fn why_no_commit(&self, record: &Record) -> Trouble {
+    fn why_no_quorum(&self, record: &Record) -> Trouble {
         let heard = record.voters.iter().filter(|seat| self.hears(seat.id)).count();
+        let mut remedy = "Start the missing voters, or start new ones and every member.".to_owned();
+        if let Some(poll) = self.polls.values().find(|poll| poll.cannot_save) {
+            remedy = format!("Repair the disk of the voter {}. {remedy}", poll.from);
+        }
+        // Without voters the roster is empty. An uncommitted removal may have left a member out of `record`.
+        let is_gone = |member: &&Member| {
+            self.is_absent(member) && !self.facts.acks.contains_key(&member.incarnation)
+        };
+        let absent =
+            names(self.proposer.committed().unwrap_or(record).members.iter().filter(is_gone));
+        // A replica with a master knows too little, and the members that are present can move the record by themselves.
+        if !absent.is_empty() && !self.facts.is_linked && self.loading(record).is_none() {
+            remedy = self.or_accept_loss(&remedy, &absent);
+        }
         Trouble::new(
             "no-voter-majority",
             &format!(
                 "The sync record cannot be changed: {heard} of {} voters answer.",
                 record.voters.len()
             ),
-            &self.or_accept_loss("Start the missing voters, or start new ones and every member."),
+            &remedy,
         )
     }
 
@@ -126,16 +176,32 @@ impl Agent {
         let committed = self.proposer.committed()?;
         let (copies, minimum) = (self.copies(), committed.minimum());
         if copies < minimum {
-            return Some(Trouble::new(
-                "too-few-copies",
-                &format!("Writes need {minimum} copies, and the group has {copies} in sync."),
-                &format!(
-                    "Start a replica, or run CONFIG SET sync-min-copies {copies} on the master."
-                ),
-            ));
+            let mut remedy = match self.loading(committed) {
+                Some(names) => format!("Wait for {names}, which is loading its data"),
+                None => "Start a replica".to_owned(),
+            };
+            remedy += &format!(", or run CONFIG SET sync-min-copies {copies} on the master.");
+            if !self.has_quorum() {
+                remedy += " Most voters must run too.";
+            }
+            let mut detail =
+                format!("Writes need {minimum} copies, and the group has {copies} in sync.");
+            if let Some(refusal) = &self.facts.refusal {
+                (detail, remedy) = (
+                    format!("{detail} {}", refusal.detail),
+                    format!("{remedy} {}", refusal.remedy),
+                );
+            }
+            return Some(Trouble::new("too-few-copies", &detail, &remedy));
         }
-        (self.service() != Some(Service::Full) || !self.facts.wants_sync)
-            .then(|| self.why_no_commit(record))
+        if self.service() == Some(Service::Full) && self.facts.wants_sync {
+            return self.facts.refusal.clone();
+        }
+        Some(if self.has_quorum() {
+            Trouble::new("catching-up", "The sync record is being changed.", "Wait a moment.")
+        } else {
+            self.why_no_quorum(record)
+        })
     }
 
     fn why_not_in_sync(&self, record: &Record) -> Option<Trouble> {
@@ -144,10 +210,6 @@ impl Agent {
             .committed()
             .is_some_and(|record| record.has_incarnation(self.facts.incarnation));
         let is_vacant = self.election.vacant.0.is_some();
-        let is_absent = |member: &&Member| self.nodes().all(|node| node.member.node != member.node);
-        let has_copy =
-            record.members.iter().any(|member| self.nodes().any(|node| node.holds(member)));
-        let absent = names(record.members.iter().filter(is_absent));
         Some(if self.polls.is_empty() && !self.foreign.is_empty() {
             Trouble::new(
                 "other-group",
@@ -156,37 +218,81 @@ impl Agent {
             )
         } else if is_listed && !is_vacant && !self.facts.is_master {
             return None;
-        } else if !self.has_quorum() && self.now.since(self.started) < super::election::GATHER_MS {
+        } else if !self.has_quorum() && self.is_gathering() {
             Trouble::new(
                 "not-appointed",
-                "This node has just started.",
+                "This node or its voters have just started.",
                 "Wait for the voters to connect.",
             )
         } else if !self.has_quorum() {
-            self.why_no_commit(record)
-        } else if is_vacant && !absent.is_empty() && (!has_copy || self.proposer.is_sealed()) {
-            Trouble::new(
-                "missing-member",
-                &format!("Acknowledged writes may exist only on {absent}."),
-                &self.or_accept_loss("Start the missing members with their data."),
-            )
+            self.why_no_quorum(record)
         } else if is_vacant || self.facts.is_master {
-            Trouble::new(
-                "not-appointed",
-                "The sync record does not name this process as master.",
-                "Wait for the failover to end.",
-            )
-        } else if let Some(why) = self.facts.unfit {
+            self.why_vacant(record).filter(|_| is_vacant).unwrap_or_else(|| {
+                Trouble::new(
+                    "not-appointed",
+                    "The sync record does not name this process as master.",
+                    "Wait for the failover to end.",
+                )
+            })
+        } else if let Some((why, remedy)) = self.facts.unfit {
             Trouble::new(
                 "not-member",
                 &format!("This replica does not count as a copy: {why}."),
-                "Change that if it should count.",
+                remedy,
+            )
+        } else if self.leader().is_some_and(|leader| leader.cannot_save) {
+            Trouble::new(
+                "not-member",
+                "This replica cannot be added, because the master cannot save its sync state.",
+                "Free space in the master's `dir`, make it writable, or repair its disk.",
             )
         } else {
             Trouble::new(
                 "catching-up",
                 "This replica is not in the in-sync set yet.",
                 "Wait for its sync, and check master_link_status.",
+            )
+        })
+    }
+
+    /// Why no election will fill the master's place.
+    fn why_vacant(&self, record: &Record) -> Option<Trouble> {
+        let holders =
+            || self.nodes().filter(|node| record.members.iter().any(|member| node.holds(member)));
+        let is_missing = |member: &&Member| self.is_absent(member) && !self.is_lost(record, member);
+        let missing = names(record.members.iter().filter(is_missing));
+        if !missing.is_empty() && (holders().next().is_none() || self.proposer.is_sealed()) {
+            return Some(match self.loading(record) {
+                Some(names) => Trouble::new(
+                    "loading",
+                    &format!(
+                        "Acknowledged writes may exist only on {missing}, and {names} is loading its data."
+                    ),
+                    "Wait until it has loaded.",
+                ),
+                None => Trouble::new(
+                    "missing-member",
+                    &format!("Acknowledged writes may exist only on {missing}."),
+                    &self.or_accept_loss("Start the missing members with their data.", "them"),
+                ),
+            });
+        }
+        let is_barred = match holders().next() {
+            Some(_) => holders().all(|node| {
+                node.tenure.is_none() && !node.is_promotable() && !Agent::is_candidate(record, node)
+            }),
+            None => self.best_remaining(record).is_none(),
+        };
+        is_barred.then(|| {
+            let setting = if self.in_cluster() {
+                "cluster-replica-no-failover no"
+            } else {
+                "replica-priority 100"
+            };
+            Trouble::new(
+                "no-candidate",
+                "The settings of the nodes that could take over forbid their promotion.",
+                &format!("Start the master, or run CONFIG SET {setting} on a member."),
             )
         })
     }

@@ -18,6 +18,8 @@ pub struct Budget {
     pub removals: u8,
     pub additions: u8,
     pub restarts: u8,
+    /// Restarts without the state file, as a new node under the same name. The group is a cache then.
+    pub wipes: u8,
     pub full_syncs: u8,
     /// Requests that reach one voter only. The others reach any two voters of a list.
     pub strays: u8,
@@ -105,6 +107,7 @@ pub enum Step {
         node: usize,
         is_complete: bool,
     },
+    Wipe(usize),
     Forget {
         voter: usize,
     },
@@ -128,6 +131,7 @@ impl Budget {
             Step::Reseat(..) => &mut self.reseatings,
             Step::Seal(..) => &mut self.seals,
             Step::Restart { .. } => &mut self.restarts,
+            Step::Wipe(_) => &mut self.wipes,
             Step::Forget { .. } => &mut self.amnesias,
             Step::LeasePeriod => &mut self.periods,
             _ => return Some(self),
@@ -157,12 +161,14 @@ impl Node {
     }
 
     fn restart(&mut self, is_complete: bool) {
+        let name = self.proposer.me().name.clone();
         let stands_in = is_complete || waived!(CompleteFile);
         self.proposer = Proposer::new(
             Journal::clone(self.disk.as_ref().expect("kept while restarts are left")),
             self.proposer.me().incarnation + ID_STEP,
             self.proposer.covers().filter(|_| stands_in).collect(),
         );
+        self.proposer.rename(&name);
         self.log.retain(|_| is_complete);
         self.has_granted = !waived!(WaitAfterRestart);
     }
@@ -187,7 +193,8 @@ impl State {
     }
 
     fn holder(&self, member: &Member) -> Option<&Node> {
-        Some(&*self.nodes[member.node as usize]).filter(|node| node.proposer.holds(member))
+        Some(&*self.nodes[(member.node % ID_STEP) as usize])
+            .filter(|node| node.proposer.holds(member))
     }
 
     fn deliver(&mut self, request: &Request, voter: usize) {
@@ -220,7 +227,7 @@ impl State {
 
     fn salvage(&mut self, old: &State, node: usize, best: usize) -> Option<()> {
         let is_lost = |member: &Member| old.holder(member).is_none();
-        self.proposer(node).salvage(old.nodes[best].proposer.me(), is_lost).then_some(())?;
+        self.proposer(node).salvage(old.nodes[best].proposer.me(), true, is_lost).then_some(())?;
         let can_win = old.nodes[node].proposer.attempt() > Some(old.current()[0].0.ballot);
         if can_win && !old.current().iter().any(|entry| entry.0.members.iter().all(is_lost)) {
             self.violation = Some("a loss is announced although a member has its data");
@@ -256,11 +263,15 @@ impl State {
             }
             Step::Learn(node, record) => self.proposer(node).learn(&old.records[record].0),
             Step::Claim(node, keep) => {
-                self.proposer(node).claim(|member| keep >> member.node & 1 == 1).then_some(())?;
+                self.proposer(node)
+                    .claim(|member| keep >> (member.node % ID_STEP) & 1 == 1)
+                    .then_some(())?;
             }
             Step::Salvage(node, best) => self.salvage(old, node, best)?,
             Step::Remove(node, other) => {
-                self.amend(node, |record| record.members.retain(|it| it.node != other as Id))?;
+                self.amend(node, |record| {
+                    record.members.retain(|it| it.node % ID_STEP != other as Id)
+                })?;
             }
             Step::Await(node, other) => {
                 let member = old.nodes[other].proposer.me().clone();
@@ -284,6 +295,14 @@ impl State {
                 self.proposer(node).handle_seal(old.nodes[other].proposer.journal());
             }
             Step::Restart { node, is_complete } => self.node(node).restart(is_complete),
+            Step::Wipe(node) => {
+                let node = self.node(node);
+                let journal =
+                    Journal { node: node.proposer.me().node + ID_STEP, ..Journal::default() };
+                node.disk = Some(Arc::new(journal));
+                node.proposer.reincarnate(node.proposer.me().incarnation);
+                node.restart(false);
+            }
             Step::Forget { voter } => {
                 let id = old.votes[voter].id + if waived!(NewVoterId) { 0 } else { ID_STEP };
                 self.votes[voter] = Arc::new(Vote { id, ..Vote::default() });
@@ -425,11 +444,12 @@ impl Model for Group {
         };
         let start = |node| Proposer::new(Journal { node, ..Journal::default() }, node, Vec::new());
         let mut proposers: Vec<Proposer> = (0..self.nodes as Id).map(start).collect();
+        proposers.iter_mut().for_each(|it| it.rename(&it.me().node.to_string()));
         let members = proposers[..self.members].iter().map(|it| it.me().clone()).collect();
         let master = &mut proposers[0];
         master.found(1, false, Record { voters: state.seats([0, 1, 2]), ..Record::default() });
         master.learn(&master.newest().unwrap().clone());
-        master.amend(|record| record.members = members);
+        master.amend(|record| (record.members, record.is_cache) = (members, self.budget.wipes > 0));
         let record = master.newest().unwrap().clone();
         state.records.push((Arc::new(record.clone()), COMMITTED));
         (0..3).for_each(|voter| state.deliver(&Request::Accept(record.clone().into()), voter));
@@ -454,6 +474,7 @@ impl Model for Group {
             self.election_steps(state, node, steps);
             self.master_steps(state, node, steps);
             steps.extend([true, false].map(|is_complete| Step::Restart { node, is_complete }));
+            steps.push(Step::Wipe(node));
         }
         for (record, entry) in state.records.iter().enumerate() {
             let voters = entry.0.seats().map(|seat| (seat.id % ID_STEP) as usize);
@@ -474,7 +495,7 @@ impl Model for Group {
         }
         for at in 0..self.nodes {
             if !Arc::ptr_eq(&state.nodes[at], &old.nodes[at])
-                || matches!(step, Step::Restart { .. })
+                || matches!(step, Step::Restart { .. } | Step::Wipe(_))
             {
                 state.react(at, self.budget.periods > 0);
             }
@@ -489,6 +510,15 @@ impl Model for Group {
             Property::sometimes("a successor serves acknowledged data", |_, state: &State| {
                 state.nodes[1..].iter().any(|node| node.serves() && node.commit_offset() > 0)
             }),
+            Property::sometimes(
+                "a cache serves again without files",
+                |group: &Group, state: &State| {
+                    let is_new = |node: &Arc<Node>| node.proposer.me().node >= ID_STEP;
+                    usize::from(group.budget.wipes) < group.nodes
+                        || (state.nodes.iter().all(is_new)
+                            && state.nodes.iter().any(|node| node.serves()))
+                },
+            ),
         ]
     }
 }

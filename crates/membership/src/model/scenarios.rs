@@ -59,6 +59,12 @@ fn members_restart_and_lose_their_data() {
 }
 
 #[test]
+fn a_cache_returns_without_files() {
+    group(2, 2, Budget { wipes: 2, removals: 1, ..base() }, &[SalvageLast]);
+    group(2, 2, Budget { wipes: 1, removals: 1, seals: 1, ..base() }, &[]);
+}
+
+#[test]
 fn a_voter_forgets() {
     group(2, 2, Budget { amnesias: 1, removals: 1, strays: 1, ..base() }, &[NewVoterId]);
 }
@@ -124,6 +130,7 @@ fn random_walks_through_larger_bounds_are_safe() {
             reseatings: up_to(3),
             seals: up_to(4),
             periods: up_to(20),
+            wipes: up_to(3),
         };
         let (nodes, members) = (3 + usize::from(up_to(1)), 3 - usize::from(up_to(2)));
         let lists = &[[0, 1, 2], [2, 3, 4], [5, 6, 7]];

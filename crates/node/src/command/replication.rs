@@ -108,6 +108,11 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
                 offset.is_some_and(|offset| cx.node.yield_to(&cx.session.info, offset));
             return Ok(if is_drained { After::Close } else { After::Done });
         }
+        if args.len() == 3 && args.is(1, "calling") {
+            cx.node.take_call(args.at(2)).map_err(CommandError::new)?;
+            cx.reply.ok();
+            return Ok(After::Done);
+        }
         if args.len() == 6 && args.is(1, "moved") {
             return moved(cx, args);
         }

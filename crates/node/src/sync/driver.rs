@@ -1,15 +1,17 @@
 //! Runs the [`Agent`]: gathers its facts, applies its decisions to the role, the gate and the link, and saves its journal.
 
 mod durable;
+mod facts;
 mod publish;
 
+use super::calls::Calling;
 use super::file::{Complete, DataFile, SyncFile};
-use super::settings::{Adopted, why_diverging};
+use super::settings::Adopted;
 use super::{Access, Event};
 use crate::role::Cause;
 use crate::{Message, Node, lock};
 use config::ReplicationMode;
-use membership::{Agent, Ballot, Exchange, Facts, Id, Proposer, Service, Voters};
+use membership::{Agent, Ballot, Exchange, Id, Proposer, Service, Voters};
 use replication::Binding;
 use replication::commit::InSync;
 use role::{Appointment, Input, RoleMachine};
@@ -23,12 +25,19 @@ const BUSY_MS: u64 = 5;
 /// How long a master without a tenure holds commands before it refuses them.
 const HOLD_MS: u64 = 2000;
 
-/// The driver's files. A write returns when it is durable, or with the reason why it is not.
+/// The driver's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncStore {
+    /// The [`SyncFile`].
+    State,
+    /// The file of [`Voters`].
+    Votes,
+}
+
+/// Writes them, without making the driver wait.
 pub trait SyncDisk {
-    /// Replaces the [`SyncFile`].
-    fn save_state(&mut self, text: &str) -> Result<(), String>;
-    /// Replaces the file of [`Voters`].
-    fn save_votes(&mut self, text: &str) -> Result<(), String>;
+    /// Begins to replace a file. [`Node::sync_saved`] follows when that is durable or has failed.
+    fn save(&mut self, store: SyncStore, text: String);
 }
 
 /// See the module's documentation. It has a thread of its own, and is called without locks.
@@ -38,18 +47,28 @@ pub struct SyncDriver {
     pub(super) exchange: Option<Exchange>,
     /// Each sentinel's connection and last poll.
     pub(super) sentinels: BTreeMap<String, (u64, MonoMs)>,
+    /// The connections of sentinels that have not polled, and since when.
+    pub(super) unpolled: BTreeMap<u64, MonoMs>,
+    pub(super) calling: Calling,
+    /// False for a cluster node that is not in its shard yet.
+    pub(super) has_joined: bool,
+    is_refusing: bool,
     pub(super) file: SyncFile,
     pub(super) adopted: Adopted,
     /// The node started in sync mode, so it does not serve without a record.
     pub(super) needs_record: bool,
     saved: Option<SyncFile>,
+    /// The write in progress, and its start.
+    saving: Option<(SyncFile, MonoMs)>,
+    /// The last write that has ended, well or not.
+    tried: Option<SyncFile>,
     disk_error: Option<String>,
     prng: Prng,
     started: MonoMs,
     /// The first incarnation, and the file that it loaded.
     loaded: Option<(Id, DataFile)>,
-    /// An incarnation that may differ from its master, and why.
-    diverged: Option<(Id, &'static str)>,
+    /// An incarnation that may differ from its master.
+    diverged: Option<Id>,
     /// The AOF is complete once it is fsynced up to this offset.
     completing: Option<(u64, Complete)>,
     has_stopped: bool,
@@ -95,6 +114,10 @@ impl SyncDriver {
                 .is_on()
                 .then(|| Exchange::new(now, votes, Prng::new(prng.next_u64()))),
             sentinels: BTreeMap::new(),
+            unpolled: BTreeMap::new(),
+            calling: Calling::default(),
+            has_joined: true,
+            is_refusing: false,
             // An edited configuration counts like a CONFIG SET, but it never switches the mode off.
             adopted: Adopted {
                 is_on: (configured.0 && !before.0).then_some(false),
@@ -106,6 +129,8 @@ impl SyncDriver {
             file,
             needs_record: configured.0,
             saved,
+            saving: None,
+            tried: None,
             disk_error: None,
             prng,
             started: now,
@@ -132,6 +157,8 @@ impl SyncDriver {
             data.as_ref().map(|data| self.file.completed_by(data)).unwrap_or_default();
         // Otherwise a file that is written later might pass for the missing one.
         self.file.complete.take_if(|_| stands_in_for.is_empty());
+        self.file.complete.iter_mut().for_each(|complete| complete.is_final = false);
+        self.diverged = (self.file.has_diverged && data.is_some()).then_some(incarnation);
         let proposer = Proposer::new(self.file.journal.clone(), incarnation, stands_in_for);
         self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
         (self.loaded, self.holds_until) = (data.map(|data| (incarnation, data)), now + HOLD_MS);
@@ -147,6 +174,11 @@ impl SyncDriver {
         let proposer = Proposer::new(self.file.journal.clone(), 0, Vec::new());
         self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
         (self.adopted, self.needs_record) = (Adopted::default(), node.in_sync().is_on());
+    }
+
+    /// Whether this node had the tenure at the last step, and still has it.
+    pub(super) fn is_serving_master(&self) -> bool {
+        self.service.is_some() && self.agent.proposer().tenure().is_some()
     }
 
     /// Does what is due. Returns the longest pause before the next step, in milliseconds; `None` to wait for a wake-up.
@@ -182,12 +214,8 @@ impl SyncDriver {
         self.bind_link(node, now);
 
         self.file.journal.clone_from(self.agent.proposer().journal());
-        // News that needs no disk does not wait for it.
-        let mut is_news = self.is_journal_saved() && self.publish(node, now, disk);
-        if self.save(disk) || !self.is_journal_saved() {
-            is_news |= self.publish(node, now, disk);
-        }
-        lock(&node.sync.published).has_stopped = self.has_stopped;
+        self.save(now, disk);
+        let is_news = self.publish(node, now, disk);
         let is_in_use =
             self.agent.is_active() || self.exchange.as_ref().is_some_and(Exchange::is_in_use);
         let pauses = [
@@ -216,6 +244,8 @@ impl SyncDriver {
                     self.agent.choose(now);
                 }
                 Event::AcceptLoss => self.agent.accept_loss(),
+                Event::Saved(store, result) => self.take_saved(store, result),
+                Event::Called(address, outcome) => self.calling.ended(now, address, outcome),
                 Event::Leave => self.leave_group(node, now),
                 Event::Stopping(from) => {
                     self.has_stopped = true;
@@ -225,82 +255,6 @@ impl SyncDriver {
                 }
             }
         }
-    }
-
-    fn facts(&mut self, node: &Node, now: MonoMs) -> Facts {
-        let (config, gate) = (&node.shared_settings().config, node.in_sync());
-        let mut link = node.repl.link();
-        self.diverged.take_if(|(incarnation, _)| *incarnation != link.incarnation());
-        if let Some(why) = why_diverging(config)
-            .filter(|_| node.is_replica() && self.diverged.is_none() && self.agent.is_bound())
-        {
-            link.reincarnate();
-            self.diverged = Some((link.incarnation(), why));
-        }
-        let (incarnation, status, ids) = (link.incarnation(), link.status(now), node.log.ids());
-        drop(link);
-        let unfit = [
-            (config.replica_priority == 0 && !config.cluster_enabled, "its replica-priority is 0"),
-            (
-                config.cluster_replica_no_failover && config.cluster_enabled,
-                "cluster-replica-no-failover is set",
-            ),
-            (
-                status.as_ref().is_some_and(|status| status.is_faulted),
-                "it cannot apply its master's writes",
-            ),
-            (self.disk_error.is_some(), "it cannot save its sync state"),
-        ];
-        let offset = status.map_or_else(|| node.log.offset(), |status| status.applied_offset);
-        let tenure = [ids.replid, ids.replid2]
-            .iter()
-            .find_map(|id| self.file.tenure_of(id.as_str()))
-            .filter(|_| offset > 0);
-        let position = match &self.loaded {
-            // A torn AOF leaves a replica with data, but without a place in the log.
-            Some((first, data)) if *first == incarnation && offset == 0 && node.is_replica() => {
-                (self.file.tenure_of(&data.history), data.offset)
-            }
-            _ => (tenure, offset),
-        };
-        let mut facts = Facts {
-            incarnation,
-            history: ids.replid.to_string(),
-            position: (position.0.unwrap_or_default(), position.1),
-            has_loaded_file: self.loaded.is_some(),
-            is_loading: node.persistence.is_loading(),
-            priority: config.replica_priority,
-            unfit: unfit
-                .into_iter()
-                .find_map(|(applies, why)| applies.then_some(why))
-                .or(self.diverged.map(|(_, why)| why)),
-            is_master: !node.is_replica(),
-            is_serving: gate.is_serving(),
-            is_leaving: node.shutdown.is_running() || node.role.ask(RoleMachine::is_switching),
-            acks: gate
-                .acks()
-                .into_iter()
-                .map(|(_, incarnation, offset)| (incarnation, offset))
-                .collect(),
-            unserved: node.commit.replicas().unserved(now),
-            busy_ms: if gate.is_on() { node.repl.activity.busy_ms(now) } else { 0 },
-            wants_sync: config.replication_mode == ReplicationMode::Sync,
-            min_copies: config.sync_min_copies.0,
-            ack_timeout_ms: config.sync_ack_timeout,
-            disk_error: self.disk_error.clone(),
-            unix_secs: u64::try_from(node.now().unix().secs()).unwrap_or(0),
-            ..Facts::default()
-        };
-        self.needs_record &= facts.wants_sync;
-        if self.exchange.is_some() {
-            self.add_cluster_facts(node, now, &mut facts);
-        } else {
-            self.forget_silent_sentinels(node, now);
-            if facts.wants_sync && self.agent.record().is_none() {
-                facts.obstacle = self.group_obstacle(node, now);
-            }
-        }
-        facts
     }
 
     fn apply_mode(&mut self, node: &Node) {
@@ -344,7 +298,7 @@ impl SyncDriver {
             Some(_) if !is_serving => Access::Hold,
             Some(Service::Full) => Access::Serve,
             Some(Service::ReadOnly) => Access::ServeReads,
-            Some(Service::Stalled | Service::CutOff) => Access::Refuse,
+            Some(Service::Stalled | Service::CutOff | Service::Displaced) => Access::Refuse,
             None if node.is_replica() => Access::Hold,
             None if self.agent.has_other_master() && self.exchange.is_none() => Access::Redirect,
             None if now < self.holds_until => Access::Hold,

@@ -16,6 +16,16 @@ pub struct DataFile {
     pub history: String,
     /// The offset.
     pub offset: u64,
+    /// Commands follow the last line that tells the offset.
+    #[serde(skip)]
+    pub is_torn: bool,
+    /// Commands were added, or its place in the history is unknown.
+    #[serde(skip)]
+    pub is_edited: bool,
+    /// An incarnation, and an offset that its AOF had reached on disk. It is stored outside the AOF, because a file that was
+    /// cut between two batches looks like one that ended there.
+    #[serde(skip)]
+    pub mark: Option<(Id, u64)>,
 }
 
 /// A file that reaches `from` has every write that these incarnations have acknowledged.
@@ -23,6 +33,9 @@ pub struct DataFile {
 pub(super) struct Complete {
     pub incarnations: Vec<Id>,
     pub from: DataFile,
+    /// The process has ended, and nothing was written after `from`.
+    #[serde(default)]
+    pub is_final: bool,
 }
 
 /// The file's contents.
@@ -38,6 +51,15 @@ pub struct SyncFile {
     histories: Vec<(String, Ballot)>,
     /// The mode and minimum that the configuration had at the last start, to tell when it has been edited.
     pub(super) configured: (bool, u32),
+    /// The sentinels' name for the group.
+    #[serde(default)]
+    pub(super) group_name: String,
+    /// The node has been a master, so other nodes' configurations may name it.
+    #[serde(default)]
+    pub(super) was_master: bool,
+    /// Its data may differ from its master's at the same offset.
+    #[serde(default)]
+    pub(super) has_diverged: bool,
 }
 
 impl SyncFile {
@@ -50,6 +72,9 @@ impl SyncFile {
             complete: None,
             histories: Vec::new(),
             configured,
+            group_name: String::new(),
+            was_master: false,
+            has_diverged: false,
         }
     }
 
@@ -67,14 +92,17 @@ impl SyncFile {
 
     /// The incarnations for which a node that has loaded `data` may stand in.
     pub(super) fn completed_by(&self, data: &DataFile) -> Vec<Id> {
-        let reaches = |from: &DataFile| {
+        let reaches = |Complete { incarnations, from, is_final }: &Complete| {
+            let mark = data.mark.filter(|(owner, _)| incarnations.last() == Some(owner));
             data.is_aof == from.is_aof
-                && data.offset >= from.offset
+                && !data.is_edited
+                && !(data.is_torn && *is_final)
+                && data.offset >= mark.map_or(from.offset, |(_, end)| end.max(from.offset))
                 && (data.is_aof || data.history == from.history)
         };
         self.complete
             .iter()
-            .filter(|complete| reaches(&complete.from))
+            .filter(|complete| reaches(complete))
             .flat_map(|complete| complete.incarnations.clone())
             .collect()
     }
@@ -97,15 +125,33 @@ mod tests {
 
     #[test]
     fn only_the_recorded_file_or_a_longer_one_is_complete() {
-        let rdb = DataFile { is_aof: false, history: "a".into(), offset: 100 };
+        let rdb =
+            DataFile { is_aof: false, history: "a".into(), offset: 100, ..DataFile::default() };
         let mut file = SyncFile::new(1, String::new(), (true, 0));
-        file.complete = Some(Complete { incarnations: vec![7], from: rdb.clone() });
+        file.complete = Some(Complete { incarnations: vec![7], from: rdb.clone(), is_final: true });
         let file = SyncFile::parse(membership::encode(&file).as_bytes()).unwrap();
         assert_eq!(file.completed_by(&rdb), [7]);
         assert_eq!(file.completed_by(&DataFile { offset: 114, ..rdb.clone() }), [7]);
         assert!(file.completed_by(&DataFile { offset: 99, ..rdb.clone() }).is_empty());
         assert!(file.completed_by(&DataFile { history: "b".into(), ..rdb.clone() }).is_empty());
         assert!(file.completed_by(&DataFile { is_aof: true, ..rdb }).is_empty());
+    }
+
+    #[test]
+    fn an_aof_that_was_cut_or_edited_is_not_complete() {
+        let from = DataFile { is_aof: true, offset: 100, ..DataFile::default() };
+        let mut file = SyncFile::new(1, String::new(), (true, 0));
+        let mut is_complete = |data: DataFile, is_final| {
+            file.complete = Some(Complete { incarnations: vec![7], from: from.clone(), is_final });
+            !file.completed_by(&data).is_empty()
+        };
+        let aof = |mark| DataFile { offset: 500, mark: Some(mark), ..from.clone() };
+        assert!(is_complete(aof((7, 500)), false));
+        assert!(!is_complete(aof((7, 501)), false));
+        assert!(is_complete(aof((6, 501)), false), "the mark is about an earlier history");
+        assert!(is_complete(DataFile { is_torn: true, ..aof((7, 400)) }, false));
+        assert!(!is_complete(DataFile { is_torn: true, ..aof((7, 400)) }, true));
+        assert!(!is_complete(DataFile { is_edited: true, ..aof((7, 400)) }, false));
     }
 
     #[test]

@@ -135,11 +135,11 @@ impl Node {
         if !self.in_sync().is_on() {
             return Err("ERR ACCEPT-LOSS applies only in sync mode");
         }
-        if lock(&self.sync.published)
-            .trouble
-            .as_ref()
-            .is_none_or(|trouble| matches!(&*trouble.reason, "catching-up" | "not-member"))
-        {
+        let trouble = lock(&self.sync.published).trouble.clone();
+        if trouble.as_ref().is_some_and(|trouble| trouble.reason == "loading") {
+            return Err("ERR A member is loading its data. Wait for it, or stop it first.");
+        }
+        if !trouble.is_some_and(|trouble| trouble.may_need_loss()) {
             return Err(
                 "ERR This shard has a working master. Stop it first, or use CLUSTER FAILOVER.",
             );

@@ -13,6 +13,8 @@ use stdx::MonoMs;
 
 /// Sentinels poll, and refused replicas call, once a second.
 const SILENT_MS: u64 = 2500;
+/// A Redoubt sentinel polls a node within this time of connecting.
+const FIRST_POLL_MS: u64 = 3000;
 const CALLERS_MAX: usize = 32;
 /// How long a switchover may pause writes while the members catch up.
 const DRAIN_MS: u64 = 2000;
@@ -70,7 +72,15 @@ impl Node {
 impl SyncDriver {
     pub(super) fn take_poll(&mut self, node: &Node, now: MonoMs, client: u64, poll: Poll) {
         self.sentinels.insert(poll.from.clone(), (client, now));
-        match self.agent.handle_poll(poll) {
+        let (group, name) = (poll.committed.as_ref().map(|it| it.group), poll.group_name.clone());
+        let is_first = self.sentinels.keys().next() == Some(&poll.from);
+        let order = self.agent.handle_poll(poll);
+        // Sentinels of another group may know this address too, and those of this one may differ in its name.
+        let is_ours = group.is_some() && group == self.agent.record().map(|record| record.group);
+        if is_ours && (is_first || self.file.group_name.is_empty()) {
+            self.file.group_name = name;
+        }
+        match order {
             None => {}
             Some(Order::TakeOver) => self.agent.choose(now),
             Some(Order::AcceptLoss) => self.agent.accept_loss(),
@@ -94,18 +104,21 @@ impl SyncDriver {
             now.since(*at) < SILENT_MS && node.clients.get(*client).is_some()
         });
         self.agent.retain_voters(|name| self.sentinels.contains_key(name));
-        lock(&node.sync.callers).retain(|_, (at, _)| now.since(*at) < SILENT_MS);
+        // That a group exists stays true when its caller falls silent.
+        let is_new = self.agent.record().is_none() && self.needs_record;
+        lock(&node.sync.callers)
+            .retain(|_, (at, has_record)| now.since(*at) < SILENT_MS || (is_new && *has_record));
     }
 
     /// Why a Sentinel group must not get its first record.
-    pub(super) fn group_obstacle(&self, node: &Node, now: MonoMs) -> Option<Trouble> {
+    pub(super) fn group_obstacle(&mut self, node: &Node, now: MonoMs) -> Option<Trouble> {
         if let Some((address, _)) =
             lock(&node.sync.callers).iter().find(|(_, (_, has_record))| *has_record)
         {
             return Some(Trouble::new(
                 "no-record",
-                &format!("This node has no sync record, but the replica {address} has one."),
-                "Check that the sentinels can reach that replica.",
+                &format!("This node has no sync record, but {address} has one."),
+                "Check that the sentinels can reach that node. If it is gone for good, restart this one.",
             ));
         }
         let mut clients = node.clients.all();
@@ -116,13 +129,21 @@ impl SyncDriver {
                 && client.is_sentinel()
                 && self.sentinels.values().all(|(id, _)| *id != client.id)
         });
+        let since = |id| self.unpolled.get(&id).copied().unwrap_or(now);
+        self.unpolled = clients.iter().map(|client| (client.id, since(client.id))).collect();
+        if self.unpolled.values().all(|at| now.since(*at) < FIRST_POLL_MS) {
+            return (!clients.is_empty()).then(|| {
+                Trouble::new("no-record", "A sentinel has just connected.", "Wait a moment.")
+            });
+        }
         let addresses: Vec<&str> = clients.iter().map(|client| client.addr.as_str()).collect();
-        (!addresses.is_empty()).then(|| {
-            Trouble::new(
-                "foreign-sentinel",
-                &format!("The sentinels connected from {} do not support sync mode.", addresses.join(", ")),
-                "Replace Redis, Valkey and older Redoubt sentinels, or CONFIG SET replication-mode async.",
-            )
-        })
+        Some(Trouble::new(
+            "foreign-sentinel",
+            &format!(
+                "The sentinels connected from {} do not support sync mode.",
+                addresses.join(", ")
+            ),
+            "Replace Redis, Valkey and older Redoubt sentinels, or CONFIG SET replication-mode async.",
+        ))
     }
 }

@@ -23,13 +23,10 @@ pub(super) fn overruled() -> Trouble {
     )
 }
 
-/// Why a replica with these settings may lack its master's writes.
-pub(super) fn why_diverging(config: &Config) -> Option<&'static str> {
-    let evicts =
-        !config.replica_ignore_maxmemory && config.maxmemory != config::Maxmemory::default();
-    (!config.replica_read_only || evicts).then_some(
-        "replica-read-only or replica-ignore-maxmemory has been off since its last full sync",
-    )
+/// Whether a replica with these settings may lack its master's writes.
+pub(super) fn may_diverge(config: &Config) -> bool {
+    !config.replica_read_only
+        || (!config.replica_ignore_maxmemory && config.maxmemory != config::Maxmemory::default())
 }
 
 impl SyncDriver {
@@ -37,9 +34,12 @@ impl SyncDriver {
         let Some(record) = self.agent.proposer().committed() else { return };
         let is_new_mode = self.adopted.is_on.replace(record.is_on) != Some(record.is_on)
             && (record.is_on || node.in_sync().is_on());
+        // A serving master's record follows its configuration, which may have changed again since the proposal.
+        let is_own = self.is_serving_master();
         let is_new_minimum = self.adopted.min_copies.replace(record.min_copies)
             != Some(record.min_copies)
-            && record.is_on;
+            && record.is_on
+            && !is_own;
         if !is_new_mode && !is_new_minimum {
             return;
         }

@@ -1,6 +1,6 @@
 //! Connects the sync protocol to the cluster bus.
 
-use super::{Event, SyncDisk, SyncDriver};
+use super::{Event, SyncDisk, SyncDriver, SyncStore};
 use crate::{Node, Worker, lock};
 use cluster::{MasterHealth, ShardState};
 use membership::{Envelope, Facts, Report, Trouble};
@@ -103,7 +103,8 @@ impl SyncDriver {
             machine.shard_view(master.map(|master| master.name.as_str()))
         });
         facts.wanted_voters = Some(exchange.wanted_voters(self.agent.record()));
-        facts.moves = view.moves;
+        (facts.moves, facts.siblings) = (view.moves, exchange.linked_siblings());
+        self.has_joined = view.has_joined && view.shard == self.file.shard;
         facts.master_has_failed = match view.master {
             MasterHealth::Up => false,
             MasterHealth::Silent => self.agent.leader().is_none(),
@@ -157,7 +158,7 @@ impl SyncDriver {
         }
     }
 
-    /// Saves this node's votes and sends what is due. True if a message was for this node itself.
+    /// Begins to save this node's votes, and sends what is due. True if a message was for this node itself.
     pub(super) fn send_envelopes(
         &mut self,
         node: &Node,
@@ -167,7 +168,7 @@ impl SyncDriver {
     ) -> bool {
         let Some(exchange) = &mut self.exchange else { return false };
         if let Some(text) = exchange.voters.take_unsaved() {
-            exchange.voters.saved(disk.save_votes(&text).is_ok());
+            disk.save(SyncStore::Votes, text);
         }
         let me = node.drive_cluster(|machine, _| machine.myid());
         let mut is_local = false;

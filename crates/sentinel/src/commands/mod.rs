@@ -123,6 +123,11 @@ impl Sentinel {
             reply.error("ERR Only HELLO messages are accepted by Sentinel instances.");
             return CommandOutcome::Done;
         }
+        if let Some(Err(error)) = args[2].strip_prefix("calling ").map(|call| self.take_call(call))
+        {
+            reply.error(error);
+            return CommandOutcome::Done;
+        }
         if let Some(hello) = Hello::parse(&args[2]) {
             self.take_hello(&hello, None);
         }
@@ -188,7 +193,8 @@ impl Sentinel {
     }
 
     fn master_addr(&self, name: &str, reply: &mut Reply) {
-        let Some(m) = self.masters.get(name) else { return reply.null_array() };
+        let named = self.masters.get(name).filter(|m| !crate::sync::withholds_master(&self.c, m));
+        let Some(m) = named else { return reply.null_array() };
         let node = m.current_node();
         let (host, port) = self.c.told(&node.addr, &node.views, self.c.seen());
         reply.array(2);

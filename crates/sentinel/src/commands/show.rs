@@ -48,7 +48,9 @@ impl Sentinel {
     }
 
     fn master_fields(&self, m: &Master) -> Fields {
-        let mut flags = down_flags(m.node.s_down, m.o_down);
+        // Clients skip a master with this flag.
+        let withheld = crate::sync::withholds_master(&self.c, m).then(|| self.c.now());
+        let mut flags = down_flags(m.node.s_down.or(withheld), m.o_down);
         flags.push("master");
         let link = self.c.link(m.node.link);
         if disconnected(link) {

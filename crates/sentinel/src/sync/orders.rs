@@ -1,6 +1,6 @@
 //! SENTINEL FAILOVER in sync mode: an order that the next poll takes to a data node.
 
-use super::{all, committed, is_on, leads, report_of};
+use super::{all, committed, is_loading, is_on, leads, report_of};
 use crate::api::LogLevel;
 use crate::core::Core;
 use crate::info::Which;
@@ -70,8 +70,13 @@ pub(crate) fn failover(
 }
 
 fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
-    if leads(c, m, &m.node) && super::trouble(c, m).is_none() {
+    if leads(c, m, &m.node) && !super::trouble(c, m).is_some_and(|it| it.may_need_loss()) {
         return Err("ERR The group has a working master. Stop it first, or leave out ACCEPT-LOSS.");
+    }
+    if m.nodes().any(|node| is_loading(c, node)) {
+        return Err(
+            "ERR A node is loading its data, and may have every write. Wait for it, or stop it first.",
+        );
     }
     let merit = |which: &Which| {
         let node = which.node(m)?;
@@ -79,7 +84,7 @@ fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
         let is_backup = *which == Which::Master && c.link(node.link).cmd.is_up();
         let report = report_of(c, node).or(node.sync.foreign.as_ref().filter(|_| is_backup))?;
         let summary = &report.summary;
-        Some((
+        (summary.is_promotable() || (*which == Which::Master && summary.is_master)).then_some((
             summary.tenure,
             summary.position.0,
             node.keys > 0 || summary.has_loaded_file,
@@ -91,7 +96,7 @@ fn accept_loss(c: &mut Core, m: &mut Master) -> Result<(), &'static str> {
     give(
         c,
         m,
-        &best.ok_or("NOGOODSLAVE No Redoubt node of the group answers")?,
+        &best.ok_or("NOGOODSLAVE No Redoubt node of the group answers that may be promoted")?,
         Order::AcceptLoss,
         false,
     );

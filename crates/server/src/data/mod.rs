@@ -263,7 +263,16 @@ impl Startup {
                         )
                     });
                     let (history, offset) = end.unwrap_or_default();
-                    data = Some(DataFile { is_aof: true, history, offset });
+                    data = Some(DataFile {
+                        is_aof: true,
+                        history,
+                        offset,
+                        is_torn: place.as_ref().is_some_and(|place| place.is_torn),
+                        is_edited: place
+                            .as_ref()
+                            .map_or(node.keyspace().key_count() > 0, |place| place.is_extended),
+                        mark: None,
+                    });
                     go_on_from_file(&node, config, place)
                 }
                 aof::load::Found::Nothing => {
@@ -277,6 +286,7 @@ impl Startup {
                 is_aof: false,
                 history: end.replid.to_string(),
                 offset: end.offset,
+                ..DataFile::default()
             });
             data = data.or((node.keyspace().key_count() > 0).then(DataFile::default));
             restored
@@ -310,7 +320,7 @@ impl Startup {
             let (shared, tools) = (Arc::clone(&self.shared), Arc::clone(&self.tools));
             move || cron::run(&shared, &tools)
         })?;
-        self.sync.spawn(Arc::clone(&node), data)?;
+        self.sync.spawn(Arc::clone(&self.shared), data)?;
         runtime::spawn("link", {
             let (poll, waker) = (self.link_poll, self.link_waker);
             let driver = link::LinkDriver::new(
@@ -332,7 +342,7 @@ impl Startup {
 
 /// Where the AOF ends in a history. A master takes that history up here, with the AOF's tail as its backlog.
 fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option<Restored> {
-    let Place { history, tail, is_torn } =
+    let Place { history, tail, is_torn, .. } =
         place.filter(|place| (place.history.db as usize) < node.keyspace().databases())?;
     let replid = ReplId::parse(&history.id)?;
     let restored = Restored { replid, offset: history.offset, stream_db: history.db, is_torn };

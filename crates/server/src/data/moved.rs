@@ -4,6 +4,7 @@ use crate::io::worker::Shared;
 use crate::log::VERBOSE;
 use os::time::Duration;
 use role::{Endpoint, Identity};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,7 +25,8 @@ pub fn announce(shared: Arc<Shared>) {
     });
 }
 
-fn tell(shared: &Shared, identity: &Identity, peer: &Endpoint) -> std::io::Result<()> {
+/// Connects to another server of the group. Returns the local IP address too.
+pub fn connect(shared: &Shared, peer: &Endpoint) -> std::io::Result<(net::Client, Option<IpAddr>)> {
     let settings = shared.node.shared_settings();
     let config = &settings.config;
     let source = config.bind_source_addr.to_str().parse().ok();
@@ -34,7 +36,14 @@ fn tell(shared: &Shared, identity: &Identity, peer: &Endpoint) -> std::io::Resul
     if config.tls_replication {
         stream.start_tls(shared.tls.connect(&peer.host)?)?;
     }
-    let mut client = net::Client::new(stream, 1 << 16);
+    let local = stream.local().map(|addr| addr.ip());
+    Ok((net::Client::new(stream, 1 << 16), local))
+}
+
+fn tell(shared: &Shared, identity: &Identity, peer: &Endpoint) -> std::io::Result<()> {
+    let settings = shared.node.shared_settings();
+    let config = &settings.config;
+    let (mut client, _) = connect(shared, peer)?;
     if let Some(login) = config.login() {
         // A refusal shows in the next reply, without the password in it.
         client.call(&login)?;

@@ -81,6 +81,9 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
             return;
         }
     }
+    if !how.now {
+        super::sync::leave_in_sync_set(node, number);
+    }
     save_cluster_config(node);
     let timeout_ms = plan.replicas_ms(mono());
     // What is saved, and what replicas get, is what clients were told: nothing comes after it.

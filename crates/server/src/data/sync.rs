@@ -1,8 +1,13 @@
 //! The thread and the files of `replication-mode sync`.
 
+mod calls;
+mod end_mark;
+
 use crate::io::votes::VotesFile;
-use node::{DataFile, Node, SyncDisk, SyncDriver, SyncFile};
-use os::mpsc::{Receiver, channel};
+use crate::io::worker::Shared;
+use end_mark::EndMark;
+use node::{DataFile, Node, SyncDisk, SyncDriver, SyncFile, SyncStore};
+use os::mpsc::{Receiver, Sender, channel};
 use os::time::{Duration, Instant};
 use runtime::state_file;
 use std::io::ErrorKind;
@@ -11,25 +16,57 @@ use std::sync::Arc;
 
 /// How long a shutdown waits for the state file.
 const STOP: Duration = Duration::from_secs(1);
+/// How long a replica that shuts down waits for its removal from the in-sync set.
+const LEAVE: Duration = Duration::from_secs(1);
+/// The pause after a failed write.
+const RETRY: Duration = Duration::from_millis(100);
+/// How often the end of the AOF is made durable.
+const MARK_PERIOD: Duration = Duration::from_secs(1);
 
 struct Files {
     state: PathBuf,
     /// Only cluster nodes vote.
     votes: Option<VotesFile>,
+    end_mark: Arc<EndMark>,
 }
 
-impl SyncDisk for Files {
-    fn save_state(&mut self, text: &str) -> Result<(), String> {
-        state_file::replace_atomically(&self.state, text.as_bytes())
-            .map_err(|error| error.to_string())
+impl Files {
+    fn save(&mut self, store: SyncStore, text: &str) -> std::io::Result<()> {
+        match store {
+            SyncStore::State => state_file::replace_atomically(&self.state, text.as_bytes()),
+            SyncStore::Votes => self.votes.as_mut().ok_or(ErrorKind::Unsupported)?.save(text),
+        }
     }
 
-    fn save_votes(&mut self, text: &str) -> Result<(), String> {
-        self.votes
-            .as_mut()
-            .ok_or("not a cluster node")?
-            .save(text)
-            .map_err(|error| error.to_string())
+    /// The loop of the thread that writes them.
+    fn run(mut self, node: &Node, writes: &Receiver<(SyncStore, String)>) {
+        while !runtime::has_ended() {
+            let write = match node.in_sync().awaits_fsync() {
+                true => writes.recv_timeout(MARK_PERIOD).ok(),
+                false => match writes.recv() {
+                    Ok(write) => Some(write),
+                    Err(_) => return,
+                },
+            };
+            let Some((store, text)) = write else {
+                self.end_mark.sync();
+                continue;
+            };
+            let result = self.save(store, &text).map_err(|error| error.to_string());
+            let has_failed = result.is_err();
+            node.sync_saved(store, result);
+            if has_failed {
+                os::thread::sleep(RETRY);
+            }
+        }
+    }
+}
+
+struct Writes(Sender<(SyncStore, String)>);
+
+impl SyncDisk for Writes {
+    fn save(&mut self, store: SyncStore, text: String) {
+        let _ = self.0.send((store, text));
     }
 }
 
@@ -61,21 +98,46 @@ impl SyncThread {
         let wake = Box::new(move || _ = wake.send(()));
         let driver =
             SyncDriver::new(node, saved, voters.unwrap_or_default(), super::random_seed(), wake);
-        Ok(SyncThread { driver, files: Files { state, votes }, wakeups })
+        let end_mark =
+            Arc::new(EndMark::new(state.with_file_name(format!("redoubt-sync-end{suffix}"))));
+        let mark = Arc::clone(&end_mark);
+        node.mark_aof_end_with(Box::new(move |owner, offset| mark.write(owner, offset)));
+        Ok(SyncThread { driver, files: Files { state, votes, end_mark }, wakeups })
     }
 
-    /// Starts the thread.
-    pub fn spawn(mut self, node: Arc<Node>, data: Option<DataFile>) -> Result<(), String> {
-        self.driver.loaded(&node, data);
+    /// Starts the threads.
+    pub fn spawn(self, shared: Arc<Shared>, data: Option<DataFile>) -> Result<(), String> {
+        let SyncThread { mut driver, files, wakeups } = self;
+        let mark = data.as_ref().filter(|data| data.is_aof).and_then(|_| files.end_mark.read());
+        driver.loaded(&shared.node, data.map(|data| DataFile { mark, ..data }));
+        let ((sender, writes), node) = (channel(), Arc::clone(&shared.node));
+        runtime::spawn("sync-files", move || files.run(&node, &writes))?;
+        let mut disk = Writes(sender);
         runtime::spawn("sync", move || {
             while !runtime::has_ended() {
-                match self.driver.step(&node, &mut self.files) {
-                    Some(ms) => _ = self.wakeups.recv_timeout(Duration::from_millis(ms)),
-                    None => _ = self.wakeups.recv(),
+                let pause = driver.step(&shared.node, &mut disk);
+                for (callee, call) in driver.take_calls(&shared.node) {
+                    calls::begin(&shared, callee, call);
                 }
-                while self.wakeups.try_recv().is_ok() {}
+                match pause {
+                    Some(ms) => _ = wakeups.recv_timeout(Duration::from_millis(ms)),
+                    None => _ = wakeups.recv(),
+                }
+                while wakeups.try_recv().is_ok() {}
             }
         })
+    }
+}
+
+/// Waits until the master no longer waits for this replica, which is about to stop applying writes.
+pub fn leave_in_sync_set(node: &Node, shutdown: u64) {
+    node.wake_sync();
+    let begun = Instant::now();
+    while node.is_leaving_in_sync_set()
+        && node.shutdown().is_wanted(shutdown)
+        && begun.elapsed() < LEAVE
+    {
+        os::thread::sleep(Duration::from_millis(2));
     }
 }
 
@@ -97,6 +159,7 @@ impl Stopped {
                 is_aof: false,
                 history: node.log().ids().replid.to_string(),
                 offset: node.log().offset(),
+                ..DataFile::default()
             },
         })
     }

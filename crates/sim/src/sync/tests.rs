@@ -1,5 +1,7 @@
 //! Scenarios that random seeds rarely reach, and proof that the checks fail without `sync` mode.
 
+mod founding;
+mod members;
 mod stalls;
 
 use super::promise::Promise;

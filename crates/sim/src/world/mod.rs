@@ -53,7 +53,7 @@ pub struct World {
 /// Other files, such as those of CONFIG REWRITE inside MULTI, can be written under the stripe locks.
 fn is_concurrent_io(thread: &str, path: &Path) -> bool {
     let path = path.to_string_lossy();
-    matches!(thread, "disk" | "sync" | "aof" | "snapshot")
+    matches!(thread, "disk" | "sync-files" | "aof" | "snapshot")
         || ["appendonly", ".aof", ".rdb", ".spill"].iter().any(|part| path.contains(part))
 }
 

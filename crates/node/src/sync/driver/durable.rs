@@ -1,9 +1,14 @@
 //! Keeps the state file current: the journal, and whether the RDB or AOF is complete.
 
-use super::{SyncDisk, SyncDriver};
+use super::{SyncDisk, SyncDriver, SyncStore};
 use crate::sync::file::{Complete, DataFile, SyncFile};
 use crate::{AofState, Node};
 use config::AppendFsync;
+use std::sync::atomic::Ordering::SeqCst;
+use stdx::MonoMs;
+
+/// A write of the state file that takes this long counts as failed until it ends.
+const HUNG_MS: u64 = 3000;
 
 impl SyncDriver {
     /// Names the incarnations that some record may still list.
@@ -18,6 +23,7 @@ impl SyncDriver {
                 .filter(|id| !is_replaced || *id == proposer.me().incarnation)
                 .collect(),
             from,
+            is_final: self.has_stopped,
         }
     }
 
@@ -50,6 +56,7 @@ impl SyncDriver {
                 self.file.complete = None;
             } else if gate.awaits_fsync()
                 && self.saved.as_ref() == Some(&self.file)
+                && self.saving.is_none()
                 && self.disk_error.is_none()
             {
                 gate.set_awaits_fsync(false, &node.log);
@@ -60,8 +67,8 @@ impl SyncDriver {
             if node.aof.state() == AofState::On && !node.persistence.is_loading() {
                 let from = DataFile {
                     is_aof: true,
-                    history: String::new(),
                     offset: node.log.offset_in_file(),
+                    ..DataFile::default()
                 };
                 self.completing = Some((node.log.offset(), self.complete(from)));
             }
@@ -71,27 +78,53 @@ impl SyncDriver {
         {
             self.file.complete = Some(complete);
         }
+        let is_owner = self.completing.is_some() || names_me(&self.file);
+        node.sync.aof_owner.store(if is_owner { me } else { 0 }, SeqCst);
     }
 
+    /// Whether the file has all that others may rely on, however the write in progress ends.
     pub(super) fn is_journal_saved(&self) -> bool {
         let journal = &self.file.journal;
-        self.saved.as_ref().is_some_and(|SyncFile { journal: saved, complete, .. }| {
+        let has_it = |SyncFile { journal: saved, complete, .. }: &SyncFile| {
             (saved.node, saved.seal, complete) == (journal.node, journal.seal, &self.file.complete)
                 && journal.proposed.iter().all(|record| saved.proposed.contains(record))
+        };
+        self.saved.as_ref().is_some_and(has_it) && self.saving.iter().all(|(file, _)| has_it(file))
+    }
+
+    pub(super) fn has_tried_to_save(&self) -> bool {
+        self.tried.as_ref() == Some(&self.file) || (self.saving.is_none() && !self.is_save_due())
+    }
+
+    /// A node that has never been in sync mode has no file.
+    fn is_save_due(&self) -> bool {
+        self.saved.as_ref().map_or(self.agent.is_active(), |saved| {
+            *saved != self.file || self.disk_error.is_some()
         })
     }
 
-    /// True if the file was written. A node that has never been in sync mode has none.
-    pub(super) fn save(&mut self, disk: &mut dyn SyncDisk) -> bool {
-        let is_due = self.saved.as_ref().map_or(self.agent.is_active(), |saved| {
-            *saved != self.file || self.disk_error.is_some()
-        });
-        if is_due {
-            self.disk_error = disk.save_state(&membership::encode(&self.file)).err();
-            if self.disk_error.is_none() {
-                self.saved = Some(self.file.clone());
+    /// Begins a write, if one is due. The driver goes on meanwhile, so that a master with a hung disk can say so.
+    pub(super) fn save(&mut self, now: MonoMs, disk: &mut dyn SyncDisk) {
+        match &self.saving {
+            Some((_, since)) if now.since(*since) >= HUNG_MS => {
+                self.disk_error.get_or_insert_with(|| "the disk does not answer".into());
             }
+            None if self.is_save_due() => {
+                disk.save(SyncStore::State, membership::encode(&self.file));
+                self.saving = Some((self.file.clone(), now));
+            }
+            _ => {}
         }
-        is_due
+    }
+
+    pub(super) fn take_saved(&mut self, store: SyncStore, result: Result<(), String>) {
+        if store == SyncStore::Votes {
+            return self.exchange.iter_mut().for_each(|it| it.voters.saved(result.is_ok()));
+        }
+        self.tried = self.saving.take().map(|(file, _)| file);
+        if result.is_ok() {
+            self.saved.clone_from(&self.tried);
+        }
+        self.disk_error = result.err();
     }
 }

@@ -4,7 +4,7 @@ use super::{SyncDisk, SyncDriver, appointment};
 use crate::sync::Published;
 use crate::sync::settings::overruled;
 use crate::{Node, lock};
-use membership::{Record, Report, Request};
+use membership::{Record, Report, Request, Trouble};
 use stdx::MonoMs;
 
 impl SyncDriver {
@@ -13,17 +13,35 @@ impl SyncDriver {
         let mut report = self.agent.report(self.is_journal_saved());
         if self.exchange.is_none() {
             report.callers = lock(&node.sync.callers).keys().cloned().collect();
+            report.strays = lock(&node.sync.calls).strays();
         }
         let tenure = self.agent.record().zip(self.agent.proposer().tenure());
+        let is_removable = |record: &Record| {
+            record.has_incarnation(report.summary.member.incarnation)
+                && record.members.len() > record.minimum()
+                && self.agent.hears_most_voters(|_| true)
+        };
         let shown = Published {
             report: Some(report.clone()),
-            trouble: report.trouble.clone().or(self.adopted.is_overruled.then(overruled)),
+            trouble: report
+                .trouble
+                .clone()
+                .or(self.adopted.is_overruled.then(overruled))
+                .or((!self.has_joined && self.agent.is_bound()).then(not_joined)),
             is_bound: self.agent.is_bound(),
             is_member: self.agent.is_member(),
             appointment: tenure.map(|(record, ballot)| appointment(record.group, ballot)),
             successors: self.agent.successors(),
             copies: self.agent.copies(),
-            has_stopped: false,
+            has_stopped: self.has_stopped && self.has_tried_to_save(),
+            is_outsider: !self.has_joined || self.agent.is_displaced(),
+            is_refusing: self.is_refusing,
+            is_removable: report
+                .committed
+                .as_ref()
+                .is_some_and(|record| record.is_on && is_removable(record)),
+            group_name: self.file.group_name.clone(),
+            was_master: self.file.was_master,
         };
         let before =
             std::mem::replace(&mut *lock(&node.sync.published), shown).report.unwrap_or_default();
@@ -36,6 +54,14 @@ impl SyncDriver {
         }
         self.send_envelopes(node, now, &report, disk) || is_news
     }
+}
+
+fn not_joined() -> Trouble {
+    Trouble::new(
+        "not-member",
+        "This node has not joined a shard.",
+        "Give it slots or a replica, or run CLUSTER REPLICATE on it.",
+    )
 }
 
 fn describe(record: &Record) -> String {

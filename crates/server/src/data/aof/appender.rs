@@ -292,6 +292,9 @@ impl Appender {
         self.node
             .aof()
             .while_syncing(|| self.node.timed(&["aof-fsync-always"], || file.sync_data()))?;
+        if let Some(told) = self.told.filter(|_| !self.doubtful) {
+            self.node.note_aof_end(told.offset);
+        }
         self.note_synced(upto);
         Ok(())
     }

@@ -15,7 +15,7 @@
 //! A rewrite begins a new file. The stream's last bytes before it lie in the new base, in an AUX field
 //! that other servers pass over.
 
-use persistence::aof::{History, Seal, stream_command, stream_messages};
+use persistence::aof::{History, Seal, padding, stream_command, stream_messages};
 
 /// The AUX field's name.
 pub const AUX: &[u8] = b"redoubt-stream-end";
@@ -41,6 +41,8 @@ pub struct Place {
     /// The last batch is incomplete, so the offset is an estimate. It shows whether a replica is ahead, but nobody may
     /// continue from it.
     pub is_torn: bool,
+    /// Another program has appended commands after the padding that a crash left.
+    pub is_extended: bool,
 }
 
 /// Collects them while a file is read.
@@ -55,6 +57,8 @@ pub struct Tail {
     last: Option<History>,
     /// Something came behind it.
     behind: bool,
+    /// Padding has followed it, and whether a command has followed that.
+    padded: Option<bool>,
     /// No checksum has followed it.
     unsealed: bool,
     /// The file has checksums, so a missing one was torn off rather than removed by hand.
@@ -72,6 +76,7 @@ impl Tail {
             open: 0,
             last: None,
             behind: false,
+            padded: None,
             unsealed: false,
             has_seals: false,
             edited: None,
@@ -98,11 +103,15 @@ impl Tail {
     /// A command, as it stands in the file.
     pub fn command(&mut self, bytes: &[u8]) {
         self.behind = true;
+        self.padded = self.padded.map(|_| true);
         self.push(bytes);
     }
 
     /// A line that begins with `#`; if it is a checksum, it was found right.
     pub fn line(&mut self, line: &[u8]) {
+        if padding::is_padding(line) && line != padding::FILLER {
+            self.padded.get_or_insert(false);
+        }
         if let Some(command) = stream_command(line) {
             return self.push(&command);
         }
@@ -126,7 +135,7 @@ impl Tail {
             Some(_) if self.open > 0 => self.edited = Some(history.id),
             _ => self.bytes.clear(),
         }
-        self.open = 0;
+        (self.open, self.padded) = (0, None);
         self.last = Some(history);
         (self.behind, self.unsealed) = (false, true);
     }
@@ -151,6 +160,7 @@ impl Tail {
                 history: History { offset, ..history },
                 tail: Vec::new(),
                 is_torn: true,
+                is_extended: self.padded == Some(true),
             });
         }
         if self.open > self.most {
@@ -161,7 +171,7 @@ impl Tail {
         self.bytes.truncate(self.bytes.len().saturating_sub(self.open));
         let surplus = self.bytes.len().saturating_sub(self.most);
         self.bytes.drain(..surplus);
-        Some(Place { history, tail: self.bytes, is_torn: false })
+        Some(Place { history, tail: self.bytes, is_torn: false, is_extended: false })
     }
 }
 
@@ -263,7 +273,10 @@ mod tests {
         let mut tail = Tail::new(1000);
         tail.command(SET);
         tail.begin(&aux_value(&history, SET));
-        assert_eq!(tail.into_place(), Some(Place { history, tail: SET.to_vec(), is_torn: false }));
+        assert_eq!(
+            tail.into_place(),
+            Some(Place { history, tail: SET.to_vec(), is_torn: false, is_extended: false })
+        );
         let mut tail = Tail::new(1000);
         tail.begin(&aux_value(&history, SET));
         tail.command(SET);

@@ -34,6 +34,23 @@ pub fn start(topology: Topology, config: &str) -> (World, Vec<HostId>) {
     (world, shard)
 }
 
+pub fn reason(world: &World, node: HostId) -> String {
+    field(world, node, "sync_reason")
+}
+
+pub fn is_error(reply: &Value, start: &str) -> bool {
+    matches!(reply, Value::Error(text) if text.starts_with(start.as_bytes()))
+}
+
+/// Waits until this node is a master that serves.
+pub fn serves(world: &mut World, node: HostId) {
+    world.expect(20_000, "a serving master", |world| {
+        world.is_master(node)
+            && ["ok", "degraded"].contains(&&*field(world, node, "sync_state"))
+            && world.cluster(node, |cluster| cluster.is_ok()) != Some(false)
+    });
+}
+
 /// Sends BRPOP from a client that waits as long as it takes.
 fn pop(world: &mut World, master: HostId) -> Pending {
     let (operator, addr, pending) = (world.operator(), world.addr(master), Pending::default());
@@ -55,8 +72,7 @@ fn a_popped_element_is_delivered_after_a_long_stall() {
         let reply = pop(&mut world, shard[0]);
         world.run_ms(20_000);
         assert_eq!(*reply.borrow(), None, "{topology:?}");
-        let refusal = world.command(shard[0], &["RPOP", KEY]);
-        assert!(matches!(refusal, Value::Error(text) if text.starts_with(b"NOREPLICAS")));
+        assert!(is_error(&world.command(shard[0], &["RPOP", KEY]), "NOREPLICAS"));
         world.resume(shard[1]);
         world.run_ms(3000);
         let reply = reply.take().unwrap();
