@@ -25,11 +25,16 @@ pub struct Connection {
 impl Connection {
     /// Connects. The timeout also applies to each read and write.
     pub fn open(addr: SocketAddr, timeout_ms: u64) -> io::Result<Connection> {
-        let timeout = Duration::from_millis(timeout_ms);
-        let stream = TcpStream::connect_timeout(&addr, timeout)?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.set_write_timeout(Some(timeout))?;
-        Ok(Connection { stream, parser: ReplyParser::new() })
+        let stream = TcpStream::connect_timeout(&addr, Duration::from_millis(timeout_ms))?;
+        let mut connection = Connection { stream, parser: ReplyParser::new() };
+        connection.set_timeout(timeout_ms).map(|()| connection)
+    }
+
+    /// Changes the timeout of each read and write.
+    pub fn set_timeout(&mut self, timeout_ms: u64) -> io::Result<()> {
+        let timeout = Some(Duration::from_millis(timeout_ms));
+        self.stream.set_read_timeout(timeout)?;
+        self.stream.set_write_timeout(timeout)
     }
 
     /// Asks for the ROLE, as the Sentinel client protocol requires after connecting.

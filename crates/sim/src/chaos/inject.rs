@@ -81,6 +81,10 @@ impl<'a> Injector<'a> {
             | Fault::EmptyDisk => {
                 self.restart(world, fault, host);
             }
+            Fault::LostVotes => {
+                world.delete_file(host, &format!("redoubt-votes-{}", world.addr(host).port()));
+                self.restart(world, Fault::Kill, host);
+            }
             Fault::NewAddress | Fault::Stranger => {
                 let old_ip = world.sim.ip(host);
                 self.restart(world, fault, host);

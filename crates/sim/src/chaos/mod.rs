@@ -22,6 +22,8 @@ pub enum Fault {
     StaleDisk,
     /// A crash, then a restart with the original configuration only.
     EmptyDisk,
+    /// A crash, then a restart without the votes of sync mode.
+    LostVotes,
     /// SIGSTOP.
     Stall,
     /// The host is suspended.
@@ -197,14 +199,21 @@ impl Chaos {
     }
 }
 
-/// Ends every fault except those of clocks, and starts every server.
-pub(crate) fn repair_all(world: &mut World) {
+/// Ends the faults of networks and disks, and resumes stalled servers. Dead ones stay dead.
+pub(crate) fn repair(world: &mut World) {
     world.note("the faults end".into());
     world.heal_all();
     for host in world.servers() {
         world.sim.disk(host).faults = DiskFaults::default();
         world.resume(host);
         world.set_proxy_down(host, false);
+    }
+}
+
+/// Ends every fault except those of clocks, and starts every server.
+pub(crate) fn repair_all(world: &mut World) {
+    repair(world);
+    for host in world.servers() {
         if world.sentinels().is_empty() && world.sim.ip(host) != world.machines[host].first_ip {
             world.kill(host);
             world.set_address(host, world.machines[host].first_ip);

@@ -1,25 +1,31 @@
 //! Random runs under `replication-mode sync`. They are short and dense with faults.
 //!
-//! After the faults the servers must become whole without an operator, and the clients' history must be
-//! linearizable. Some seeds then destroy every copy of the data, which must not pass in silence.
+//! After the faults the servers must serve and become whole without an operator, the clients' history must be
+//! linearizable, and no task may have vanished. Some seeds then destroy every copy of the data, which must not pass in silence.
 
 mod load;
 mod nemesis;
+mod outage;
 mod promise;
 mod recovery;
 #[cfg(test)]
 mod router_tests;
 mod setup;
+mod survivors;
+mod switch;
+mod tasks;
 #[cfg(test)]
 mod tests;
 
 use crate::World;
 use promise::Promise;
 pub use setup::{Mode, Options, Persistence, Topology, idle_traffic};
+pub use switch::Switch;
+use tasks::Tasks;
 
 /// Runs a seed.
 pub fn run(options: &Options) -> World {
-    let mut world = options.start();
+    let mut world = options.start_in(options.first_mode());
     if let Err(why) = run_phases(&mut world, options)
         && world.is_clean()
     {
@@ -30,11 +36,24 @@ pub fn run(options: &Options) -> World {
 }
 
 fn run_phases(world: &mut World, options: &Options) -> Result<(), String> {
-    let promise = Promise::watch(world, options);
-    recovery::wait_for_start(world, options)?;
+    let is_sync = options.mode == Mode::Sync;
+    recovery::wait_for_start(world, &Options { mode: options.first_mode(), ..options.clone() })?;
     options.add_clients(world);
+    if is_sync && options.switch != Switch::Never {
+        switch::run(world, options)?;
+    }
+    let promise = Promise::watch(world, options);
+    let tasks = Tasks::start(world, options, &promise);
+    if options.has_outage {
+        outage::run(world, options);
+    }
     nemesis::run(world, options, &promise);
+    tasks.stop();
+    if is_sync && options.leaves_servers_down {
+        survivors::must_serve(world, options, &promise)?;
+    }
     recovery::recover_and_audit(world, options, &promise)?;
+    tasks.audit(world)?;
     if options.ends_in_disaster {
         options.add_clients(world);
         nemesis::disaster(world, options);

@@ -5,12 +5,14 @@
 
 use super::promise::Promise;
 use super::{Options, Persistence, Topology};
-use crate::chaos::{Chaos, Fault, Injector, pick, repair_all};
+use crate::chaos::{Chaos, Fault, Injector, changed_addresses, pick, repair};
 use crate::cluster::moves::{Step, run_to_step};
 use crate::{HostId, World, cluster, group};
 use std::cell::RefCell;
 
 const DURATION_MS: u64 = 5000;
+/// How many servers may have left their first address.
+const MOVED_MAX: usize = 2;
 
 /// Repeats make a kind more likely.
 const FAULTS: &[Fault] = {
@@ -21,6 +23,7 @@ const FAULTS: &[Fault] = {
         PowerCut,
         Terminate,
         EmptyDisk,
+        LostVotes,
         Stall,
         Stall,
         Suspend,
@@ -42,11 +45,14 @@ const FAULTS: &[Fault] = {
     ]
 };
 
-/// Injects overlapping faults, then repairs them.
+/// Injects overlapping faults, then repairs them. Servers that are dead by then are not started.
 pub fn run(world: &mut World, options: &Options, promise: &RefCell<Promise>) {
     // Leaving kinds out lets the others meet more often.
     let mut faults = vec![Fault::Isolation];
     faults.extend(FAULTS.iter().filter(|_| world.prng.chance(60)));
+    if options.changes_addresses {
+        faults.extend([Fault::NewAddress; 3]);
+    }
     // There a failed fsync and a power cut can damage the AOF, and the node rightly refuses to start.
     if options.persistence == Persistence::EverySecond {
         faults.retain(|fault| *fault != Fault::FailingFsync);
@@ -65,6 +71,9 @@ pub fn run(world: &mut World, options: &Options, promise: &RefCell<Promise>) {
     while world.now_us() < end_us && world.is_clean() {
         let host = aim(world, options, pause_ms);
         let fault = pick(&mut world.prng, &chaos.faults);
+        if !can_be_found(world, fault, host) {
+            continue;
+        }
         if options.persistence != Persistence::Off && world.prng.chance(2) {
             restart_everything(world, options);
         } else if promise.borrow_mut().survives(world, fault, host) {
@@ -73,7 +82,25 @@ pub fn run(world: &mut World, options: &Options, promise: &RefCell<Promise>) {
     }
     world.run_us(injector.ends_us.get().saturating_sub(world.now_us()));
     injector.is_over.set(true);
-    repair_all(world);
+    repair(world);
+}
+
+/// Nothing leads to a server that has lost both its address and its files, or between servers that have all moved.
+fn can_be_found(world: &World, fault: Fault, host: HostId) -> bool {
+    let has_moved = |host: &HostId| world.sim.ip(*host) != world.machines[*host].first_ip;
+    match fault {
+        Fault::NewAddress => {
+            world.machines[host].disk_replaced_us == 0
+                && world
+                    .servers()
+                    .iter()
+                    .filter(|other| **other != host && has_moved(other))
+                    .count()
+                    < MOVED_MAX
+        }
+        Fault::EmptyDisk => !has_moved(&host),
+        _ => true,
+    }
 }
 
 fn inject(world: &mut World, injector: &mut Injector<'_>, fault: Fault, host: HostId) {
@@ -157,7 +184,7 @@ fn restart_everything(world: &mut World, options: &Options) {
         world.servers().into_iter().all(has_ended)
     });
     // As after `docker compose down`, with volumes on the data nodes only.
-    if options.topology != Topology::Cluster && world.prng.chance(30) {
+    if options.topology != Topology::Cluster && world.prng.chance(30) && !changed_addresses(world) {
         world.report.count("fault: all sentinels replaced", 1);
         for sentinel in world.sentinels() {
             world.kill(sentinel);
@@ -188,7 +215,10 @@ pub fn disaster(world: &mut World, options: &Options) {
     for node in world.nodes() {
         if Some(node) == master || world.follows(node) == master {
             world.power_off(node);
-            if options.topology != Topology::Cluster && world.prng.chance(40) {
+            if options.topology != Topology::Cluster
+                && world.prng.chance(40)
+                && can_be_found(world, Fault::EmptyDisk, node)
+            {
                 world.wipe(node);
             }
         }

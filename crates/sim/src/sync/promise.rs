@@ -68,6 +68,7 @@ impl Promise {
             groups: BTreeMap::new(),
             loss_us: None,
         }));
+        promise.borrow_mut().look(world);
         let watcher = Rc::clone(&promise);
         world.every(LOOK_MS, move |world| watcher.borrow_mut().look(world));
         promise
@@ -83,13 +84,70 @@ impl Promise {
         self.look(world);
         let destroys = match fault {
             Fault::EmptyDisk => true,
-            Fault::Kill | Fault::PowerCut => self.persistence != Persistence::Always,
+            Fault::Kill | Fault::PowerCut | Fault::LostVotes | Fault::NewAddress => {
+                self.persistence != Persistence::Always
+            }
             Fault::Terminate => self.persistence == Persistence::Off,
             _ => false,
         };
         let is_elsewhere = |member| self.keeper(member).is_some_and(|keeper| keeper != host);
         let mut records = self.groups.values().flat_map(|group| group.records.values());
         !destroys || records.all(|record| record.members.iter().any(is_elsewhere))
+    }
+
+    /// Whether the guarantee says that every group recovers by itself while only these servers work: a member with its
+    /// data runs, most voters run with their files, and `sync-min-copies` nodes are up.
+    pub fn must_recover(&self, world: &World, working: &[HostId]) -> bool {
+        let recovers = |name: &str, record: &Record| {
+            let is_working =
+                |member| self.keeper(member).is_some_and(|host| working.contains(&host));
+            let nodes = world.nodes().into_iter().filter(|node| working.contains(node));
+            let is_in_group = |node: &HostId| {
+                let nodes_conf = world.sim.disk(*node).read_file("nodes.conf").map(<[u8]>::to_vec);
+                let text = String::from_utf8(nodes_conf.unwrap_or_default()).unwrap_or_default();
+                !world.sentinels().is_empty()
+                    || text.lines().any(|line| line.contains("myself") && line.contains(name))
+            };
+            record.members.iter().any(is_working)
+                && self.has_quorum(name, record, |host| working.contains(&host))
+                && nodes.filter(is_in_group).count() >= record.minimum()
+        };
+        let mut groups = self.groups.iter();
+        !self.is_void()
+            && groups.all(|(name, group)| group.records.values().all(|it| recovers(name, it)))
+    }
+
+    /// Whether this node serves under the only ballot that counts, and has an undisturbed way to most voters.
+    pub fn is_steady_master(&self, world: &World, node: HostId) -> bool {
+        let Some((_, incarnation)) = self.hosts.get(&node).and_then(|host| host.running) else {
+            return false;
+        };
+        let is_reachable = |voter: HostId| {
+            let faults = world.sim.disk(voter).faults.clone();
+            world.sim.is_running(voter)
+                && world.sim.can_talk(node, voter)
+                && world.sim.extra_delay_us(node) + world.sim.extra_delay_us(voter) == 0
+                && !(faults.sync_fails || faults.free_bytes.is_some() || faults.sync_us.is_some())
+                && faults.stalled_until_us <= world.now_us()
+        };
+        let appoints = |(name, group): (&String, &Group)| {
+            let is_its = |record: &Record| {
+                record.ballot.owner == incarnation && self.has_quorum(name, record, is_reachable)
+            };
+            !group.records.is_empty() && group.records.values().all(is_its)
+        };
+        world.sim.is_running(node)
+            && self.groups.iter().any(appoints)
+            && world.node(node, |node| node.in_sync().is_serving()) == Some(true)
+    }
+
+    /// Whether the voters that have their files on such hosts can commit the record.
+    fn has_quorum(&self, name: &str, record: &Record, counts: impl Fn(HostId) -> bool) -> bool {
+        record.is_quorum(|id| {
+            let has_vote =
+                |host: &Host| host.votes.groups.get(name).is_some_and(|it| it.vote.id == id);
+            self.hosts.iter().any(|(at, host)| has_vote(host) && counts(*at))
+        })
     }
 
     /// The host that has a member's process or its complete file.
@@ -125,7 +183,7 @@ impl Promise {
             let birth = self.births.get(&member.incarnation);
             birth.is_some_and(|(host, born_us)| world.machines[*host].disk_replaced_us < *born_us)
         };
-        let has_voters = record.is_quorum(|id| self.votes(name).any(|voter| voter.vote.id == id));
+        let has_voters = self.has_quorum(name, record, |_| true);
         record.members.iter().all(|member| self.keeper(member).is_none())
             || !(has_voters || record.members.iter().all(can_seal))
     }

@@ -8,7 +8,7 @@ use crate::{HostId, World, cluster, group};
 use std::cell::RefCell;
 
 /// Leaves room for a sentinel's TILT period and a few failed elections.
-const RECOVERY_MS: u64 = 50_000;
+pub const RECOVERY_MS: u64 = 50_000;
 /// The clients go on for this long after the faults.
 const LOAD_MS: u64 = 600;
 /// The operator looks this often, for empty cluster nodes and for losses to accept.
@@ -27,7 +27,7 @@ pub fn log_states(world: &mut World) {
 }
 
 /// The servers agree on their roles, and every node is in its master's in-sync set.
-fn is_whole(world: &World, options: &Options) -> Result<(), String> {
+pub fn is_whole(world: &World, options: &Options) -> Result<(), String> {
     let (nodes, masters) = (world.nodes(), world.masters());
     if options.topology == Topology::Cluster {
         cluster::agreement(world)?;
@@ -60,9 +60,8 @@ pub fn wait_for_start(world: &mut World, options: &Options) -> Result<(), String
     .map_err(|why| format!("at the start: {why}"))
 }
 
-/// The final data, if the servers are whole and accept writes.
-fn probe(world: &mut World, options: &Options) -> Result<Data, String> {
-    is_whole(world, options)?;
+/// Writes to each tag, at the master that clients are told.
+pub fn write_everywhere(world: &mut World, options: &Options) -> Result<(), String> {
     for tag in options.tags() {
         let (since_us, master) = (world.now_us(), world.master_of(&tag).ok_or("no master")?);
         world.append(master, &load::key(&tag, "a"), 1);
@@ -73,6 +72,13 @@ fn probe(world: &mut World, options: &Options) -> Result<Data, String> {
             ));
         }
     }
+    Ok(())
+}
+
+/// The final data, if the servers are whole and accept writes.
+fn probe(world: &mut World, options: &Options) -> Result<Data, String> {
+    is_whole(world, options)?;
+    write_everywhere(world, options)?;
     let data = load::read_data(world, &options.tags())?;
     is_whole(world, options).map(|()| data)
 }
@@ -96,6 +102,7 @@ pub fn recover_and_audit(
     options: &Options,
     promise: &RefCell<Promise>,
 ) -> Result<(), String> {
+    world.servers().into_iter().for_each(|host| world.start(host));
     world.run_ms(LOAD_MS);
     world.stop_clients();
     let (mut data, mut waiting_since_us) = (None, world.now_us());

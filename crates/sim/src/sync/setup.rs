@@ -1,7 +1,7 @@
 //! The servers and clients of a seed.
 
 use super::load::{Habit, add_client};
-use super::recovery;
+use super::{Switch, recovery};
 use crate::chaos::pick;
 use crate::client::Route;
 use crate::{Hardware, Program, World, cluster, group};
@@ -60,6 +60,16 @@ pub struct Options {
     pub persistence: Persistence,
     /// `down-after-milliseconds` or `cluster-node-timeout`
     pub timeout_ms: u64,
+    /// `sync-ack-timeout`
+    pub ack_timeout_ms: u64,
+    /// How the servers get into sync mode.
+    pub switch: Switch,
+    /// One long fault comes before the short ones.
+    pub has_outage: bool,
+    /// Servers restart at new addresses.
+    pub changes_addresses: bool,
+    /// After the faults, some servers stay down until the others have served.
+    pub leaves_servers_down: bool,
     /// A last phase destroys every copy of some data.
     pub ends_in_disaster: bool,
 }
@@ -76,8 +86,22 @@ impl Options {
             persistence: pick(prng, &[Off, Snapshots, EverySecond, Always]),
             // The shortest is below the read lease, so that a successor has to wait for it.
             timeout_ms: pick(prng, &[120, 300, 500]),
+            ack_timeout_ms: pick(prng, &[100, 300, 1000]),
+            switch: match seed % 10 {
+                3 => Switch::On,
+                7 => Switch::OffAndOn,
+                _ => Switch::Never,
+            },
+            has_outage: prng.chance(35),
+            changes_addresses: prng.chance(30),
+            leaves_servers_down: prng.chance(50),
             ends_in_disaster: seed.is_multiple_of(8),
         }
+    }
+
+    /// The mode in which a whole run starts.
+    pub(super) fn first_mode(&self) -> Mode {
+        if self.switch == Switch::On { Mode::Async } else { self.mode }
     }
 
     fn config(&self, prng: &mut Prng) -> String {
@@ -89,7 +113,7 @@ impl Options {
         };
         let sync = format!(
             "sync-ack-timeout {}\nsync-min-copies {}",
-            pick(prng, &[100, 300, 1000]),
+            self.ack_timeout_ms,
             pick(prng, &["auto", "auto", "2"])
         );
         // The cron visits every database of every stripe, which would be a fifth of the run's cost.
@@ -104,8 +128,14 @@ impl Options {
 
     /// Starts the servers.
     pub fn start(&self) -> World {
+        self.start_in(self.mode)
+    }
+
+    pub(super) fn start_in(&self, mode: Mode) -> World {
         let prng = &mut Prng::new(self.seed ^ 0x57a7_7ed0);
-        let config = self.config(prng);
+        // The last directive counts. The world's checks go by the first.
+        let config =
+            self.config(prng) + if mode == self.mode { "" } else { "\nreplication-mode async" };
         let hardware = Hardware {
             delay_us: pick(prng, &[(30, 200), (100, 2000), (500, 6000)]),
             retransmit_max_us: 800_000,
@@ -137,11 +167,12 @@ impl Options {
             down_after: self.timeout_ms,
             failover_timeout: pick(prng, &[1000, 2000]),
             crash_grace: pick(prng, &[0, 50, 200]),
-            by_name: prng.chance(40),
+            // Only a name leads a server without files to a first master that has moved.
+            by_name: prng.chance(40) || self.changes_addresses,
             ..group::Options::default()
         };
         let mut world = options.build();
-        world.note(format!("{options:?}"));
+        world.note(format!("{self:?} {options:?}"));
         world.servers().into_iter().for_each(|host| world.start(host));
         world
     }
@@ -152,11 +183,14 @@ impl Options {
         cluster::KEYS.iter().step_by(step).cloned().collect()
     }
 
+    /// How clients find the master.
+    pub(super) fn route(&self) -> Route {
+        if self.topology == Topology::Cluster { Route::Cluster } else { Route::Sentinels }
+    }
+
     /// A client changes its node only after a failure, so it stays with a replaced master that answers.
     pub(super) fn add_clients(&self, world: &mut World) {
-        let tags = self.tags();
-        let route =
-            if self.topology == Topology::Cluster { Route::Cluster } else { Route::Sentinels };
+        let (tags, route) = (self.tags(), self.route());
         for habit in [Habit::Writer, Habit::Writer, Habit::Reader, Habit::Consumer] {
             add_client(world, route, habit, &tags, 80);
         }

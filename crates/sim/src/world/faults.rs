@@ -87,6 +87,17 @@ impl World {
         self.restore_config(host);
     }
 
+    /// Deletes a file for good, on a host with a process.
+    pub fn delete_file(&mut self, host: HostId, name: &str) {
+        self.disturb(host, &format!("loses {name}"));
+        let faults = std::mem::take(&mut self.sim.disk(host).faults);
+        // The file may not exist yet.
+        let _ = self.sim.on(host, || {
+            os::fs::remove_file(name).and_then(|()| os::fs::File::open(".")?.sync_all())
+        });
+        self.sim.disk(host).faults = faults;
+    }
+
     /// Changes what is wrong with a disk.
     pub fn disk_faults(&mut self, host: HostId, change: impl FnOnce(&mut DiskFaults)) {
         change(&mut self.sim.disk(host).faults);
@@ -140,11 +151,18 @@ impl World {
         self.sim.set_extra_delay_us(host, us);
     }
 
+    fn note_reset(&mut self, Connection { client, server, .. }: Connection) {
+        for host in [client, server] {
+            self.machines[host].reset_us = self.now_us();
+        }
+    }
+
     /// Resets all connections of a host, as the restart of a proxy in front of it does.
     pub fn reset_connections(&mut self, host: HostId) {
         self.disturb(host, "has its connections reset");
         for connection in self.sim.connections() {
             if connection.client == host || connection.server == host {
+                self.note_reset(connection);
                 self.sim.reset(connection);
             }
         }
@@ -154,6 +172,7 @@ impl World {
     pub fn reset_between(&mut self, clients: &[HostId], server: HostId) {
         for connection in self.sim.connections() {
             if connection.server == server && clients.contains(&connection.client) {
+                self.note_reset(connection);
                 self.sim.reset(connection);
             }
         }
@@ -173,6 +192,7 @@ impl World {
         let (servers, mut all) = (self.servers(), self.sim.connections());
         all.retain(|connection| connection.is_flowing && servers.contains(&connection.client));
         let Some(connection @ Connection { client, server, .. }) = self.pick(&all) else { return };
+        self.note_reset(connection);
         self.disturb(client, &format!("loses a connection to {}", self.sim.name(server)));
         if self.prng.chance(50) {
             self.sim.reset(connection)

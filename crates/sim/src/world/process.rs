@@ -60,6 +60,8 @@ pub(crate) struct Machine {
     pub started_us: u64,
     /// When a fault last began or ended here.
     pub disturbed_us: u64,
+    /// When the network last broke one of its connections.
+    pub reset_us: u64,
     /// When processes were killed here or lost power.
     pub crashes_us: Vec<u64>,
     /// When a process last ended by itself.
@@ -88,6 +90,7 @@ impl World {
             refuses_until_us: 0,
             started_us: 0,
             disturbed_us: 0,
+            reset_us: 0,
             crashes_us: Vec::new(),
             exited_us: 0,
             disk_replaced_us: 0,
