@@ -142,6 +142,8 @@ pub struct ClientInfo {
     pub readonly: AtomicBool,
     /// A replica that follows us.
     pub replica: AtomicBool,
+    /// A backup follower: its link says nothing about the group.
+    pub follower: AtomicBool,
     /// Our master's link.
     pub master: AtomicBool,
     /// A sentinel speaks through it: it has asked for an opinion, or listens to hellos.
@@ -202,6 +204,7 @@ impl ClientInfo {
             unix,
             readonly: AtomicBool::new(false),
             replica: AtomicBool::new(false),
+            follower: AtomicBool::new(false),
             master: AtomicBool::new(false),
             sentinel: AtomicBool::new(false),
             killed: AtomicBool::new(false),

@@ -10,6 +10,7 @@ mod access;
 mod aof;
 mod aof_group;
 mod apply;
+mod backup;
 mod bgsave;
 mod block;
 mod carry;

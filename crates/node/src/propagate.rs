@@ -3,7 +3,7 @@
 //! A record collects the effects of one command, or of all commands of a transaction, in the order
 //! in which they happened, and is appended under the stripe locks of the change.
 
-use crate::{Node, Worker};
+use crate::{Node, Worker, backup};
 use commands::Effect;
 use keyspace::{Change, EventClass, ExpiredFields, KeyEvent};
 use replication::{AppendRecord, Part, Position, Targets};
@@ -73,6 +73,12 @@ impl Record {
         self.itself = None;
         self.parts.clear();
         self.bytes.clear();
+    }
+
+    /// Whether it has more than Pub/Sub messages.
+    #[inline]
+    fn has_writes(&self) -> bool {
+        self.itself.is_some() || self.parts.iter().any(|part| part.db.is_some())
     }
 
     /// Nothing collected.
@@ -152,6 +158,7 @@ impl Node {
             if self.records(false) {
                 let mut record = Record::default();
                 record.push_fields_removal(*db, key, fields);
+                backup::mark_removal(self);
                 self.log.append(&AppendRecord::new(&[Part::new(*db as u32, &record.bytes, 1)]));
             }
             self.key_went(key);
@@ -183,6 +190,7 @@ impl Node {
         let mut commands = Vec::new();
         encode_command(&mut commands, &["FLUSHALL"]);
         encode_command(&mut commands, &["FUNCTION", "FLUSH"]);
+        backup::mark_removal(self);
         self.log.append(&AppendRecord::new(&[Part::new(0, &commands, 2)]));
         self.wake_streams(usize::MAX);
     }
@@ -200,6 +208,7 @@ impl Node {
         if self.records(false) {
             let mut record = Record::default();
             record.push_removal(db, key, lazy);
+            backup::mark_removal(self);
             self.log.append(&AppendRecord::new(&[Part::new(db as u32, &record.bytes, 1)]));
         }
         self.key_went(key);
@@ -218,6 +227,9 @@ impl Node {
         command: Option<&Args<'_>>,
     ) -> Option<Position> {
         let record = &mut worker.record;
+        if record.has_writes() {
+            backup::mark_time(self, worker.now.unix());
+        }
         if let Some((db, targets)) = record.itself.take() {
             let args = command.expect("it runs alone, so who appends has it");
             if let Some(commands) = args.encoded() {

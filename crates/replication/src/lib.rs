@@ -28,8 +28,8 @@ pub use event::{ConnId, LogLevel, LogLine};
 pub use info::{InfoSettings, role_reply, section as info_section};
 pub use log::{
     AppendRecord, AppliedPart, Chunk, Cursor, CursorLost, CursorWatch, FileBatch, FileCut,
-    FilePiece, HistoryMark, Log, LogStats, Origin, Part, PartialRefusal, Position, SnapshotMark,
-    Targets,
+    FilePiece, HistoryMark, Log, LogStats, Mark, Origin, Part, PartialRefusal, Position,
+    SnapshotMark, Targets,
 };
 pub use master::{
     BESIDE, FailoverRequest, FailoverState, FailoverStep, JobId, Laggards, MasterInput,

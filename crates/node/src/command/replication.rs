@@ -127,6 +127,11 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             args: *args,
         };
         let after = feed(cx, input);
+        if args.is(1, "backup-follower") {
+            info.follower.store(args.is(2, "1"), Ordering::Relaxed);
+        }
+        // The report is on the stream.
+        cx.worker.log_grew |= args.is(1, "backup-point");
         let asks_who = args.is(1, "capa")
             && args.iter().any(|word| word == replication::IDENTITY_CAPA.as_bytes());
         if asks_who {

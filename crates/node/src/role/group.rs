@@ -22,7 +22,9 @@ impl Node {
 
     /// A connection has closed and is no longer in the client table.
     pub(crate) fn note_link_lost(&self, client: &ClientInfo) {
-        let is_link = |client: &ClientInfo| client.replica.load(Relaxed) || client.is_sentinel();
+        let is_link = |client: &ClientInfo| {
+            (client.replica.load(Relaxed) && !client.follower.load(Relaxed)) || client.is_sentinel()
+        };
         if is_link(client) && !self.is_replica() && self.sentinel().is_none() {
             let is_last = !self.clients.all().iter().any(|other| is_link(other));
             self.role_input(Input::LinkLost { was_replica: client.replica.load(Relaxed), is_last });

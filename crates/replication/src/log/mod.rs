@@ -23,6 +23,7 @@ mod cursor;
 mod file;
 mod history;
 mod lanes;
+mod marks;
 mod record;
 mod store;
 
@@ -32,6 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub use cursor::{Cursor, CursorLost, CursorWatch};
 pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
 pub use history::PartialRefusal;
+pub use marks::Mark;
 pub use record::{AppendRecord, Origin, Part, Targets};
 pub use store::Chunk;
 
@@ -145,6 +147,7 @@ pub struct Log {
     synced: AtomicU64,
     /// How often this node was promoted; see [`Log::tenure`].
     tenure: AtomicU64,
+    marks: marks::Marks,
     inner: CachePadded<Mutex<Inner>>,
 }
 
@@ -200,6 +203,7 @@ impl Log {
             wanted: AtomicU8::new(0),
             synced: AtomicU64::new(0),
             tenure: AtomicU64::new(0),
+            marks: marks::Marks::default(),
             inner: CachePadded::new(Mutex::new(inner)),
         }
     }
@@ -320,6 +324,7 @@ impl Log {
         if !inner.following || !inner.active || self.tenure() != tenure {
             return;
         }
+        self.marks.observe(bytes);
         inner.copy(large.as_deref().unwrap_or(bytes), large.as_ref(), selected_db, applied);
         self.finish_append(inner);
     }

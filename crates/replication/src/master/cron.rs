@@ -20,7 +20,7 @@ impl MasterSide {
             self.each_second(now);
         }
         if self.next_ping.is_some_and(|due| due <= now) {
-            if !self.end_stands_still() {
+            if self.replica_count() > 0 && !self.end_stands_still() {
                 self.log.append_ping();
             }
             self.next_ping = Some(now + self.options.ping_period_ms.max(1));
@@ -153,7 +153,7 @@ impl MasterSide {
     /// When the backlog ends for want of replicas.
     pub(super) fn backlog_free_due(&self) -> Option<MonoMs> {
         let ttl = self.options.backlog_ttl_ms;
-        let applies = ttl > 0 && self.upstream == Upstream::None && self.replica_count() == 0;
+        let applies = ttl > 0 && self.upstream == Upstream::None && !self.has_readers();
         // Redis waits for more than the time, not just for it.
         // Slots may be copied from here without a replica.
         (applies && self.log.wants_stream() && !self.log.is_read())

@@ -207,6 +207,7 @@ impl MasterSide {
     fn replica_at(&self, host: &str, port: i64) -> Option<&Conn> {
         self.conns.iter().find(|c| {
             c.is_replica()
+                && !c.is_follower
                 && c.ip().eq_ignore_ascii_case(host)
                 && i64::from(c.listening_port) == port
         })

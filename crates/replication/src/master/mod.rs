@@ -115,6 +115,8 @@ struct Conn {
     stream_is_beside: bool,
     /// It has a stream, and not its data yet.
     is_loading: bool,
+    /// A backup follower. It gets snapshots and the stream, and counts as a replica for nothing else.
+    is_follower: bool,
     rdb_only: bool,
     filter: RdbFilter,
     /// Came by SYNC: gets no `+FULLRESYNC` line and sends no ACKs.
@@ -141,6 +143,7 @@ impl Conn {
             beside: None,
             stream_is_beside: false,
             is_loading: false,
+            is_follower: false,
             rdb_only: false,
             filter: RdbFilter::default(),
             pre_psync: false,
@@ -161,7 +164,7 @@ impl Conn {
 
     /// It has the data and follows the stream.
     fn is_online(&self) -> bool {
-        matches!(self.state, State::Online(_)) && !self.is_loading
+        matches!(self.state, State::Online(_)) && !self.is_loading && !self.is_follower
     }
 
     fn ip(&self) -> &str {
@@ -440,7 +443,17 @@ impl MasterSide {
 
     /// Attached replicas. One with two connections is the one that has its stream.
     fn replicas(&self) -> impl Iterator<Item = &Conn> {
-        self.conns.iter().filter(|c| c.is_replica() && !c.stream_is_beside)
+        self.conns.iter().filter(|c| c.is_replica() && !c.stream_is_beside && !c.is_follower)
+    }
+
+    /// Backup followers that read the stream.
+    pub fn follower_count(&self) -> usize {
+        self.conns.iter().filter(|c| c.is_replica() && c.is_follower && !c.rdb_only).count()
+    }
+
+    /// Whether any replica or backup follower is attached.
+    fn has_readers(&self) -> bool {
+        self.conns.iter().any(|c| c.is_replica() && !c.stream_is_beside)
     }
 
     /// `connected_slaves`: attached replicas in any state.
@@ -544,13 +557,15 @@ impl MasterSide {
         if let Some(data) = gone.beside.and_then(|data| self.find(data)) {
             data.stream_is_beside = false;
         }
-        if !gone.stream_is_beside {
+        if gone.is_follower {
+            self.notice(format!("Backup follower {} disconnected.", gone.ip()));
+        } else if !gone.stream_is_beside {
             self.warning(format!("Connection with replica {} lost.", gone.name()));
         }
         if let Some(job) = gone.job() {
             self.abort_unwanted(now, job);
         }
-        if self.replica_count() == 0 {
+        if !self.has_readers() {
             self.no_replicas_since = now;
             self.next_ping = None;
             self.next_cron = None;
@@ -558,7 +573,7 @@ impl MasterSide {
     }
 
     fn invariants(&self) {
-        let attached = self.replica_count() > 0;
+        let attached = self.has_readers();
         assert_eq!(self.next_cron.is_some(), attached, "the timers run while there are replicas");
         assert_eq!(self.next_ping.is_some(), attached);
         if let Some(job) = &self.job {

@@ -3,10 +3,11 @@
 //! Source: redis 7.0 `replication.c:replconfCommand`.
 
 use resp::Args;
-use stdx::{MonoMs, ViewAddrs, parse_i64};
+use stdx::{MonoMs, UnixMs, ViewAddrs, parse_i64};
 
 use super::{BESIDE, MasterSide, RDB_CAPA, RdbFilter, SEEN_AT_GATEWAY, State, Streaming};
 use crate::event::ConnId;
+use crate::log::Mark;
 use crate::master::MasterOutput;
 
 /// Longest announced address (`NET_HOST_STR_LEN` with its closing zero).
@@ -78,6 +79,12 @@ impl MasterSide {
             if !conn.is_replica() {
                 conn.beside = Some(ConnId(integer(value)? as u64));
             }
+        } else if is("backup-follower") {
+            if !conn.is_replica() {
+                conn.is_follower = flag(value)?;
+            }
+        } else if is("backup-point") {
+            self.replconf_backup_point(value)?;
         } else if is("rdb-only") {
             conn.rdb_only = flag(value)?;
         } else if is("rdb-filter-only") {
@@ -86,6 +93,20 @@ impl MasterSide {
             // Valkey 8 tells its version; nothing depends on it: no Valkey reads RDB version 12.
         } else {
             return Err([b"ERR Unrecognized REPLCONF option: ", name].concat());
+        }
+        Ok(())
+    }
+
+    /// `REPLCONF backup-point unix-ms | off`: a follower reports its newest restorable point, or a person ends the backup.
+    fn replconf_backup_point(&mut self, value: &[u8]) -> Result<(), Vec<u8>> {
+        if value.eq_ignore_ascii_case(b"off") {
+            // A follower that returns later must learn where the time marks end.
+            let was_on = self.log.backup_point().is_some();
+            self.log.report_backup(Mark::BackupOff, was_on);
+        } else {
+            // The log of a master without replicas stays as it is: the empty-master guard reads its offset.
+            let is_passed_on = self.replica_count() > 0 && !self.end_stands_still();
+            self.log.report_backup(Mark::BackupPoint(UnixMs(integer(value)?.max(0))), is_passed_on);
         }
         Ok(())
     }

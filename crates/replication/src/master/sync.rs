@@ -57,7 +57,7 @@ impl MasterSide {
             }
             let is_blank = self.options.syncs_at_once_when_blank && self.log.offset() == 0;
             if let Some(conn) = self.find(id) {
-                conn.is_urgent = is_blank && argument > 1;
+                conn.is_urgent = conn.is_follower || (is_blank && argument > 1);
             }
         } else if let Some(conn) = self.find(id) {
             conn.pre_psync = true;
@@ -89,7 +89,7 @@ impl MasterSide {
                 let bytes = self.log.offset() - first;
                 self.become_replica(now, id, State::Online(Streaming::AwaitAck(cursor)));
                 self.limit_readers();
-                self.watermarks.online(id, now);
+                self.note_online(now, id);
                 self.stats.partial_ok += 1;
                 let replid = self.log.ids().replid;
                 let psync2 = self.find(id).is_some_and(|c| c.capa_psync2);
@@ -177,9 +177,18 @@ impl MasterSide {
         }
     }
 
+    /// From now on a replica counts for WAIT and `min-replicas-to-write`. A backup follower only has to show life.
+    fn note_online(&mut self, now: MonoMs, id: ConnId) {
+        if self.find(id).is_some_and(|conn| conn.is_follower) {
+            self.watermarks.touch(id, now);
+        } else {
+            self.watermarks.online(id, now);
+        }
+    }
+
     /// The only way from a connection to a replica.
     fn become_replica(&mut self, now: MonoMs, id: ConnId, state: State) {
-        let first = self.replica_count() == 0;
+        let first = !self.has_readers();
         let Some(conn) = self.find(id) else { return };
         assert!(!conn.is_replica(), "attached twice");
         conn.state = state;
@@ -470,7 +479,7 @@ impl MasterSide {
         if let Some(conn) = self.find(id) {
             conn.state = State::Online(Streaming::AwaitAck(cursor));
         }
-        self.watermarks.online(id, now);
+        self.note_online(now, id);
         self.notice(format!("Synchronization with replica {name} succeeded"));
         if diskless.is_none() {
             self.start_stream(id);
