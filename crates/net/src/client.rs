@@ -26,6 +26,11 @@ impl Client {
         self.stream.set_timeout(timeout);
     }
 
+    /// The connection, for a protocol other than RESP. Every reply must have been received.
+    pub fn into_stream(self) -> Stream {
+        self.stream
+    }
+
     /// Sends a command and returns the next reply.
     pub fn call(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<Value> {
         self.send(words)?;

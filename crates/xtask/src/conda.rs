@@ -21,11 +21,15 @@ pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
     Ok(())
 }
 
-/// Installs what the tests of the Helm chart need in this tier. Returns directories for `PATH`.
-pub fn kubernetes_tools(tier: Tier) -> Result<Vec<PathBuf>> {
+/// Installs what the tests of the Helm chart and of backups need in this tier. Returns directories for `PATH`.
+pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
     let mut packages = vec![("kubernetes-helm", "4.2.0")];
     if tier != Tier::Quick {
-        packages.extend([("kubernetes-server", "1.34.3"), ("etcd", "3.4.16")]);
+        packages.extend([
+            ("kubernetes-server", "1.34.3"),
+            ("etcd", "3.4.16"),
+            ("seaweedfs", "4.18"),
+        ]);
     }
     let bin = |(package, version)| {
         let prefix = paths::target().join("tools").join(package);

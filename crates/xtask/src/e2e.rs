@@ -102,7 +102,7 @@ pub fn pytest_with_peers(tier: Tier) -> Result<Command> {
     let mut command = pytest()?;
     if newer::missing().is_none() {
         command.env("E2E_NEWER", newer::install()?);
-        let path = conda::kubernetes_tools(tier)?.into_iter().chain(search_path());
+        let path = conda::test_tools(tier)?.into_iter().chain(search_path());
         command.env("PATH", std::env::join_paths(path)?);
     }
     if tier != Tier::Quick {
@@ -173,6 +173,7 @@ pub fn install_tools() -> Result<()> {
         ("node", "nodejs"),
         ("npm", "npm"),
         ("prometheus-redis-exporter", "prometheus-redis-exporter"),
+        ("lz4", "lz4"),
         ("tclsh", "tcl"),
         ("promtool", "prometheus"),
         ("chromium", "chromium"),

@@ -4,6 +4,7 @@
 //! project has promised stands beside its bound. Results go to `target/bench`.
 
 mod aof;
+mod backup;
 mod big_values;
 mod cache_and_queue;
 mod cluster;
@@ -38,7 +39,7 @@ use crate::{e2e, paths};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, scrape, durability, big-values, shapes, aof, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -95,6 +96,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("big-values", big_values::run),
     ("shapes", shapes::run),
     ("aof", aof::run),
+    ("backup", backup::run),
     ("failover", failover::run),
     ("cluster", cluster::run),
     ("tasks", tasks::run),

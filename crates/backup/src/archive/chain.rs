@@ -1,0 +1,250 @@
+//! A chain: one shard's replication stream without a gap, through any failovers, and the snapshots along it.
+//!
+//! Times are Unix milliseconds by the master's clock, and offsets are replication offsets.
+
+use serde::{Deserialize, Serialize};
+
+use super::index::{Id, Name};
+
+/// A step back of the master's clock that is smaller than this goes unnoticed.
+const SETBACK_MS: i64 = 1000;
+/// Entries that are kept of each list that could otherwise grow with every write.
+const NOTES_MAX: usize = 1000;
+/// Times and offsets of a valid index are below this, so that arithmetic on them cannot overflow.
+const NUMBER_MAX: i64 = 1 << 60;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub id: Id,
+    /// The snapshot holds the stream up to here.
+    pub offset: u64,
+    /// No write in it is later than this.
+    pub time: i64,
+    /// No earlier segment has a record after `offset`.
+    pub first_segment: u64,
+    /// The size of its RDB.
+    pub rdb_bytes: u64,
+}
+
+/// A failover discarded the records after `offset` in the segments before `segment`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    pub segment: u64,
+    pub offset: u64,
+    pub time: i64,
+}
+
+/// A FLUSHALL or FLUSHDB, by its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flush {
+    pub time: i64,
+    pub offset: u64,
+    pub is_all: bool,
+    /// The database of a FLUSHDB, if it is known.
+    pub db: Option<u32>,
+}
+
+/// Slots, as sorted inclusive ranges.
+pub type Ranges = Vec<(u16, u16)>;
+
+/// What a cluster master says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Slots {
+    pub owned: Ranges,
+    /// Slots that move key by key, to or from this master.
+    pub open: Ranges,
+    /// Slots that any master owns.
+    pub assigned: Ranges,
+    /// Masters that have not failed.
+    pub masters: usize,
+}
+
+/// A master said the same at `from`, at `until` and whenever it was asked between them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub from: i64,
+    pub until: i64,
+    pub slots: Slots,
+}
+
+/// Where the stream goes on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The master's address.
+    pub node: String,
+    pub replid: String,
+    pub offset: u64,
+    /// The selected database; see [`super::Record::db`].
+    pub db: Option<u32>,
+    /// The time mark in force.
+    pub mark: Option<i64>,
+    /// Another master wrote what follows this offset, so `mark` ends there.
+    pub switch: Option<u64>,
+    /// If this history began with a restart: the one before, and where it was left. A replica may still continue that.
+    pub before_restart: Option<(String, u64)>,
+}
+
+impl Position {
+    /// Up to where this history equals one that left `replid` at `offset`.
+    pub fn shared_with(&self, replid: &str, offset: u64) -> Option<u64> {
+        match &self.before_restart {
+            _ if self.replid == replid => Some(offset),
+            Some((former, left_at)) if former == replid => Some(offset.min(*left_at)),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chain {
+    pub id: Id,
+    pub position: Position,
+    /// Every write up to this time is in the chain.
+    pub until: i64,
+    /// By offset. Never empty.
+    pub snapshots: Vec<Snapshot>,
+    pub next_segment: u64,
+    /// The first segment of each writer, and its term.
+    pub terms: Vec<(u64, u64)>,
+    /// Uncompressed bytes of log since the last snapshot.
+    pub log_bytes: u64,
+    pub cuts: Vec<Cut>,
+    pub flushes: Vec<Flush>,
+    /// Spans whose writes may have been made earlier than their records say.
+    pub inexact: Vec<(i64, i64)>,
+    /// After each offset the clock was set back to that time.
+    pub setbacks: Vec<(u64, i64)>,
+    /// Empty outside a cluster.
+    pub claims: Vec<Claim>,
+}
+
+impl Chain {
+    pub(super) fn is_valid(&self, is_cluster: bool) -> bool {
+        let snapshots = self.snapshots.iter().map(|snapshot| snapshot.time);
+        let claims = self.claims.iter().flat_map(|claim| [claim.from, claim.until]);
+        let notes = self.inexact.iter().flat_map(|&(from, to)| [from, to]);
+        let mut times =
+            snapshots.chain(claims).chain(notes).chain(self.flushes.iter().map(|f| f.time));
+        let is_time = |time: i64| (0..NUMBER_MAX).contains(&time);
+        !self.snapshots.is_empty()
+            && self.claims.is_empty() != is_cluster
+            && self.position.offset.max(self.next_segment) < NUMBER_MAX as u64
+            && is_time(self.until)
+            && times.all(is_time)
+    }
+
+    /// The first moment that it can rebuild.
+    pub fn start(&self) -> i64 {
+        self.snapshots.iter().map(|snapshot| snapshot.time).min().unwrap_or(NUMBER_MAX)
+    }
+
+    /// The last one. In a cluster it must also be known which slots it had.
+    pub fn end(&self) -> i64 {
+        self.claims.last().map_or(self.until, |claim| claim.until.min(self.until))
+    }
+
+    pub fn first_segment(&self) -> u64 {
+        self.snapshots.iter().map(|snapshot| snapshot.first_segment).min().unwrap_or(0)
+    }
+
+    pub fn segment(&self, number: u64) -> Name {
+        let writer = self.terms.iter().rfind(|(first, _)| *first <= number);
+        Name::Segment { chain: self.id, number, term: writer.map_or(0, |(_, term)| *term) }
+    }
+
+    /// Names the next segment.
+    pub fn add_segment(&mut self, term: u64) -> Name {
+        if self.terms.last().is_none_or(|(_, last)| *last != term) {
+            self.terms.push((self.next_segment, term));
+        }
+        self.next_segment += 1;
+        self.segment(self.next_segment - 1)
+    }
+
+    /// Whether a failover has discarded a record of this segment.
+    pub fn is_discarded(&self, segment: u64, offset: u64) -> bool {
+        self.cuts.iter().any(|cut| segment < cut.segment && offset > cut.offset)
+    }
+
+    /// Another master continues the stream from `offset`. Whatever the chain has beyond that is discarded, which may
+    /// leave it without a snapshot. All its records must be in named segments.
+    pub fn switch(&mut self, replid: &str, offset: u64) {
+        let position = &mut self.position;
+        if offset < position.offset {
+            self.cuts.push(Cut { segment: self.next_segment, offset, time: self.until });
+            position.offset = offset;
+        }
+        if position.switch.is_some() {
+            position.mark = None;
+        }
+        (position.replid, position.switch) = (replid.to_owned(), Some(offset));
+        self.snapshots.retain(|snapshot| snapshot.offset <= offset);
+        self.flushes.retain(|flush| flush.offset <= offset);
+        self.setbacks.iter_mut().for_each(|setback| setback.0 = setback.0.min(offset));
+    }
+
+    /// The master's clock showed `time` at the chain's present offset.
+    pub fn reach(&mut self, time: i64) {
+        if time < self.until - SETBACK_MS {
+            // The times in between now occur twice. They mean the later occurrence.
+            self.setbacks.push((self.position.offset, time));
+            self.note_inexact(time, self.until);
+            self.until = time;
+        }
+        self.until = self.until.max(time);
+    }
+
+    /// The offset up to which records count as written by `time`, whatever they say.
+    pub fn offset_before_setback(&self, time: i64) -> u64 {
+        self.setbacks.iter().rfind(|(_, to)| *to <= time).map_or(0, |(offset, _)| *offset)
+    }
+
+    pub fn note_inexact(&mut self, from: i64, to: i64) {
+        match self.inexact.last_mut() {
+            Some(last) if from <= last.1 + 1 => *last = (last.0.min(from), last.1.max(to)),
+            _ => self.inexact.push((from, to)),
+        }
+        if self.inexact.len() > NOTES_MAX {
+            let (from, to) = self.inexact.remove(0);
+            self.inexact[0] = (from.min(self.inexact[0].0), to.max(self.inexact[0].1));
+        }
+    }
+
+    pub fn note_flush(&mut self, flush: Flush) {
+        self.flushes.push(flush);
+        self.flushes.drain(..self.flushes.len().saturating_sub(NOTES_MAX));
+    }
+
+    pub fn note_slots(&mut self, time: i64, slots: &Slots) {
+        match self.claims.last_mut() {
+            Some(last) if last.slots == *slots => last.until = last.until.max(time),
+            last => {
+                let time = last.map_or(time, |last| time.max(last.until + 1));
+                self.claims.push(Claim { from: time, until: time, slots: slots.clone() });
+            }
+        }
+    }
+
+    /// What the master said last before `time` and first after it.
+    pub fn slots_around(&self, time: i64) -> Option<[&Slots; 2]> {
+        let at = self.claims.partition_point(|claim| claim.until < time);
+        let after = self.claims.get(at)?;
+        let before = if after.from <= time { after } else { &self.claims[at.saturating_sub(1)] };
+        Some([&before.slots, &after.slots])
+    }
+
+    /// Forgets the snapshots before the last one that precedes `cutoff`, and what only they needed.
+    pub(super) fn retain_since(&mut self, cutoff: i64) {
+        // A failover could still discard a snapshot that the log has not reached.
+        let is_base = |snapshot: &Snapshot| snapshot.time <= cutoff.min(self.end());
+        let base = self.snapshots.iter().rposition(is_base).unwrap_or(0);
+        self.snapshots.drain(..base);
+        let (start, first, offset) = (self.start(), self.first_segment(), self.snapshots[0].offset);
+        self.terms.drain(..self.terms.iter().rposition(|term| term.0 <= first).unwrap_or(0));
+        self.claims.drain(..self.claims.iter().rposition(|claim| claim.from <= start).unwrap_or(0));
+        self.cuts.retain(|cut| cut.segment > first);
+        self.flushes.retain(|flush| flush.offset > offset);
+        self.setbacks.retain(|setback| setback.0 >= offset);
+        self.inexact.retain(|span| span.1 >= start);
+    }
+}

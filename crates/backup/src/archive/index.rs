@@ -1,0 +1,135 @@
+//! The index: everything that is known about an archive. An object that it does not name is no part of the archive.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use anyhow::{Result, ensure};
+use serde::{Deserialize, Serialize};
+
+use super::chain::Chain;
+
+/// Names a snapshot, and the chain that begins with it: the writer's term, and a number that rises within that.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Id(pub u64, pub u64);
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+/// An object's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Name {
+    Index(u64),
+    Snapshot(Id),
+    /// With the term of the writer, so that a deposed one cannot overwrite its successor's segment.
+    Segment {
+        chain: Id,
+        number: u64,
+        term: u64,
+    },
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Name::Index(generation) => write!(f, "index/{generation:012}.json.lz4"),
+            Name::Snapshot(id) => write!(f, "snapshots/{id}.rdb.lz4"),
+            Name::Segment { chain, number, term } => {
+                write!(f, "log/{chain}-{number:010}-{term}.lz4")
+            }
+        }
+    }
+}
+
+impl Name {
+    /// `None` for a name that no follower would write.
+    pub fn parse(text: &str) -> Option<Name> {
+        let (directory, file) = text.split_once('/')?;
+        let numbers = file.split('.').next()?.split('-').map(|word| word.parse().ok());
+        let name = match (directory, &numbers.collect::<Option<Vec<u64>>>()?[..]) {
+            ("index", &[generation]) => Name::Index(generation),
+            ("snapshots", &[term, serial]) => Name::Snapshot(Id(term, serial)),
+            ("log", &[first_term, serial, number, term]) => {
+                Name::Segment { chain: Id(first_term, serial), number, term }
+            }
+            _ => return None,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+/// The follower that wrote an index.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writer {
+    /// Random, and new at each takeover.
+    pub token: String,
+    /// The generation with which it took over.
+    pub term: u64,
+    pub host: String,
+    pub pid: u32,
+    /// When it wrote this generation, by its own clock.
+    pub time: i64,
+    /// Others may take over after so long without a new generation. 0: it has stopped.
+    pub lease_ms: u64,
+}
+
+impl Writer {
+    /// Whether its lease lasts, if the clocks agree.
+    pub fn is_running(&self, now: i64) -> bool {
+        now.saturating_sub(self.time).max(0).unsigned_abs() < self.lease_ms
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    /// Random; every object's label has it.
+    pub id: String,
+    pub generation: u64,
+    pub writer: Writer,
+    pub is_cluster: bool,
+    /// IDs and addresses by which the group is recognized.
+    pub names: BTreeSet<String>,
+    /// In the order in which they began.
+    pub chains: Vec<Chain>,
+}
+
+impl Index {
+    pub fn parse(json: &[u8]) -> Result<Index> {
+        let index: Index = serde_json::from_slice(json)?;
+        ensure!(
+            index.chains.iter().all(|chain| chain.is_valid(index.is_cluster)),
+            "a chain is invalid"
+        );
+        Ok(index)
+    }
+
+    pub fn chain(&self, id: Id) -> Option<&Chain> {
+        self.chains.iter().find(|chain| chain.id == id)
+    }
+
+    pub fn chain_mut(&mut self, id: Id) -> Option<&mut Chain> {
+        self.chains.iter_mut().find(|chain| chain.id == id)
+    }
+
+    /// The names of all snapshots and segments.
+    pub fn objects(&self) -> impl Iterator<Item = Name> {
+        self.chains.iter().flat_map(|chain| {
+            let snapshots = chain.snapshots.iter().map(|snapshot| Name::Snapshot(snapshot.id));
+            snapshots.chain((chain.first_segment()..chain.next_segment).map(|n| chain.segment(n)))
+        })
+    }
+
+    /// Forgets what no point from `cutoff` on needs, except the chains that are `in_use`. The newest restorable point
+    /// is kept however old it is. Returns whether objects became unnecessary.
+    pub fn retain_since(&mut self, cutoff: i64, in_use: &BTreeSet<Id>) -> bool {
+        let Some(newest) = self.newest() else { return false };
+        let cutoff = cutoff.min(newest);
+        let count = |index: &Index| index.chains.iter().map(|c| c.snapshots.len()).sum::<usize>();
+        let before = count(self);
+        self.chains.retain(|chain| chain.end() >= cutoff || in_use.contains(&chain.id));
+        self.chains.iter_mut().for_each(|chain| chain.retain_since(cutoff));
+        count(self) < before
+    }
+}

@@ -1,0 +1,112 @@
+//! An archive: its objects' formats, and reading them.
+
+mod chain;
+mod cipher;
+mod index;
+pub mod object;
+mod record;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::io::Read;
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+
+pub use chain::{Chain, Flush, Position, Ranges, Slots, Snapshot};
+pub use cipher::Key;
+pub use index::{Id, Index, Name, Writer};
+pub use record::Record;
+pub use timeline::{Part, Point};
+
+use crate::refusal;
+use crate::store::Store;
+
+/// How often a reader looks again for an index that the writer has deleted meanwhile.
+const INDEX_ATTEMPTS: usize = 5;
+
+#[derive(Clone)]
+pub struct Archive {
+    pub store: Store,
+    pub key: Option<Key>,
+}
+
+impl Archive {
+    /// The generations of the index that exist, ascending.
+    pub fn generations(&self) -> Result<Vec<u64>> {
+        let listed = self.store.list("index")?;
+        let generation = |name: &str| match Name::parse(name)? {
+            Name::Index(generation) => Some(generation),
+            _ => None,
+        };
+        let mut all: Vec<u64> = listed.iter().filter_map(|found| generation(&found.name)).collect();
+        all.sort_unstable();
+        Ok(all)
+    }
+
+    /// The newest index; `None` if the location has none.
+    pub fn find_index(&self) -> Result<Option<Index>> {
+        for _ in 0..INDEX_ATTEMPTS {
+            let Some(generation) = self.generations()?.pop() else { return Ok(None) };
+            let name = Name::Index(generation).to_string();
+            let Some(bytes) = self.store.get(&name)? else { continue };
+            let read = || {
+                let (id, json) = self.unpack_whole(&name, &bytes)?;
+                let index = Index::parse(&json)?;
+                ensure!(index.id == id && index.generation == generation, "its label is wrong");
+                Ok(index)
+            };
+            let location = &self.store.location;
+            return read()
+                .map(Some)
+                .map_err(|error| refusal(format!("cannot read {name} in {location}: {error:#}")));
+        }
+        bail!("the index of {} changes faster than it can be read", self.store.location)
+    }
+
+    /// The newest index.
+    pub fn index(&self) -> Result<Index> {
+        self.find_index()?
+            .with_context(|| format!("{} holds no backup archive", self.store.location))
+    }
+
+    fn unpack_whole(&self, name: &str, bytes: &[u8]) -> Result<(String, Vec<u8>)> {
+        let (id, mut input) = object::unpack(bytes, self.key.as_ref(), name)?;
+        let mut contents = Vec::new();
+        input.read_to_end(&mut contents).context("it is damaged")?;
+        Ok((id, contents))
+    }
+
+    /// A whole object for the archive with this ID.
+    pub fn pack(&self, id: &str, name: Name, contents: &[u8]) -> Result<(String, Bytes)> {
+        let name = name.to_string();
+        let bytes = object::pack(contents, self.key.as_ref(), id, &name)?;
+        Ok((name, bytes))
+    }
+
+    /// The RDB of a snapshot.
+    pub fn snapshot(&self, index: &Index, id: Id) -> Result<impl Read + use<>> {
+        let name = Name::Snapshot(id).to_string();
+        let download = self.store.download(&name)?.context("it is missing")?;
+        let (id, rdb) = object::unpack(download, self.key.as_ref(), &name)?;
+        ensure!(id == index.id, "it belongs to another archive");
+        Ok(rdb)
+    }
+
+    /// The numbers and contents of a chain's segments, from one on.
+    pub fn segments(
+        &self,
+        index: &Index,
+        chain: &Chain,
+        first: u64,
+    ) -> impl Iterator<Item = (u64, Result<Vec<u8>>)> {
+        let names = (first..chain.next_segment).map(|number| chain.segment(number).to_string());
+        let contents = self.store.get_each(names).map(|(name, bytes)| {
+            let (id, contents) = self.unpack_whole(&name, &bytes?.context("it is missing")?)?;
+            ensure!(id == index.id, "it belongs to another archive");
+            Ok(contents)
+        });
+        (first..chain.next_segment).zip(contents)
+    }
+}

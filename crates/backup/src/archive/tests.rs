@@ -1,0 +1,186 @@
+//! Which moments an index covers, and with which chains.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+fn chain(serial: u64, from: i64, until: i64) -> Chain {
+    let id = Id(1, serial);
+    let snapshots = vec![Snapshot { id, time: from, ..Snapshot::default() }];
+    Chain { id, until, snapshots, ..Chain::default() }
+}
+
+/// A master of two whose claims were sampled at these times.
+fn shard(serial: u64, claims: &[(i64, (u16, u16), Option<u16>)]) -> Chain {
+    let mut chain = chain(serial, claims[0].0, claims[claims.len() - 1].0);
+    for &(time, owned, open) in claims {
+        let open = open.map(|slot| (slot, slot)).into_iter().collect();
+        chain.note_slots(
+            time,
+            &Slots { owned: vec![owned], open, assigned: vec![(0, 99)], masters: 2 },
+        );
+    }
+    chain
+}
+
+fn index(chains: Vec<Chain>) -> Index {
+    Index { is_cluster: !chains[0].claims.is_empty(), chains, ..Index::default() }
+}
+
+fn spans(index: &Index) -> Vec<(i64, i64, bool)> {
+    index.spans().iter().map(|span| (span.from, span.to, span.exact)).collect()
+}
+
+/// The serial numbers of the chains whose keys of a slot count.
+fn holders(index: &Index, time: i64, slot: u16) -> Vec<u64> {
+    let point = index.point(time).unwrap();
+    let (_, parts) = point.holders.iter().rfind(|(first, _)| *first <= slot).unwrap();
+    parts.iter().map(|&at| point.parts[at].chain.id.1).collect()
+}
+
+#[test]
+fn gaps_and_inexact_spans() {
+    let mut index = index(vec![chain(0, 100, 200), chain(1, 300, 400)]);
+    index.chains[1].note_inexact(310, 320);
+    index.chains[1].note_inexact(320, 330);
+    assert_eq!(
+        spans(&index),
+        [(100, 200, true), (300, 309, true), (310, 330, false), (331, 400, true)]
+    );
+    assert_eq!(index.newest(), Some(400));
+    assert!([99, 201, 299, 401].iter().all(|&time| index.point(time).is_none()));
+}
+
+#[test]
+fn of_two_masters_at_one_time_the_survivor_counts() {
+    let index = index(vec![chain(0, 100, 400), chain(1, 200, 250)]);
+    assert_eq!(holders(&index, 220, 0), [0]);
+}
+
+#[test]
+fn a_cluster_needs_every_shard() {
+    let low = shard(0, &[(100, (0, 49), None), (400, (0, 49), None)]);
+    let high = shard(1, &[(150, (50, 99), None), (200, (50, 99), None)]);
+    let again = shard(2, &[(300, (50, 99), None), (500, (50, 99), None)]);
+    let index = index(vec![low, high, again]);
+    assert_eq!(spans(&index), [(150, 200, true), (300, 400, true)]);
+    assert_eq!([0, 50, 100].map(|slot| holders(&index, 350, slot)), [vec![0], vec![2], vec![]]);
+}
+
+#[test]
+fn copies_and_leftovers_of_a_slot_count_only_while_it_changes_hands() {
+    let source =
+        [(100, (0, 49), None), (200, (0, 49), None), (300, (0, 39), None), (400, (0, 39), None)];
+    let target = [
+        (100, (50, 99), None),
+        (200, (50, 99), None),
+        (300, (40, 99), None),
+        (400, (40, 99), None),
+    ];
+    let mut index = index(vec![shard(0, &source), shard(1, &target)]);
+    assert_eq!(
+        [150, 250, 350].map(|time| holders(&index, time, 45)),
+        [vec![0], vec![1, 0], vec![1]]
+    );
+    assert_eq!(holders(&index, 250, 39), [0]);
+    assert_eq!(spans(&index), [(100, 200, true), (201, 299, false), (300, 400, true)]);
+    index.chains.pop();
+    assert_eq!(spans(&index), []);
+}
+
+#[test]
+fn a_slot_that_moves_key_by_key_is_on_both_masters() {
+    let source = shard(0, &[(100, (0, 49), Some(7)), (200, (0, 49), Some(7))]);
+    let target = shard(1, &[(100, (50, 99), Some(7)), (200, (50, 99), Some(7))]);
+    let index = index(vec![source, target]);
+    assert_eq!([6, 7].map(|slot| holders(&index, 150, slot)), [vec![0], vec![0, 1]]);
+    assert_eq!(spans(&index), [(100, 200, true)]);
+}
+
+#[test]
+fn a_flush_of_several_shards_is_one_event() {
+    let claims = |owned| [(0, owned, None), (900_000, owned, None)];
+    let mut index = index(vec![shard(0, &claims((0, 49))), shard(1, &claims((50, 99)))]);
+    for (at, time) in [(1, 10), (0, 500_000), (1, 500_020), (0, 500_030), (1, 500_040)] {
+        index.chains[at].note_flush(Flush { time, offset: time as u64, is_all: true, db: None });
+    }
+    let events = index.flushes();
+    let seen: Vec<_> = events.iter().map(|event| (event.time, event.shards.len())).collect();
+    assert_eq!(seen, [(500_030, 2), (500_000, 2), (10, 1)]);
+    let ends = |at: usize| {
+        let point = index.point_before(&events[at]).unwrap();
+        point.parts.iter().map(|part| part.before_offset).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(
+        (ends(1), ends(2)),
+        ([Some(500_000), Some(500_020)].into(), [None, Some(10)].into())
+    );
+}
+
+#[test]
+fn a_failover_discards_the_tail_with_its_flushes_and_snapshots() {
+    let mut chain = chain(0, 100, 200);
+    chain.snapshots.push(Snapshot { id: Id(1, 1), offset: 70, time: 190, ..Snapshot::default() });
+    chain.note_flush(Flush { time: 180, offset: 60, is_all: true, db: None });
+    chain.position.offset = 80;
+    chain.add_segment(1);
+    chain.switch("new", 50);
+    assert_eq!((chain.position.offset, chain.snapshots.len(), chain.flushes.len()), (50, 1, 0));
+    let discarded =
+        [(0, 50), (0, 51), (1, 51)].map(|(segment, offset)| chain.is_discarded(segment, offset));
+    assert_eq!(discarded, [false, true, false]);
+}
+
+#[test]
+fn retention_keeps_every_point_after_the_cutoff_and_the_newest_one() {
+    let mut prng = stdx::Prng::new(1);
+    for _ in 0..200 {
+        let (mut chains, mut time) = (Vec::new(), 0);
+        for serial in 0..prng.between(1, 4) {
+            time += prng.below(20) as i64;
+            let mut chain = chain(serial, time, time);
+            for number in 0..prng.below(12) {
+                time += 1 + prng.below(10) as i64;
+                chain.add_segment(1 + number / 4);
+                if prng.chance(30) {
+                    let (id, first_segment) = (Id(2, time as u64), chain.next_segment);
+                    chain.snapshots.push(Snapshot {
+                        id,
+                        time,
+                        first_segment,
+                        ..Snapshot::default()
+                    });
+                }
+            }
+            chain.until = time;
+            chains.push(chain);
+        }
+        let needs = |index: &Index, time| {
+            let chain = index.point(time)?.parts[0].chain;
+            let base = chain.snapshots.iter().rfind(|snapshot| snapshot.time <= time)?;
+            let segments =
+                (base.first_segment..chain.next_segment).map(|number| chain.segment(number));
+            Some(segments.chain([Name::Snapshot(base.id)]).collect::<Vec<_>>())
+        };
+        let (before, cutoff) = (index(chains), prng.below(time as u64 + 30) as i64);
+        let mut after = before.clone();
+        let has_shrunk = after.retain_since(cutoff, &BTreeSet::new());
+        assert_eq!(has_shrunk, after.objects().count() < before.objects().count());
+        assert!((cutoff.min(time)..=time).all(|time| needs(&after, time) == needs(&before, time)));
+        let old =
+            after.chains.iter().flat_map(|chain| &chain.snapshots).filter(|s| s.time < cutoff);
+        assert!(old.count() <= after.chains.len());
+    }
+}
+
+#[test]
+fn damaged_indexes_are_refused_or_harmless() {
+    let claims = [(100, (0, 49), Some(7)), (200, (0, 39), None)];
+    let json = serde_json::to_vec(&index(vec![shard(0, &claims), shard(1, &claims)])).unwrap();
+    assert!(Index::parse(&json).is_ok());
+    for at in 0..json.len() {
+        for insert in ["9", "-", "999999999999999"] {
+            crate::fuzz::parsers(&[&json[..at], insert.as_bytes(), &json[at..]].concat());
+        }
+    }
+}

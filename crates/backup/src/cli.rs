@@ -1,0 +1,236 @@
+//! The command line of `redoubt backup`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, bail};
+use clap::{ArgGroup, Args, Parser, Subcommand};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use topology::Address;
+use topology::args::ConnectArgs;
+
+use crate::archive::{Archive, Key};
+use crate::follow::{FollowOptions, Follower, Phase};
+use crate::restore::{Filter, Moment, Restore};
+use crate::servers::Servers;
+use crate::store::{Location, Store};
+use crate::{report, time};
+
+/// A follower that has found no master for so long after its start has a wrong address or login.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Back a group or cluster up continuously, and restore any moment of it.
+#[derive(Parser)]
+#[command(bin_name = "redoubt backup", no_binary_name = true)]
+#[command(
+    after_help = "An archive is a directory or s3://BUCKET/PREFIX. S3 takes AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,\n\
+    AWS_REGION and AWS_ENDPOINT_URL from the environment.\n\n\
+    Examples:\n  \
+    redoubt backup follow 10.0.0.1:26379 --to s3://backups/orders\n  \
+    redoubt backup restore s3://backups/orders --to 10.0.0.1:26379 --before-flush"
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Write snapshots and the log between them to an archive, until stopped
+    Follow(FollowArgs),
+    /// Show which moments an archive can restore, its gaps and its flushes
+    List {
+        #[command(flatten)]
+        archive: ArchiveArgs,
+        /// Print JSON, with times in Unix milliseconds
+        #[arg(long)]
+        json: bool,
+    },
+    /// Read and replay a whole archive
+    Verify(ArchiveArgs),
+    /// Write the data of one moment into a running group or cluster, or to an RDB file
+    Restore(RestoreArgs),
+}
+
+#[derive(Args)]
+struct ArchiveArgs {
+    /// A directory or s3://BUCKET/PREFIX
+    archive: Location,
+    /// The key of an encrypted archive
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+#[derive(Args)]
+struct FollowArgs {
+    /// Any sentinels or nodes, separated by commas
+    #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',')]
+    seeds: Vec<Address>,
+    /// The archive: a directory or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "ARCHIVE")]
+    to: Location,
+    /// How long points stay restorable [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration)]
+    keep: Option<Duration>,
+    /// The time between snapshots [default: 6h]
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration)]
+    snapshot_every: Option<Duration>,
+    /// The time between writes to the archive [default: 3s]
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_duration)]
+    interval: Option<Duration>,
+    /// Memory for the stream while the archive cannot be written [default: 256]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
+    buffer: Option<u32>,
+    /// Encrypt the archive with this key; `openssl rand -hex 32` makes one
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    group: GroupArgs,
+}
+
+#[derive(Args)]
+struct GroupArgs {
+    /// The group's name, if the sentinels monitor several
+    #[arg(long, value_name = "NAME")]
+    master: Option<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("target").required(true).args(["to", "output"])))]
+#[command(
+    after_help = "A restore is not atomic: clients see keys arrive one by one. Jobs that have finished since the moment\n\
+    may return. Keys that have expired since are left out. In a cluster each shard is cut by its own master's\n\
+    clock. Users and settings are never restored. An interrupted restore can be run again."
+)]
+struct RestoreArgs {
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    /// Any sentinels or nodes of the target, separated by commas
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    to: Vec<Address>,
+    /// Write an RDB file instead
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// The moment: ISO 8601, a local time, "10m ago" or @UNIX-SECONDS [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    until: Option<i64>,
+    /// The moment before the last FLUSHALL or FLUSHDB, or before the Nth last
+    #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "1")]
+    #[arg(conflicts_with = "until", value_parser = clap::value_parser!(u32).range(1..))]
+    before_flush: Option<u32>,
+    /// Make the target equal to the moment: also overwrite and delete keys [default: only add missing keys]
+    #[arg(long)]
+    replace: bool,
+    /// Only this database
+    #[arg(long, value_name = "N")]
+    db: Option<usize>,
+    /// Restore that database into this one
+    #[arg(long, value_name = "N", requires = "db")]
+    into_db: Option<usize>,
+    /// Only keys that match this glob pattern
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+    /// List all skipped keys in this file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["output", "replace"])]
+    skipped: Option<PathBuf>,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    group: GroupArgs,
+}
+
+impl ArchiveArgs {
+    fn open(&self) -> Result<Archive> {
+        let key = self.key_file.as_deref().map(Key::read).transpose()?;
+        Ok(Archive { store: Store::open(&self.archive, false)?, key })
+    }
+}
+
+impl GroupArgs {
+    fn servers(self, seeds: Vec<Address>) -> Result<Servers> {
+        Ok(Servers::new(seeds, self.master, self.connect.load().map_err(|why| anyhow!(why))?))
+    }
+}
+
+/// Runs `redoubt backup` with the arguments that follow that word.
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    let Cli { command } = topology::args::parse(args);
+    structures::hash::set_seed(u64::from_le_bytes(crate::random_bytes()));
+    let result = match command {
+        Command::Follow(args) => follow(args),
+        Command::List { archive, json: false } => {
+            archive.open().and_then(|archive| report::list(&archive))
+        }
+        Command::List { archive, json: true } => {
+            archive.open().and_then(|archive| report::list_json(&archive))
+        }
+        Command::Verify(archive) => archive.open().and_then(|archive| report::verify(&archive)),
+        Command::Restore(args) => restore(args),
+    };
+    result.map_or_else(
+        |error| {
+            eprintln!("redoubt backup: {error:#}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn follow(args: FollowArgs) -> Result<()> {
+    let defaults = FollowOptions::new(args.to);
+    let options = FollowOptions {
+        key: args.key_file.as_deref().map(Key::read).transpose()?,
+        keep: args.keep.unwrap_or(defaults.keep),
+        snapshot_every: args.snapshot_every.unwrap_or(defaults.snapshot_every),
+        interval: args.interval.unwrap_or(defaults.interval),
+        buffer_bytes: args.buffer.map_or(defaults.buffer_bytes, |mib| (mib as usize) << 20),
+        ..defaults
+    };
+    let is_signalled = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        // A second signal does not wait for the last commit.
+        signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_signalled))?;
+        signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
+    }
+    let log = |line: &str| report::say!("{} {line}", time::show(time::now()));
+    let (follower, started) =
+        (Follower::start(args.group.servers(args.seeds)?, options, log)?, Instant::now());
+    while !is_signalled.load(Relaxed) {
+        let status = follower.status();
+        if status.phase == Phase::Ended {
+            break;
+        }
+        if !status.has_found_masters && started.elapsed() > START_TIMEOUT {
+            bail!(status.problem.unwrap_or("no seed answers".into()));
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    follower.stop()
+}
+
+fn restore(args: RestoreArgs) -> Result<()> {
+    let before_flush = args.before_flush.map(|number| Moment::BeforeFlush(number as usize));
+    let restore = Restore {
+        archive: args.archive.open()?,
+        moment: args.until.map(Moment::At).or(before_flush).unwrap_or(Moment::Newest),
+        filter: Filter {
+            db: args.db.map(|db| (db, args.into_db.unwrap_or(db))),
+            pattern: args.pattern.map(OsString::into_vec),
+        },
+        replaces: args.replace,
+        is_confirmed: args.yes,
+        skipped: args.skipped,
+    };
+    match args.output {
+        Some(path) => restore.into_file(&path),
+        None => restore.into_servers(args.group.servers(args.to)?),
+    }
+}

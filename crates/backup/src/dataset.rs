@@ -1,0 +1,254 @@
+//! One shard's data, rebuilt in memory from a snapshot and the log after it by the server's own command functions.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read};
+use std::sync::LazyLock;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use commands::{Command, Ctx, DataFn, Env};
+use indicatif::ProgressBar;
+use keyspace::{DbStripe, ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, StripeBy};
+use persistence::rdb::{Event, Loaded, RdbReader, ReadOptions};
+use resp::{Args, Decoded, Decoder, Reply};
+use stdx::{Prng, UnixMs, key_hash_slot, parse_u64};
+use structures::Entry;
+
+use crate::archive::{Archive, Chain, Index, Name, Record, Snapshot};
+
+/// The stream does not say how many databases its master has.
+const DATABASES: usize = 16_384;
+/// A master's commands have no size limit.
+pub const STREAM_LIMITS: resp::Limits = resp::Limits { bulk_max: u64::MAX, authenticated: true };
+
+/// Function libraries by name.
+pub type Libraries = BTreeMap<String, Vec<u8>>;
+
+pub struct Dataset {
+    space: Keyspace,
+    libraries: Libraries,
+    /// The snapshot's `repl-stream-db`.
+    stream_db: usize,
+    env: Env,
+    decoder: Decoder,
+    reply: Reply,
+    rng: Prng,
+}
+
+fn data_command(args: &Args<'_>) -> Option<&'static Command<DataFn>> {
+    static BY_NAME: LazyLock<HashMap<&[u8], &Command<DataFn>>> = LazyLock::new(|| {
+        commands::all().map(|command| (command.spec.name.as_bytes(), command)).collect()
+    });
+    let mut buffer = [0; 32];
+    let name = buffer.get_mut(..args.at(0).len())?;
+    name.copy_from_slice(args.at(0));
+    name.make_ascii_lowercase();
+    let command = *BY_NAME.get(&*name)?;
+    let sub = command.subcommands.iter().find(|sub| args.is(1, sub.spec.short_name()));
+    Some(sub.copied().unwrap_or(command))
+}
+
+/// Whether [`Dataset::apply`] knows a command of the stream.
+pub fn can_replay(args: &Args<'_>) -> bool {
+    data_command(args).is_some()
+        || ["select", "function", "trimslots", "cluster"].iter().any(|name| args.is(0, name))
+}
+
+fn database(number: Option<u64>) -> Result<usize> {
+    let db = number.filter(|db| *db < DATABASES as u64);
+    Ok(db.with_context(|| format!("only databases below {DATABASES} can be restored"))? as usize)
+}
+
+impl Dataset {
+    pub fn new() -> Dataset {
+        let env = Env {
+            now: UnixMs(0),
+            limits: structures::Limits::default(),
+            bulk_max: 4 << 30,
+            may_block: false,
+            in_script: false,
+            from_master: true,
+            recorded: false,
+            lazy_user_del: false,
+            lazy_expire: false,
+            lazy_server_del: false,
+            compress: false,
+            hll_sparse_max: 3000,
+            reads_every_key: true,
+            skips_checksums: false,
+        };
+        Dataset {
+            space: Keyspace::new(DATABASES, 1, StripeBy::Hash),
+            libraries: Libraries::new(),
+            stream_db: 0,
+            env,
+            decoder: Decoder::new(),
+            reply: Reply::default(),
+            rng: Prng::new(1),
+        }
+    }
+
+    /// Loads a snapshot, and replays the records after it until one `is_beyond` the wanted moment.
+    /// `progress` counts the bytes.
+    pub fn rebuild(
+        archive: &Archive,
+        index: &Index,
+        (chain, snapshot): (&Chain, &Snapshot),
+        is_beyond: impl Fn(&Record<'_>) -> bool,
+        progress: &ProgressBar,
+    ) -> Result<Dataset> {
+        let mut dataset = Dataset::new();
+        let rdb = archive.snapshot(index, snapshot.id);
+        rdb.and_then(|rdb| dataset.load(progress.wrap_read(rdb)))
+            .with_context(|| format!("cannot read {}", Name::Snapshot(snapshot.id)))?;
+        for (number, segment) in archive.segments(index, chain, snapshot.first_segment) {
+            let is_complete = segment.and_then(|segment| {
+                progress.inc(segment.len() as u64);
+                let mut rest = &segment[..];
+                while !rest.is_empty() {
+                    let record = Record::take(&mut rest)?;
+                    if record.offset <= snapshot.offset || chain.is_discarded(number, record.offset)
+                    {
+                        continue;
+                    }
+                    if is_beyond(&record) {
+                        return Ok(true);
+                    }
+                    dataset.apply(&record).with_context(|| {
+                        format!(
+                            "the write of {} cannot be replayed",
+                            crate::time::show(record.time)
+                        )
+                    })?;
+                }
+                Ok(false)
+            });
+            if is_complete.with_context(|| format!("cannot read {}", chain.segment(number)))? {
+                break;
+            }
+        }
+        Ok(dataset)
+    }
+
+    /// Of the AUX fields only one counts, so users, settings and sessions are never restored.
+    fn load(&mut self, rdb: impl Read) -> Result<()> {
+        let (mut reader, mut db) = (RdbReader::new(rdb, ReadOptions::default()), 0);
+        loop {
+            match reader.next_event().map_err(|error| anyhow!("{error}"))? {
+                Event::Aux { name: b"repl-stream-db", value } => {
+                    self.stream_db = database(parse_u64(value).or(Some(0)))?;
+                }
+                Event::SelectDb(number) => db = database(Some(number))?,
+                Event::Function(source) => self.add_library(source)?,
+                Event::Key(record) => {
+                    let entry = match record.value {
+                        Loaded::Text(text) => Entry::new_str(record.key, text, record.expire_at),
+                        Loaded::Owned(value) => Entry::new(record.key, value, record.expire_at),
+                    };
+                    ensure!(self.space.add_loaded(db, entry, 0).is_ok(), "it has a key twice");
+                }
+                Event::Eof { .. } => break,
+                _ => {}
+            }
+        }
+        // The object's own checksum comes last.
+        io::copy(&mut reader.into_parts().0, &mut io::sink()).context("it is damaged")?;
+        Ok(())
+    }
+
+    /// Runs a record's commands. They succeeded on the master, so any error means that the result would be wrong.
+    pub fn apply(&mut self, record: &Record<'_>) -> Result<()> {
+        let mut db = record.db.map_or(Ok(self.stream_db), |db| database(Some(db.into())))?;
+        self.env.now = UnixMs(record.time);
+        let (mut decoder, mut rest) = (std::mem::take(&mut self.decoder), record.commands);
+        while !rest.is_empty() {
+            let Decoded::Request { consumed } = decoder.decode(rest, &STREAM_LIMITS)? else {
+                bail!("a command is incomplete");
+            };
+            let args = decoder.args(&rest[..consumed]);
+            if args.is(0, "select") {
+                db = database(args.get(1).and_then(parse_u64))?;
+            } else {
+                self.run(db, &args).with_context(|| args.at(0).escape_ascii().to_string())?;
+            }
+            rest = &rest[consumed..];
+        }
+        self.decoder = decoder;
+        Ok(())
+    }
+
+    fn run(&mut self, db: usize, args: &Args<'_>) -> Result<()> {
+        let Some(command) = data_command(args) else { return self.run_server_command(args) };
+        ensure!(command.spec.arity_fits(args.len()), "wrong number of arguments");
+        let mut keys = keys(&self.space, db, self.env.now);
+        self.reply.buffer_mut().clear();
+        let mut ctx =
+            Ctx { keys: &mut keys, reply: &mut self.reply, rng: &mut self.rng, env: &self.env };
+        (command.run)(&mut ctx, args).map(drop).map_err(|error| anyhow!("{}", error.text()))
+    }
+
+    fn run_server_command(&mut self, args: &Args<'_>) -> Result<()> {
+        let is = |name, sub| args.is(0, name) && args.is(1, sub);
+        let third = args.get(2).unwrap_or_default();
+        if is("function", "load") {
+            self.add_library(args.at(args.len() - 1))?;
+        } else if is("function", "delete") {
+            self.libraries.remove(&*String::from_utf8_lossy(third));
+        } else if is("function", "flush") {
+            self.libraries.clear();
+        } else if is("function", "restore") {
+            if args.is(3, "flush") {
+                self.libraries.clear();
+            }
+            for source in persistence::dump::function_restore_payload(third)? {
+                self.add_library(&source)?;
+            }
+        } else if is("cluster", "flushslot") {
+            let slot = parse_u64(third);
+            self.remove_slots(&[slot, slot]);
+        } else if is("trimslots", "ranges") {
+            self.remove_slots(&args.iter().skip(3).map(parse_u64).collect::<Vec<_>>());
+        } else if !is("cluster", "syncslots") {
+            bail!("Redoubt does not support this command");
+        }
+        Ok(())
+    }
+
+    fn add_library(&mut self, source: &[u8]) -> Result<()> {
+        let header = scripting::header::library(source);
+        let (name, _) = header.map_err(|why| anyhow!("{}", why.escape_ascii()))?;
+        self.libraries.insert(name, source.to_vec());
+        Ok(())
+    }
+
+    /// `ends` has the first and the last slot of each range.
+    fn remove_slots(&mut self, ends: &[Option<u64>]) {
+        let is_removed = |key: &&[u8]| {
+            let slot = Some(u64::from(key_hash_slot(key)));
+            ends.chunks_exact(2).any(|range| range[0] <= slot && slot <= range[1])
+        };
+        for db in 0..DATABASES {
+            let (mut keys, mut found) = (keys(&self.space, db, self.env.now), Vec::new());
+            keys.each_stripe(|stripe| {
+                let names = stripe.db(db).table().iter().map(Entry::key);
+                found.extend(names.filter(is_removed).map(<[u8]>::to_vec));
+            });
+            found.iter().for_each(|key| _ = keys.remove(key));
+        }
+    }
+
+    /// The databases that have keys, and the libraries.
+    pub fn into_parts(self) -> (BTreeMap<usize, DbStripe>, Libraries) {
+        let tables = self.space.into_tables().into_iter().enumerate();
+        (tables.filter(|(_, table)| !table.is_empty()).collect(), self.libraries)
+    }
+}
+
+/// As on a replica, nothing expires by the clock: the master has logged each removal.
+fn keys(space: &Keyspace, db: usize, now: UnixMs) -> Keys<'_> {
+    let (expire, policy) = (ExpireRule::Ignore, MemoryPolicy::Lru);
+    Keys::new(
+        space.hold(space.all()),
+        db,
+        KeyOptions { now, expire, notify: 0, touch: false, policy },
+    )
+}

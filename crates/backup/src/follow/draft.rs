@@ -1,0 +1,84 @@
+//! What a follower knows and has not committed yet. Links add to it, and the writer takes from it. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::archive::{Chain, Id, Index, Name};
+
+/// A segment is closed at this size, or at the next commit.
+const SEGMENT_BYTES: usize = 8 << 20;
+
+pub struct Draft {
+    /// The next generation of the index. Its chains count the records below.
+    pub index: Index,
+    /// The records of each chain that a link is extending, since its last segment.
+    open: BTreeMap<Id, Vec<u8>>,
+    /// Segments that wait for the writer.
+    closed: Vec<(Name, Vec<u8>)>,
+    /// Snapshots that are being written.
+    pub uploading: BTreeSet<Id>,
+    pub next_id: Id,
+}
+
+impl Draft {
+    pub fn new(index: Index) -> Draft {
+        let next_id = Id(index.writer.term, 0);
+        Draft {
+            index,
+            open: BTreeMap::new(),
+            closed: Vec::new(),
+            uploading: BTreeSet::new(),
+            next_id,
+        }
+    }
+
+    /// Names a snapshot. Take the name out of `uploading` when the index has it, or the attempt has failed.
+    pub fn begin_snapshot(&mut self) -> Id {
+        let id = self.next_id;
+        self.next_id.1 += 1;
+        self.uploading.insert(id);
+        id
+    }
+
+    /// Reserves a chain for one link. False if another has it.
+    pub fn acquire(&mut self, id: Id) -> bool {
+        !self.open.contains_key(&id) && self.open.insert(id, Vec::new()).is_none()
+    }
+
+    pub fn release(&mut self, id: Id) {
+        self.close(id);
+        self.open.remove(&id);
+    }
+
+    pub fn acquired(&self) -> BTreeSet<Id> {
+        self.open.keys().copied().collect()
+    }
+
+    /// Changes a chain that the caller has acquired, and adds to its records.
+    pub fn extend<T>(&mut self, id: Id, change: impl FnOnce(&mut Chain, &mut Vec<u8>) -> T) -> T {
+        let chain = self.index.chain_mut(id).expect("retention spares an acquired chain");
+        let records = self.open.get_mut(&id).expect("the caller has acquired it");
+        let result = change(chain, records);
+        if records.len() >= SEGMENT_BYTES {
+            self.close(id);
+        }
+        result
+    }
+
+    fn close(&mut self, id: Id) {
+        let records = self.open.get_mut(&id).filter(|records| !records.is_empty());
+        if let Some((chain, records)) = self.index.chain_mut(id).zip(records) {
+            self.closed.push((chain.add_segment(self.next_id.0), std::mem::take(records)));
+        }
+    }
+
+    /// Bytes of closed segments.
+    pub fn waiting_bytes(&self) -> usize {
+        self.closed.iter().map(|(_, records)| records.len()).sum()
+    }
+
+    /// Takes all records so far. The index is valid once they and those of earlier calls are stored.
+    pub fn take(&mut self) -> (Index, Vec<(Name, Vec<u8>)>) {
+        self.acquired().into_iter().for_each(|id| self.close(id));
+        (self.index.clone(), std::mem::take(&mut self.closed))
+    }
+}

@@ -1,0 +1,257 @@
+//! Follows one master for as long as it stays one.
+//!
+//! A shard has no name of its own. A master continues the chain that has its replication ID, or the ID from which it was
+//! promoted. If its backlog does not reach back that far, a new chain begins with a snapshot, and the archive has a gap.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use net::Stream;
+use topology::{Info, Master};
+
+use super::Term;
+use super::recorder::Recorder;
+use super::snapshot::{self, Reserved};
+use super::source::{Facts, Source, Synced, acknowledge, receive};
+use super::stream::Splitter;
+use crate::archive::{Chain, Id, Index, Position, Snapshot};
+use crate::time::show;
+
+const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long the stream of a master that has stopped answering is still read.
+const DRAIN: Duration = Duration::from_secs(2);
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
+/// A snapshot is also due when the log since the last one has this size, and twice that snapshot's. That bounds a replay.
+const LOG_BYTES_MIN: u64 = 1 << 30;
+
+/// A chain that no other link may extend while this lives.
+struct Acquired<'a> {
+    term: &'a Term,
+    id: Id,
+}
+
+impl Drop for Acquired<'_> {
+    fn drop(&mut self) {
+        self.term.draft.lock().release(self.id);
+    }
+}
+
+impl Acquired<'_> {
+    fn with<T>(&self, change: impl FnOnce(&mut Chain, &mut Vec<u8>) -> T) -> T {
+        self.term.draft.lock().extend(self.id, change)
+    }
+}
+
+struct Link<'a> {
+    term: &'a Term,
+    source: Source,
+    stream: Stream,
+    chain: Acquired<'a>,
+    splitter: Splitter,
+    recorder: Recorder,
+}
+
+/// Runs until the link fails or `cancel` is set.
+pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<()> {
+    let mut source = Source::open(master, &term.servers.options)?;
+    source.report(term.newest())?;
+    let before = source.facts()?.info;
+    let resumed = find_chain(term, master, &before)?;
+    let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
+    let from = from.as_ref().map(|position| (&*position.replid, position.offset));
+    let (mut stream, synced) = source.psync(&before, from, false, cancel)?;
+    let facts = source.facts()?;
+    let (Synced::Continue { replid } | Synced::Full { replid, .. }) = &synced;
+    ensure!(replid == facts.info.get("master_replid"), "its history has changed");
+    let (chain, rest) = match (synced, resumed) {
+        (Synced::Continue { replid }, Some(chain)) => {
+            ensure!(replid == before.get("master_replid"), "its history has changed");
+            (chain, Vec::new())
+        }
+        (Synced::Continue { .. }, None) => bail!("it sends no snapshot"),
+        (Synced::Full { replid, offset }, resumed) => {
+            if let Some(chain) = resumed {
+                let until = show(chain.with(|chain, _| chain.until));
+                term.log(&format!("{} has dropped the log after {until}, so the archive has a gap. A larger repl-backlog-size prevents that.", master.address));
+            }
+            term.log(&format!("Taking a snapshot of {}.", master.address));
+            let position = Position { replid, offset, ..Position::default() };
+            begin_chain(term, &mut stream, position, &facts, cancel)?
+        }
+    };
+    chain.with(|chain, _| chain.position.node = master.address.to_string());
+    term.log(&format!("Following {}.", master.address));
+    stream.set_timeout(READ_TIMEOUT);
+    let (splitter, recorder) = Default::default();
+    let mut link = Link { term, source, stream, chain, splitter, recorder };
+    link.note(&facts)?;
+    link.feed(&rest)?;
+    std::thread::scope(|scope| {
+        let result = link.run(scope, cancel);
+        // This ends a snapshot that is under way.
+        if cancel.swap(true, Relaxed) { Ok(()) } else { result }
+    })
+}
+
+/// The chain that this master continues, cut back to what the master has.
+fn find_chain<'a>(term: &'a Term, master: &Master, info: &Info) -> Result<Option<Acquired<'a>>> {
+    let (replid, former) = (info.get("master_replid"), info.get("master_replid2"));
+    let mut draft = term.draft.lock();
+    let current = |index: &Index| {
+        index.chains.iter().rfind(|chain| chain.position.replid == replid).map(|chain| chain.id)
+    };
+    let left_at = info.number::<u64>("second_repl_offset").map(|next| next.saturating_sub(1));
+    let shared = |chain: &Chain| chain.position.shared_with(former, left_at?);
+    if current(&draft.index).is_none()
+        && let Some((last, switch)) =
+            draft.index.chains.iter().rev().find_map(|chain| Some((chain, shared(chain)?)))
+    {
+        ensure!(!draft.acquired().contains(&last.id), "its predecessor is still being followed");
+        let is_failover = match info.has("redoubt_version") {
+            true => info.has("redoubt_promoted"),
+            false => last.position.node != master.address.to_string(),
+        };
+        if switch < last.position.offset {
+            if !is_failover {
+                // It has restarted from an older file. What it lacks is a loss, which the archive can restore.
+                return Ok(None);
+            }
+            let (address, bytes) = (&master.address, last.position.offset - switch);
+            term.log(&format!("The failover to {address} discarded the last {bytes} bytes of the stream. They will not be restored."));
+        }
+        // With gaps, one history has several chains.
+        for chain in &mut draft.index.chains {
+            if let Some(switch) = shared(chain) {
+                chain.switch(replid, switch);
+                chain.position.before_restart = (!is_failover).then(|| (former.to_owned(), switch));
+            }
+        }
+        draft.index.chains.retain(|chain| !chain.snapshots.is_empty());
+    }
+    let Some(id) = current(&draft.index) else { return Ok(None) };
+    ensure!(draft.acquire(id), "it is being followed already");
+    Ok(Some(Acquired { term, id }))
+}
+
+/// `facts` are from just after the snapshot began.
+fn begin_chain<'a>(
+    term: &'a Term,
+    stream: &mut Stream,
+    position: Position,
+    facts: &Facts,
+    cancel: &AtomicBool,
+) -> Result<(Acquired<'a>, Vec<u8>)> {
+    let reserved = Reserved::new(term);
+    let (rdb_bytes, rest) = reserved.store(stream, cancel)?;
+    let (id, time) = (reserved.id, facts.sample.time);
+    let snapshot = Snapshot { id, offset: position.offset, time, first_segment: 0, rdb_bytes };
+    let mut chain =
+        Chain { id, position, until: time - 1, snapshots: vec![snapshot], ..Chain::default() };
+    facts.slots.iter().for_each(|slots| chain.note_slots(time, slots));
+    let mut draft = term.draft.lock();
+    draft.index.chains.push(chain);
+    draft.acquire(id);
+    Ok((Acquired { term, id }, rest))
+}
+
+impl<'a> Link<'a> {
+    fn run<'scope>(
+        &mut self,
+        scope: &'scope std::thread::Scope<'scope, '_>,
+        cancel: &'scope Arc<AtomicBool>,
+    ) -> Result<()>
+    where
+        'a: 'scope,
+    {
+        let mut buffer = vec![0; 256 << 10];
+        let (mut sample_at, mut snapshot_at, mut reported) = (Instant::now(), Instant::now(), None);
+        let mut snapshot: Option<std::thread::ScopedJoinHandle<'_, Result<()>>> = None;
+        while !cancel.load(Relaxed) {
+            if Instant::now() >= sample_at {
+                self.sample(&mut reported).inspect_err(|_| self.drain(&mut buffer))?;
+                sample_at = Instant::now() + SAMPLE_PERIOD;
+                // Closing the link, rather than not reading it, spares the master's memory.
+                ensure!(
+                    self.term.has_room(),
+                    "the buffer is full, because the archive cannot be written fast enough"
+                );
+                if let Some(done) = snapshot.take_if(|thread| thread.is_finished())
+                    && let Ok(Err(error)) = done.join()
+                {
+                    self.term.fail(&format!(
+                        "A snapshot of {} failed: {error:#}",
+                        self.source.master.address
+                    ));
+                    snapshot_at = Instant::now() + SNAPSHOT_RETRY.min(self.term.snapshot_every());
+                }
+                if snapshot.is_none() && Instant::now() >= snapshot_at && self.is_snapshot_due() {
+                    let (term, master, id) = (self.term, self.source.master.clone(), self.chain.id);
+                    snapshot =
+                        Some(scope.spawn(move || snapshot::refresh(term, &master, id, cancel)));
+                }
+            }
+            let bytes = receive(&mut self.stream, &mut buffer)?;
+            self.feed(bytes)?;
+        }
+        Ok(())
+    }
+
+    fn sample(&mut self, reported: &mut Option<i64>) -> Result<()> {
+        acknowledge(&mut self.stream)?;
+        let Some(facts) = self.source.ask()? else { return Ok(()) };
+        self.note(&facts)?;
+        let newest = self.term.newest();
+        if std::mem::replace(reported, newest) != newest {
+            self.source.report(newest)?;
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, facts: &Facts) -> Result<()> {
+        self.chain.with(|chain, _| {
+            ensure!(
+                facts.info.get("master_replid") == chain.position.replid,
+                "its history has changed"
+            );
+            facts.slots.iter().for_each(|slots| chain.note_slots(facts.sample.time, slots));
+            self.recorder.sample(chain, facts.sample);
+            Ok(())
+        })
+    }
+
+    fn feed(&mut self, bytes: &[u8]) -> Result<()> {
+        let (arrival, mut unsupported) = (self.source.now(), None);
+        self.chain.with(|chain, segment| {
+            self.splitter.feed(bytes, |unit| {
+                self.recorder.record(chain, segment, unit, arrival);
+                unsupported = unsupported.take().or_else(|| unit.unsupported.clone());
+            })
+        })?;
+        if let Some(name) = unsupported {
+            self.term.fail(&format!("{} replicates {name}, which Redoubt does not support. No restore can pass that write.", self.source.master.address));
+        }
+        Ok(())
+    }
+
+    /// Takes what a master has sent before it failed.
+    fn drain(&mut self, buffer: &mut [u8]) {
+        let deadline = Instant::now() + DRAIN;
+        while Instant::now() < deadline
+            && let Ok(bytes @ [_, ..]) = receive(&mut self.stream, buffer)
+            && self.feed(bytes).is_ok()
+        {}
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let period = self.term.snapshot_every().as_millis() as i64;
+        self.chain.with(|chain, _| {
+            chain.snapshots.last().is_some_and(|last| {
+                chain.until - last.time >= period
+                    || chain.log_bytes >= LOG_BYTES_MIN.max(2 * last.rdb_bytes)
+            })
+        })
+    }
+}

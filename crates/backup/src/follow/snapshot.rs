@@ -1,0 +1,82 @@
+//! Copies a snapshot from a master into the archive, as it arrives.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use net::Stream;
+use persistence::transfer::TransferDecoder;
+use topology::Master;
+
+use super::Term;
+use super::source::{Source, Synced, receive};
+use crate::archive::object::Packer;
+use crate::archive::{Id, Name, Snapshot};
+
+/// A snapshot's name, which no sweep touches while this lives.
+pub struct Reserved<'a> {
+    term: &'a Term,
+    pub id: Id,
+}
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        self.term.draft.lock().uploading.remove(&self.id);
+    }
+}
+
+impl<'a> Reserved<'a> {
+    pub fn new(term: &'a Term) -> Reserved<'a> {
+        Reserved { term, id: term.draft.lock().begin_snapshot() }
+    }
+
+    /// Stores the RDB that follows `+FULLRESYNC`. Returns its size, and the bytes of the stream that came with its end.
+    pub fn store(&self, stream: &mut Stream, cancel: &AtomicBool) -> Result<(u64, Vec<u8>)> {
+        let (archive, name) = (&self.term.archive, Name::Snapshot(self.id).to_string());
+        let upload = archive.store.upload(&name);
+        let mut packer = Packer::new(upload, archive.key.as_ref(), &self.term.archive_id, &name)?;
+        let (mut decoder, mut buffer) = (TransferDecoder::new(), vec![0; 256 << 10]);
+        loop {
+            ensure!(!cancel.load(Relaxed), "cancelled");
+            let bytes = receive(stream, &mut buffer)?;
+            ensure!(!bytes.is_empty(), "its snapshot has stalled");
+            let mut written = Ok(());
+            let fed = decoder.feed(bytes, &mut |rdb| {
+                if written.is_ok() {
+                    written = packer.write(rdb);
+                }
+            });
+            let fed = fed.map_err(|error| anyhow!("{error}"))?;
+            written?;
+            if fed.done {
+                packer.finish()?.finish()?;
+                return Ok((decoder.payload_len(), bytes[fed.consumed..].to_vec()));
+            }
+        }
+    }
+}
+
+/// Adds a snapshot to a chain whose link goes on meanwhile, and waits for this before it lets go of the chain.
+pub fn refresh(term: &Term, master: &Master, chain: Id, cancel: &Arc<AtomicBool>) -> Result<()> {
+    let (first_segment, position, log_bytes) = term
+        .draft
+        .lock()
+        .extend(chain, |chain, _| (chain.next_segment, chain.position.clone(), chain.log_bytes));
+    let mut source = Source::open(master, &term.servers.options)?;
+    let info = source.facts()?.info;
+    let (mut stream, Synced::Full { replid, offset }) = source.psync(&info, None, true, cancel)?
+    else {
+        bail!("it sends no snapshot");
+    };
+    ensure!(replid == position.replid, "its history has changed");
+    // A master may share a snapshot that began earlier. Segments before `first_segment` would reach beyond that one.
+    ensure!(offset >= position.offset, "it offers an older snapshot");
+    let time = source.facts()?.sample.time;
+    let reserved = Reserved::new(term);
+    let (rdb_bytes, _) = reserved.store(&mut stream, cancel)?;
+    term.draft.lock().extend(chain, |chain, _| {
+        chain.snapshots.push(Snapshot { id: reserved.id, offset, time, first_segment, rdb_bytes });
+        chain.log_bytes -= log_bytes;
+    });
+    Ok(())
+}

@@ -1,0 +1,29 @@
+//! Runs the crate's parsers on arbitrary bytes, for the fuzz target.
+
+use std::io::Read;
+
+use crate::archive::{Chain, Index, Key, Name, Record, object};
+use crate::follow::{recorder::Recorder, stream::Splitter};
+
+/// Nothing may panic.
+pub fn parsers(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    _ = (crate::time::parse(&text), text.parse::<crate::Location>(), Name::parse(&text));
+    for key in [None, Key::new(&[0; 32]).ok()] {
+        if let Ok((_, contents)) = object::unpack(data, key.as_ref(), "name") {
+            _ = contents.take(1 << 20).read_to_end(&mut Vec::new());
+        }
+    }
+    if let Ok(index) = Index::parse(data) {
+        _ = (index.spans(), index.newest());
+        index.flushes().iter().for_each(|event| _ = index.point_before(event));
+    }
+    let (mut chain, mut segment, mut recorder) =
+        (Chain::default(), Vec::new(), Recorder::default());
+    _ = Splitter::default().feed(data, |unit| recorder.record(&mut chain, &mut segment, unit, 0));
+    let (mut written, mut arbitrary) = (&segment[..], data);
+    while !written.is_empty() {
+        Record::take(&mut written).expect("what the recorder writes can be read");
+    }
+    while Record::take(&mut arbitrary).is_ok() {}
+}

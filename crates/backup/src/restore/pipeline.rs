@@ -1,0 +1,246 @@
+//! Sends single-key commands to the masters of a target, pipelined, and follows a cluster's redirections.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use net::Client;
+use resp::Value;
+use stdx::key_hash_slot;
+use topology::{Address, Master, Options, SLOTS, printable, text};
+
+const BATCH_BYTES: usize = 64 << 10;
+/// Batches that a master may have unanswered, so that neither side waits for the other.
+const WINDOW: usize = 4;
+const REDIRECTS_MAX: usize = 8;
+/// A large value can take long to load.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Refusals that a failover ends.
+const TRANSIENT: [&str; 8] = [
+    "READONLY",
+    "LOADING",
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "NOREPLICAS",
+    "MASTERDOWN",
+    "BUSY ",
+    "UNBLOCKED",
+];
+
+/// A failure after which the masters should be looked up again.
+#[derive(Debug)]
+pub struct Interruption(pub String);
+
+impl std::fmt::Display for Interruption {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Interruption {}
+
+#[derive(Default)]
+struct Batch {
+    db: usize,
+    bytes: Vec<u8>,
+    /// The place of each command in `bytes`, and that of its key.
+    commands: Vec<(Range<usize>, Range<usize>)>,
+}
+
+/// A connection to one master.
+pub struct Lane {
+    pub master: Master,
+    client: Client,
+    db: usize,
+    filling: Batch,
+    sent: VecDeque<Batch>,
+}
+
+impl Lane {
+    fn broken(&self, error: std::io::Error) -> anyhow::Error {
+        Interruption(format!("{}: {}", self.master.address, topology::Failure::from(error))).into()
+    }
+
+    /// Fails for an error reply that a failover would end, and returns any other reply.
+    fn receive(&mut self) -> Result<Value> {
+        let reply = self.client.receive().map_err(|error| self.broken(error))?;
+        if TRANSIENT.iter().any(|code| reply.is_error(code)) {
+            bail!(Interruption(format!("{}: {}", self.master.address, printable(&text(&reply)))));
+        }
+        Ok(reply)
+    }
+
+    /// One command, while nothing else is under way. An error reply is returned as a value.
+    pub fn try_call(&mut self, words: &[&[u8]]) -> Result<Value> {
+        self.client.send(words).map_err(|error| self.broken(error))?;
+        self.receive()
+    }
+
+    /// The same, and an error reply fails.
+    pub fn call(&mut self, words: &[&[u8]]) -> Result<Value> {
+        let reply = self.try_call(words)?;
+        if let Value::Error(_) = reply {
+            let (address, name) = (&self.master.address, words[0].escape_ascii());
+            bail!("{address} refuses {name}: {}", printable(&text(&reply)));
+        }
+        Ok(reply)
+    }
+
+    pub fn select(&mut self, db: usize) -> Result<()> {
+        if self.db != db {
+            self.call(&[b"SELECT", db.to_string().as_bytes()])?;
+            self.db = db;
+        }
+        Ok(())
+    }
+}
+
+/// A command that a master has sent elsewhere.
+struct Redirected {
+    db: usize,
+    command: Vec<u8>,
+    key: Vec<u8>,
+    reply: Value,
+}
+
+/// Gets the key and the final reply of each command.
+pub type Answered<'a> = &'a mut dyn FnMut(&[u8], Value) -> Result<()>;
+
+pub struct Pipeline {
+    pub lanes: Vec<Lane>,
+    /// The lane of each slot.
+    owners: Vec<Option<usize>>,
+    redirected: Vec<Redirected>,
+}
+
+impl Pipeline {
+    pub fn open(masters: Vec<Master>, options: &Options) -> Result<Pipeline> {
+        let (mut lanes, mut owners) = (Vec::new(), vec![None; SLOTS.into()]);
+        for master in masters {
+            let link = master.open(options);
+            let mut client =
+                link.map_err(|why| Interruption(format!("{}: {why}", master.address)))?.client;
+            client.set_timeout(TIMEOUT);
+            let slots = master.slots.iter().cloned().flatten();
+            slots.for_each(|slot| owners[usize::from(slot)] = Some(lanes.len()));
+            lanes.push(Lane {
+                master,
+                client,
+                db: 0,
+                filling: Batch::default(),
+                sent: VecDeque::new(),
+            });
+        }
+        Ok(Pipeline { lanes, owners, redirected: Vec::new() })
+    }
+
+    pub fn lane_of(&self, key: &[u8]) -> Result<usize> {
+        let slot = key_hash_slot(key);
+        self.owners[usize::from(slot)]
+            .ok_or_else(|| anyhow!("no master of the target has slot {slot}"))
+    }
+
+    /// Queues `name key arguments…`. Replies to earlier commands may be passed on meanwhile.
+    pub fn send(
+        &mut self,
+        db: usize,
+        (name, key): (&str, &[u8]),
+        arguments: &[&[u8]],
+        answered: Answered<'_>,
+    ) -> Result<()> {
+        let at = self.lane_of(key)?;
+        if self.lanes[at].db != db {
+            self.finish(answered)?;
+            self.lanes[at].select(db)?;
+        }
+        let batch = &mut self.lanes[at].filling;
+        let start = batch.bytes.len();
+        resp::push_array_len(&mut batch.bytes, 2 + arguments.len());
+        resp::push_bulk(&mut batch.bytes, name.as_bytes());
+        resp::push_bulk(&mut batch.bytes, key);
+        let key_end = batch.bytes.len() - 2;
+        arguments.iter().for_each(|argument| resp::push_bulk(&mut batch.bytes, argument));
+        batch.commands.push((start..batch.bytes.len(), key_end - key.len()..key_end));
+        batch.db = db;
+        if batch.bytes.len() >= BATCH_BYTES {
+            self.flush(at, WINDOW, answered)?;
+            if !self.redirected.is_empty() {
+                self.finish(answered)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a lane's batch, and reads replies until at most `window` batches are unanswered.
+    fn flush(&mut self, at: usize, window: usize, answered: Answered<'_>) -> Result<()> {
+        let lane = &mut self.lanes[at];
+        if !lane.filling.commands.is_empty() {
+            let batch = std::mem::take(&mut lane.filling);
+            lane.client.send_raw(&batch.bytes).map_err(|error| lane.broken(error))?;
+            lane.sent.push_back(batch);
+        }
+        while lane.sent.len() > window
+            && let Some(Batch { db, bytes, commands }) = lane.sent.pop_front()
+        {
+            for (command, key) in commands {
+                let reply = lane.receive()?;
+                if is_redirection(&reply) {
+                    let (command, key) = (bytes[command].to_vec(), bytes[key].to_vec());
+                    self.redirected.push(Redirected { db, command, key, reply });
+                } else {
+                    answered(&bytes[key], reply)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for every reply.
+    pub fn finish(&mut self, answered: Answered<'_>) -> Result<()> {
+        for at in 0..self.lanes.len() {
+            self.flush(at, 0, answered)?;
+        }
+        for Redirected { db, command, key, mut reply } in std::mem::take(&mut self.redirected) {
+            for _ in 0..REDIRECTS_MAX {
+                if is_redirection(&reply) {
+                    reply = self.redirect(db, &command, &key, &text(&reply))?;
+                }
+            }
+            if is_redirection(&reply) {
+                bail!(Interruption("the masters disagree about a slot".into()));
+            }
+            answered(&key, reply)?;
+        }
+        Ok(())
+    }
+
+    fn redirect(&mut self, db: usize, command: &[u8], key: &[u8], order: &str) -> Result<Value> {
+        let named = order.rsplit(' ').next().and_then(|word| word.parse::<Address>().ok());
+        let is_named = |lane: &Lane| {
+            let own = lane.master.report.myself();
+            named.as_ref().is_some_and(|at| {
+                *at == lane.master.address
+                    || own.is_some_and(|own| {
+                        at.port == own.port && [&own.host, &own.hostname].contains(&&at.host)
+                    })
+            })
+        };
+        let Some(at) = self.lanes.iter().position(is_named) else {
+            bail!(Interruption(format!("a slot has a new master: {}", printable(order))));
+        };
+        let lane = &mut self.lanes[at];
+        lane.select(db)?;
+        if order.starts_with("ASK") {
+            lane.call(&[b"ASKING"])?;
+        } else {
+            self.owners[usize::from(key_hash_slot(key))] = Some(at);
+        }
+        lane.client.send_raw(command).map_err(|error| lane.broken(error))?;
+        lane.receive()
+    }
+}
+
+fn is_redirection(reply: &Value) -> bool {
+    reply.is_error("MOVED ") || reply.is_error("ASK ")
+}

@@ -1,0 +1,131 @@
+//! The group or cluster that is backed up or restored into, as `topology` finds it.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, anyhow};
+use topology::{Address, Failure, Found, Master, Member, Options, Report, Trust, survey};
+
+/// The kind of name that an address is. Unlike an ID, it may pass to another group.
+const ADDRESS: &str = "address ";
+
+/// How to reach a group or cluster. It remembers the members that it has seen, for when the seeds are down.
+#[derive(Clone)]
+pub struct Servers {
+    seeds: Vec<Member>,
+    group: Option<String>,
+    pub(crate) options: Options,
+    members: Vec<Member>,
+    ids: BTreeSet<String>,
+}
+
+/// The masters at one moment.
+pub struct Layout {
+    pub masters: Vec<Master>,
+    pub is_cluster: bool,
+    /// IDs and addresses by which the group can be recognized later.
+    pub names: BTreeSet<String>,
+}
+
+impl Layout {
+    /// Whether an ID is among the names that were recorded earlier.
+    pub fn shares_id(&self, names: &BTreeSet<String>) -> bool {
+        self.names.intersection(names).any(|name| !name.starts_with(ADDRESS))
+    }
+}
+
+/// The IDs of a member and of those that it lists.
+fn ids(report: &Report) -> impl Iterator<Item = &str> {
+    let own = ["run_id", "master_replid", "master_replid2", "redoubt_group_id"];
+    let listed = report.views.iter().flat_map(|view| view.nodes()).map(|node| node.get("runid"));
+    let all = own.into_iter().map(|field| report.info.get(field)).chain(listed);
+    let all = all.chain(report.cluster.iter().map(|node| node.id.as_str()));
+    all.filter(|id| id.bytes().any(|byte| byte != b'0'))
+}
+
+fn reports(found: &[Found<()>]) -> impl Iterator<Item = (&Member, &Report)> + Clone {
+    found.iter().filter_map(|one| Some((&one.member, &one.result.as_ref().ok()?.0)))
+}
+
+/// The masters of a cluster that answer, with slots or without, since slots may move to them.
+fn live_shards(found: &[Found<()>]) -> Vec<Master> {
+    let table = reports(found).map(|(_, report)| &report.cluster).find(|table| !table.is_empty());
+    let mut masters: Vec<Master> = Vec::new();
+    for (member, report) in reports(found).filter(|(member, _)| member.trust == Trust::Full) {
+        let Some(own) = report.myself().filter(|_| report.info.is_master()) else { continue };
+        let mut listings = reports(found).flat_map(|(_, report)| &report.cluster);
+        // A master that has just restarted does not know of its successor yet.
+        let has_failed = listings.any(|node| match node.id == own.id {
+            true => node.is("fail"),
+            false => {
+                node.config_epoch > own.config_epoch
+                    && !own.slots.is_empty()
+                    && node.slots == own.slots
+            }
+        });
+        let is_known = table.into_iter().flatten().any(|node| node.id == own.id);
+        if is_known && !has_failed && masters.iter().all(|master| master.name != own.id) {
+            let (address, name, slots) =
+                (member.address.clone(), own.id.clone(), own.slots.clone());
+            masters.push(Master { address, name, slots, report: report.clone() });
+        }
+    }
+    masters
+}
+
+impl Servers {
+    /// The seeds are any sentinels or nodes. `group` is needed if the sentinels monitor several.
+    pub fn new(seeds: Vec<Address>, group: Option<String>, options: Options) -> Servers {
+        let seeds = seeds.into_iter().map(Member::seed).collect();
+        Servers { seeds, group, options, members: Vec::new(), ids: BTreeSet::new() }
+    }
+
+    /// The master of every slot.
+    pub(crate) fn owners(&mut self) -> Result<Layout> {
+        self.find(false)
+    }
+
+    /// The masters that can be followed now.
+    pub(crate) fn sources(&mut self) -> Result<Layout> {
+        self.find(true)
+    }
+
+    fn find(&mut self, takes_any_shard: bool) -> Result<Layout> {
+        let first = survey(&self.seeds, &self.options, |_, _| Ok(()));
+        self.choose(&first, takes_any_shard).or_else(|error| {
+            let mut second = survey(&self.members, &self.options, |_, _| Ok(()));
+            // A remembered address may have passed to a stranger.
+            second.retain(|one| {
+                let is_known = |report| ids(report).any(|id| self.ids.contains(id));
+                one.result.as_ref().is_ok_and(|(report, ())| is_known(report))
+            });
+            self.choose(&second, takes_any_shard).map_err(|_| error)
+        })
+    }
+
+    fn choose(&mut self, found: &[Found<()>], takes_any_shard: bool) -> Result<Layout> {
+        let is_cluster =
+            reports(found).any(|(_, report)| report.info.get("cluster_enabled") == "1");
+        let masters = if is_cluster && takes_any_shard {
+            Some(live_shards(found)).filter(|all| !all.is_empty()).ok_or("no master answers".into())
+        } else {
+            topology::masters_among(found, self.group.as_deref())
+        };
+        let is_denied = |one: &Found<()>| matches!(one.result, Err(Failure::Denied(_)));
+        let masters = masters.map_err(|why| match found.iter().any(is_denied) {
+            true => anyhow!("{}; --help shows how to log in", topology::printable(&why)),
+            false => anyhow!(topology::printable(&why)),
+        })?;
+        // Sentinels may monitor other groups too, so only the masters speak for this one.
+        let mut names: BTreeSet<String> =
+            masters.iter().flat_map(|master| ids(&master.report)).map(String::from).collect();
+        self.ids.clone_from(&names);
+        for master in &masters {
+            let replicas = master.report.info.replicas().map(|replica| replica.address);
+            let addresses = replicas.chain([master.address.clone()]).filter(|at| at.port != 0);
+            names.extend(addresses.map(|address| format!("{ADDRESS}{address}")));
+        }
+        let trusted = found.iter().filter(|one| one.member.trust == Trust::Full);
+        self.members = trusted.map(|one| one.member.clone()).collect();
+        Ok(Layout { masters, is_cluster, names })
+    }
+}

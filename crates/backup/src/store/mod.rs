@@ -1,0 +1,233 @@
+//! Named objects in a directory or an S3 bucket, with blocking calls. An object appears whole or not at all.
+
+mod http;
+mod location;
+mod transfer;
+
+use std::collections::VecDeque;
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+pub use location::Location;
+
+use crate::refusal;
+
+/// Requests that one call has under way at a time.
+const PARALLEL: usize = 8;
+/// S3 error codes that a person has to act on.
+const SETUP_ERRORS: [&str; 5] = [
+    "NoSuchBucket",
+    "AccessDenied",
+    "InvalidAccessKeyId",
+    "SignatureDoesNotMatch",
+    "AuthorizationHeaderMalformed",
+];
+
+/// A handle to the objects under one location. Clones share their connections.
+#[derive(Clone)]
+pub struct Store {
+    pub location: Location,
+    objects: Arc<dyn ObjectStore>,
+    prefix: Path,
+    runtime: Handle,
+    /// The runtime's thread ends with the last clone.
+    _running: Arc<oneshot::Sender<()>>,
+}
+
+/// An object's name and size.
+pub struct Listed {
+    pub name: String,
+    pub bytes: u64,
+}
+
+impl Store {
+    /// Prepares the client, without a request. With `creates`, a missing directory is made, for its owner only.
+    pub fn open(location: &Location, creates: bool) -> Result<Store> {
+        let (objects, prefix): (Arc<dyn ObjectStore>, _) = match location {
+            Location::Directory(path) => {
+                if creates {
+                    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+                    made.with_context(|| format!("cannot create {location}"))?;
+                }
+                std::fs::read_dir(path).with_context(|| format!("cannot open {location}"))?;
+                let files = LocalFileSystem::new_with_prefix(path)?;
+                (Arc::new(files.with_fsync(true)), Path::default())
+            }
+            Location::S3 { bucket, prefix } => {
+                (Arc::new(s3(bucket).build().map_err(flatten)?), Path::parse(prefix)?)
+            }
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (running, ended) = oneshot::channel::<()>();
+        let handle = runtime.handle().clone();
+        std::thread::Builder::new().name("backup-store".into()).spawn(move || {
+            _ = runtime.block_on(ended);
+        })?;
+        let location = location.clone();
+        Ok(Store { location, objects, prefix, runtime: handle, _running: Arc::new(running) })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        let parts = name.split('/').filter(|part| !part.is_empty());
+        self.prefix.parts().chain(parts.map(Into::into)).collect()
+    }
+
+    fn run<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
+        self.runtime.block_on(work).map_err(flatten)
+    }
+
+    /// The objects under a directory; all of them for an empty name.
+    pub fn list(&self, directory: &str) -> Result<Vec<Listed>> {
+        let path = self.path(directory);
+        let found: Vec<_> =
+            self.run(async { self.objects.list(Some(&path)).try_collect().await })?;
+        let listed = found.iter().map(|object| {
+            let name = object.location.as_ref().strip_prefix(self.prefix.as_ref());
+            Listed { name: name.unwrap_or("").trim_start_matches('/').into(), bytes: object.size }
+        });
+        Ok(listed.collect())
+    }
+
+    /// The name of any object, if there is one.
+    pub fn first_name(&self) -> Result<Option<String>> {
+        let first = self.run(async {
+            let top = self.objects.list_with_delimiter(Some(&self.prefix)).await?;
+            let files = top.objects.into_iter().map(|object| object.location);
+            Ok(files.chain(top.common_prefixes).collect::<Vec<_>>())
+        })?;
+        let names = first.iter().filter(|path| **path != self.prefix).filter_map(Path::filename);
+        // A new file system has the first, and a first commit that was interrupted leaves the second.
+        Ok(names.filter(|name| !["lost+found", "index"].contains(name)).map(String::from).next())
+    }
+
+    /// A whole object; `None` if there is none.
+    pub fn get(&self, name: &str) -> Result<Option<Bytes>> {
+        self.run(get(Arc::clone(&self.objects), self.path(name)))
+    }
+
+    /// Objects in order, fetched some ahead of their use.
+    pub fn get_each(
+        &self,
+        mut names: impl Iterator<Item = String>,
+    ) -> impl Iterator<Item = (String, Result<Option<Bytes>>)> {
+        let mut ahead = VecDeque::new();
+        std::iter::from_fn(move || {
+            for name in names.by_ref().take(PARALLEL - ahead.len()) {
+                let task = self.runtime.spawn(get(Arc::clone(&self.objects), self.path(&name)));
+                ahead.push_back((name, task));
+            }
+            let (name, task) = ahead.pop_front()?;
+            Some((name, self.run(async { task.await? })))
+        })
+    }
+
+    /// Creates an object, unless the name is taken. That may be by an earlier attempt of this very call.
+    pub fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        let path = self.path(name);
+        self.run(async {
+            match self.objects.put_opts(&path, bytes.into(), PutMode::Create.into()).await {
+                Err(Error::AlreadyExists { .. }) => Ok(false),
+                other => other.map(|_| true),
+            }
+        })
+    }
+
+    /// Writes objects. After an error, `objects` keeps those that remain to be written.
+    pub fn put_all(&self, objects: &mut VecDeque<(String, Bytes)>) -> Result<()> {
+        let puts = objects.clone().into_iter().map(|(name, bytes)| async move {
+            self.objects.put(&self.path(&name), bytes.into()).await
+        });
+        self.run(async {
+            let mut done = stream::iter(puts).buffered(PARALLEL);
+            while done.try_next().await?.is_some() {
+                objects.pop_front();
+            }
+            Ok(())
+        })
+    }
+
+    /// Deletes objects. One that is gone already is no error.
+    pub fn delete_all(&self, names: &[String]) -> Result<()> {
+        let deletes = names.iter().map(|name| async move {
+            match self.objects.delete(&self.path(name)).await {
+                Err(Error::NotFound { .. }) => Ok(()),
+                other => other,
+            }
+        });
+        self.run(stream::iter(deletes).buffer_unordered(PARALLEL).try_collect())
+    }
+
+    /// In a directory, removes the temporary files that a killed process left for objects that are `unwanted`.
+    pub fn remove_unfinished(&self, directory: &str, unwanted: impl Fn(&str) -> bool) {
+        let Location::Directory(root) = &self.location else { return };
+        for file in std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten() {
+            if let Some((name, _)) = file.file_name().to_string_lossy().split_once('#')
+                && unwanted(&format!("{directory}/{name}"))
+            {
+                // The next sweep tries again.
+                _ = std::fs::remove_file(file.path());
+            }
+        }
+    }
+}
+
+async fn get(objects: Arc<dyn ObjectStore>, path: Path) -> object_store::Result<Option<Bytes>> {
+    match objects.get(&path).await {
+        Err(Error::NotFound { .. }) => Ok(None),
+        found => found?.bytes().await.map(Some),
+    }
+}
+
+fn s3(bucket: &str) -> AmazonS3Builder {
+    let retry = RetryConfig {
+        max_retries: 6,
+        retry_timeout: Duration::from_secs(30),
+        ..Default::default()
+    };
+    let builder = AmazonS3Builder::from_env();
+    // Whoever names an http:// endpoint has chosen it.
+    let is_http = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
+        .iter()
+        .find_map(|key| builder.get_config_value(key))
+        .is_some_and(|url| url.starts_with("http://"));
+    builder
+        .with_bucket_name(bucket)
+        .with_allow_http(is_http)
+        .with_retry(retry)
+        .with_disable_bulk_delete(true)
+        .with_http_connector(http::Connector)
+}
+
+/// One line for an error whose causes mostly repeat its text.
+fn flatten(error: Error) -> anyhow::Error {
+    let mut text = error.to_string();
+    for cause in anyhow!(error).chain().map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    anyhow!(text.replace(char::is_control, " "))
+}
+
+/// Turns the error of a first request into a refusal if it shows a wrong bucket, login or directory.
+pub fn refuse_if_misconfigured(location: &Location, error: anyhow::Error) -> anyhow::Error {
+    let text = format!("{error:#}");
+    let is_setup = match location {
+        Location::Directory(_) => {
+            ["Permission denied", "Read-only"].iter().any(|s| text.contains(s))
+        }
+        Location::S3 { .. } => SETUP_ERRORS.iter().any(|code| text.contains(code)),
+    };
+    if is_setup { refusal(text) } else { error }
+}
