@@ -15,6 +15,7 @@ RUN RUSTFLAGS="-C target-feature=+crt-static" \
 FROM ${SHELL_IMAGE} AS with-shell
 COPY --from=build /image/usr/local/bin/ /usr/local/bin/
 COPY --from=build /image/bitnami/ /bitnami/
+COPY --from=build /image/etc/ssl/ /etc/ssl/
 RUN groupadd --system --gid 999 redis && useradd --system --uid 999 --gid 999 --home-dir /data redis \
     && mkdir -p /data && chown 999:999 /data
 ENV PATH=/usr/local/bin:/usr/bin:/bin

@@ -15,6 +15,9 @@ echo 'root:x:0:0:root:/:/sbin/nologin
 redis:x:999:999:redis:/data:/sbin/nologin' >"$root/etc/passwd"
 echo 'root:x:0:
 redis:x:999:' >"$root/etc/group"
+# For backups to S3.
+mkdir -p "$root/etc/ssl/certs"
+[ ! -f /etc/ssl/certs/ca-certificates.crt ] || cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
 chmod 1777 "$root/tmp"
 # A new named volume takes its owner from here.
 chown 999:999 "$root/data"

@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its RDB or AOF."
 
+      - alert: RedoubtBackupStale
+        expr: (redoubt_backup_age_seconds > 60 or redoubt_backup_age_seconds < 0) and on (instance) redoubt_master == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup of {{ $labels.instance }} has no recent restorable point. The follower's log says why."
+
       - alert: RedoubtMemoryNearLimit
         expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m

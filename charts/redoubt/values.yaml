@@ -45,7 +45,7 @@ node:
     size: 8Gi
     className: ""
   terminationGracePeriodSeconds: 120
-  # node, sentinel and router also take podAnnotations, podLabels, nodeSelector, tolerations, priorityClassName,
+  # node, sentinel, router and backup also take podAnnotations, podLabels, nodeSelector, tolerations, priorityClassName,
   # topologySpreadConstraints, extraArgs, extraEnv, extraVolumes and extraVolumeMounts.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
@@ -70,6 +70,22 @@ router:
   splitTransactions: false
   resources:
     requests: {cpu: 100m, memory: 64Mi}
+
+backup:
+  # An archive for continuous backup, such as s3://bucket/prefix. Empty: no backup.
+  to: ""
+  # How long points stay restorable.
+  keep: 7d
+  # Followers. One writes, and any others stand by.
+  count: 1
+  # A Secret whose entries become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
+  credentialsSecret: ""
+  # Instead of keys: a service account that is bound to a cloud role.
+  serviceAccountName: ""
+  # A Secret whose entry `key` encrypts the archive. Keep a copy outside the cluster.
+  keySecret: ""
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
 
 # The Service that applications use.
 service:

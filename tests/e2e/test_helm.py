@@ -4,6 +4,7 @@ import base64
 import contextlib
 import itertools
 import signal
+import subprocess
 import threading
 import tomllib
 
@@ -11,7 +12,7 @@ import pytest
 import redis
 import yaml
 
-from harness import PATIENCE, ROOT, wait_until
+from harness import PATIENCE, ROOT, redoubt_binary, wait_until
 from kubernetes import CHART, ApiServer, Release, chart, helm, render
 
 pytestmark = pytest.mark.redoubt_only
@@ -21,6 +22,7 @@ VARIANTS = {
     "open": "auth.enabled=false,service.type=NodePort,node.nodeSelector.disk=ssd,router.podLabels.team=a",
     "strict": "replicationMode=sync,antiAffinity.required=true,auth.existingSecret=own,node.storage.className=fast",
     "shards": "topology=cluster,replicationMode=sync,tls.enabled=true,tls.existingSecret=tls",
+    "saved": "backup.to=s3://bucket/shop,backup.credentialsSecret=aws,backup.keySecret=key",
 }
 
 
@@ -39,6 +41,7 @@ def test_lint():
     ("auth.pasword=x", "pasword"),
     ("auth.password=x,auth.existingSecret=y", "set only one"),
     ("tls.enabled=true", "needs tls.existingSecret"),
+    ("backup.to=/backups", "backup.to must be"),
     ("node.config.port=1", "node.config.port: the chart sets"),
 ])
 def test_bad_values_are_named(values, error):
@@ -70,6 +73,19 @@ def test_passwords_are_rendered_only_in_secrets():
     assert (found["REDOUBT_TLS_KEY_FILE_PASS"], found["REDOUBT_SENTINEL_AUTH_PASS"]) == (b"hush2", b"hush3")
 
 
+@pytest.mark.parametrize("values", ["auth.enabled=false", VARIANTS["shards"]])
+def test_the_backup_pod_has_its_secrets_and_valid_arguments(values):
+    (item,) = [item for item in render(VARIANTS["saved"], values) if item["metadata"]["name"] == "redoubt-backup"]
+    pod = item["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert container["envFrom"] == [{"secretRef": {"name": "aws"}}] and "livenessProbe" not in container
+    assert [entry["name"] for entry in container["env"] or []] == ["REDISCLI_AUTH"] * ("auth" not in values)
+    assert {mount["name"] for mount in container["volumeMounts"]} == {volume["name"] for volume in pod["volumes"]}
+    # A wrong argument before --help is an error. Nothing is contacted.
+    done = subprocess.run([redoubt_binary(), "container", *container["args"], "--help"], capture_output=True, text=True)
+    assert done.returncode == 0 and "redoubt backup follow" in done.stdout, done.stderr
+
+
 @pytest.mark.full
 def test_a_real_api_server_accepts_install_and_upgrade(world):
     api = ApiServer(world)
@@ -88,7 +104,7 @@ def test_a_real_api_server_accepts_install_and_upgrade(world):
         item for kind in ("statefulsets", "deployments")
         for item in api.call(f"/apis/apps/v1/namespaces/shop/{kind}")["items"]
     ]
-    assert len(workloads) == 11
+    assert len(workloads) == 15
     for item in workloads:
         pod = item["spec"]["template"]
         pod["metadata"]["name"] = item["metadata"]["name"]

@@ -37,6 +37,7 @@ FAULTS = {
     "SlowCommits": {"redoubt_sync_commit_seconds_sum": (0, "0+1"), "redoubt_sync_commit_seconds_count": (0, "0+1")},
     "ClusterDown": {"redis_cluster_state": (1, 0)},
     "PersistenceFailing": {"redis_rdb_last_bgsave_status": (1, 1), "redis_aof_last_write_status": (1, 0)},
+    "BackupStale": {MASTER: (1, 1), 'redoubt_backup_age_seconds{instance="a"}': (3, "3+60")},
     "MemoryNearLimit": {
         "redis_memory_used_bytes": (95, 95),
         "redis_memory_max_bytes": (0, 100),
@@ -83,7 +84,7 @@ class Prometheus:
         panels = json.loads((MONITORING / "grafana-dashboard.json").read_text())["panels"]
         queries = [target["expr"] for panel in panels for target in panel["targets"]]
         queries = [re.sub(r"\$\w+", ".+", re.sub(r"\$__\w+", "5m", query)) for query in queries]
-        names = set(re.findall(r"\b(?:redis|redoubt)_(?!router|sentinel_sync)\w+", RULES.read_text()))
+        names = set(re.findall(r"\b(?:redis|redoubt)_(?!router|backup|sentinel_sync)\w+", RULES.read_text()))
         for query in [*queries, *names]:
             if ("redoubt_sync" in query) == sync:
                 self.wait(query)

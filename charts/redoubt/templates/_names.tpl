@@ -1,4 +1,4 @@
-{{/* Names and labels. Templates for one component take a list of the root context and node, sentinel or router. */}}
+{{/* Names and labels. Templates for one component take a list of the root context and node, sentinel, router or backup. */}}
 
 {{- define "redoubt.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-redoubt" .Release.Name) (contains "redoubt" .Release.Name) -}}

@@ -5,17 +5,22 @@
 {{- $values := $root.Values -}}
 {{- $own := get $values $component -}}
 {{- $isRouter := eq $component "router" -}}
+{{- $isBackup := eq $component "backup" -}}
 {{- $scheme := ternary "HTTPS" "HTTP" $values.tls.enabled -}}
 {{- $selector := include "redoubt.selector" . | fromYaml -}}
 {{- $volumes := $own.extraVolumes | default list -}}
 {{- $mounts := $own.extraVolumeMounts | default list -}}
-{{- if not $isRouter -}}
+{{- if not (or $isRouter $isBackup) -}}
 {{- $mounts = append $mounts (dict "name" "data" "mountPath" "/data") -}}
 {{- end -}}
 {{- if $values.tls.enabled -}}
 {{- $secret := required "tls.enabled needs tls.existingSecret" $values.tls.existingSecret -}}
 {{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" $secret "defaultMode" 0440)) -}}
 {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/tls" "readOnly" true) -}}
+{{- end -}}
+{{- with $own.keySecret -}}
+{{- $volumes = append $volumes (dict "name" "backup-key" "secret" (dict "secretName" . "defaultMode" 0440)) -}}
+{{- $mounts = append $mounts (dict "name" "backup-key" "mountPath" "/backup-key" "readOnly" true) -}}
 {{- end -}}
 metadata:
   labels: {{- merge (dict) $selector ($own.podLabels | default dict) | toYaml | nindent 4 }}
@@ -24,6 +29,9 @@ metadata:
   {{- end }}
 spec:
   automountServiceAccountToken: false
+  {{- with $own.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
   enableServiceLinks: false
   securityContext: {{- toYaml $values.podSecurityContext | nindent 4 }}
   {{- /* Peers' names are fully qualified, so they should skip the search list. */}}
@@ -38,8 +46,8 @@ spec:
   affinity:
     podAntiAffinity:
       {{- $term := dict "topologyKey" $values.antiAffinity.topologyKey "labelSelector" (dict "matchLabels" $selector) }}
-      {{- /* A router's rollout starts the new pod first, which may need to share a host. */}}
-      {{- if and $values.antiAffinity.required (not $isRouter) }}
+      {{- /* A Deployment's rollout starts the new pod first, which may need to share a host. */}}
+      {{- if and $values.antiAffinity.required (not (or $isRouter $isBackup)) }}
       requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 8 }}
       {{- else }}
       preferredDuringSchedulingIgnoredDuringExecution:
@@ -60,6 +68,10 @@ spec:
         {{- with $own.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with $own.credentialsSecret }}
+      envFrom: [{secretRef: {name: {{ quote . }}}}]
+      {{- end }}
+      {{- if not $isBackup }}
       ports:
         - {name: redis, containerPort: {{ include "redoubt.port" . }}}
         - {name: http, containerPort: 9121}
@@ -79,6 +91,7 @@ spec:
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: 2
+      {{- end }}
       {{- if $isRouter }}
       {{- /* The kubelet waits while the Service stops sending new connections here. */}}
       lifecycle:

@@ -71,6 +71,8 @@ REDOUBT_HTTP_TLS: true
 {{- if eq $component "router" -}}
 - name: POD_IP
   valueFrom: {fieldRef: {fieldPath: status.podIP}}
+{{- else if eq $component "backup" -}}
+{{- $secrets = list "REDISCLI_AUTH" -}}
 {{- else -}}
 {{- /* REDISCLI_AUTH is for `kubectl exec ... redoubt cli`. */ -}}
 {{- $secrets = list "REDIS_PASSWORD" "REDIS_SENTINEL_PASSWORD" "REDISCLI_AUTH" -}}
@@ -109,6 +111,28 @@ REDOUBT_HTTP_TLS: true
 {{- define "redoubt.node.args" }}- server{{ end -}}
 
 {{- define "redoubt.sentinel.args" }}- sentinel{{ end -}}
+
+{{- define "redoubt.backup.args" -}}
+- backup
+- follow
+{{- if eq .Values.topology "cluster" }}
+- {{ slice (include "redoubt.addresses" (list . "node") | splitList ",") 0 6 | join "," }}
+{{- else }}
+- {{ include "redoubt.addresses" (list . "sentinel") }}
+- --master={{ .Values.sentinel.masterName }}
+{{- end }}
+- {{ printf "--to=%s" .Values.backup.to | replace "$" "$$" | quote }}
+- --keep={{ .Values.backup.keep }}
+{{- if .Values.backup.keySecret }}
+- --key-file=/backup-key/key
+{{- end }}
+{{- if .Values.tls.enabled }}
+- --tls
+- --cacert=/tls/ca.crt
+- --cert=/tls/tls.crt
+- --key=/tls/tls.key
+{{- end }}
+{{- end -}}
 
 {{- define "redoubt.router.args" -}}
 - router

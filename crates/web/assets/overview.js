@@ -5,7 +5,7 @@ import { charts, scopePicker } from "./charts.js";
 import { diagram, linkOf, opinion, sentinelCards, trouble } from "./diagram.js";
 import { badge, h, panel } from "./dom.js";
 import { latestFailover } from "./failovers.js";
-import { nameOf, plural } from "./format.js";
+import { duration, nameOf, plural } from "./format.js";
 import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
 
 /** @import {Failover, Group, State} from "./api.js" */
@@ -72,6 +72,7 @@ export function health(state) {
 function groupPanel(state, group, index) {
   const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
   const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
+  const backupAge = Number(state.members[group.master]?.info.backup_age_seconds);
   const notes = [
     group.slots.length > 0 && plural(slotCount([group]), "slot"),
     copies && `${copies} in-sync ${copies === "1" ? "copy" : "copies"}${minimum ? `, minimum ${minimum}` : ""}`,
@@ -82,6 +83,8 @@ function groupPanel(state, group, index) {
       group.slots.length > 0 && h(`i.swatch.${colorOf(index)}`),
       name && badge(tone, name),
       h("small.muted", {}, notes.filter(Boolean).join(" · ")),
+      backupAge < 0 && badge("warn", "no backup yet"),
+      backupAge >= 0 && badge(backupAge > 60 ? "warn" : "good", `backup ${duration(1000 * backupAge)} old`),
       switchoverButton(state, group),
     ],
     reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),

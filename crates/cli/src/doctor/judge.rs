@@ -15,6 +15,7 @@ const BUS_OFFSET: u16 = 10_000;
 pub fn findings(group: &Group) -> Vec<Finding> {
     let mut found = Found(super::reported::findings(group));
     found.0.extend(super::sync::findings(group));
+    found.0.extend(super::backup::finding(group));
     reachability(group, &mut found);
     masters(group, &mut found);
     replication(group, &mut found);

@@ -3,6 +3,7 @@
 //! It asks the members that it is told of, and whoever they name; it changes nothing, so it works on
 //! Redis's own servers and sentinels, too. [`look`] gathers facts, [`judge`] makes findings of them.
 
+mod backup;
 mod facts;
 mod judge;
 mod look;
@@ -93,7 +94,8 @@ pub fn diagnose(members: &[Member], options: &topology::Options) -> Vec<web::con
 /// Prints one group; returns its worst finding's grade.
 fn report(group: &Group) -> Option<Grade> {
     let name = if group.name.is_empty() { "The nodes" } else { group.name.as_str() };
-    let mode = sync::summary(group).map(|text| format!(", {text}")).unwrap_or_default();
+    let notes = [sync::summary(group), backup::summary(group)];
+    let mode: String = notes.iter().flatten().map(|text| format!(", {text}")).collect();
     println!(
         "{}: {} data node(s), {} sentinel(s){}",
         printable(name),

@@ -13,7 +13,8 @@ use super::watch::{Member, Members};
 
 const FAILOVERS_MAX: usize = 50;
 /// The INFO fields that the page uses, by prefix.
-const SHOWN_FIELDS: [&str; 16] = [
+const SHOWN_FIELDS: [&str; 17] = [
+    "backup_age_seconds",
     "cluster_state",
     "role",
     "run_id",

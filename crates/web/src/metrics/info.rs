@@ -198,6 +198,10 @@ impl Metrics {
         let labels = [group, ("role", role), ("mode", mode), ("pending", &pending)];
         self.flag("redoubt_replication_info", "Role and replication mode.", &labels, true);
         self.flag("redoubt_master", "Whether this node is a master.", &[group], role == "master");
+        if let Some(age) = info.number("backup_age_seconds") {
+            let help = "Age of the backup's newest restorable point; -1 before the first.";
+            self.gauge("redoubt_backup_age_seconds", help, &[group], age);
+        }
         let [state, reason, remedy] =
             ["sync_state", "sync_reason", "sync_remedy"].map(|field| info.text(field));
         if state.is_empty() {
