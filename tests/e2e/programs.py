@@ -22,11 +22,11 @@ def python(words, world, **environment):
 class Aside:
     """A program that runs until the world ends; its output is in a file."""
 
-    def __init__(self, words, world, name, **environment):
+    def __init__(self, words, world, name, program=sys.executable, **environment):
         self.path = world.dir / f"{name}.log"
         with open(self.path, "wb") as log:
             self.process = subprocess.Popen(
-                [sys.executable, *map(str, words)], cwd=world.dir, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
+                [program, *map(str, words)], cwd=world.dir, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
                 env={**os.environ, "PYTHONPATH": str(LIBS), **environment},
             )
         world.background(self)

@@ -47,6 +47,22 @@ def test_sync_mode_loses_nothing(world, shape):
 
 
 @FULL
+@pytest.mark.parametrize("shape", [[], ["--cluster"]], ids=" ".join)
+def test_clients_of_the_router_notice_nothing_in_sync_mode(world, shape):
+    report = json.loads(drill(world.dir, 0, "--router", "--faults", 4, "--down-after", 700, "--json", *shape)[0])
+    router = report["router"]
+    assert (router["errors"], router["doubled"], router["lost_pops"]) == (0, 0, 0)
+    assert shape or router["missed_messages"] == 0
+    assert all(one["router"]["jobs"] for one in report["rounds"])
+
+
+@FULL
+def test_clients_of_the_router_notice_a_crash_in_async_mode(world):
+    out, _ = drill(world.dir, 1, "--router", "--mode", "async", "--only", "kill", "--faults", 1)
+    assert re.search(r"^Behind the router: \d+ jobs, [1-9]\d* client errors", out, re.M)
+
+
+@FULL
 def test_a_partition_loses_writes_in_async_mode(world):
     out, err = drill(world.dir, 1, "--mode", "async", "--only", "partition", "--faults", 1, "--down-after", 2000)
     acknowledged, lost, stale = map(int, re.search(r"^master partitioned +1 +(\d+) +(\d+) +(\d+) ", out, re.M).groups())

@@ -191,7 +191,7 @@ def test_fifty_failovers_in_sync_mode(world):
     group.poll_often()
     appenders, rng = Appenders(Router(world, "--sentinel", ",".join(map(address, group.sentinels)))), random.Random(1)
     for number in range(int(os.environ.get("E2E_ROUTER_FAILOVERS", "50"))):
-        old, disconnects = wait_healthy(group), len(appenders.disconnects)
+        old = wait_healthy(group)
         fault = "stall" if number % 25 == 5 else rng.choice(["kill", "kill", "kill", "stop", "switchover"])
 
         def switch():
@@ -206,7 +206,7 @@ def test_fifty_failovers_in_sync_mode(world):
         elif fault != "switchover":
             old.start()
         appenders.wait_progress()
-        assert fault in ("kill", "stall") or not appenders.disconnects[disconnects:], (number, fault)
+        assert not appenders.disconnects, (number, fault)
     appenders.verify()
 
 
@@ -236,3 +236,4 @@ def test_failovers_of_a_cluster_in_sync_mode(world):
         wait_in_sync(nodes, 3)
         wait_whole(nodes)
     appenders.verify()
+    assert not appenders.disconnects

@@ -506,6 +506,9 @@ directives! {
         replication_mode: ReplicationMode = "replication-mode", CHOICE, "async", Runtime, 0, "With `sync`, a write is acknowledged when every member of the in-sync set has it (Redoubt only).";
         sync_min_copies: MinCopies = "sync-min-copies", Kind::Words("auto, or 1 to 64"), "auto", Runtime, 0, "Fewest copies, master included, with which sync mode accepts writes; auto = 2 once three nodes have been members for a minute, otherwise 1 (Redoubt only).";
         sync_ack_timeout: u64 = "sync-ack-timeout", int(10, INT), "1000", Runtime, 0, "Milliseconds without progress after which a replica that owes an acknowledgement leaves the in-sync set (Redoubt only).";
+        replay_max_sessions: u32 = "replay-max-sessions", int(0, INT), "65536", Runtime, 0, "Most sessions that routers may open for exactly-once replay; beyond it their clients are served without it (Redoubt only).";
+        replay_max_bytes: u64 = "replay-max-bytes", memory(0, 256 * MB), "64mb", Runtime, 0, "Bytes of replies that are stored until routers have them; one session may use a quarter (Redoubt only).";
+        replay_pubsub_backlog: u64 = "replay-pubsub-backlog", memory(0, LONG), "4mb", Runtime, 0, "Bytes of recent Pub/Sub messages from which routers resume their subscribers (Redoubt only).";
         min_replicas_to_write: u32 = "min-replicas-to-write" | "min-slaves-to-write", int(0, INT), "0", Runtime, 0, "Refuse writes unless this many replicas are within `min-replicas-max-lag`.";
         min_replicas_max_lag: u32 = "min-replicas-max-lag" | "min-slaves-max-lag", int(0, INT), "10", Runtime, 0, "Maximum seconds since a replica's last acknowledgement, for `min-replicas-to-write`.";
         repl_timeout: u32 = "repl-timeout", int(1, INT), "60", Runtime, 0, "Seconds of silence after which a replication link is closed.";

@@ -11,6 +11,7 @@ mod errors;
 
 use crate::client::ClientInfo;
 use crate::evict::NextLook;
+use crate::replay;
 use crate::{Next, Node, Session, Worker};
 use config::PropagationErrorBehavior;
 use errors::{describe, is_data_error};
@@ -28,6 +29,7 @@ pub(crate) struct Applied {
     parts: Vec<AppliedPart>,
     /// The running command is EXEC or a script, which can fail after it has written.
     is_compound: bool,
+    for_routers: replay::Arrivals,
 }
 
 impl Applied {
@@ -47,6 +49,7 @@ impl Applied {
     fn clear(&mut self) {
         self.parts.clear();
         self.parts.shrink_to(1024);
+        self.for_routers.clear();
     }
 }
 
@@ -100,6 +103,9 @@ pub struct StreamApplier {
     tenure: u64,
     failure: Option<ApplyFailure>,
     lookahead: crate::prepare::Lookahead,
+    /// The next command is alone in a transaction with a router's record. This is the length of their EXEC; see [`replay::plain_write`].
+    exec_bytes: usize,
+    peek: Decoder,
 }
 
 impl StreamApplier {
@@ -131,6 +137,8 @@ impl StreamApplier {
             tenure: node.log.tenure(),
             failure: None,
             lookahead: Default::default(),
+            exec_bytes: 0,
+            peek: Decoder::new(),
         }
     }
 
@@ -190,6 +198,15 @@ impl StreamApplier {
                 prefetched = self.start
                     + self.lookahead.prefetch(node, &self.session, &self.buffer[self.start..]);
             }
+            if self.session.multi.is_none()
+                && !self.decoder.in_progress()
+                && !self.held
+                && let Some((multi, exec)) =
+                    replay::plain_write(&mut self.peek, &self.buffer[self.start..])
+            {
+                worker.verbatim.extend_from_slice(&self.buffer[self.start..][..multi]);
+                (self.start, self.exec_bytes) = (self.start + multi, exec);
+            }
             match self.decoder.decode(&self.buffer[self.start..], &limits)? {
                 Decoded::Incomplete => {
                     if self.start == self.buffer.len() {
@@ -201,6 +218,7 @@ impl StreamApplier {
                 Decoded::Nothing { consumed } => {
                     let bytes = &self.buffer[self.start..self.start + consumed];
                     worker.verbatim.extend_from_slice(bytes);
+                    worker.applied.for_routers.note_filler();
                     self.start += consumed;
                     // It counts with the next command: another master may have a message in the place of these newlines.
                     continue;
@@ -220,13 +238,13 @@ impl StreamApplier {
                         worker.verbatim.clear();
                         worker.applied.clear();
                         self.buffer.clear();
-                        self.start = 0;
+                        (self.start, self.exec_bytes) = (0, 0);
                         return Ok(());
                     }
                     _ => self.start += consumed,
                 },
             }
-            if self.session.multi.is_none() {
+            if self.session.multi.is_none() && self.exec_bytes == 0 {
                 node.append_verbatim(worker, self.session.db);
             }
         }
@@ -242,10 +260,15 @@ impl StreamApplier {
             self.session.info.held.store(false, Relaxed);
         } else {
             worker.verbatim.extend_from_slice(bytes);
-            if !asks {
-                let end = worker.verbatim.len();
-                worker.applied.note(&args, end - consumed..end, &self.session);
+            let place = worker.verbatim.len() - consumed..worker.verbatim.len();
+            if worker.applied.for_routers.note(&node.replay, &args, place.clone()) {
+                return Next::Continue;
             }
+            if !asks {
+                worker.applied.note(&args, place, &self.session);
+            }
+            let exec = &self.buffer[self.start + consumed..][..self.exec_bytes];
+            worker.verbatim.extend_from_slice(exec);
         }
         if asks {
             let held = node.stream_paused(worker.now.unix(), false);
@@ -271,6 +294,7 @@ impl StreamApplier {
             worker.replay_errors.clear();
             return next;
         }
+        self.start += std::mem::take(&mut self.exec_bytes);
         let has_run = !worker.replay_errors.is_empty();
         let errors = take_errors(node, worker, reply, Stray::Master, &args);
         // A command that is refused while it is queued aborts its whole transaction.
@@ -444,11 +468,19 @@ impl Node {
             let _link = self.repl.link();
             if worker.applied.is_compound && self.log.tenure() == worker.tenure {
                 self.log.discard_history();
+                self.replay.forget(self);
             }
             return;
         }
         let Worker { verbatim, applied, tenure, .. } = worker;
-        self.log.append_applied(verbatim, selected_db as u32, *tenure, &applied.parts);
+        let append = |bytes: &mut Vec<u8>| {
+            self.log.append_applied(bytes, selected_db as u32, *tenure, &applied.parts);
+        };
+        if applied.for_routers.is_empty() {
+            append(verbatim);
+        } else {
+            self.replay.apply_stream(self, &applied.for_routers, verbatim, *tenure, append);
+        }
         worker.applied.clear();
         empty(&mut worker.verbatim);
         worker.log_grew = true;

@@ -64,6 +64,8 @@ pub struct Blocked {
     pub user: Option<Arc<UserCell>>,
     /// What it waits for.
     pub what: WaitFor,
+    /// Its number, if a router has given it one.
+    pub(crate) slip: Option<crate::replay::Slip>,
     claim: Claim,
 }
 
@@ -246,6 +248,7 @@ impl Node {
             protocol: client.protocol,
             user: user_of(client),
             what,
+            slip: client.numbering.as_ref().map(|numbering| numbering.slip()),
             claim: Claim::default(),
         });
         let on = match blocked.what {

@@ -132,6 +132,8 @@ pub struct ClientInfo {
     pub capa_redirect: AtomicBool,
     /// `HELLO 2 ROUTER`: the peer replays refused commands at the new master.
     pub is_router: AtomicBool,
+    /// Its part in exactly-once replay.
+    pub router: crate::replay::RouterMarks,
     /// How it tracks keys, the bits of [`Track`].
     pub tracking: AtomicU32,
     /// Number of the connection that gets its invalidations, 0 for itself.
@@ -199,6 +201,7 @@ impl ClientInfo {
             no_touch: AtomicBool::new(false),
             capa_redirect: AtomicBool::new(false),
             is_router: AtomicBool::new(false),
+            router: Default::default(),
             tracking: AtomicU32::new(0),
             redirect: AtomicU64::new(0),
             unix,

@@ -23,6 +23,7 @@ pub(crate) use self::route::NOT_LOCAL;
 use crate::connection::{HoldReason, State};
 use crate::prepare::Prepared;
 use crate::registry::{CommandRef, Run};
+use crate::replay;
 use crate::session::ReplyMode;
 use crate::slot_stats;
 use crate::stats::bump;
@@ -86,6 +87,12 @@ impl Node {
         reply: &mut Reply,
     ) -> Next {
         worker.follow_settings(self);
+        if prepared.command.is_none()
+            && session.info.is_router.load(Relaxed)
+            && args.is(0, "router")
+        {
+            return replay::run_command(self, worker, session, args, reply);
+        }
         if self.tracking.is_active() {
             // Who asks hears of keys that go for lack of room before the reply. Source: redis 7.2 `server.c:processCommand`.
             let mut before = Vec::new();
@@ -107,6 +114,9 @@ impl Node {
             }),
         };
         self.after_pushes(worker);
+        if let Some(numbering) = &mut session.numbering {
+            numbering.count(next, reply.since(mark), session.multi.is_some());
+        }
         if worker.mode != Mode::EventLoop {
             worker.stats.locked_at_us.store(0, Relaxed);
             self.do_later();
@@ -393,6 +403,15 @@ impl Node {
             worker.script = None;
             return Next::Hold(HoldReason::KeyMigration);
         }
+        let permit = match self.replay.permit(worker, session, || replay::may_write(command, args))
+        {
+            Ok(permit) => permit,
+            Err(error) => {
+                drop(held);
+                worker.script = None;
+                return self.refuse(session, Some(command), &error, reply);
+            }
+        };
         let mark = reply.mark();
         let gate_before = worker.needs.write;
         let outcome = self.run_one(worker, session, command, args, keys, reply, from_master, false);
@@ -412,6 +431,9 @@ impl Node {
             }
             Ok(Outcome::Again) => {
                 reply.rewind(mark);
+                if let Some(permit) = permit {
+                    self.replay.conclude(self, worker, None, permit, None);
+                }
                 drop(held);
                 return self.start_again(worker, session, command, place, args, reply);
             }
@@ -423,6 +445,11 @@ impl Node {
                 Next::Continue
             }
         };
+        if let Some(permit) = permit {
+            let has_ended = matches!(next, Next::Continue | Next::Close);
+            let reply = has_ended.then(|| replay::whole(reply, mark));
+            self.replay.conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
+        }
         self.append_effects(worker, session, Some(args), from_master);
         if !worker.ready.is_empty() {
             self.serve_blocked(worker, keys);
@@ -523,11 +550,13 @@ impl Node {
                     Ok(After::Propagate) => {
                         if self.records(from_master) && worker.targets != Targets::NONE {
                             // Messages are for replicas alone.
-                            let targets = match command.spec.group {
-                                commands::Group::Pubsub => Targets::REPLICAS,
-                                _ => worker.targets,
-                            };
-                            worker.record.push_args(None, targets, args);
+                            match command.spec.group {
+                                commands::Group::Pubsub => {
+                                    let is_numbered = replay::is_numbered_message(self, args.at(1));
+                                    worker.record.push_message(args, is_numbered);
+                                }
+                                _ => worker.record.push_args(None, worker.targets, args),
+                            }
                         }
                         (Ok(Effect::None), Outcome::Done)
                     }

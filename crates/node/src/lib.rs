@@ -39,6 +39,7 @@ mod propagate;
 mod pubsub;
 mod redirect;
 mod registry;
+pub mod replay;
 mod role;
 mod script;
 mod sentinel;

@@ -65,6 +65,7 @@ pub struct Node {
     pub(crate) access: Access,
     pub(crate) clients: Clients,
     pub(crate) pubsub: PubSub,
+    pub(crate) replay: crate::replay::Replay,
     /// Client-side caching.
     pub(crate) tracking: crate::Tracking,
     /// Ways to other workers.
@@ -137,6 +138,8 @@ parts! {
     clients: Clients,
     /// All subscriptions.
     pubsub: PubSub,
+    /// Routers' sessions and recent messages.
+    replay: crate::replay::Replay,
     /// Counters.
     stats: Stats,
     /// The log of effects.
@@ -186,6 +189,7 @@ impl Node {
             access,
             clients: Clients::default(),
             pubsub: PubSub::default(),
+            replay: Default::default(),
             tracking: crate::Tracking::new(options.stripes, started as u64),
             mailboxes: options.mailboxes,
             settings: ArcSwap::from_pointee(settings),

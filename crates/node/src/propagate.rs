@@ -8,6 +8,8 @@ use commands::Effect;
 use keyspace::{Change, EventClass, ExpiredFields, KeyEvent};
 use replication::{AppendRecord, Part, Position, Targets};
 use resp::{Args, encode_command, push_array_len, push_bulk};
+use smallvec::SmallVec;
+use std::ops::Range;
 
 struct RecordPart {
     db: Option<u32>,
@@ -25,6 +27,12 @@ pub struct Record {
     parts: Vec<RecordPart>,
     /// Nothing but the command that runs, as it was sent: its bytes are taken when the record is appended.
     itself: Option<(usize, Targets)>,
+    /// The messages in `bytes` that routers' subscribers get when they are logged.
+    messages: Vec<Range<usize>>,
+    /// The encoded record of a router's replies, or nothing, and the session that it belongs to.
+    pub(crate) replies: Vec<u8>,
+    pub(crate) session: u64,
+    scratch: Vec<u8>,
 }
 
 impl Record {
@@ -68,11 +76,26 @@ impl Record {
         });
     }
 
+    /// Adds a PUBLISH, which is for replicas alone.
+    pub(crate) fn push_message(&mut self, args: &Args<'_>, is_numbered: bool) {
+        let start = self.bytes.len();
+        self.push_args(None, Targets::REPLICAS, args);
+        if is_numbered {
+            self.messages.push(start..self.bytes.len());
+        }
+    }
+
     /// Forgets everything: what was collected is undone.
     pub(crate) fn clear(&mut self) {
         self.itself = None;
         self.parts.clear();
-        self.bytes.clear();
+        self.messages.clear();
+        for buffer in [&mut self.bytes, &mut self.replies, &mut self.scratch] {
+            buffer.clear();
+            if buffer.capacity() > 1 << 20 {
+                *buffer = Vec::new();
+            }
+        }
     }
 
     /// Whether it has more than Pub/Sub messages.
@@ -230,16 +253,17 @@ impl Node {
         if record.has_writes() {
             backup::mark_time(self, worker.now.unix());
         }
+        let is_for_routers = !record.replies.is_empty() || !record.messages.is_empty();
         if let Some((db, targets)) = record.itself.take() {
             let args = command.expect("it runs alone, so who appends has it");
-            if let Some(commands) = args.encoded() {
+            if let Some(commands) = args.encoded().filter(|_| !is_for_routers) {
                 let part = Part { targets, ..Part::new(db as u32, commands, 1) };
                 let position = self.append_part(worker.index, part);
                 return Some(Self::note_appended(worker, position));
             }
             record.push_args(Some(db), targets, args);
         }
-        if record.is_empty() {
+        if record.is_empty() && !is_for_routers {
             return None;
         }
         let mut start = 0;
@@ -250,6 +274,12 @@ impl Node {
             Part { db, targets, ..Part::new(0, commands, count) }
         };
         let position = match &record.parts[..] {
+            parts if is_for_routers => {
+                let parts: SmallVec<[Part<'_>; 2]> = parts.iter().map(part).collect();
+                let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
+                let replies = (record.session, &record.replies[..]);
+                self.replay.append(self, &parts, replies, messages, &mut record.scratch)
+            }
             // Nearly always.
             [one] => self.append_part(worker.index, part(one)),
             more => {
@@ -257,11 +287,7 @@ impl Node {
                 self.log.append(&AppendRecord::new(&parts))
             }
         };
-        record.parts.clear();
-        record.bytes.clear();
-        if record.bytes.capacity() > 1 << 20 {
-            record.bytes = Vec::new();
-        }
+        record.clear();
         Some(Self::note_appended(worker, position))
     }
 

@@ -46,14 +46,52 @@ impl Tables {
     }
 }
 
+/// Which listeners a message is sent to. A router's subscriber gets a logged message later, with its number; see [`crate::replay`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    All,
+    Unnumbered,
+    Numbered(u64),
+}
+
+impl Audience {
+    fn includes(self, client: &ClientInfo) -> bool {
+        match self {
+            Audience::All => true,
+            Audience::Unnumbered => !client.router.is_subscriber(),
+            Audience::Numbered(_) => client.router.is_listening(),
+        }
+    }
+
+    fn push_of(self, frames: Reply) -> Vec<u8> {
+        match self {
+            Audience::Numbered(number) => crate::replay::wrap(number, frames.bytes()),
+            _ => frames.into_bytes(),
+        }
+    }
+}
+
 /// Something published.
-struct Event<'a> {
-    shard: bool,
-    channel: &'a [u8],
-    message: &'a [u8],
+pub(crate) struct Event<'a> {
+    pub shard: bool,
+    pub channel: &'a [u8],
+    pub message: &'a [u8],
 }
 
 impl Event<'_> {
+    /// As a connection hears it, once for each subscription that matches.
+    pub(crate) fn encode_for(&self, session: &crate::Session, reply: &mut Reply) {
+        let topic = if self.shard { Topic::Shard } else { Topic::Channel };
+        if session.topics(topic).contains(self.channel) {
+            self.encode(None, reply);
+        }
+        for pattern in session.patterns.iter().filter(|_| !self.shard) {
+            if stdx::glob_match(pattern, self.channel, false) {
+                self.encode(Some(pattern), reply);
+            }
+        }
+    }
+
     /// As a listener to the channel, or to a pattern, hears it.
     fn encode(&self, pattern: Option<&[u8]>, reply: &mut Reply) {
         match pattern {
@@ -76,12 +114,13 @@ impl Event<'_> {
     fn to_all<'m>(
         &self,
         listeners: &Listeners,
+        audience: Audience,
         mailbox: impl Fn(usize) -> Option<&'m Mailbox>,
         own: u64,
         own_out: &mut Vec<u8>,
     ) -> usize {
         let mut groups: BTreeMap<(usize, bool), Vec<u64>> = BTreeMap::new();
-        for client in listeners.values() {
+        for client in listeners.values().filter(|client| audience.includes(client)) {
             if client.id == own {
                 let mut reply = Reply::new(client.protocol());
                 self.encode(None, &mut reply);
@@ -97,7 +136,7 @@ impl Event<'_> {
                 let protocol = if third { Protocol::Resp3 } else { Protocol::Resp2 };
                 let mut reply = Reply::new(protocol);
                 self.encode(None, &mut reply);
-                reply.into_bytes().into()
+                audience.push_of(reply).into()
             });
             if let Some(mailbox) = mailbox(worker) {
                 mailbox.send(Message::PushAll { clients, bytes: Arc::clone(bytes) });
@@ -163,9 +202,22 @@ impl PubSub {
         own: u64,
         own_out: &mut Vec<u8>,
     ) -> usize {
+        self.publish_to(node, Audience::All, &Event { shard, channel, message }, own, own_out)
+    }
+
+    /// The same for some of the listeners. It still counts them all.
+    pub(crate) fn publish_to(
+        &self,
+        node: &crate::Node,
+        audience: Audience,
+        event: &Event<'_>,
+        own: u64,
+        own_out: &mut Vec<u8>,
+    ) -> usize {
         if !self.has_listeners() {
             return 0;
         }
+        let Event { shard, channel, .. } = *event;
         let tables = lock(&self.tables);
         let named = if shard { &tables.shards } else { &tables.channels };
         let direct = named.get(channel);
@@ -175,10 +227,10 @@ impl PubSub {
             let fits = |pattern: &&Vec<u8>| stdx::glob_match(pattern, channel, false);
             tables.patterns.iter().filter(|(pattern, _)| fits(pattern)).collect()
         };
-        let event = Event { shard, channel, message };
         let mailbox = |worker: usize| node.mailboxes.get(worker);
         if matching.is_empty() {
-            return direct.map_or(0, |listeners| event.to_all(listeners, mailbox, own, own_out));
+            return direct
+                .map_or(0, |listeners| event.to_all(listeners, audience, mailbox, own, own_out));
         }
         // A client that gets the message several times gets all of them in one piece, as from a
         // server with one thread: what it sends upon the first comes too late to part them.
@@ -186,6 +238,10 @@ impl PubSub {
         let limit = node.settings.load().config.client_output_buffer_limit.pubsub.hard_bytes;
         let mut deliveries: BTreeMap<u64, (usize, Reply)> = BTreeMap::new();
         let mut deliver = |client: &ClientInfo, pattern: Option<&[u8]>| {
+            receivers += 1;
+            if !audience.includes(client) {
+                return;
+            }
             let (_, reply) = deliveries
                 .entry(client.id)
                 .or_insert_with(|| (client.worker(), Reply::new(client.protocol())));
@@ -193,7 +249,6 @@ impl PubSub {
             if limit == 0 || reply.len() as u64 <= limit {
                 event.encode(pattern, reply);
             }
-            receivers += 1;
         };
         for client in direct.into_iter().flat_map(Listeners::values) {
             deliver(client, None);
@@ -205,7 +260,7 @@ impl PubSub {
             if client == own {
                 own_out.extend_from_slice(reply.bytes());
             } else if let Some(mailbox) = mailbox(worker) {
-                mailbox.send(Message::Push { client, bytes: reply.into_bytes() });
+                mailbox.send(Message::Push { client, bytes: audience.push_of(reply) });
             }
         }
         receivers

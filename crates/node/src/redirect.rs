@@ -39,7 +39,7 @@ impl Node {
         }
     }
 
-    fn turns_routers_away(&self) -> bool {
+    pub(crate) fn turns_routers_away(&self) -> bool {
         self.is_replica() || matches!(self.role.writes(), Writes::Refuse(_))
     }
 

@@ -135,6 +135,10 @@ pub struct Session {
     pub(crate) was_monitored: bool,
     /// What the first half of a long SORT has left.
     pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
+    /// Present while a router numbers its commands.
+    pub(crate) numbering: Option<Box<crate::replay::Numbering>>,
+    /// It is a replica that has asked for the table of routers' sessions.
+    pub(crate) lacks_table: bool,
 }
 
 impl Session {
@@ -201,6 +205,8 @@ impl Session {
             arrived: None,
             was_monitored: false,
             half_sorted: None,
+            numbering: None,
+            lacks_table: false,
         }
     }
 

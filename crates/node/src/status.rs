@@ -310,6 +310,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     *out = replication::info_section(now, &settings, &node.log, &link, &master, view.as_deref());
     drop((link, master));
     node.sync_info(config, out);
+    node.replay.info(out);
     crate::backup::info(node, src.now.unix(), out);
     if !own.is_empty() {
         // Sentinels of our kind read it; others read past it.

@@ -389,8 +389,9 @@ impl Node {
         }
     }
 
-    /// As FLUSHALL for those who track: the data set is being replaced. The stripes are held.
+    /// The data set is being replaced: tracked keys are invalid, and so are routers' sessions. The stripes are held.
     pub fn data_set_emptied(&self) {
+        self.replay.forget(self);
         self.all_keys_changed(&mut Own { id: 0, after: &mut Vec::new() });
     }
 

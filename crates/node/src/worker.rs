@@ -105,6 +105,8 @@ pub struct Worker {
     pub(crate) needs: Dependency,
     /// A command that may write has run, by itself or within a transaction or script.
     pub(crate) ran_write: bool,
+    /// The current request has published a message, which a cluster does not log.
+    pub(crate) has_published: bool,
     /// The ticket of the request that runs, once it has told others something.
     pub(crate) ticket: Option<u64>,
     /// Bytes that requests have told other connections, about. The program takes them off, and notes them for their connection.
@@ -158,6 +160,7 @@ impl Worker {
             targets: Targets::ALL,
             needs: Dependency::default(),
             ran_write: false,
+            has_published: false,
             ticket: None,
             pushed_bytes: 0,
             gates_reads,

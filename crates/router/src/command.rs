@@ -98,6 +98,12 @@ impl Command {
         self.spec.flags.contains(Flags::WRITE)
     }
 
+    /// Whether it may have an effect that no log records, such as that of CONFIG SET.
+    pub fn is_unlogged(&self) -> bool {
+        matches!(self.kind, Kind::Admin | Kind::Unknown)
+            && !matches!(self.spec.name, "move" | "swapdb")
+    }
+
     pub fn may_block(&self, args: &Args<'_>) -> bool {
         self.spec.flags.contains(Flags::BLOCKING)
             && (self.spec.group != Group::Stream || (1..args.len()).any(|at| args.is(at, "block")))

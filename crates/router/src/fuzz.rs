@@ -1,6 +1,6 @@
 //! Entry points for the fuzz targets, which the unit tests also run on seeded input.
 
-use crate::session::{Context, Session, Settings};
+use crate::session::{Context, Replay, Session, Settings};
 use stdx::MonoMs;
 use topology::{Address, Claim, Liveness, Topology};
 
@@ -18,6 +18,8 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         hold_timeout_ms: 10_000,
         held_bytes_max: 1 << 20,
         reply_bytes_max: 1 << 20,
+        replay: Replay::Auto,
+        closes_on_gap: false,
     };
     let topology = Topology::of(&nodes.collect::<Vec<_>>());
     Context {
@@ -27,10 +29,15 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         failover_at: None,
         outages: Default::default(),
         stats: Default::default(),
+        pool: Default::default(),
+        scripts: Default::default(),
     }
 }
 
 pub(crate) const HELLO: &str = "*2\r\n$4\r\nrole\r\n$6\r\nmaster\r\n";
+
+/// The reply of a node in sync mode to ROUTER HELLO.
+pub(crate) const OFFER: &str = "*4\r\n$4\r\nsync\r\n$0\r\n\r\n$1\r\n1\r\n:0\r\n";
 
 /// Drives a session. `;` separates events, and the first byte of each says what happens; the rest is what a peer sends.
 pub fn session(data: &[u8]) {
@@ -46,6 +53,10 @@ pub fn session(data: &[u8]) {
                 } else {
                     HELLO.as_bytes()
                 });
+                session.receive(&cx, at);
+            }
+            (b'o' | b'p', Some(at)) => {
+                session.links[at].input.extend(OFFER.as_bytes());
                 session.receive(&cx, at);
             }
             (b'w', _) => session.links.iter_mut().for_each(|link| link.output = Default::default()),

@@ -1,6 +1,6 @@
 //! The command line. Secrets come from the environment, because arguments are visible to other users.
 
-use crate::session::Settings;
+use crate::session::{Replay, Settings};
 use clap::{ArgAction, ArgGroup, Parser, value_parser};
 use std::net::IpAddr;
 use tls::ClientAuth;
@@ -43,6 +43,12 @@ pub struct Options {
     /// How long a request waits for a master
     #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = value_parser!(u64).range(1..))]
     pub hold_timeout: u64,
+    /// Where unanswered writes are replayed exactly once, and subscribers resumed
+    #[arg(long, value_name = "auto|yes|no", default_value = "auto", ignore_case = true)]
+    pub replay: Replay,
+    /// Disconnect a subscriber that may have missed a message
+    #[arg(long)]
+    pub close_on_gap: bool,
     /// The most clients at a time
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parser!(u32).range(1..))]
     pub maxclients: u32,
@@ -114,6 +120,8 @@ impl Options {
             hold_timeout_ms: self.hold_timeout,
             held_bytes_max: self.max_held_bytes,
             reply_bytes_max: self.max_reply_bytes,
+            replay: self.replay,
+            closes_on_gap: self.close_on_gap,
         }
     }
 }

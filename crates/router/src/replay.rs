@@ -1,7 +1,7 @@
 //! Decides which requests may be sent again.
 //!
 //! Invariant: a write runs at most once, and no request runs after a later write that it must precede. A request is replayed only
-//! if it was never sent, was refused before execution, or only reads.
+//! if it was never sent, was refused before execution, only reads, or a master has fenced it without a record of its effect.
 
 use crate::command::Kind;
 use crate::frame;
@@ -60,6 +60,27 @@ pub fn refusal(kind: Kind, reply: &[u8]) -> Option<Refusal<'_>> {
             Some(Refusal::NotMaster)
         }
         "LOADING" | "CLUSTERDOWN" | "NOREPLICAS" => Some(Refusal::Unavailable),
+        _ => None,
+    }
+}
+
+/// Why a node has refused a numbered request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotRun {
+    /// It would have overtaken a refused one.
+    AfterRefusal,
+    /// The node could not have stored an earlier reply with it.
+    AfterLargeReply,
+    NoSession,
+}
+
+/// The reason in such a refusal, if the reply is one.
+pub fn not_run(reply: &[u8]) -> Option<NotRun> {
+    let text = frame::error(reply)?;
+    match text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text) {
+        b"NOTRUN An earlier command was refused." => Some(NotRun::AfterRefusal),
+        b"NOTRUN Earlier replies are too large to keep." => Some(NotRun::AfterLargeReply),
+        b"NOSESSION The session is unknown or has been resumed." => Some(NotRun::NoSession),
         _ => None,
     }
 }

@@ -23,6 +23,7 @@
 //! | [`chaos`] | random faults |
 //! | [`group`], [`cluster`], [`storage`] | set-ups, each with its scenarios and random runs |
 //! | [`sync`] | groups and clusters under `replication-mode sync`, held to linearizability |
+//! | [`replay`] | the same behind a router, held to exactly-once replay |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -31,6 +32,7 @@ pub mod client;
 pub mod cluster;
 pub mod group;
 pub mod history;
+pub mod replay;
 mod report;
 pub mod storage;
 pub mod sync;

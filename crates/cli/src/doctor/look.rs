@@ -15,6 +15,7 @@ const DIRECTIVES: &[&str] = &[
     "masterauth",
     "protected-mode",
     "bind",
+    "cluster-node-timeout",
 ];
 
 enum Asked {

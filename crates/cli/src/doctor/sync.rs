@@ -3,6 +3,9 @@
 use super::facts::{Finding, Grade, Group};
 use topology::{Address, VoterStatus};
 
+/// Common client libraries give up on a reply after 3 to 5 seconds.
+const CLIENT_TIMEOUT_MS: u64 = 3000;
+
 /// The mode and the number of copies, for the group's heading.
 pub fn summary(group: &Group) -> Option<String> {
     let master = group.nodes.iter().filter_map(|node| node.info.sync()).find(|sync| sync.master)?;
@@ -62,5 +65,24 @@ pub fn findings(group: &Group) -> Vec<Finding> {
             add(Grade::Risk, "sentinel", &sentinel.addr, what);
         }
     }
+    found.extend(slow_detection(group));
     found
+}
+
+/// A router can hide a failover only from a client that waits for it.
+fn slow_detection(group: &Group) -> Option<Finding> {
+    let node = group.nodes.iter().find(|node| !node.field("replay_sessions").is_empty())?;
+    let (name, ms): (_, u64) = if node.cluster.is_empty() {
+        let name = "down-after-milliseconds";
+        (name, group.sentinels.iter().filter_map(|it| it.view.master.number(name)).max()?)
+    } else {
+        let name = "cluster-node-timeout";
+        (name, node.config.get(name)?.parse().ok()?)
+    };
+    let text = format!(
+        "A router holds requests for over {ms} ms ({name}) when a master goes silent. Many client libraries time out \
+         after 3 to 5 s and retry, which can run a write twice. Lower {name} to {CLIENT_TIMEOUT_MS} or less, or raise \
+         the clients' read timeouts above it."
+    );
+    (ms > CLIENT_TIMEOUT_MS).then_some(Finding { grade: Grade::Advice, text })
 }

@@ -35,6 +35,7 @@ pub struct Group<'a> {
     pub machines: Vec<IpAddr>,
     pub sentinels: Vec<Process>,
     pub nodes: Vec<Process>,
+    pub router: Option<Process>,
     /// Random, to keep other local users out.
     pub password: String,
     interrupted: Arc<AtomicBool>,
@@ -76,6 +77,7 @@ impl<'a> Group<'a> {
             network: Arc::default(),
             sentinels: processes("sentinel", if options.cluster { 0 } else { SENTINELS })?,
             nodes: processes("node", nodes)?,
+            router: None,
             machines,
             password: random_id()?,
             interrupted,
@@ -90,7 +92,25 @@ impl<'a> Group<'a> {
             group.start_sentinels()?
         }
         group.wait("forming the group", health::masters)?;
+        if options.router {
+            group.start_router(dir)?;
+        }
         Ok(group)
+    }
+
+    fn start_router(&mut self, dir: &Path) -> io::Result<()> {
+        let sources = if self.options.cluster { &self.nodes } else { &self.sentinels };
+        let sources: Vec<String> = sources.iter().map(|one| one.port.public.to_string()).collect();
+        let sources = sources.join(",");
+        let mut router = Process::new(dir, "router".into(), super::router::MACHINE, false)?;
+        match self.options.cluster {
+            true => router.spawn_router(&["--cluster", &sources], &self.password)?,
+            false => {
+                router.spawn_router(&["--sentinel", &sources, "--master", NAME], &self.password)?
+            }
+        }
+        let address = self.router.insert(router).port.private;
+        self.wait("starting the router", |_| TcpStream::connect(address)).map(drop)
     }
 
     fn node_lines(&self, at: usize) -> String {
@@ -249,6 +269,7 @@ impl<'a> Group<'a> {
             self.nodes
                 .iter_mut()
                 .chain(&mut self.sentinels)
+                .chain(&mut self.router)
                 .try_for_each(Process::check_running)?;
             std::thread::sleep(left.min(POLL));
         }

@@ -19,7 +19,7 @@ use super::process::Process;
 use super::report::Counts;
 
 /// A hash tag in each third of the slots.
-const TAGS: [&str; 3] = ["b", "c", "a"];
+pub const TAGS: [&str; 3] = ["b", "c", "a"];
 const LOGIN_TIMEOUT: Duration = Duration::from_millis(250);
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

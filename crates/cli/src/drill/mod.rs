@@ -11,6 +11,7 @@ mod network;
 mod options;
 mod process;
 mod report;
+mod router;
 mod schedule;
 
 use std::ffi::OsString;
@@ -30,6 +31,7 @@ use group::Group;
 use load::{Ledger, Load};
 use options::{Mode, Options};
 use report::{Report, Round};
+use router::Application;
 use schedule::{Fault, Kind, Role};
 
 /// How long the load runs before a fault and after the recovery.
@@ -121,7 +123,13 @@ fn play(
     ledgers: &mut Vec<Ledger>,
 ) -> io::Result<Round> {
     let load = Load::start(group, number);
-    group.wait("starting the clients", |_| load.all_have_written_since(load.started))?;
+    let application =
+        group.router.as_ref().map(|router| Application::start(group, router.port.private, number));
+    let all_have_written_since = |since| {
+        load.all_have_written_since(since)?;
+        application.iter().try_for_each(|application| application.has_written_since(since))
+    };
+    group.wait("starting the clients", |_| all_have_written_since(load.started))?;
     group.sleep(CALM)?;
     let master = group.wait("waiting for a healthy group", health::masters)?[fault.shard];
     let replicas: Vec<usize> = group.shard(fault.shard).filter(|node| *node != master).collect();
@@ -133,11 +141,12 @@ fn play(
     let what = format!("recovering from fault {} ({}, {node})", number + 1, fault.title());
     group.wait(&what, health::masters)?;
     let recovered = Instant::now();
-    group.wait(&what, |_| load.all_have_written_since(recovered))?;
+    group.wait(&what, |_| all_have_written_since(recovered))?;
     group.sleep(CALM)?;
 
     let (mut counts, outage, mut written) =
         load.finish(began, (fault.kind == Kind::Partition).then_some(victim));
+    counts.router = application.map(|application| application.finish(group)).transpose()?;
     counts.lost = count_lost(group, &mut written)?;
     ledgers.extend(written);
     Ok(Round { fault: *fault, node, counts, outage_ms: outage.as_millis() as u64 })

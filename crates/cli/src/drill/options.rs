@@ -17,13 +17,14 @@ Examples:
   redoubt drill                        12 faults in sync mode, in about a minute
   redoubt drill --mode async --seed 1  what asynchronous replication loses
   redoubt drill --cluster
+  redoubt drill --router               what the faults do to clients of the router
   redoubt drill --server redis-server --sentinel redis-sentinel --seed 1";
 
 /// Inject faults into a throw-away group and count the lost writes.
 ///
 /// The drill starts its own servers on loopback addresses and touches no others. It kills, stalls, empties and
 /// partitions them under load. Exit code: 0 if no acknowledged write was lost and no read was stale, otherwise 1, and 2
-/// if the drill could not finish.
+/// if the drill could not finish. With --router, 0 also means that the router's clients noticed nothing.
 #[derive(Debug, Parser)]
 #[command(name = "redoubt drill", bin_name = "redoubt drill", after_help = EXAMPLES)]
 pub struct Options {
@@ -33,6 +34,9 @@ pub struct Options {
     /// Drill a cluster of three shards instead of a Sentinel group
     #[arg(long, conflicts_with = "sentinel")]
     pub cluster: bool,
+    /// Also run a job queue and a subscriber behind a router, and count what they notice
+    #[arg(long)]
+    pub router: bool,
     /// Replicas of each master [default: 2, or 1 with --cluster]
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=4))]
     replicas: Option<u8>,

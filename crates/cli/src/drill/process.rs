@@ -16,7 +16,7 @@ pub fn is_redoubt(program: &Path) -> bool {
     program.file_name().is_some_and(|name| name.to_string_lossy().starts_with("redoubt"))
 }
 
-/// A data node or a sentinel. Dropping it kills the process.
+/// A data node, a sentinel or the router. Dropping it kills the process.
 pub struct Process {
     /// `node-1`, `sentinel-2`
     pub name: String,
@@ -62,6 +62,20 @@ impl Process {
             command.arg(conf).args((role == "sentinel").then_some("--sentinel"));
         }
         self.child = Some(command.spawn()?);
+        Ok(())
+    }
+
+    /// Starts this binary as a router with these further arguments. Clients reach it without a proxy.
+    pub fn spawn_router(&mut self, arguments: &[&str], password: &str) -> io::Result<()> {
+        let (ip, port) = (self.port.private.ip().to_string(), self.port.private.port().to_string());
+        let mut command = child_command(&self.dir.join("log"))?;
+        command.arg(own_program()).args(["router", "--bind", &ip, "--port", &port]).args(arguments);
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"REDOUBT_ROUTER_") {
+                command.env_remove(name);
+            }
+        }
+        self.child = Some(command.env("REDOUBT_ROUTER_PASSWORD", password).spawn()?);
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
 use super::options::{Mode, Options};
+use super::router;
 use super::schedule::Fault;
 
 /// What became of the clients' operations.
@@ -21,6 +22,9 @@ pub struct Counts {
     pub reads: u64,
     /// Those of them that missed an acknowledged write.
     pub stale: u64,
+    /// Present with `--router`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub router: Option<router::Counts>,
 }
 
 impl Counts {
@@ -32,6 +36,7 @@ impl Counts {
             unknown: self.unknown + other.unknown,
             reads: self.reads + other.reads,
             stale: self.stale + other.stale,
+            router: self.router.into_iter().chain(other.router).reduce(router::Counts::plus),
         }
     }
 }
@@ -53,9 +58,11 @@ impl Round {
     pub fn line(&self) -> String {
         let Counts { acknowledged, lost, stale, .. } = self.counts;
         let (title, outage) = (self.fault.title(), seconds(self.outage_ms));
+        let routed = self.counts.router.map(|counts| format!("; router: {}", counts.summary()));
         format!(
-            "{title} ({}): {lost} of {acknowledged} writes lost, {stale} stale reads, outage {outage}",
-            self.node
+            "{title} ({}): {lost} of {acknowledged} writes lost, {stale} stale reads, outage {outage}{}",
+            self.node,
+            routed.unwrap_or_default()
         )
     }
 }
@@ -106,9 +113,11 @@ impl Report {
         self.total.lost += lost;
     }
 
-    /// Whether nothing was lost or stale.
+    /// Whether nothing was lost or stale, and the router's clients noticed nothing.
     pub fn is_clean(&self) -> bool {
-        self.total.lost == 0 && self.total.stale == 0
+        self.total.lost == 0
+            && self.total.stale == 0
+            && self.total.router.is_none_or(|counts| counts.is_clean(self.cluster))
     }
 
     /// A heading, one row for each kind of fault, and the verdict.
@@ -144,7 +153,8 @@ impl Report {
         let Report { server, nodes, seed, .. } = self;
         let mode = if self.mode == Mode::Sync { "sync" } else { "async" };
         let shape = if self.cluster { "in 3 shards" } else { "and 3 sentinels" };
-        let Counts { acknowledged, lost, refused, unknown, reads, stale } = self.total;
+        let Counts { acknowledged, lost, refused, unknown, reads, stale, router } = self.total;
+        let routed = router.map(|counts| format!("Behind the router: {}.\n", counts.summary()));
         let verdict = match (self.is_clean(), &self.error) {
             (false, _) => "FAILED",
             (true, Some(_)) => "INCOMPLETE",
@@ -152,9 +162,10 @@ impl Report {
         };
         format!(
             "{server}, {mode} replication, {nodes} data nodes {shape}, seed {seed}\n\n{}\n\n\
-             Not acknowledged: {refused} writes refused, {unknown} unanswered.\n\
+             Not acknowledged: {refused} writes refused, {unknown} unanswered.\n{}\
              {verdict}: {lost} of {acknowledged} acknowledged writes lost, {stale} of {reads} reads stale.\n",
-            table.trim_fmt()
+            table.trim_fmt(),
+            routed.unwrap_or_default()
         )
     }
 }

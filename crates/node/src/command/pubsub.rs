@@ -1,9 +1,12 @@
 //! SUBSCRIBE and its kin, PUBLISH and SPUBLISH, PUBSUB.
 
-use crate::pubsub::Topic;
+use crate::pubsub::{Audience, Event, Topic};
+use crate::replay;
 use crate::{After, Node, NodeCtx, NodeFn, ReplyMode, Session};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, at, each};
+use replication::Targets;
 use resp::{Args, Reply};
+use std::sync::atomic::Ordering::Relaxed;
 
 type Result = std::result::Result<After, CommandError>;
 
@@ -66,9 +69,10 @@ pub const SSUBSCRIBE: Command<NodeFn> = Command::new(
 );
 
 fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result {
+    replay::tell_position(cx.node, cx.worker, cx.session);
     for name in args.iter().skip(1) {
         if name == HELLO_CHANNEL {
-            cx.session.info.sentinel.store(true, std::sync::atomic::Ordering::Relaxed);
+            cx.session.info.sentinel.store(true, Relaxed);
         }
         if cx.session.add_topic(topic, name) {
             cx.node.pubsub.subscribe(topic, name, &cx.session.info);
@@ -185,7 +189,7 @@ pub fn leave_shard(session: &mut Session, channel: &[u8]) -> Option<Vec<u8>> {
 
 /// What was published before a subscription ended goes out before the answer that says so: a
 /// client that has left subscriber mode would take it for the reply to its next command.
-pub(super) fn take_pushes(node: &Node, session: &mut Session) {
+pub(crate) fn take_pushes(node: &Node, session: &mut Session) {
     if let Some(mailbox) = node.mailboxes.get(session.info.worker()) {
         let pushed = mailbox.take_pushes(session.id());
         session.pushes.extend_from_slice(&pushed);
@@ -261,11 +265,19 @@ pub const SPUBLISH: Command<NodeFn> = Command::new(
 fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
-    if cx.in_exec {
-        cx.node.before_push(cx.worker);
+    let (node, from_master) = (cx.node, cx.session.info.master.load(Relaxed));
+    if cx.in_exec || cx.session.numbering.is_some() {
+        node.before_push(cx.worker);
     }
-    let receivers =
-        cx.node.pubsub.publish(cx.node, shard, channel, message, own, &mut cx.session.after);
+    cx.worker.has_published = true;
+    let is_logged = from_master
+        || (node.records(false) && !node.is_replica() && cx.worker.targets != Targets::NONE);
+    let audience = match is_logged && replay::is_numbered_message(node, channel) {
+        true => Audience::Unnumbered,
+        false => Audience::All,
+    };
+    let event = Event { shard, channel, message };
+    let receivers = node.pubsub.publish_to(node, audience, &event, own, &mut cx.session.after);
     cx.reply.count(receivers);
     if receivers > 0 {
         // Or a slow disk would let messages pile up until their listeners are dropped.

@@ -1,5 +1,6 @@
 //! REPLICAOF, REPLCONF, PSYNC, SYNC, ROLE, WAIT, WAITAOF, FAILOVER.
 
+use crate::replay;
 use crate::role::Cause;
 use crate::{After, AofState, NodeCtx, NodeFn};
 use commands::args::timeout_ms;
@@ -127,6 +128,8 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             args: *args,
         };
         let after = feed(cx, input);
+        cx.session.lacks_table |=
+            args.is(1, "capa") && args.iter().any(|word| word == replay::TABLE_CAPA.as_bytes());
         if args.is(1, "backup-follower") {
             info.follower.store(args.is(2, "1"), Ordering::Relaxed);
         }
@@ -232,7 +235,11 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         args: *args,
         pending_output,
     };
-    feed(cx, input)
+    let after = feed(cx, input);
+    if cx.session.lacks_table && cx.reply.bytes().starts_with(b"+CONTINUE") {
+        cx.node.replay.send_table(cx.node);
+    }
+    after
 }
 
 fn feed(cx: &mut NodeCtx<'_, '_>, input: MasterInput<'_>) -> Result {

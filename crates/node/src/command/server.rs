@@ -394,6 +394,7 @@ impl Node {
         {
             self.forget_wait(&blocked);
         }
+        self.replay.note_closed(&session.info);
         self.clients.remove(session.id());
         self.forget_client_memory(&session.info);
         self.note_link_lost(&session.info);

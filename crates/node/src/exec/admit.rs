@@ -56,6 +56,9 @@ impl Node {
         if let Some(error) = self.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
         }
+        if let Some(error) = session.numbering.as_ref().and_then(|it| it.refusal(flags)) {
+            return Admission::Refuse(error);
+        }
         if let Some(error) = self.send_to_master(&session.info, flags) {
             // Whether this node stays a replica is told in a moment.
             let held = self.role.is_handing_over();

@@ -3,7 +3,7 @@
 use super::Cost;
 use crate::registry::CommandEntry;
 use crate::{Mode, Node, Worker};
-use commands::{Flags, keys_of};
+use commands::{Flags, Group, keys_of};
 use keyspace::{Held, KeyOptions, Keys, Obstacle, Place, StripeMask};
 use resp::Args;
 use smallvec::SmallVec;
@@ -63,7 +63,19 @@ impl Node {
         self.find_stripes(command, args, |_| {})
     }
 
-    /// The same, and reports the place of each key that was looked at.
+    /// PUBLISH has no key, but a record for routers must not race with a change of role.
+    pub(super) fn mask_of_message(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
+        let needs_stripe = command.spec.group == Group::Pubsub
+            && self.replay.is_in_use()
+            && crate::replay::may_write(command, args);
+        if needs_stripe {
+            StripeMask::of(self.keyspace.stripe_of(args.at(1)))
+        } else {
+            StripeMask::default()
+        }
+    }
+
+    /// As [`Node::mask_of`], and reports the place of each key that was looked at.
     #[inline]
     fn find_stripes(
         &self,
@@ -122,6 +134,7 @@ impl Node {
                 places.push(place)
             }
         });
+        mask.0 |= self.mask_of_message(command, args).0;
         if command.spec.flags.contains(Flags::WALKS) && command.cost != Cost::Report {
             // A walk sleeps on a taken stripe, so it starts only after each one has been free.
             for stripe in self.keyspace.taken() {

@@ -69,12 +69,14 @@ impl Node {
     /// Counts and logs a connection that ends because of `client-query-buffer-limit`.
     pub fn note_over_query_limit(&self, client: &ClientInfo) {
         self.stats.count_over_query_limit();
+        client.router.dismiss();
         let line = format!("Closing client that reached max query buffer length: id={}", client.id);
         self.host.log(3, &line);
     }
 
     /// Counts and logs a connection that ends because of `client-output-buffer-limit`.
     pub fn note_over_output_limit(&self, client: &ClientInfo) {
+        client.router.dismiss();
         self.stats.over_output_limit.fetch_add(1, Relaxed);
         let (id, addr) = (client.id, &client.addr);
         let line =

@@ -2,6 +2,7 @@
 
 use crate::block::{Blocked, Served, WaitFor};
 use crate::registry::{CommandRef, Run};
+use crate::replay;
 use crate::stats::bump;
 use crate::tracking::Own;
 use crate::{Node, Worker};
@@ -25,12 +26,20 @@ impl Node {
         let Run::Data(run) = command.run else { return Served::Not };
         let args = args.as_args();
         let refusal = self.refuse_served(worker, blocked, command, &args);
-        if let Some(error) = refusal.or_else(|| self.redirect_served(worker, keys, blocked)) {
-            bump(&worker.stats.commands[command.index].rejected, 1);
-            self.stats.count_error(error.text());
-            reply.error_bytes(error.bytes());
-            return Served::Refused;
-        }
+        let slip = blocked.slip.filter(|_| replay::may_write(command, &args));
+        let permit = match refusal.or_else(|| self.redirect_served(worker, keys, blocked)) {
+            Some(error) => Err(error),
+            None => slip.map(|slip| self.replay.permit_slip(worker, slip)).transpose(),
+        };
+        let permit = match permit {
+            Ok(permit) => permit,
+            Err(error) => {
+                bump(&worker.stats.commands[command.index].rejected, 1);
+                self.stats.count_error(error.text());
+                reply.error_bytes(error.bytes());
+                return Served::Refused;
+            }
+        };
         let env = &mut worker.env;
         env.now = worker.now.unix();
         env.from_master = false;
@@ -47,6 +56,9 @@ impl Node {
         match result {
             Ok(Effect::Block(block)) => {
                 self.settle(worker, own, keys, &args, &Effect::of(block.done), false, false);
+                if let Some(permit) = permit {
+                    self.replay.conclude(self, worker, None, permit, None);
+                }
                 return Served::Not;
             }
             Ok(effect) => self.settle(worker, own, keys, &args, &effect, false, false),
@@ -56,6 +68,9 @@ impl Node {
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());
             }
+        }
+        if let Some(permit) = permit {
+            self.replay.conclude(self, worker, None, permit, Some(reply.bytes()));
         }
         if *is_tracked {
             self.remember_reads(blocked.client, keys, command, &args);

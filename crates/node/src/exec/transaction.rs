@@ -2,6 +2,7 @@
 
 use super::{Again, Next, Outcome, Unavailable, cost};
 use crate::registry::CommandRef;
+use crate::replay;
 use crate::session::Multi;
 use crate::stats::bump;
 use crate::{Mode, Node, Session, Stray, Worker};
@@ -88,6 +89,16 @@ impl Node {
             reply.null_array();
             return Next::Continue;
         }
+        let writes =
+            |(command, args): &(CommandRef, OwnedArgs)| replay::may_write(command, &args.as_args());
+        let permit = match self.replay.permit(worker, session, || multi.queue.iter().any(writes)) {
+            Ok(permit) => permit,
+            Err(error) => {
+                drop(keys);
+                return self.refuse(session, Some(exec), &error, reply);
+            }
+        };
+        let start = reply.mark();
         reply.array(multi.queue.len());
         let gate_before = worker.needs.write;
         let (mut next, mut is_replica) = (Next::Continue, self.is_replica());
@@ -126,6 +137,11 @@ impl Node {
                 }
             }
             self.account(worker, session, command, &args, start_us, failed);
+        }
+        if let Some(permit) = permit {
+            let (numbering, reply) =
+                (session.numbering.as_deref_mut(), replay::whole(reply, start));
+            self.replay.conclude(self, worker, numbering, permit, Some(reply));
         }
         self.append_effects(worker, session, None, from_master);
         if !worker.ready.is_empty() {
@@ -189,7 +205,8 @@ impl Node {
             if flags.intersects(Flags::WALKS | Flags::ALL_STRIPES) {
                 return self.keyspace.all();
             }
-            mask.0 |= self.mask_of(command, &args.as_args()).0;
+            let args = args.as_args();
+            mask.0 |= self.mask_of(command, &args).0 | self.mask_of_message(command, &args).0;
         }
         mask
     }

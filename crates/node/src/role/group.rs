@@ -48,6 +48,8 @@ impl Node {
 
     /// Whom this replica expects on a new connection to its master. Called without locks.
     pub fn expected_master(&self) -> ExpectedMaster {
+        let capa = self.replay.lacks_table().then_some(crate::replay::TABLE_CAPA);
+        self.repl.link().set_extra_capa(capa);
         let now = self.host.now().mono();
         if self.cluster.is_on() {
             let may_replace = !self.settings().config.cluster_replica_no_failover

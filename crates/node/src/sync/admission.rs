@@ -81,13 +81,20 @@ impl Node {
             (_, Access::Redirect) => Some(Admission::Refuse(CommandError::new(
                 "READONLY Another node is the master now. Ask a sentinel for it.",
             ))),
-            (_, Access::Refuse | Access::ServeReads) => {
-                let trouble = lock(&self.sync.published).trouble.clone().unwrap_or_default();
-                let text =
-                    format!("NOREPLICAS {}: {} {}", trouble.reason, trouble.detail, trouble.remedy);
-                Some(Admission::Refuse(CommandError::owned(text)))
-            }
+            (_, Access::Refuse | Access::ServeReads) => Some(Admission::Refuse(self.no_replicas())),
         }
+    }
+
+    fn no_replicas(&self) -> CommandError {
+        let trouble = lock(&self.sync.published).trouble.clone().unwrap_or_default();
+        let text = format!("NOREPLICAS {}: {} {}", trouble.reason, trouble.detail, trouble.remedy);
+        CommandError::owned(text)
+    }
+
+    /// The refusal for a router's own command, unless this master serves reads, or writes if `writes`.
+    pub(crate) fn refuse_unless_serving(&self, writes: bool) -> Option<CommandError> {
+        let serves_reads = self.sync.access() == Access::ServeReads;
+        (!self.sync_allows_writes() && (writes || !serves_reads)).then(|| self.no_replicas())
     }
 
     /// A master in sync mode shows a key as expired only by logging its removal, or a successor with a slower clock would

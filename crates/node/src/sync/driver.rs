@@ -345,6 +345,10 @@ impl SyncDriver {
         {
             return Some(BUSY_MS);
         }
+        if self.agent.record().is_some_and(|record| record.loss_epoch == record.ballot.epoch) {
+            // A request without a record here may have run in the history that was lost.
+            node.replay.forget(node);
+        }
         if !node.log.backlog_active() {
             drop(node.keep_log());
         }

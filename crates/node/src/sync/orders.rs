@@ -41,6 +41,7 @@ impl Node {
     fn close_clients_of_master(&self, except: u64) {
         for client in self.clients.all() {
             if client.id != except && client.kind() == ClientKind::Normal && !client.is_sentinel() {
+                client.router.interrupt();
                 client.killed.store(true, Relaxed);
                 self.tell_worker(
                     client.worker(),
@@ -60,6 +61,7 @@ impl Node {
                     || !client.track().is_empty()
                     || client.monitor.load(Relaxed);
                 if listens && !client.is_sentinel() {
+                    client.router.interrupt();
                     self.kill_client(&client);
                 }
             }

@@ -437,6 +437,20 @@ impl Simulation {
         self.fail(connection, libc::ETIMEDOUT);
     }
 
+    /// Only the client gets `ETIMEDOUT`. Returns what it has sent and the server has not received.
+    pub fn abandon(&mut self, connection: Connection) -> Vec<u8> {
+        self.kernel().abandon(connection.socket)
+    }
+
+    /// Hands the result of [`Self::abandon`] to the server, as a proxy would that had kept it.
+    pub fn deliver_late(&mut self, connection: Connection, bytes: &[u8]) {
+        let (mut kernel, id) = (self.kernel(), connection.socket ^ 1);
+        if kernel.socket(id).open && kernel.socket(id).errno.is_none() {
+            kernel.socket(id).received.extend(bytes);
+            kernel.notify(id);
+        }
+    }
+
     fn fail(&mut self, connection: Connection, errno: i32) {
         self.kernel().fail(connection.socket, errno);
         self.kernel().fail(connection.socket ^ 1, errno);

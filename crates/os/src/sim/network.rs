@@ -219,6 +219,14 @@ impl Kernel {
         self.notify(id);
     }
 
+    /// Fails this side alone, and returns the bytes that it had on their way.
+    pub fn abandon(&mut self, id: SocketId) -> Vec<u8> {
+        let packets = std::mem::take(&mut self.socket(id).in_flight).into_iter();
+        self.fail(id, libc::ETIMEDOUT);
+        let data = |(_, packet)| if let Packet::Data(bytes) = packet { bytes } else { Vec::new() };
+        packets.flat_map(data).collect()
+    }
+
     /// Reports a socket's readiness to its poller and its blocked threads.
     pub fn notify(&mut self, id: SocketId) {
         let buffer_bytes = self.options.socket_buffer_bytes;

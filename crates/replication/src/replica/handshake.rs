@@ -76,6 +76,11 @@ impl ReplicaLink {
         self.introduction.clone()
     }
 
+    /// Adds a capability of the node's own to the next handshakes.
+    pub fn set_extra_capa(&mut self, capa: Option<&'static str>) {
+        self.extra_capa = capa;
+    }
+
     /// Checks the reply to the capabilities. Other makes of server say nothing, and are accepted.
     fn admits_master(&mut self, line: &[u8]) -> bool {
         let text = line.strip_prefix(b"+OK ").and_then(|text| str::from_utf8(text).ok());
@@ -300,6 +305,9 @@ impl ReplicaLink {
         }
         if self.binding.is_some() {
             words.splice(9..9, [b"capa".as_slice(), super::MEMBER_CAPA.as_bytes()]);
+        }
+        if let Some(capa) = self.extra_capa {
+            words.splice(9..9, [b"capa".as_slice(), capa.as_bytes()]);
         }
         self.send_command(&words);
         expected.push_back(Expected::Capa);

@@ -176,6 +176,8 @@ pub struct ReplicaLink {
     short_links: u32,
     ack_wanted: bool,
     named: Named,
+    /// See [`ReplicaLink::set_extra_capa`].
+    extra_capa: Option<&'static str>,
     /// A master has answered since the start.
     was_answered: bool,
     /// See [`LinkStatus::empty_refused`].
@@ -219,6 +221,7 @@ impl ReplicaLink {
         ReplicaLink {
             incarnation: prng.next_u64(),
             binding: None,
+            extra_capa: None,
             member_acked: None,
             options,
             log,

@@ -104,6 +104,8 @@ impl EventLoop {
                 failover_at: None,
                 outages: Default::default(),
                 stats: Arc::default(),
+                pool: Default::default(),
+                scripts: Default::default(),
             },
             shared: Shared {
                 poll,

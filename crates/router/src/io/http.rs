@@ -128,6 +128,23 @@ impl Source for Endpoint {
                 "Disconnects because a write may have run",
                 &stats.unknown_outcomes,
             ),
+            ("resumes", "Sessions resumed after a lost link", &stats.resumes),
+            (
+                "recovered_replies",
+                "Requests answered from a resumed session",
+                &stats.recovered_replies,
+            ),
+            (
+                "unprotected_writes",
+                "Writes sent although their node refused a session",
+                &stats.unprotected_writes,
+            ),
+            ("subscriber_resumes", "Subscribers resumed without a gap", &stats.subscriber_resumes),
+            (
+                "subscriber_gaps",
+                "Times that a subscriber may have missed a message",
+                &stats.subscriber_gaps,
+            ),
             ("limit_closes", "Clients refused or disconnected by a limit", &stats.limit_closes),
             ("tunnels", "Connections that became tied to one master", &stats.tunnels),
             ("master_changes", "Masters that were replaced or removed", &stats.master_changes),

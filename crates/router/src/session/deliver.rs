@@ -110,6 +110,9 @@ impl Session {
         let needed_login = self.needs_login();
         self.state.apply(kind, args);
         self.needs_restore |= kind == Kind::Tracking;
+        if matches!(kind, Kind::Auth | Kind::Hello | Kind::Reset) {
+            self.follow_user(cx);
+        }
         for link in &mut self.links {
             match kind {
                 _ if !cx.settings.is_cluster || Some(link.node) == self.home => {}

@@ -2,7 +2,9 @@
 
 mod cluster;
 
+use super::lease::{self, Pool};
 use super::queue::{Completion, Finish, Traits};
+use super::setup::Setup;
 use super::state::ReplyMode;
 use super::{Context, Session};
 use crate::cluster::{Merge, Part, Plan};
@@ -94,6 +96,14 @@ impl Session {
         if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
             return false;
         }
+        if matches!(command.kind, Kind::Script | Kind::Global)
+            && !self.note_scripts(cx, command, &args)
+        {
+            return false;
+        }
+        if may_block {
+            self.blocking.begin(cx.now);
+        }
         cx.stats.requests.increment();
         if self.state.reply_mode == ReplyMode::Skip {
             self.state.reply_mode = ReplyMode::On;
@@ -101,6 +111,8 @@ impl Session {
         if let Some(transaction) = &mut self.state.transaction {
             transaction.has_write |= command.is_write();
             transaction.publishes |= publishes(command);
+            transaction.runs_script |= command.kind == Kind::Script;
+            transaction.is_unlogged |= command.is_unlogged();
         }
         if let Err(error) = self.dispatch(cx, call) {
             if let Some(transaction) = &mut self.state.transaction {
@@ -119,13 +131,19 @@ impl Session {
         let traits = Traits { kind: command.kind, is_silent, ..Traits::LOCAL };
         match &self.state.transaction {
             Some(_) if command.kind.is_queued() => Traits { kind: Kind::Plain, ..traits },
-            Some(open) if command.kind == Kind::Exec => {
-                Traits { is_write: open.has_write, publishes: open.publishes, ..traits }
-            }
+            Some(open) if command.kind == Kind::Exec => Traits {
+                is_write: open.has_write,
+                publishes: open.publishes,
+                runs_script: open.runs_script,
+                is_unlogged: open.is_unlogged,
+                ..traits
+            },
             _ => Traits {
                 is_write: command.is_write(),
                 may_block: command.may_block(args),
                 publishes: publishes(command),
+                runs_script: command.kind == Kind::Script,
+                is_unlogged: command.is_unlogged(),
                 ..traits
             },
         }
@@ -243,6 +261,12 @@ impl Session {
                 self.await_link();
                 return false;
             };
+            if std::mem::take(&mut link.is_subscriber) || link.lease.is_some() {
+                link.end_lease().into_iter().for_each(|lease| Pool::put(cx, lease));
+                link.send_setup(Setup::Ignore, &lease::command("PLAIN", &[]));
+                self.await_link();
+                return false;
+            }
             self.output.extend(&std::mem::take(&mut link.input));
             self.is_tunnel = true;
             cx.stats.tunnels.increment();
@@ -255,7 +279,7 @@ impl Session {
         if self.is_guarded && command.is_protected(args) {
             self.disconnect(LOCAL_ONLY);
         }
-        self.links[0].output.extend(&frame::command(args.iter()));
+        self.links[0].write(&frame::command(args.iter()));
         true
     }
 }

@@ -1,5 +1,7 @@
 //! A session's connections to nodes: which one a request takes, and when one is given up.
 
+use super::lease::{Lease, Offer};
+use super::resume::Broken;
 use super::setup::{Gate, Setup};
 use super::state::Writes;
 use super::{Context, HIGH_WATER, Pace, Session};
@@ -24,8 +26,17 @@ const DOWN_GRACE_MS: u64 = 100;
 /// The reply that a link expects next.
 #[derive(Clone, Copy)]
 pub(super) enum Expected {
-    Request { number: usize, frames_left: usize },
+    Request { number: usize, frames_left: usize, sent: Sent },
     Setup(Setup),
+}
+
+/// Where a request lies on its link.
+#[derive(Clone, Copy)]
+pub(super) struct Sent {
+    /// Its start among all bytes of the output.
+    pub offset: u64,
+    /// The number of its first command in the link's session; 0 without one.
+    pub number: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,22 +78,42 @@ pub struct Link {
     pub(super) written_slot: Option<u16>,
     /// A redirection may lead to a node that the topology does not list as a master yet.
     was_master: bool,
+    /// Bytes that were ever added to the output.
+    pub(super) output_end: u64,
+    /// Present if the node keeps sessions.
+    pub(super) offer: Option<Box<Offer>>,
+    pub(super) lease: Option<Box<Lease>>,
+    /// The next request starts a batch.
+    pub(super) needs_header: bool,
+    /// It has asked for messages with their positions.
+    pub(super) is_subscriber: bool,
 }
 
 impl Link {
+    #[inline]
+    pub(super) fn write(&mut self, bytes: &[u8]) {
+        self.output.extend(bytes);
+        self.output_end += bytes.len() as u64;
+    }
+
+    /// Bytes of the output that the driver has taken.
+    pub(super) fn written(&self) -> u64 {
+        self.output_end - self.output.len() as u64
+    }
+
     pub(super) fn is_ready(&self) -> bool {
         matches!(self.health, Health::Serving | Health::Suspect { .. })
             && !matches!(self.expected.back(), Some(Expected::Setup(_)))
     }
 
-    fn requests(&self) -> impl DoubleEndedIterator<Item = usize> {
+    pub(super) fn requests(&self) -> impl DoubleEndedIterator<Item = usize> {
         self.expected.iter().filter_map(|expected| match expected {
             Expected::Request { number, .. } => Some(*number),
             Expected::Setup(_) => None,
         })
     }
 
-    fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.requests().next().is_none()
     }
 
@@ -151,6 +182,11 @@ impl Session {
             is_watching: false,
             written_slot: None,
             was_master: cx.topology.is_master(node),
+            output_end: 0,
+            offer: None,
+            lease: None,
+            needs_header: true,
+            is_subscriber: false,
         });
         self.start_setup(cx, self.links.len() - 1);
         self.links.len() - 1
@@ -186,6 +222,7 @@ impl Session {
                 || link.requests().next() == Some(first)
         };
         link.health != Health::Serving
+            || !self.orphans.is_empty()
             || (self.output.len() < HIGH_WATER
                 && (self.queue.reply_bytes() < HIGH_WATER || is_awaited()))
     }
@@ -214,6 +251,9 @@ impl Session {
             if cx.settings.is_cluster {
                 // The new owner of a slot does not know who has cached its keys.
                 self.invalidate_cache();
+                if cx.failover_at == Some(cx.now) {
+                    self.note_lost_publisher(cx);
+                }
             }
         }
     }
@@ -225,7 +265,13 @@ impl Session {
         let is_in_use = !cx.settings.is_cluster
             || !link.is_idle()
             || !self.state.subscriptions.on(Some(link.node)).is_empty();
-        let closed_by = (link.health == Health::Serving && is_in_use).then_some(link.node);
+        let mut closed_by = (link.health == Health::Serving && is_in_use).then_some(link.node);
+        if let Some(offer) = &link.offer
+            && let Some(node) = closed_by.take()
+        {
+            let connection = offer.connection.clone();
+            self.broken = Some(Box::new(Broken { node, connection, was_tried: false }));
+        }
         self.drop_link(cx, at);
         self.closed_by = closed_by.or(self.closed_by);
     }
@@ -242,22 +288,8 @@ impl Session {
     }
 
     pub(super) fn drop_link(&mut self, cx: &Context, at: usize) {
-        let link = self.links.remove(at);
-        let mut unwritten = link.output.len();
-        for expected in link.expected.iter().rev() {
-            let Expected::Request { number, .. } = *expected else {
-                // Its length is not recorded, so everything before it counts as sent.
-                unwritten = 0;
-                continue;
-            };
-            let len = self.queue.bytes(number).len();
-            self.interrupt(
-                cx,
-                number,
-                if unwritten >= len { Status::Refused } else { Status::Lost },
-            );
-            unwritten = unwritten.saturating_sub(len);
-        }
+        let mut link = self.links.remove(at);
+        self.interrupt_requests(cx, &mut link);
         for number in self.queue.numbers() {
             self.queue[number].redirect.take_if(|redirect| redirect.node == link.node);
         }
@@ -271,13 +303,16 @@ impl Session {
         if link.is_streaming {
             self.disconnect("the node's connection was lost in the middle of a reply");
         }
-        self.forget_state_on(&link);
+        self.forget_state_on(cx, &link);
     }
 
-    fn forget_state_on(&mut self, link: &Link) {
+    fn forget_state_on(&mut self, cx: &Context, link: &Link) {
+        let lost = self.state.subscriptions.on(Some(link.node));
+        self.interrupt_subscriptions(cx, if link.has_served { &lost } else { &[] });
         let state = &mut self.state;
         self.needs_restore = true;
-        for (topic, name) in state.subscriptions.on(Some(link.node)) {
+        self.has_lost_link |= link.has_served;
+        for (topic, name) in lost {
             state.subscriptions.insert(topic, &name, None);
         }
         if let Some(watch) = &mut state.watch {
@@ -301,7 +336,7 @@ impl Session {
         self.invalidate_cache();
     }
 
-    fn invalidate_cache(&mut self) {
+    pub(super) fn invalidate_cache(&mut self) {
         if self.state.tracking.is_some()
             && self.state.protocol == Protocol::Resp3
             && !self.is_closed

@@ -13,22 +13,29 @@
 //!    until it is delivered. So a new link that restores `State` is ready for the first request in the queue.
 //! 3. After a refusal, a lost link or a new master, nothing is sent until nothing is in flight. Then [`crate::replay`] decides, and
 //!    the queue proceeds one request at a time.
+//! 4. The numbered requests of a lost link stay in flight until [`resume`] knows what became of them.
 //!
 //! The driver passes in what it has read, calls [`Session::step`], opens and closes sockets to match [`Session::links`], and writes
 //! the outputs.
 
+mod blocking;
 mod deliver;
 mod intake;
+mod lease;
 mod link;
 mod outage;
 mod queue;
 mod replies;
+mod resume;
+mod scripts;
 mod send;
 mod setup;
 mod state;
+mod subscriber;
 #[cfg(test)]
 mod tests;
 
+pub use lease::Replay;
 pub use link::Link;
 
 use crate::buffer::Buffer;
@@ -37,6 +44,7 @@ use crate::frame;
 use crate::stats::Stats;
 use queue::Queue;
 use state::State;
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use stdx::MonoMs;
@@ -46,6 +54,8 @@ use topology::Topology;
 const HIGH_WATER: usize = 256 << 10;
 /// The most input that a client may accumulate before it has logged in.
 const ANONYMOUS_BYTES_MAX: usize = 1 << 20;
+/// A client that leaves after its request has been held for this long has given up on it.
+const GIVEN_UP_MS: u64 = 1000;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -55,6 +65,8 @@ pub struct Settings {
     pub hold_timeout_ms: u64,
     pub held_bytes_max: usize,
     pub reply_bytes_max: usize,
+    pub replay: Replay,
+    pub closes_on_gap: bool,
 }
 
 /// What all sessions share.
@@ -66,6 +78,8 @@ pub struct Context {
     pub failover_at: Option<MonoMs>,
     pub outages: outage::Outages,
     pub stats: Arc<Stats>,
+    pub pool: RefCell<lease::Pool>,
+    pub scripts: RefCell<scripts::Scripts>,
 }
 
 /// How requests in the queue are sent.
@@ -118,6 +132,16 @@ pub struct Session {
     held_since: Option<MonoMs>,
     sent_at: MonoMs,
     wake_at: Option<MonoMs>,
+
+    orphans: Vec<resume::Orphan>,
+    broken: Option<Box<resume::Broken>>,
+    /// Until then a write waits for the reads before it, whose replies have been too large for the node to keep.
+    holds_writes_until: MonoMs,
+    /// Present while its subscriptions can be resumed.
+    place: Option<subscriber::Place>,
+    blocking: blocking::Blocking,
+    scripts: scripts::Scripts,
+    has_lost_link: bool,
 }
 
 impl Session {
@@ -128,8 +152,12 @@ impl Session {
     /// Does all that is possible now. Returns when to call it again if nothing else happens.
     pub fn step(&mut self, cx: &Context) -> Option<MonoMs> {
         self.wake_at = None;
+        self.is_closed |= self.input_ended_at.is_some()
+            && self.held_since.is_some_and(|since| cx.now.since(since) >= GIVEN_UP_MS)
+            && self.queue.next_unsent().is_some();
         while !self.is_closed {
             self.drop_due_links(cx);
+            self.resume(cx);
             self.recover(cx);
             self.deliver(cx);
             self.take_requests(cx);
@@ -142,6 +170,7 @@ impl Session {
         if self.queue.is_empty() {
             self.held_since = None;
         }
+        self.links.iter_mut().for_each(Link::acknowledge);
         self.check_limits(cx);
         if let Some(ended_at) = self.input_ended_at {
             let is_done = self.queue.is_empty() && (self.is_starved || self.input.is_empty());
@@ -151,6 +180,7 @@ impl Session {
             self.is_closed |= is_done || is_held || is_late || self.queue.may_block();
         }
         if self.is_closed {
+            self.return_leases(cx);
             let (output, warning) = (std::mem::take(&mut self.output), self.warning.take());
             *self = Session { output, warning, is_closed: true, ..Session::default() };
         }

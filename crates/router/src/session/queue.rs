@@ -20,6 +20,9 @@ pub struct Traits {
     pub is_write: bool,
     pub may_block: bool,
     pub publishes: bool,
+    pub runs_script: bool,
+    /// See [`Command::is_unlogged`].
+    pub is_unlogged: bool,
     /// CLIENT REPLY suppresses its reply.
     pub is_silent: bool,
 }
@@ -30,6 +33,8 @@ impl Traits {
         is_write: false,
         may_block: false,
         publishes: false,
+        runs_script: false,
+        is_unlogged: false,
         is_silent: false,
     };
 }
@@ -62,6 +67,8 @@ pub struct Request {
     pub replies: usize,
     pub finish: Finish,
     pub is_replay: bool,
+    /// It is a script whose link was lost once.
+    pub was_lost: bool,
     pub redirect: Option<Box<Redirect>>,
     status: Status,
     /// Its position among all bytes that were ever queued.
@@ -166,6 +173,7 @@ impl Queue {
             replies,
             finish,
             is_replay: false,
+            was_lost: false,
             redirect: None,
             status: Status::Unsent,
             bytes: start..start + bytes.len(),

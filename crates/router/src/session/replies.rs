@@ -11,11 +11,15 @@ use crate::cluster::database::{Database, map_strings};
 use crate::cluster::transaction;
 use crate::command::{Kind, Topic};
 use crate::frame::{self, Malformed};
-use crate::replay::{self, Refusal, Status};
+use crate::replay::{self, NotRun, Refusal, Status};
 use std::net::SocketAddr;
 
 /// A longer reply is passed on while it arrives. Its request can then no longer be replayed.
 const STREAM_BYTES: usize = 64 << 10;
+/// The same for the reply to a numbered write, which its node stores up to about this size.
+const STORED_BYTES: usize = 16 << 20;
+/// For how long writes wait for earlier reads, once the node has found their replies too large to keep.
+const HOLD_WRITES_MS: u64 = 10_000;
 
 impl Session {
     /// Handles what the driver has added to a link's input.
@@ -43,7 +47,11 @@ impl Session {
             let (count, is_whole) = link.framer.scan(&input[link.scanned..])?;
             link.scanned += count;
             let (len, is_streaming) = (link.scanned, link.is_streaming);
-            if is_streaming || ((is_whole || len >= STREAM_BYTES) && self.is_direct(at, input[0])) {
+            if let Some(lease) = &mut link.lease {
+                lease.received += count;
+            }
+            let is_long = || len >= STREAM_BYTES && !self.awaits_whole_reply(cx, at, len);
+            if is_streaming || ((is_whole || is_long()) && self.is_direct(at, input[0])) {
                 self.output.extend(&input[..len]);
                 self.links[at].is_streaming = !is_whole;
                 if is_whole {
@@ -62,6 +70,14 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Whether the next reply could be recovered from another node, if its start stays here.
+    fn awaits_whole_reply(&self, cx: &Context, at: usize, len: usize) -> bool {
+        let link = &self.links[at];
+        link.lease.is_some()
+            && link.requests().next().is_some_and(|number| self.queue[number].traits.is_write)
+            && len < STORED_BYTES.min(cx.settings.reply_bytes_max / 2)
     }
 
     /// Whether a frame that starts with `mark` is the client's next reply, and needs no closer look.
@@ -86,14 +102,14 @@ impl Session {
             None if frame::is_error(frame) => link.health = Health::Broken,
             None => self.push(frame),
             Some(Expected::Setup(setup)) => self.on_setup_reply(cx, at, setup, frame),
-            Some(Expected::Request { number, frames_left }) => {
+            Some(Expected::Request { number, frames_left, sent }) => {
                 self.queue.extend_reply(number, frame);
                 let is_rejected =
                     frame::is_error(frame) && self.queue[number].traits.kind != Kind::Exec;
                 if frames_left > 1 && !is_rejected {
-                    link.expected
-                        .push_front(Expected::Request { number, frames_left: frames_left - 1 });
-                } else if !self.was_refused(cx, at, number) {
+                    let frames_left = frames_left - 1;
+                    link.expected.push_front(Expected::Request { number, frames_left, sent });
+                } else if !self.was_refused(cx, at, number, sent.number != 0) {
                     self.note_node_state(at, number);
                     self.answered(cx, at, number);
                 }
@@ -122,6 +138,7 @@ impl Session {
 
     fn on_push(&mut self, cx: &Context, word: &[u8], frame: &[u8]) {
         match word {
+            b"position" => self.on_position(frame),
             b"invalidate" if cx.settings.is_cluster => {
                 let mut visible = Vec::new();
                 map_strings(frame, &mut visible, |name| Some(Database::split(name).1));
@@ -134,6 +151,7 @@ impl Session {
                 if self.state.subscriptions.of(Topic::Shard).contains_key(name) {
                     self.state.subscriptions.insert(Topic::Shard, name, None);
                     (self.needs_restore, self.wants_refresh) = (true, true);
+                    self.note_gap(cx);
                 }
             }
             _ => self.push(frame),
@@ -150,7 +168,7 @@ impl Session {
     }
 
     /// If the request's reply is a refusal, prepares its replay.
-    fn was_refused(&mut self, cx: &Context, at: usize, number: usize) -> bool {
+    fn was_refused(&mut self, cx: &Context, at: usize, number: usize, is_numbered: bool) -> bool {
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         let kind = request.traits.kind;
         let outcome = if kind == Kind::Exec {
@@ -158,6 +176,15 @@ impl Session {
         } else {
             Some(request.reply())
         };
+        if let Some(why) = outcome.filter(|_| is_numbered).and_then(replay::not_run) {
+            match why {
+                NotRun::AfterRefusal => {}
+                NotRun::AfterLargeReply => self.holds_writes_until = cx.now + HOLD_WRITES_MS,
+                NotRun::NoSession => link.abandon_lease(),
+            }
+            self.interrupt(cx, number, Status::Refused);
+            return true;
+        }
         let (status, redirect) = match outcome.and_then(|reply| replay::refusal(kind, reply)) {
             None => return false,
             Some(Refusal::Redirect { is_ask, slot, host, port }) => {
@@ -237,7 +264,7 @@ impl Session {
         }
     }
 
-    fn answered(&mut self, cx: &Context, at: usize, number: usize) {
+    pub(super) fn answered(&mut self, cx: &Context, at: usize, number: usize) {
         let request = &self.queue[number];
         if !request.traits.kind.changes_state() || request.traits.is_write {
             cx.outages.end(self.links[at].node, request.traits.is_write);

@@ -1,7 +1,7 @@
 //! Sends queued requests, holds them while there is no master, and replays them after a failure.
 
-use super::link::Expected;
-use super::queue::Finish;
+use super::link::{Expected, Sent};
+use super::queue::{Finish, Request};
 use super::setup::Setup;
 use super::state::Writes;
 use super::{Context, Pace, Session};
@@ -13,7 +13,7 @@ use stdx::MonoMs;
 const BACKOFF_MS_MAX: u64 = 200;
 /// Failures that are further apart than this are separate incidents.
 const INCIDENT_MS: u64 = 1000;
-/// Publishing waits this long after a failover, so that the subscribers of all routers reach the new master first.
+/// Where subscribers cannot resume, publishing waits this long after a failover, so that they reach the new master first.
 pub const RESUBSCRIBE_MS: u64 = 250;
 
 /// The pause before the next connection attempt or replay.
@@ -42,6 +42,7 @@ impl Backoff {
 
 impl Session {
     pub(super) fn send(&mut self, cx: &Context) {
+        self.links.iter_mut().for_each(|link| link.needs_header = true);
         while self.pace != Pace::Draining
             && !self.is_closed
             && let Some(number) = self.queue.next_unsent()
@@ -75,8 +76,19 @@ impl Session {
             self.queue[number].slot.is_none()
                 && in_flight.next().is_some_and(|request| request.slot.is_some())
         };
+        let follows_large_read = || {
+            let is_read = |request: &Request| {
+                !request.traits.is_write && request.status() == Status::InFlight
+            };
+            cx.now < self.holds_writes_until
+                && self.queue[number].traits.is_write
+                && number > self.queue.numbers().start
+                && is_read(&self.queue[number - 1])
+        };
         self.queue.in_flight() > 0
-            && (self.pace == Pace::Serial || (cx.settings.is_cluster && follows_keys()))
+            && (self.pace == Pace::Serial
+                || (cx.settings.is_cluster && follows_keys())
+                || follows_large_read())
     }
 
     /// The reply to a request that its node would answer wrongly, not knowing what happened on another link.
@@ -113,31 +125,41 @@ impl Session {
 
     fn ready_link(&mut self, cx: &Context, number: usize) -> Option<usize> {
         let request = &self.queue[number];
-        let after_failover = cx.failover_at.filter(|_| request.traits.publishes);
+        let traits = request.traits;
         let after_failure = request.is_replay.then_some(self.backoff.until);
         let at = match &request.redirect {
             Some(redirect) => self.link_to(cx, redirect.node)?,
             None => self.link_for(cx, request.slot)?,
         };
+        let after_failover =
+            cx.failover_at.filter(|_| traits.publishes && !self.links[at].resumes_subscribers(cx));
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
-        (self.links[at].is_ready() && not_before.is_none_or(|time| self.is_due(cx, time)))
-            .then_some(at)
+        (self.links[at].is_ready()
+            && not_before.is_none_or(|time| self.is_due(cx, time))
+            && (!traits.is_write || self.lease_for_write(cx, at)))
+        .then_some(at)
     }
 
     fn transmit(&mut self, cx: &Context, number: usize, at: usize) {
-        let (request, link) = (&self.queue[number], &mut self.links[at]);
-        if request.replies == 0 {
+        let Request { traits, replies, .. } = self.queue[number];
+        if replies == 0 {
             return self.queue.settle(number, &[]);
         }
+        if let Kind::Subscribe(_) = traits.kind {
+            self.before_subscribing(cx, at);
+        }
+        let changed = traits.may_block.then(|| self.prepare_blocking(cx, number, at)).flatten();
+        let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
             link.send_setup(Setup::Ignore, &frame::command(["ASKING"]));
         }
-        link.output.extend(self.queue.bytes(number));
-        link.expected.push_back(Expected::Request { number, frames_left: request.replies });
+        let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
+        link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));
+        link.expected.push_back(Expected::Request { number, frames_left: replies, sent });
         if request.is_replay {
             cx.stats.replays.increment();
-            self.queue.take_reply(number);
         }
+        self.queue.take_reply(number);
         self.queue.set_status(number, Status::InFlight);
         self.sent_at = cx.now;
     }
@@ -192,8 +214,7 @@ impl Session {
         let Some(replayed) =
             replay::select(attempts, |index| cluster::keys_in(queue.bytes(first + index)))
         else {
-            cx.stats.unknown_outcomes.increment();
-            return self.disconnect("a write may have run, so its requests cannot be replayed");
+            return self.doubt(cx, "its requests cannot be replayed");
         };
         for index in &replayed {
             self.queue[first + index].is_replay = true;

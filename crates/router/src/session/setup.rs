@@ -3,6 +3,7 @@
 //! The checks use HELLO, which every user may run. An address is not an identity, so the node must also have an ID that the topology
 //! expects there. Redoubt confirms that before any login. Other servers are asked as soon as they allow it.
 
+use super::lease::Step;
 use super::link::{Expected, Health, Link};
 use super::{Context, Session};
 use crate::command::{Kind, Topic};
@@ -28,6 +29,7 @@ pub enum Setup {
     /// Must succeed.
     Restore,
     Subscribe(Topic),
+    Replay(Step),
     Ignore,
 }
 
@@ -45,7 +47,8 @@ impl Link {
         if self.gate.is_closed {
             return self.gate.waiting.push((setup, bytes.to_vec()));
         }
-        self.output.extend(bytes);
+        self.write(bytes);
+        self.needs_header = true;
         self.expected.push_back(Expected::Setup(setup));
         self.gate.is_closed = matches!(setup, Setup::Probe | Setup::Login | Setup::Identify);
     }
@@ -93,7 +96,7 @@ impl Link {
 
 impl Session {
     pub(super) fn start_setup(&mut self, cx: &Context, at: usize) {
-        let (link, state) = (&mut self.links[at], &self.state);
+        let link = &mut self.links[at];
         let ids = cx.topology.ids(link.node).collect::<Vec<_>>().join(",");
         link.gate.is_unidentified = !ids.is_empty();
         let expected = ["EXPECT", &ids].into_iter().filter(|_| !ids.is_empty());
@@ -101,6 +104,8 @@ impl Session {
             Setup::Announce,
             &frame::command(["HELLO", "2", "ROUTER"].into_iter().chain(expected)),
         );
+        self.ask_for_offer(cx, at);
+        let (link, state) = (&mut self.links[at], &self.state);
         link.send_setup(Setup::Probe, &frame::command(["HELLO", "2"]));
         if link.is_check && self.nodes_need_login == Some(false) {
             return;
@@ -114,11 +119,17 @@ impl Session {
         if state.login.is_some() || state.protocol == Protocol::Resp3 {
             link.verify(state.protocol);
         }
+        self.load_scripts(cx, at);
         if cx.settings.is_cluster {
             return;
         }
-        for (topic, name) in self.state.subscriptions.on(None) {
-            self.resubscribe(at, topic, &name);
+        let subscriptions = self.state.subscriptions.on(None);
+        if !subscriptions.is_empty() {
+            self.listen(cx, at, |session| {
+                subscriptions
+                    .iter()
+                    .for_each(|(topic, name)| session.resubscribe(at, *topic, name));
+            });
         }
         let link = &mut self.links[at];
         if let Some(command) = &self.state.caching {
@@ -148,6 +159,7 @@ impl Session {
         if let Some(node) = self.closed_by {
             self.open_link(cx, node);
         }
+        self.check_broken_link(cx);
         let mut is_complete = true;
         if self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast) {
             for node in cx.topology.live_masters() {
@@ -167,15 +179,16 @@ impl Session {
     pub(super) fn on_setup_reply(&mut self, cx: &Context, at: usize, setup: Setup, reply: &[u8]) {
         let is_check = self.links[at].is_check;
         let error = frame::error(reply).map(String::from_utf8_lossy);
+        let needs_login = self.nodes_need_login;
         let is_transient = |error: &str| {
             replay::refusal(Kind::Plain, reply).is_some()
                 || error.starts_with("BUSY ")
-                || (error.starts_with("ERR max number of clients")
-                    && self.nodes_need_login.is_some())
+                || (error.starts_with("ERR max number of clients") && needs_login.is_some())
         };
         let mut is_usable = true;
         match (setup, error.as_deref()) {
             (Setup::Ignore, _) => {}
+            (Setup::Replay(step), _) => is_usable = self.on_replay_reply(cx, at, step, reply),
             (_, Some(error)) if is_transient(error) => is_usable = false,
             (Setup::Identify, _) => {}
             (Setup::Announce, Some(error))

@@ -70,6 +70,7 @@ impl World {
         match &*words[0] {
             "HELLO" if self.masters.contains(&port) => HELLO.into(),
             "HELLO" => HELLO.replace("$6\r\nmaster", "$7\r\nreplica"),
+            "ROUTER" => "-ERR unknown command 'ROUTER'\r\n".into(),
             "MULTI" => {
                 assert_eq!(connection.queued.replace(Vec::new()), None);
                 "+OK\r\n".into()
@@ -225,17 +226,19 @@ fn no_sequence_of_commands_replies_and_faults_panics() {
     const COMMANDS: &str = "MULTI,EXEC,EXEC x,DISCARD,WATCH a,WATCH,UNWATCH,GET a,MGET a b,MSET a 1 b,DEL a b,SELECT 1,SELECT,\
         SCAN 0,SCAN 9 MATCH,FLUSHDB,DBSIZE,KEYS *,RANDOMKEY,INFO,HELLO 3,HELLO 2 AUTH,AUTH x,RESET,SUBSCRIBE a b,UNSUBSCRIBE,\
         SSUBSCRIBE a b,SUNSUBSCRIBE,BLPOP a 0,WAIT 1 0,EVAL s 9,EVAL s 1 a,XREAD STREAMS a,MONITOR,CLIENT,CLIENT REPLY SKIP,\
-        CLIENT TRACKING ON BCAST PREFIX,CLIENT CACHING YES,CLIENT SETNAME,SPUBLISH,PUBLISH a b,OBJECT,NOSUCH,ROUTER PING";
+        CLIENT TRACKING ON BCAST PREFIX,CLIENT CACHING YES,CLIENT SETNAME,SPUBLISH,PUBLISH a b,OBJECT,NOSUCH,ROUTER PING,\
+        XREAD BLOCK 9 STREAMS a $,XREAD BLOCK,SCRIPT LOAD s,SCRIPT EXISTS x,EVALSHA a0f1490a20d0211c997b44bc357e1972deab8ae3 0";
     const REPLIES: &str = "+OK,+OK,+QUEUED,:1,_,*0,*2,*1,$1\r\n0,>1\r\n$12\r\nsunsubscribe,-ERR syntax error,-LOADING x,\
-        -READONLY x,-ASK 3300 :2,-MOVED 15495 :1,-TRYAGAIN x,*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1,?";
+        -READONLY x,-ASK 3300 :2,-MOVED 15495 :1,-TRYAGAIN x,*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1,?,\
+        *1\r\n$4\r\n:1\r\n,*2\r\n:1\r\n:2,-GAP x,-NOSESSION The session is unknown or has been resumed.";
     let mut rng = Prng::new(1);
     let mut pick = |list: &'static str| {
         list.split(',').nth(rng.below(list.split(',').count() as u64) as usize).unwrap()
     };
     for _ in 0..2000 {
-        let mut script = format!("{};cPING\n;h;h;h", pick("C,S"));
+        let mut script = format!("{};cPING\n;h;h;o;h", pick("C,S"));
         for _ in 0..60 {
-            script += &match pick("c,c,c,c,0,0,1,1,h,i,h,i,w,fault") {
+            script += &match pick("c,c,c,c,0,0,1,1,h,i,h,i,o,p,w,fault") {
                 "c" => format!(";c{}\n", pick(COMMANDS)),
                 "fault" => format!(";{}", pick("x,y,t,t,f")),
                 event => format!(";{event}{}\r\n", pick(REPLIES)),
@@ -262,7 +265,9 @@ fn exchange(session: &mut Session, cx: &Context, replies: &str) -> String {
 fn with_master(id: &str, liveness: topology::Liveness) -> Context {
     let master = topology::Claim::sole_master(topology::Address::new("127.0.0.1", 1), 1, liveness);
     let topology = Topology::of(&[topology::Claim { ids: vec![id.into()], ..master }]);
-    Context { topology, ..context(&[1]) }
+    let mut cx = Context { topology, ..context(&[1]) };
+    cx.settings.replay = super::Replay::No;
+    cx
 }
 
 #[test]

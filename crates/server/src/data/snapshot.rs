@@ -430,10 +430,14 @@ fn write_rdb_from<W: Outlet>(
     let settings = node.shared_settings();
     let compress = settings.config.rdbcompression;
     let encoder = encoder::for_rdb(&settings.config);
-    let mut mark = None;
+    let (mut mark, mut sessions) = (None, None);
     let mut functions = Vec::new();
     begin_pass(node, slots.as_ref(), encoder, || {
-        mark = at_cut().or_else(|| Some(node.log().mark_snapshot(for_replicas)));
+        let mut take_mark = || at_cut().or_else(|| Some(node.log().mark_snapshot(for_replicas)));
+        (mark, sessions) = match for_replicas && slots.is_none() && !filter.exclude_data {
+            true => node.replay().copy_at(take_mark),
+            false => (take_mark(), None),
+        };
         if !filter.exclude_functions {
             functions = node.function_sources();
         }
@@ -463,6 +467,9 @@ fn write_rdb_from<W: Outlet>(
     started(mark);
     let result = (|| {
         write_aux(node, &mut stream, history, how.aof_base)?;
+        if let Some(sessions) = &sessions {
+            stream.aux(node::replay::AUX, sessions)?;
+        }
         for source in &functions {
             stream.function(source)?;
         }

@@ -428,6 +428,9 @@ impl EventLoop {
     fn close(&mut self, at: usize) {
         let Some(mut conn) = self.conns.try_remove(at) else { return };
         conn.stream.send_close_notify();
+        if conn.closing {
+            conn.session.info.router.dismiss();
+        }
         let id = conn.session.id();
         // Closing the socket ends its registration.
         self.by_client.remove(&id);

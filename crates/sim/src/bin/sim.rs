@@ -3,7 +3,7 @@
 
 use clap::{Parser, ValueEnum};
 use sim::group::figures::{Times, plain_failover};
-use sim::{Report, World, cluster, group, median, storage, sync, traffic};
+use sim::{Report, World, cluster, group, median, replay, storage, sync, traffic};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -28,6 +28,12 @@ struct Arguments {
     /// Run the seeds of --sync in async mode, where many must fail.
     #[arg(long = "async", requires = "sync")]
     is_async: bool,
+    /// Run the faults of --sync behind a router and check that every request is applied once.
+    #[arg(long, group = "setup", value_name = "TOPOLOGY")]
+    replay: Option<sync::Topology>,
+    /// Run the seeds of --replay without this safeguard, where many must fail.
+    #[arg(long, requires = "replay", value_parser = ["fence", "record"])]
+    without: Option<String>,
     /// Print all traffic of an idle cluster of whole nodes, in both replication modes.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u8).range(6..))]
     sync_traffic: Option<u8>,
@@ -75,6 +81,17 @@ fn main() -> ExitCode {
                 if is_async { (sync::Mode::Async, " --async") } else { (sync::Mode::Sync, "") };
             (&format!(" --sync {}{flag}", name.get_name()), &move |seed| {
                 sync::run(&sync::Options { mode, ..sync::Options::new(topology, seed) })
+            })
+        }
+        Arguments { replay: Some(topology), ref without, .. } => {
+            let name = topology.to_possible_value().expect("no topology is hidden");
+            let (flaw, flag) = match without.as_deref() {
+                Some("fence") => (Some(replay::Flaw::NoFence), " --without fence"),
+                Some(_) => (Some(replay::Flaw::NoRecord), " --without record"),
+                None => (None, ""),
+            };
+            (&format!(" --replay {}{flag}", name.get_name()), &move |seed| {
+                replay::run(topology, seed, flaw)
             })
         }
         _ => ("", &group::chaos::run),

@@ -4,10 +4,10 @@
 //! linearizable, and no task may have vanished. Some seeds then destroy every copy of the data, which must not pass in silence.
 
 mod load;
-mod nemesis;
+pub(crate) mod nemesis;
 mod outage;
-mod promise;
-mod recovery;
+pub(crate) mod promise;
+pub(crate) mod recovery;
 #[cfg(test)]
 mod router_tests;
 mod setup;

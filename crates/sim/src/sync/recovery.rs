@@ -12,7 +12,7 @@ pub const RECOVERY_MS: u64 = 50_000;
 /// The clients go on for this long after the faults.
 const LOAD_MS: u64 = 600;
 /// The operator looks this often, for empty cluster nodes and for losses to accept.
-const OPERATOR_MS: u64 = 2500;
+pub const OPERATOR_MS: u64 = 2500;
 
 /// A field of INFO replication, or nothing.
 pub fn field(world: &World, node: HostId, name: &str) -> String {
@@ -83,6 +83,16 @@ fn probe(world: &mut World, options: &Options) -> Result<Data, String> {
     is_whole(world, options).map(|()| data)
 }
 
+/// Does what the servers cannot do by themselves.
+pub fn act_as_operator(world: &mut World, options: &Options, promise: &RefCell<Promise>) {
+    if options.topology == Topology::Cluster && world.report.get("fault: EmptyDisk") > 0 {
+        cluster::chaos::rejoin_empty_nodes(world);
+    }
+    if promise.borrow().is_void() {
+        accept_loss(world);
+    }
+}
+
 /// Does what a blocked node advises, if that is to accept a loss.
 fn accept_loss(world: &mut World) {
     let mut blocked = world.nodes();
@@ -109,12 +119,7 @@ pub fn recover_and_audit(
     settle(world, RECOVERY_MS, 0, |world| {
         if world.now_us() > waiting_since_us + OPERATOR_MS * 1000 {
             waiting_since_us = world.now_us();
-            if options.topology == Topology::Cluster && world.report.get("fault: EmptyDisk") > 0 {
-                cluster::chaos::rejoin_empty_nodes(world);
-            }
-            if promise.borrow().is_void() {
-                accept_loss(world);
-            }
+            act_as_operator(world, options, promise);
         }
         data = Some(probe(world, options)?);
         Ok(())

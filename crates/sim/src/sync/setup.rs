@@ -178,7 +178,7 @@ impl Options {
     }
 
     /// The hash tags of the load. In a cluster, every shard starts with at least one.
-    pub(super) fn tags(&self) -> Vec<String> {
+    pub(crate) fn tags(&self) -> Vec<String> {
         let step = if self.topology == Topology::Cluster { 8 } else { 32 };
         cluster::KEYS.iter().step_by(step).cloned().collect()
     }

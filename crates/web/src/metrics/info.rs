@@ -27,6 +27,8 @@ const SYNC_GAUGES: [(&str, &str); 7] = [
     ("sync_member", "Whether this node is a committed member of the in-sync set."),
     ("sync_possible_loss_epoch", "The last epoch that began with possible data loss, or 0."),
 ];
+/// The other fields that start with `replay_` are counters.
+const REPLAY_GAUGES: [&str; 3] = ["replay_sessions", "replay_reply_bytes", "replay_pubsub_bytes"];
 
 fn number(value: &Value) -> Option<f64> {
     match value {
@@ -90,6 +92,10 @@ impl Metrics {
             self.gauge(&format!("redis_{name}"), &help(), &[], value);
         } else if let Some(name) = names::counter(field) {
             self.counter(&format!("redis_{name}"), &help(), &[], value);
+        } else if REPLAY_GAUGES.contains(&field) {
+            self.gauge(&format!("redoubt_{field}"), &help(), &[], value);
+        } else if field.starts_with("replay_") {
+            self.counter(&format!("redoubt_{field}_total"), &help(), &[], value);
         } else if field == "latest_fork_usec" {
             self.gauge("redis_latest_fork_seconds", &help(), &[], value / 1e6);
         }

@@ -17,6 +17,7 @@ mod memory;
 mod peers;
 pub mod pgo;
 mod probe;
+mod replay;
 mod report;
 mod router;
 mod scrape;
@@ -39,7 +40,7 @@ use crate::{e2e, paths};
 /// What the command line says.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
+    /// Some of peers, throughput, commands, survey, memory, cache-and-queue, growth, stalls, sync, sync-mode, router, replay, scrape, durability, big-values, shapes, aof, backup, failover, cluster, tasks; all of them when left out.
     names: Vec<String>,
     /// Rounds (peers, throughput) or runs (failover).
     #[arg(long)]
@@ -91,6 +92,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("sync", sync::run),
     ("sync-mode", sync_mode::run),
     ("router", router::run),
+    ("replay", replay::run),
     ("scrape", scrape::run),
     ("durability", durability::run),
     ("big-values", big_values::run),
@@ -162,7 +164,9 @@ pub fn run(options: &Options) -> Result<()> {
         .collect();
     // These do not time the filling of large data sets.
     if !setting.quick
-        && !chosen.iter().all(|(name, _)| matches!(*name, "peers" | "sync-mode" | "router"))
+        && !chosen
+            .iter()
+            .all(|(name, _)| matches!(*name, "peers" | "sync-mode" | "router" | "replay"))
     {
         touch_memory()?;
     }

@@ -19,10 +19,10 @@ use crate::wire::{Client, encode};
 use crate::{newer, paths};
 
 const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
-const CLIENTS: usize = 50;
-const KEYS: u64 = 100_000;
-const VALUE_BYTES: usize = 64;
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const CLIENTS: usize = 50;
+pub const KEYS: u64 = 100_000;
+pub const VALUE_BYTES: usize = 64;
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// A key, or hash tag, of a cluster's first shard.
 const FIRST_SHARD: &str = "{b}";
 
@@ -201,7 +201,7 @@ fn start_peer(name: &str) -> Result<Vec<Server>> {
 }
 
 /// Repeats `attempt` until it succeeds.
-fn retry<T>(pause: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub fn retry<T>(pause: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {
         match attempt() {
@@ -212,7 +212,7 @@ fn retry<T>(pause: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T
 }
 
 /// A running `redoubt up`, stopped and deleted when dropped.
-struct Up {
+pub struct Up {
     binary: PathBuf,
     dir: PathBuf,
     child: Child,
@@ -220,12 +220,12 @@ struct Up {
     first_port: u16,
 }
 
-fn port_of(node: &Json) -> u16 {
+pub fn port_of(node: &Json) -> u16 {
     node["port"].as_u64().unwrap_or(0) as u16
 }
 
 impl Up {
-    fn start(binary: &Path, flags: &[&str]) -> Result<Up> {
+    pub fn start(binary: &Path, flags: &[&str]) -> Result<Up> {
         let dir = scratch_dir("up")?;
         let mut command = Command::new(binary);
         command
@@ -242,7 +242,7 @@ impl Up {
         Ok(up)
     }
 
-    fn tool(&self, words: &[&str]) -> Result<Vec<u8>> {
+    pub fn tool(&self, words: &[&str]) -> Result<Vec<u8>> {
         let output = Command::new(&self.binary).args(words).arg("--dir").arg(&self.dir).output()?;
         ensure!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(output.stdout)

@@ -60,6 +60,20 @@ fn nothing_is_wrong_with_a_healthy_group() {
     assert_eq!(findings(&healthy()), []);
 }
 
+#[test]
+fn slow_failure_detection_matters_behind_a_router() {
+    for (has_router, ms, count) in [(true, "5000", 1), (true, "3000", 0), (false, "5000", 0)] {
+        let mut group = healthy();
+        set(&mut group.sentinels[1].view.master, "down-after-milliseconds", ms);
+        if has_router {
+            group.nodes[0].info.0.0.insert("replay_sessions".into(), "0".into());
+        }
+        let found = findings(&group);
+        assert_eq!(found.len(), count, "{found:#?}");
+        assert!(found.iter().all(|it| it.grade == Grade::Advice && it.text.contains("5000 ms")));
+    }
+}
+
 /// Every first full sync was taken for a replica behind NAT.
 #[test]
 fn a_first_sync_is_no_trouble() {

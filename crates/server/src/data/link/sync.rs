@@ -419,8 +419,11 @@ impl LinkDriver {
 
     fn finish_load(&mut self, node: &Node, link: LinkId, result: Result<LoadReport, String>) {
         self.incoming = None;
-        let stream_db = match result.and_then(|report| report.selected_db(node)) {
-            Ok(db) => db,
+        let stream_db = match result.and_then(|report| Ok((report.selected_db(node)?, report))) {
+            Ok((db, report)) => {
+                node.replay().install(node, report.sessions.as_deref());
+                db
+            }
             Err(reason) => {
                 self.reject_rdb(node, link, &reason);
                 return self.note_load_ended(node);

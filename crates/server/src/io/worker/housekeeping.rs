@@ -70,6 +70,7 @@ impl EventLoop {
             }
             if conn.idle_ms(now.mono().0) > idle_ms && idle_ms > 0 {
                 crate::log::write(crate::log::VERBOSE, "Closing idle client");
+                conn.session.info.router.dismiss();
                 close.push(at);
             }
             resume |= conn.session.is_held();
@@ -79,6 +80,7 @@ impl EventLoop {
             self.shared.node.evict_clients();
         }
         self.balance();
+        self.shared.node.replay().tend(&self.shared.node, now.mono());
         self.node().resume_migrations(&mut self.worker);
         self.shared.node.forget_flushed_scripts(&mut self.worker);
         self.parking.forget_flushed_scripts(&self.shared.node);

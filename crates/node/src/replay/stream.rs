@@ -1,0 +1,112 @@
+//! Records and messages in the master's stream, on their way into a replica's table.
+
+use super::record::{MAGIC, PING};
+use super::{Replay, ring_bytes};
+use crate::Node;
+use crate::command::pubsub::HELLO_CHANNEL;
+use resp::{Args, Decoded, Decoder, Limits};
+use std::ops::Range;
+use std::sync::atomic::Ordering::Acquire;
+
+const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
+enum Arrival {
+    Record,
+    Message,
+    /// Bytes that a restarted master sends in place of records and messages that its AOF does not hold.
+    Filler,
+}
+
+/// What the bytes that are not in the log yet hold for the table, with its place in them.
+#[derive(Default)]
+pub(crate) struct Arrivals(Vec<(Arrival, Range<usize>)>);
+
+impl Arrivals {
+    /// Takes a command that lies at `place`. True for a record, which is no command to run.
+    #[inline]
+    pub fn note(&mut self, replay: &Replay, args: &Args<'_>, place: Range<usize>) -> bool {
+        if args.len() == 2 && args.at(1).starts_with(MAGIC) && args.is(0, "ping") {
+            let end = place.end - 2;
+            self.0.push((Arrival::Record, end - args.at(1).len()..end));
+            return true;
+        }
+        if args.len() == 3
+            && replay.has_ring.load(Acquire)
+            && (args.is(0, "publish") || args.is(0, "spublish"))
+            && args.at(1) != HELLO_CHANNEL
+        {
+            self.0.push((Arrival::Message, place));
+        }
+        false
+    }
+
+    pub fn note_filler(&mut self) {
+        if !matches!(self.0.last(), Some((Arrival::Filler, _))) {
+            self.0.push((Arrival::Filler, 0..0));
+        }
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+impl Replay {
+    /// Applies what has arrived in `bytes`, together with `append`, which puts them in the log unless `tenure` has ended.
+    pub(crate) fn apply_stream(
+        &self,
+        node: &Node,
+        arrivals: &Arrivals,
+        bytes: &mut Vec<u8>,
+        tenure: u64,
+        append: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let mut table = self.lock();
+        if node.log.tenure() != tenure {
+            return;
+        }
+        let ring_bytes = ring_bytes(node);
+        for (arrival, place) in &arrivals.0 {
+            match arrival {
+                Arrival::Record => table.apply(&bytes[place.clone()], ring_bytes),
+                Arrival::Message => table.ring.push(&bytes[place.clone()], ring_bytes),
+                Arrival::Filler => table.clear(),
+            }
+        }
+        append(bytes);
+        // Without a stripe nothing excludes a promotion, after which it is unknown whether the log took the bytes.
+        if node.log.tenure() != tenure {
+            table.clear();
+        }
+        table.interrupt_listeners(node);
+        self.publish(&table);
+    }
+}
+
+/// If `stream` starts with a transaction of a record and one command, the lengths of its MULTI and of its EXEC. A replica runs that
+/// command by itself, which saves queueing it.
+#[inline]
+pub(crate) fn plain_write(decoder: &mut Decoder, stream: &[u8]) -> Option<(usize, usize)> {
+    let mut rest = stream.strip_prefix(MULTI).filter(|rest| rest.starts_with(PING))?;
+    let limits = Limits { bulk_max: u64::MAX, authenticated: true };
+    for is_record in [true, false] {
+        decoder.start_over();
+        let Ok(Decoded::Request { consumed }) = decoder.decode(rest, &limits) else { return None };
+        let args = decoder.args(rest);
+        let fits = match is_record {
+            true => args.at(1).starts_with(MAGIC),
+            false => {
+                rest[0] == b'*'
+                    && !["ping", "exec", "multi", "replconf"].iter().any(|it| args.is(0, it))
+            }
+        };
+        rest = fits.then_some(&rest[consumed..])?;
+    }
+    rest.starts_with(EXEC).then_some((MULTI.len(), EXEC.len()))
+}

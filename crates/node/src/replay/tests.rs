@@ -1,0 +1,253 @@
+//! Sessions on a master, and on a replica that applies its stream. Failovers are in the simulator.
+
+use super::record::{MAGIC, Record, Strings};
+use crate::testkit::{Kit, readable};
+use crate::{Message, Session, StreamApplier};
+use replication::{Cursor, FileBatch, ReplId};
+use stdx::Prng;
+
+/// The kit's random numbers are constant.
+const ID: u64 = 0x0012_3456_789a_bcde;
+const NO_SESSION: &str = "-NOSESSION The session is unknown or has been resumed.";
+
+struct Group {
+    master: Kit,
+    cursor: Cursor,
+}
+
+impl Group {
+    /// The master's connection uses the session [`ID`].
+    fn new(change: impl FnOnce(&mut config::Config)) -> Group {
+        let mut master = Kit::new(change);
+        let cursor = master.node.keep_log().unwrap();
+        master.line("hello 2 router");
+        assert_eq!(master.line("router open 1000"), format!(":{ID}"));
+        Group { master, cursor }
+    }
+
+    fn router(&mut self) -> Session {
+        let mut session = self.master.connect();
+        self.master.line_of(&mut session, "hello 2 router");
+        session
+    }
+
+    fn resume(&mut self, attempt: u64, answered: u64) -> String {
+        let mut session = self.router();
+        self.master.line_of(&mut session, &format!("router resume {ID} {attempt} {answered}"))
+    }
+
+    fn stream(&mut self) -> Vec<u8> {
+        let mut chunks = Vec::new();
+        while let Ok(bytes @ 1..) =
+            self.master.node.log.read(&mut self.cursor, 1 << 20, &mut chunks)
+        {
+            self.cursor.advance(bytes);
+        }
+        chunks.iter().flat_map(|chunk| chunk.to_vec()).collect()
+    }
+}
+
+/// A replica with an AOF that has applied `stream`, in pieces of this size.
+fn replica_of(stream: &[u8], piece: usize) -> Kit {
+    let mut kit = Kit::default();
+    kit.node.log.open_file();
+    kit.node.log.follow();
+    kit.node.log.adopt(ReplId::parse(&[b'a'; 40]).unwrap(), 0, 0);
+    kit.start_as_replica();
+    let mut applier = StreamApplier::new(&kit.node, String::new(), 0, 0, 0);
+    stream.chunks(piece).for_each(|it| applier.feed(&kit.node, &mut kit.worker, it).unwrap());
+    assert!(applier.failure().is_none());
+    applier.close(&kit.node, &mut kit.worker);
+    kit
+}
+
+fn promote_and_resume(mut kit: Kit, answered: u64) -> (String, Kit) {
+    kit.check(&[("replicaof no one", "+OK")]);
+    kit.line("hello 2 router");
+    (kit.line(&format!("router resume {ID} 9 {answered}")), kit)
+}
+
+#[test]
+fn a_resume_returns_the_replies_up_to_the_last_effect() {
+    let mut group = Group::new(|_| {});
+    group.master.check(&[
+        ("router batch 1 0", ""),
+        ("incr n", ":1"),
+        ("get n", "$1 1"),
+        ("setnx n 5", ":0"),
+        ("del n", ":1"),
+        ("get n", "$-1"),
+        ("del n", ":0"),
+    ]);
+    assert_eq!(group.resume(1, 0), "*4 $4 :1  $7 $1 1  $4 :0  $4 :1 ");
+    assert_eq!(group.resume(2, 3), "*1 $4 :1 ");
+    assert_eq!(group.resume(3, 6), "*0");
+    assert_eq!(group.resume(3, 6), NO_SESSION);
+}
+
+#[test]
+fn every_prefix_of_the_stream_has_a_reply_exactly_for_each_effect() {
+    let mut group = Group::new(|_| {});
+    let opened = group.master.node.log.offset() as usize;
+    for line in ["router batch 1 0", "incr n", "multi", "incr n", "set k v", "exec", "incr n"] {
+        group.master.line(line);
+    }
+    let stream = group.stream();
+    for end in opened..=stream.len() {
+        let replica = replica_of(&stream[..end], [7, 1000][end % 2]);
+        let (stored, mut kit) = promote_and_resume(replica, 0);
+        let count = stored.split(' ').next().unwrap();
+        let state = (count, kit.line("get n"));
+        let states = [("*0", "$-1"), ("*1", "$1 1"), ("*5", "$1 2"), ("*6", "$1 3")];
+        assert!(states.contains(&(state.0, &state.1)), "{state:?} after {end} bytes");
+    }
+    let replica = replica_of(&stream, 1000);
+    assert_eq!(replica.node.log.offset(), stream.len() as u64);
+    let mut batch = FileBatch::default();
+    replica.node.log.take_file(&mut batch, Vec::new(), true);
+    let file = readable(&batch.pieces.iter().flat_map(|it| it.to_vec()).collect::<Vec<_>>());
+    assert!(file.matches("incr").count() == 3 && !file.contains("PING"), "{file}");
+}
+
+#[test]
+fn a_resume_fences_commands_and_blocked_pops_of_earlier_attempts() {
+    let mut group = Group::new(|_| {});
+    let mut blocked = group.router();
+    for line in [&format!("router use {ID} 0"), "router batch 1 0", "blpop jobs 0"] {
+        group.master.line_of(&mut blocked, line);
+    }
+    assert_eq!(group.resume(1, 0), "*0");
+    group.master.check(&[("router batch 2 1", ""), ("incr n", NO_SESSION)]);
+    let mut direct = group.master.connect();
+    group.master.line_of(&mut direct, "rpush jobs job");
+    assert_eq!(group.master.line_of(&mut direct, "llen jobs"), ":1");
+    let messages = group.master.messages();
+    assert!(
+        matches!(&messages[..], [Message::Unblock { bytes, .. }] if readable(bytes) == NO_SESSION)
+    );
+}
+
+#[test]
+fn a_blocked_pop_stores_its_reply_when_it_is_served() {
+    let mut group = Group::new(|_| {});
+    group.master.check(&[("router batch 7 6", ""), ("blpop jobs 0", "")]);
+    let mut direct = group.master.connect();
+    group.master.line_of(&mut direct, "rpush jobs job");
+    let (stored, _) = promote_and_resume(replica_of(&group.stream(), 1000), 6);
+    assert_eq!(stored, "*1 $23 *2 $4 jobs $3 job ");
+}
+
+#[test]
+fn nothing_overtakes_a_refusal_until_the_router_has_seen_it() {
+    let mut group = Group::new(|config| config.min_replicas_to_write = 1);
+    let halted = "-NOTRUN An earlier command was refused.";
+    group.master.check(&[
+        ("router batch 1 0", ""),
+        ("incr n", "-NOREPLICAS Not enough good replicas to write."),
+    ]);
+    let mut direct = group.master.connect();
+    group.master.line_of(&mut direct, "config set min-replicas-to-write 0");
+    group.master.check(&[
+        ("incr n", halted),
+        ("router batch 3 1", ""),
+        ("get n", halted),
+        ("router batch 4 3", ""),
+        ("incr n", ":1"),
+    ]);
+}
+
+#[test]
+fn large_replies_delay_a_write_or_end_in_doubt() {
+    let mut group = Group::new(|config| config.replay_max_bytes = 400_000);
+    let kit = &mut group.master;
+    kit.check(&[("router batch 1 0", ""), ("setrange big 200000 x", ":200001")]);
+    kit.line("get big");
+    kit.check(&[
+        ("incr n", "-NOTRUN Earlier replies are too large to keep."),
+        ("router batch 4 3", ""),
+        ("setrange fits 50000 x", ":50001"),
+    ]);
+    kit.line("getdel fits");
+    assert!(kit.node.replay.lock().reply_bytes > 50_000);
+    kit.line("router batch 6 5");
+    assert_eq!(kit.node.replay.lock().reply_bytes, 0);
+    kit.line("getdel big");
+    assert_eq!(group.resume(1, 5), "-DOUBT A reply was too large to keep.");
+}
+
+#[test]
+fn only_its_user_has_a_session_and_only_a_router_has_the_command() {
+    let mut group = Group::new(|_| {});
+    let (mut other, mut direct) = (group.router(), group.master.connect());
+    let kit = &mut group.master;
+    kit.line_of(&mut direct, "acl setuser other on nopass +@all ~*");
+    kit.line_of(&mut other, "auth other x");
+    assert_eq!(kit.line_of(&mut other, &format!("router resume {ID} 1 0")), NO_SESSION);
+    kit.line_of(&mut other, &format!("router use {ID} 0"));
+    assert_eq!(kit.line_of(&mut other, "incr n"), NO_SESSION);
+    assert!(kit.line_of(&mut direct, "router open 1").starts_with("-ERR unknown command"));
+    for line in
+        ["router", "router batch 1 1", "router batch 0 0", "router listen", "router use x 0"]
+    {
+        assert!(kit.line(line).starts_with("-ERR"), "{line}");
+    }
+}
+
+#[test]
+fn a_session_expires_only_after_its_connection_has_ended() {
+    let mut group = Group::new(|config| config.replay_max_sessions = 1);
+    let wait = |kit: &mut Kit| {
+        for _ in 0..40 {
+            kit.advance(100);
+            kit.node.replay.tend(&kit.node, kit.node.now().mono());
+        }
+        kit.node.replay.lock().sessions.len()
+    };
+    let mut second = group.router();
+    let refusal = group.master.line_of(&mut second, "router open 1000");
+    assert_eq!(refusal, "-ERR The node has reached replay-max-sessions.");
+    assert_eq!(wait(&mut group.master), 1);
+    group.master.node.session_ended(&mut group.master.session);
+    assert_eq!(wait(&mut group.master), 0);
+    assert_eq!(promote_and_resume(replica_of(&group.stream(), 1000), 0).0, NO_SESSION);
+}
+
+#[test]
+fn a_replica_drops_the_table_when_it_may_have_missed_a_record() {
+    let stream = Group::new(|_| {}).stream();
+    let mut unknown = Vec::new();
+    super::record::carry(&mut unknown, &[MAGIC, b"?"].concat());
+    for (more, expected) in
+        [(&b""[..], "*0"), (b"\n\n*1\r\n$4\r\nping\r\n", NO_SESSION), (&unknown, NO_SESSION)]
+    {
+        let replica = replica_of(&[&stream, more].concat(), 1000);
+        assert_eq!(promote_and_resume(replica, 0).0, expected);
+    }
+}
+
+#[test]
+fn a_copy_of_the_table_equals_it_after_any_records() {
+    let mut prng = Prng::new(1);
+    for _ in 0..2000 {
+        let mut data = Vec::new();
+        for _ in 0..20 {
+            let [id, a, b] = [3, 9, 9].map(|bound| prng.below(bound));
+            let strings = Strings(&b"\x01a\x02bc"[..[0, 2, 5][prng.below(3) as usize]]);
+            let mut record = match prng.below(8) {
+                0 | 1 => Record::Open { id, keep_ms: a, user: b"user" },
+                2 => Record::Fence { id, attempt: a },
+                3 => Record::Busy { id, number: a },
+                4 => Record::Close { id },
+                5 => Record::Ring { id, position: a, messages: strings },
+                _ => Record::Replies { id, answered: a, first: b, replies: strings },
+            }
+            .to_vec();
+            if prng.chance(3) {
+                record.truncate(prng.between(2, record.len() as u64) as usize);
+            }
+            data.extend_from_slice(&record[MAGIC.len()..]);
+            data.push(b';');
+        }
+        super::fuzz(&data[..data.len() - 1]);
+    }
+}

@@ -1,0 +1,95 @@
+//! A master's periodic work on the table: long commands, unused sessions, and the positions of subscribers.
+
+use super::record::{Record, Strings};
+use super::table::Table;
+use super::{Replay, append, if_writable};
+use crate::Node;
+use std::sync::atomic::Ordering::Relaxed;
+use stdx::MonoMs;
+
+const ROUND_MS: u64 = 100;
+const ROUNDS_PER_SECOND: u64 = 1000 / ROUND_MS;
+/// A command that has run for this many rounds is logged as busy, well before sentinels can take its master for dead.
+const BUSY_ROUNDS: u32 = 5;
+/// The most sessions that one round expires.
+const EXPIRED_MAX: usize = 4096;
+/// The ring ends when it has had no subscriber for this long.
+const RING_IDLE_SECS: u64 = 600;
+
+impl Replay {
+    /// Does what is due. It never waits for a stripe.
+    pub fn tend(&self, node: &Node, now: MonoMs) {
+        let due = self.next_upkeep.load(Relaxed);
+        if !self.is_in_use()
+            || now.0 < due
+            || self.next_upkeep.compare_exchange(due, now.0 + ROUND_MS, Relaxed, Relaxed).is_err()
+        {
+            return;
+        }
+        let mut table = self.lock();
+        table.rounds += 1;
+        log_long_commands(node, &mut table);
+        let (owes_image, is_second) =
+            (table.owes_image, table.rounds.is_multiple_of(ROUNDS_PER_SECOND));
+        let ends_ring = table.ring.id != 0
+            && (!node.in_sync().is_on() || table.ring.idle_secs >= RING_IDLE_SECS);
+        if is_second {
+            note_connections(node, &mut table, now);
+        }
+        drop(table);
+        if !(owes_image || is_second || ends_ring) {
+            return;
+        }
+        if_writable(node, |table| {
+            if table.owes_image {
+                self.log_image(node, table);
+            }
+            if ends_ring {
+                self.log(node, table, &Record::Ring { id: 0, position: 0, messages: Strings(&[]) });
+                table.interrupt_listeners(node);
+            }
+            if is_second {
+                self.expire(node, table, now);
+                table.tell_listeners(node);
+            }
+        });
+    }
+
+    fn expire(&self, node: &Node, table: &mut Table, now: MonoMs) {
+        let expired = table.sessions.iter().filter(|(id, entry)| {
+            entry.idle_since.is_some_and(|since| now.since(since) >= entry.keep_ms)
+                && !table.is_running(**id)
+        });
+        for id in expired.map(|(id, _)| *id).take(EXPIRED_MAX).collect::<Vec<_>>() {
+            self.log(node, table, &Record::Close { id });
+        }
+    }
+}
+
+/// A running command holds a stripe, and cannot release it before it gets the table.
+fn log_long_commands(node: &Node, table: &mut Table) {
+    for at in 0..table.running.len() {
+        let running = &mut table.running[at];
+        running.rounds = running.rounds.saturating_add(1);
+        if running.rounds == BUSY_ROUNDS {
+            let payload = Record::Busy { id: running.session, number: running.number }.to_vec();
+            append(node, &payload);
+            table.apply(&payload, 0);
+        }
+    }
+}
+
+/// Idle time counts only on a master that routers can resume on.
+fn note_connections(node: &Node, table: &mut Table, now: MonoMs) {
+    let is_serving = !node.is_replica() && node.sync_allows_writes();
+    for (id, entry) in &mut table.sessions {
+        let is_used = || {
+            let client = node.clients.get(entry.client);
+            client.is_some_and(|client| client.router.session.load(Relaxed) == *id)
+        };
+        entry.idle_since = (is_serving && !is_used()).then(|| entry.idle_since.unwrap_or(now));
+    }
+    table.listeners.retain(|id, _| node.clients.get(*id).is_some());
+    let is_idle = is_serving && table.listeners.is_empty();
+    table.ring.idle_secs = if is_idle { table.ring.idle_secs + 1 } else { 0 };
+}

@@ -1,0 +1,124 @@
+//! Keeps a subscriber's place in the messages of a group in sync mode, and reports a gap wherever that is impossible.
+
+use super::lease::{Replay, Step, command};
+use super::link::Link;
+use super::setup::Setup;
+use super::{Context, Session};
+use crate::command::Topic;
+use crate::frame;
+
+/// Keyspace notifications start with this. They are not in the log, so they cannot be resumed.
+const NOTIFICATIONS: &[u8] = b"__key";
+
+/// The last message that the client has got or does not subscribe to.
+#[derive(Clone, Copy)]
+pub struct Place {
+    ring: u64,
+    position: u64,
+}
+
+impl Link {
+    /// Whether subscribers resume on this node, so that publishers need not wait for them.
+    pub(super) fn resumes_subscribers(&self, cx: &Context) -> bool {
+        !cx.settings.is_cluster && self.offer.as_ref().is_some_and(|offer| offer.is_sync)
+    }
+}
+
+impl Session {
+    /// Brackets the subscriptions that `subscribe` restores on a link, so that the messages continue from the client's place.
+    pub(super) fn listen(&mut self, cx: &Context, at: usize, subscribe: impl FnOnce(&mut Session)) {
+        if cx.settings.replay == Replay::No {
+            return subscribe(self);
+        }
+        self.links[at].is_subscriber = true;
+        self.links[at].send_setup(Setup::Ignore, &command("SUBSCRIBER", &[]));
+        subscribe(self);
+        let listen = match self.place {
+            Some(Place { ring, position }) => command("LISTEN", &[ring, position]),
+            None => command("LISTEN", &[]),
+        };
+        self.links[at].send_setup(Setup::Replay(Step::Listen), &listen);
+    }
+
+    /// A SUBSCRIBE is about to be sent.
+    pub(super) fn before_subscribing(&mut self, cx: &Context, at: usize) {
+        let link = &self.links[at];
+        if link.resumes_subscribers(cx)
+            && !link.is_subscriber
+            && self.state.subscriptions.is_empty()
+            && !self.needs_login()
+        {
+            self.place = None;
+            self.listen(cx, at, |_| {});
+        }
+    }
+
+    /// False if the link is unusable.
+    pub(super) fn on_listen(&mut self, cx: &Context, is_refused: bool, reply: &[u8]) -> bool {
+        if is_refused || reply.starts_with(b"-BUSY ") {
+            return false;
+        }
+        let number = |frame| u64::try_from(frame::integer(frame)?).ok();
+        let place = match frame::elements(reply).filter_map(number).collect::<Vec<_>>()[..] {
+            [ring, position] => Some(Place { ring, position }),
+            _ => None,
+        };
+        match (std::mem::replace(&mut self.place, place), place) {
+            (None, _) => {}
+            (Some(_), Some(_)) => cx.stats.subscriber_resumes.increment(),
+            // In sync mode, a connection that stays open has missed nothing.
+            (Some(_), None) if reply.starts_with(b"-GAP ") => {
+                cx.stats.subscriber_gaps.increment();
+                self.disconnect("the master no longer has the messages that it missed");
+            }
+            (Some(_), None) => self.note_gap(cx),
+        }
+        true
+    }
+
+    /// Takes a push with a position, and the frames of that message if the client subscribes to it.
+    pub(super) fn on_position(&mut self, push: &[u8]) {
+        let mut fields = frame::elements(push).skip(1);
+        let position = fields.next().and_then(frame::integer).and_then(|n| u64::try_from(n).ok());
+        if let Some(place) = &mut self.place {
+            place.position = place.position.max(position.unwrap_or(0));
+        }
+        if let Some(frames) = fields.next().and_then(frame::string).filter(|it| !it.is_empty()) {
+            self.push(frames);
+        }
+    }
+
+    /// A link with these subscriptions is gone.
+    pub(super) fn interrupt_subscriptions(&mut self, cx: &Context, lost: &[(Topic, Vec<u8>)]) {
+        let may_be_notified = |(topic, name): &(Topic, Vec<u8>)| {
+            let is_wild = |byte: &u8| *topic == Topic::Pattern && b"*?[\\".contains(byte);
+            let literal = name.iter().position(is_wild).map(|end| &name[..end]);
+            *topic != Topic::Shard
+                && (name.starts_with(NOTIFICATIONS)
+                    || literal.is_some_and(|start| NOTIFICATIONS.starts_with(start)))
+        };
+        if self.state.subscriptions.is_empty() {
+            self.place = None;
+        } else if !lost.is_empty() && (self.place.is_none() || lost.iter().any(may_be_notified)) {
+            self.note_gap(cx);
+        }
+    }
+
+    /// A master of the cluster is gone, perhaps before it passed a message on to the other nodes.
+    pub(super) fn note_lost_publisher(&mut self, cx: &Context) {
+        let subscriptions = &self.state.subscriptions;
+        if [Topic::Channel, Topic::Pattern].iter().any(|it| !subscriptions.of(*it).is_empty()) {
+            self.note_gap(cx);
+        }
+    }
+
+    /// The client may have missed a message.
+    pub(super) fn note_gap(&mut self, cx: &Context) {
+        if !self.is_closed {
+            cx.stats.subscriber_gaps.increment();
+            if cx.settings.closes_on_gap {
+                self.disconnect("it may have missed a message");
+            }
+        }
+    }
+}

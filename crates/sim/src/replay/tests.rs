@@ -1,0 +1,186 @@
+//! Scenarios that random seeds rarely reach, and proof that the checker notices a missing safeguard.
+
+use super::{Flaw, Site, links, run};
+use crate::sync::recovery::{self, field};
+use crate::sync::{Options, Persistence, Topology};
+use crate::tests::seeds;
+use crate::{HostId, World};
+
+impl Site {
+    /// Three nodes under load. No client may be closed for want of the table.
+    fn of_three(seed: u64, persistence: Persistence, flaw: Option<Flaw>) -> Site {
+        let options = Options { persistence, ..Options::new(Topology::Three, seed) };
+        let mut site = Site { may_lose_table: false, ..Site::start(options, flaw) };
+        site.world.must(0, &["CONFIG", "SET", "sync-min-copies", "1"]);
+        site.world.run_ms(500);
+        site
+    }
+
+    fn master(&mut self) -> HostId {
+        let serving = |world: &World| {
+            let serves =
+                |node: &HostId| ["ok", "degraded"].contains(&&*field(world, *node, "sync_state"));
+            world.masters().into_iter().find(|node| world.sim.is_running(*node) && serves(node))
+        };
+        self.world.expect(20_000, "a master that serves", |world| serving(world).is_some());
+        serving(&self.world).unwrap()
+    }
+
+    /// Kills the master when its replicas have requests whose replies the router lacks.
+    fn crash(&mut self) -> HostId {
+        let old = self.master();
+        self.world.cut(&[old], &[self.router]);
+        self.world.run_ms(60);
+        self.world.power_off(old);
+        self.world.heal(&[old], &[self.router]);
+        old
+    }
+
+    fn wait_whole(&mut self) {
+        let options = self.options.clone();
+        self.world.expect(30_000, "all nodes in sync", |world| {
+            recovery::is_whole(world, &options).is_ok()
+        });
+    }
+
+    /// Returns how many replies the nodes that still run have recovered.
+    fn pass(self) -> u64 {
+        let mut world = self.finish();
+        world.assert_clean();
+        world.report().get("replay_recovered_replies in the last life of each node")
+    }
+}
+
+#[test]
+fn random_faults_leave_every_request_applied_once() {
+    for seed in seeds(3) {
+        for topology in [Topology::Three, Topology::Two, Topology::Cluster] {
+            let mut world = run(topology, seed, None);
+            world.assert_clean();
+            assert!(world.report().get("jobs delivered") > 0, "{}", world.log_text());
+        }
+    }
+}
+
+fn two_failovers(seed: u64, flaw: Option<Flaw>) -> Site {
+    let mut site = Site::of_three(seed, Persistence::Off, flaw);
+    site.crash();
+    // The second master fences the first one's links, and dies before the router hears of that.
+    site.world.cut(&site.world.nodes(), &[site.router]);
+    let second = site.master();
+    site.world.heal(&site.world.nodes(), &[site.router]);
+    site.world.expect(10_000, "a resume", |world| field(world, second, "replay_resumes") != "0");
+    site.world.cut(&[second], &[site.router]);
+    site.world.run_ms(30);
+    let has_heir = field(&site.world, second, "sync_copies") == "2";
+    if has_heir {
+        site.world.power_off(second);
+    }
+    site.world.heal(&[second], &[site.router]);
+    site.master();
+    site
+}
+
+#[test]
+fn requests_outlive_two_failovers_in_a_row() {
+    assert!(seeds(6).map(|seed| two_failovers(seed, None).pass()).sum::<u64>() > 0);
+}
+
+fn late_originals(seed: u64, flaw: Option<Flaw>) -> Site {
+    let mut site = Site::of_three(seed, Persistence::Off, flaw);
+    let (master, router) = (site.master(), site.router);
+    for _ in 0..3 {
+        site.world.cut(&[router], &[master]);
+        site.world.run_ms(60);
+        links::abandon(&mut site.world, router, master, 300);
+        site.world.heal(&[router], &[master]);
+        site.world.run_ms(600);
+    }
+    assert!(site.world.report.get("originals that arrived late") > 0);
+    assert_ne!(field(&site.world, master, "replay_resumes"), "0");
+    site
+}
+
+#[test]
+fn an_original_that_arrives_after_its_replay_does_not_run() {
+    seeds(4).for_each(|seed| _ = late_originals(seed, None).pass());
+}
+
+/// The only successor has joined while the router lacked replies, and `leave` decides how.
+fn newcomer_succeeds(persistence: Persistence, sync: &str, leave: fn(&mut World, HostId)) {
+    let recovered = seeds(4).map(|seed| {
+        let mut site = Site::of_three(seed, persistence, None);
+        let (master, router) = (site.master(), site.router);
+        let [newcomer, other] = [1, 2].map(|step| (master + step) % 3);
+        site.world.cut(&[master], &[router]);
+        site.world.run_ms(100);
+        site.world.kill(other);
+        leave(&mut site.world, newcomer);
+        site.world.expect(20_000, "the newcomer leaves", |world| !world.sim.is_alive(newcomer));
+        let seen = site.world.log.len();
+        site.world.start(newcomer);
+        site.world.expect(20_000, "the newcomer is a member", |world| {
+            field(world, newcomer, "sync_member") == "1"
+                && world.link_up(newcomer)
+                && field(world, master, "sync_copies") == "2"
+        });
+        site.world.run_ms(500);
+        assert!(
+            site.world.log[seen..].iter().any(|line| line.text.contains(sync)),
+            "{}",
+            site.world.log_text()
+        );
+        site.world.power_off(master);
+        site.world.heal(&[master], &[router]);
+        assert_eq!(site.master(), newcomer);
+        site.pass()
+    });
+    assert!(recovered.sum::<u64>() > 0);
+}
+
+#[test]
+fn a_full_sync_in_mid_request_brings_the_table() {
+    newcomer_succeeds(Persistence::Off, "Loading DB in memory", |world, host| {
+        world.kill(host);
+        world.wipe(host);
+    });
+}
+
+#[test]
+fn a_partial_sync_after_a_restart_brings_the_table() {
+    newcomer_succeeds(Persistence::Snapshots, "Partial Resynchronization", World::terminate);
+}
+
+#[test]
+fn a_member_without_the_table_closes_clients_and_repeats_nothing() {
+    for seed in seeds(4) {
+        let mut site = Site::of_three(seed, Persistence::Off, None);
+        site.wait_whole();
+        let master = site.master();
+        for node in site.world.nodes().into_iter().filter(|node| *node != master) {
+            site.world.node(node, |node| node.replay().forget(node));
+        }
+        site.crash();
+        site.may_lose_table = true;
+        let mut world = site.finish();
+        world.assert_clean();
+        assert!(world.report().get("clients closed: NOSESSION") > 0, "{}", world.log_text());
+    }
+}
+
+#[test]
+fn the_checker_fails_without_the_fence_or_the_record() {
+    for seed in seeds(3) {
+        let unfenced = late_originals(seed, Some(Flaw::NoFence)).finish();
+        let mut unrecorded = Site::of_three(seed, Persistence::Off, Some(Flaw::NoRecord));
+        unrecorded.crash();
+        for world in [unfenced, unrecorded.finish()] {
+            let is_found = |why: &String| {
+                ["was answered with", "were answered", "doubled", "lost"]
+                    .iter()
+                    .any(|it| why.contains(it))
+            };
+            assert!(world.violations().iter().any(is_found), "{}", world.log_text());
+        }
+    }
+}

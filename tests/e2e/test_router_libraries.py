@@ -1,0 +1,68 @@
+"""Real libraries behind the router, in sync mode, through crashes and stalls of the master. None of them may notice."""
+
+import os
+import shutil
+import sys
+
+import pytest
+
+from harness import wait_until
+from programs import LIBS, Aside
+from router_support import Router
+from sync_support import RECOVERY, sync_group, wait_healthy
+from test_cluster import address
+from test_lib_node import packages
+
+pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
+
+KILLS_PER_STALL = 6
+STALLS = int(os.environ.get("E2E_REPLAY_STALLS", "5"))
+
+
+def start_libraries(world, url):
+    """Returns the programs that work in rounds, and the workers that run their jobs."""
+    shutil.copytree(LIBS / "js", world.dir / "js")
+    (world.dir / "js" / "node_modules").symlink_to(packages("E2E_NODE") / "node_modules")
+
+    def start(name, *words, program=sys.executable):
+        return Aside(words, world, name, program=program, E2E_REDIS_URL=url)
+
+    workers = {
+        "Celery's worker": start("celery-worker", "-m", "celery", "-A", "replay_work", "worker", "--concurrency", 2),
+        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{url}/2"),
+    }
+    names = ("celery", "rq", "django_redis", "channels", "locks")
+    programs = {name: start(name, "-m", "replay_work", name) for name in names}
+    programs |= {name: start(name, "js/replay-work.mjs", name, program="node") for name in ("bullmq", "ioredis")}
+    return programs, workers
+
+
+def wait_rounds(programs, workers):
+    def rounds(name):
+        for other, program in (programs | workers).items():
+            assert program.process.poll() is None, f"{other} has ended: {program.text()[-3000:]}"
+        return programs[name].text().count("round done")
+
+    for name, target in {name: rounds(name) + 2 for name in programs}.items():
+        wait_until(lambda: rounds(name) >= target, f"{name} goes on", 2 * RECOVERY, 0.1)
+
+
+def test_no_library_notices_a_crash_or_a_stall(world):
+    group = sync_group(world, 3, "appendonly yes", down_after=2000)
+    group.poll_often()
+    router = Router(world, "--sentinel", ",".join(map(address, group.sentinels)))
+    programs, workers = start_libraries(world, f"redis://{address(router)}")
+    wait_rounds(programs, workers)
+    for fault in (["kill"] * KILLS_PER_STALL + ["stall"]) * STALLS:
+        old = wait_healthy(group)
+        old.kill9() if fault == "kill" else old.pause()
+        group.wait_new_master(old, RECOVERY)
+        old.start() if fault == "kill" else old.resume()
+        wait_rounds(programs, workers)
+    (world.dir / "stop").touch()
+    for name, program in programs.items():
+        assert program.process.wait(2 * RECOVERY) == 0, f"{name}: {program.text()[-3000:]}"
+    for name, worker in workers.items():
+        assert worker.process.poll() is None and "Traceback" not in worker.text(), f"{name}: {worker.text()[-3000:]}"
+    assert router.metric("resumes_total") > 0
+    assert router.metric("unknown_outcomes_total") == router.metric("subscriber_gaps_total") == 0
