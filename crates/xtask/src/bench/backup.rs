@@ -127,7 +127,7 @@ fn restoring(setting: &Setting, keys: u64, report: &mut Report) -> Result<()> {
     source.kill();
     let has_all = |server: &Server| {
         let line = server.client()?.info_field("keyspace", "db0")?;
-        Ok(line.starts_with(&format!("keys={keys},")))
+        anyhow::Ok(line.starts_with(&format!("keys={keys},")))
     };
     let began = Instant::now();
     source.restart(&setting.ours, &DIRECTIVES)?;
