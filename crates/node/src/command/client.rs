@@ -347,6 +347,10 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         if spares && client.id != own {
             continue;
         }
+        if cx.session.info.is_sentinel() {
+            // It only wants clients to look the master up again, which a router does for them.
+            client.router.interrupt();
+        }
         if client.id == own {
             client.killed.store(true, Relaxed);
             after = After::Close;

@@ -306,7 +306,9 @@ impl Session {
             offer.ask_at = cx.now + RETRY_MS;
         }
         link.offer = Some(Box::new(offer));
-        self.is_closed |= was_broken && frame::integer(was_dismissed) == Some(1);
+        if was_broken && frame::integer(was_dismissed) == Some(1) {
+            self.disconnect("the node has closed its connection on purpose");
+        }
     }
 
     fn on_session(&mut self, cx: &Context, at: usize, is_refused: bool, reply: &[u8]) {

@@ -42,9 +42,9 @@ pub fn run(world: &mut World, ledger: &Ledger, doubts: usize) -> Result<(), Stri
     if let Some(wrong) = ledger.wrong_replies.first() {
         return Err(wrong.clone());
     }
-    if ledger.closes > doubts {
+    if ledger.closes.len() > doubts {
         return Err(format!(
-            "{} connections closed, but only {doubts} for a reason",
+            "only {doubts} of these connections closed for a reason: {:?}",
             ledger.closes
         ));
     }

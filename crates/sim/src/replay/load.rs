@@ -55,8 +55,8 @@ pub struct Ledger {
     /// Pops whose connection closed.
     pub doubtful_pops: usize,
     pub subscribers: Vec<Subscriber>,
-    /// Connections that the router has closed.
-    pub closes: usize,
+    /// The client and time of each connection that the router has closed.
+    pub closes: Vec<String>,
     pub wrong_replies: Vec<String>,
     /// What each writer and consumer waits for.
     waiting: BTreeMap<HostId, String>,
@@ -94,6 +94,7 @@ pub fn start(world: &mut World, router: HostId, options: &Options) -> Rc<RefCell
         let host = world.add(Program::Client, "");
         let client = Client {
             host,
+            clock_offset_us: world.sim.on(host, os::sys::boottime_us) - world.now_us(),
             router: world.addr(router),
             prng: Prng::new(world.prng.next_u64()),
             ledger: Rc::clone(&ledger),
@@ -156,6 +157,7 @@ struct Keys {
 
 struct Client {
     host: HostId,
+    clock_offset_us: u64,
     router: SocketAddr,
     prng: Prng,
     ledger: Rc<RefCell<Ledger>>,
@@ -167,7 +169,9 @@ impl Client {
             if let Ok(mut connection) = Connection::open(self.router, NEVER_MS)
                 && habit(&mut self, &mut connection).is_none()
             {
-                self.ledger.borrow_mut().closes += 1;
+                let now_us = os::sys::boottime_us() - self.clock_offset_us;
+                let close = format!("client{} at {now_us} µs", self.host);
+                self.ledger.borrow_mut().closes.push(close);
             }
         }
     }

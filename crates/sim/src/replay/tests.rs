@@ -106,6 +106,22 @@ fn an_original_that_arrives_after_its_replay_does_not_run() {
     seeds(4).for_each(|seed| _ = late_originals(seed, None).pass());
 }
 
+#[test]
+fn a_sentinel_that_disconnects_clients_closes_none_of_the_routers() {
+    let mut site = Site::of_three(1, Persistence::Off, None);
+    let master = site.master();
+    let (sentinel, addr) = (site.world.sentinels()[0], site.world.addr(master));
+    site.world.sim.spawn(sentinel, "order", move || {
+        let mut link = crate::client::Connection::open(addr, 2000).unwrap();
+        link.call(&["CLIENT", "SETNAME", "sentinel-0123abcd-cmd"]).unwrap();
+        for kind in ["normal", "pubsub"] {
+            assert!(link.call(&["CLIENT", "KILL", "TYPE", kind]).unwrap().as_i64() > Some(0));
+        }
+    });
+    site.world.run_ms(1000);
+    site.pass();
+}
+
 /// The only successor has joined while the router lacked replies, and `leave` decides how.
 fn newcomer_succeeds(persistence: Persistence, sync: &str, leave: fn(&mut World, HostId)) {
     let recovered = seeds(4).map(|seed| {

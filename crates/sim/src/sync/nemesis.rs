@@ -139,6 +139,8 @@ fn aim(world: &mut World, options: &Options, pause_ms: u64) -> HostId {
     let us = world.prng.below(longest_us);
     world.run_us(us);
     let others = if world.prng.chance(40) { world.nodes() } else { world.servers() };
+    // A router also logs, and takes requests.
+    let suspect = suspect.filter(|host| world.servers().contains(host));
     suspect.filter(|_| world.prng.chance(60)).unwrap_or_else(|| pick(&mut world.prng, &others))
 }
 
