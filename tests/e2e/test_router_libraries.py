@@ -31,8 +31,10 @@ def start_libraries(world, url):
         "Celery's worker": start("celery-worker", "-m", "celery", "-A", "replay_work", "worker", "--concurrency", 2),
         "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{url}/2"),
     }
-    names = ("celery", "rq", "django_redis", "channels", "locks")
-    programs = {name: start(name, "-m", "replay_work", name) for name in names}
+    programs = {name: start(name, "-m", "replay_work", name) for name in ("celery", "rq")}
+    # These take longest to start, and the others keep the machine busy.
+    wait_rounds(programs, workers)
+    programs |= {name: start(name, "-m", "replay_work", name) for name in ("django_redis", "channels", "locks")}
     programs |= {name: start(name, "js/replay-work.mjs", name, program="node") for name in ("bullmq", "ioredis")}
     return programs, workers
 

@@ -251,7 +251,8 @@ impl Replay {
             None => (number, Default::default()),
         };
         let payload = &mut worker.record.replies;
-        if reply.is_empty() || replies.0.len() + reply.len() > permit.room {
+        let bytes = replies.0.len() + reply.len();
+        if reply.is_empty() || bytes > permit.room || !node.has_memory_for(bytes) {
             let (first, replies) = (number + 1, Default::default());
             Record::Replies { id, answered, first, replies }.encode(payload);
         } else {
