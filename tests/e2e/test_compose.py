@@ -131,7 +131,7 @@ class Compose:
 
     def master(self):
         """The node that the sentinels name, if they agree and it is one."""
-        named = {tuple(s.cmd("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "redis")) for s in self.sentinels}
+        named = {tuple(s.cmd("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "redis") or ()) for s in self.sentinels}
         nodes = [node for node in self.data if node.process and tuple(node.address()) in named]
         return nodes[0] if len(named) == 1 and nodes and nodes[0].role() == "master" else None
 

@@ -17,7 +17,7 @@ fn tolerance_notice(sync: &topology::SyncStatus) -> Option<String> {
     let (copies, minimum) = (sync.copies, sync.min_copies);
     (sync.master && sync.is_in_force() && sync.state == "ok" && copies <= minimum).then(|| {
         format!(
-            "tolerates no failure: it has {copies} copies, and writes need {minimum}. Add a replica, or run CONFIG SET \
+            "tolerates no failure: writes need {minimum} nodes in sync, and it has {copies}. Add a replica, or run CONFIG SET \
              sync-min-copies 1 on it. Setting `auto` afterwards keeps the minimum at 1 until there are three nodes."
         )
     })
