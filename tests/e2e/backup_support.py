@@ -100,8 +100,8 @@ class S3(Process):
 
     bucket = "backups"
 
-    def __init__(self, world, data=None):
-        super().__init__(world, "seaweedfs", "s3", f"s3-{len(world.processes)}", [])
+    def __init__(self, world, data=None, args=()):
+        super().__init__(world, "seaweedfs", "s3", f"s3-{len(world.processes)}", [], args=args)
         self.data = data or self.dir
         self.ports = {part: free_port() for part in ("master", "volume", "filer")} | {"s3": self.port}
         credentials = {"accessKey": "tester", "secretKey": "secret-of-the-test"}
@@ -122,9 +122,10 @@ class S3(Process):
     def command(self):
         ports = [f"-{part}.port={port}" for part, port in self.ports.items()]
         return [
-            tool("weed"), "server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-dir={self.data}", f"-master.dir={self.dir}",
-            "-s3", f"-s3.config={self.config_path}", "-s3.port.iceberg=0", "-master.telemetry=false", "-master.peers=none",
-            "-master.volumeSizeLimitMB=256", "-volume.max=30", "-volume.minFreeSpace=0", *ports,
+            tool("weed"), "server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-dir={self.data}", *ports,
+            f"-master.dir={self.dir}", "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=256",
+            "-volume.max=30", "-volume.minFreeSpace=0", "-s3", f"-s3.config={self.config_path}", "-s3.port.iceberg=0",
+            *self.args,
         ]
 
     def request(self, method, path, body=None):
@@ -145,14 +146,14 @@ def ask_all(connection, commands):
     """Pipelined. An error reply is raised."""
     connection.socket.sendall(b"".join(encode(*words) for words in commands))
     replies = [connection.read() for _ in commands]
-    for words, reply in zip(commands, replies):
+    for words, reply in zip(commands, replies, strict=True):
         if isinstance(reply, RespError) and not reply.startswith(("BUSYGROUP", "NOGROUP")):
             raise redis.ResponseError(f"{words}: {reply}")
     return replies
 
 
 def pairs(flat):
-    return zip(flat[::2], flat[1::2])
+    return zip(flat[::2], flat[1::2], strict=True)
 
 
 # For each type, the command that reads a whole key, and the form in which its reply is compared.
@@ -173,13 +174,15 @@ def contents(nodes, databases=(0,)):
         with contextlib.closing(node.raw()) as connection:
             _, keys = ask_all(connection, [("SELECT", db), ("KEYS", "*")])
             kinds = ask_all(connection, [("TYPE", key) for key in keys])
-            readers = [READERS[kind] for kind in kinds]
-            values = ask_all(connection, [(words[0], key, *words[1:]) for key, (words, _) in zip(keys, readers)])
+            kinds = dict(zip(keys, kinds, strict=True))
+            reads = [(READERS[kind][0][0], key, *READERS[kind][0][1:]) for key, kind in kinds.items()]
+            values = ask_all(connection, reads)
             times = ask_all(connection, [("PEXPIRETIME", key) for key in keys])
-            for key, (_, form), value, expire_at in zip(keys, readers, values, times):
-                found[db, key] = form(value), expire_at
-            streams = [key for key, kind in zip(keys, kinds) if kind == b"stream"]
-            for key, pending in zip(streams, ask_all(connection, [("XPENDING", key, "group") for key in streams])):
+            for key, value, expire_at in zip(keys, values, times, strict=True):
+                found[db, key] = READERS[kinds[key]][1](value), expire_at
+            streams = [key for key in keys if kinds[key] == b"stream"]
+            summaries = ask_all(connection, [("XPENDING", key, "group") for key in streams])
+            for key, pending in zip(streams, summaries, strict=True):
                 found[db, key] += (None if isinstance(pending, RespError) else pending,)
     return found
 
@@ -200,7 +203,9 @@ class Load:
         string, number, items, members, fields, scores, stream, hll, geo = (
             f"{{{tag}}}{kind}{rng.randrange(2)}" for kind in kinds
         )
-        word, count, any_key = f"w{rng.randrange(30)}", rng.randrange(1, 1000), rng.choice([string, items, fields, scores])
+        word, count = f"w{rng.randrange(30)}", rng.randrange(1, 1000)
+        any_key = rng.choice([string, items, fields, scores])
+        read_group = ("XREADGROUP", "GROUP", "group", word, "STREAMS", stream, ">")
         script = "redis.call('RPUSH', KEYS[1], redis.call('INCR', KEYS[2]), redis.call('TIME')[2])"
         return rng.choice([
             [("SET", string, rng.randbytes(rng.choice([0, 10, 300, 20_000])))],
@@ -209,9 +214,11 @@ class Load:
             [("RPUSH", items, word, count)], [("LPOP", items)], [("LMOVE", items, f"{{{tag}}}list0", "LEFT", "RIGHT")],
             [("SORT", members, "ALPHA", "STORE", items)], [("SADD", members, word, count)], [("SPOP", members)],
             [("HSET", fields, word, count)], [("HDEL", fields, word)], [("ZADD", scores, count / 8, word)],
-            [("ZINCRBY", scores, 0.5, word)], [("ZPOPMIN", scores)], [("XADD", stream, "MAXLEN", "~", 50, "*", word, count)],
-            [("XGROUP", "CREATE", stream, "group", 0, "MKSTREAM"), ("XREADGROUP", "GROUP", "group", word, "STREAMS", stream, ">")],
-            [("SET", hll, word), ("DEL", hll), ("PFADD", hll, word, count)], [("GEOADD", geo, count / 10, count / 20, word)],
+            [("ZINCRBY", scores, 0.5, word)], [("ZPOPMIN", scores)],
+            [("XADD", stream, "MAXLEN", "~", 50, "*", word, count)],
+            [("XGROUP", "CREATE", stream, "group", 0, "MKSTREAM"), read_group],
+            [("SET", hll, word), ("DEL", hll), ("PFADD", hll, word, count)],
+            [("GEOADD", geo, count / 10, count / 20, word)],
             [("EXPIRE", any_key, 100_000 + count)], [("PERSIST", any_key)], [("UNLINK", any_key)],
             [("COPY", fields, f"{{{tag}}}copy", "REPLACE")], [("EVAL", script, 2, items, number)],
             [("MULTI",), ("INCR", number), ("LPUSH", items, word), ("PUBLISH", "news", word), ("EXEC",)],
@@ -227,8 +234,10 @@ class Load:
                     connection.socket.sendall(b"".join(encode("EXISTS", tag) for tag in self.TAGS))
                     own = {tag for tag in self.TAGS if not isinstance(connection.read(), RespError)}
                     unserved -= own
-                    writes = [[("SELECT", self.rng.choice(self.databases)), *self.commands(tag)] for tag in tags if tag in own]
-                    ask_all(connection, list(itertools.chain(*writes)))
+                    writes = []
+                    for tag in filter(own.__contains__, tags):
+                        writes += [("SELECT", self.rng.choice(self.databases)), *self.commands(tag)]
+                    ask_all(connection, writes)
             if unserved:
                 raise redis.RedisError(f"nobody serves {unserved}")
             return masters

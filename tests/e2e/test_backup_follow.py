@@ -1,15 +1,19 @@
 """`redoubt backup follow` through failovers, slot moves, kills and outages."""
 
+import http.server
 import random
 import re
 import signal
+import threading
+from types import SimpleNamespace
 
 import pytest
 
 from backup_support import RECOVERY, S3, Archive, Follower, Load, address, contents, kill_at_random, moment
-from harness import NEWER, NO_KEEPALIVE, PRODUCT, wait_until
+from harness import NEWER, NO_KEEPALIVE, PRODUCT, free_port, wait_until
 from sync_support import redoubt, sync_cluster, sync_group, wait_healthy, wait_in_sync
 from test_cluster import build, members, node_id, wait_whole
+from test_tls import make
 from web import Console, scrape, value, with_http
 
 pytestmark = pytest.mark.redoubt_only
@@ -59,7 +63,8 @@ def test_a_follower_is_no_replica_and_its_age_is_reported(world):
     follower.stop()
     wait_until(lambda: int(master.info("replication")["backup_age_seconds"]) >= 2, "the age grows")
     master.cmd("REPLCONF", "backup-point", moment() - 100_000)
-    assert re.search(r"RISK .* point is 1\d\d s old. No follower is connected", redoubt("doctor", address(master)).stdout)
+    findings = redoubt("doctor", address(master)).stdout
+    assert re.search(r"RISK .* point is 1\d\d s old. No follower is connected", findings)
     master.cmd("REPLCONF", "backup-point", "off")
     assert "backup_age_seconds" not in master.info("replication")
 
@@ -255,7 +260,7 @@ def test_a_cluster_through_slot_moves_and_a_flush(world):
     archive.wait_current()
 
     migration = new.cmd("CLUSTER", "MIGRATION", "IMPORT", 0, 5000)
-    wait_until(lambda: "completed" in str(new.cmd("CLUSTER", "MIGRATION", "STATUS", "ID", migration)), "the slots have moved")
+    wait_until(lambda: "completed" in str(new.cmd("CLUSTER", "MIGRATION", "STATUS", "ID", migration)), "it is over")
     wait_whole(nodes)
     archive.wait_current()
     load.record(50)
@@ -293,6 +298,56 @@ def test_a_full_disk_delays_the_archive_and_loses_nothing(world):
     archive.wait_current()
     assert is_whole(archive)
     load.check(archive, [world.server(PRODUCT)])
+
+
+def test_a_store_that_ignores_conditional_writes_is_refused(world):
+    class Careless(http.server.BaseHTTPRequestHandler):
+        names = set()
+
+        def answer(self, body):
+            self.send_response(200)
+            self.send_header("ETag", '"1"')
+            self.send_header("Content-Length", len(body))
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+        def do_PUT(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.names.add(self.path.removeprefix("/bucket/"))
+            self.answer("")
+
+        def do_GET(self):
+            details = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>"
+            listed = "".join(f"<Contents><Key>{name}</Key>{details}</Contents>" for name in self.names)
+            self.answer(f"<ListBucketResult>{listed}</ListBucketResult>")
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Careless) as store:
+        threading.Thread(target=store.serve_forever, daemon=True).start()
+        endpoint = f"http://127.0.0.1:{store.server_port}"
+        variables = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key", "AWS_ENDPOINT_URL": endpoint}
+        archive = Archive(world, s3=SimpleNamespace(bucket="bucket", variables=variables))
+        follower = Follower(archive, world.server(PRODUCT))
+        assert follower.wait_exit() == 1 and "ignores conditional writes" in follower.log()
+        store.shutdown()
+
+
+@pytest.mark.full
+def test_tls_to_the_master_and_to_s3(world):
+    authority, stranger = (make(world.dir, name) for name in ("ca", "stranger"))
+    own, port, https = make(world.dir, "own", authority), free_port(), free_port()
+    files = [f"tls-cert-file {own.cert}", f"tls-key-file {own.key}", f"tls-ca-cert-file {authority.cert}"]
+    source = world.server(PRODUCT, f"tls-port {port}", *files)
+    s3 = S3(world, args=[f"-s3.port.https={https}", f"-s3.cert.file={own.cert}", f"-s3.key.file={own.key}"])
+    archive, secure = Archive(world, s3=s3), SimpleNamespace(ip=source.ip, port=port)
+    archive.environment |= {"AWS_ENDPOINT_URL": f"https://127.0.0.1:{https}", "SSL_CERT_FILE": str(authority.cert)}
+    options = ["--tls", "--cacert", authority.cert, "--cert", own.cert, "--key", own.key]
+    archive.follow(secure, *options)
+    _, data = Load(lambda: [source]).record(100)
+    source.cmd("FLUSHALL")
+    archive.restore(secure, "--before-flush", *options)
+    assert contents([source]) == data
+    archive.environment |= {"SSL_CERT_FILE": str(stranger.cert)}
+    assert "certificate" in archive.run("list", status=1)
 
 
 @pytest.mark.full
@@ -355,8 +410,10 @@ def test_twenty_random_moments_through_failovers_kills_and_an_outage(world, shap
         seed, shards, databases = nodes[0], 3, (0,)
         targets = members(world, *[PRODUCT] * 2)
         build(targets, [])
-    masters = lambda: [node for node in nodes if node.alive() and node.role_name() == "master"]
-    settle = lambda: wait_healthy(group) if shape == "group" else wait_in_sync(nodes, shards)
+
+    def masters():
+        return [node for node in nodes if node.alive() and node.role_name() == "master"]
+
     (world.dir / "key").write_text(rng.randbytes(32).hex())
     archive = Archive(world, s3=s3, args=["--key-file", world.dir / "key"])
     load = Load(masters, databases)
@@ -373,7 +430,9 @@ def test_twenty_random_moments_through_failovers_kills_and_an_outage(world, shap
         wait_until(lambda: len(masters()) == shards, "a replica has taken over", RECOVERY)
         record()
         victim.start()
-        settle()
+        wait_in_sync(nodes, shards)
+        if shape == "group":
+            wait_healthy(group)
 
     def kill_follower(meanwhile=record):
         kill_at_random(follower, rng)
@@ -387,8 +446,8 @@ def test_twenty_random_moments_through_failovers_kills_and_an_outage(world, shap
         follower.wait_log("Cannot write the archive", mark, RECOVERY)
         s3.set_down(False)
 
-    faults = [fail_over, kill_follower, outage, lambda: kill_follower(fail_over), lambda: outage(fail_over), kill_follower]
-    for fault in faults:
+    together = [lambda: kill_follower(fail_over), lambda: outage(fail_over)]
+    for fault in [fail_over, kill_follower, outage, *together, kill_follower]:
         record()
         fault()
         archive.wait_current()

@@ -198,7 +198,8 @@ def test_a_restore_outlasts_a_failover_of_its_target(world):
     archive.follow(source).stop()
     group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=10_000)
     words = ["backup", "restore", archive.location, "--to", address(group.sentinels[0])]
-    with subprocess.Popen([redoubt_binary(), *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as restore:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([redoubt_binary(), *words], **pipes) as restore:
         assert any("not atomic" in line for line in restore.stdout)
         group.data[0].cmd("CLIENT", "PAUSE", 600_000, "WRITE")
         restore.stdin.write("y\n")
