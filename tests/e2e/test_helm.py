@@ -82,7 +82,8 @@ def test_the_backup_pod_has_its_secrets_and_valid_arguments(values):
     assert [entry["name"] for entry in container["env"] or []] == ["REDISCLI_AUTH"] * ("auth" not in values)
     assert {mount["name"] for mount in container["volumeMounts"]} == {volume["name"] for volume in pod["volumes"]}
     # A wrong argument before --help is an error. Nothing is contacted.
-    done = subprocess.run([redoubt_binary(), "container", *container["args"], "--help"], capture_output=True, text=True)
+    words = [redoubt_binary(), "container", *container["args"], "--help"]
+    done = subprocess.run(words, capture_output=True, text=True, env={})
     assert done.returncode == 0 and "redoubt backup follow" in done.stdout, done.stderr
 
 

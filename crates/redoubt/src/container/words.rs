@@ -47,6 +47,7 @@ pub fn plan(words: &[Vec<u8>], sentinel_by_environment: bool) -> Plan {
         b"router" if first == name => Plan::Own { name: "router", args },
         b"console" if first == name => Plan::Own { name: "console", args },
         b"doctor" if first == name => Plan::Own { name: "doctor", args },
+        b"backup" if first == name => Plan::Own { name: "backup", args },
         b"variables" => Plan::Own { name: "variables", args },
         b"healthcheck" => Plan::Own { name: "healthcheck", args },
         b"redoubt" => match plan(rest, sentinel_by_environment) {
