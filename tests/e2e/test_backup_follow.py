@@ -94,6 +94,7 @@ def test_a_tail_that_a_failover_discarded_is_not_restored(world, kind):
     archive.follow(master)
     master.cmd("SET", "kept", 1)
     wait_until(lambda: replica.cmd("EXISTS", "kept"), "the replica has the key")
+    archive.wait_current()
     proxy.hold.clear()
     master.cmd("FLUSHALL")
     master.cmd("SET", "discarded", 1)
@@ -109,6 +110,27 @@ def test_a_tail_that_a_failover_discarded_is_not_restored(world, kind):
         archive.restore(target, "--replace", until=when)
         assert sorted(target.cmd("KEYS", "*")) == keys
     assert not archive.list()["flushes"] and len(archive.list()["snapshots"]) == 1
+
+
+@pytest.mark.parametrize("kind", [PRODUCT, "redis"])
+def test_a_successors_first_writes_are_dated_although_the_old_master_went_on(world, kind):
+    master, archive = world.server(kind), Archive(world)
+    replica = world.server(kind, f"replicaof {master.ip} {master.port}")
+    replica.wait_link_up()
+    archive.follow(master)
+    master.cmd("SET", "old", 1)
+    if kind == PRODUCT:
+        wait_until(lambda: "backup_age_seconds" in replica.info("replication"), "the replica knows of the backup")
+    wait_until(lambda: replica.cmd("EXISTS", "old"), "the replica has the key")
+    replica.cmd("REPLICAOF", "NO", "ONE")
+    replica.cmd("SET", "new", 1)
+    when = moment()
+    archive.wait_current()
+    master.kill9()
+    archive.wait_current()
+    target = world.server(PRODUCT)
+    output = archive.restore(target, until=when)
+    assert "inexact" in output if kind == "redis" else target.cmd("EXISTS", "new") and is_whole(archive)
 
 
 def test_what_a_restarted_master_has_lost_can_be_restored(world):
@@ -219,7 +241,7 @@ def test_other_masters_are_followed_and_catching_up_is_inexact(world, kind):
     follower.kill9()
     load.write()
     missed = moment()
-    archive.follow(group.sentinels[0])
+    follower = archive.follow(group.sentinels[0])
     record()
     assert "inexact" in archive.run("list") and "inexact" in archive.restore(world.server(PRODUCT), until=missed)
     assert group.sentinels[0].master_state()["num-slaves"] == "1"
@@ -228,6 +250,7 @@ def test_other_masters_are_followed_and_catching_up_is_inexact(world, kind):
 
     group.sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster")
     master = group.wait_new_master(master)
+    follower.wait_log(f"Following {address(master)}")
     record()
     load.check(archive, [world.server(kind)])
     assert len(archive.list()["snapshots"]) == 1

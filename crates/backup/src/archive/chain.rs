@@ -10,6 +10,7 @@ use super::index::{Id, Name};
 const SETBACK_MS: i64 = 1000;
 /// Entries that are kept of each list that could otherwise grow with every write.
 const NOTES_MAX: usize = 1000;
+const SAMPLES_MAX: usize = 64;
 /// Times and offsets of a valid index are below this, so that arithmetic on them cannot overflow.
 const NUMBER_MAX: i64 = 1 << 60;
 
@@ -101,6 +102,8 @@ pub struct Chain {
     pub position: Position,
     /// Every write up to this time is in the chain.
     pub until: i64,
+    /// Some offsets, each with the last time at which the master's stream ended there. Recent ones are dense.
+    pub samples: Vec<(u64, i64)>,
     /// By offset. Never empty.
     pub snapshots: Vec<Snapshot>,
     pub next_segment: u64,
@@ -181,6 +184,28 @@ impl Chain {
         self.snapshots.retain(|snapshot| snapshot.offset <= offset);
         self.flushes.retain(|flush| flush.offset <= offset);
         self.setbacks.iter_mut().for_each(|setback| setback.0 = setback.0.min(offset));
+    }
+
+    /// A replica was promoted at `offset`. The old master may have gone on answering, so what it said from that offset on
+    /// does not show that nothing was written.
+    pub fn distrust_from(&mut self, offset: u64) {
+        if offset <= self.position.offset {
+            self.samples.retain(|sample| sample.0 < offset);
+            let trusted = self.samples.last().map_or(0, |sample| sample.1);
+            self.until = self.until.min(trusted.max(self.start()));
+        }
+    }
+
+    /// The master's stream ended at `offset`, which the chain has reached, at `time`.
+    pub fn note_sample(&mut self, offset: u64, time: i64) {
+        self.reach(time);
+        self.samples.pop_if(|last| last.0 == offset);
+        self.samples.push((offset, time));
+        if self.samples.len() > SAMPLES_MAX {
+            let mut position = 0..;
+            self.samples
+                .retain(|_| position.next().is_some_and(|at| at % 2 == 0 || at >= SAMPLES_MAX / 2));
+        }
     }
 
     /// The master's clock showed `time` at the chain's present offset.

@@ -21,6 +21,10 @@ use crate::time::show;
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
+/// Redis starts the stream at an acknowledgement, and ignores those that come before its snapshot's process has ended. So
+/// they are repeated this often until the stream has begun, for at most [`START`].
+const START_PERIOD: Duration = Duration::from_millis(10);
+const START: Duration = Duration::from_secs(5);
 /// How long the stream of a master that has stopped answering is still read.
 const DRAIN: Duration = Duration::from_secs(2);
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
@@ -84,7 +88,7 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     };
     chain.with(|chain, _| chain.position.node = master.address.to_string());
     term.log(&format!("Following {}.", master.address));
-    stream.set_timeout(READ_TIMEOUT);
+    stream.set_timeout(START_PERIOD);
     let (splitter, recorder) = Default::default();
     let mut link = Link { term, source, stream, chain, splitter, recorder };
     link.note(&facts)?;
@@ -126,6 +130,9 @@ fn find_chain<'a>(term: &'a Term, master: &Master, info: &Info) -> Result<Option
         for chain in &mut draft.index.chains {
             if let Some(switch) = shared(chain) {
                 chain.switch(replid, switch);
+                if is_failover {
+                    chain.distrust_from(switch);
+                }
                 chain.position.before_restart = (!is_failover).then(|| (former.to_owned(), switch));
             }
         }
@@ -169,6 +176,7 @@ impl<'a> Link<'a> {
         let mut buffer = vec![0; 256 << 10];
         let (mut sample_at, mut snapshot_at, mut reported) = (Instant::now(), Instant::now(), None);
         let mut snapshot: Option<std::thread::ScopedJoinHandle<'_, Result<()>>> = None;
+        let mut starting_since = Some(Instant::now());
         while !cancel.load(Relaxed) {
             if Instant::now() >= sample_at {
                 self.sample(&mut reported).inspect_err(|_| self.drain(&mut buffer))?;
@@ -194,6 +202,14 @@ impl<'a> Link<'a> {
                 }
             }
             let bytes = receive(&mut self.stream, &mut buffer)?;
+            if starting_since
+                .take_if(|since| !bytes.is_empty() || since.elapsed() > START)
+                .is_some()
+            {
+                self.stream.set_timeout(READ_TIMEOUT);
+            } else if starting_since.is_some() {
+                acknowledge(&mut self.stream)?;
+            }
             self.feed(bytes)?;
         }
         Ok(())

@@ -34,7 +34,7 @@ impl Recorder {
     pub fn sample(&mut self, chain: &mut Chain, sample: Sample) {
         self.missed_until.get_or_insert(sample.offset);
         if sample.offset == chain.position.offset {
-            chain.reach(sample.time);
+            chain.note_sample(sample.offset, sample.time);
         } else if sample.offset > chain.position.offset {
             self.ahead.push_back(sample);
         }
@@ -68,7 +68,7 @@ impl Recorder {
         chain.position.offset = offset;
         chain.position.db = unit.selects.or(chain.position.db);
         while let Some(sample) = self.ahead.pop_front_if(|sample| sample.offset <= offset) {
-            chain.reach(sample.time);
+            chain.note_sample(sample.offset, sample.time);
         }
     }
 

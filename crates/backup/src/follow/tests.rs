@@ -98,6 +98,23 @@ fn without_marks_only_a_follower_that_lags_is_inexact() {
 }
 
 #[test]
+fn a_deposed_masters_silence_does_not_cover_its_successors_writes() {
+    let mut rig = Rig::default();
+    rig.chain.snapshots.push(Snapshot::default());
+    rig.sample(1000, None);
+    rig.feed(1200, "SET a 1");
+    let offset = rig.chain.position.offset;
+    for time in 15..200 {
+        rig.sample(time * 100, None);
+        rig.feed(time * 100, "PING");
+    }
+    rig.chain.switch("new", offset);
+    rig.chain.distrust_from(offset);
+    rig.feed(30_000, "PING redoubt-time:1300; SET a 2");
+    assert_eq!((rig.times(), &rig.chain.inexact[..]), (vec![1200, 1300], &[][..]));
+}
+
+#[test]
 fn a_time_that_occurs_twice_means_the_second() {
     let mut rig = Rig::default();
     rig.feed(0, "PING redoubt-time:9000; SET a 1");
