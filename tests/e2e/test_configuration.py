@@ -297,8 +297,8 @@ def test_io_threads_set_the_threads(world):
     lines = [line for line in node.log().splitlines() if "have no effect" in line]
     assert len(lines) == 1 and "here: hz, dynamic-hz" in lines[0]
     threads = lambda: [p.read_text().strip() for p in Path(f"/proc/{node.pid}/task").glob("*/comm")]
-    # The last worker is the process's main thread. A thread gives itself its name once it runs.
-    wait_until(lambda: threads().count("worker") == 2, "two threads named worker")
+    # A thread gives itself its name once it runs.
+    wait_until(lambda: threads().count("worker") == 3, "three threads named worker")
 
 
 def test_the_out_of_memory_score_follows_the_role(world):
@@ -327,14 +327,14 @@ def test_threads_keep_to_their_cpus(world):
     node = world.server(
         PRODUCT, f"server_cpulist {first}", f"bio_cpulist {last}", f"bgsave_cpulist {last}", "appendonly yes",
     )
-    main = Path(f"/proc/{node.pid}/comm").read_text().strip()
-    # One worker for one CPU, and that is the main thread. SAVE starts its standby.
-    assert "worker" not in allowed_cpus(node)
+    workers = lambda: [p.read_text().strip() for p in Path(f"/proc/{node.pid}/task").glob("*/comm")].count("worker")
+    # One worker for one CPU. SAVE starts its standby.
+    assert workers() == 1
     assert node.cmd("SAVE") == "OK"
     seen = allowed_cpus(node)
-    assert [seen[name] for name in (main, "cron", "link")] == [{first}] * 3
+    assert [seen[name] for name in ("worker", "cron", "link")] == [{first}] * 3
     assert [seen[name] for name in ("aof", "free", "snapshot")] == [{last}] * 3
-    wait_until(lambda: allowed_cpus(node).get("worker") == {first}, "the standby has the server's CPU")
+    wait_until(lambda: workers() == 2 and allowed_cpus(node)["worker"] == {first}, "the standby has the server's CPU")
     assert node.cmd("BGREWRITEAOF")
     wait_until(lambda: allowed_cpus(node)["snapshot"] == {first}, "a rewrite has the CPUs of the server, as it has no own")
 

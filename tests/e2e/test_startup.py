@@ -112,6 +112,8 @@ def comparable(text):
     text = re.sub(r"^PID TIME # .*(oO0OoO0OoO0Oo|Redis version=|Configuration loaded).*$", "", text, flags=re.M)
     # Redis 7.2 has one log level more.
     text = text.replace("notice, warning, nothing", "notice, warning")
+    # Redis 8.8 has two eviction policies more.
+    text = re.sub(r"(volatile|allkeys)-lrm, ", "", text)
     # Start-up remarks.
     text = re.sub(r"^.*(Running mode=|overcommit_memory|TCP backlog setting|Transparent Huge Pages|monotonic clock).*$", "", text, flags=re.M)
     return "\n".join(line for line in text.split("\n") if line.strip())
