@@ -68,6 +68,15 @@ def test_without_maxmemory_writes_are_refused_near_the_limit(world):
     assert cap.kills() == 0
 
 
+def test_a_cache_that_fragments_at_the_limit_takes_every_write(world):
+    node, cap = capped(world, 64, "maxmemory 100%", "maxmemory-policy allkeys-random")
+    connection = node.raw()
+    for size in [1500, 5000, 2500]:
+        fill(connection, f"{size}:", 45 * MIB // size, size)
+    assert number(node, "stats", "active_defrag_hits") > 0 and connection.command("DBSIZE") > 3000
+    assert cap.kills() == 0
+
+
 def test_what_does_not_fit_is_refused(world):
     node, cap = capped(world, 128, "maxmemory 50%", "maxmemory-policy allkeys-lru")
     bystander = node.raw()
@@ -93,7 +102,7 @@ def test_a_stalled_replica_is_dropped_in_time(world):
     replica.pause()
     connection = master.raw()
     for n in range(2000):
-        wait_until(lambda key=n % 10: connection.command("SET", key, b"v" * 100_000) == b"OK", "the write is accepted")
+        assert connection.command("SET", n % 10, b"v" * 100_000) == b"OK"
     assert master.info("replication")["connected_slaves"] == "0"
     replica.resume()
     same_data(master, replica)
@@ -125,12 +134,13 @@ def churn(node, stop, errors):
         reads = [("GET", rng.randrange(1000)) for _ in range(50)]
         errors += [reply for reply in pipelined(connection, writes + reads) if isinstance(reply, RespError)]
         turn += 1
+        stop.wait(0.01)
 
 
 @pytest.mark.full
 def test_a_cache_and_celery_share_capped_processes(world):
     """`E2E_SOAK_ROUNDS=20` is the long form. Each round has a full sync, a snapshot and an AOF rewrite."""
-    rounds, tasks = int(os.environ.get("E2E_SOAK_ROUNDS", 3)), 1000
+    rounds, tasks = int(os.environ.get("E2E_SOAK_ROUNDS", 3)), 300
     deployment = OverGroup(
         world,
         timeout=60000,

@@ -63,6 +63,8 @@ pub enum HoldReason {
     SlotMigration,
     /// MIGRATE is moving one of its keys.
     KeyMigration,
+    /// The process is at its hard limit, and buffers are giving way.
+    Memory,
 }
 
 /// What a blocked connection waits for.

@@ -23,6 +23,9 @@ const LOOK_US: u64 = 1000;
 /// Bytes of requests of one worker after which it looks again.
 const LOOK_BYTES: u64 = 64 << 10;
 
+/// How long a shortage at the hard limit holds writes before they are refused.
+const SHORTAGE_WAIT_MS: u64 = 10_000;
+
 /// Eviction's state.
 pub struct Eviction {
     /// More is in use than allowed, and nothing could be evicted.
@@ -179,8 +182,26 @@ impl Node {
     fn excess(&self, settings: &Settings) -> u64 {
         match settings.memory.data {
             0 => 0,
-            max => self.counted_memory().saturating_sub(max),
+            max => self.counted_memory().saturating_sub(max - self.squeeze(settings)),
         }
+    }
+
+    /// How far below `maxmemory` keys are evicted because a shortage at the hard limit lasts: half a reserve for each
+    /// second. Evicting at once would free nothing, as long as other keys keep the pages resident.
+    fn squeeze(&self, settings: &Settings) -> u64 {
+        if settings.config.maxmemory_policy == MaxmemoryPolicy::Noeviction {
+            return 0;
+        }
+        let seconds = self.shortage_ms() / 1000;
+        seconds.saturating_mul(settings.memory.reserve() / 2).min(settings.memory.data / 2)
+    }
+
+    /// Whether a write that lacks memory should wait: the data is within `maxmemory`, so buffers or fragmentation have
+    /// caused the shortage, and it is likely to end.
+    pub(crate) fn expects_memory(&self) -> bool {
+        self.settings.load().memory.data > 0
+            && !self.eviction.over.load(Acquire)
+            && self.shortage_ms() < SHORTAGE_WAIT_MS
     }
 
     /// Whether writes are refused for lack of memory.

@@ -4,7 +4,7 @@
 //!
 //! 1. Under `maxmemory`, no buffer or cache displaces keys by more than its [share](MemoryBudget::share). Beyond that it shrinks, spills,
 //!    or is not counted.
-//! 2. Near the hard limit, buffers give way in the order of [`Buffer`]. Writes are refused last, when only the reserve is left.
+//! 2. Near the hard limit, buffers give way in the order of [`Buffer`]. Writes stop last, when only the reserve is left.
 //!
 //! The second rule looks at the memory that is free at the moment, so nothing is refused that would have fitted.
 
@@ -114,6 +114,8 @@ pub(crate) struct Memory {
     overhead: AtomicU64,
     /// The last result of [`Node::free_memory`].
     free: AtomicI64,
+    /// Since when that is negative, monotonic microseconds; 0 = it is not.
+    short_since_us: AtomicU64,
     /// The replicas' output limit is below the configured one.
     limits_replicas: AtomicBool,
     backlog: backlog::Fitted,
@@ -126,6 +128,7 @@ impl Default for Memory {
             limit: Mutex::default(),
             overhead: AtomicU64::new(0),
             free: AtomicI64::new(UNLIMITED),
+            short_since_us: AtomicU64::new(0),
             limits_replicas: AtomicBool::new(false),
             backlog: backlog::Fitted::default(),
             defrag: DefragStats::default(),
@@ -187,25 +190,39 @@ impl Node {
         self.memory.overhead.store(bytes.saturating_sub(self.host.used_memory()), Relaxed);
     }
 
-    /// Bytes up to the hard limit, less the reserve. Writes are refused while it is negative.
+    /// Bytes up to the hard limit, less the reserve. Writes wait, or are refused, while it is negative.
     pub fn free_memory(&self) -> i64 {
         let budget = self.settings.load().memory;
         let taken =
             || budget.reserve() + self.host.used_memory() + self.memory.overhead.load(Relaxed);
         let free = if budget.hard == 0 { UNLIMITED } else { budget.hard as i64 - taken() as i64 };
         self.memory.free.store(free, Relaxed);
+        if (free < 0) != (self.memory.short_since_us.load(Relaxed) != 0) {
+            let since = if free < 0 { self.host.mono_us().max(1) } else { 0 };
+            self.memory.short_since_us.store(since, Relaxed);
+        }
         free
+    }
+
+    /// For how long no memory has been free.
+    pub(crate) fn shortage_ms(&self) -> u64 {
+        match self.memory.short_since_us.load(Relaxed) {
+            0 => 0,
+            since => self.host.mono_us().saturating_sub(since) / 1000,
+        }
     }
 
     /// The most that a buffer may hold now without the process being killed, given the bytes that it has.
     pub fn allowance(&self, buffer: Buffer, held: u64) -> u64 {
         let reserve = self.settings.load().memory.reserve();
-        let (margin, least) = match buffer {
-            Buffer::Elastic => (2 * reserve, 1 << 20),
-            Buffer::Replica => (reserve, reserve),
-            Buffer::Clients => (reserve / 2, reserve),
-        };
-        held.saturating_add_signed(self.memory.last_free() - margin as i64).max(least)
+        let up_to =
+            |margin: u64| held.saturating_add_signed(self.memory.last_free() - margin as i64);
+        match buffer {
+            // Only half, because what it frees stays resident for a while.
+            Buffer::Elastic => (up_to(2 * reserve) / 2).max(1 << 20),
+            Buffer::Replica => up_to(reserve).max(reserve),
+            Buffer::Clients => up_to(reserve / 2).max(reserve),
+        }
     }
 
     /// Whether there is memory to run a request that has `bytes` in its buffer: a write is copied to the keyspace and to the log.

@@ -82,7 +82,7 @@ impl MemoryCron {
 struct Defragger {
     measured: Instant,
     pass: Option<Pass>,
-    /// When the last pass ended, and the waste then, if it gained little.
+    /// When the last pass ended, and the waste then, if that has hardly changed. Deletions during a pass raise it.
     fruitless: Option<(Instant, u64)>,
 }
 
@@ -141,8 +141,8 @@ impl Defragger {
         memory::purge();
         let (_, waste) = measure();
         let is_whole = pass.stripe == node.keyspace().stripes();
-        self.fruitless =
-            (is_whole && waste >= pass.waste - pass.waste / 8).then(|| (Instant::now(), waste));
+        self.fruitless = (is_whole && waste.abs_diff(pass.waste) <= pass.waste / 8)
+            .then(|| (Instant::now(), waste));
         node.defrag_stats().set_effort(0, node.now().mono_us);
         crate::log::write(VERBOSE, &format!("Active defrag done: {waste} bytes wasted"));
     }
