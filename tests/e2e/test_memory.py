@@ -65,6 +65,15 @@ def test_the_doctor_warns_of_evictable_queues(world):
     assert "Celery keys" not in report and "BullMQ keys in database 2" in report
 
 
+def test_the_doctor_warns_of_a_replica_that_would_evict_queues(world):
+    master = world.server(PRODUCT, *CACHE, "eviction-databases 0")
+    connect(master, 1).command("SADD", "_kombu.binding.celery", "celery")
+    replica = world.server(PRODUCT, *CACHE, f"replicaof {master.ip} {master.port}")
+    replica.wait_link_up()
+    assert "Celery keys" not in doctor(master).replace(f"{replica.port} has Celery keys", "")
+    assert f"{replica.port} has Celery keys in database 1" in doctor(replica)
+
+
 def test_bad_database_lists_are_refused(world):
     connection = world.server(PRODUCT, "eviction-databases 3").raw()
     for value in ["", "0,1", "-1", "all 1", "99999999999"]:

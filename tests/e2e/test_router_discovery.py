@@ -6,6 +6,7 @@ import pytest
 
 from harness import PATIENCE, PRODUCT, encode, wait_until
 from router_support import OVER, TAG, OverGroup, Router
+from sync_support import kill_all, sync_group
 from test_cluster import address
 
 pytestmark = pytest.mark.redoubt_only
@@ -142,3 +143,16 @@ def test_a_long_outage_is_not_waited_for_again(world, over):
     wait_until(lambda: router.metric("replays_total") > replays, "the request is held")
     master.cmd("CONFIG", "SET", "min-replicas-to-write", 0)
     assert client.read() == 3
+
+
+def test_sentinels_that_name_no_master_still_count_as_sources(world):
+    group = sync_group(world, 2, down_after=1000)
+    router = Router(world, "--sentinel", ",".join(map(address, group.sentinels)))
+    assert router.cmd("SET", "key", 1) == "OK"
+    kill_all(group.data)
+    for node in group.data[1:]:
+        node.start()
+    for sentinel in group.sentinels:
+        wait_until(lambda: sentinel.cmd("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster") is None, "it names none")
+    wait_until(lambda: "MASTERDOWN" in router.raw().command("ROUTER", "PING"), "the router knows of no master")
+    assert "malformed" not in router.log()

@@ -235,12 +235,16 @@ fn is_odown(event: &Value, name: &str, master: &Address) -> bool {
     text(channel) == "+odown" && text(payload).starts_with(&start)
 }
 
-/// Asks a sentinel for its SENTINEL MASTER entry, and for the node to which it sends clients.
+/// Asks a sentinel for its SENTINEL MASTER entry, and for the node to which it sends clients. In sync mode it
+/// names none while no master is appointed; the entry's master then counts as down.
 pub fn current_master(sentinel: &mut Client, name: &str) -> Result<(Instance, Claim), Failure> {
     let mut ask = |what| Failure::check(sentinel.call(&["SENTINEL", what, name])?);
     // A failover's leader shows the new epoch beside the old address here, so the address comes from a second, later question.
     let entry = Instance(Record::from_pairs(&ask("MASTER")?));
-    let named = match items(&ask("GET-MASTER-ADDR-BY-NAME")?) {
+    let reply = ask("GET-MASTER-ADDR-BY-NAME")?;
+    let is_unnamed = items(&reply).is_empty();
+    let named = match items(&reply) {
+        [] => Some(entry.address()),
         [host, port] => text(port).parse().ok().map(|port| Address::new(text(host), port)),
         _ => None,
     };
@@ -249,6 +253,9 @@ pub fn current_master(sentinel: &mut Client, name: &str) -> Result<(Instance, Cl
     let mut claim = Claim::sole_master(address, config_epoch, Liveness::Up);
     if claim.address == entry.address() {
         (claim.ids, claim.liveness) = (Claim::from(&entry).ids, Some(entry.liveness()));
+    }
+    if is_unnamed {
+        claim.liveness = Some(Liveness::Down);
     }
     Ok((entry, claim))
 }

@@ -1,4 +1,4 @@
-//! Finds job queues in databases whose keys a master may evict.
+//! Finds job queues in databases whose keys a master may evict, or a replica once it is promoted.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub fn inspect(link: &mut Link, node: &NodeFacts, keys_max: u64) -> EvictableQue
     let policy = [node.field("eviction_policy"), node.field("maxmemory_policy")];
     let evicts =
         policy.iter().find(|name| !name.is_empty()).is_some_and(|name| *name != "noeviction");
-    if !node.is_master() || !evicts || matches!(node.field("maxmemory"), "" | "0") {
+    if !evicts || matches!(node.field("maxmemory"), "" | "0") {
         return found;
     }
     let listed = node.field("eviction_databases");
@@ -73,12 +73,12 @@ fn scan(
 }
 
 impl EvictableQueues {
-    /// The findings for the master at `addr`.
+    /// The findings for the node at `addr`.
     pub fn findings(&self, addr: &Address) -> Vec<Finding> {
         let finding = |(db, library): &(u32, &str)| Finding {
             grade: Grade::Risk,
             text: format!(
-                "The master at {addr} has {library} keys in database {db}, where they may be evicted at maxmemory: jobs or \
+                "The node at {addr} has {library} keys in database {db}, where they may be evicted at maxmemory: jobs or \
                  their results would be lost. Keep the cache in another database, and list only that one in Redoubt's \
                  `eviction-databases`; or set `maxmemory-policy noeviction`."
             ),
