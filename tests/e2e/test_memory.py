@@ -93,7 +93,7 @@ def test_the_numbered_databases_of_the_router_are_protected(world, cached):
         fill(queue, "result", 500, 200)
     fill(cache, "page", 5000, 8000)
     assert cache.command("DBSIZE") < 4500
-    assert [queue.command("DBSIZE") for queue in connections] == [500, 500]
+    assert [len(queue.command("KEYS", "*")) for queue in connections] == [500, 500]
 
 
 def test_under_lrm_reads_do_not_save_a_key(world):

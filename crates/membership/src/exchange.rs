@@ -60,6 +60,8 @@ struct Client {
     shard: String,
     /// `None` for a node of another group, and after a restart.
     summary: Option<Summary>,
+    /// The process that the summary's incarnation belongs to, once the table of nodes has shown it.
+    run: Option<u64>,
     heard: MonoMs,
     told: Option<Poll>,
 }
@@ -78,8 +80,6 @@ pub struct Exchange {
     announced: Option<(crate::Stamp, MonoMs)>,
     /// The shards seen since the last time that votes were forgotten.
     seen: (BTreeSet<String>, MonoMs),
-    /// When `peers` was read.
-    peers_at: MonoMs,
     outbox: Vec<(String, Envelope)>,
 }
 
@@ -95,7 +95,6 @@ impl Exchange {
             clients: BTreeMap::new(),
             announced: None,
             seen: (BTreeSet::new(), now),
-            peers_at: now,
             outbox: Vec::new(),
         }
     }
@@ -110,16 +109,16 @@ impl Exchange {
         }
         for (name, client) in &mut self.clients {
             client.told.take_if(|_| peers.get(name) != self.peers.get(name));
-            // A restarted node reports only once it has loaded. A report since the last table may be the new process's.
-            let run = |peers: &BTreeMap<String, Peer>| peers.get(name)?.run;
-            let has_restarted =
-                run(&peers).zip(run(&self.peers)).is_some_and(|(new, old)| new != old);
-            client.summary.take_if(|_| has_restarted && client.heard < self.peers_at);
+            // A restarted node reports only once it has loaded.
+            if let Some(run) = peers.get(name).and_then(|peer| peer.run) {
+                let has_restarted = *client.run.get_or_insert(run) != run;
+                client.summary.take_if(|_| has_restarted);
+            }
         }
         self.sent
             .retain(|name, sent| peers.get(name).is_some_and(|peer| peer.link == Some(sent.link)));
         self.clients.retain(|_, client| now.since(client.heard) < 3 * REFRESH_MS);
-        (self.me, self.peers, self.peers_at) = (me, peers, now);
+        (self.me, self.peers) = (me, peers);
         if now.since(self.seen.1) > FORGET_MS {
             let (seen, _) = std::mem::replace(&mut self.seen, (BTreeSet::new(), now));
             self.voters.retain(|shard| seen.contains(shard));
@@ -205,8 +204,12 @@ impl Exchange {
             Envelope::Report(shard, report) => {
                 self.voters.open(&shard, || self.prng.next_u64());
                 let summary = self.voters.handle_report(&shard, &report).then_some(report.summary);
-                self.clients
-                    .insert(from.to_owned(), Client { shard, summary, heard: now, told: None });
+                let incarnation = |of: &Option<Summary>| Some(of.as_ref()?.member.incarnation);
+                let run = (self.clients.get(from))
+                    .filter(|known| incarnation(&known.summary) == incarnation(&summary))
+                    .and_then(|known| known.run);
+                let client = Client { shard, summary, run, heard: now, told: None };
+                self.clients.insert(from.to_owned(), client);
             }
             Envelope::Poll(shard, poll) if shard == self.shard() => {
                 self.sent.get_mut(from)?.is_answered = true;

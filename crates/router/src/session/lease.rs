@@ -240,6 +240,19 @@ impl Session {
         link.lease.is_some()
     }
 
+    /// A resume has returned this many bytes of replies. The node keeps them until the session's next header, so the link
+    /// takes a session with large ones and acknowledges them at once.
+    pub(super) fn release_resumed(&mut self, cx: &Context, at: usize, lease: Lease, bytes: usize) {
+        let is_own = lease.user == self.user();
+        let link = &mut self.links[at];
+        if bytes >= ACKNOWLEDGE_BYTES && is_own && link.lease.is_none() && link.is_idle() {
+            link.use_session(lease);
+            link.write_header();
+        } else {
+            Pool::put(cx, lease);
+        }
+    }
+
     /// The client may have logged in as another user, who cannot use the same sessions. Nothing is in flight.
     pub(super) fn follow_user(&mut self, cx: &Context) {
         let user = self.user();

@@ -135,7 +135,7 @@ impl Session {
             return self.doubt(cx, &format!("its session could not be resumed ({why})"));
         }
         lease.needs_fence = false;
-        Pool::put(cx, lease);
+        self.release_resumed(cx, at, lease, reply.len());
         cx.stats.resumes.increment();
         let stored: Vec<_> = frame::elements(reply).filter_map(frame::string).collect();
         if stored.iter().any(|reply| frame::frames(reply).next() != Some(reply)) {

@@ -45,12 +45,17 @@ fn the_router_follows_each_kind_of_failover() {
         run(&options, |world, router, _| {
             let tag = &options.tags()[0];
             let old = world.master_of(tag).unwrap();
+            // Some seeds demand two copies, and a shard of two would rightly block.
+            for node in world.nodes() {
+                world.must(node, &["CONFIG", "SET", "sync-min-copies", "1"]);
+            }
+            world.run_ms(500);
             fault(world, old);
             let line = format!("{} is no longer a master", world.addr(old));
             world.expect(20_000, &line, |world| world.log.iter().any(|it| it.text == line));
             expect_write(world);
             let reply = world.must(router, &["INCR", &format!("{{{tag}}}counter")]);
-            assert_eq!(reply.as_i64(), Some(1));
+            assert_eq!(reply.as_i64(), Some(1), "{reply:?}\n{}", world.log_text());
             world.resume(old);
             world.run_ms(8000);
             world.start(old);

@@ -159,8 +159,12 @@ fn no_loss_is_suggested_or_accepted_while_a_member_loads() {
         assert_eq!(reason(&world, shard[1]), "loading", "{}", world.log_text());
         assert!(!field(&world, shard[1], "sync_remedy").contains("ACCEPT-LOSS"));
         assert!(is_error(&accept_loss(&mut world, shard[1]), "ERR A "));
-        serves(&mut world, shard[0]);
-        assert_eq!(world.keys(shard[0]), Some(20));
+        // In a cluster it is still flagged as failed, so the first replica to catch up may take over.
+        world.run_ms(20_000);
+        let master = *shard.iter().find(|node| world.is_master(**node)).expect("a master");
+        serves(&mut world, master);
+        assert_eq!(world.keys(master), Some(20));
+        assert_eq!(field(&world, master, "sync_possible_loss_epoch"), "0");
         world.assert_clean();
     }
 }
