@@ -111,12 +111,14 @@ impl Call<'_> {
     fn attach(&mut self, table: &mut Table, id: u64, attempt: u64) {
         let session = &mut *self.session;
         let entry = table.sessions.get_mut(&id).filter(|entry| *entry.user == *session.user.name());
+        let mut stored = (0, 0);
         let usable = entry.filter(|entry| entry.attempt == attempt).map_or(0, |entry| {
             (entry.client, entry.idle_since) = (session.id(), None);
+            stored = (entry.replies.end(), entry.replies.bytes());
             id
         });
         session.info.router.session.store(usable, Relaxed);
-        session.numbering = (id != 0).then(|| Box::new(Numbering::new(usable, attempt)));
+        session.numbering = (id != 0).then(|| Box::new(Numbering::new(usable, attempt, stored)));
     }
 
     /// Runs `work` under a stripe of a serving master. Its reply waits until the members have the whole log.

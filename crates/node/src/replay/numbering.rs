@@ -101,7 +101,8 @@ pub(crate) struct Permit {
 }
 
 impl Numbering {
-    pub(super) fn new(session: u64, attempt: u64) -> Numbering {
+    /// `stored` is the end and size of the replies that earlier connections have left in the session.
+    pub(super) fn new(session: u64, attempt: u64, stored: (u64, usize)) -> Numbering {
         let mut carried = Replies::default();
         carried.restart(1);
         Numbering {
@@ -113,7 +114,7 @@ impl Numbering {
             refused: 0,
             first_refused: 0,
             is_stored: false,
-            stored: (0, 0),
+            stored,
         }
     }
 
