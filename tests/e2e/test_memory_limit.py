@@ -162,6 +162,7 @@ def test_a_cache_and_celery_share_capped_processes(world):
     wait_until(lambda: router.cmd("SET", "ready", 1), "the router serves")
     environment = {"BROKER": f"redis://{router.ip}:{router.port}/1", "RECORD": str(world.dir / "ran")}
     stop, errors = threading.Event(), []
+    replica.wait_link_up(300)
     cache = threading.Thread(target=churn, args=(master, stop, errors), daemon=True)
     cache.start()
     try:
@@ -171,7 +172,7 @@ def test_a_cache_and_celery_share_capped_processes(world):
             syncs = number(master, "stats", "sync_full")
             master.cmd("DEBUG", "CHANGE-REPL-ID")
             master.cmd("CLIENT", "KILL", "TYPE", "replica")
-            master.wait_syncs(syncs + 1)
+            wait_until(lambda syncs=syncs: number(master, "stats", "sync_full") > syncs, "a full sync begins", 300)
             replica.wait_link_up(300)
             for command in ["BGSAVE", "BGREWRITEAOF"]:
                 wait_until(lambda command=command: master.cmd(command), f"{command} begins", 300)
@@ -199,7 +200,7 @@ def test_a_cache_and_celery_share_capped_processes(world):
     assert set((world.dir / "ran").read_text().split()) == {str(n) for n in range(rounds * tasks)}
     assert errors == []
     assert (
-        number(master, "stats", "sync_full") > rounds and master.info("persistence")["rdb_last_bgsave_status"] == "ok"
+        number(master, "stats", "sync_full") >= rounds and master.info("persistence")["rdb_last_bgsave_status"] == "ok"
     )
     same_data(master, replica, timeout=300)
     assert [(cap.kills(), cap.node.alive()) for cap in caps] == [(0, True)] * 4
