@@ -122,6 +122,27 @@ groups:
         annotations:
           summary: "The backup of {{ $labels.instance }} has no recent restorable point. The follower's log says why."
 
+      - alert: RedoubtUsersDiffer
+        expr: max by (shard) (redoubt_users_digest{shard!=""}) != min by (shard) (redoubt_users_digest)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The nodes of {{ $labels.shard }} have different ACL users. redoubt doctor names them."
+
+      - alert: RedoubtSettingsDiffer
+        expr: max by (shard) (redoubt_settings_digest{shard!=""}) != min by (shard) (redoubt_settings_digest)
+        for: 15m
+        labels: { severity: info }
+        annotations:
+          summary: "The nodes of {{ $labels.shard }} have different settings. redoubt doctor names them."
+
+      - alert: RedoubtChangesUnsaved
+        expr: redoubt_users_unsaved + redoubt_settings_unsaved > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A restart of {{ $labels.instance }} would undo changes to its users or settings."
+
       - alert: RedoubtMemoryNearLimit
         expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m

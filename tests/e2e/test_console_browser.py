@@ -65,6 +65,18 @@ def act(page, name, label, result):
     expect(card(page, name).locator(".badge")).to_have_text(result)
 
 
+def test_users_and_settings_that_differ_are_shown(world, page):
+    master, replica = world.pair()
+    page.goto(Console(world, address(master)).url)
+    expect_health(page, "Healthy")
+    banner = page.get_by_text("The Doctor page has the details")
+    expect(banner).to_have_count(0)
+    master.cmd("ACL", "SETUSER", "shop")
+    replica.cmd("CONFIG", "SET", "maxmemory", "1gb")
+    expect(banner).to_contain_text(f"{address(replica)} has other users and settings than {address(master)}.")
+    expect(banner).to_contain_text(f"{address(replica)} has not saved its changes to maxmemory.")
+
+
 def test_a_failover_appears_and_user_text_stays_text(world, page):
     group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=5000, name=MARKUP)
     old, new = group.data

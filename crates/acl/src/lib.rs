@@ -28,7 +28,7 @@ pub use file::{
 };
 pub use log::{Context, Entry, Incident, Log, Reason};
 pub use selector::{Channel, KeyPattern, Selector, channels_of};
-pub use user::{Denied, User};
+pub use user::{Denied, User, hash};
 
 /// True if a name can't be a user's: blanks would part it in a file, and NUL would end it.
 /// Source: redis 7.0 `acl.c:ACLStringHasSpaces`.

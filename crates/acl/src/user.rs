@@ -164,6 +164,11 @@ impl User {
         self.all_selectors().any(Selector::is_free)
     }
 
+    /// Whether some key is allowed.
+    pub fn has_keys(&self) -> bool {
+        self.all_selectors().any(|selector| !selector.show_keys().is_empty())
+    }
+
     /// Whether anybody can be this user.
     pub fn is_enabled(&self) -> bool {
         self.enabled
@@ -299,7 +304,8 @@ pub(crate) fn line(name: &[u8], user: &User) -> Vec<u8> {
     [b"user ", name, b" ", user.show().as_slice()].concat()
 }
 
-fn hash(password: &[u8]) -> String {
+/// SHA-256 in hexadecimal digits, as rules have it.
+pub fn hash(password: &[u8]) -> String {
     use sha2::Digest;
     use std::fmt::Write;
     sha2::Sha256::digest(password).iter().fold(String::with_capacity(64), |mut text, byte| {

@@ -12,6 +12,7 @@ mod load;
 mod memory;
 mod reference;
 mod rewrite;
+mod shared;
 mod substitutes;
 mod syntax;
 mod text;

@@ -441,8 +441,11 @@ impl Loader {
 
     fn between(&self) -> Option<LoadError> {
         let config = &self.loaded.config;
-        (config.cluster_enabled && config.replicaof.is_some())
-            .then(|| LoadError::General("replicaof directive not allowed in cluster mode".into()))
+        let refused =
+            [("replicaof", config.replicaof.is_some()), ("group-settings", config.group_settings)];
+        let (name, _) =
+            refused.into_iter().find(|(_, is_set)| *is_set && config.cluster_enabled)?;
+        Some(LoadError::General(format!("{name} directive not allowed in cluster mode")))
     }
 
     /// Ends reading of a [`Loader::collecting`]: what could be read, and everything that is wrong.

@@ -9,7 +9,8 @@ pub fn reference_page() -> String {
     let mut out = String::from(
         "# Directives\n\n\
          Every directive of a data server, by topic. A file holds `name value` lines; on the command \
-         line they are `--name value`; CONFIG SET changes those marked *runtime*. Directives marked \
+         line they are `--name value`; CONFIG SET changes those marked *runtime*, and with \
+         [`group-settings`](group-settings.md) those marked *shared* on every node. Directives marked \
          **no effect** are accepted, shown and rewritten so that existing files and clients work, but \
          nothing acts on them yet.\n",
     );
@@ -69,6 +70,7 @@ fn table_row(row: &Directive) -> String {
         text => format!("`{text}`"),
     };
     let changes = match row.mutability {
+        Mutability::Runtime if row.is_shared() => "runtime, shared",
         Mutability::Runtime => "runtime",
         Mutability::AtStart => "at start",
         Mutability::Protected => "runtime, protected",

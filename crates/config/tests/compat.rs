@@ -92,6 +92,8 @@ fn names_defaults_and_mutability() {
         "empty-master-guard",
         "eviction-databases",
         "extra-ports",
+        "group-settings",
+        "group-settings-peers",
         "http-allowed-hosts",
         "http-bind",
         "http-port",

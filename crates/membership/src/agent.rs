@@ -81,6 +81,8 @@ pub struct Facts {
     pub wanted_voters: Option<Vec<String>>,
     /// The cluster has found the record's master failed.
     pub master_has_failed: bool,
+    /// See [`Summary::settings`].
+    pub settings: Option<[u64; 3]>,
     /// Slots and migrations.
     pub moves: Moves,
 }
@@ -310,6 +312,7 @@ impl Agent {
             cannot_save: facts.disk_error.is_some(),
             needs_successor: self.needs_successor(),
             survivor: facts.survivor.clone(),
+            settings: facts.settings,
         }
     }
 

@@ -55,6 +55,9 @@ pub struct Summary {
     pub needs_successor: bool,
     /// The address of a caller that [outranks](crate::Call::outranks) this group.
     pub survivor: Option<String>,
+    /// The stamp of its `group-settings`, which outlast its data. Older voters do not relay it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<[u64; 3]>,
 }
 
 impl Summary {

@@ -135,7 +135,7 @@ impl Access {
     }
 }
 
-fn set_password(user: &mut User, password: &[u8]) {
+pub(crate) fn set_password(user: &mut User, password: &[u8]) {
     let rule = match password {
         [] => b"nopass".to_vec(),
         password => [b">", password].concat(),
@@ -282,6 +282,7 @@ impl Node {
         let _users = lock(&self.access.users);
         session.set_user(self.access.default_user());
         session.authenticated = self.access.is_open();
+        session.early_password = Some(Box::default());
     }
 
     // ---- judging -------------------------------------------------------------------------------
@@ -412,35 +413,20 @@ impl Node {
 
     // ---- changing ------------------------------------------------------------------------------
 
-    /// Changes a user, or makes one; all rules or none. Source: redis 7.2 `acl.c:aclCommand`.
-    pub(crate) fn set_user(
+    /// A user with these rules applied, or a new one; all rules or none. Source: redis 7.2 `acl.c:aclCommand`.
+    pub(crate) fn edited_user(
         &self,
         name: &[u8],
         rules: &[Vec<u8>],
-    ) -> Result<(), (Vec<u8>, acl::RuleError)> {
+    ) -> Result<User, (Vec<u8>, acl::RuleError)> {
         let channels = all_channels(&self.settings.load().config);
-        let mut users = lock(&self.access.users);
-        let cell = users.get(name);
-        let before = cell.map(|cell| cell.rules());
-        let mut user =
-            before.as_ref().map_or_else(|| User::new(channels), |before| User::clone(before));
+        let before = self.access.find(name).map(|cell| cell.rules());
+        let mut user = before.map_or_else(|| User::new(channels), Arc::unwrap_or_clone);
         user.set_channels_by_default(channels);
         for rule in rules {
             user.apply(rule, self.catalog()).map_err(|error| (rule.clone(), error))?;
         }
-        match (cell, before) {
-            (Some(cell), Some(before)) => {
-                let keeps = user.keeps_channels_of(&before);
-                cell.set(user);
-                if !keeps {
-                    self.check_listeners_of(name);
-                }
-            }
-            _ => {
-                users.insert(name.to_vec(), UserCell::new(name, user));
-            }
-        }
-        Ok(())
+        Ok(user)
     }
 
     /// Removes users, and ends their connections. Returns how many there were, and whether the
@@ -454,6 +440,7 @@ impl Node {
                 ends_own |= self.end_user(&cell, own);
             }
         }
+        self.drift.note_change();
         (deleted, ends_own)
     }
 
@@ -495,19 +482,18 @@ impl Node {
             && session.patterns.iter().all(|pattern| rules.may_listen(pattern, true))
     }
 
-    /// Puts other users in the place of all; connections of those who are gone end. Returns whether
+    /// Puts these users in force, and removes all that do not `stay`; their connections end. Returns whether
     /// the connection `own` is among them. Source: redis 7.2 `acl.c:ACLLoadFromFile`.
-    fn replace_users(&self, mut new: BTreeMap<Vec<u8>, User>, own: u64) -> bool {
+    pub(crate) fn put_users(
+        &self,
+        new: BTreeMap<Vec<u8>, User>,
+        stay: impl Fn(&[u8]) -> bool,
+        own: u64,
+    ) -> bool {
         let mut users = lock(&self.access.users);
-        let default = new.remove(b"default".as_slice());
-        let mut default = default.unwrap_or_else(|| User::everybody(self.catalog()));
-        if self.access.password_wins.load(Ordering::Relaxed) {
-            self.weigh_password(&mut default);
-        }
-        new.insert(b"default".to_vec(), default);
         let gone: Vec<Arc<UserCell>> = users
             .iter()
-            .filter(|(name, _)| !new.contains_key(*name))
+            .filter(|(name, _)| !new.contains_key(*name) && !stay(name))
             .map(|(_, cell)| Arc::clone(cell))
             .collect();
         let mut ends_own = false;
@@ -530,6 +516,7 @@ impl Node {
                 }
             }
         }
+        self.drift.note_change();
         ends_own
     }
 
@@ -554,9 +541,10 @@ impl Node {
             })?;
         }
         if has_file {
-            self.load_acl_file(0).map_err(|errors| {
+            let users = self.read_acl_file().map_err(|errors| {
                 format!("Aborting Redis startup because of ACL errors: {errors}")
             })?;
+            self.put_users(users, |_| false, 0);
         }
         Ok(())
     }
@@ -583,8 +571,8 @@ impl Node {
         Ok(())
     }
 
-    /// Reads the users of `aclfile`, all or none of them; see [`Node::replace_users`].
-    pub(crate) fn load_acl_file(&self, own: u64) -> Result<bool, String> {
+    /// Reads the users of `aclfile`, all or none of them. `default` is always among them.
+    pub(crate) fn read_acl_file(&self) -> Result<BTreeMap<Vec<u8>, User>, String> {
         let settings = self.settings.load_full();
         let path = &settings.config.aclfile;
         let text = self
@@ -592,21 +580,28 @@ impl Node {
             .read_acl_file(path)
             .map_err(|why| format!("Error loading ACLs, opening file '{path}': {why}"))?;
         let all_channels = all_channels(&settings.config);
-        let users = acl::parse_file(&text, &path.to_str(), all_channels, self.catalog())?;
+        let mut users = acl::parse_file(&text, &path.to_str(), all_channels, self.catalog())?;
         for warning in acl::file_warnings(&text, &path.to_str()) {
             self.host.log(3, &warning);
         }
-        Ok(self.replace_users(users, own))
+        let default = users.entry(b"default".to_vec());
+        let default = default.or_insert_with(|| User::everybody(self.catalog()));
+        if self.access.password_wins.load(Ordering::Relaxed) {
+            self.weigh_password(default);
+        }
+        Ok(users)
     }
 
     /// Writes all users into `aclfile`.
     pub(crate) fn save_acl_file(&self) -> Result<(), String> {
-        let mut text = Vec::new();
-        for line in self.access.lines() {
-            text.extend_from_slice(&line);
+        let (mut text, lines) = (Vec::new(), self.access.lines());
+        for line in &lines {
+            text.extend_from_slice(line);
             text.push(b'\n');
         }
-        self.host.write_acl_file(&self.settings.load_full().config.aclfile, &text)
+        self.host.write_acl_file(&self.settings.load_full().config.aclfile, &text)?;
+        self.drift.note_saved_users(lines);
+        Ok(())
     }
 }
 

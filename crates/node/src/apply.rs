@@ -102,6 +102,8 @@ pub struct StreamApplier {
     /// The tenure in which this link was made.
     tenure: u64,
     failure: Option<ApplyFailure>,
+    /// Why the group's settings in the stream were not taken. The driver has to close the link.
+    pub settings_error: Option<String>,
     lookahead: crate::prepare::Lookahead,
     /// The next command is alone in a transaction with a router's record. This is the length of their EXEC; see [`replay::plain_write`].
     exec_bytes: usize,
@@ -136,6 +138,7 @@ impl StreamApplier {
             ack_wanted: false,
             tenure: node.log.tenure(),
             failure: None,
+            settings_error: None,
             lookahead: Default::default(),
             exec_bytes: 0,
             peek: Decoder::new(),
@@ -177,7 +180,7 @@ impl StreamApplier {
         worker: &mut Worker,
         bytes: &[u8],
     ) -> Result<(), ProtocolError> {
-        if self.failure.is_some() {
+        if self.failure.is_some() || self.settings_error.is_some() {
             return Ok(());
         }
         self.buffer.drain(..self.start);
@@ -263,6 +266,10 @@ impl StreamApplier {
             let place = worker.verbatim.len() - consumed..worker.verbatim.len();
             if worker.applied.for_routers.note(&node.replay, &args, place.clone()) {
                 return Next::Continue;
+            }
+            if let Some(image) = crate::group_settings::image_in(&args) {
+                self.settings_error = node.take_logged_image(image, self.tenure).err();
+                return if self.settings_error.is_some() { Next::Close } else { Next::Continue };
             }
             if !asks {
                 worker.applied.note(&args, place, &self.session);

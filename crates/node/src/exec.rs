@@ -210,6 +210,9 @@ impl Node {
         } else if !session.importing {
             self.note_era(worker);
             self.look_for_room(worker);
+            if session.early_password.is_some() {
+                self.confirm_login(session);
+            }
             match self.admit(worker, session, command, args) {
                 Admission::Run => {
                     // The invalidation of a key evicted for this command precedes its reply.

@@ -108,7 +108,7 @@ pub trait StorageHost {
     fn free(&self, entries: Vec<Entry>, tables: Vec<DbStripe>);
 }
 
-/// The configuration file and the role file.
+/// The configuration file, the role file and the file of `group-settings`.
 pub trait StateHost {
     /// The text of the configuration file, for a rewrite.
     fn read_config_file(&self) -> Result<Vec<u8>, String>;
@@ -120,6 +120,8 @@ pub trait StateHost {
     fn role_changed(&self, is_replica: bool);
     /// Writes the role machine's record, and returns when it is on disk.
     fn save_role(&self);
+    /// Replaces the file of `group-settings`, and returns when it is on disk. Called under all stripe locks.
+    fn save_group_settings(&self, text: &[u8]) -> Result<(), String>;
 }
 
 /// Connections to other servers, apart from replication.
@@ -133,6 +135,8 @@ pub trait PeerHost {
     fn export_slots(&self, export: Arc<crate::Export>);
     /// Tells the group's other nodes where this one is, in the background.
     fn announce_address(&self);
+    /// Has the master run a change of the group's settings, in the background.
+    fn forward_change(&self, change: crate::group_settings::Forward);
 }
 
 /// Subcommands of DEBUG.

@@ -63,6 +63,8 @@ pub(crate) struct DebugSwitches {
 pub struct Node {
     pub(crate) keyspace: Keyspace,
     pub(crate) access: Access,
+    pub(crate) group_settings: crate::group_settings::GroupSettings,
+    pub(crate) drift: crate::drift::Drift,
     pub(crate) clients: Clients,
     pub(crate) pubsub: PubSub,
     pub(crate) replay: crate::replay::Replay,
@@ -134,6 +136,8 @@ parts! {
     keyspace: Keyspace,
     /// Users.
     access: Access,
+    /// The users and directives that belong to the group.
+    group_settings: crate::group_settings::GroupSettings,
     /// All connections.
     clients: Clients,
     /// All subscriptions.
@@ -182,11 +186,15 @@ impl Node {
         let databases = databases as usize;
         let role = Role::new(now.mono(), &options.config);
         let access = Access::new(&options.config);
+        let group_settings =
+            crate::group_settings::GroupSettings::new(&options.config, options.data_host.is_some());
         let settings = derive_settings(options.config, 1 << 30, crate::MemoryLimit::default());
         let started = now.unix().secs();
         Node {
             keyspace: Keyspace::new(databases, options.stripes, by),
             access,
+            group_settings,
+            drift: Default::default(),
             clients: Clients::default(),
             pubsub: PubSub::default(),
             replay: Default::default(),

@@ -165,6 +165,7 @@ pub fn replica_options(config: &config::Config) -> ReplicaOptions {
         views: (!config.announce_view.is_empty()).then(|| config.announce_view.addresses()),
         masteruser: text(&config.masteruser),
         masterauth: config.masterauth.non_empty().map(<[u8]>::to_vec),
+        group_settings: config.group_settings,
         timeout_ms: u64::from(config.repl_timeout) * 1000,
     }
 }

@@ -139,6 +139,10 @@ pub struct Session {
     pub(crate) numbering: Option<Box<crate::replay::Numbering>>,
     /// It is a replica that has asked for the table of routers' sessions.
     pub(crate) lacks_table: bool,
+    /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
+    pub(crate) early_password: Option<Box<[u8]>>,
+    /// The stamp of the group's settings that it was sent as a replica.
+    pub(crate) greeted_with: Option<crate::group_settings::Stamp>,
 }
 
 impl Session {
@@ -172,7 +176,11 @@ impl Session {
     /// A fresh session of the same connection and user.
     pub fn stand_in(&self) -> Session {
         let (info, user) = (Arc::clone(&self.info), Arc::clone(&self.user));
-        Session { db: self.db, ..Session::of_user(info, user, self.authenticated) }
+        Session {
+            db: self.db,
+            early_password: self.early_password.clone(),
+            ..Session::of_user(info, user, self.authenticated)
+        }
     }
 
     fn of_user(info: Arc<ClientInfo>, user: Arc<UserCell>, authenticated: bool) -> Session {
@@ -207,6 +215,8 @@ impl Session {
             half_sorted: None,
             numbering: None,
             lacks_table: false,
+            early_password: Some(Box::default()),
+            greeted_with: None,
         }
     }
 

@@ -140,6 +140,7 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("config_file", &facts.config_file);
     out.add("io_threads_active", src.node.mailboxes.len() > 1);
     listeners(out, config);
+    src.node.drift_info(out);
     if let Some(ms) = src.node.shutdown.ms_left(src.now.mono()) {
         out.add("shutdown_in_milliseconds", ms);
     }
@@ -310,6 +311,7 @@ fn replication(src: &Source<'_>, out: &mut Fields) {
     *out = replication::info_section(now, &settings, &node.log, &link, &master, view.as_deref());
     drop((link, master));
     node.sync_info(config, out);
+    node.group_settings_info(out);
     node.replay.info(out);
     crate::backup::info(node, src.now.unix(), out);
     if !own.is_empty() {

@@ -79,6 +79,8 @@ struct Published {
     is_refusing: bool,
     /// It is a member that the master can do without.
     is_removable: bool,
+    /// See [`SyncSide::is_in_touch`].
+    is_in_touch: bool,
     group_name: String,
     was_master: bool,
 }
@@ -126,6 +128,11 @@ impl SyncSide {
         inbox.push(event);
         drop(inbox);
         self.wake();
+    }
+
+    /// False for a replica that its master may have left behind: it has been removed, or would not hear of it.
+    pub(crate) fn is_in_touch(&self) -> bool {
+        lock(&self.published).is_in_touch
     }
 
     /// What a replica is told in its handshake.

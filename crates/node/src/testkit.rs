@@ -35,6 +35,9 @@ pub struct Notes {
     pub config_file: String,
     /// ACL files by path.
     pub acl_files: BTreeMap<String, Vec<u8>>,
+    /// The file of `group-settings`, and why it cannot be written.
+    pub group_settings: Vec<u8>,
+    pub disk_error: Option<String>,
     /// What other servers were to be sent, with the ticket of who waits for it.
     pub parcels: Vec<(Option<u64>, Parcel)>,
     /// Copies of slots for which snapshots were asked.
@@ -141,9 +144,18 @@ impl StateHost for FakeHost {
         self.note(format!("role is_replica={is_replica}"));
     }
     fn save_role(&self) {}
+    fn save_group_settings(&self, text: &[u8]) -> Result<(), String> {
+        let mut state = lock(&self.0);
+        state.disk_error.clone().map_or(Ok(()), Err)?;
+        state.group_settings = text.to_vec();
+        Ok(())
+    }
 }
 
 impl PeerHost for FakeHost {
+    fn forward_change(&self, _: crate::group_settings::Forward) {
+        self.note("forward".into());
+    }
     fn carry(&self, parcel: Parcel, _: usize, ticket: u64) {
         lock(&self.0).parcels.push((Some(ticket), parcel));
     }

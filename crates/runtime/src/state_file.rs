@@ -37,6 +37,11 @@ pub fn replace_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
     rename_over(path, text, 0o644).and_then(|()| sync_dir_of(path))
 }
 
+/// Like [`replace_atomically`], for a file that only its owner may read.
+pub fn replace_secret_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
+    rename_over(path, text, 0o600).and_then(|()| sync_dir_of(path))
+}
+
 /// Makes the file's name durable.
 pub fn sync_dir_of(path: &Path) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));

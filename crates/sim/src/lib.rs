@@ -24,6 +24,7 @@
 //! | [`group`], [`cluster`], [`storage`] | set-ups, each with its scenarios and random runs |
 //! | [`sync`] | groups and clusters under `replication-mode sync`, held to linearizability |
 //! | [`replay`] | the same behind a router, held to exactly-once replay |
+//! | [`settings`] | changes of users and settings, and the check that a revoked login never returns |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -34,6 +35,7 @@ pub mod group;
 pub mod history;
 pub mod replay;
 mod report;
+pub mod settings;
 pub mod storage;
 pub mod sync;
 pub mod traffic;

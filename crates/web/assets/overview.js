@@ -6,6 +6,7 @@ import { diagram, linkOf, opinion, sentinelCards, trouble } from "./diagram.js";
 import { badge, h, panel } from "./dom.js";
 import { latestFailover } from "./failovers.js";
 import { duration, nameOf, plural } from "./format.js";
+import { settingsBanner } from "./settings.js";
 import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
 
 /** @import {Failover, Group, State} from "./api.js" */
@@ -89,6 +90,7 @@ function groupPanel(state, group, index) {
     ],
     reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
     lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
+    settingsBanner(state, group),
     diagram(state, group),
   );
 }

@@ -23,6 +23,8 @@ pub struct NodeFacts {
     pub unsupported: super::migration::Unsupported,
     /// Job queues that it may evict.
     pub queues: super::queues::EvictableQueues,
+    /// Its users and shared directives.
+    pub settings: super::settings::Settings,
     /// Its CLUSTER NODES.
     pub cluster: Vec<ClusterNode>,
 }
@@ -77,6 +79,8 @@ pub struct Group {
     pub nodes: Vec<NodeFacts>,
     /// Sentinels.
     pub sentinels: Vec<SentinelFacts>,
+    /// In a cluster, the master that all shards are compared with.
+    pub first_master: Option<NodeFacts>,
 }
 
 /// How bad it is.

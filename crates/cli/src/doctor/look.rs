@@ -9,6 +9,7 @@ use super::facts::{Group, NodeFacts, SentinelFacts};
 /// Directives that the findings are about.
 const DIRECTIVES: &[&str] = &[
     "save",
+    "aclfile",
     "appendonly",
     "min-replicas-to-write",
     "requirepass",
@@ -69,6 +70,7 @@ fn ask_node(link: &mut Link, report: &Report, scan_keys: u64) -> Result<NodeFact
         node.clock_ahead_ms =
             secs.saturating_mul(1000).saturating_add(micros / 1000).saturating_sub(ours);
     }
+    node.settings = super::settings::inspect(link)?;
     node.queues = super::queues::inspect(link, &node, scan_keys);
     node.unsupported = super::migration::inspect(link, &node, scan_keys);
     Ok(node)
@@ -99,7 +101,10 @@ fn group_by_shard(nodes: &[NodeFacts]) -> Vec<Group> {
         let name = line.map(|line| format!("Shard of {}", line.shard()));
         shards.entry(name.unwrap_or_default()).or_default().push(node.clone());
     }
-    shards.into_iter().map(|(name, nodes)| Group { name, nodes, ..Group::default() }).collect()
+    let first = nodes.iter().find(|node| node.is_master());
+    let group =
+        |(name, nodes)| Group { name, nodes, first_master: first.cloned(), ..Group::default() };
+    shards.into_iter().map(group).collect()
 }
 
 /// Gives each group the nodes that its sentinels list. Those that were named on the command line and that

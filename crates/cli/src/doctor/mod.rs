@@ -10,6 +10,7 @@ mod look;
 mod migration;
 mod queues;
 mod reported;
+mod settings;
 mod sync;
 
 use std::ffi::OsString;

@@ -162,15 +162,27 @@ impl Agent {
             && record.members.iter().any(|member| node.holds(member))
     }
 
-    /// The node to go on with once every member has lost its data.
+    /// The stamp of a node's settings, unless only this node's own is known.
+    fn settings_of(&self, node: &Summary) -> [u64; 3] {
+        let is_relayed = self.roster.values().any(|other| other.settings.is_some());
+        node.settings.filter(|_| is_relayed).unwrap_or_default()
+    }
+
+    /// The node to go on with once every member has lost its data. The newest settings go before the longest log, so that the
+    /// loss brings no revoked login back.
     pub(super) fn best_remaining(&self, record: &Record) -> Option<&Summary> {
         let was_master = |node: &Summary| {
             let master = record.master().or(record.members.first());
             node.is_master && master.is_some_and(|master| master.node == node.member.node)
         };
-        self.nodes()
-            .filter(|node| node.is_promotable() || was_master(node))
-            .max_by_key(|node| (node.position, node.has_loaded_file, node.priority.map(Reverse)))
+        self.nodes().filter(|node| node.is_promotable() || was_master(node)).max_by_key(|node| {
+            (
+                self.settings_of(node),
+                node.position,
+                node.has_loaded_file,
+                node.priority.map(Reverse),
+            )
+        })
     }
 
     fn lacks_master(&self) -> bool {
@@ -208,7 +220,13 @@ impl Agent {
         let is_candidate = |node: &Summary| Agent::is_candidate(record, node);
         let merit = |node: &Summary| {
             let is_running = record.has_incarnation(node.member.incarnation);
-            (is_running, node.position.1, node.priority.map(Reverse), node.member.incarnation)
+            (
+                is_running,
+                self.settings_of(node),
+                node.position.1,
+                node.priority.map(Reverse),
+                node.member.incarnation,
+            )
         };
         let (me, rivals) =
             (self.summarize(), || self.roster.values().filter(|node| is_candidate(node)));

@@ -27,6 +27,11 @@ impl UserCell {
         self.is_free() || may_order("slaveof") || may_order("replicaof")
     }
 
+    /// Whether this user may read the replication stream.
+    pub(crate) fn may_replicate(&self) -> bool {
+        self.is_free() || self.may_run("psync", &[b"psync", b"?", b"-1"])
+    }
+
     fn may_ask_for_votes(&self) -> bool {
         let request: [&[u8]; 2] = [b"sentinel", b"is-master-down-by-addr"];
         self.is_free() || self.may_run("sentinel|is-master-down-by-addr", &request)

@@ -2,7 +2,7 @@
 
 use crate::access::denied_text;
 use crate::registry::registry;
-use crate::{After, NodeCtx, NodeFn, lock};
+use crate::{After, Node, NodeCtx, NodeFn, group_settings, lock};
 use acl::{CATEGORIES, Selector, category_name, merge_selectors};
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
 use resp::{Args, Reply};
@@ -64,14 +64,22 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             b"'.",
         ])
     })?;
-    cx.node.set_user(name, &rules).map_err(|(rule, error)| {
-        CommandError::quoting(&[
-            b"ERR Error in ACL SETUSER modifier '",
-            &rule,
-            b"': ",
-            error.text().as_bytes(),
-        ])
-    })?;
+    let edit = |node: &Node| {
+        node.edited_user(name, &rules).map_err(|(rule, error)| {
+            CommandError::quoting(&[
+                b"ERR Error in ACL SETUSER modifier '",
+                &rule,
+                b"': ",
+                error.text().as_bytes(),
+            ])
+        })
+    };
+    if cx.node.group_settings.is_on() {
+        return group_settings::change_users(cx, args, edit);
+    }
+    // CONFIG SET of `requirepass` edits a user too.
+    let _one_at_a_time = lock(&cx.node.config_lock);
+    cx.node.put_users([(name.to_vec(), edit(cx.node)?)].into(), |_| true, 0);
     cx.reply.ok();
     Ok(After::Done)
 }
@@ -84,6 +92,9 @@ const DELUSER: Command<NodeFn> = Command::new(
         let names: Vec<&[u8]> = args.iter().skip(2).collect();
         if names.contains(&b"default".as_slice()) {
             return Err(CommandError::new("ERR The 'default' user cannot be removed"));
+        }
+        if cx.node.group_settings.is_on() {
+            return group_settings::delete_users(cx, args);
         }
         let (deleted, ends_own) = cx.node.delete_users(&names, cx.session.id());
         cx.reply.count(deleted);
@@ -331,11 +342,17 @@ const LOAD: Command<NodeFn> = Command::new(
         .doc("O(n) for n users", "Replaces all users with those in the ACL file."),
     |cx, _| {
         needs_file(cx)?;
-        let _one_at_a_time = lock(&cx.node.config_lock);
-        let ends_own = cx.node.load_acl_file(cx.session.id()).map_err(|why| {
+        let one_at_a_time = lock(&cx.node.config_lock);
+        let users = cx.node.read_acl_file().map_err(|why| {
             cx.node.host.log(3, &why);
             CommandError::owned(format!("ERR {why}"))
         })?;
+        if cx.node.group_settings.is_on() {
+            drop(one_at_a_time);
+            return group_settings::load_users(cx, &users);
+        }
+        let ends_own = cx.node.put_users(users, |_| false, cx.session.id());
+        cx.node.drift.note_saved_users(cx.node.access.lines());
         cx.reply.ok();
         Ok(if ends_own { After::Close } else { After::Done })
     },

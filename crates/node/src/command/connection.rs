@@ -163,7 +163,10 @@ fn login(
     command: &[u8],
 ) -> std::result::Result<(), CommandError> {
     let context = if cx.in_exec { acl::Context::Multi } else { acl::Context::Toplevel };
-    cx.node.authenticate(cx.worker.now, cx.session, user, password, command, context)
+    let (node, now) = (cx.node, cx.worker.now);
+    node.log_in(cx.session, (user, password), |session| {
+        node.authenticate(now, session, user, password, command, context)
+    })
 }
 
 /// HELLO [protover [AUTH username password] [SETNAME clientname]]

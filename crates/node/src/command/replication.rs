@@ -114,6 +114,12 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             cx.reply.ok();
             return Ok(After::Done);
         }
+        if args.len() == 3
+            && args.is(1, "group-settings")
+            && let Some(image) = cx.node.group_settings.image()
+        {
+            return crate::group_settings::greet(cx, &image);
+        }
         if args.len() == 6 && args.is(1, "moved") {
             return moved(cx, args);
         }
@@ -226,6 +232,7 @@ fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
+    cx.node.check_greeting(cx.session)?;
     cx.node.admit_sync(cx.keys, args).map_err(CommandError::new)?;
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);

@@ -210,69 +210,91 @@ const CONFIG_SET: Command<NodeFn> = Command::new(
 
 fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let node = cx.node;
-    let one_at_a_time = lock(&node.config_lock);
-    let old = node.settings.load_full();
-    let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    let rules = SetRules {
-        protected_allowed: crate::exec::command_allowed(
-            old.config.enable_protected_configs,
-            cx.session,
-        ),
-        loading: node.persistence.is_loading() || node.persistence.is_async_loading(),
-    };
-    let mut prepared = old
-        .config
-        .prepare_set(&words, rules)
-        .map_err(|error| CommandError::owned(error.to_string()))?;
-    if prepared.config.dir != old.config.dir {
-        prepared.config.dir = new_dir(node, &old.config, &prepared.config)
-            .map_err(|why| CommandError::owned(SetError::not_applied("dir", &why).to_string()))?;
+    if node.find_command(args).is_some_and(|command| node.changes_group(command, args)) {
+        return crate::group_settings::change_directives(cx, args);
     }
-    for change in &prepared.changes {
-        let name = change.directive.name;
-        if let Err(reason) = node.control.config_changed(&old.config, &prepared.config, name) {
-            // What was applied before this one is taken back.
-            for undone in prepared.changes.iter().take_while(|c| c.directive.name != name) {
-                // The old value was in force a moment ago.
-                let _ = node.control.config_changed(
-                    &prepared.config,
-                    &old.config,
-                    undone.directive.name,
-                );
-            }
-            return Err(CommandError::owned(
-                SetError::not_applied(change.name, &reason).to_string(),
-            ));
-        }
-    }
-    if prepared.changes.iter().any(|change| change.directive.name == "requirepass") {
-        node.access.set_default_password(prepared.config.requirepass.as_bytes());
-    }
-    let prepared_names: Vec<&str> =
-        prepared.changes.iter().map(|change| change.directive.name).collect();
-    node.set_config(prepared.config);
-    let config = &node.settings.load().config;
-    lock(&node.slowlog).entries.truncate(config.slowlog_max_len as usize);
-    node.repl.master().set_options(cx.worker.now.mono(), crate::master_options(config));
-    node.repl.link().set_options(crate::replica_options(config));
-    node.refresh_good_replicas(cx.worker.now.mono());
-    if prepared_names.iter().any(|name| name.starts_with("cluster-")) && config.cluster_enabled {
-        // Who has set an address sees it in the next reply.
-        node.cluster_settings_changed();
-    }
-    node.evict_clients();
-    if prepared_names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
-        node.set_file_gate();
-    }
-    // Stripes come before this lock, and eviction takes some.
-    drop(one_at_a_time);
-    // In a transaction stripes are held; the cron does it then.
+    node.set_directives(&args.iter().skip(2).collect::<Vec<_>>(), set_rules(cx))?;
+    // Eviction takes stripes. In a transaction they are held; the cron does it then.
     if !cx.in_exec {
         node.check_memory();
     }
-    node.repl.wake_driver();
     cx.reply.ok();
     Ok(After::Done)
+}
+
+/// What this client may set at this moment.
+pub(crate) fn set_rules(cx: &NodeCtx<'_, '_>) -> SetRules {
+    let (allowed, state) =
+        (cx.node.settings().config.enable_protected_configs, &cx.node.persistence);
+    SetRules {
+        protected_allowed: crate::exec::command_allowed(allowed, cx.session),
+        loading: state.is_loading() || state.is_async_loading(),
+    }
+}
+
+impl Node {
+    /// CONFIG SET of these names and values on this node alone: all or nothing.
+    pub(crate) fn set_directives(
+        &self,
+        words: &[&[u8]],
+        rules: SetRules,
+    ) -> std::result::Result<(), CommandError> {
+        let _one_at_a_time = lock(&self.config_lock);
+        let old = self.settings.load_full();
+        let mut prepared = old
+            .config
+            .prepare_set(words, rules)
+            .map_err(|error| CommandError::owned(error.to_string()))?;
+        if prepared.config.dir != old.config.dir {
+            prepared.config.dir = new_dir(self, &old.config, &prepared.config).map_err(|why| {
+                CommandError::owned(SetError::not_applied("dir", &why).to_string())
+            })?;
+        }
+        for change in &prepared.changes {
+            let name = change.directive.name;
+            if let Err(reason) = self.control.config_changed(&old.config, &prepared.config, name) {
+                // What was applied before this one is taken back.
+                for undone in prepared.changes.iter().take_while(|c| c.directive.name != name) {
+                    // The old value was in force a moment ago.
+                    let _ = self.control.config_changed(
+                        &prepared.config,
+                        &old.config,
+                        undone.directive.name,
+                    );
+                }
+                return Err(CommandError::owned(
+                    SetError::not_applied(change.name, &reason).to_string(),
+                ));
+            }
+        }
+        let names: Vec<&str> =
+            prepared.changes.iter().map(|change| change.directive.name).collect();
+        // The group's users change only with its image.
+        if names.contains(&"requirepass") && !self.group_settings.is_on() {
+            self.access.set_default_password(prepared.config.requirepass.as_bytes());
+        }
+        self.put_config(prepared.config, &names);
+        Ok(())
+    }
+
+    /// Puts a configuration in force in which these directives have changed. The caller has `config_lock`.
+    pub(crate) fn put_config(&self, config: Config, names: &[&str]) {
+        self.set_config(config);
+        let (config, now) = (&self.settings.load().config, self.now().mono());
+        lock(&self.slowlog).entries.truncate(config.slowlog_max_len as usize);
+        self.repl.master().set_options(now, crate::master_options(config));
+        self.repl.link().set_options(crate::replica_options(config));
+        self.refresh_good_replicas(now);
+        if names.iter().any(|name| name.starts_with("cluster-")) && config.cluster_enabled {
+            // Who has set an address sees it in the next reply.
+            self.cluster_settings_changed();
+        }
+        self.evict_clients();
+        if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
+            self.set_file_gate();
+        }
+        self.repl.wake_driver();
+    }
 }
 
 /// `dir` as it is shown and rewritten: a relative path would mean another folder from the next moment on.
@@ -364,6 +386,10 @@ impl Node {
         let text = config.rewritten(&old, &users);
         match self.data_host().write_config_file(&text) {
             Ok(()) => {
+                self.drift.note_saved_config(config);
+                if config.aclfile.non_empty().is_none() {
+                    self.drift.note_saved_users(users);
+                }
                 self.host.log(2, "CONFIG REWRITE executed with success.");
                 Ok(())
             }

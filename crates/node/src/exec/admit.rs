@@ -181,6 +181,11 @@ impl Node {
         {
             return admission;
         }
+        if self.group_settings.is_on()
+            && let Some(admission) = self.admit_with_group_settings(worker, session, command, args)
+        {
+            return admission;
+        }
         let now = worker.now.unix();
         if !is_replica && self.paused(now, true) {
             // A sentinel's orders come after its hello on the same connection.
@@ -270,6 +275,10 @@ impl Node {
                 || self.refuse_writes(&worker.settings.config, Writer::Command).is_some()
         };
         let flags_of = |command: CommandRef, args: &Args<'_>| match command.spec.flags {
+            // Not WRITE: such a change may be the remedy for refused writes.
+            flags if flags.contains(Flags::ADMIN) && self.changes_group(command, args) => {
+                flags | Flags::MAY_REPLICATE
+            }
             flags if !flags.contains(Flags::NO_MANDATORY_KEYS) => flags,
             _ if is_strained() => self.declared_flags(command, args),
             flags => flags,

@@ -85,7 +85,10 @@ impl Node {
     ) -> StripeMask {
         let mut mask = StripeMask::default();
         let flags = command.spec.flags;
-        if flags.contains(Flags::ALL_STRIPES) || command.spec.reaches_everywhere(args) {
+        if flags.contains(Flags::ALL_STRIPES)
+            || command.spec.reaches_everywhere(args)
+            || (flags.contains(Flags::ADMIN) && self.changes_group(command, args))
+        {
             return self.keyspace.all();
         }
         if command.spec.name == "debug" && self.scripts.count.load(Relaxed) > 0 {

@@ -66,6 +66,7 @@ impl Node {
         let gap = now.mono().since(before);
         if gap >= AWAKE_PERIOD_MS {
             if gap > RoleMachine::STALL_MS && before != MonoMs(0) {
+                self.doubt_group_settings(now.mono());
                 self.role_input(Input::Stalled(gap));
             }
             self.role.awake_at.fetch_max(now.mono().0, AcqRel);

@@ -17,21 +17,23 @@ enum Touches {
     Writes,
 }
 
-fn touches(session: &Session, command: CommandRef, args: &Args<'_>) -> Touches {
+fn touches(node: &Node, session: &Session, command: CommandRef, args: &Args<'_>) -> Touches {
     match &session.multi {
         Some(multi) if command.spec.name == "exec" => {
-            let queued =
-                multi.queue.iter().map(|(command, args)| touches_alone(command, &args.as_args()));
+            let queued = multi
+                .queue
+                .iter()
+                .map(|(command, args)| touches_alone(node, command, &args.as_args()));
             queued
                 .chain(session.watch.is_some().then_some(Touches::Reads))
                 .max()
                 .unwrap_or(Touches::Nothing)
         }
-        _ => touches_alone(command, args),
+        _ => touches_alone(node, command, args),
     }
 }
 
-fn touches_alone(command: CommandRef, args: &Args<'_>) -> Touches {
+fn touches_alone(node: &Node, command: CommandRef, args: &Args<'_>) -> Touches {
     let spec = command.spec;
     match spec.name {
         _ if spec.flags.contains(Flags::WRITE) => Touches::Writes,
@@ -43,6 +45,8 @@ fn touches_alone(command: CommandRef, args: &Args<'_>) -> Touches {
         _ if command.runs_script() => Touches::Writes,
         "function|list" | "function|dump" | "cluster|getkeysinslot" => Touches::Reads,
         "cluster|syncslots" if args.is(2, "hold") => Touches::Reads,
+        _ if node.changes_group(command, args) => Touches::Writes,
+        _ if node.is_client_login(command, args) => Touches::Reads,
         _ => Touches::Nothing,
     }
 }
@@ -62,7 +66,7 @@ impl Node {
             return None;
         }
         let hold = |hold| Some(Admission::Held(HoldReason::Role(hold)));
-        match (touches(session, command, args), access) {
+        match (touches(self, session, command, args), access) {
             (Touches::Nothing, _) => None,
             // Clients still take this node for the master, so their reads go to the new one too.
             _ if self.is_replica() => hold(Hold::HandingOver),
@@ -113,7 +117,7 @@ impl Node {
         self.in_sync().is_on()
             && !self.is_replica()
             && !self.expires_while_paused()
-            && touches(session, command, args) != Touches::Nothing
+            && touches(self, session, command, args) != Touches::Nothing
     }
 
     /// Makes the reply of a command that is about to run wait for the members.
@@ -129,7 +133,7 @@ impl Node {
         if !gate.is_on() || self.is_replica() {
             return;
         }
-        match touches(session, command, args) {
+        match touches(self, session, command, args) {
             Touches::Nothing => return,
             Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),
             Touches::Writes => gate.add_write(&mut worker.needs.copies, &self.log),

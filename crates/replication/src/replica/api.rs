@@ -26,6 +26,8 @@ pub struct ReplicaOptions {
     pub masteruser: Option<String>,
     /// `masterauth`
     pub masterauth: Option<Vec<u8>>,
+    /// `group-settings`
+    pub group_settings: bool,
     /// `repl-timeout`
     pub timeout_ms: u64,
 }
@@ -38,6 +40,7 @@ impl Default for ReplicaOptions {
             views: None,
             masteruser: None,
             masterauth: None,
+            group_settings: false,
             timeout_ms: 60_000,
         }
     }

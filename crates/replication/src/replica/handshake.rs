@@ -18,6 +18,8 @@ use crate::replid::ReplId;
 
 /// Longest answer line.
 const LINE_MAX: usize = 16 * 1024;
+/// The same for the group's settings. Changes are limited to 1 MiB, but configured users are not.
+const SETTINGS_MAX: usize = 64 << 20;
 
 /// For this long after its link was lost, a replica assumes that its master has restarted at most once.
 const JUST_FOLLOWED_MS: u64 = 15_000;
@@ -38,6 +40,7 @@ enum Expected {
     IpAddress,
     Capa,
     Views,
+    Settings,
     EmptyMaster,
     /// Whether it knows that it came back empty.
     SecondPing,
@@ -79,6 +82,11 @@ impl ReplicaLink {
     /// Adds a capability of the node's own to the next handshakes.
     pub fn set_extra_capa(&mut self, capa: Option<&'static str>) {
         self.extra_capa = capa;
+    }
+
+    /// The group's settings as the master sent them in the last handshake, if it shares any.
+    pub fn take_master_settings(&mut self) -> Option<Vec<u8>> {
+        self.master_settings.take()
     }
 
     /// Checks the reply to the capabilities. Other makes of server say nothing, and are accepted.
@@ -143,7 +151,8 @@ impl ReplicaLink {
         handshake.last_io = now;
         let Some(end) = bytes.iter().position(|&b| b == b'\n') else {
             handshake.line.extend_from_slice(&bytes);
-            if handshake.line.len() > LINE_MAX {
+            let has_settings = handshake.expected.front() == Some(&Expected::Settings);
+            if handshake.line.len() > if has_settings { SETTINGS_MAX } else { LINE_MAX } {
                 self.warning("Unexpected oversized reply from master during SYNC handshake");
                 self.handshake_failed(now);
             }
@@ -169,7 +178,11 @@ impl ReplicaLink {
         }
         handshake.expected.pop_front();
         let is_error = line.first() == Some(&b'-');
-        let shown = printable(line);
+        let shown = if expected == Expected::Settings && !is_error {
+            String::new()
+        } else {
+            printable(line).to_string()
+        };
         if expected == Expected::Capa {
             if !self.admits_master(line) {
                 return self.handshake_failed(now);
@@ -205,6 +218,17 @@ impl ReplicaLink {
             // So does a master of another kind.
             Expected::HoldsData if is_error => self.master_lacks = true,
             Expected::HoldsData => self.keeps_data = false,
+            Expected::Settings if line.starts_with(b"-ERR") => {
+                self.notice(
+                    "The master does not share users and settings: this replica keeps its own.",
+                );
+            }
+            Expected::Settings if is_error => {
+                self.warning(format!("The master refuses to send the group's settings: {shown}"));
+                self.handshake_failed(now);
+                return self.handover_stuck(now);
+            }
+            Expected::Settings => self.master_settings = line.get(1..).map(<[u8]>::to_vec),
             // A master of another kind answers an error, which does no harm.
             Expected::Views => self.master_views = views_of_master(line),
             _ => {}
@@ -315,6 +339,11 @@ impl ReplicaLink {
             let text = views.to_string();
             self.send_command(&[b"REPLCONF", b"announced-views", text.as_bytes()]);
             expected.push_back(Expected::Views);
+        }
+        self.master_settings = None;
+        if self.options.group_settings {
+            self.send_command(&[b"REPLCONF", b"group-settings", b"1"]);
+            expected.push_back(Expected::Settings);
         }
         if self.empty_refused > 0 {
             // A master of our kind stops taking writes when it hears this; others answer an error,

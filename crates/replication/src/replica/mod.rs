@@ -178,6 +178,8 @@ pub struct ReplicaLink {
     named: Named,
     /// See [`ReplicaLink::set_extra_capa`].
     extra_capa: Option<&'static str>,
+    /// See [`ReplicaLink::take_master_settings`].
+    master_settings: Option<Vec<u8>>,
     /// A master has answered since the start.
     was_answered: bool,
     /// See [`LinkStatus::empty_refused`].
@@ -222,6 +224,7 @@ impl ReplicaLink {
             incarnation: prng.next_u64(),
             binding: None,
             extra_capa: None,
+            master_settings: None,
             member_acked: None,
             options,
             log,

@@ -57,6 +57,8 @@ pub struct Tools {
     /// Who is ended first when memory runs out.
     pub oom_score: OomScore,
     role_file: OnceLock<RoleFile>,
+    /// The file of `group-settings`.
+    pub(super) settings_file: OnceLock<PathBuf>,
 }
 
 impl Tools {
@@ -80,6 +82,7 @@ impl Tools {
             aof: AofControl::default(),
             oom_score: OomScore::default(),
             role_file: OnceLock::new(),
+            settings_file: OnceLock::new(),
         }
     }
 
@@ -306,6 +309,11 @@ impl StateHost for ProcessHost {
     fn save_role(&self) {
         self.0.role_file().save(&self.0.shared().node);
     }
+
+    fn save_group_settings(&self, text: &[u8]) -> Result<(), String> {
+        let path = self.0.settings_file.get().expect("opened before the first request");
+        state_file::replace_secret_atomically(path, text).map_err(|error| sys::reason(&error))
+    }
 }
 
 impl PeerHost for ProcessHost {
@@ -333,6 +341,10 @@ impl PeerHost for ProcessHost {
 
     fn announce_address(&self) {
         super::moved::announce(self.0.shared());
+    }
+
+    fn forward_change(&self, change: node::group_settings::Forward) {
+        super::group_settings::forward(&self.0.shared(), change);
     }
 }
 

@@ -122,6 +122,8 @@ pub struct LinkDriver {
     selected_db: usize,
     incoming: Option<Incoming>,
     loads: Loads,
+    /// The group's settings in the RDB that was loaded last.
+    loaded_settings: Option<Vec<u8>>,
     fault_file: FaultFile,
     lookout: Lookout,
     helped: Receiver<Helped>,
@@ -157,6 +159,7 @@ impl LinkDriver {
             selected_db,
             incoming: None,
             loads: Loads::start()?,
+            loaded_settings: None,
             helped,
             helper,
             buffer: Vec::new(),
@@ -306,7 +309,13 @@ impl LinkDriver {
             ReplicaOutput::Inspect { .. } => self.inspect_rdb(node),
             ReplicaOutput::RdbEnd { .. } => self.load_rdb(node),
             ReplicaOutput::StreamBegin { link, full } => {
-                self.begin_stream(node, link);
+                let tenure = self.begin_stream(node, link);
+                let loaded = self.loaded_settings.take().filter(|_| full);
+                if let Some(Err(why)) =
+                    tenure.map(|it| node.take_master_settings(loaded.as_deref(), it))
+                {
+                    self.refuse_settings(node, &why);
+                }
                 let master = node.repl().link().introduction();
                 node.role_input(role::Input::Synced { master, is_full: full });
             }
@@ -459,16 +468,22 @@ impl LinkDriver {
         self.applier.as_ref().is_some_and(StreamApplier::is_held)
     }
 
-    /// Nothing is applied of a link that REPLICAOF has ended meanwhile.
-    fn begin_stream(&mut self, node: &Node, link: LinkId) {
+    /// Nothing is applied of a link that REPLICAOF has ended meanwhile. For any other, returns the log's tenure.
+    fn begin_stream(&mut self, node: &Node, link: LinkId) -> Option<u64> {
         // Held while the applier notes the tenure, by which it learns of a later promotion.
         let present = node.repl().link();
-        let Some((host, port)) = present.master().filter(|_| present.link() == link) else {
-            return;
-        };
+        let (host, port) = present.master().filter(|_| present.link() == link)?;
         let (master, now) = (format!("{host}:{port}"), self.worker.now.mono().0);
         self.applier =
             Some(StreamApplier::new(node, master, now, self.worker.index, self.selected_db));
+        Some(node.log().tenure())
+    }
+
+    /// A replica that lacks the group's settings must acknowledge nothing. The next handshake brings them again.
+    fn refuse_settings(&mut self, node: &Node, why: &str) {
+        crate::log::write(WARNING, &format!("Closing the link to the master: {why}"));
+        let link = node.repl().link().link();
+        self.lose_connection(node, link, why);
     }
 
     /// Applies what has come, as far as no pause holds it back. What waits is read all the same, as in Redis: so the master
@@ -488,6 +503,9 @@ impl LinkDriver {
             node.repl().link().note_nonsense();
             let link = node.repl().link().link();
             return self.lose_connection(node, link, "protocol error");
+        }
+        if let Some(why) = applier.settings_error.take() {
+            return self.refuse_settings(node, &why);
         }
         if let Some(failure) = applier.failure() {
             let input = ReplicaInput::ApplyFailed {

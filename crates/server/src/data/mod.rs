@@ -7,6 +7,7 @@ pub mod config_file;
 pub mod cores;
 mod cron;
 mod delete;
+mod group_settings;
 mod handover;
 pub mod host;
 mod link;
@@ -166,6 +167,9 @@ fn build(Options { loaded, mut file }: Options) -> Result<Server, String> {
 
     node.load_users_at_start(&users)?;
     node.settle_password(loaded.password_wins);
+    node.note_configured();
+    let _ =
+        tools.settings_file.set(group_settings::open(&node, &file_suffix(&config, &tools.file))?);
     leftovers::remove(Path::new("."));
     leftovers::remove(&aof::Files::new(&config).dir);
     runtime::spawn("snapshot", {

@@ -430,12 +430,15 @@ fn write_rdb_from<W: Outlet>(
     let settings = node.shared_settings();
     let compress = settings.config.rdbcompression;
     let encoder = encoder::for_rdb(&settings.config);
-    let (mut mark, mut sessions) = (None, None);
+    let (mut mark, mut sessions, mut group_settings) = (None, None, None);
     let mut functions = Vec::new();
     begin_pass(node, slots.as_ref(), encoder, || {
         let mut take_mark = || at_cut().or_else(|| Some(node.log().mark_snapshot(for_replicas)));
         (mark, sessions) = match for_replicas && slots.is_none() && !filter.exclude_data {
-            true => node.replay().copy_at(take_mark),
+            true => {
+                group_settings = node.group_settings().for_snapshot();
+                node.replay().copy_at(take_mark)
+            }
             false => (take_mark(), None),
         };
         if !filter.exclude_functions {
@@ -469,6 +472,9 @@ fn write_rdb_from<W: Outlet>(
         write_aux(node, &mut stream, history, how.aof_base)?;
         if let Some(sessions) = &sessions {
             stream.aux(node::replay::AUX, sessions)?;
+        }
+        if let Some(image) = &group_settings {
+            stream.aux(node::group_settings::AUX, image)?;
         }
         for source in &functions {
             stream.function(source)?;

@@ -28,6 +28,9 @@ struct Arguments {
     /// Run the seeds of --sync in async mode, where many must fail.
     #[arg(long = "async", requires = "sync")]
     is_async: bool,
+    /// Run --sync three or two with `group-settings yes`, and check that no revoked login returns.
+    #[arg(long, requires = "sync")]
+    settings: bool,
     /// Run the faults of --sync behind a router and check that every request is applied once.
     #[arg(long, group = "setup", value_name = "TOPOLOGY")]
     replay: Option<sync::Topology>,
@@ -75,12 +78,21 @@ fn main() -> ExitCode {
         Arguments { cluster: true, .. } => (" --cluster", &cluster::chaos::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
         Arguments { data: true, .. } => (" --data", &storage::chaos::run),
-        Arguments { sync: Some(topology), is_async, .. } => {
+        Arguments { sync: Some(sync::Topology::Cluster), settings: true, .. } => {
+            eprintln!("Clusters do not share settings.");
+            return ExitCode::from(2);
+        }
+        Arguments { sync: Some(topology), is_async, settings: shares_settings, .. } => {
             let name = topology.to_possible_value().expect("no topology is hidden");
             let (mode, flag) =
                 if is_async { (sync::Mode::Async, " --async") } else { (sync::Mode::Sync, "") };
-            (&format!(" --sync {}{flag}", name.get_name()), &move |seed| {
-                sync::run(&sync::Options { mode, ..sync::Options::new(topology, seed) })
+            let settings = if shares_settings { " --settings" } else { "" };
+            (&format!(" --sync {}{flag}{settings}", name.get_name()), &move |seed| {
+                sync::run(&sync::Options {
+                    mode,
+                    shares_settings,
+                    ..sync::Options::new(topology, seed)
+                })
             })
         }
         Arguments { replay: Some(topology), ref without, .. } => {

@@ -17,7 +17,8 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
-use crate::World;
+use crate::settings::{Entrances, Logins};
+use crate::{NODE_PORT, World};
 use promise::Promise;
 pub use setup::{Mode, Options, Persistence, Topology, idle_traffic};
 pub use switch::Switch;
@@ -44,6 +45,10 @@ fn run_phases(world: &mut World, options: &Options) -> Result<(), String> {
     }
     let promise = Promise::watch(world, options);
     let tasks = Tasks::start(world, options, &promise);
+    let logins = options.shares_settings.then(|| {
+        let nodes: Vec<_> = world.nodes().into_iter().map(|node| (node, NODE_PORT)).collect();
+        Logins::start(world, Entrances { changes: nodes.clone(), nodes, password: None })
+    });
     if options.has_outage {
         outage::run(world, options);
     }
@@ -59,5 +64,5 @@ fn run_phases(world: &mut World, options: &Options) -> Result<(), String> {
         nemesis::disaster(world, options);
         recovery::recover_and_audit(world, options, &promise)?;
     }
-    Ok(())
+    logins.map_or(Ok(()), |logins| logins.audit(world))
 }

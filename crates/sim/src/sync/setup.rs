@@ -72,6 +72,8 @@ pub struct Options {
     pub leaves_servers_down: bool,
     /// A last phase destroys every copy of some data.
     pub ends_in_disaster: bool,
+    /// The nodes have `group-settings yes`, and users and settings change all the time. Not for clusters.
+    pub shares_settings: bool,
 }
 
 impl Options {
@@ -96,6 +98,7 @@ impl Options {
             changes_addresses: prng.chance(30),
             leaves_servers_down: prng.chance(50),
             ends_in_disaster: seed.is_multiple_of(8),
+            shares_settings: false,
         }
     }
 
@@ -134,8 +137,11 @@ impl Options {
     pub(super) fn start_in(&self, mode: Mode) -> World {
         let prng = &mut Prng::new(self.seed ^ 0x57a7_7ed0);
         // The last directive counts. The world's checks go by the first.
-        let config =
+        let mut config =
             self.config(prng) + if mode == self.mode { "" } else { "\nreplication-mode async" };
+        if self.shares_settings {
+            config += &format!("\ngroup-settings yes\n{}", crate::settings::CONFIGURED_USER);
+        }
         let hardware = Hardware {
             delay_us: pick(prng, &[(30, 200), (100, 2000), (500, 6000)]),
             retransmit_max_us: 800_000,

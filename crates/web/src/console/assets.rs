@@ -25,6 +25,7 @@ pub fn routes() -> Router {
         "main.js",
         "overview.js",
         "reports.js",
+        "settings.js",
         "slots.js"
     );
     files.into_iter().fold(Router::new(), |routes, (name, content)| {

@@ -13,7 +13,7 @@ use super::watch::{Member, Members};
 
 const FAILOVERS_MAX: usize = 50;
 /// The INFO fields that the page uses, by prefix.
-const SHOWN_FIELDS: [&str; 17] = [
+const SHOWN_FIELDS: [&str; 20] = [
     "backup_age_seconds",
     "cluster_state",
     "role",
@@ -31,6 +31,9 @@ const SHOWN_FIELDS: [&str; 17] = [
     "master_",
     "replication_mode",
     "sync_",
+    "users_",
+    "settings_",
+    "group_settings",
 ];
 /// Left out of the latency, which they would dominate on a quiet node.
 const HOUSEKEEPING: [&str; 9] =

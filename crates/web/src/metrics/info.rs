@@ -27,6 +27,17 @@ const SYNC_GAUGES: [(&str, &str); 7] = [
     ("sync_member", "Whether this node is a committed member of the in-sync set."),
     ("sync_possible_loss_epoch", "The last epoch that began with possible data loss, or 0."),
 ];
+/// Likewise.
+const SETTINGS_GAUGES: [(&str, &str); 5] = [
+    ("users_digest", "Digest of the ACL users; equal on nodes that have the same ones."),
+    (
+        "settings_digest",
+        "Digest of the directives that a group shares; equal on nodes that have the same values.",
+    ),
+    ("users_unsaved", "Whether a restart would undo changes to ACL users."),
+    ("settings_unsaved", "Directives whose values a restart would undo."),
+    ("group_settings_version", "Changes to the group's users and settings that this node has."),
+];
 /// The other fields that start with `replay_` are counters.
 const REPLAY_GAUGES: [&str; 3] = ["replay_sessions", "replay_reply_bytes", "replay_pubsub_bytes"];
 
@@ -83,6 +94,23 @@ impl Metrics {
     pub fn add_database(&mut self, db: &str, keys: f64, expiring: f64) {
         self.gauge("redis_db_keys", "Keys.", &[("db", db)], keys);
         self.gauge("redis_db_keys_expiring", "Keys with a TTL.", &[("db", db)], expiring);
+    }
+
+    fn add_settings(&mut self, info: &Info<'_>, labels: Labels<'_>) {
+        for (field, help) in SETTINGS_GAUGES {
+            if let Some(value) = info.number(field) {
+                self.gauge(&format!("redoubt_{field}"), help, labels, value);
+            }
+        }
+        if info.0.contains_key("group_settings") {
+            let help = "Whether this node refuses new clients until it has the group's settings.";
+            self.flag(
+                "redoubt_group_settings_waiting",
+                help,
+                labels,
+                info.text("group_settings") == "waiting",
+            );
+        }
     }
 
     fn add_field(&mut self, field: &str, value: &Value) {
@@ -204,6 +232,7 @@ impl Metrics {
         let labels = [group, ("role", role), ("mode", mode), ("pending", &pending)];
         self.flag("redoubt_replication_info", "Role and replication mode.", &labels, true);
         self.flag("redoubt_master", "Whether this node is a master.", &[group], role == "master");
+        self.add_settings(info, &[group]);
         if let Some(age) = info.number("backup_age_seconds") {
             let help = "Age of the backup's newest restorable point; -1 before the first.";
             self.gauge("redoubt_backup_age_seconds", help, &[group], age);

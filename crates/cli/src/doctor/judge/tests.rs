@@ -45,6 +45,7 @@ fn healthy() -> Group {
         ..SentinelFacts::default()
     };
     Group {
+        first_master: None,
         name: "mymaster".into(),
         nodes: vec![
             node("10.0.0.1:6379", &[("role", "master"), ("config_file", "/c")]),

@@ -90,6 +90,7 @@ impl SyncDriver {
             disk_error: self.disk_error.clone(),
             refusal: leads.then(|| refusal(node, config)).flatten(),
             unix_secs: u64::try_from(node.now().unix().secs()).unwrap_or(0),
+            settings: node.group_settings.image().map(|image| image.stamp),
             ..Facts::default()
         };
         self.needs_record &= facts.wants_sync;

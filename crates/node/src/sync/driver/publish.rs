@@ -40,6 +40,9 @@ impl SyncDriver {
                 .committed
                 .as_ref()
                 .is_some_and(|record| record.is_on && is_removable(record)),
+            is_in_touch: self.agent.record().is_none()
+                || ((self.agent.is_member() || !report.summary.may_lead)
+                    && self.agent.hears_most_voters(|_| true)),
             group_name: self.file.group_name.clone(),
             was_master: self.file.was_master,
         };

@@ -154,7 +154,15 @@ impl LinkDriver {
         let path =
             PathBuf::from(format!("temp-{}.{}.rdb", node.now().unix().secs(), os::process::id()));
         *self.tools.received.lock().unwrap_or_else(PoisonError::into_inner) = Some(path.clone());
-        match File::create(&path) {
+        // With `group-settings` the RDB has password hashes.
+        let mode = if node.group_settings().is_on() { 0o600 } else { 0o666 };
+        match os::fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(mode)
+            .open(&path)
+        {
             Ok(file) => {
                 let validation = self.begin_validation(link);
                 self.incoming = Some(Incoming::File { link, file, path, validation });
@@ -422,6 +430,7 @@ impl LinkDriver {
         let stream_db = match result.and_then(|report| Ok((report.selected_db(node)?, report))) {
             Ok((db, report)) => {
                 node.replay().install(node, report.sessions.as_deref());
+                self.loaded_settings = report.settings;
                 db
             }
             Err(reason) => {
