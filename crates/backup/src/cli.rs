@@ -234,3 +234,11 @@ fn restore(args: RestoreArgs) -> Result<()> {
         None => restore.into_servers(args.group.servers(args.to)?),
     }
 }
+
+/// Checks what `follow` would be given as `--to`, `--keep` and `--key-file`, without reaching the archive.
+pub fn check_follow(to: &str, keep: Option<&str>, key_file: Option<&str>) -> Result<(), String> {
+    to.parse::<Location>().map_err(|why| why.to_string())?;
+    keep.map(time::parse_duration).transpose().map_err(|why| why.to_string())?;
+    let key = key_file.map(|path| Key::read(path.as_ref())).transpose();
+    key.map(drop).map_err(|why| format!("{why:#}"))
+}

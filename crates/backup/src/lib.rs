@@ -21,7 +21,7 @@ mod store;
 mod time;
 
 pub use archive::Key;
-pub use cli::main;
+pub use cli::{check_follow, main};
 pub use follow::{FollowOptions, Follower, Phase, Status};
 pub use servers::Servers;
 pub use store::Location;

@@ -39,6 +39,10 @@ pub struct Facts {
     pub is_volatile: bool,
     /// Its state file does not yet tell who it is, or whether its AOF is complete.
     pub is_unsaved: bool,
+    /// The voter on its machine has no seat yet.
+    pub awaits_seat: bool,
+    /// How many voters exist, if that is known. Missing ones beyond that lose their seats at once.
+    pub voter_count: Option<usize>,
     /// It started in sync mode, and has not served since.
     pub needs_record: bool,
     /// It follows no master.
@@ -278,6 +282,7 @@ impl Agent {
         let lost =
             members.filter(|member| member.node == proposer.me().node && !proposer.holds(member));
         let lost: BTreeSet<Id> = lost.map(|member| member.incarnation).collect();
+        let may_join = !facts.is_unsaved && !facts.awaits_seat;
         let sees_vacancy = self.election.vacant.0.is_some();
         let is_moving =
             self.leader().is_some() && !sees_vacancy && facts.position.0 == self.summary.position.0;
@@ -298,7 +303,7 @@ impl Agent {
                 facts.position
             },
             priority: Some(facts.priority)
-                .filter(|_| facts.unfit.is_none() && (!facts.is_unsaved || self.is_member())),
+                .filter(|_| facts.unfit.is_none() && (may_join || self.is_member())),
             busy_ms: facts.busy_ms,
             sees_vacancy,
             is_chosen: self.election.chosen_until.is_some(),

@@ -8,6 +8,7 @@
 //!
 //! The rules themselves are the business of the crate `acl`.
 
+mod members;
 mod sentinels;
 
 use crate::client::ClientInfo;
@@ -76,6 +77,8 @@ type Users = BTreeMap<Vec<u8>, Arc<UserCell>>;
 pub struct Access {
     users: Mutex<Users>,
     default: Arc<UserCell>,
+    /// See [`Node::set_member_logins`]. It is locked after `users`.
+    members: Mutex<Users>,
     /// See [`Node::settle_password`].
     password_wins: AtomicBool,
     /// ACL LOG.
@@ -90,6 +93,7 @@ impl Access {
         let access = Access {
             users: Mutex::new(users),
             default,
+            members: Mutex::default(),
             password_wins: AtomicBool::new(false),
             log: Mutex::default(),
         };
@@ -399,7 +403,7 @@ impl Node {
             // Under this lock a user that is found is not being deleted: who looks for their
             // connections afterwards finds this one too.
             let users = lock(&self.access.users);
-            if let Some(cell) = users.get(user)
+            if let Some(cell) = lock(&self.access.members).get(user).or(users.get(user))
                 && cell.rules.load().admits(password)
             {
                 session.set_user(Arc::clone(cell));

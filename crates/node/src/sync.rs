@@ -23,7 +23,7 @@ use replication::commit::InSync;
 use resp::info::Fields;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, OnceLock};
 use stdx::MonoMs;
 
@@ -96,6 +96,9 @@ pub(crate) struct SyncSide {
     calls: Mutex<calls::Received>,
     /// `sync-min-copies` has been 1 since the driver last cleared this.
     resets_minimum: AtomicBool,
+    /// See [`Node::set_voters`].
+    awaits_seat: AtomicBool,
+    voter_count: AtomicUsize,
     /// The incarnation for which the AOF is called complete; 0 for none.
     aof_owner: AtomicU64,
     mark_aof_end: OnceLock<Box<dyn Fn(Id, u64) + Send + Sync>>,
@@ -152,6 +155,15 @@ impl Node {
     pub fn wake_sync(&self) {
         if self.in_sync().is_on() {
             self.sync.wake();
+        }
+    }
+
+    /// For a node that shares its machine with a voter: it does not join the in-sync set while that `awaits_seat`. `count` is the
+    /// number of such machines, or 0 if there may be other voters.
+    pub fn set_voters(&self, awaits_seat: bool, count: usize) {
+        let is_news = self.sync.awaits_seat.swap(awaits_seat, SeqCst) != awaits_seat;
+        if self.sync.voter_count.swap(count, SeqCst) != count || is_news {
+            self.wake_sync();
         }
     }
 

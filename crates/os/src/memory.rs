@@ -13,6 +13,12 @@ pub fn allocated() -> u64 {
     structures::bytes_in_use() as u64
 }
 
+/// Leaves what the calling thread allocates and releases out of [`allocated`].
+pub fn stop_counting_thread() {
+    if_simulated!();
+    structures::stop_counting_thread();
+}
+
 /// By the allocator's statistics: bytes handed out or kept at hand by threads, bytes in pages with some of these, and
 /// bytes that it holds. Takes some hundred microseconds.
 pub fn of_allocator() -> (u64, u64, u64) {

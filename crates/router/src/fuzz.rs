@@ -12,6 +12,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         ..Claim::sole_master(Address::new("127.0.0.1", port), 1, Liveness::Up)
     });
     let settings = Settings {
+        refuses_sentinels: true,
         is_cluster: ports.len() > 1,
         splits_transactions: true,
         databases: 2,

@@ -100,6 +100,13 @@ pub struct Options {
     #[arg(long, value_name = "NAME", value_delimiter = ',', num_args = 1..)]
     pub http_allowed_hosts: Vec<String>,
 
+    /// It shares its process with a data node, whose `maxmemory` must not count its buffers. Its port may have been a data
+    /// node's, so it turns sentinels away.
+    #[arg(skip)]
+    pub is_embedded: bool,
+    /// Replaces the options that name certificates.
+    #[arg(skip)]
+    pub tls: Option<tls::ServerOptions>,
     /// The router's own user, for discovery.
     #[arg(skip)]
     pub user: Option<String>,
@@ -122,6 +129,7 @@ impl Options {
             reply_bytes_max: self.max_reply_bytes,
             replay: self.replay,
             closes_on_gap: self.close_on_gap,
+            refuses_sentinels: self.is_embedded,
         }
     }
 }

@@ -73,6 +73,7 @@ mod question;
 mod reconf;
 mod refusals;
 mod rewrite;
+mod roster;
 mod save;
 mod scripts;
 mod select;

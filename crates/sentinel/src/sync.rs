@@ -188,7 +188,7 @@ pub(crate) fn answered(c: &mut Core, m: &mut Master, which: &Which, reply: &Valu
     callers.iter().for_each(|address| discover(c, m, address, true));
 }
 
-fn discover(c: &mut Core, m: &mut Master, address: &str, is_caller: bool) {
+pub(crate) fn discover(c: &mut Core, m: &mut Master, address: &str, is_caller: bool) {
     let Some(Endpoint { host, port }) = Endpoint::parse(address).filter(|at| at.port != 0) else {
         return;
     };

@@ -14,7 +14,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use crate::metrics::Metrics;
 use crate::serve::{self, Pool};
-use crate::{Listen, Peer, guard};
+use crate::{Listen, Peer, console, guard};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -70,6 +70,15 @@ struct Endpoint {
 
 /// Binds the sockets and serves them on a new thread.
 pub fn start(listen: Listen, source: Arc<dyn Source>) -> Result<(), String> {
+    start_with_console(listen, source, None)
+}
+
+/// The same, with the console on the other paths.
+pub fn start_with_console(
+    listen: Listen,
+    source: Arc<dyn Source>,
+    console: Option<console::Target>,
+) -> Result<(), String> {
     // The server uses real threads and sockets, which would break a simulation's replay.
     if os::process::is_simulated() {
         return Ok(());
@@ -77,6 +86,7 @@ pub fn start(listen: Listen, source: Arc<dyn Source>) -> Result<(), String> {
     let (probes, scrapes) = (Pool::new(4, TIMEOUT), Pool::new(16, TIMEOUT));
     let endpoint = Arc::new(Endpoint { source, probes, scrapes });
     let routes = Router::new().route("/metrics", get(metrics)).with_state(Arc::clone(&endpoint));
+    let routes = routes.merge(console.map(console::routes).unwrap_or_default());
     let alive = || async { "ok\n" };
     let mut routes = guard::same_origin(routes, &listen.allowed_hosts, "http-allowed-hosts")
         .route("/healthz", get(alive).options(alive));

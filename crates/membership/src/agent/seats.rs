@@ -49,7 +49,7 @@ impl Agent {
                 names.len()
             }
             None if self.members.voter_absent.at_least(self.now, ABSENT_MS) => 0,
-            None => record.voters.len(),
+            None => record.voters.len().min(self.facts.voter_count.unwrap_or(usize::MAX)),
         };
         let available = seats.len();
         missing.truncate(size.max(VOTERS_MIN).saturating_sub(available));

@@ -15,7 +15,7 @@ use resp::{Args, OwnedArgs};
 const HANDOVER_CHANNEL: &[u8] = b"__sentinel__:handover:";
 
 impl UserCell {
-    fn may_run(&self, name: &str, words: &[&[u8]]) -> bool {
+    pub(super) fn may_run(&self, name: &str, words: &[&[u8]]) -> bool {
         let command = registry().by_index.iter().find(|command| command.spec.name == name);
         let (rules, args) = (self.rules.load(), OwnedArgs::from_parts(words));
         command.is_some_and(|it| rules.check(0, it.spec, it.index, &args.as_args()).is_ok())

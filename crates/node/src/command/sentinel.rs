@@ -41,6 +41,7 @@ pub const SENTINEL: Command<NodeFn> = Command::container(
         &FLUSHCONFIG,
         &GET_MASTER,
         &GET_PRIMARY,
+        &GROUP,
         &HELP,
         &HISTORY,
         &INFO_CACHE,
@@ -81,6 +82,12 @@ const GET_MASTER: Command<NodeFn> =
     sub("sentinel|get-master-addr-by-name", 3, "2.8.4", "Reports the address of a master.");
 const GET_PRIMARY: Command<NodeFn> =
     sub("sentinel|get-primary-addr-by-name", 3, "8.0.0", "Reports the address of a master.");
+const GROUP: Command<NodeFn> = sub(
+    "sentinel|group",
+    3,
+    "7.4.0",
+    "Carries a message for `redoubt node`; `redoubt group` sends it (Redoubt only).",
+);
 const HISTORY: Command<NodeFn> =
     sub("sentinel|history", -3, "7.4.0", "Shows recent failover events (Redoubt only).");
 const INFO_CACHE: Command<NodeFn> =

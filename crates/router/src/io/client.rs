@@ -90,8 +90,7 @@ impl Client {
 
     /// Takes no further requests, and closes after the replies to those in flight.
     pub fn shut_down(&mut self, now: MonoMs) {
-        self.session.input = Buffer::default();
-        self.session.end_input(now);
+        self.session.stop(now);
         self.has_input = false;
     }
 

@@ -42,6 +42,9 @@ impl Credentials {
 
 /// `None` if nothing uses TLS.
 fn load_tls(tls: &Tls, options: &Options) -> Option<Result<(), String>> {
+    if let Some(given) = &options.tls {
+        return Some(tls.load(given, options.http_tls));
+    }
     let path = |option: &Option<String>| option.clone().unwrap_or_default();
     let (cert, key) = (path(&options.tls_client_cert_file), path(&options.tls_client_key_file));
     let (cacert, serves) =

@@ -37,7 +37,11 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
         let endpoint =
             http::start(&options, &credentials, Arc::clone(discovery), Arc::clone(stats))?;
         log::notice("Ready to accept connections");
+        let is_embedded = options.is_embedded;
         runtime::spawn("router", move || {
+            if is_embedded {
+                os::memory::stop_counting_thread();
+            }
             let result = event_loop.run();
             drop(event_loop);
             let result = result.inspect_err(|error| log::warning(&format!("Cannot poll: {error}")));

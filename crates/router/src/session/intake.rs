@@ -14,6 +14,8 @@ use resp::{Args, Decoded, Limits, OwnedArgs};
 
 const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
 
+const NO_DATA_NODE: &str = "ERR This port belongs to a router, which a sentinel must not monitor.";
+
 /// Roughly what renaming or splitting costs for each argument, beyond its bytes.
 const ARGUMENT_BYTES: usize = 100;
 
@@ -155,6 +157,10 @@ impl Session {
         match traits.kind {
             _ if self.is_guarded && command.is_protected(&args) => return Err(LOCAL_ONLY.into()),
             Kind::Local => return self.run_locally(cx, call),
+            // A sentinel would see a second master here, and its order to step down would reach the real one.
+            Kind::Setting if cx.settings.refuses_sentinels && names_a_sentinel(&args) => {
+                self.close_after(traits, &frame::error_reply(NO_DATA_NODE));
+            }
             // The node checks the permission but keeps replying, or else its replies could not be matched.
             Kind::Reply if args.len() == 3 && (args.is(2, "off") || args.is(2, "skip")) => {
                 self.enqueue(
@@ -282,6 +288,11 @@ impl Session {
         self.links[0].write(&frame::command(args.iter()));
         true
     }
+}
+
+fn names_a_sentinel(args: &Args<'_>) -> bool {
+    let name = args.get(2).filter(|_| args.is(1, "setname")).unwrap_or_default();
+    name.starts_with(b"sentinel-") && (name.ends_with(b"-cmd") || name.ends_with(b"-pubsub"))
 }
 
 fn publishes(command: &Command) -> bool {

@@ -299,7 +299,7 @@ impl Session {
         }
         self.home.take_if(|node| *node == link.node);
 
-        self.is_closed |= self.is_tunnel || self.input_ended_at.is_some();
+        self.is_closed |= self.is_tunnel || (self.input_ended_at.is_some() && !self.owes_outcome());
         if link.is_streaming {
             self.disconnect("the node's connection was lost in the middle of a reply");
         }

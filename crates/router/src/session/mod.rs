@@ -20,6 +20,7 @@
 
 mod blocking;
 mod deliver;
+mod drain;
 mod intake;
 mod lease;
 mod link;
@@ -67,6 +68,7 @@ pub struct Settings {
     pub reply_bytes_max: usize,
     pub replay: Replay,
     pub closes_on_gap: bool,
+    pub refuses_sentinels: bool,
 }
 
 /// What all sessions share.
@@ -119,6 +121,8 @@ pub struct Session {
     is_closed: bool,
     /// When the client stopped sending.
     input_ended_at: Option<MonoMs>,
+    /// The router is shutting down, and the client still waits for its replies.
+    is_stopping: bool,
 
     last_link_id: u32,
     /// The cluster node for commands without keys.
@@ -152,7 +156,9 @@ impl Session {
     /// Does all that is possible now. Returns when to call it again if nothing else happens.
     pub fn step(&mut self, cx: &Context) -> Option<MonoMs> {
         self.wake_at = None;
+        self.recall_blocked_write(cx);
         self.is_closed |= self.input_ended_at.is_some()
+            && !self.owes_outcome()
             && self.held_since.is_some_and(|since| cx.now.since(since) >= GIVEN_UP_MS)
             && self.queue.next_unsent().is_some();
         while !self.is_closed {
@@ -177,7 +183,8 @@ impl Session {
             // A client that gave up may repeat its requests elsewhere, so held ones must not run later.
             let is_held = self.backoff.is_active(cx.now) || cx.topology.masters().is_empty();
             let is_late = self.is_due(cx, ended_at + cx.settings.hold_timeout_ms);
-            self.is_closed |= is_done || is_held || is_late || self.queue.may_block();
+            let is_waiting = (is_held || self.queue.may_block()) && !self.owes_outcome();
+            self.is_closed |= is_done || is_late || is_waiting;
         }
         if self.is_closed {
             self.return_leases(cx);

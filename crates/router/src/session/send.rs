@@ -47,6 +47,7 @@ impl Session {
             && !self.is_closed
             && let Some(number) = self.queue.next_unsent()
             && !self.must_await_earlier(cx, number)
+            && !(self.is_stopping && self.queue[number].traits.may_block)
         {
             if let Some(reply) = self.own_answer(cx, number) {
                 if number != self.queue.numbers().start {

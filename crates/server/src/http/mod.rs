@@ -1,7 +1,7 @@
 //! Connects a data node or a sentinel to the HTTP endpoint.
 
 mod data;
-mod sentinel;
+pub mod sentinel;
 
 use crate::io::worker::Shared;
 use crate::sentinel::SharedMachine;

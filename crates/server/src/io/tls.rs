@@ -47,7 +47,8 @@ pub fn reload(tls: &Tls, config: &Config) {
     }
 }
 
-fn options(config: &Config) -> ServerOptions {
+/// The `tls-*` directives as the TLS library takes them.
+pub fn options(config: &Config) -> ServerOptions {
     let text = |text: &Text| text.to_str().into_owned();
     ServerOptions {
         cert_file: text(&config.tls_cert_file),

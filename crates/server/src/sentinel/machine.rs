@@ -75,7 +75,11 @@ pub struct SharedMachine {
     waker: Arc<Waker>,
     /// What the file says of things that are no business of the machine's.
     at_start: OnceLock<Beside>,
+    group: OnceLock<GroupHandler>,
 }
+
+/// Answers SENTINEL GROUP with a text or an error. It runs on the event loop.
+pub type GroupHandler = Box<dyn Fn(&[u8]) -> Result<String, String> + Send + Sync>;
 
 /// A node's time as the machine takes it.
 pub fn machine_time(now: node::Now) -> Now {
@@ -88,7 +92,28 @@ impl SharedMachine {
         let (outputs, held, askers) = (VecDeque::new(), Vec::new(), Vec::new());
         let mut inner = Inner { machine, outputs, held, askers, last_ticket: 0 };
         inner.collect();
-        SharedMachine { inner: Mutex::new(inner), node, waker, at_start: OnceLock::new() }
+        let (at_start, group) = Default::default();
+        SharedMachine { inner: Mutex::new(inner), node, waker, at_start, group }
+    }
+
+    /// The node that serves the sentinel's clients.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Sets who answers SENTINEL GROUP.
+    pub(super) fn answer_group_with(&self, handler: GroupHandler) {
+        let _ = self.group.set(handler);
+    }
+
+    /// Changes the machine from another thread, and has the driver carry out what follows.
+    pub fn act<R>(&self, change: impl FnOnce(&mut Sentinel, Now) -> R) -> R {
+        let mut inner = self.lock();
+        let result = change(&mut inner.machine, self.now());
+        inner.collect();
+        drop(inner);
+        let _ = self.waker.wake();
+        result
     }
 
     /// The node has the users of the configuration file; call it once, at start.
@@ -288,6 +313,15 @@ impl SharedMachine {
 
     fn command(&self, client: &ClientInfo, args: &Args<'_>, reply: &mut Reply) -> Option<u64> {
         let mut argv: Vec<&[u8]> = args.iter().collect();
+        if let Some(handler) = self.group.get().filter(|_| args.is(0, "sentinel"))
+            && args.is(1, "group")
+        {
+            match handler(args.at(2)) {
+                Ok(text) => reply.bulk(text.as_bytes()),
+                Err(error) => reply.error(&error),
+            }
+            return None;
+        }
         if certificates::is_request(args, "get") {
             certificates::get(&self.node.settings().config, &argv[3..], reply);
             return None;

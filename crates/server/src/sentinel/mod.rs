@@ -27,7 +27,7 @@ pub use conf::check_lines;
 use config::Config;
 use control::Control;
 use driver::{Driver, Inbox, News};
-pub use machine::SharedMachine;
+pub use machine::{GroupHandler, SharedMachine};
 use node::{Mailbox, Node, NodeOptions, Worker};
 use os::mpsc::{Sender, channel};
 use replication::Log;
@@ -55,6 +55,11 @@ impl Server {
     pub fn endpoint(&self) -> Arc<dyn Source> {
         Arc::clone(&self.endpoint)
     }
+
+    /// Adds the metrics about its groups, without those that a data node has too.
+    pub fn group_metrics(&self, out: &mut web::metrics::Metrics) {
+        crate::http::sentinel::metrics(&self.machine, out);
+    }
 }
 
 impl Role for Server {
@@ -65,10 +70,22 @@ impl Role for Server {
 
 /// Starts a sentinel, and returns when it serves clients.
 pub fn start(instance: Instance, options: Options) -> Result<Handle<Server>, Refusal> {
-    instance.start(move || build(options))
+    instance.start(move || build(options, None))
 }
 
-fn build(Options { mut loaded, file }: Options) -> Result<Server, Refusal> {
+/// The same for a sentinel that answers SENTINEL GROUP.
+pub fn start_in_group(
+    instance: Instance,
+    options: Options,
+    handler: GroupHandler,
+) -> Result<Handle<Server>, Refusal> {
+    instance.start(move || build(options, Some(handler)))
+}
+
+fn build(
+    Options { mut loaded, file }: Options,
+    group: Option<GroupHandler>,
+) -> Result<Server, Refusal> {
     crate::log::set_role(b'X');
     let system = Arc::new(System::new(file.shown()));
     let source = conf::source(&loaded, &file)?;
@@ -112,6 +129,7 @@ fn build(Options { mut loaded, file }: Options) -> Result<Server, Refusal> {
     machine.set_views(views.to_string(), views.addresses(), conf::read_views);
     machine.set_log_level(config.loglevel.as_str());
     let machine = Arc::new(SharedMachine::new(machine, Arc::clone(&node), driver_waker));
+    group.into_iter().for_each(|handler| machine.answer_group_with(handler));
     node.become_sentinel(Box::new(machine::Mode(Arc::downgrade(&machine))));
     os::process::retain(machine.clone());
     node.load_users_at_start(&loaded.users)?;

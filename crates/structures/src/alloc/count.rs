@@ -12,6 +12,8 @@ const OWN: usize = 128;
 const SHARED: usize = 32;
 /// The number of a thread that has counted nothing yet.
 const NONE: usize = usize::MAX;
+/// The number of a thread that counts nothing.
+const UNCOUNTED: usize = usize::MAX - 1;
 
 #[repr(align(128))]
 struct Counter(AtomicUsize);
@@ -38,7 +40,14 @@ fn add_first_or_shared(bytes: usize) {
         let number = THREADS.fetch_add(1, Relaxed);
         NUMBER.set(if number < OWN { number } else { OWN + number % SHARED });
     }
-    COUNTERS[NUMBER.get()].0.fetch_add(bytes, Relaxed);
+    if let Some(Counter(shared)) = COUNTERS.get(NUMBER.get()) {
+        shared.fetch_add(bytes, Relaxed);
+    }
+}
+
+/// Leaves the calling thread out of [`bytes_in_use`] from now on. It should release its large blocks itself, and no others.
+pub fn stop_counting_thread() {
+    NUMBER.set(UNCOUNTED);
 }
 
 /// Bytes of all blocks that [`super::SmallSteps`] has handed out, by their size classes, as Redis's `used_memory`.

@@ -86,11 +86,14 @@ pub trait Control: Send + Sync {
     fn act(&self, action: Action, name: &str) -> Result<String, String>;
 }
 
+pub(crate) fn routes(target: Target) -> axum::Router {
+    api::routes(session::Sessions::new(target)).merge(assets::routes())
+}
+
 /// Serves the console on a new thread and returns its URL.
 pub fn start(listen: Listen, target: Target) -> Result<String, String> {
     let scheme = if listen.tls.is_some() { "https" } else { "http" };
-    let routes = api::routes(session::Sessions::new(target)).merge(assets::routes());
-    let routes = guard::same_origin(routes, &listen.allowed_hosts, "--allowed-hosts");
+    let routes = guard::same_origin(routes(target), &listen.allowed_hosts, "--allowed-hosts");
     let addr = serve::spawn(listen, routes)?;
     Ok(match addr.ip().is_unspecified() {
         true => format!("{scheme}://localhost:{}/", addr.port()),

@@ -72,6 +72,8 @@ impl SyncDriver {
             may_lead: barred.is_none(),
             is_volatile: !config.appendonly && config.save.is_empty(),
             is_unsaved: !self.is_journal_saved() || self.completing.is_some(),
+            awaits_seat: node.sync.awaits_seat.load(SeqCst),
+            voter_count: Some(node.sync.voter_count.load(SeqCst)).filter(|count| *count > 0),
             is_master: !node.is_replica(),
             is_linked: node.repl.is_link_up(),
             is_serving: gate.is_serving(),
