@@ -21,6 +21,7 @@ mod shell;
 pub mod up;
 
 pub use bench::main as main_benchmark;
+pub use doctor::diagnose;
 pub use shell::main_cli;
 
 /// Name and one line of explanation of each subcommand that [`dispatch`] knows, hidden ones left out.

@@ -42,7 +42,7 @@ fn describe() -> io::Result<Command> {
         let help = std::process::Command::new(&binary).args([row.name, "--help"]).output()?;
         let mut names = long_options(String::from_utf8_lossy(&help.stdout).into_owned().leak());
         names.insert("help");
-        if matches!(row.name, "server" | "sentinel" | "check-config" | "container") {
+        if matches!(row.name, "node" | "server" | "sentinel" | "check-config" | "container") {
             names.extend(config::DIRECTIVES.iter().map(|directive| directive.name));
         }
         let options = names.iter().map(|name| Arg::new(name).long(name).action(ArgAction::Count));

@@ -10,6 +10,8 @@ mod check;
 mod check_config;
 mod completions;
 mod container;
+mod group;
+mod machine;
 mod program;
 mod secrets;
 mod subcommands;

@@ -119,7 +119,7 @@ pub fn node(args: &[Vec<u8>], sentinel: bool, environment: Option<&Environment>)
 }
 
 /// From now on a panic or a fatal signal leaves a report in the log, and ends the process.
-fn report_crashes() {
+pub fn report_crashes() {
     std::panic::set_hook(Box::new(|info| {
         if server::crash::on_panic(info) {
             std::process::exit(1);

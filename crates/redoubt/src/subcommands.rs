@@ -1,6 +1,6 @@
 //! The table of subcommands, from which dispatch, `--help` and the shell completions follow.
 
-use crate::{check, check_config, completions, container, program};
+use crate::{check, check_config, completions, container, group, machine, program};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -25,6 +25,14 @@ const fn own(name: &'static str, summary: &'static str, main: Main) -> Subcomman
 }
 
 const SECTIONS: &[(&str, &[Subcommand])] = &[
+    (
+        "A group of machines",
+        &[
+            own("node", "run one machine of a group that keeps itself available", machine::main)
+                .usage(|| service::options::USAGE.into()),
+            own("group", "show and steer such a group", group::main),
+        ],
+    ),
     (
         "A local group",
         &[

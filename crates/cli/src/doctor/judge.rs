@@ -468,8 +468,12 @@ fn safety(group: &Group, found: &mut Found) {
                 );
             }
         }
+        // A machine of `redoubt node` keeps its role in its directory.
+        let is_machine =
+            node.config.get("masteruser").is_some_and(|it| it.starts_with("__member-"));
         if node.info.0.0.get("config_file").is_some_and(String::is_empty)
             && !group.sentinels.is_empty()
+            && !is_machine
         {
             found.add(
                 Grade::Advice,

@@ -14,6 +14,7 @@ const DIRECTIVES: &[&str] = &[
     "min-replicas-to-write",
     "requirepass",
     "masterauth",
+    "masteruser",
     "protected-mode",
     "bind",
     "cluster-node-timeout",

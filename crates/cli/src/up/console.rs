@@ -26,7 +26,14 @@ impl Control for Members {
             state: state.word().into(),
             is_sentinel,
         };
-        let nodes = snapshot.nodes.into_iter().map(|node| process(node.member, false));
+        let voters = snapshot.nodes.iter().zip(&snapshot.machines).map(|(node, ports)| {
+            let host = node.member.address.rsplit_once(':').map_or("", |(host, _)| host);
+            let address = format!("{host}:{}", ports.sentinel_port);
+            process(MemberStatus { address, ..node.member.clone() }, true)
+        });
+        let voters: Vec<Process> = voters.collect();
+        let nodes =
+            snapshot.nodes.into_iter().map(|node| process(node.member, false)).chain(voters);
         nodes
             .chain(snapshot.sentinels.into_iter().map(|sentinel| process(sentinel.member, true)))
             .collect()

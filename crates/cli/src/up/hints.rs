@@ -5,11 +5,15 @@ use std::path::{Path, PathBuf};
 use super::layout;
 use super::options::DEFAULT_DIR;
 use super::snapshot::Snapshot;
+use super::state::MachinePorts;
 
 /// What to type, one line each, without indentation.
 pub fn lines(snapshot: &Snapshot) -> Vec<String> {
     if snapshot.cluster {
         return cluster_lines(snapshot);
+    }
+    if !snapshot.machines.is_empty() {
+        return machine_lines(snapshot);
     }
     let program = program();
     let node = snapshot
@@ -38,6 +42,23 @@ pub fn lines(snapshot: &Snapshot) -> Vec<String> {
     }
     lines.push(format!("{program} down{dir}   # stop everything, keep the data"));
     lines
+}
+
+/// The same for machines of `redoubt node`.
+fn machine_lines(snapshot: &Snapshot) -> Vec<String> {
+    let (program, dir) = (program(), dir_option(&snapshot.dir));
+    let master = snapshot.master.as_deref().unwrap_or("node-1");
+    let spared = snapshot.nodes.iter().position(|node| node.member.name != master).unwrap_or(0);
+    let MachinePorts { port, sentinel_port } = snapshot.machines[spared];
+    let login = "export REDISCLI_AUTH='the password'   # for all lines below";
+    let lines = [
+        format!("redis-cli -p {port} incr visits   # any machine's port reaches the master"),
+        format!("{program} group status 127.0.0.1:{sentinel_port}"),
+        format!("{program} kill{dir} master   # a replica takes over"),
+        format!("{program} start{dir} {master}   # the old master comes back as a replica"),
+        format!("{program} down{dir}   # stop everything, keep the data"),
+    ];
+    snapshot.password.then(|| login.to_owned()).into_iter().chain(lines).collect()
 }
 
 /// The same for a cluster.

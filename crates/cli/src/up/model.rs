@@ -278,6 +278,16 @@ impl Model {
         if self.plan.state.cluster {
             return None;
         }
+        if !self.plan.state.machines.is_empty() {
+            let serves = |member: &Member| {
+                member
+                    .node
+                    .as_ref()
+                    .and_then(|node| node.sync.as_ref().map(|it| it.master && it.member))
+                    == Some(true)
+            };
+            return self.members.iter().position(serves);
+        }
         let mut votes: BTreeMap<usize, usize> = BTreeMap::new();
         let mut answering = 0;
         for facts in self.members.iter().filter_map(|m| m.sentinel.as_ref()) {
@@ -334,6 +344,7 @@ impl Model {
             master_address: master.map(|index| self.address(&self.members[index].record)),
             password: self.plan.password.is_some(),
             cluster: self.plan.state.cluster,
+            machines: self.plan.state.machines.clone(),
             nodes: self.of_kind(Kind::Node).map(|index| self.node_status(index)).collect(),
             sentinels: self.of_kind(Kind::Sentinel).map(|i| self.sentinel_status(i)).collect(),
             router: self.of_kind(Kind::Router).next().map(|index| MemberStatus {

@@ -33,6 +33,10 @@ pub struct UpOptions {
     #[arg(long, conflicts_with_all = ["sentinels", "quorum", "failover_timeout", "sentinel_port"])]
     #[serde(default)]
     pub cluster: bool,
+    /// Start three machines of `redoubt node` instead, each with its data node, sentinel and router
+    #[arg(long, conflicts_with_all = ["cluster", "router", "sentinels", "quorum", "failover_timeout"])]
+    #[serde(default)]
+    pub node: bool,
     /// Use `replication-mode sync`, which loses no acknowledged write. The directory keeps the mode
     #[arg(long)]
     pub sync: bool,
@@ -107,6 +111,7 @@ pub struct UpOptions {
 const UP_EXAMPLES: &str = "\
 Examples:
   redoubt up                                       master, 2 replicas, 3 sentinels, live view
+  redoubt up --node                                3 machines of `redoubt node`, as in production
   redoubt up --down-after 500 --detach             in the background, with quick failovers
   redoubt up --cluster                             3 masters that share the keys, 3 replicas
   redoubt up --sync --router                       no lost writes, behind one address

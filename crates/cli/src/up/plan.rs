@@ -16,6 +16,7 @@ use super::layout::{self, Layout};
 use super::options::{DEFAULT_BASE_PORT, DEFAULT_ROUTER_PORT, DEFAULT_SENTINEL_PORT, UpOptions};
 use super::state::{Kind, MemberRecord, State};
 
+mod machines;
 mod writer;
 
 use writer::Writer;
@@ -69,6 +70,9 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
     }
     let bind = choose_bind(options, old.as_ref(), password.is_some())?;
     let ip = choose_ip(options, old.as_ref(), &bind);
+    if options.node || old.as_ref().is_some_and(|old| !old.machines.is_empty()) {
+        return machines::prepare(layout, options, (old, &files), (&bind, ip), password);
+    }
     let mut notes = Vec::new();
     let mut members = match cluster {
         true => choose_cluster(options, old.as_ref(), &bind, &mut notes)?,
@@ -93,6 +97,7 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
         ip: ip.to_string(),
         bind: bind.iter().map(IpAddr::to_string).collect(),
         cluster,
+        machines: Vec::new(),
         members,
     };
     let writer = Writer { layout: &layout, options, state: &state, old: old.as_ref(), master };

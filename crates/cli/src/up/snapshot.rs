@@ -69,6 +69,9 @@ pub struct Snapshot {
     /// The nodes are a cluster: there are several masters, and no sentinels.
     #[serde(default)]
     pub cluster: bool,
+    /// With `--node`, the further ports of each node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<super::state::MachinePorts>,
     /// Data nodes.
     pub nodes: Vec<NodeStatus>,
     /// Sentinels.

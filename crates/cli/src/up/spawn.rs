@@ -35,6 +35,18 @@ pub const PASSWORD_VARIABLE: &str = "REDOUBT_PASSWORD";
 pub fn spawn(plan: &Plan, member: &MemberRecord) -> io::Result<Child> {
     let mut command = child_command(&plan::log_path(&plan.layout, member))?;
     let (variable, role) = match member.kind {
+        Kind::Node if !plan.state.machines.is_empty() => {
+            // Variables would override the file that `up` has written.
+            let names = std::env::vars_os().map(|(name, _)| name);
+            for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"REDOUBT_")) {
+                command.env_remove(name);
+            }
+            return command
+                .arg(own_program())
+                .arg("node")
+                .arg(plan::conf_path(&plan.layout, member))
+                .spawn();
+        }
         Kind::Node => (PROGRAM_VARIABLES[0], "server"),
         Kind::Sentinel => (PROGRAM_VARIABLES[1], "sentinel"),
         Kind::Router => return spawn_router(command, plan, member.port),

@@ -123,10 +123,19 @@ pub struct MemberRecord {
     pub process: Option<ProcessId>,
 }
 
+/// The further ports of a node that is a machine of `redoubt node`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachinePorts {
+    /// For plain clients.
+    pub port: u16,
+    /// For the Sentinel protocol.
+    pub sentinel_port: u16,
+}
+
 /// The whole file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Format of the file; 1.
+    /// Format of the file: 1, or 2 with `machines`.
     pub version: u32,
     /// The running `up`.
     pub supervisor: Option<ProcessId>,
@@ -137,6 +146,9 @@ pub struct State {
     /// The nodes are a cluster; there are no sentinels.
     #[serde(default)]
     pub cluster: bool,
+    /// With `--node`, one for each member. There are then no sentinels and no router.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<MachinePorts>,
     /// Nodes, then sentinels, then the router.
     pub members: Vec<MemberRecord>,
 }
@@ -152,7 +164,7 @@ impl State {
         };
         let state: State = serde_json::from_str(&text).map_err(|error| named(&path, &error))?;
         match state.version {
-            1 => Ok(Some(state)),
+            1 | 2 => Ok(Some(state)),
             other => Err(io::Error::other(format!(
                 "{} has format {other}, written by a newer redoubt",
                 path.display()
@@ -211,6 +223,7 @@ mod tests {
             ip: "127.0.0.1".into(),
             bind: vec!["127.0.0.1".into()],
             cluster: true,
+            machines: Vec::new(),
             members: vec![MemberRecord {
                 name: "node-1".into(),
                 kind: Kind::Node,

@@ -188,6 +188,11 @@ fn start_watchers(plan: &Plan, to: &Sender<Message>) {
         let sink_1 = sink();
         match record.kind {
             Kind::Node => {
+                if let Some(ports) = plan.state.machines.get(member) {
+                    let (sink, target) =
+                        (sink(), Target { port: ports.sentinel_port, ..target.clone() });
+                    std::thread::spawn(move || watch::listen(&target, sink));
+                }
                 std::thread::spawn(move || watch::watch_node(&target, sink_1));
             }
             Kind::Router => {
@@ -279,6 +284,10 @@ impl Supervisor {
                 (0..self.model.members.len()).for_each(|index| self.spawn_or_fail(index));
                 self.phase = Phase::Nodes;
             }
+            Phase::Begin if !self.model.plan.state.machines.is_empty() => {
+                (0..self.model.members.len()).for_each(|index| self.spawn_or_fail(index));
+                self.phase = Phase::Settling(Instant::now(), false);
+            }
             Phase::Nodes | Phase::Forming => self.form_cluster(),
             Phase::Begin => {
                 self.spawn_or_fail(master);
@@ -357,6 +366,17 @@ impl Supervisor {
         }
         let master = snapshot.master.as_deref().unwrap_or_default();
         let replicas = snapshot.nodes.iter().filter(|node| node.member.name != master);
+        if !snapshot.machines.is_empty() {
+            let line = format!(
+                "ready: master {master}, clients at {}, sentinels at {} ({})",
+                ports(snapshot.machines.iter().map(|it| it.port).collect()),
+                ports(snapshot.machines.iter().map(|it| it.sentinel_port).collect()),
+                snapshot.master_name,
+            );
+            let event =
+                Event::now("up", format!("ready: everything is up, {master} is the master"));
+            return self.announce_ready(snapshot, event, &line);
+        }
         let line = format!(
             "ready: master {master} at {}, replicas at {}, sentinels at {} ({})",
             snapshot.master_address.as_deref().unwrap_or_default(),

@@ -15,8 +15,8 @@ use std::time::Duration;
 pub const HELP: &str = "\
 Usage: redoubt healthcheck [PORT]
 
-Exits with 0 if the container's data server, sentinel or router answers and is not loading, and
-with 1 otherwise. Without PORT, the address follows from the container's command and variables.
+Exits with 0 if the container's data server, sentinel, router or machine answers and is not loading,
+and with 1 otherwise. Without PORT, the address follows from the container's command and variables.
 ";
 
 /// How long an answer may take.
@@ -62,6 +62,11 @@ fn loopback(port: u16) -> SocketAddr {
 /// Where the container's server listens.
 fn of_container() -> Result<Target, String> {
     let words = container_command().ok_or("no process of `redoubt container` was found")?;
+    if let Plan::Own { name: "node", args } = plan(&words, false) {
+        let options = crate::machine::options(super::os_strings(args))?;
+        let addr = options.local(options.port).literal().ok_or("it has no address")?;
+        return Ok(Target { addr, tls: options.has_tls(), is_router: true });
+    }
     let environment = super::own_environment()?;
     target_of(&words, &environment, &|path| std::fs::read(path).ok())
 }

@@ -12,7 +12,7 @@ mod existing;
 pub mod folder;
 pub mod health;
 mod join;
-mod privileges;
+pub mod privileges;
 mod volume;
 mod words;
 
@@ -50,6 +50,10 @@ static FOLDER_LOCK: OnceLock<File> = OnceLock::new();
 /// Runs `redoubt container WORDS`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let words: Vec<Vec<u8>> = args.into_iter().map(OsStringExt::into_vec).collect();
+    // A machine has options of its own, which are no directives.
+    if let Plan::Own { name: name @ ("node" | "group"), args } = words::plan(&words, false) {
+        return crate::subcommands::run(name, os_strings(args));
+    }
     let environment = match own_environment() {
         Ok(environment) => environment,
         Err(why) => {

@@ -45,6 +45,8 @@ pub fn plan(words: &[Vec<u8>], sentinel_by_environment: bool) -> Plan {
             args,
         },
         b"router" if first == name => Plan::Own { name: "router", args },
+        b"node" if first == name => Plan::Own { name: "node", args },
+        b"group" if first == name => Plan::Own { name: "group", args },
         b"console" if first == name => Plan::Own { name: "console", args },
         b"doctor" if first == name => Plan::Own { name: "doctor", args },
         b"backup" if first == name => Plan::Own { name: "backup", args },

@@ -37,6 +37,9 @@ impl Supervisor {
             }
         }
         self.stop_group(&sentinels, SENTINEL_STOP);
+        if !self.model.plan.state.machines.is_empty() {
+            self.stop_group(&[&masters[..], &replicas].concat(), NODE_STOP);
+        }
         // In a cluster a replica that is left behind would take over.
         let order = if cluster { [&replicas, &masters] } else { [&masters, &replicas] };
         order.into_iter().for_each(|group| self.stop_group(group, NODE_STOP));
@@ -49,7 +52,9 @@ impl Supervisor {
         for index in group {
             if let Ok(process) = self.running(*index) {
                 // One that has just ended needs no signal.
-                let _ = process.signal(Signal::TERM);
+                // Machines stop together, and on SIGINT none waits for a successor.
+                let has_machines = !self.model.plan.state.machines.is_empty();
+                let _ = process.signal(if has_machines { Signal::INT } else { Signal::TERM });
             }
         }
         let mut killed = false;

@@ -54,6 +54,7 @@ fn snapshot() -> Snapshot {
     let mut paused = node("node-3", 6381, false);
     paused.member.state = MemberState::Paused;
     Snapshot {
+        machines: Vec::new(),
         dir: "/somewhere/redoubt-data".into(),
         pid: 1,
         ready: false,

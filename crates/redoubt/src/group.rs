@@ -1,0 +1,174 @@
+//! `redoubt group`: shows and steers a group of `redoubt node`. It talks to the Sentinel ports, which answer while the group is blocked.
+
+mod change;
+mod password;
+mod status;
+mod view;
+
+use clap::{Args, Parser, Subcommand};
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+use topology::args::TlsArgs;
+use view::Group;
+
+/// Show and steer a group of `redoubt node`.
+#[derive(Parser)]
+#[command(bin_name = "redoubt group", no_binary_name = true)]
+#[command(
+    after_help = "Name any machine with --host and set REDOUBT_PASSWORD. On a machine, --dir needs neither.\n\n\
+    Examples:\n  \
+    redoubt group status --dir /data\n  \
+    REDOUBT_PASSWORD=secret redoubt group switchover --host 10.0.0.1"
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// List the machines. Exits with 0 only if the group serves and every machine counts as a copy
+    Status {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Introduce the group to a running, empty machine, and wait until it counts as a copy
+    Add {
+        /// The new machine
+        #[arg(value_name = "HOST[:PORT]")]
+        machine: String,
+    },
+    /// Take a machine out of the group for good, and revoke its login
+    Remove {
+        /// Its address or ID
+        #[arg(value_name = "HOST|ID")]
+        machine: String,
+    },
+    /// Make another machine the master, without losing a write
+    Switchover {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
+        /// The next master [default: the best one]
+        #[arg(long, value_name = "HOST|ID")]
+        to: Option<String>,
+    },
+    /// End a block by going on with the machines that answer. Writes that only the others have are lost
+    AcceptLoss {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Change the password to REDOUBT_NEW_PASSWORD, or to the first line of standard input
+    Password {
+        /// How long the old passwords stay valid, such as 0, 90s, 10m or 2d
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = password::parse_overlap)]
+        overlap: Duration,
+        /// Whose password
+        #[arg(long = "of", value_name = "USER", default_value = "default")]
+        of: String,
+    },
+    /// Set replication-mode or sync-min-copies, even while the group is blocked
+    Set {
+        /// replication-mode or sync-min-copies
+        name: String,
+        /// sync or async; auto or a number
+        value: String,
+    },
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "The group")]
+struct Target {
+    /// Machines to ask, with their Sentinel ports [default: REDOUBT_PEERS, or this machine]
+    #[arg(
+        long,
+        visible_alias = "peers",
+        value_name = "HOST[:PORT]",
+        value_delimiter = ',',
+        global = true
+    )]
+    host: Vec<String>,
+    /// The directory of a machine that runs here; its own login is used [default: REDOUBT_DIR, or the working directory]
+    #[arg(long, global = true, conflicts_with = "host")]
+    dir: Option<PathBuf>,
+    /// The group's password; REDOUBT_PASSWORD is safer
+    #[arg(short = 'a', long = "pass", alias = "password", value_name = "PASSWORD", global = true)]
+    pass: Option<String>,
+    /// Its user
+    #[arg(long, value_name = "USER", global = true)]
+    user: Option<String>,
+    /// How long to wait for the result, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, global = true)]
+    timeout: u32,
+    /// Connect with TLS
+    #[arg(long, global = true)]
+    tls: bool,
+    /// Trust these CA certificates; implies --tls
+    #[arg(long, alias = "tls-ca-cert-file", value_name = "FILE", global = true)]
+    cacert: Option<String>,
+    /// The client certificate, if the machines ask for one
+    #[arg(long, alias = "tls-cert-file", value_name = "FILE", global = true)]
+    cert: Option<String>,
+    /// Its private key
+    #[arg(long, alias = "tls-key-file", value_name = "FILE", global = true)]
+    key: Option<String>,
+}
+
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+struct Tls {
+    #[command(flatten)]
+    args: TlsArgs,
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The variable `name`, or the line of the file that `name_FILE` names.
+fn secret(name: &str) -> Result<Option<String>, String> {
+    let read = |path: String| service::options::read_secret(&path, &crate::machine::read);
+    let from_file = || variable(&format!("{name}_FILE")).map(read).transpose();
+    variable(name)
+        .map_or_else(from_file, |value| Ok(Some(value)))
+        .map_err(|why| format!("{name}_FILE: {why}"))
+}
+
+/// Runs the subcommand.
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    let Cli { command, mut target } = topology::args::parse(args);
+    if let Command::Status { seed, .. }
+    | Command::Switchover { seed, .. }
+    | Command::AcceptLoss { seed, .. } = &command
+    {
+        target.host.extend(seed.iter().flat_map(|seed| seed.split(',')).map(String::from));
+    }
+    let run = |mut group: Group| {
+        let text = match command {
+            Command::Status { json, .. } => return Ok(status::show(&group, json)),
+            Command::Add { machine } => change::add(&mut group, &machine),
+            Command::Remove { machine } => change::remove(&mut group, &machine),
+            Command::Switchover { to, .. } => change::switchover(&mut group, to.as_deref()),
+            Command::AcceptLoss { yes, .. } => change::accept_loss(&mut group, yes),
+            Command::Password { overlap, of } => password::change(&mut group, &of, overlap),
+            Command::Set { name, value } => change::set(&mut group, name, value),
+        };
+        text.map(|text| crate::subcommands::print((text + "\n").as_bytes()))
+    };
+    Group::find(target).and_then(run).unwrap_or_else(|why| {
+        eprintln!("redoubt group: {why}");
+        ExitCode::FAILURE
+    })
+}

@@ -1,0 +1,129 @@
+//! `redoubt group status`
+
+use super::view::{Group, explain, title};
+use serde_json::json;
+use service::roster::{self, MACHINES_MIN, Machine};
+use std::process::ExitCode;
+use topology::printable;
+
+/// A machine's role, and what keeps it from counting.
+fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
+    let health = match group.answers.get(&machine.id) {
+        Some(Ok((_, card))) => &card.health,
+        Some(Err(failure)) => return ("down", Some(explain(failure))),
+        None => return ("down", Some("not asked".into())),
+    };
+    let why = match () {
+        () if health.is_copy() => None,
+        () if health.run_id.is_empty() => Some("starting".into()),
+        () if health.is_loading => Some("loading".into()),
+        () if health.is_sync && !health.is_seated => Some("its vote is not seated yet".into()),
+        () if health.trouble.reason.is_empty() => Some("no link to the master".into()),
+        () => Some(printable(&health.trouble.reason)),
+    };
+    (if health.is_master { "master" } else { "replica" }, why)
+}
+
+fn notes(group: &Group, copies: usize) -> Vec<String> {
+    let (roster, mut notes) = (&group.roster, Vec::new());
+    if group.serving().is_none() && group.guest_master().is_none() {
+        notes.push(format!("Blocked, {}", group.why_blocked()));
+    }
+    for machine in roster.active().filter(|it| group.card(it.id).is_none()) {
+        notes.push(format!(
+            "{} does not answer. Start it, or a machine with an empty directory in its place. To go on without one, run \
+             `redoubt group remove {}`.",
+            title(machine),
+            roster::show(machine.id)
+        ));
+    }
+    if roster.has_guests {
+        notes.push("The group is moving in, and still has servers that are not machines.".into());
+    } else if copies < MACHINES_MIN && group.serving().is_some() {
+        notes.push(format!(
+            "With {copies} of at least {MACHINES_MIN} machines, one more failure stops the group."
+        ));
+    } else if group.serving().is_some_and(|(_, master)| !master.health.is_sync) {
+        notes.push("Replication is asynchronous, so a failover can lose writes. `redoubt group set replication-mode sync` ends that.".into());
+    }
+    if let Some(rotation) = roster.rotation.as_ref().filter(|it| !it.is_done) {
+        let seconds = rotation.until.saturating_sub(service::unix_ms()).div_ceil(1000);
+        notes.push(format!(
+            "The old password of '{}' stays valid for {seconds} s more.",
+            printable(&rotation.user)
+        ));
+    }
+    for id in
+        roster.machines.values().filter(|it| roster.is_replaced(it)).map(|it| roster::show(it.id))
+    {
+        notes.push(format!("Machine {id} was replaced, and may still return. `redoubt group remove {id}` revokes its login."));
+    }
+    let problems =
+        group.live().flat_map(|(_, card)| card.problems.iter().map(move |text| (&card.me, text)));
+    let strangers = problems.filter(|(_, text)| text.contains("another group"));
+    notes.extend(
+        strangers.map(|(machine, text)| format!("{}: {}", title(machine), printable(text))),
+    );
+    notes
+}
+
+pub fn show(group: &Group, as_json: bool) -> ExitCode {
+    let roster = &group.roster;
+    let mut machines: Vec<_> = roster.active().map(|it| (it, state(group, it))).collect();
+    machines.sort_by_key(|(machine, _)| machine.address());
+    let copies = machines.iter().filter(|(_, (_, why))| why.is_none()).count();
+    let master = group.serving().map(|(_, card)| (card.me.host.clone(), card.me.data_port));
+    let master = master
+        .or(group.guest_master().cloned())
+        .map(|(host, port)| stdx::show_host_port(&host, port));
+    let is_whole = master.is_some() && copies == machines.len();
+    let mode = if group.live().any(|(_, card)| card.health.is_sync) { "sync" } else { "async" };
+    let word = match master {
+        None => "blocked",
+        Some(_) if is_whole => "ok",
+        Some(_) => "degraded",
+    };
+    let (notes, offset) =
+        (notes(group, copies), |id| group.card(id).map(|card| card.health.offset));
+    let text = if as_json {
+        let machines = machines.iter().map(|(it, (role, why))| {
+            json!({
+                "id": roster::show(it.id), "host": it.host, "port": it.port, "data_port": it.data_port,
+                "sentinel_port": it.sentinel_port, "role": role, "copy": why.is_none(), "problem": why, "offset": offset(it.id),
+            })
+        });
+        let status = json!({
+            "name": roster.name, "id": roster::show(roster.group), "state": word, "mode": mode, "master": master,
+            "copies": copies, "moving_in": roster.has_guests, "machines": machines.collect::<Vec<_>>(), "notes": notes,
+        });
+        format!("{status:#}\n")
+    } else {
+        let mut rows = vec![["ADDRESS", "ID", "ROLE", "OFFSET", "COPY"].map(String::from)];
+        rows.extend(machines.iter().map(|(it, (role, why))| {
+            let copy = why.as_ref().map_or("yes".into(), |why| format!("no: {why}"));
+            let offset = offset(it.id).map(|offset| offset.to_string()).unwrap_or_default();
+            [
+                stdx::show_host_port(&it.host, it.port),
+                roster::show(it.id),
+                role.to_string(),
+                offset,
+                copy,
+            ]
+        }));
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        let (name, count) = (&roster.name, machines.len());
+        let mut text =
+            format!("{name}: {word}, {mode} mode, {copies} copies on {count} machines\n\n");
+        for [address, id, role, offset, copy] in &rows {
+            text += &format!(
+                "{address:0$}  {id:16}  {role:7}  {offset:>1$}  {copy}\n",
+                width(0),
+                width(3)
+            );
+        }
+        text + if notes.is_empty() { "" } else { "\n" }
+            + &notes.iter().map(|note| format!("{note}\n")).collect::<String>()
+    };
+    let printed = crate::subcommands::print(text.as_bytes());
+    if is_whole { printed } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,292 @@
+//! Reaching the machines, and what they say.
+
+use super::{Target, Tls, secret, variable};
+use clap::Parser;
+use net::Client;
+use service::contact;
+use service::file::Saved;
+use service::message::{Card, Request};
+use service::options::parse_peer;
+use service::roster::{self, Id, Machine, Roster};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use topology::{Address, Failure, Login, Options, printable};
+
+const SENTINEL_PORT: u16 = 26379;
+
+pub struct Group {
+    pub roster: Roster,
+    /// What each machine of the roster said last, and where.
+    pub answers: BTreeMap<Id, Result<(Address, Card), Failure>>,
+    /// The addresses at which machines were first reached. Their own may be valid only inside their network.
+    reached: BTreeMap<Id, Address>,
+    pub access: Access,
+    timeout: Duration,
+}
+
+/// How to connect and log in.
+pub struct Access {
+    options: Options,
+    pub login: Option<Login>,
+    /// The login with the group's password, which `login` is unless a directory has provided its own.
+    password: Option<Login>,
+}
+
+impl Access {
+    /// For a server that is no member, and so gets no member's secret.
+    pub fn for_newcomer(&self) -> Access {
+        let (options, password) = (self.options.clone(), self.password.clone());
+        Access { options, login: password.clone(), password }
+    }
+
+    /// A connection to a Sentinel port.
+    pub fn open(&self, at: &Address) -> Result<Client, Failure> {
+        let logins: Vec<Login> = self.login.iter().flat_map(contact::logins_for).collect();
+        Ok(contact::open(&self.options, at, &logins)?.0)
+    }
+
+    pub fn ask(&self, at: &Address, request: &Request) -> Result<Card, Failure> {
+        let card = contact::ask(&mut self.open(at)?, request)?;
+        card.ok_or(Failure::Unreachable("it is a sentinel, but not one of `redoubt node`".into()))
+    }
+
+    /// A connection to a data node.
+    pub fn open_data(&self, at: &Address) -> Result<Client, Failure> {
+        let options = Options { timeout: Duration::from_secs(10), ..self.options.clone() };
+        Ok(contact::open(&options, at, self.login.as_slice())?.0)
+    }
+}
+
+pub fn explain(failure: &Failure) -> String {
+    match failure {
+        Failure::Denied(_) => "it refuses the login. Set REDOUBT_PASSWORD to the group's password, or use --dir on a machine".into(),
+        other if other.to_string() == "connection closed" => "connection closed; if it uses TLS, add --cacert".into(),
+        other => printable(&other.to_string()),
+    }
+}
+
+/// The machines to ask first, and how.
+fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
+    let default_dir = || variable("REDOUBT_DIR").map_or(PathBuf::from("."), PathBuf::from);
+    let saved = match &target.dir {
+        Some(dir) => Some(
+            Saved::read(dir)?
+                .ok_or(format!("{} is not the directory of a machine.", dir.display()))?,
+        ),
+        None if target.host.is_empty() && target.pass.is_none() => {
+            Saved::read(&default_dir()).ok().flatten()
+        }
+        None => None,
+    };
+    let cacert = target.cacert.clone().or(variable("REDOUBT_TLS_CA_CERT_FILE"));
+    let mut tls_args = Vec::from_iter((target.tls || cacert.is_some()).then(|| "--tls".to_owned()));
+    for (flag, path) in [("--cacert", &cacert), ("--cert", &target.cert), ("--key", &target.key)] {
+        tls_args.extend(path.iter().map(|path| format!("{flag}={path}")));
+    }
+    let password = match &target.pass {
+        Some(password) => Some(password.clone()),
+        None => secret("REDOUBT_PASSWORD")?.or(variable("REDISCLI_AUTH")),
+    };
+    let user = target.user.clone().or(variable("REDOUBT_ADMIN_USER"));
+    let password = password.map(|password| Login { user, password: password.into() });
+    let mut login = password.clone();
+    let mut hosts = target.host.clone();
+    let mut seeds = Vec::new();
+    if let Some(saved) = saved {
+        seeds.push(Address::new(&saved.local.host, saved.local.port));
+        // A machine has its login once it has a group. The others know it too, in case this one is down.
+        if let Some(roster) = &saved.roster {
+            seeds.extend(roster.active().filter(|it| it.id != saved.id).map(Machine::address));
+            login = Some(saved.login());
+        }
+        tls_args = saved.local.tls_args;
+    } else if hosts.is_empty() {
+        hosts = variable("REDOUBT_PEERS")
+            .unwrap_or("localhost".into())
+            .split(',')
+            .map(String::from)
+            .collect();
+    }
+    for host in &hosts {
+        seeds.extend(parse_address(host)?.expand());
+    }
+    let tls = Tls::try_parse_from(tls_args).map_err(|error| error.to_string())?.args.load()?;
+    Ok((
+        seeds,
+        Access {
+            options: Options { tls, timeout: Duration::from_secs(2), ..Options::default() },
+            login,
+            password,
+        },
+    ))
+}
+
+pub fn parse_address(text: &str) -> Result<Address, String> {
+    parse_peer(
+        text,
+        variable("REDOUBT_SENTINEL_PORT")
+            .and_then(|port| port.parse().ok())
+            .unwrap_or(SENTINEL_PORT),
+    )
+}
+
+impl Group {
+    /// Asks the first machine that answers for the roster, and then every machine.
+    pub fn find(target: Target) -> Result<Group, String> {
+        let ((seeds, access), mut reasons) = (seeds(&target)?, Vec::new());
+        for at in seeds {
+            match access.ask(&at, &Request::Status) {
+                Ok(Card { roster: Some(roster), me, .. }) => {
+                    let (reached, timeout) =
+                        ([(me.id, at)].into(), Duration::from_secs(target.timeout.into()));
+                    let mut group =
+                        Group { roster, answers: BTreeMap::new(), reached, access, timeout };
+                    group.refresh();
+                    return Ok(group);
+                }
+                Ok(card) => reasons.push(format!(
+                    "{at} has no group yet. {}",
+                    printable(&card.problems.join(" "))
+                )),
+                Err(failure) => reasons.push(format!("{at}: {}.", explain(&failure))),
+            }
+        }
+        Err(format!("No machine of a group answers.\n  {}", reasons.join("\n  ")))
+    }
+
+    pub fn refresh(&mut self) {
+        // The first round may show machines or addresses that the second has to ask.
+        for _ in 0..2 {
+            let before: Vec<Address> = self.roster.active().map(Machine::address).collect();
+            let ask = |machine: &Machine| {
+                let at = self.reached.get(&machine.id).cloned().unwrap_or(machine.address());
+                let card = self.access.ask(&at, &Request::Status)?;
+                let is_it = card.me.id == machine.id;
+                is_it
+                    .then_some((at, card))
+                    .ok_or(Failure::Unreachable("another machine has its address".into()))
+            };
+            let answers = std::thread::scope(|scope| {
+                let threads: Vec<_> =
+                    self.roster.active().map(|it| (it.id, scope.spawn(move || ask(it)))).collect();
+                threads
+                    .into_iter()
+                    .filter_map(|(id, thread)| Some((id, thread.join().ok()?)))
+                    .collect()
+            });
+            self.answers = answers;
+            for (_, card) in self.answers.values().flatten() {
+                card.roster.iter().for_each(|roster| self.roster.merge(roster));
+            }
+            if self.roster.active().map(Machine::address).eq(before) {
+                return;
+            }
+        }
+    }
+
+    /// The machines that answer.
+    pub fn live(&self) -> impl Iterator<Item = &(Address, Card)> {
+        self.answers.values().flatten()
+    }
+
+    pub fn card(&self, id: Id) -> Option<&Card> {
+        Some(&self.answers.get(&id)?.as_ref().ok()?.1)
+    }
+
+    /// The master, if it accepts writes.
+    pub fn serving(&self) -> Option<&(Address, Card)> {
+        self.live().find(|(_, card)| card.health.is_serving())
+    }
+
+    /// A connection to the data node of a machine that answers.
+    pub fn open_data(&self, (at, card): &(Address, Card)) -> Result<Client, String> {
+        let at = Address::new(&at.host, card.me.data_port);
+        self.access.open_data(&at).map_err(|failure| format!("{at}: {}", explain(&failure)))
+    }
+
+    /// The address of a master that is not a machine, while the group is moving in.
+    pub fn guest_master(&self) -> Option<&(String, u16)> {
+        let is_guest =
+            self.roster.has_guests && self.live().all(|(_, card)| !card.health.is_master);
+        self.live().find_map(|(_, card)| card.health.master.as_ref()).filter(|_| is_guest)
+    }
+
+    /// Why the group does not serve, in the words of the machine that knows best.
+    pub fn why_blocked(&self) -> String {
+        let advised = self
+            .live()
+            .filter_map(|(_, card)| Some((card.health.is_master, card.health.advice()?)));
+        printable(&advised.max().map_or(
+            "no master is appointed. A start or a failover may be in progress.".into(),
+            |it| it.1,
+        ))
+    }
+
+    /// The machine with this ID, the start of one, or this address.
+    pub fn resolve(&self, text: &str) -> Result<Machine, String> {
+        let all = || self.roster.machines.values();
+        let mut found: Vec<&Machine> =
+            all().filter(|it| text.len() >= 6 && roster::show(it.id).starts_with(text)).collect();
+        if found.is_empty() {
+            let asked = parse_peer(text, 0)?;
+            let hosts: Vec<String> =
+                asked.resolve().into_iter().flatten().map(|addr| addr.ip().to_string()).collect();
+            let is_there = |it: &&Machine| {
+                (it.host.eq_ignore_ascii_case(&asked.host) || hosts.contains(&it.host))
+                    && [0, it.port, it.data_port, it.sentinel_port].contains(&asked.port)
+            };
+            found = self.roster.active().filter(is_there).collect();
+            if found.is_empty() {
+                found = all().filter(is_there).collect();
+            }
+        }
+        match found[..] {
+            [machine] => Ok(machine.clone()),
+            [] => Err(format!(
+                "The group has no machine '{}'. `redoubt group status` lists the addresses and IDs.",
+                printable(text)
+            )),
+            _ => Err(format!(
+                "'{}' fits several machines. Use an ID from `redoubt group status`.",
+                printable(text)
+            )),
+        }
+    }
+
+    /// Sends a request to every machine that answers, and fails if none takes it.
+    pub fn tell_all(&self, request: &Request) -> Result<(), String> {
+        let results: Vec<_> = self.live().map(|(at, _)| self.access.ask(at, request)).collect();
+        match results.iter().find_map(|result| result.as_ref().err()) {
+            _ if results.iter().any(Result::is_ok) => Ok(()),
+            failure => Err(failure.map_or("No machine answers.".into(), explain)),
+        }
+    }
+
+    /// Asks again until `check` has a result.
+    pub fn wait<T>(
+        &mut self,
+        what: &str,
+        check: impl Fn(&Group) -> Option<T>,
+    ) -> Result<T, String> {
+        let begun = Instant::now();
+        loop {
+            self.refresh();
+            if let Some(result) = check(self) {
+                return Ok(result);
+            }
+            if begun.elapsed() >= self.timeout {
+                let seconds = self.timeout.as_secs();
+                return Err(format!(
+                    "Still waiting after {seconds} s until {what}. `redoubt group status` shows the state."
+                ));
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+}
+
+/// How a machine is named in messages.
+pub fn title(machine: &Machine) -> String {
+    format!("{} ({})", stdx::show_host_port(&machine.host, machine.port), roster::show(machine.id))
+}

@@ -1,0 +1,154 @@
+//! `redoubt node`: the process around the crate `service`, and its backup.
+
+use crate::container::privileges;
+use runtime::{Handle, log};
+use service::{EXIT_BAD_INPUT, Options, Service};
+use std::ffi::OsString;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::ffi::OsStringExt;
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+/// The pause before a backup process that has ended is started again. It doubles up to the second value.
+const RESTART: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(60)];
+/// How long that process gets for its last commit.
+const LAST_COMMIT: Duration = Duration::from_secs(1);
+
+/// Reads a file that an option names.
+pub fn read(path: &str) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| os::sys::reason(&error))
+}
+
+/// The options of these arguments and this process's variables.
+pub fn options(args: Vec<OsString>) -> Result<Options, String> {
+    let args = args.into_iter().map(OsString::into_string).collect::<Result<Vec<_>, _>>();
+    let args = args.map_err(|_| "An argument is not UTF-8.")?;
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        match (name.to_string_lossy().into_owned(), value.into_string()) {
+            (name, Ok(value)) => variables.push((name, value)),
+            (name, Err(_)) if name.starts_with("REDOUBT_") => {
+                return Err(format!("{name} is not UTF-8."));
+            }
+            _ => {}
+        }
+    }
+    let options = Options::parse(&args, &variables, &read)?;
+    if let Some(archive) = &options.backup_to {
+        backup::check_follow(
+            archive,
+            options.backup_keep.as_deref(),
+            options.backup_key_file.as_deref(),
+        )
+        .map_err(|why| format!("The backup's options are wrong: {why}"))?;
+    }
+    Ok(options)
+}
+
+/// Runs the subcommand.
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    let fail = |why: String, code: u8| {
+        eprintln!("redoubt node: {why}");
+        ExitCode::from(code)
+    };
+    // Tables of names are made from here on; all must hash alike.
+    structures::hash::set_seed(server::data::random_seed());
+    let mut options = match options(args) {
+        Ok(options) => options,
+        Err(why) => return fail(why, EXIT_BAD_INPUT),
+    };
+    options.doctor = Some(cli::diagnose);
+    if let Ok(user) = std::env::var("REDOUBT_RUN_AS")
+        && let Err(why) = privileges::drop_to(&user, &options.dir(), &options.config)
+    {
+        return fail(why, EXIT_BAD_INPUT);
+    }
+    crate::program::report_crashes();
+    let ((stop, stopped), mut backup) = (channel::<()>(), None);
+    let result = runtime::process::run(|| {
+        let service = service::start(options.clone())?;
+        if options.backup_to.is_some() {
+            let service = service.clone();
+            backup = Some(std::thread::spawn(move || keep_backup(&options, &service, &stopped)));
+        }
+        Ok::<_, String>(service)
+    });
+    drop(stop);
+    backup.into_iter().for_each(|thread| _ = thread.join());
+    result.map_or_else(|why| fail(why, 1), ExitCode::from)
+}
+
+/// Keeps `redoubt backup follow` running until `stopped` closes. It is a process of its own, so that its buffers do not count
+/// toward `maxmemory`. Every machine runs one, and the archive lets one of them write.
+fn keep_backup(options: &Options, service: &Handle<Service>, stopped: &Receiver<()>) {
+    service.instance().enter();
+    let (mut child, mut due, mut pause) = (None::<Child>, Instant::now(), RESTART[0]);
+    while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+        if let Some(mut ended) = child.take_if(|child| !matches!(child.try_wait(), Ok(None))) {
+            let status =
+                ended.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+            pause = if due.elapsed() > RESTART[1] { RESTART[0] } else { pause };
+            log::warning(&format!(
+                "The backup has ended ({status}), and starts again in {} s.",
+                pause.as_secs()
+            ));
+            (due, pause) = (Instant::now() + pause, (2 * pause).min(RESTART[1]));
+        }
+        if child.is_none() && Instant::now() >= due && service.role().card().health.is_copy() {
+            child = start_backup(options, service).unwrap_or_else(|error| {
+                log::warning(&format!("Cannot start the backup: {error}"));
+                due = Instant::now() + RESTART[1];
+                None
+            });
+        }
+    }
+    let Some(mut child) = child else { return };
+    let pid = rustix::process::Pid::from_child(&child);
+    let (_, begun) =
+        (rustix::process::kill_process(pid, rustix::process::Signal::TERM), Instant::now());
+    while matches!(child.try_wait(), Ok(None)) && begun.elapsed() < LAST_COMMIT {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    _ = (child.kill(), child.wait());
+}
+
+fn start_backup(options: &Options, service: &Handle<Service>) -> io::Result<Option<Child>> {
+    let Some((local, login)) = service.role().access() else { return Ok(None) };
+    let (output, input) = io::pipe()?;
+    let mut command = Command::new(cli::up::own_program());
+    // Started this way, it ends with this thread.
+    command
+        .args([cli::up::CHILD_SUBCOMMAND, &std::process::id().to_string()])
+        .arg(cli::up::own_program());
+    command.args([
+        "backup",
+        "follow",
+        &stdx::show_host_port(&local.host, local.port),
+        "--master",
+        &options.name,
+    ]);
+    let user = login.as_ref().and_then(|login| login.user.clone());
+    for (flag, value) in [
+        ("--to", &options.backup_to),
+        ("--keep", &options.backup_keep),
+        ("--key-file", &options.backup_key_file),
+        ("--user", &user),
+    ] {
+        command.args(value.iter().map(|value| format!("{flag}={value}")));
+    }
+    command.args(local.tls_args).env_remove("REDOUBT_PASSWORD").env_remove("NOTIFY_SOCKET");
+    command.envs(login.map(|login| ("REDISCLI_AUTH", OsString::from_vec(login.password))));
+    let child = command.stdin(Stdio::null()).stdout(input.try_clone()?).stderr(input).spawn()?;
+    let relay = move || {
+        for line in BufReader::new(output).lines().map_while(Result::ok) {
+            let is_time =
+                |word: &str| word.starts_with(|c: char| c.is_ascii_digit()) && word.contains(':');
+            let text =
+                line.split_once(' ').filter(|(first, _)| is_time(first)).map_or(&*line, |it| it.1);
+            log::notice(&format!("Backup: {text}"));
+        }
+    };
+    runtime::spawn("backup-log", relay).map_err(io::Error::other)?;
+    Ok(Some(child))
+}

@@ -1,0 +1,186 @@
+//! Asking another machine, and the threads that do so. Each address has its own, so that a silent one delays no other.
+
+use crate::driver::{Board, Event};
+use crate::formation::{Answer, Input, PlainGroup};
+use crate::lock;
+use crate::logins::PASSWORD_USER;
+use crate::message::{Card, Request};
+use crate::roster::{Inherited, is_host};
+use net::Client;
+use os::mpsc::{Receiver, Sender, channel};
+use os::time::Duration;
+use resp::Value;
+use std::net::IpAddr;
+use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Arc, Mutex};
+use topology::{Address, Failure, Instance, Login, text};
+
+/// The pause between two questions of a machine that has no group, and of a member.
+const SEEKING: Duration = Duration::from_millis(100);
+const STEADY: Duration = Duration::from_millis(600);
+/// The same for an address that has no other member's news.
+const IDLE: Duration = Duration::from_secs(2);
+
+/// The logins to try on a Sentinel port for one that works on the data nodes.
+pub fn logins_for(login: &Login) -> Vec<Login> {
+    match login.user.as_deref() {
+        None | Some("default") => {
+            let alias = Login { user: Some(PASSWORD_USER.into()), ..login.clone() };
+            vec![alias, Login { user: None, ..login.clone() }]
+        }
+        Some(_) => vec![login.clone()],
+    }
+}
+
+/// Connects, and tries the logins until one is accepted. The next command shows whether one was needed. Also returns the local
+/// address.
+pub fn open(
+    options: &topology::Options,
+    at: &Address,
+    logins: &[Login],
+) -> Result<(Client, Option<IpAddr>), Failure> {
+    let stream = options.connect(at)?.0.into_stream();
+    let local = stream.local().map(|addr| addr.ip().to_canonical());
+    let mut client = Client::new(stream, 16 << 20);
+    for login in logins {
+        if !matches!(client.call(&login.command())?, Value::Error(_)) {
+            break;
+        }
+    }
+    Ok((client, local))
+}
+
+/// Sends a request. `None` if a sentinel answers that is not a machine's.
+pub fn ask(client: &mut Client, request: &Request) -> Result<Option<Card>, Failure> {
+    let reply = client.call(&["SENTINEL", "GROUP", &membership::encode(request)])?;
+    let error = text(&reply).to_ascii_lowercase();
+    match &reply {
+        Value::Error(_) if error.contains("unknown") && error.contains("subcommand") => Ok(None),
+        Value::Error(_) if error.contains("unknown command") => {
+            Err(Failure::Unreachable("that is not a Sentinel port".into()))
+        }
+        _ => Card::parse(Failure::check(reply)?.as_bytes().unwrap_or_default())
+            .map(Some)
+            .map_err(|why| Failure::Unreachable(format!("its reply is malformed: {why}"))),
+    }
+}
+
+fn ask_sentinel(client: &mut Client, name: &str) -> Result<Answer, Failure> {
+    let groups = Instance::list(&Failure::check(client.call(&["SENTINEL", "MASTERS"])?)?);
+    let Some(group) = groups.iter().find(|group| group.get("name") == name) else {
+        return Ok(Answer::OtherSentinel(groups.iter().map(|it| it.get("name").into()).collect()));
+    };
+    let Address { host, port } = group.address();
+    Ok(Answer::Sentinel(PlainGroup {
+        master: (!group.is_lost() && is_host(&host)).then_some((host, port)),
+        is_sync: group.get("replication-mode") == "sync",
+        inherited: Inherited {
+            down_after_ms: group.number("down-after-milliseconds").unwrap_or(0),
+            quorum: group.number("quorum").unwrap_or(0),
+        },
+    }))
+}
+
+/// What the threads share.
+pub(crate) struct Caller {
+    pub connection: topology::Options,
+    pub name: String,
+    pub own_login: Login,
+    /// The logins with the group's password.
+    pub passwords: Vec<Login>,
+    pub board: Arc<Mutex<Board>>,
+    pub events: Sender<Event>,
+}
+
+/// False once the sender is gone.
+fn pause(wakeups: &Receiver<()>, time: Duration) -> bool {
+    let result = wakeups.recv_timeout(time);
+    while wakeups.try_recv().is_ok() {}
+    result != Err(RecvTimeoutError::Disconnected) && !runtime::has_ended()
+}
+
+impl Caller {
+    /// Asks an address until the result is dropped. Sending on it asks at once.
+    pub fn watch(self: &Arc<Self>, at: Address) -> Result<Sender<()>, String> {
+        let (caller, (wake, wakeups)) = (Arc::clone(self), channel());
+        runtime::spawn("contact", move || {
+            let (mut link, mut refusals) = (None, 0);
+            loop {
+                let card = Arc::clone(&lock(&caller.board).card);
+                let was_open = link.is_some();
+                let result = caller.exchange(&at, &mut link, &card);
+                let local = link.as_ref().and_then(|link| link.1);
+                link.take_if(|_| result.is_err());
+                let answer = match result {
+                    Ok(answer) => answer,
+                    // The peer may have restarted since the last question.
+                    Err(Failure::Unreachable(why)) if was_open && why == "connection closed" => {
+                        continue;
+                    }
+                    Err(Failure::Denied(_)) => Answer::Refused,
+                    Err(failure) => Answer::Failed(topology::printable(&failure.to_string())),
+                };
+                refusals = if answer == Answer::Refused { refusals + 1 } else { 0 };
+                let time = match &answer {
+                    _ if refusals > 10 => IDLE,
+                    _ if card.roster.is_none() => SEEKING,
+                    Answer::Machine(other) if other.me.run == card.me.run => IDLE,
+                    Answer::Sentinel(_) | Answer::OtherSentinel(_) => IDLE,
+                    _ => STEADY,
+                };
+                let input = Input::Answered { at: at.clone(), answer, sent: card.version, local };
+                if caller.events.send(Event::Input(input)).is_err() || !pause(&wakeups, time) {
+                    return;
+                }
+            }
+        })?;
+        Ok(wake)
+    }
+
+    fn exchange(
+        &self,
+        at: &Address,
+        link: &mut Option<(Client, Option<IpAddr>)>,
+        card: &Card,
+    ) -> Result<Answer, Failure> {
+        let (client, _) = match link {
+            Some(link) => link,
+            None => {
+                let mut logins =
+                    Vec::from_iter(card.roster.is_some().then(|| self.own_login.clone()));
+                if lock(&self.board).gets_password.contains(at) {
+                    logins.extend(self.passwords.iter().cloned());
+                }
+                link.insert(open(&self.connection, at, &logins)?)
+            }
+        };
+        match ask(client, &Request::Exchange(Box::new(card.clone())))? {
+            Some(card) => Ok(Answer::Machine(Box::new(card))),
+            None => ask_sentinel(client, &self.name),
+        }
+    }
+
+    /// Looks a seed up until the instance ends.
+    pub fn resolve(self: &Arc<Self>, seed: Address) -> Result<(), String> {
+        let caller = Arc::clone(self);
+        runtime::spawn("resolve", move || {
+            while !runtime::has_ended() {
+                let mut all = seed.resolve().unwrap_or_default();
+                all.sort();
+                all.dedup();
+                // A machine may have an address of each family.
+                let has_ipv4 = all.iter().any(|addr| addr.is_ipv4());
+                all.retain(|addr| addr.is_ipv4() == has_ipv4);
+                let input =
+                    Input::Resolved(seed.clone(), all.into_iter().map(Into::into).collect());
+                let _ = caller.events.send(Event::Input(input));
+                let card = Arc::clone(&lock(&caller.board).card);
+                os::thread::sleep(match &card.roster {
+                    None => 2 * SEEKING,
+                    Some(_) if !card.problems.is_empty() => STEADY,
+                    Some(_) => IDLE,
+                });
+            }
+        })
+    }
+}

@@ -1,0 +1,482 @@
+//! The thread that runs [`Formation`]: it saves the machine's file, shows its card, and starts and stops the roles.
+
+use crate::contact::{self, Caller};
+use crate::file::{self, Local, Saved};
+use crate::formation::{Answer, Formation, Input, Settings};
+use crate::message::{Card, Health, Request, User};
+use crate::roles::{self, Roles};
+use crate::roster::{self, Machine};
+use crate::upkeep::{self, Upkeep};
+use crate::{EXIT_BAD_INPUT, Options, hash, http, lock, logins};
+use os::mpsc::{Receiver, Sender, channel};
+use os::time::Duration;
+use runtime::tls::Tls;
+use runtime::{Handle, Instance, Role, Signal, log};
+use server::data::{random_hex, random_seed};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use stdx::MonoMs;
+use topology::{Address, Login};
+
+/// The pause between two steps while the machine is not a copy, and once it is.
+const BUSY: Duration = Duration::from_millis(50);
+const IDLE: Duration = Duration::from_millis(200);
+/// A problem is logged once it has lasted this long, and again at this pace.
+const PROBLEM_MS: u64 = 2500;
+const REPEAT_MS: u64 = 60_000;
+/// The pause after a failed save.
+const RETRY_MS: u64 = 500;
+
+pub enum Event {
+    Input(Input),
+    UsersChanged,
+    Stop(Signal),
+}
+
+/// What the other threads read.
+#[derive(Default)]
+pub struct Board {
+    pub card: Arc<Card>,
+    users: Arc<Vec<User>>,
+    /// See [`Formation::contacts`].
+    pub gets_password: Vec<Address>,
+    /// How a tool logs in, once the roles run.
+    login: Option<Option<Login>>,
+}
+
+/// A running machine.
+pub struct Service {
+    options: Arc<Options>,
+    tls: Arc<Tls>,
+    roles: Arc<Mutex<Roles>>,
+    board: Arc<Mutex<Board>>,
+    events: Sender<Event>,
+}
+
+impl Service {
+    /// What it tells the others.
+    pub fn card(&self) -> Arc<Card> {
+        Arc::clone(&lock(&self.board).card)
+    }
+
+    /// Its data node, once it has a group.
+    pub fn node(&self) -> Option<Arc<node::Node>> {
+        lock(&self.roles).data.as_ref().map(|data| Arc::clone(data.role().node()))
+    }
+
+    /// How a tool of this machine reaches the whole group, once there is one.
+    pub fn access(&self) -> Option<(Local, Option<Login>)> {
+        Some((local(&self.options), lock(&self.board).login.clone()?))
+    }
+}
+
+impl Role for Service {
+    fn signal(&self, signal: Signal) {
+        let roles = lock(&self.roles).clone();
+        match signal {
+            Signal::Interrupt if roles.is_stopping => {
+                log::warning("You insist... exiting now.");
+                runtime::end(1);
+            }
+            Signal::Terminate | Signal::Interrupt => _ = self.events.send(Event::Stop(signal)),
+            Signal::Reload => {
+                server::io::tls::reload(&self.tls, &self.options.config);
+                roles.signal(signal);
+            }
+            Signal::ChildExited => roles.signal(signal),
+        }
+    }
+}
+
+fn local(options: &Options) -> Local {
+    let Address { host, port } = options.local(options.sentinel_port);
+    Local { host, port, tls_args: options.tls_args() }
+}
+
+fn now() -> MonoMs {
+    MonoMs(os::sys::monotonic_us() / 1000)
+}
+
+/// Starts a machine. It is ready once its Sentinel port answers, which may be long before it has a group.
+pub fn start(options: Options) -> Result<Handle<Service>, String> {
+    Instance::new(options.dir()).start(move || {
+        log::set_role(b'G');
+        let (options, dir) = (Arc::new(options), os::folder());
+        let tls = Arc::new(Tls::default());
+        if options.has_tls() {
+            tls.load(&server::io::tls::options(&options.config), options.config.http_tls)?;
+        }
+        let claim = file::claim(&dir)?;
+        roles::open_log(&options)?;
+        roles::check_ports(&options)?;
+        let stored = Saved::read(&dir)
+            .map_err(|why| format!("{why} To rejoin as a new machine, empty the directory."))?;
+        let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
+        saved.local = local(&options);
+        let (events, inbox) = channel();
+        let (roles, board) = Default::default();
+        http::start(&options, &tls, &roles, &board)?;
+        let mut driver = Driver::new(&options, &tls, (saved, stored), (&roles, &board), &events);
+        if driver.durable.is_none() {
+            driver.save().map_err(|why| {
+                format!("Cannot write {}: {why}.", dir.join(file::NAME).display())
+            })?;
+        }
+        driver.publish();
+        for seed in options.peers.iter().filter(|seed| seed.literal().is_none()) {
+            driver.caller.resolve(seed.clone())?;
+        }
+        runtime::spawn("group", move || {
+            driver.run(&inbox);
+            drop(claim);
+        })?;
+        Ok(Service { options, tls, roles, board, events })
+    })
+}
+
+struct Driver {
+    options: Arc<Options>,
+    formation: Formation,
+    upkeep: Upkeep,
+    caller: Arc<Caller>,
+    roles: Arc<Mutex<Roles>>,
+    board: Arc<Mutex<Board>>,
+    events: Sender<Event>,
+    contacts: BTreeMap<Address, Sender<()>>,
+    /// What the file says.
+    durable: Option<Saved>,
+    /// Why it is out of date, and when that was found.
+    save_error: Option<(String, MonoMs)>,
+    /// This machine's copy of the group's users with its stamp, and the newest one of another machine.
+    users: (Vec<u64>, Arc<Vec<User>>),
+    newer_users: Option<(Vec<u64>, Arc<Vec<User>>)>,
+    has_new_users: bool,
+    /// When each lasting problem is to be logged next.
+    problems: BTreeMap<String, MonoMs>,
+    was_copy: bool,
+}
+
+impl Driver {
+    fn new(
+        options: &Arc<Options>,
+        tls: &Arc<Tls>,
+        (saved, durable): (Saved, Option<Saved>),
+        (roles, board): (&Arc<Mutex<Roles>>, &Arc<Mutex<Board>>),
+        events: &Sender<Event>,
+    ) -> Driver {
+        let entry = saved.roster.as_ref().and_then(|roster| roster.machines.get(&saved.id));
+        let earlier_host = entry.map(|entry| entry.host.clone());
+        let is_still_own = |host: &String| host.parse().is_ok_and(os::net::is_local_address);
+        let me = Machine {
+            id: saved.id,
+            run: random_seed(),
+            started: crate::unix_ms(),
+            login_hash: hash(saved.secret.as_bytes()),
+            host: options.host().or(earlier_host.filter(is_still_own)).unwrap_or_default(),
+            port: options.port,
+            data_port: options.data_port,
+            sentinel_port: options.sentinel_port,
+            ..Machine::default()
+        };
+        let settings = Settings {
+            name: options.name.clone(),
+            seeds: options.peers.clone(),
+            expect: options.expect,
+            has_fixed_host: options.host().is_some(),
+            has_data: saved.roster.is_none()
+                && !file::server_files(&options.dir(), &options.config).is_empty(),
+        };
+        let mut passwords: Vec<Login> =
+            options.admin_login().iter().flat_map(contact::logins_for).collect();
+        passwords.extend(options.sentinel_password.clone().map(Login::password));
+        let caller = Caller {
+            connection: options.connection(tls),
+            name: options.name.clone(),
+            own_login: saved.login(),
+            passwords,
+            board: Arc::clone(board),
+            events: events.clone(),
+        };
+        log::notice(&format!(
+            "Redoubt {} starts machine {}",
+            env!("CARGO_PKG_VERSION"),
+            roster::show(saved.id)
+        ));
+        Driver {
+            options: Arc::clone(options),
+            formation: Formation::new(now(), settings, saved, me),
+            upkeep: Upkeep::new(Arc::clone(options), options.connection(tls), events.clone()),
+            caller: Arc::new(caller),
+            roles: Arc::clone(roles),
+            board: Arc::clone(board),
+            events: events.clone(),
+            contacts: BTreeMap::new(),
+            durable,
+            save_error: None,
+            users: (Vec::new(), Arc::new(logins::configured(options))),
+            newer_users: None,
+            has_new_users: false,
+            problems: BTreeMap::new(),
+            was_copy: false,
+        }
+    }
+
+    fn run(&mut self, inbox: &Receiver<Event>) {
+        while !runtime::has_ended() {
+            if let Err(why) = self.step(now()) {
+                self.give_up(&why, 1);
+            }
+            let first = inbox.recv_timeout(if self.was_copy { IDLE } else { BUSY }).ok();
+            for event in first.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok())) {
+                self.handle(event);
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Input(Input::Request(Request::Set(name, value))) => self.upkeep.set(name, value),
+            Event::Input(mut input) => {
+                if let Input::Answered { answer: Answer::Machine(card), .. } = &mut input {
+                    self.take_users(card);
+                }
+                self.formation.handle_input(now(), input);
+            }
+            Event::UsersChanged => self.has_new_users = true,
+            Event::Stop(signal) => self.stop(signal, 0),
+        }
+    }
+
+    fn take_users(&mut self, card: &mut Card) {
+        let rosters = self.formation.saved().roster.as_ref().zip(card.roster.as_ref());
+        let is_member = rosters.is_some_and(|(ours, theirs)| {
+            ours.is_same_group(theirs) && !ours.removed.contains(&card.me.id)
+        });
+        let is_newest =
+            self.newer_users.as_ref().is_none_or(|(stamp, _)| *stamp < card.users_stamp);
+        if let Some(users) = card.users.take().filter(|_| is_member && is_newest) {
+            self.newer_users = Some((card.users_stamp.clone(), Arc::new(users)));
+        }
+    }
+
+    fn step(&mut self, now: MonoMs) -> Result<(), String> {
+        let roles = lock(&self.roles).clone();
+        let has_guests = self.formation.saved().roster.as_ref().is_some_and(|it| it.has_guests);
+        let health = upkeep::health(&roles, &self.options.name, has_guests);
+        self.formation.step(now, health.clone());
+        if self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS) {
+            self.save_error = self.save().err().map(|why| (why, now));
+        }
+        if let Some(why) = self.formation.refusal().map(String::from) {
+            self.give_up(&why, EXIT_BAD_INPUT);
+        }
+        if !lock(&self.roles).is_stopping {
+            self.start_roles(roles)?;
+        }
+        let users = self.current_users();
+        let roles = lock(&self.roles).clone();
+        self.upkeep.set_logins(&roles, self.formation.saved().roster.as_ref(), users);
+        self.upkeep.step(&roles, &self.formation, &health);
+        self.publish();
+        self.log_changes(now, &health);
+        self.watch_contacts()
+    }
+
+    fn save(&mut self) -> Result<(), String> {
+        let (saved, dir) = (self.formation.saved(), self.options.dir());
+        if self.durable.as_ref() == Some(saved) {
+            return Ok(());
+        }
+        let before = self.durable.as_ref().and_then(|durable| durable.roster.as_ref());
+        if let (None, Some(_)) = (before, &saved.roster) {
+            let files = file::server_files(&dir, &self.options.config);
+            if !files.is_empty() {
+                file::set_aside(&dir, &files).map_err(|error| os::sys::reason(&error))?;
+                log::warning(&format!(
+                    "The earlier server's files are now in {}.",
+                    dir.join(file::EARLIER_DIR).display()
+                ));
+            }
+        }
+        saved.write(&dir).map_err(|error| os::sys::reason(&error))?;
+        saved.roster.iter().for_each(|roster| log_roster(before, roster, saved.id));
+        self.durable = Some(saved.clone());
+        Ok(())
+    }
+
+    /// The users that may log in on the Sentinel port. A machine that was away takes them from one that was not.
+    fn current_users(&mut self) -> Arc<Vec<User>> {
+        let data = lock(&self.roles).data.clone();
+        if let Some(node) = data.as_ref().map(|data| data.role().node()) {
+            if std::mem::take(&mut self.has_new_users) {
+                self.users = (upkeep::users_stamp(node), Arc::new(logins::of_node(node)));
+            }
+            let is_current = node.has_group_settings();
+            self.newer_users.take_if(|(stamp, _)| is_current || *stamp <= self.users.0);
+        }
+        Arc::clone(&self.newer_users.as_ref().unwrap_or(&self.users).1)
+    }
+
+    fn start_roles(&mut self, roles: Roles) -> Result<(), String> {
+        let is_member = self.formation.saved().roster.is_some();
+        let is_durable = self.durable.as_ref().is_some_and(|durable| durable.roster.is_some());
+        if is_member && !(is_durable && self.formation.may_serve()) {
+            return Ok(());
+        }
+        let (options, saved) = (Arc::clone(&self.options), self.formation.saved().clone());
+        if is_member && roles.data.is_none() {
+            let data =
+                roles::start_data(&options, &saved, self.upkeep.first_guess(&self.formation))?;
+            let (node, events) = (data.role().node(), self.events.clone());
+            node.set_member_logins(&logins::of_members(saved.roster.as_ref()));
+            node.set_voters(true, 0);
+            node.group_settings()
+                .on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
+            self.has_new_users = true;
+            lock(&self.roles).data = Some(self.supervise(data));
+        }
+        if roles.sentinel.is_none() {
+            let users = logins::lines(&options, &self.current_users(), saved.roster.as_ref());
+            let (board, events) = (Arc::clone(&self.board), self.events.clone());
+            let handler = Box::new(move |text: &[u8]| answer(text, &board, &events));
+            let sentinel = roles::start_sentinel(&options, &saved, &users, handler)?;
+            lock(&self.roles).sentinel = Some(self.supervise(sentinel));
+            Instance::current().set_ready();
+        }
+        // One step later, so that its first question finds the group monitored.
+        if roles.router.is_none() && roles.data.is_some() {
+            let router = roles::start_router(&options, &saved)?;
+            lock(&self.roles).router = Some(self.supervise(router));
+        }
+        Ok(())
+    }
+
+    /// The end of one role ends the others.
+    fn supervise<R: Role>(&self, role: Handle<R>) -> Handle<R> {
+        let events = self.events.clone();
+        role.instance().on_end(move || _ = events.send(Event::Stop(Signal::Terminate)));
+        role
+    }
+
+    fn give_up(&mut self, why: &str, exit_code: u8) {
+        if !lock(&self.roles).is_stopping {
+            log::warning(&format!("Fatal error: {why}"));
+            self.stop(Signal::Terminate, exit_code);
+        }
+    }
+
+    fn stop(&mut self, signal: Signal, exit_code: u8) {
+        if std::mem::replace(&mut lock(&self.roles).is_stopping, true) {
+            return;
+        }
+        log::notice("Shutting down this machine");
+        let roles = Arc::clone(&self.roles);
+        if runtime::spawn("shutdown", move || {
+            runtime::end(Roles::stop(&roles, signal).max(exit_code))
+        })
+        .is_err()
+        {
+            runtime::end(Roles::stop(&self.roles, signal).max(exit_code));
+        }
+    }
+
+    fn publish(&mut self) {
+        let (mut card, saved) = (self.formation.card(), self.formation.saved());
+        let is_running = lock(&self.roles).router.is_some();
+        let mut board = lock(&self.board);
+        if let Some(durable) = self.durable.as_ref().filter(|durable| *durable != saved) {
+            (card.roster, card.version) = (durable.roster.clone(), board.card.version);
+            (card.offer.founder, card.offer.view) = Default::default();
+        }
+        card.users_stamp.clone_from(&self.users.0);
+        let is_news = card.version != board.card.version;
+        let trusted = self.formation.contacts().filter(|(_, gets_password)| *gets_password);
+        *board = Board {
+            card: Arc::new(card),
+            users: Arc::clone(&self.users.1),
+            gets_password: trusted.map(|(at, _)| at.clone()).collect(),
+            login: is_running.then(|| roles::peer_login(&self.options, saved)),
+        };
+        drop(board);
+        if is_news {
+            self.contacts.values().for_each(|wake| _ = wake.send(()));
+        }
+    }
+
+    fn watch_contacts(&mut self) -> Result<(), String> {
+        let wanted: Vec<&Address> = self.formation.contacts().map(|(at, _)| at).collect();
+        self.contacts.retain(|at, _| wanted.contains(&at));
+        for at in wanted {
+            if !self.contacts.contains_key(at) {
+                self.contacts.insert(at.clone(), self.caller.watch(at.clone())?);
+            }
+        }
+        Ok(())
+    }
+
+    fn log_changes(&mut self, now: MonoMs, health: &Health) {
+        if lock(&self.roles).is_stopping {
+            return;
+        }
+        if !std::mem::replace(&mut self.was_copy, health.is_copy()) && self.was_copy {
+            let role = if health.is_master { "the master" } else { "a replica" };
+            log::notice(&format!(
+                "This machine counts as a copy, and is {role}. Clients connect to port {}",
+                self.options.port
+            ));
+        }
+        let unsaved =
+            self.save_error.iter().map(|(why, _)| format!("Cannot save {}: {why}.", file::NAME));
+        let problems: Vec<String> =
+            self.formation.problems().iter().cloned().chain(unsaved).collect();
+        self.problems.retain(|text, _| problems.contains(text));
+        for text in problems {
+            let due = self.problems.entry(text.clone()).or_insert(now + PROBLEM_MS);
+            if now >= *due {
+                *due = now + REPEAT_MS;
+                log::warning(&text);
+            }
+        }
+    }
+}
+
+fn log_roster(before: Option<&roster::Roster>, after: &roster::Roster, own: roster::Id) {
+    let list = |roster: &roster::Roster| {
+        let show = |it: &Machine| format!("{} at {}", roster::show(it.id), it.address());
+        roster.active().map(show).collect::<Vec<_>>().join(", ")
+    };
+    let (group, machines) = (roster::show(after.group), list(after));
+    match before {
+        None if after.has_guests => log::notice(&format!(
+            "Moving into the group '{}'. Its machines: {machines}",
+            after.name
+        )),
+        None if after.group == own => {
+            log::notice(&format!("Founded group {group}. Its machines: {machines}"))
+        }
+        None => log::notice(&format!("Joined group {group}. Its machines: {machines}")),
+        Some(before) if before.has_guests && !after.has_guests => log::notice(
+            "Every server of the group is a machine now. If it is not in sync mode yet, run `redoubt group set replication-mode sync`.",
+        ),
+        Some(before) if list(before) != machines => {
+            log::notice(&format!("The group's machines: {machines}"))
+        }
+        Some(_) => {}
+    }
+}
+
+/// Answers SENTINEL GROUP, on the sentinel's event loop.
+fn answer(text: &[u8], board: &Mutex<Board>, events: &Sender<Event>) -> Result<String, String> {
+    let request = Request::parse(text)
+        .map_err(|why| format!("ERR Invalid message: {}", topology::printable(&why)))?;
+    let board = lock(board);
+    let mut card = Card::clone(&board.card);
+    if matches!(&request, Request::Exchange(asker) if asker.users_stamp < card.users_stamp) {
+        card.users = Some(board.users.to_vec());
+    }
+    drop(board);
+    if request != Request::Status {
+        let _ = events.send(Event::Input(Input::Request(request)));
+    }
+    Ok(membership::encode(&card))
+}

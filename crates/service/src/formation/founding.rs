@@ -1,0 +1,140 @@
+//! How empty machines become a group.
+//!
+//! Each needs an answer from every listed peer that it has no data and no group. It then promises, on disk, to accept the lowest ID
+//! as founder. The founder needs everybody's promise for the same set of machines, in answers to questions that showed its own
+//! promise. So of two machines that list each other, at most one founds a group.
+
+use super::{Answer, Contact, Formation};
+use crate::message::Card;
+use crate::roster::{Id, MACHINES_MAX, MACHINES_MIN, Roster};
+use std::collections::BTreeMap;
+use topology::Address;
+
+/// The other machines of the list, with where they answered and the version of the card that they were shown.
+type Peers = BTreeMap<Id, (Address, Card, u64)>;
+
+impl Formation {
+    /// An error is a reason to give up.
+    pub(super) fn found(&mut self) -> Result<(), String> {
+        let listed = self.settings.expect.unwrap_or(self.settings.seeds.len());
+        if self.settings.has_data {
+            return Err("The directory holds data of another server, and no peer has a group. A new group needs empty directories.".into());
+        }
+        if !(MACHINES_MIN..=MACHINES_MAX).contains(&listed) {
+            return Err(format!(
+                "No peer has a group to join, and a new group needs at least three machines and at most seven, but --peers lists \
+                 {listed}. List them all, or add --expect N if one name stands for all."
+            ));
+        }
+        let peers = match self.empty_peers() {
+            Ok(peers) => peers,
+            Err(missing) => {
+                self.problems.extend(missing);
+                return Ok(());
+            }
+        };
+        let mut view: Vec<Id> = peers.keys().copied().chain([self.me.id]).collect();
+        view.sort_unstable();
+        match self.settings.expect {
+            Some(expected) if view.len() != expected => {
+                let found = view.len();
+                self.problems.push(format!(
+                    "A new group needs exactly {expected} machines (--expect), and {found} answer."
+                ));
+                return Ok(());
+            }
+            None if view.len() < listed || view.len() > MACHINES_MAX => {
+                return Err(format!(
+                    "--peers lists {listed} machines, but they are {} with this one. A new group needs at least three, each \
+                     listed once.",
+                    view.len()
+                ));
+            }
+            _ => {}
+        }
+        let at = peers.get(&view[0]).map_or(self.me.address(), |peer| peer.0.clone());
+        let promise = Some((view[0], at.host, at.port));
+        let is_shown = self.saved.promise == promise;
+        (self.saved.promise, self.view) = (promise, view);
+        if self.agree(&peers) && is_shown && self.view[0] == self.me.id {
+            let machines = peers.into_values().map(|peer| peer.1.me).chain([self.me.clone()]);
+            self.is_known = true;
+            self.become_member(Roster {
+                group: self.me.id,
+                name: self.settings.name.clone(),
+                machines: machines.map(|machine| (machine.id, machine)).collect(),
+                ..Roster::default()
+            });
+        }
+        Ok(())
+    }
+
+    /// The error says who is missing.
+    fn empty_peers(&self) -> Result<Peers, Vec<String>> {
+        let (mut peers, mut missing) = (Peers::new(), Vec::new());
+        for seed in &self.settings.seeds {
+            let addresses = self.resolved.get(seed).map_or(&[][..], Vec::as_slice);
+            let mut reasons = Vec::new();
+            for at in addresses {
+                match self.contacts.get(at) {
+                    Some(Contact { answer: Some(Answer::Machine(card)), sent, .. }) => {
+                        match self.why_unfit(card) {
+                            Some(why) => reasons.push(why),
+                            None if card.me.id == self.me.id => {}
+                            None => _ = peers.insert(card.me.id, (at.clone(), (**card).clone(), *sent)),
+                        }
+                    }
+                    Some(Contact { answer: Some(Answer::Refused), .. }) => {
+                        reasons.push("it refuses this machine's password, so one of the two has a wrong password".into())
+                    }
+                    Some(Contact { answer: Some(Answer::Failed(why)), .. }) => reasons.push(why.clone()),
+                    _ => reasons.push("no answer".into()),
+                }
+            }
+            // Without --expect a name is one machine, which need not listen on all of its addresses.
+            let is_enough = self.settings.expect.is_none() && reasons.len() < addresses.len();
+            if !is_enough && (addresses.is_empty() || !reasons.is_empty()) {
+                let why = reasons.first().map_or("the name does not resolve", String::as_str);
+                missing.push(format!("A new group needs every peer. Waiting for {seed}: {why}."));
+            }
+        }
+        if missing.is_empty() { Ok(peers) } else { Err(missing) }
+    }
+
+    fn why_unfit(&self, card: &Card) -> Option<String> {
+        if card.roster.is_some() {
+            Some("it has a group".into())
+        } else if card.me.id == self.me.id && card.me.run != self.me.run {
+            Some("its directory is a copy of this one".into())
+        } else if card.offer.has_data {
+            Some("its directory holds data".into())
+        } else if card.offer.name != self.settings.name {
+            Some(format!("its --name is '{}'", topology::printable(&card.offer.name)))
+        } else {
+            None
+        }
+    }
+
+    /// Whether all peers have made the same promise as this machine, since it showed its own.
+    fn agree(&mut self, peers: &Peers) -> bool {
+        let own_list = self.peer_list();
+        let mut agree = true;
+        for (at, card, sent) in peers.values() {
+            let offer = &card.offer;
+            agree &= offer.view == self.view
+                && offer.founder == Some(self.view[0])
+                && *sent >= self.promised_in;
+            if offer.view != self.view && offer.peers != own_list {
+                self.problems.push(format!(
+                    "The peer lists disagree: {at} has {}, and this machine has {own_list}. A new group needs the same \
+                     machines in each --peers.",
+                    topology::printable(&offer.peers)
+                ));
+            } else if offer.view != self.view {
+                let why = topology::printable(&card.problems.join(" "));
+                self.problems.push(format!("Waiting for {at} to reach the same peers. {why}"));
+            }
+        }
+        agree
+    }
+}

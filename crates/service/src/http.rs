@@ -1,0 +1,91 @@
+//! One HTTP endpoint for the three roles and the console.
+
+use crate::driver::Board;
+use crate::message::Card;
+use crate::roles::Roles;
+use crate::{Options, lock};
+use runtime::tls::Tls;
+use std::sync::{Arc, Mutex};
+use web::endpoint::{Denial, Login, Probe, Source};
+use web::metrics::Metrics;
+
+struct Endpoint {
+    roles: Arc<Mutex<Roles>>,
+    board: Arc<Mutex<Board>>,
+}
+
+/// Serves it if `http-port` is set.
+pub fn start(
+    options: &Options,
+    tls: &Arc<Tls>,
+    roles: &Arc<Mutex<Roles>>,
+    board: &Arc<Mutex<Board>>,
+) -> Result<(), String> {
+    let config = &options.config;
+    if config.http_port == 0 {
+        return Ok(());
+    }
+    let for_http = Arc::clone(tls);
+    let listen = web::Listen {
+        bind: config.http_bind.clone(),
+        port: config.http_port,
+        allowed_hosts: config.http_allowed_hosts.clone(),
+        tls: config.http_tls.then(|| Arc::new(move || for_http.for_http()) as web::TlsSource),
+    };
+    // The console connects with this machine's certificate, which must not stand in for a login.
+    let certificate_is_login = options.has_tls() && options.password.is_none();
+    let console = options.doctor.map(|doctor| web::console::Target {
+        seeds: vec![options.local(options.sentinel_port)],
+        tls: options.connection(tls).tls,
+        protected_mode: config.protected_mode || certificate_is_login,
+        doctor,
+        control: None,
+    });
+    let endpoint = Endpoint { roles: Arc::clone(roles), board: Arc::clone(board) };
+    web::endpoint::start_with_console(listen, Arc::new(endpoint), console)?;
+    runtime::log::notice(&format!("The HTTP endpoint is listening on port {}", config.http_port));
+    Ok(())
+}
+
+impl Endpoint {
+    fn data(&self) -> Option<Arc<dyn Source>> {
+        lock(&self.roles).data.as_ref().map(|data| data.role().endpoint())
+    }
+
+    fn card(&self) -> Arc<Card> {
+        Arc::clone(&lock(&self.board).card)
+    }
+}
+
+impl Source for Endpoint {
+    fn probe(&self, probe: Probe) -> Result<(), String> {
+        self.data().ok_or("no-group")?.probe(probe)?;
+        let health = &self.card().health;
+        match probe {
+            Probe::Ready if lock(&self.roles).is_stopping => Err("shutting-down".into()),
+            Probe::Ready if health.is_sync && !health.is_seated => Err("not-voter".into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn authorize(&self, peer: web::Peer, login: Option<&Login>) -> Result<(), Denial> {
+        let unavailable = || Denial::Unavailable("This machine has no group yet.".into());
+        self.data().ok_or_else(unavailable)?.authorize(peer, login)
+    }
+
+    fn metrics(&self, out: &mut Metrics) {
+        let (roles, card) = (lock(&self.roles).clone(), self.card());
+        roles.data.iter().for_each(|data| data.role().endpoint().metrics(out));
+        roles.sentinel.iter().for_each(|sentinel| sentinel.role().group_metrics(out));
+        roles.router.iter().for_each(|router| router.role().endpoint().metrics(out));
+        let machines = card.roster.iter().flat_map(|roster| roster.active()).count();
+        out.gauge(
+            "redoubt_group_machines",
+            "Machines that the group counts on.",
+            &[],
+            machines as f64,
+        );
+        let help = "Whether this machine has the data and, in sync mode, a vote.";
+        out.flag("redoubt_group_copy", help, &[], card.health.is_copy());
+    }
+}

@@ -1,0 +1,82 @@
+//! The users of the Sentinel port: the group's own, with the rights that fit there, and the machines.
+//!
+//! A user who may change users may do everything. Any other may only find the master.
+
+use crate::message::User;
+use crate::roster::{self, Roster};
+use crate::{Options, hash};
+use std::collections::BTreeMap;
+
+/// Has the passwords and rights of the group's `default`, which on this port may be open or have the sentinels' password.
+pub const PASSWORD_USER: &str = "__default";
+
+const ALL: &str = "~* &* +@all";
+const LOOKUPS: &str = "&* +@connection -@dangerous +info +role +subscribe +psubscribe +unsubscribe +punsubscribe \
+     +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels +sentinel|myid \
+     +sentinel|get-master-addr-by-name +sentinel|primaries +sentinel|primary +sentinel|get-primary-addr-by-name \
+     +sentinel|ckquorum +sentinel|history";
+/// What the sentinels of a group that is moving in, and their operator, need beyond that.
+const VOTES: &str = "+publish +sentinel|is-master-down-by-addr +sentinel|is-primary-down-by-addr +sentinel|failover";
+
+/// The users of a data node that can log in.
+pub fn of_node(node: &node::Node) -> Vec<User> {
+    let access = node.access();
+    let user = |name: Vec<u8>| {
+        let cell = access.find(&name)?;
+        let rules = Some(cell.rules()).filter(|rules| rules.is_enabled())?;
+        Some(User {
+            name: String::from_utf8(name).ok()?,
+            hashes: rules.passwords().to_vec(),
+            is_open: rules.needs_no_password(),
+            is_admin: cell.is_admin(),
+        })
+    };
+    access.all().into_iter().filter_map(|(name, _)| user(name)).collect()
+}
+
+/// The one user of a machine that has no data node yet.
+pub fn configured(options: &Options) -> Vec<User> {
+    vec![User {
+        name: options.admin_user.clone(),
+        hashes: options.password.iter().map(|password| hash(password.as_bytes())).collect(),
+        is_open: options.password.is_none(),
+        is_admin: true,
+    }]
+}
+
+/// The machines' names and hashes.
+pub fn of_members(roster: Option<&Roster>) -> BTreeMap<String, String> {
+    let machines = roster.into_iter().flat_map(|roster| roster.machines.values());
+    machines.map(|it| (roster::login_name(it.id), it.login_hash.clone())).collect()
+}
+
+/// The `user` lines of the sentinel.
+pub fn lines(options: &Options, users: &[User], roster: Option<&Roster>) -> String {
+    let line = |name: &str, user: &User, rights: &str| {
+        let hashes: String = user.hashes.iter().map(|hash| format!(" #{hash}")).collect();
+        format!("user {name} on{} {rights}\n", if user.is_open { " nopass" } else { &hashes })
+    };
+    let rights = |user: &User| if user.is_admin { ALL } else { LOOKUPS };
+    let is_plain = |name: &str| {
+        !name.is_empty()
+            && !name.starts_with("__")
+            && !name.contains(|c: char| c.is_control() || " \"'\\".contains(c))
+    };
+    let mut text = BTreeMap::from([("default".to_owned(), "user default off\n".to_owned())]);
+    for user in users.iter().filter(|user| is_plain(&user.name)) {
+        text.insert(user.name.clone(), line(&user.name, user, rights(user)));
+    }
+    let default = users.iter().find(|user| user.name == "default");
+    text.extend(default.map(|it| (PASSWORD_USER.into(), line(PASSWORD_USER, it, rights(it)))));
+    let has_own_login = options.is_sentinel_open || options.sentinel_password.is_some();
+    if has_own_login && !default.is_some_and(|user| user.is_open) {
+        let mut user = default.cloned().unwrap_or_default();
+        user.is_open = options.is_sentinel_open;
+        user.hashes.extend(options.sentinel_password.iter().map(|it| hash(it.as_bytes())));
+        let votes = if roster.is_some_and(|roster| roster.has_guests) { VOTES } else { "" };
+        text.insert("default".into(), line("default", &user, &format!("{LOOKUPS} {votes}")));
+    }
+    let members = of_members(roster).into_iter();
+    let members = members.map(|(name, hash)| format!("user {name} on #{hash} {ALL}\n"));
+    text.into_values().chain(members).collect()
+}

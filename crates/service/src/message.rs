@@ -1,0 +1,181 @@
+//! The argument and the reply of SENTINEL GROUP, as JSON. Both carry whole states, so they may be lost or repeated.
+
+use crate::roster::{self, Id, Machine, Roster, Rotation};
+use serde::{Deserialize, Serialize};
+
+/// The directives that the master keeps in the sync record.
+pub const RECORD_SETTINGS: [&str; 2] = ["replication-mode", "sync-min-copies"];
+
+/// What a machine or an operator asks. The reply is always the callee's [`Card`], from before the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Nothing but the card.
+    Status,
+    /// Here is another machine's card.
+    Exchange(Box<Card>),
+    /// Take this machine out of the group.
+    Remove(Id),
+    /// Retire these passwords when their time is up.
+    Rotate(Rotation),
+    /// Set one of [`RECORD_SETTINGS`] on the data node, which admits no client while it is blocked.
+    Set(String, String),
+}
+
+/// What a machine says of itself. Its promise and its roster are on its disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Card {
+    /// Who it is.
+    pub me: Machine,
+    /// Grows within a process whenever the others should hear of it at once.
+    pub version: u64,
+    /// `None` until it is a member.
+    pub roster: Option<Roster>,
+    /// What it offers towards founding a group, until then.
+    pub offer: Offer,
+    /// The state of its roles.
+    pub health: Health,
+    /// What it is waiting for, in sentences.
+    pub problems: Vec<String>,
+    /// Orders its copy of the group's users among those of other machines.
+    pub users_stamp: Vec<u64>,
+    /// That copy, in a reply to a machine with an older one.
+    pub users: Option<Vec<User>>,
+}
+
+/// A machine's part in a founding.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Offer {
+    /// The name that it is configured with.
+    pub name: String,
+    /// Its `--peers`, for messages.
+    pub peers: String,
+    /// The machines of that list, once all have answered that they are empty.
+    pub view: Vec<Id>,
+    /// The founder that it has accepted.
+    pub founder: Option<Id>,
+    /// Its directory holds another server's data.
+    pub has_data: bool,
+}
+
+/// What a machine's data node and sentinel report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// The data node's run ID; empty before it starts.
+    pub run_id: String,
+    /// It is loading its data.
+    pub is_loading: bool,
+    /// It follows no master.
+    pub is_master: bool,
+    /// It follows one, and the link is up.
+    pub is_linked: bool,
+    /// It is in sync mode.
+    pub is_sync: bool,
+    /// It is in the in-sync set.
+    pub is_member: bool,
+    /// The record lists this machine's sentinel as a voter.
+    pub is_seated: bool,
+    /// The data node holds a sync record.
+    pub has_record: bool,
+    /// The sentinel holds one.
+    pub has_voted: bool,
+    /// The size of the in-sync set.
+    pub copies: u64,
+    /// The data node's values of [`RECORD_SETTINGS`].
+    pub settings: Vec<String>,
+    /// The replication offset.
+    pub offset: u64,
+    /// Why the data node does not serve or count.
+    pub trouble: membership::Trouble,
+    /// The data node that the sentinel takes for the master, unless it is down.
+    pub master: Option<(String, u16)>,
+    /// While the group has guests: the run IDs of the servers that the sentinel hears.
+    pub seen: Vec<String>,
+}
+
+impl Health {
+    /// Whether the group could lose another machine thanks to this one.
+    pub fn is_copy(&self) -> bool {
+        let is_current = (self.is_master || self.is_linked) && !self.is_loading;
+        is_current && (!self.is_sync || (self.is_member && self.is_seated))
+    }
+
+    /// Whether this is the master, and it accepts writes.
+    pub fn is_serving(&self) -> bool {
+        let is_named = self.is_sync || self.master.is_some();
+        self.is_master && self.is_copy() && self.trouble.reason.is_empty() && is_named
+    }
+
+    /// Why the group may be blocked for good, and the commands that end it.
+    pub fn advice(&self) -> Option<String> {
+        let membership::Trouble { reason, detail, remedy } = &self.trouble;
+        let remedy = match reason.as_str() {
+            "" | "catching-up" | "not-appointed" => return None,
+            "too-few-copies" => {
+                "Start the missing machines. If most machines run, `redoubt group set sync-min-copies 1` accepts fewer copies. If \
+                 most are lost, make sure that they stay down, and run `redoubt group accept-loss`."
+            }
+            "no-voter-majority" | "missing-member" => {
+                "Start the missing machines with their directories. If those are lost, make sure that the machines stay down, and \
+                 run `redoubt group accept-loss`."
+            }
+            "too-few-voters" | "no-record" => {
+                "Start the missing machines; `redoubt group status` lists them."
+            }
+            _ => remedy,
+        };
+        Some(format!("{reason}: {detail} {remedy}"))
+    }
+}
+
+/// One of the group's users, as far as the Sentinel port needs it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct User {
+    /// Its name.
+    pub name: String,
+    /// The hashes of its passwords.
+    pub hashes: Vec<String>,
+    /// Any password will do.
+    pub is_open: bool,
+    /// It may change users.
+    pub is_admin: bool,
+}
+
+impl Card {
+    /// Reads a reply.
+    pub fn parse(text: &[u8]) -> Result<Card, String> {
+        let card: Card = membership::decode(text)?;
+        card.check().map(|()| card)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let is_valid = self.me.is_valid()
+            && self.roster.as_ref().is_none_or(Roster::is_valid)
+            && self.health.master.as_ref().is_none_or(|(host, _)| roster::is_host(host))
+            && self.users.iter().flatten().flat_map(|it| &it.hashes).all(|it| roster::is_hash(it));
+        if is_valid { Ok(()) } else { Err("it has an invalid name, address or hash".into()) }
+    }
+}
+
+impl Request {
+    /// Reads the argument.
+    pub fn parse(text: &[u8]) -> Result<Request, String> {
+        let request = membership::decode(text)?;
+        match &request {
+            Request::Exchange(card) => card.check()?,
+            Request::Set(name, value) => {
+                if !RECORD_SETTINGS.contains(&name.as_str()) {
+                    return Err(format!("only {} can be set", RECORD_SETTINGS.join(" and ")));
+                }
+                let words = [name.as_bytes(), value.as_bytes()];
+                let prepared = config::Config::default().prepare_set(&words, Default::default());
+                prepared.map_err(|error| error.to_string().replacen("ERR ", "", 1))?;
+            }
+            Request::Status | Request::Remove(_) | Request::Rotate(_) => {}
+        }
+        Ok(request)
+    }
+}

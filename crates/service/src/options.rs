@@ -1,0 +1,431 @@
+//! The options of `redoubt node`. Each is a flag, a variable or a line of a file, and a flag wins over a variable over a line.
+//!
+//! Whatever is not listed here is a directive of the data node, and goes through its loader.
+
+mod sources;
+#[cfg(test)]
+mod tests;
+
+use crate::roster::{self, MACHINES_MAX, MACHINES_MIN};
+use config::{Config, LoadError, Loaded, ReplicationMode};
+use runtime::tls::Tls;
+use server::data::config_file;
+use sources::Sources;
+pub use sources::read_secret;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use topology::{Address, Login};
+
+/// The text of `--help`.
+pub const USAGE: &str = "\
+Usage: redoubt node [FILE] --peers HOST,HOST,HOST [--OPTION VALUE ...]
+
+Runs one machine of a group that keeps itself available. Use the same line on three to seven machines:
+
+  REDOUBT_PASSWORD=secret redoubt node --peers a,b,c --dir /data
+
+Each option is also a variable (REDOUBT_DATA_PORT) or a line of FILE (data-port 6380). Any directive of a data server works too.
+
+  --peers HOST[:PORT],...       The machines, with their Sentinel ports. Once the group exists, any of them will do
+  --expect N                    The number of machines, if one name stands for all
+  --dir DIR                     Holds the data and the machine's identity [default: the working directory]
+  --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
+  --password-file FILE
+  --bind ADDRESS ...            [default: all]
+  --announce HOST               The address for other machines and for clients that use Sentinel [default: this machine's]
+  --port PORT                   For plain clients; reaches the master from any machine [default: 6379]
+  --data-port PORT              This machine's data node [default: --port + 1]
+  --sentinel-port PORT          The Sentinel protocol [default: --port + 20000]
+  --http-port PORT              Metrics, probes and the console [default: none]
+  --tls-cert-file FILE          With these three, every port uses TLS
+  --tls-key-file FILE
+  --tls-ca-cert-file FILE
+  --name NAME                   The group's name for Sentinel clients [default: mymaster]
+  --open-sentinel yes|no        Let clients find the master without a login [default: no]
+  --sentinel-password PASSWORD  A further password with which they may do so
+  --admin-user NAME             The user that the password belongs to [default: default]
+  --down-after-milliseconds MS  How long the master may be silent [default: 1000]
+  --error-grace MS              How long it may be stuck in a command [default: 30000]
+  --backup-to ARCHIVE           Back up continuously, to a shared directory or s3://BUCKET/PREFIX
+  --backup-keep DURATION        How long points stay restorable [default: 7d]
+  --backup-key-file FILE        Encrypt the archive
+
+`redoubt group` shows and steers the group. `redoubt up --node` runs one on this machine.
+";
+
+const NO_PEERS: &str = "--peers is missing. A group needs three machines, each started as in\n\
+    \x20 REDOUBT_PASSWORD=secret redoubt node --peers a,b,c --dir /data\n\
+    To try it on one machine, run `redoubt up --node`. For a single server, run `redoubt server`.";
+
+/// The options that are no directives of the data node, or mean something else here.
+const OWN: [&str; 16] = [
+    "peers",
+    "expect",
+    "password",
+    "announce",
+    "port",
+    "data-port",
+    "sentinel-port",
+    "name",
+    "open-sentinel",
+    "sentinel-password",
+    "admin-user",
+    "down-after-milliseconds",
+    "error-grace",
+    "backup-to",
+    "backup-keep",
+    "backup-key-file",
+];
+
+/// Directives that this mode sets itself, with what to use instead.
+const MANAGED: [(&str, &str); 8] = [
+    ("replicaof", "the group chooses its master"),
+    ("cluster-enabled", "a group is not a cluster"),
+    ("daemonize", "use a service manager"),
+    ("pidfile", "use a service manager"),
+    ("tls-port", "with tls-cert-file, every port uses TLS"),
+    ("replica-announce-ip", "use `announce`"),
+    ("replica-announce-port", "use `data-port`"),
+    ("group-settings-peers", "the machines have logins of their own"),
+];
+
+/// The data node's defaults in this mode.
+const DEFAULTS: &str = "appendonly yes\nsave \"\"\nmaxmemory 75%\nlist-compress-depth 1\nrepl-diskless-sync-delay 0\n\
+    repl-backlog-size 16mb\nshutdown-on-sigterm force\nshutdown-on-sigint force\ntls-auth-clients no\n";
+
+/// Directives that name files. A relative path begins in the working directory, as in other programs.
+const PATHS: [&str; 8] = [
+    "dir",
+    "logfile",
+    "tls-cert-file",
+    "tls-key-file",
+    "tls-ca-cert-file",
+    "tls-ca-cert-dir",
+    "tls-client-cert-file",
+    "tls-client-key-file",
+];
+
+/// Reads a file that an option names.
+pub type Read<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
+
+/// What a machine starts from. [`USAGE`] explains the fields.
+#[derive(Clone)]
+#[allow(missing_docs)]
+pub struct Options {
+    pub peers: Vec<Address>,
+    pub expect: Option<usize>,
+    pub password: Option<String>,
+    pub announce: Option<String>,
+    pub port: u16,
+    pub data_port: u16,
+    pub sentinel_port: u16,
+    pub name: String,
+    pub is_sentinel_open: bool,
+    pub sentinel_password: Option<String>,
+    pub admin_user: String,
+    pub down_after_ms: Option<u64>,
+    pub error_grace_ms: u64,
+    pub backup_to: Option<String>,
+    pub backup_keep: Option<String>,
+    pub backup_key_file: Option<String>,
+    /// The addresses of `bind`; none for all.
+    pub bind: Vec<IpAddr>,
+    /// The directives, with this mode's defaults and absolute paths.
+    pub config: Config,
+    /// Their text.
+    pub(crate) directives: Vec<u8>,
+    /// The console's source of findings. Without it there is no console.
+    pub doctor: Option<web::console::Doctor>,
+}
+
+impl Options {
+    /// Reads the arguments after `node`, the variables, and the files that they name.
+    pub fn parse(
+        args: &[String],
+        variables: &[(String, String)],
+        read: Read,
+    ) -> Result<Options, String> {
+        let sources = Sources::collect(args, variables, read)?;
+        let port = sources.number("port", 1..=u16::MAX)?.unwrap_or(6379);
+        let above = |name: &str, distance| match sources.number(name, 1..=u16::MAX)? {
+            Some(port) => Ok(port),
+            None => port.checked_add(distance).ok_or(format!("With port {port}, set {name} too.")),
+        };
+        let (data_port, sentinel_port) = (above("data-port", 1)?, above("sentinel-port", 20_000)?);
+        let peers = sources.get("peers").unwrap_or_default().split([',', ' ']);
+        let peers =
+            peers.filter(|peer| !peer.is_empty()).map(|peer| parse_peer(peer, sentinel_port));
+        let peers = peers.collect::<Result<Vec<_>, _>>()?;
+        if peers.is_empty() {
+            return Err(NO_PEERS.into());
+        }
+        let (loaded, directives) = load_directives(&sources)?;
+        let text = |name| sources.get(name).map(String::from);
+        let requirepass = loaded
+            .config
+            .requirepass
+            .non_empty()
+            .map(|_| loaded.config.requirepass.to_str().into());
+        let options = Options {
+            peers,
+            expect: sources.number("expect", MACHINES_MIN..=MACHINES_MAX)?,
+            password: text("password").or(requirepass),
+            announce: text("announce"),
+            port,
+            data_port,
+            sentinel_port,
+            name: text("name").unwrap_or("mymaster".into()),
+            is_sentinel_open: sources.is_yes("open-sentinel")?,
+            sentinel_password: text("sentinel-password"),
+            admin_user: text("admin-user").unwrap_or("default".into()),
+            down_after_ms: sources.number("down-after-milliseconds", 1..=u64::from(u32::MAX))?,
+            error_grace_ms: sources
+                .number("error-grace", 1..=u64::from(u32::MAX))?
+                .unwrap_or(30_000),
+            backup_to: text("backup-to"),
+            backup_keep: text("backup-keep"),
+            backup_key_file: text("backup-key-file"),
+            bind: bind_addresses(&loaded.config.bind)?,
+            config: loaded.config,
+            directives,
+            doctor: None,
+        };
+        options.check().map(|()| options)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let (config, mut ports) =
+            (&self.config, vec![self.port, self.data_port, self.sentinel_port]);
+        ports.extend((config.http_port != 0).then_some(config.http_port));
+        let is_local = !self.bind.is_empty() && self.bind.iter().all(IpAddr::is_loopback);
+        let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
+        let tls_parts = [!config.tls_cert_file.is_empty(), !config.tls_key_file.is_empty(), has_ca];
+        let complaints = [
+            (
+                self.password.is_none() && config.protected_mode && !is_local,
+                "A password is missing. Set REDOUBT_PASSWORD, the same on each machine. To run without one, set ALLOW_EMPTY_PASSWORD=yes.",
+            ),
+            (
+                (1..ports.len()).any(|at| ports[..at].contains(&ports[at])),
+                "port, data-port, sentinel-port and http-port must differ.",
+            ),
+            (
+                (1..self.peers.len()).any(|at| self.peers[..at].contains(&self.peers[at])),
+                "--peers lists a machine twice. A new group needs at least three different ones.",
+            ),
+            (
+                tls_parts.contains(&true) && tls_parts.contains(&false),
+                "TLS needs all of tls-cert-file, tls-key-file and tls-ca-cert-file.",
+            ),
+            (!roster::is_name(&self.name), "name may have only letters, digits and . - _ :"),
+            (
+                !roster::is_name(&self.admin_user) || self.admin_user.starts_with("__"),
+                "admin-user may have only letters, digits and . - _ : and must not begin with __.",
+            ),
+            (
+                self.announce.as_ref().is_some_and(|host| !is_bare_host(host)),
+                "announce takes a host name or an IP address, without a port.",
+            ),
+            (
+                self.backup_to.is_none()
+                    && self.backup_keep.as_ref().or(self.backup_key_file.as_ref()).is_some(),
+                "backup-keep and backup-key-file need backup-to.",
+            ),
+        ];
+        complaints
+            .iter()
+            .find(|(applies, _)| *applies)
+            .map_or(Ok(()), |(_, text)| Err((*text).into()))
+    }
+
+    /// The directory.
+    pub fn dir(&self) -> PathBuf {
+        self.config.dir.as_path().to_owned()
+    }
+
+    /// Whether the ports use TLS.
+    pub fn has_tls(&self) -> bool {
+        !self.config.tls_cert_file.is_empty()
+    }
+
+    /// Where this machine reaches one of its own ports.
+    pub fn local(&self, port: u16) -> Address {
+        let ip = match self.bind.iter().min_by_key(|ip| !ip.is_unspecified()) {
+            Some(IpAddr::V6(ip)) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            Some(ip) if !ip.is_unspecified() => *ip,
+            _ => Ipv4Addr::LOCALHOST.into(),
+        };
+        Address::new(ip.to_string(), port)
+    }
+
+    /// The address that its connections come from, if it does not listen on all.
+    pub(crate) fn source(&self) -> Option<IpAddr> {
+        let is_everywhere = self.bind.iter().any(IpAddr::is_unspecified);
+        let own =
+            self.bind.iter().copied().min_by_key(IpAddr::is_loopback).filter(|_| !is_everywhere);
+        self.config.bind_source_addr.to_str().parse().ok().or(own)
+    }
+
+    /// Its address, if the options decide that.
+    pub(crate) fn host(&self) -> Option<String> {
+        self.announce.clone().or(self.source().map(|ip| ip.to_string()))
+    }
+
+    /// The login with the group's password.
+    pub(crate) fn admin_login(&self) -> Option<Login> {
+        let user = Some(self.admin_user.clone()).filter(|user| user != "default");
+        self.password.clone().map(|password| Login { user, password: password.into() })
+    }
+
+    /// The login to servers that know nothing of the members' own.
+    pub(crate) fn guest_login(&self) -> Option<Login> {
+        let (user, password) = (&self.config.masteruser, self.config.masterauth.non_empty());
+        let user = user.non_empty().map(|_| user.to_str().into_owned());
+        password.map(|password| Login { user, password: password.to_vec() }).or(self.admin_login())
+    }
+
+    /// How to connect to any port of any machine.
+    pub(crate) fn connection(&self, tls: &Arc<Tls>) -> topology::Options {
+        let tls = Arc::clone(tls);
+        topology::Options {
+            tls: self
+                .has_tls()
+                .then(|| Arc::new(move |host: &str| tls.connect(host)) as topology::Tls),
+            timeout: Duration::from_secs(1),
+            source: self.source(),
+            ..topology::Options::default()
+        }
+    }
+
+    /// The same as options of the tools.
+    pub(crate) fn tls_args(&self) -> Vec<String> {
+        let config = &self.config;
+        let (cert, key) = match config.tls_client_cert_file.is_empty() {
+            true => (&config.tls_cert_file, &config.tls_key_file),
+            false => (&config.tls_client_cert_file, &config.tls_client_key_file),
+        };
+        let mut files =
+            vec![("--cacert", &config.tls_ca_cert_file), ("--cacertdir", &config.tls_ca_cert_dir)];
+        if config.tls_auth_clients == config::TlsAuthClients::Yes {
+            files.extend([("--cert", cert), ("--key", key)]);
+        }
+        let files = files.into_iter().filter(|(_, path)| !path.is_empty());
+        let args = files.flat_map(|(flag, path)| [flag.into(), path.to_str().into_owned()]);
+        ["--tls".to_owned()].into_iter().chain(args).filter(|_| self.has_tls()).collect()
+    }
+}
+
+fn is_bare_host(text: &str) -> bool {
+    roster::is_host(text) && (!text.contains(':') || text.parse::<IpAddr>().is_ok())
+}
+
+/// Reads `HOST`, `HOST:PORT` or `[IPv6]:PORT`.
+pub fn parse_peer(text: &str, default_port: u16) -> Result<Address, String> {
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let (host, port) = match stdx::parse_host_port(text) {
+        _ if is_bare_host(bare) => (bare.to_owned(), default_port),
+        Some((host, port)) if is_bare_host(&host) && port != 0 => (host, port),
+        _ if topology::args::may_hold_password(text) => {
+            return Err("A machine is named as HOST or HOST:PORT, not by a URL.".into());
+        }
+        _ => return Err(format!("'{}' is not HOST or HOST:PORT.", topology::printable(text))),
+    };
+    Ok(Address::new(host.parse::<IpAddr>().map_or(host, |ip| ip.to_string()), port))
+}
+
+fn bind_addresses(words: &[String]) -> Result<Vec<IpAddr>, String> {
+    let mut all = Vec::new();
+    for word in words.iter().filter(|_| words != runtime::listen::ALL) {
+        let host = word.trim_start_matches('-');
+        let ip = match host {
+            "*" => Some(Ipv4Addr::UNSPECIFIED.into()),
+            "::*" => Some(Ipv6Addr::UNSPECIFIED.into()),
+            _ => os::net::resolve(host, 1).into_iter().flatten().map(|it| it.ip()).min(),
+        };
+        match ip.filter(|ip| os::net::is_local_address(*ip)) {
+            Some(ip) => all.push(ip),
+            None if host != word => {}
+            None => {
+                return Err(format!(
+                    "bind: '{}' is not an address of this machine.",
+                    topology::printable(host)
+                ));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// A configuration line.
+pub(crate) fn line<W: AsRef<[u8]>>(name: &str, values: impl IntoIterator<Item = W>) -> Vec<u8> {
+    let mut line = name.as_bytes().to_vec();
+    for value in values {
+        line.push(b' ');
+        config::push_quoted(&mut line, value.as_ref());
+    }
+    line.push(b'\n');
+    line
+}
+
+/// The directives with this mode's defaults, and their text.
+fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
+    let given =
+        config_file::load(&sources.directives, false).map_err(|error| sources.explain(&error))?;
+    let config = &given.config;
+    let changed = config.changed();
+    if let Some((name, instead)) =
+        MANAGED.iter().find(|(name, _)| changed.iter().any(|it| it.name == *name))
+    {
+        return Err(format!("`{name}` does not apply to `redoubt node`: {instead}."));
+    }
+    if given.given.contains_key("replication-mode")
+        && config.replication_mode != ReplicationMode::Sync
+    {
+        return Err(
+            "`replication-mode` belongs to the group. A new one is in sync mode, and `redoubt group set` changes that."
+                .into(),
+        );
+    }
+    if let Some(line) = given
+        .sentinel
+        .iter()
+        .chain(&given.modules)
+        .chain(&given.module_settings)
+        .chain(&given.renames)
+        .next()
+    {
+        let name = String::from_utf8_lossy(&line.words[0]);
+        return Err(format!(
+            "`{}` lines do not apply to `redoubt node`.",
+            topology::printable(&name)
+        ));
+    }
+    let mut text = [DEFAULTS.as_bytes(), &sources.directives, b"\n"].concat();
+    for row in PATHS.iter().filter_map(|name| config::Directive::find(name.as_bytes())) {
+        let path = config::Text::from(row.show(config));
+        if !path.is_empty() || row.name == "dir" {
+            let path: PathBuf = os::folder().join(path.as_path()).components().collect();
+            text.extend(line(row.name, [path.as_os_str().as_encoded_bytes()]));
+        }
+    }
+    // The users belong to the group, so the file only provides the first ones.
+    if let Some(path) = config.aclfile.non_empty_path() {
+        text.extend(line("include", [os::folder().join(path).as_os_str().as_encoded_bytes()]));
+        text.extend(b"aclfile \"\"\n");
+    }
+    if !given.given.contains_key("http-bind") {
+        text.extend(line("http-bind", &config.bind));
+    }
+    if !config.tls_cert_file.is_empty() {
+        text.extend(b"tls-replication yes\n");
+        text.extend(
+            if given.given.contains_key("http-tls") { "" } else { "http-tls yes\n" }.bytes(),
+        );
+    }
+    let describe = |error: LoadError| error.to_string();
+    let loaded = config_file::load(&text, false).map_err(describe)?;
+    node::check_user_lines(&loaded.users, &loaded.config).map_err(describe)?;
+    Ok((loaded, text))
+}

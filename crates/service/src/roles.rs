@@ -1,0 +1,214 @@
+//! Configures, starts and stops the data node, the sentinel and the router.
+
+use crate::file::{SENTINEL_DIR, Saved};
+use crate::options::line;
+use crate::roster::sentinel_id;
+use crate::{Options, hash, lock};
+use clap::Parser;
+use config::{Directive, Loaded};
+use runtime::{Handle, Instance, Signal};
+use server::Refusal;
+use server::data::config_file::{self, Composed, ConfigFile, Container};
+use server::sentinel::GroupHandler;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use topology::Login;
+
+/// The directives that the sentinel shares with the data node, besides those for TLS.
+const SHARED: [&str; 12] = [
+    "bind",
+    "protected-mode",
+    "maxclients",
+    "tcp-backlog",
+    "tcp-keepalive",
+    "socket-mark-id",
+    "loglevel",
+    "logfile",
+    "syslog-enabled",
+    "syslog-ident",
+    "syslog-facility",
+    "crash-log-enabled",
+];
+
+/// The roles that have started.
+#[derive(Clone, Default)]
+pub struct Roles {
+    pub sentinel: Option<Handle<server::sentinel::Server>>,
+    pub data: Option<Handle<server::data::Server>>,
+    pub router: Option<Handle<router::Router>>,
+    pub is_stopping: bool,
+}
+
+impl Roles {
+    pub fn signal(&self, signal: Signal) {
+        self.data.iter().for_each(|data| data.signal(signal));
+        self.sentinel.iter().for_each(|sentinel| sentinel.signal(signal));
+        self.router.iter().for_each(|router| router.signal(signal));
+    }
+
+    /// Clients leave first, while the master still answers. The vote stays to the end, because a handover needs it. Returns the
+    /// highest exit code.
+    pub fn stop(roles: &Mutex<Roles>, signal: Signal) -> u8 {
+        fn stop<R: runtime::Role>(role: Option<Handle<R>>, signal: Signal) -> u8 {
+            role.map_or(0, |role| {
+                role.signal(signal);
+                role.wait()
+            })
+        }
+        let Roles { router, data, sentinel, .. } = lock(roles).clone();
+        stop(router, signal).max(stop(data, signal)).max(stop(sentinel, signal))
+    }
+}
+
+/// An instance that writes to the machine's log.
+fn instance(options: &Options, dir: PathBuf) -> Result<Instance, String> {
+    let instance = Instance::new(dir);
+    instance.within(|| open_log(options)).map(|()| instance)
+}
+
+pub fn open_log(options: &Options) -> Result<(), String> {
+    server::data::configure_log(&options.config)
+        .map_err(|error| format!("Cannot open the log file: {}.", os::sys::reason(&error)))
+}
+
+fn explain(refusal: Refusal) -> String {
+    let (Refusal::Log(why) | Refusal::Print(why)) = refusal;
+    why
+}
+
+fn listening_lines(options: &Options, port: u16) -> Vec<u8> {
+    let (plain, tls) = if options.has_tls() { (0, port) } else { (port, 0) };
+    let mut text =
+        format!("port {plain}\ntls-port {tls}\nhttp-port 0\nhttp-tls no\nset-proc-title no\n");
+    text.extend(options.source().map(|ip| format!("bind-source-addr {ip}\n")));
+    text.into_bytes()
+}
+
+fn server_options(text: Vec<u8>, is_sentinel: bool) -> Result<server::Options, String> {
+    let loaded = config_file::load(&text, is_sentinel).map_err(|error| error.to_string())?;
+    let mut file = ConfigFile::new(None, Composed { text, ..Composed::default() }, true);
+    // As in a container, the directory is this process's own, and holds what a configuration file otherwise would.
+    file.container = Some(Container::default());
+    Ok(server::Options { loaded, file })
+}
+
+/// Starts a sentinel with these `user` lines. What it monitors is its state, not its configuration.
+pub fn start_sentinel(
+    options: &Options,
+    saved: &Saved,
+    users: &str,
+    handler: GroupHandler,
+) -> Result<Handle<server::sentinel::Server>, String> {
+    let dir = options.dir().join(SENTINEL_DIR);
+    let is_shared = |row: &&Directive| SHARED.contains(&row.name) || row.name.starts_with("tls-");
+    let mut text = line("dir", [dir.as_os_str().as_encoded_bytes()]);
+    for row in options.config.changed().into_iter().filter(is_shared) {
+        let value = row.show(&options.config);
+        text.extend(match row.takes_words() {
+            true => line(row.name, value.split(|byte| *byte == b' ')),
+            false => line(row.name, [value]),
+        });
+    }
+    text.extend(listening_lines(options, options.sentinel_port));
+    let id = sentinel_id(saved.id);
+    text.extend(format!("{users}sentinel myid {id}\nsentinel resolve-hostnames yes\n").bytes());
+    let (instance, options) = (instance(options, dir)?, server_options(text, true)?);
+    server::sentinel::start_in_group(instance, options, handler).map_err(explain)
+}
+
+/// The login that this machine's servers use for the others.
+pub fn peer_login(options: &Options, saved: &Saved) -> Option<Login> {
+    match saved.roster.as_ref().is_some_and(|roster| roster.has_guests) {
+        true => options.guest_login(),
+        false => Some(saved.login()),
+    }
+}
+
+/// The user and password of a login, as directives take them.
+pub fn login_words(login: Option<Login>) -> [String; 2] {
+    let words =
+        |it: Login| [it.user.unwrap_or_default(), String::from_utf8_lossy(&it.password).into()];
+    login.map(words).unwrap_or_default()
+}
+
+/// Starts the data node, as a replica of `master` if there is one.
+pub fn start_data(
+    options: &Options,
+    saved: &Saved,
+    master: Option<(String, u16)>,
+) -> Result<Handle<server::data::Server>, String> {
+    let mut text =
+        [options.directives.clone(), listening_lines(options, options.data_port)].concat();
+    let [user, password] = login_words(peer_login(options, saved));
+    text.extend([line("masteruser", [user]), line("masterauth", [password])].concat());
+    text.extend(options.announce.iter().flat_map(|host| line("replica-announce-ip", [host])));
+    text.extend(
+        master.into_iter().flat_map(|(host, port)| line("replicaof", [host, port.to_string()])),
+    );
+    let mode = if saved.is_sync { "sync" } else { "async" };
+    text.extend(format!("replication-mode {mode}\nrequirepass \"\"\n").bytes());
+    // The replicas and sentinels of a group that is moving in may have any user.
+    let has_guests = saved.roster.as_ref().is_some_and(|roster| roster.has_guests);
+    let peers = if has_guests { "*" } else { "__member-*" };
+    text.extend(format!("group-settings yes\ngroup-settings-peers {peers}\n").bytes());
+    let mut server = server_options(text, false)?;
+    add_password(options, &mut server.loaded);
+    server::data::start(instance(options, options.dir())?, server).map_err(explain)
+}
+
+/// Gives the password to its user by hash. As `requirepass` it could outlive a change.
+fn add_password(options: &Options, loaded: &mut Loaded) {
+    let Some(password) = &options.password else { return };
+    let rule = format!("#{}", hash(password.as_bytes()));
+    let mut define = |name: &str, rules: &str| {
+        let is_it =
+            |line: &config::SourceLine| line.words.get(1).is_some_and(|it| it == name.as_bytes());
+        loaded.users.iter().position(is_it).unwrap_or_else(|| {
+            let text = format!("user {name} {rules}");
+            let words = text.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+            loaded.users.push(config::SourceLine {
+                number: 0,
+                text: text.into_bytes().into(),
+                words,
+            });
+            loaded.users.len() - 1
+        })
+    };
+    let at = define(&options.admin_user, "on ~* &* +@all");
+    define("default", "off");
+    loaded.users[at].words.push(rule.into_bytes());
+}
+
+pub fn start_router(options: &Options, saved: &Saved) -> Result<Handle<router::Router>, String> {
+    let (config, sentinel) = (&options.config, options.local(options.sentinel_port));
+    let sentinel = stdx::show_host_port(&sentinel.host, sentinel.port);
+    let mut router = router::Options::try_parse_from(["--sentinel", &sentinel, "--close-on-gap"])
+        .map_err(|error| error.to_string())?;
+    (router.master, router.bind) = (options.name.clone(), options.bind.clone());
+    (router.protected_mode, router.maxclients) = (config.protected_mode, config.maxclients);
+    let Login { user, password } = saved.login();
+    (router.user, router.password) = (user, String::from_utf8(password).ok());
+    (router.port, router.is_embedded) = (options.port, true);
+    if options.has_tls() {
+        (router.port, router.tls_port, router.tls_upstream) = (0, options.port, true);
+        router.tls = Some(server::io::tls::options(config));
+    }
+    router::start(instance(options, options.dir())?, router)
+}
+
+/// Finds a port that is in use before the machine joins anything.
+pub fn check_ports(options: &Options) -> Result<(), String> {
+    for (name, port) in [
+        ("port", options.port),
+        ("data-port", options.data_port),
+        ("sentinel-port", options.sentinel_port),
+    ] {
+        let listen = runtime::listen::Options { backlog: 1, mark: 0 };
+        runtime::listen::open(&options.config.bind, port, listen).map_err(|error| {
+            let (at, why) =
+                (stdx::show_host_port(&error.host, port), os::sys::reason(&error.cause));
+            format!("Cannot listen on {at}: {why}. Stop what uses it, or change --{name}.")
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! The list of a group's machines.
+//!
+//! It must change while the group is blocked, so it is not in the log or the voters' record. Each machine keeps a copy, and
+//! [`Roster::merge`] gives the same result in any order. No write's safety depends on it.
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use topology::Address;
+
+/// A random identifier.
+pub type Id = u64;
+
+/// The fewest machines of a group.
+pub const MACHINES_MIN: usize = 3;
+/// The most.
+pub const MACHINES_MAX: usize = 7;
+/// Replaced machines that may still return. Older ones are removed.
+const REPLACED_MAX: usize = 8;
+
+/// One machine. Only it changes its entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Machine {
+    /// Lasts as long as its directory.
+    pub id: Id,
+    /// Grows with each change and each start.
+    pub serial: u64,
+    /// Identifies its process.
+    pub run: Id,
+    /// When that started, in Unix milliseconds.
+    pub started: u64,
+    /// The SHA-256 of its secret.
+    pub login_hash: String,
+    /// Empty until it knows its address.
+    pub host: String,
+    /// The router's port.
+    pub port: u16,
+    /// The data node's.
+    pub data_port: u16,
+    /// The sentinel's, which also carries the machines' messages.
+    pub sentinel_port: u16,
+    /// The absent machine whose place it took.
+    pub replaces: Option<Id>,
+}
+
+impl Machine {
+    /// Where it takes messages.
+    pub fn address(&self) -> Address {
+        Address::new(&self.host, self.sentinel_port)
+    }
+
+    /// Where its data node listens.
+    pub fn data_address(&self) -> (String, u16) {
+        (self.host.clone(), self.data_port)
+    }
+
+    /// Its texts end up in commands and configuration lines.
+    pub(crate) fn is_valid(&self) -> bool {
+        (self.host.is_empty() || is_host(&self.host))
+            && is_hash(&self.login_hash)
+            && self.serial < u64::MAX / 2
+    }
+}
+
+pub(crate) fn is_host(text: &str) -> bool {
+    role::Endpoint::parse(&format!("{text}:1")).is_some()
+}
+
+pub(crate) fn is_hash(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// An ID as people see it.
+pub fn show(id: Id) -> String {
+    format!("{id:016x}")
+}
+
+/// The name under which a machine logs in.
+pub fn login_name(id: Id) -> String {
+    format!("__member-{}", show(id))
+}
+
+/// The run ID of a machine's sentinel.
+pub(crate) fn sentinel_id(id: Id) -> String {
+    show(id).repeat(3)[..40].to_owned()
+}
+
+/// A change of a password whose old values stay valid for a time. The fields' order ranks two of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rotation {
+    /// Grows with each change.
+    pub serial: u64,
+    /// The master has removed the old passwords.
+    pub is_done: bool,
+    /// When it is to do so, in Unix milliseconds.
+    pub until: u64,
+    /// The user.
+    pub user: String,
+    /// The hashes of the old passwords.
+    pub old: Vec<String>,
+    /// That of the new one. The old ones stay if the user no longer has it.
+    pub new: String,
+}
+
+/// The settings of the sentinels that a group had before it moved in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inherited {
+    /// `down-after-milliseconds`
+    pub down_after_ms: u64,
+    /// The quorum.
+    pub quorum: u64,
+}
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Roster {
+    /// The ID of the founder, or of the first machine that moved in.
+    pub group: Id,
+    /// The sentinels' name for the group.
+    pub name: String,
+    /// Every machine that may log in.
+    pub machines: BTreeMap<Id, Machine>,
+    /// Machines whose place another has taken, with their serials then. One that returns raises its serial, and counts again.
+    pub replaced: BTreeMap<Id, u64>,
+    /// Machines that never count again.
+    pub removed: BTreeSet<Id>,
+    /// The group has had a sync record, or has moved in. From then on the roster has no say in who is master.
+    pub is_established: bool,
+    /// The group is moving in, and may still have servers that know nothing of the members' logins.
+    pub has_guests: bool,
+    /// Present if it has moved in.
+    pub inherited: Option<Inherited>,
+    /// The latest change of a password.
+    pub rotation: Option<Rotation>,
+}
+
+impl Roster {
+    /// Whether another machine has taken this one's place.
+    pub fn is_replaced(&self, machine: &Machine) -> bool {
+        self.replaced.get(&machine.id).is_some_and(|serial| *serial >= machine.serial)
+    }
+
+    /// The machines that the group counts on.
+    pub fn active(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.values().filter(|machine| !self.is_replaced(machine))
+    }
+
+    /// The master of a group that is not established yet.
+    pub(crate) fn first_master(&self) -> Option<&Machine> {
+        self.active().min_by_key(|machine| (machine.id != self.group, machine.id))
+    }
+
+    /// Two machines may move into one group without hearing each other, and then give it two IDs.
+    pub fn is_same_group(&self, other: &Roster) -> bool {
+        self.name == other.name
+            && (self.group == other.group
+                || (self.has_guests && other.has_guests)
+                || self.machines.keys().any(|id| other.machines.contains_key(id)))
+    }
+
+    /// Adds what another copy knows.
+    pub fn merge(&mut self, other: &Roster) {
+        self.group = self.group.min(other.group);
+        for machine in other.machines.values() {
+            let rank = |it: &Machine| (it.serial, std::cmp::Reverse((it.started, it.run)));
+            if self.machines.get(&machine.id).is_none_or(|own| rank(own) < rank(machine)) {
+                self.machines.insert(machine.id, machine.clone());
+            }
+        }
+        for (id, serial) in &other.replaced {
+            let own = self.replaced.entry(*id).or_insert(*serial);
+            *own = (*own).max(*serial);
+        }
+        self.removed.extend(&other.removed);
+        self.is_established |= other.is_established;
+        self.has_guests &= other.has_guests;
+        self.inherited = self.inherited.max(other.inherited);
+        self.rotation = self.rotation.take().max(other.rotation.clone());
+        self.drop_removed();
+    }
+
+    pub(crate) fn remove(&mut self, id: Id) {
+        self.removed.insert(id);
+        self.drop_removed();
+    }
+
+    pub(crate) fn replace(&mut self, absent: &Machine) {
+        self.replaced.insert(absent.id, absent.serial);
+        let replaced = || self.machines.values().filter(|machine| self.is_replaced(machine));
+        let oldest = replaced().filter(|it| it.id != absent.id).min_by_key(|it| it.started);
+        if let Some(id) = oldest.filter(|_| replaced().count() > REPLACED_MAX).map(|it| it.id) {
+            self.remove(id);
+        }
+    }
+
+    fn drop_removed(&mut self) {
+        self.machines.retain(|id, _| !self.removed.contains(id));
+        self.replaced.retain(|id, _| !self.removed.contains(id));
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        is_name(&self.name)
+            && self.machines.iter().all(|(id, machine)| *id == machine.id && machine.is_valid())
+            && self.replaced.values().all(|serial| *serial < u64::MAX / 2)
+    }
+}
+
+/// Whether a text can name a group in Sentinel's hellos and events.
+pub(crate) fn is_name(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte);
+    (1..=255).contains(&text.len()) && text.bytes().all(is_plain)
+}
