@@ -25,6 +25,7 @@
 //! | [`sync`] | groups and clusters under `replication-mode sync`, held to linearizability |
 //! | [`replay`] | the same behind a router, held to exactly-once replay |
 //! | [`settings`] | changes of users and settings, and the check that a revoked login never returns |
+//! | [`machines`] | groups of `redoubt node`, from their founding on |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -33,6 +34,7 @@ pub mod client;
 pub mod cluster;
 pub mod group;
 pub mod history;
+pub mod machines;
 pub mod replay;
 mod report;
 pub mod settings;

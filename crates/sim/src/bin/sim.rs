@@ -37,6 +37,9 @@ struct Arguments {
     /// Run the seeds of --replay without this safeguard, where many must fail.
     #[arg(long, requires = "replay", value_parser = ["fence", "record"])]
     without: Option<String>,
+    /// Run groups of `redoubt node`: founding, machine faults, and changes of users and settings.
+    #[arg(long, group = "setup")]
+    node: bool,
     /// Print all traffic of an idle cluster of whole nodes, in both replication modes.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u8).range(6..))]
     sync_traffic: Option<u8>,
@@ -76,6 +79,7 @@ fn main() -> ExitCode {
     }
     let (flag, run): (&str, Run) = match arguments {
         Arguments { cluster: true, .. } => (" --cluster", &cluster::chaos::run),
+        Arguments { node: true, .. } => (" --node", &sim::machines::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
         Arguments { data: true, .. } => (" --data", &storage::chaos::run),
         Arguments { sync: Some(sync::Topology::Cluster), settings: true, .. } => {

@@ -29,6 +29,8 @@ pub enum Program {
     Sentinel,
     /// A router. Its configuration is its arguments. Random faults of servers spare it.
     Router,
+    /// `redoubt node`. Its configuration is its arguments. Only [`crate::machines`] gives it faults.
+    Machine,
     /// Threads of a client.
     Client,
     /// Sends [`World::command`]s. Random faults spare it.
@@ -43,6 +45,7 @@ impl Program {
             Program::Client => ("client", 2),
             Program::Operator => ("operator", 3),
             Program::Router => ("router", 4),
+            Program::Machine => ("machine", 5),
             _ => ("node", 0),
         }
     }
@@ -122,6 +125,7 @@ impl World {
     pub fn configure(&mut self, host: HostId, config: &str) {
         let base = match self.machines[host].program {
             Program::Sentinel => "",
+            Program::Machine => return self.machines[host].config = config.into(),
             Program::Router => {
                 self.machines[host].config = format!("--protected-mode no {config}");
                 return;
@@ -195,7 +199,7 @@ impl World {
     }
 
     pub(super) fn count_transitions(&mut self, host: HostId) {
-        if self.machines[host].program == Program::Sentinel {
+        if matches!(self.machines[host].program, Program::Sentinel | Program::Machine) {
             return;
         }
         let Some(new) = self.node(host, |node| node.role().transitions()) else { return };
@@ -251,6 +255,9 @@ fn has_file(program: Program) -> bool {
 
 /// The simulator's counterpart of the binary's `main`.
 fn serve(program: Program, text: String) {
+    if program == Program::Machine {
+        crate::machines::serve(&text);
+    }
     let instance = runtime::Instance::new("");
     if program == Program::Router {
         let options = <router::Options as clap::Parser>::try_parse_from(text.split_whitespace());

@@ -1,0 +1,274 @@
+//! What happens to the machines, during the founding and afterwards. Nothing here destroys every copy of a write.
+
+use super::clients::APP;
+use super::{CLIENT_PORT, Scene, card, stored_roster};
+use crate::chaos::pick;
+use crate::{HostId, Program, SENTINEL_PORT};
+use resp::Value;
+use service::message::Request;
+use std::net::Ipv4Addr;
+
+/// Voters listen for two seconds before the first record, whose only member may be the founder.
+const BEFORE_RECORD_US: u64 = 1_500_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Crash,
+    Terminate,
+    Stall,
+    Partition,
+    /// Two machines crash, and return with each other's addresses.
+    Swap,
+    /// A machine returns with an empty disk.
+    Replace,
+    /// All stop, and return at new addresses.
+    Recreate,
+    /// A machine is given a copy of another's disk.
+    Copy,
+    /// A machine is added, and another one removed.
+    Exchange,
+    ChangePassword,
+}
+
+impl Scene {
+    fn any_host(&mut self) -> HostId {
+        let master = self.master().filter(|_| self.world.prng.chance(50));
+        master.unwrap_or_else(|| pick(&mut self.world.prng, &self.hosts))
+    }
+
+    fn other_host(&mut self, than: HostId) -> HostId {
+        let others: Vec<HostId> = self.hosts.iter().copied().filter(|host| *host != than).collect();
+        pick(&mut self.world.prng, &others)
+    }
+
+    fn pause(&mut self, most_ms: u64) {
+        let ms = self.world.prng.between(0, most_ms);
+        self.world.run_ms(ms);
+    }
+
+    fn crash(&mut self, host: HostId) {
+        if self.world.prng.chance(50) { self.world.kill(host) } else { self.world.power_off(host) }
+    }
+
+    fn maybe_move(&mut self, host: HostId, percent: u64) {
+        if self.world.prng.chance(percent) {
+            self.next_address += 1;
+            self.world.set_address(host, Ipv4Addr::new(10, 0, 6, self.next_address).into());
+        }
+    }
+
+    fn wait_for_exit(&mut self, hosts: &[HostId]) -> Result<(), String> {
+        let has_ended = self
+            .world
+            .run_until(12_000, |world| hosts.iter().all(|host| !world.sim.is_alive(*host)));
+        if has_ended { Ok(()) } else { Err(format!("{hosts:?} did not exit")) }
+    }
+
+    fn isolate(&mut self, host: HostId) {
+        let others: Vec<HostId> =
+            self.hosts.iter().copied().filter(|other| *other != host).collect();
+        match self.world.prng.below(3) {
+            0 => self.world.cut(&[host], &others),
+            1 => self.world.partition(&[host], &others[..1]),
+            _ => self.world.partition(&[host], &others),
+        }
+    }
+
+    /// Starts the machines in any order. In most runs some fail while they found the group.
+    pub(super) fn found(&mut self) {
+        for host in self.hosts.clone() {
+            let ms = self.world.prng.between(0, 400);
+            self.world.after(ms, move |world| world.start(host));
+        }
+        let mut founded_us = None;
+        self.world.run_ms(400);
+        for _ in 0..pick(&mut self.world.prng, &[0, 1, 2, 3, 4]) {
+            let (before_us, most_ms) =
+                (self.world.now_us(), pick(&mut self.world.prng, &[30, 150, 400]));
+            self.pause(most_ms);
+            let has_group =
+                self.hosts.iter().any(|host| stored_roster(&self.world, *host).is_some());
+            founded_us = founded_us.or(has_group.then(|| before_us.saturating_sub(400_000)));
+            if founded_us.is_some_and(|at| self.world.now_us() - at > BEFORE_RECORD_US) {
+                break;
+            }
+            let lowest = self
+                .hosts
+                .iter()
+                .copied()
+                .min_by_key(|host| card(&self.world, *host).map(|card| card.me.id));
+            let host =
+                lowest.filter(|_| self.world.prng.chance(50)).unwrap_or_else(|| self.any_host());
+            self.world.report.count(
+                if has_group {
+                    "faults just after the founding"
+                } else {
+                    "faults during the founding"
+                },
+                1,
+            );
+            match self.world.prng.below(5) {
+                0 => self.isolate(host),
+                1 => self.world.stall(host),
+                kind => {
+                    self.crash(host);
+                    if kind == 2 {
+                        self.world.wipe(host);
+                    }
+                    self.maybe_move(host, 30);
+                    self.world.start(host);
+                }
+            }
+        }
+        self.pause(500);
+        self.world.heal_all();
+        self.hosts.iter().for_each(|host| self.world.resume(*host));
+    }
+
+    /// One fault, and its repair.
+    pub(super) fn disturb(&mut self) -> Result<(), String> {
+        use Fault::*;
+        let all = [
+            Crash,
+            Crash,
+            Terminate,
+            Stall,
+            Partition,
+            Swap,
+            Replace,
+            Replace,
+            Recreate,
+            Copy,
+            Exchange,
+            ChangePassword,
+        ];
+        let fault = pick(&mut self.world.prng, &all);
+        // Without fsync, a crash ends a copy too.
+        let may_overlap = matches!(fault, Stall | Partition)
+            || (self.is_durable && matches!(fault, Crash | Terminate | Swap));
+        if may_overlap {
+            self.pause(1500)
+        } else {
+            self.wait_until_whole()?
+        }
+        self.inject(fault)
+    }
+
+    pub(super) fn inject(&mut self, fault: Fault) -> Result<(), String> {
+        let host = self.any_host();
+        self.world.report.count(&format!("machine faults: {fault:?}"), 1);
+        match fault {
+            Fault::Crash | Fault::Terminate | Fault::Replace => {
+                if fault == Fault::Terminate {
+                    self.world.terminate(host);
+                    self.wait_for_exit(&[host])?;
+                } else {
+                    self.crash(host);
+                }
+                if fault == Fault::Replace {
+                    self.world.wipe(host);
+                    self.configure(host);
+                }
+                self.pause(2000);
+                self.maybe_move(host, 40);
+            }
+            Fault::Stall | Fault::Partition => {
+                if fault == Fault::Stall {
+                    self.world.stall(host)
+                } else {
+                    self.isolate(host)
+                }
+                self.pause(3000);
+                self.world.heal_all();
+                self.world.resume(host);
+            }
+            Fault::Swap => {
+                let other = self.other_host(host);
+                [host, other].into_iter().for_each(|host| self.crash(host));
+                self.world.swap_addresses(host, other);
+                self.pause(1000);
+            }
+            Fault::Recreate => self.recreate()?,
+            Fault::Copy => self.copy_disk(host)?,
+            Fault::Exchange => self.exchange(host)?,
+            Fault::ChangePassword => self.change_password(host)?,
+        }
+        self.start_all();
+        Ok(())
+    }
+
+    fn recreate(&mut self) -> Result<(), String> {
+        let (hosts, crashes) = (self.hosts.clone(), self.is_durable && self.world.prng.chance(50));
+        for host in &hosts {
+            if crashes { self.crash(*host) } else { self.world.terminate(*host) }
+        }
+        self.wait_for_exit(&hosts)?;
+        hosts.iter().for_each(|host| self.maybe_move(*host, 70));
+        for host in hosts {
+            self.world.start(host);
+            self.pause(500);
+        }
+        Ok(())
+    }
+
+    fn copy_disk(&mut self, host: HostId) -> Result<(), String> {
+        let original = self.other_host(host);
+        self.crash(host);
+        self.world.restore(host, self.world.backup(original));
+        self.world.start(host);
+        self.world.allow_exit(host, service::EXIT_BAD_INPUT.into());
+        self.wait_for_exit(&[host])?;
+        self.world.wipe(host);
+        self.configure(host);
+        Ok(())
+    }
+
+    fn exchange(&mut self, old: HostId) -> Result<(), String> {
+        let new = self.world.add(Program::Machine, "");
+        // Afterwards the peers are only seeds, but those must lead to the group.
+        let (old_name, new_name) = (self.world.sim.name(old), self.world.sim.name(new));
+        let names = self
+            .hosts
+            .iter()
+            .map(|host| self.world.sim.name(*host))
+            .filter(|name| *name != old_name);
+        let peers: Vec<String> = names.chain([new_name]).collect();
+        self.arguments += &format!(" --peers {}", peers.join(","));
+        self.hosts.push(new);
+        self.hosts.clone().into_iter().for_each(|host| self.configure(host));
+        self.start_all();
+        self.wait_until_whole()?;
+        let id = card(&self.world, old).ok_or("a machine has ended")?.me.id;
+        self.world.allow_exit(old, service::EXIT_BAD_INPUT.into());
+        let request = membership::encode(&Request::Remove(id));
+        for host in self.hosts.clone() {
+            self.call(host, SENTINEL_PORT, APP, &["SENTINEL", "GROUP", &request]);
+        }
+        self.hosts.retain(|host| *host != old);
+        self.wait_for_exit(&[old])?;
+        self.wait_until_whole()
+    }
+
+    fn change_password(&mut self, host: HostId) -> Result<(), String> {
+        let new = format!("{}x", self.password);
+        match self.call(
+            host,
+            CLIENT_PORT,
+            APP,
+            &["ACL", "SETUSER", "default", "resetpass", &format!(">{new}")],
+        ) {
+            reply @ Value::Error(_) => {
+                Err(format!("a whole group answers ACL SETUSER with {reply:?}"))
+            }
+            _ => {
+                let old = std::mem::replace(&mut self.password, new);
+                self.changes.borrow_mut().revoked.push((
+                    "default".into(),
+                    old,
+                    self.world.now_us(),
+                ));
+                Ok(())
+            }
+        }
+    }
+}

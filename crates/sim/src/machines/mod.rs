@@ -1,0 +1,225 @@
+//! Random runs of `redoubt node`: a founding, faults of whole machines, and changes of users and settings.
+//!
+//! No operator helps. There must never be a second group, the clients' history must be linearizable, every acknowledged change must
+//! hold on every machine, and no revoked login may return.
+
+mod clients;
+mod faults;
+#[cfg(test)]
+mod tests;
+
+use crate::chaos::{hardware, pick};
+use crate::history::{Data, Outcome};
+use crate::{Hardware, HostId, Program, World};
+use clients::{APP, Changes};
+use service::Service;
+use service::file::Saved;
+use service::message::Card;
+use service::roster::{Id, Roster};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use stdx::Prng;
+
+/// The ports of every machine.
+const PORTS: [u16; 3] = [CLIENT_PORT, DATA_PORT, crate::SENTINEL_PORT];
+const CLIENT_PORT: u16 = 6379;
+const DATA_PORT: u16 = 6380;
+const DIR: &str = "/data";
+/// How long the group may take to become whole once the faults have ended.
+const RECOVERY_MS: u64 = 40_000;
+
+/// The simulator's counterpart of the binary's `redoubt node`.
+pub(crate) fn serve(arguments: &str) -> ! {
+    let args: Vec<String> = arguments.split_whitespace().map(String::from).collect();
+    let options = service::Options::parse(&args, &[], &|_| Err("no file".into()));
+    let options = options.unwrap_or_else(|why| panic!("invalid arguments: {why}"));
+    let start = || service::start(options).inspect(|it| os::process::retain(it.role().clone()));
+    os::process::exit(runtime::process::run(start).unwrap_or_else(|why| panic!("{why}")).into());
+}
+
+/// What a running machine says of itself.
+fn card(world: &World, host: HostId) -> Option<Arc<Card>> {
+    world.sim.inspect(host, Service::card)
+}
+
+/// The roster on a host's disk.
+fn stored_roster(world: &World, host: HostId) -> Option<Roster> {
+    let disk = world.sim.disk(host);
+    Saved::parse(disk.read_file(format!("{DIR}/{}", service::file::NAME)).ok()?).ok()?.roster
+}
+
+/// A world with machines, and what its checks remember.
+struct Scene {
+    world: World,
+    /// The hosts that should be in the group.
+    hosts: Vec<HostId>,
+    /// Every write is fsynced, so all machines may crash together.
+    is_durable: bool,
+    /// The arguments, without the password.
+    arguments: String,
+    password: String,
+    changes: Rc<RefCell<Changes>>,
+    next_address: u8,
+}
+
+impl Scene {
+    /// Machines that have not started.
+    fn new(seed: u64, count: usize) -> Scene {
+        let prng = &mut Prng::new(seed ^ 0x6e0d_e000);
+        let delay_us = pick(prng, &[(30, 200), (100, 2000), (500, 6000)]);
+        let mut world =
+            World::new(Hardware { delay_us, retransmit_max_us: 800_000, ..hardware(seed) });
+        let hosts: Vec<HostId> = (0..count).map(|_| world.add(Program::Machine, "")).collect();
+        let peers: Vec<String> = hosts.iter().map(|host| world.sim.name(*host)).collect();
+        let is_durable = prng.chance(50);
+        // The cron visits every database of every stripe, which would be a fifth of the run's cost.
+        let arguments = format!(
+            "--peers {} --dir {DIR} --databases 1 --threads 1 --repl-timeout 5 --repl-ping-replica-period 1 --appendfsync {} \
+             --down-after-milliseconds {} --user {} on >{} ~* &* +@all",
+            peers.join(","),
+            if is_durable { "always" } else { "everysec" },
+            pick(prng, &[500, 1000, 1000]),
+            APP.0,
+            APP.1,
+        );
+        world.note(arguments.clone());
+        let (password, changes) = ("first".into(), Rc::default());
+        let mut scene =
+            Scene { world, hosts, is_durable, arguments, password, changes, next_address: 0 };
+        scene.hosts.clone().into_iter().for_each(|host| scene.configure(host));
+        scene.watch_for_second_group();
+        scene
+    }
+
+    /// Gives a host the current password. The others keep the one that they joined with.
+    fn configure(&mut self, host: HostId) {
+        self.world.configure(host, &format!("{} --password {}", self.arguments, self.password));
+    }
+
+    fn start_all(&mut self) {
+        self.hosts.iter().for_each(|host| self.world.start(*host));
+    }
+
+    /// No two disks hold different groups, and the group and its record never change once there is a record.
+    fn watch_for_second_group(&mut self) {
+        let mut established: Option<(Id, String)> = None;
+        self.world.every(100, move |world| {
+            let mut groups = Vec::new();
+            for host in world.hosts(Program::Machine) {
+                let live =
+                    card(world, host).map(|card| card.roster.as_ref().map(|roster| roster.group));
+                let Some(group) = live.unwrap_or_else(|| Some(stored_roster(world, host)?.group))
+                else {
+                    continue;
+                };
+                groups.push(group);
+                let node = world
+                    .sim
+                    .inspect(host, Service::node)
+                    .flatten()
+                    .filter(|_| !world.sim.may_hold_locks(host));
+                let Some(record) =
+                    node.and_then(|node| world.sim.on(host, || node.sync_group_name()))
+                else {
+                    continue;
+                };
+                let first = established.get_or_insert((group, record.clone()));
+                if *first != (group, record.clone()) {
+                    return world.violation(format!(
+                        "a second group: {group:x} with {record} after {first:x?}"
+                    ));
+                }
+            }
+            if groups.iter().any(|group| *group != groups[0]) {
+                world.violation(format!("two groups at once: {groups:x?}"));
+            }
+        });
+    }
+
+    fn is_whole(world: &World, hosts: &[HostId]) -> bool {
+        let cards: Vec<_> = hosts
+            .iter()
+            .filter(|host| world.sim.is_running(**host))
+            .filter_map(|host| card(world, *host))
+            .collect();
+        let is_complete = |card: &Arc<Card>| {
+            let machines = card.roster.iter().flat_map(Roster::active).count();
+            card.health.is_copy()
+                && card.health.copies == hosts.len() as u64
+                && machines == hosts.len()
+                && card.problems.is_empty()
+        };
+        cards.len() == hosts.len()
+            && cards.iter().all(is_complete)
+            && cards.iter().filter(|card| card.health.is_serving()).count() == 1
+    }
+
+    /// Waits until every machine has counted as a copy for longer than a card can be out of date.
+    fn wait_until_whole(&mut self) -> Result<(), String> {
+        let (hosts, mut since) = (self.hosts.clone(), None);
+        let is_steady = |world: &World| {
+            since = since.or(Some(world.now_us())).filter(|_| Scene::is_whole(world, &hosts));
+            since.is_some_and(|since| world.now_us() - since >= 300_000)
+        };
+        if self.world.run_until(RECOVERY_MS, is_steady) {
+            return Ok(());
+        }
+        for host in hosts {
+            let state = card(&self.world, host)
+                .map(|card| format!("{:?} {:?} {:x?}", card.health, card.problems, card.roster));
+            self.world.note(format!("{}: {state:?}", self.world.sim.name(host)));
+        }
+        Err("the group does not become whole".into())
+    }
+
+    fn master(&self) -> Option<HostId> {
+        self.hosts
+            .iter()
+            .copied()
+            .find(|host| card(&self.world, *host).is_some_and(|card| card.health.is_serving()))
+    }
+
+    fn audit(&mut self) -> Result<(), String> {
+        self.world.stop_clients();
+        let mut data = Data::new();
+        for key in clients::KEYS {
+            let reply = self.call(self.hosts[0], CLIENT_PORT, APP, &["LRANGE", key, "0", "-1"]);
+            let Outcome::Read(list) = Outcome::of(&reply) else {
+                return Err(format!("LRANGE gives {reply:?}"));
+            };
+            data.insert(key.into(), list);
+        }
+        let audit = self.world.audit_against(&data);
+        audit.anomaly().map_or(Ok(()), Err)?;
+        if audit.acknowledged == 0 {
+            return Err("no write was acknowledged".into());
+        }
+        self.check_changes()
+    }
+
+    fn play(&mut self) -> Result<(), String> {
+        self.add_clients();
+        self.found();
+        self.wait_until_whole()?;
+        for _ in 0..self.world.prng.between(2, 3) {
+            self.disturb()?;
+        }
+        self.wait_until_whole()?;
+        self.audit()
+    }
+}
+
+/// Runs a seed.
+pub fn run(seed: u64) -> World {
+    // The cost grows with the square of the count.
+    let prng = &mut Prng::new(seed ^ 0xc0_0e7);
+    let count = if prng.chance(10) { pick(prng, &[4, 5]) } else { 3 };
+    let mut scene = Scene::new(seed, count);
+    if let Err(why) = scene.play()
+        && scene.world.is_clean()
+    {
+        scene.world.violation(why);
+    }
+    scene.world
+}

@@ -1,0 +1,107 @@
+//! Seeds of the random run, and scenarios with a known outcome.
+
+use super::*;
+use crate::tests::seeds;
+
+fn whole(seed: u64, count: usize) -> Scene {
+    let mut scene = Scene::new(seed, count);
+    scene.start_all();
+    require(&mut scene, Scene::wait_until_whole);
+    scene
+}
+
+#[track_caller]
+fn require(scene: &mut Scene, step: impl FnOnce(&mut Scene) -> Result<(), String>) {
+    if let Err(why) = step(scene) {
+        scene.world.violation(why);
+    }
+    scene.world.assert_clean();
+}
+
+fn write(scene: &mut Scene, host: HostId) -> resp::Value {
+    scene.call(host, CLIENT_PORT, APP, &["INCR", "n"])
+}
+
+#[test]
+fn random_runs_are_clean() {
+    seeds(2).for_each(|seed| run(seed).assert_clean());
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_run_replays_exactly_and_frees_its_machines() {
+    let [first, mut second] = [run(4), run(4)];
+    assert_eq!(first.sim.fingerprint(), second.sim.fingerprint());
+    for host in second.hosts(Program::Machine) {
+        let node =
+            second.sim.inspect(host, Service::node).flatten().map(|node| Arc::downgrade(&node));
+        second.kill(host);
+        assert!(node.is_none_or(|node| node.strong_count() == 0));
+    }
+}
+
+#[test]
+fn a_group_serves_within_three_seconds_and_replaces_a_silent_master_within_two() {
+    let mut scene = Scene::new(1, 3);
+    scene.arguments += " --down-after-milliseconds 1000";
+    (0..3).for_each(|host| scene.configure(host));
+    scene.start_all();
+    let serves =
+        |world: &World, host| card(world, host).is_some_and(|card| card.health.is_serving());
+    scene.world.expect(3000, "a master", |world| (0..3).any(|host| serves(world, host)));
+    require(&mut scene, Scene::wait_until_whole);
+    let master = scene.master().unwrap();
+    scene.world.power_off(master);
+    let begun_us = scene.world.now_us();
+    assert_eq!(write(&mut scene, (master + 1) % 3), resp::Value::Int(1));
+    assert!(scene.world.now_us() - begun_us < 2_000_000, "{}", scene.world.log_text());
+}
+
+/// The next disk may be wiped as soon as the master counts three copies.
+#[test]
+fn a_machine_counts_only_once_its_vote_is_seated() {
+    let mut scene = whole(2, 3);
+    for (host, count) in [0, 1, 2, 0].into_iter().zip(1..) {
+        assert_eq!(write(&mut scene, host), resp::Value::Int(count));
+        scene.world.power_off(host);
+        scene.world.wipe(host);
+        scene.world.start(host);
+        let is_member = |world: &World| card(world, host).is_some_and(|card| card.health.is_member);
+        scene.world.expect(10_000, "it is a member", is_member);
+        assert!(card(&scene.world, host).unwrap().health.is_seated);
+    }
+}
+
+#[test]
+fn empty_machines_found_no_group_while_a_survivor_is_away() {
+    let mut scene = whole(3, 3);
+    assert_eq!(write(&mut scene, 0), resp::Value::Int(1));
+    (0..3).for_each(|host| scene.world.power_off(host));
+    for host in [0, 1] {
+        scene.world.wipe(host);
+        scene.world.start(host);
+    }
+    scene.world.run_ms(10_000);
+    assert!([0, 1].iter().all(|host| stored_roster(&scene.world, *host).is_none()));
+    scene.world.start(2);
+    scene.world.run_ms(10_000);
+    assert_eq!(scene.master(), None);
+    assert!(
+        scene.world.log_text().contains("`redoubt group accept-loss`"),
+        "{}",
+        scene.world.log_text()
+    );
+    let order = ["SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS"];
+    assert_eq!(scene.call(2, crate::SENTINEL_PORT, APP, &order).as_str(), Some("OK"));
+    require(&mut scene, Scene::wait_until_whole);
+}
+
+#[test]
+fn a_removed_machine_loses_its_vote_at_once() {
+    let mut scene = whole(4, 3);
+    require(&mut scene, |scene| scene.inject(faults::Fault::Exchange));
+    let master = scene.master().unwrap();
+    scene.world.power_off(master);
+    let other = *scene.hosts.iter().find(|host| **host != master).unwrap();
+    assert_eq!(write(&mut scene, other), resp::Value::Int(1), "{}", scene.world.log_text());
+}
