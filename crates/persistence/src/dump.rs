@@ -13,8 +13,8 @@ use structures::{Value, ValueRef};
 
 use crate::rdb::{
     DecodeOptions, Decoded, EncodeOptions, OP_FUNCTION_PRE_GA, OP_FUNCTION2, RdbError,
-    RdbErrorKind, Scratch, Source, TYPE_ARRAY, VERSION_READ_MAX, VERSION_VALKEY, decode_value,
-    encode_value, push_string, type_in, version_for,
+    RdbErrorKind, Scratch, Source, TYPE_ARRAY, TYPE_PATH_HASH, VERSION_READ_MAX, VERSION_VALKEY,
+    VERSION_VALKEY_MAX, decode_value, encode_value, push_string, type_in, version_for,
 };
 use structures::crc64::crc64;
 
@@ -35,7 +35,7 @@ impl fmt::Display for RestoreError {
         if let RestoreError::BadData(Some(error)) = self
             && matches!(
                 error.kind(),
-                RdbErrorKind::UnsupportedType { code: TYPE_ARRAY }
+                RdbErrorKind::UnsupportedType { code: TYPE_ARRAY | TYPE_PATH_HASH }
                     | RdbErrorKind::ModuleType { .. }
             )
         {
@@ -92,7 +92,9 @@ fn restore(payload: &[u8], options: &DecodeOptions, sum: bool) -> Result<Value, 
     let (body, version) = verify_footer(payload, sum).ok_or(RestoreError::VersionOrChecksum)?;
     let bad = |error| RestoreError::BadData(Some(error));
     let mut src = Source::from_bytes(body);
-    let code = type_in(version, src.byte().map_err(bad)?);
+    let code = src.byte().map_err(bad)?;
+    let unknown = || bad(RdbError::malformed(1, "a value type", format!("byte {code:#04x}")));
+    let code = type_in(version, code).ok_or_else(unknown)?;
     let mut scratch = Scratch::default();
     match decode_value(&mut src, code, &mut scratch, options).map_err(bad)? {
         Decoded::Loaded(value) => Ok(value.into_value()),
@@ -173,7 +175,8 @@ fn verify_footer(payload: &[u8], sum: bool) -> Option<(&[u8], u32)> {
     let (body, version) = rest.split_last_chunk::<2>()?;
     debug_assert_eq!(body.len() + FOOTER, payload.len());
     let version = u32::from(u16::from_le_bytes(*version));
-    let known = version <= VERSION_READ_MAX || version == VERSION_VALKEY;
+    let known =
+        version <= VERSION_READ_MAX || (VERSION_VALKEY..=VERSION_VALKEY_MAX).contains(&version);
     let fits = !sum || crc64(rest) == u64::from_le_bytes(*crc);
     (known && fits).then_some((body, version))
 }

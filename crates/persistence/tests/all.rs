@@ -12,6 +12,8 @@ mod frozen;
 mod model;
 #[path = "all/mutate.rs"]
 mod mutate;
+#[path = "all/newer.rs"]
+mod newer;
 #[path = "all/old.rs"]
 mod old;
 #[path = "all/round.rs"]

@@ -1,6 +1,7 @@
 //! The numbers of the RDB format.
 //!
-//! Source: redis 7.0 to 7.4 `rdb.h`, valkey 9.0 `rdb.h`; the project's fact sheet on RDB; what redis-server 8.6 and 8.8 write.
+//! Source: redis 7.0 to 7.4 `rdb.h`, valkey 9.0 `rdb.h`; the project's fact sheet on RDB; what redis-server 8.6 and 8.8 write;
+//! the `rdb.h` of Valkey 9.2 and later; for Redis 8.10, see `template.rs`.
 
 /// The version that is written unless a caller asks for another: what Redis 7.0 loads.
 pub const VERSION_DEFAULT: u32 = 10;
@@ -8,8 +9,12 @@ pub const VERSION_DEFAULT: u32 = 10;
 pub const VERSION_WRITE_MAX: u32 = VERSION_EXTENDED_STREAMS;
 /// From this version on streams may have the state of XNACK and XADD IDMP.
 pub const VERSION_EXTENDED_STREAMS: u32 = 14;
-/// The highest version that is read.
-pub const VERSION_READ_MAX: u32 = 14;
+/// The highest version of Redis whose records are known.
+pub const VERSION_READ_MAX: u32 = VERSION_TEMPLATES;
+/// The highest version of Redis that has been tested with a real server.
+pub(crate) const VERSION_STRICT_MAX: u32 = 14;
+/// From this version on hashes may share their field names.
+pub(crate) const VERSION_TEMPLATES: u32 = 15;
 /// From this version on a checksum follows the end.
 pub(crate) const VERSION_CHECKSUM: u32 = 5;
 /// From this version on sets may be listpacks.
@@ -19,22 +24,31 @@ pub const VERSION_FIELD_TIMES: u32 = 12;
 /// From this version on streams say when a consumer was active.
 pub(crate) const VERSION_STREAM_3: u32 = 11;
 
-/// The version of Valkey 9: the forms of version 11, and [`TYPE_HASH_VALKEY`].
+/// The version of Valkey 9.0: the forms of version 11, and [`TYPE_HASH_VALKEY`]. Valkey leaves the lower ones to Redis.
 pub(crate) const VERSION_VALKEY: u32 = 80;
+/// The version of Valkey 9.2, which adds only [`TYPE_PATH_HASH`].
+pub(crate) const VERSION_VALKEY_MAX: u32 = 81;
 
 pub(crate) const MAGIC: &[u8; 5] = b"REDIS";
 /// How files of [`VERSION_VALKEY`] begin; three digits follow.
 pub(crate) const MAGIC_VALKEY: &[u8; 6] = b"VALKEY";
+/// How a file begins that Valkey has compressed as a whole.
+pub(crate) const MAGIC_COMPRESSED: &[u8; 3] = b"VCS";
 
 /// Whether a file is an RDB, by its first five bytes, which are read.
 pub fn begins_rdb(file: &mut impl std::io::Read) -> std::io::Result<bool> {
     let mut start = [0; 5];
     match file.read_exact(&mut start) {
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(false),
-        read => read.map(|()| &start == MAGIC || MAGIC_VALKEY.starts_with(&start)),
+        read => read.map(|()| {
+            &start == MAGIC
+                || MAGIC_VALKEY.starts_with(&start)
+                || start.starts_with(MAGIC_COMPRESSED)
+        }),
     }
 }
 
+pub(crate) const OP_HASH_TEMPLATE: u8 = 242;
 pub(crate) const OP_SLOT_IMPORT: u8 = 243;
 /// The same number in files of Redis: data that a module has attached to a key.
 pub(crate) const OP_KEY_META: u8 = 243;
@@ -79,17 +93,40 @@ pub(crate) const TYPE_HASH_LISTPACK_EX: u8 = 25;
 pub(crate) const TYPE_STREAM_4: u8 = 26;
 pub(crate) const TYPE_STREAM_5: u8 = 27;
 pub(crate) const TYPE_ARRAY: u8 = 28;
+pub(crate) const TYPE_TEMPLATE_LISTPACK: u8 = 29;
+pub(crate) const TYPE_TEMPLATE_LISTPACK_REF: u8 = 30;
+pub(crate) const TYPE_TEMPLATE_ARRAY: u8 = 31;
+pub(crate) const TYPE_TEMPLATE_ARRAY_REF: u8 = 32;
+/// Types count up from 0, and opcodes down from 255. No version has come near this number from either side.
+pub(crate) const TYPE_MAX: u8 = 127;
 /// Hashes whose fields have times, as Valkey 9 writes them. In its files they have the number 22, which
 /// is another form elsewhere ([`type_in`]); this one no file has.
 pub(crate) const TYPE_HASH_VALKEY: u8 = 128;
 
-/// The type that a number stands for in files and payloads of this version.
+/// The same for Valkey's 23 and 24.
+pub(crate) const TYPE_PATH_HASH: u8 = 129;
+pub(crate) const TYPE_SET_VALKEY: u8 = 130;
+
+/// The type that a number stands for in files and payloads of this version, if any is known.
 #[inline]
-pub(crate) fn type_in(version: u32, code: u8) -> u8 {
+pub(crate) fn type_in(version: u32, code: u8) -> Option<u8> {
     match code {
-        TYPE_HASH_METADATA_PRE_GA if version == VERSION_VALKEY => TYPE_HASH_VALKEY,
-        _ => code,
+        _ if code <= TYPE_STREAM_3 => Some(code),
+        22 if version >= VERSION_VALKEY => Some(TYPE_HASH_VALKEY),
+        23 if version >= VERSION_VALKEY => Some(TYPE_PATH_HASH),
+        24 if version >= VERSION_VALKEY => Some(TYPE_SET_VALKEY),
+        _ if version >= VERSION_VALKEY => None,
+        ..=TYPE_ARRAY => Some(code),
+        TYPE_TEMPLATE_LISTPACK..=TYPE_TEMPLATE_ARRAY_REF if version >= VERSION_TEMPLATES => {
+            Some(code)
+        }
+        _ => None,
     }
+}
+
+/// The number that a type has in files.
+pub(crate) fn code_in_file(code: u8) -> u8 {
+    if code >= TYPE_HASH_VALKEY { code - TYPE_HASH_VALKEY + 22 } else { code }
 }
 
 /// Container kinds inside [`TYPE_LIST_QUICKLIST_2`].
@@ -134,7 +171,13 @@ pub fn type_name(code: u8) -> Option<&'static str> {
         TYPE_HASH_LISTPACK_EX_PRE_GA => "hash-listpack-md-pre-release",
         TYPE_HASH_METADATA => "hash-hashtable-md",
         TYPE_HASH_LISTPACK_EX => "hash-listpack-md",
+        TYPE_TEMPLATE_LISTPACK => "hash-template-listpack",
+        TYPE_TEMPLATE_LISTPACK_REF => "hash-template-listpack-ref",
+        TYPE_TEMPLATE_ARRAY => "hash-template-array",
+        TYPE_TEMPLATE_ARRAY_REF => "hash-template-array-ref",
         TYPE_HASH_VALKEY => "hash-v2",
+        TYPE_PATH_HASH => "path-hash",
+        TYPE_SET_VALKEY => "set-with-member-expiry",
         _ => return None,
     })
 }

@@ -21,6 +21,7 @@ use super::codes::*;
 use super::error::{PackedError, RdbError, RdbErrorKind};
 use super::source::{Length, Source};
 use super::stream_value::StreamReader;
+use super::template::Templates;
 use super::{ziplist, zipmap};
 
 /// How values are built.
@@ -59,6 +60,7 @@ pub(crate) enum Decoded<'a> {
 pub(crate) struct Scratch {
     pub(crate) first: Vec<u8>,
     pub(crate) second: Vec<u8>,
+    pub(crate) templates: Templates,
 }
 
 /// Texts above this are handed over instead of copied, so that no long buffer is kept.
@@ -144,6 +146,9 @@ impl<R: Read> Decoder<'_, R> {
             TYPE_HASH_METADATA | TYPE_HASH_METADATA_PRE_GA => self.hash_metadata(),
             TYPE_HASH_LISTPACK_EX | TYPE_HASH_LISTPACK_EX_PRE_GA => self.hash_listpack_ex(),
             TYPE_HASH_VALKEY => self.hash_valkey(),
+            TYPE_TEMPLATE_LISTPACK..=TYPE_TEMPLATE_ARRAY_REF => {
+                self.scratch.templates.hash(self.src, self.code, &self.options.limits).map(Some)
+            }
             TYPE_ZSET | TYPE_ZSET_2 => self.zset_plain(),
             TYPE_ZSET_ZIPLIST => self.zset_ziplist(),
             TYPE_ZSET_LISTPACK => self.zset_listpack(),

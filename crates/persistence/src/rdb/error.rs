@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use super::codes::type_name;
+use super::codes::{VERSION_STRICT_MAX, VERSION_VALKEY, code_in_file, type_name};
 
 /// Why reading stopped. Small, as it travels in every return value; the details are boxed.
 #[derive(Debug)]
@@ -49,6 +49,13 @@ pub enum RdbErrorKind {
     UnsupportedType {
         /// Its number.
         code: u8,
+    },
+    /// A file of a later version has a record that no known version has.
+    UnknownRecord {
+        /// Its first byte.
+        code: u8,
+        /// The file's version.
+        version: u32,
     },
     /// A value of a type that a module defines.
     ModuleType {
@@ -118,12 +125,22 @@ impl fmt::Display for RdbError {
             }
             RdbErrorKind::BadVersion { found, max } => {
                 write!(f, "Can't handle RDB format version {found}: expected 1 to {max}")?;
+                let is_newer = (*max == VERSION_STRICT_MAX && *found < VERSION_VALKEY)
+                    || *max == VERSION_VALKEY;
+                if is_newer && found > max {
+                    f.write_str(" (`rdb-version-check relaxed` would try it)")?;
+                }
+            }
+            RdbErrorKind::UnknownRecord { code, version } => {
+                let what = if *code <= super::codes::TYPE_MAX { "type" } else { "opcode" };
+                write!(f, "unknown {what} {code} of RDB format version {version}")?;
             }
             RdbErrorKind::ChecksumMismatch { expected, found } => {
                 write!(f, "CRC error: expected {expected:016x}, found {found:016x}")?;
             }
             RdbErrorKind::UnsupportedType { code } => {
-                write!(f, "unsupported type {code} ({})", type_name(*code).unwrap_or("unknown"))?;
+                let name = type_name(*code).unwrap_or("unknown");
+                write!(f, "unsupported type {} ({name})", code_in_file(*code))?;
             }
             RdbErrorKind::ModuleType { name } => {
                 let feature = if name == "vectorset" { "vector sets" } else { "modules" };

@@ -1,4 +1,4 @@
-//! The RDB format: versions 1 to 14 are read, and that of Valkey 9; 10 to 12 are written.
+//! The RDB format: versions 1 to 15 and those of Valkey 9 are read, later ones as far as their records are known.
 //!
 //! Source: the project's fact sheet on RDB, verified against redis-server 7.0.15.
 
@@ -11,6 +11,7 @@ mod reader;
 mod source;
 mod stream;
 mod stream_value;
+mod template;
 mod ziplist;
 mod zipmap;
 
@@ -25,7 +26,10 @@ pub use error::{RdbError, RdbErrorKind};
 pub use reader::{Event, KeyRecord, RdbReader, ReadOptions};
 pub use stream::{RdbStream, RdbSummary};
 
-pub(crate) use codes::{OP_FUNCTION_PRE_GA, OP_FUNCTION2, TYPE_ARRAY, VERSION_VALKEY, type_in};
+pub(crate) use codes::{
+    OP_FUNCTION_PRE_GA, OP_FUNCTION2, TYPE_ARRAY, TYPE_PATH_HASH, VERSION_VALKEY,
+    VERSION_VALKEY_MAX, type_in,
+};
 pub(crate) use decode::{Decoded, Scratch, decode_value};
 pub(crate) use encode::{encode_value, push_string};
 pub(crate) use source::Source;

@@ -110,6 +110,7 @@ struct Parser<R> {
     scratch: Scratch,
     options: ReadOptions,
     version: u32,
+    is_strict: bool,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -121,8 +122,16 @@ impl<R: Read> RdbReader<R> {
             scratch: Scratch::default(),
             options,
             version: 0,
+            is_strict: false,
         };
         RdbReader { parser, state: State::Start }
+    }
+
+    /// Whether to refuse the versions that have not been tested with a real server (`rdb-version-check strict`).
+    #[must_use]
+    pub fn strict(mut self, is_strict: bool) -> RdbReader<R> {
+        self.parser.is_strict = is_strict;
+        self
     }
 
     /// The file's version; `None` before the header has been read.
@@ -179,9 +188,18 @@ impl<R: Read> RdbReader<R> {
 impl<R: Read> Parser<R> {
     fn header(&mut self) -> Result<(), RdbError> {
         let found: [u8; 9] = self.src.array()?;
+        if found.starts_with(MAGIC_COMPRESSED) {
+            let found =
+                "one that Valkey has compressed as a whole (save it with `rdbcompression yes`)";
+            return Err(RdbError::malformed(0, "a plain RDB", found));
+        }
+        let (redis_max, valkey_max) = match self.is_strict {
+            true => (VERSION_STRICT_MAX, VERSION_VALKEY),
+            false => (VERSION_VALKEY - 1, 999),
+        };
         let (digits, known) = match found.strip_prefix(MAGIC_VALKEY) {
-            Some(digits) => (digits, VERSION_VALKEY..=VERSION_VALKEY),
-            None => (found.strip_prefix(MAGIC).unwrap_or_default(), 1..=VERSION_READ_MAX),
+            Some(digits) => (digits, VERSION_VALKEY..=valkey_max),
+            None => (found.strip_prefix(MAGIC).unwrap_or_default(), 1..=redis_max),
         };
         if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
             return Err(RdbError::new(0, RdbErrorKind::BadMagic { found: found.to_vec() }));
@@ -212,10 +230,15 @@ impl<R: Read> Parser<R> {
                 OP_IDLE => idle = Some(self.src.length()?),
                 OP_FREQ => freq = Some(self.src.byte()?),
                 OP_MODULE_AUX => self.skip_module_aux()?,
-                0..=TYPE_ARRAY => {
+                OP_HASH_TEMPLATE if (VERSION_TEMPLATES..VERSION_VALKEY).contains(&self.version) => {
+                    self.scratch.templates.read(&mut self.src)?;
+                }
+                0..=TYPE_MAX => {
+                    let Some(code) = type_in(self.version, code) else {
+                        return Err(self.unknown(code));
+                    };
                     self.key.clear();
                     self.src.string_into(&mut self.key)?;
-                    let code = type_in(self.version, code);
                     return self.key_event(code, expire_at, idle, freq);
                 }
                 _ => return self.other_event(code),
@@ -244,7 +267,7 @@ impl<R: Read> Parser<R> {
     fn other_event(&mut self, code: u8) -> Result<Event<'_>, RdbError> {
         match code {
             OP_AUX => {
-                let Scratch { first, second } = &mut self.scratch;
+                let Scratch { first, second, .. } = &mut self.scratch;
                 first.clear();
                 self.src.string_into(first)?;
                 Ok(Event::Aux { name: first, value: self.src.string(second)? })
@@ -261,7 +284,7 @@ impl<R: Read> Parser<R> {
             OP_FUNCTION2 => Ok(Event::Function(self.src.string(&mut self.scratch.first)?)),
             OP_EOF => self.eof(),
             // The keys of those slots are not all there.
-            OP_SLOT_IMPORT if self.version == VERSION_VALKEY => Err(self.malformed(
+            OP_SLOT_IMPORT if self.version >= VERSION_VALKEY => Err(self.malformed(
                 "no slot import in progress on the node that wrote this: finish the migration, then save again",
                 code,
             )),
@@ -270,7 +293,22 @@ impl<R: Read> Parser<R> {
                     .malformed("a key without module metadata (modules are not supported)", code))
             }
             OP_FUNCTION_PRE_GA => Err(self.malformed("a released functions format", code)),
-            _ => Err(self.malformed("an RDB opcode or value type", code)),
+            _ => Err(self.unknown(code)),
+        }
+    }
+
+    /// A record cannot be skipped, because only its type tells its length.
+    #[cold]
+    fn unknown(&mut self, code: u8) -> RdbError {
+        let (at, version) = (self.src.offset() - 1, self.version);
+        if version <= VERSION_STRICT_MAX || version == VERSION_VALKEY {
+            return self.malformed("an RDB opcode or value type", code);
+        }
+        let error = RdbError::new(at, RdbErrorKind::UnknownRecord { code, version });
+        self.key.clear();
+        match code <= TYPE_MAX && self.src.string_into(&mut self.key).is_ok() {
+            true => error.in_key(&self.key),
+            false => error,
         }
     }
 

@@ -199,8 +199,8 @@ fn edges() -> Vec<(Vec<u8>, &'static str)> {
         (good[..9].to_vec(), WRONG),
         (Vec::new(), WRONG),
         (flipped, WRONG),
-        (sealed(b"\0\x02hi", 15), WRONG),
-        (sealed(b"\0\x02hi", 81), WRONG),
+        (sealed(b"\0\x02hi", 16), WRONG),
+        (sealed(b"\0\x02hi", 82), WRONG),
     ]
 }
 

@@ -281,15 +281,15 @@ fn types_that_are_not_supported_are_named() {
 
 #[test]
 fn headers() {
-    for version in [0, 15, 80, 9999] {
+    for version in [0, 80, 9999] {
         let error = read(&file(version, b"")).unwrap_err();
         let kind = error.kind();
         assert!(
-            matches!(kind, RdbErrorKind::BadVersion { found, max: 14 } if *found == version),
+            matches!(kind, RdbErrorKind::BadVersion { found, max: 79 } if *found == version),
             "{error}"
         );
     }
-    for version in [0, 11, 81] {
+    for version in [0, 11, 79] {
         let error = read(&valkey_file(version, b"")).unwrap_err();
         assert!(
             matches!(error.kind(), RdbErrorKind::BadVersion { found, .. } if *found == version),
