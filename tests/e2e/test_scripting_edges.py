@@ -32,7 +32,10 @@ CALL = """
 local function shown(value)
   if type(value) ~= 'table' then return type(value) .. tostring(value):sub(1, 200) end
   local fields = {}
-  for key, field in pairs(value) do fields[#fields + 1] = shown(key) .. '=' .. shown(field) end
+  for key, field in pairs(value) do
+    -- Redis 7.0 lacks this one.
+    if key ~= 'decode_array_with_array_mt' then fields[#fields + 1] = shown(key) .. '=' .. shown(field) end
+  end
   table.sort(fields)
   return '{' .. table.concat(fields, ',') .. '}'
 end

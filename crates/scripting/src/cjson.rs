@@ -21,6 +21,7 @@ pub(crate) struct Options {
     keep_buffer: bool,
     encode_invalid: Invalid,
     decode_invalid: bool,
+    marks_arrays: bool,
 }
 
 /// What becomes of numbers that JSON does not have.
@@ -43,6 +44,7 @@ impl Default for Options {
             keep_buffer: true,
             encode_invalid: Invalid::Refuse,
             decode_invalid: true,
+            marks_arrays: false,
         }
     }
 }
@@ -50,6 +52,9 @@ impl Default for Options {
 /// Nesting beyond this is refused whatever a script has set: the interpreter's own stack would end
 /// about here.
 const DEPTH_MAX: i64 = 2000;
+
+/// A table whose metatable has this field is an array, even if it is empty. Source: the replies of redis-server 8.8.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<Options>>);
@@ -157,6 +162,16 @@ fn flag_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> 
         Ok(options.get().keep_buffer)
     })?;
     table.raw_set("encode_keep_buffer", keep)?;
+    let options = shared.clone();
+    let mark = lua.create_function(move |lua, args: MultiValue| {
+        let argv = Argv::new(lua, "decode_array_with_array_mt", args);
+        at_most(&argv, 1)?;
+        if let Some(on) = word_option(&argv, 1, None)? {
+            options.change(|options| options.marks_arrays = on == 1);
+        }
+        Ok(options.get().marks_arrays)
+    })?;
+    table.raw_set("decode_array_with_array_mt", mark)?;
     let options = shared.clone();
     let encode = lua.create_function(move |lua, args: MultiValue| {
         let argv = Argv::new(lua, "encode_invalid_numbers", args);

@@ -1,6 +1,6 @@
 //! JSON as Lua values.
 
-use super::{DEPTH_MAX, Options};
+use super::{ARRAY_MARK, DEPTH_MAX, Options};
 use crate::number::strtod;
 use crate::raise;
 use mlua::{Lua, Value};
@@ -272,9 +272,20 @@ impl Parser<'_> {
         Ok(Value::Table(table))
     }
 
+    // Not inlined, to keep the frames of the recursion small.
+    #[inline(never)]
+    fn new_array(&self) -> mlua::Result<mlua::Table> {
+        let table = self.lua.create_table()?;
+        if self.options.marks_arrays {
+            // Each has its own, so that a script which changes one affects no other.
+            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+        }
+        Ok(table)
+    }
+
     fn array(&mut self) -> mlua::Result<Value> {
         self.descend()?;
-        let table = self.lua.create_table()?;
+        let table = self.new_array()?;
         let mut token = self.next();
         if matches!(token, Token::ArrayEnd) {
             self.depth -= 1;

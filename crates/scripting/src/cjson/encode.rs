@@ -1,6 +1,6 @@
 //! Lua values as JSON.
 
-use super::{DEPTH_MAX, Invalid, Options, cannot};
+use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Options, cannot};
 use crate::number::format_g;
 use crate::{current, raise};
 use mlua::{Lua, Table, Value};
@@ -79,12 +79,21 @@ fn string(text: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The highest index if the table can be an array.
+// Not inlined, to keep the frames of the recursion small.
+#[inline(never)]
 fn array_length(
     lua: &Lua,
     options: &Options,
     value: &Value,
     table: &Table,
 ) -> mlua::Result<Option<i64>> {
+    // `Table::metatable` panics when handles have run out. This fails first, and leaves a free one.
+    drop(lua.create_string("")?);
+    if let Some(metatable) = table.metatable()
+        && metatable.raw_get::<bool>(ARRAY_MARK)?
+    {
+        return Ok(Some(table.raw_len() as i64));
+    }
     let (mut highest, mut items) = (0i64, 0i64);
     for pair in table.pairs::<Value, bool>() {
         let index = match pair?.0 {
