@@ -360,8 +360,13 @@ impl SentinelConf {
     fn address(&self, host: &str, port: &str) -> Result<Addr, String> {
         let port = u16::try_from(atoi(port)).map_err(|_| String::from("Invalid port number."))?;
         let addr = Addr::new(host, port);
-        if addr.is_name() && !(self.globals.resolve_hostnames && valid_host(host)) {
+        if addr.is_name() && !valid_host(host) {
             return Err("Can't resolve instance hostname.".into());
+        }
+        if addr.is_name() && !self.globals.resolve_hostnames {
+            return Err(
+                "A host name needs `sentinel resolve-hostnames yes`; or use an IP address.".into(),
+            );
         }
         Ok(addr)
     }

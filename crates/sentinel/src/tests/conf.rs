@@ -16,13 +16,21 @@ fn errors_are_redis_words() {
         ("sentinel monitor mymaster 127.0.0.1 6399", 1, unknown),
         ("sentinel monitor mymaster 127.0.0.1 6399 0", 1, "Quorum must be 1 or greater."),
         ("sentinel monitor mymaster 127.0.0.1 6399 q", 1, "Quorum must be 1 or greater."),
-        ("sentinel monitor mymaster nosuchhost 6399 2", 1, "Can't resolve instance hostname."),
+        (
+            "sentinel monitor mymaster nosuchhost 6399 2",
+            1,
+            "A host name needs `sentinel resolve-hostnames yes`; or use an IP address.",
+        ),
         ("sentinel monitor mymaster 127.0.0.1 639999 2", 1, "Invalid port number."),
         ("MM", 2, "Duplicate master name."),
         ("Msentinel down-after-milliseconds mymaster 0", 2, "negative or zero time parameter."),
         ("Msentinel failover-timeout mymaster -1", 2, "negative or zero time parameter."),
         ("Msentinel myid abc", 2, "Malformed Sentinel id in myid option."),
-        ("Msentinel known-replica mymaster nohost 1", 2, "Can't resolve instance hostname."),
+        (
+            "Msentinel known-replica mymaster nohost 1",
+            2,
+            "A host name needs `sentinel resolve-hostnames yes`; or use an IP address.",
+        ),
         ("Msentinel known-replica mymaster 1.2.3.4 99999", 2, "Invalid port number."),
         (
             "Msentinel known-sentinel mymaster 1.2.3.4 1 abc\n\
