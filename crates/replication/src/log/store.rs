@@ -16,6 +16,9 @@ const BLOCK_BYTES_MIN: u64 = 16 * 1024;
 /// Most bytes that one read copies out of the open block, under the lock.
 const COPY_BYTES_MAX: usize = 16 * 1024;
 
+/// What the `Arc` around a sealed block allocates: two counts and the vector.
+const SHARED_BYTES: usize = 2 * size_of::<usize>() + size_of::<Vec<u8>>();
+
 /// Bytes that will not change.
 #[derive(Debug)]
 pub(super) struct Block {
@@ -108,7 +111,8 @@ impl Store {
 
     pub(super) fn memory_bytes(&self) -> u64 {
         let spare = self.spare.as_ref().map_or(0, Vec::capacity);
-        self.sealed_capacity + (self.open.capacity() + spare) as u64
+        let chain = self.sealed.len() * SHARED_BYTES + self.sealed.capacity() * size_of::<Block>();
+        self.sealed_capacity + (self.open.capacity() + spare + chain) as u64
     }
 
     /// Whether a block was sealed since the last call.
@@ -190,7 +194,7 @@ impl Store {
 
     /// Forgets everything and goes on at `offset`.
     pub(super) fn reset(&mut self, offset: u64) {
-        self.sealed.clear();
+        self.sealed = VecDeque::new();
         self.open = Vec::new();
         self.spare = None;
         self.sealed_capacity = 0;
