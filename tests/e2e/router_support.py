@@ -10,7 +10,7 @@ from redis.crc import key_slot
 from harness import PATIENCE, PRODUCT, Process, encode, free_port, redoubt_binary, wait_until
 from programs import Aside
 from sync_support import owner_of
-from test_cluster import address, build, members, wait_whole
+from test_cluster import address, build, members, node_id, wait_whole
 
 # Keys with this tag share a shard with database 1.
 TAG = next(f"{{{n}}}" for n in range(99999) if key_slot(b"%d" % n) == key_slot(b"redoubt-db1"))
@@ -45,6 +45,20 @@ def pipeline(connection, *lines):
     """Sends the commands at once, and returns one reply for each."""
     connection.send(b"".join(encode(*line.split()) for line in lines))
     return [connection.read() for _ in lines]
+
+
+def open_slot(slot, source, target):
+    target.cmd("CLUSTER", "SETSLOT", slot, "IMPORTING", node_id(source))
+    source.cmd("CLUSTER", "SETSLOT", slot, "MIGRATING", node_id(target))
+
+
+def move_key_by_key(slot, source, target):
+    open_slot(slot, source, target)
+    connection = source.raw()
+    while keys := connection.command("CLUSTER", "GETKEYSINSLOT", slot, 10):
+        assert connection.command("MIGRATE", target.ip, target.port, "", 0, 30000, "KEYS", *keys) in (b"OK", b"NOKEY")
+    for node in (target, source):
+        node.cmd("CLUSTER", "SETSLOT", slot, "NODE", node_id(target))
 
 
 class Deployment:

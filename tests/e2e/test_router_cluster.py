@@ -22,8 +22,9 @@ EVERYWHERE = """SET K 1;GET K;INCR K;MGET K K L K;MSET K 1 K 2 K 3;MSET K 1 K;DE
     XREAD STREAMS X 0;XREADGROUP GROUP g c STREAMS X >;GET L;GET;PING;ECHO K;PUBLISH K x
     EVAL return{KEYS} 1 K;SELECT 16;EXEC;DISCARD;UNWATCH;MULTI,EXEC;MULTI,INCR K,PUBLISH K x,EXEC
     MULTI,INCR K,GET,EXEC;MULTI,MULTI,WATCH K,INCR K,DISCARD;MULTI,BLPOP L 0,EXEC
+    MULTI,SETEX K 999 1,PSETEX K 999999 2,SETNX K 3,GETSET K 4,GETDEL K,GETEX K PERSIST,EXEC
     MULTI,MSET K 1 K 2,EXPIRE K 999,DEL K K K,SET K 5,EXEC;WATCH k1,INCR K,MULTI,INCR k1,EXEC
-    WATCH k1,INCR k1,UNWATCH;CLIENT SETNAME K;CLIENT GETNAME"""
+    WATCH k1,INCR k1,UNWATCH,MULTI,INCR k1,EXEC;CLIENT SETNAME K;CLIENT GETNAME"""
 IN_ONE_SLOT = """RENAME K K;COPY K K;MSETNX K 1 K 2;LMOVE L L LEFT RIGHT;ZUNIONSTORE Z 2 Z Z;SORT L ALPHA STORE L
     ZMPOP 2 Z Z MIN;RPUSH l1 a,BRPOP L l1 0;ZADD z1 1 a,BZPOPMIN Z z1 0;XREAD STREAMS X X 0 0
     WATCH K K,INCR K,MULTI,INCR K,BLPOP L L 0,EXEC"""
@@ -40,7 +41,8 @@ def scan(connection, *options, cursor=0):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_random_commands_answer_as_on_one_server(world, kind):
-    cluster, rng = OverCluster(world, "--split-transactions", kind=kind), random.Random(1)
+    options = ["--split-transactions", *["--allow-unconfined-scripts"] * (kind != PRODUCT)]
+    cluster, rng = OverCluster(world, *options, kind=kind), random.Random(1)
     sides = [world.server(PRODUCT if kind == PRODUCT else "redis").raw(), cluster.router.raw()]
 
     def name(word):
@@ -77,17 +79,10 @@ def test_what_is_refused(world):
         assert connection.command("DBSIZE") == 0
     for database in (0, 1):
         strict.command("SELECT", database)
-        refused = [
-            "SWAPDB 0 1",
-            "MOVE a 2",
-            "COPY a a2 DB 2",
-            "SORT a BY w*",
-            "SORT a GET w*",
-            "CONFIG SET hz 9",
-            "MONITOR",
-        ]
+        refused = ["SWAPDB 0 1", "MOVE a 2", "COPY a a2 DB 2", "CONFIG SET hz 9", "MONITOR"]
+        refused += ["SORT a BY w*", "SORT a GET w*"] * (database == 0)
         assert all("not supported by the router" in reply for reply in pipeline(strict, *refused))
-        assert pipeline(strict, "MULTI", "FLUSHDB", "EXEC")[2].startswith("EXECABORT")
+        assert pipeline(strict, "MULTI", "FLUSHALL" if database else "FLUSHDB", "EXEC")[2].startswith("EXECABORT")
     assert strict.command("JSON.GET", "a").startswith("ERR unknown command")
     # The router knows every command of the nodes.
     names = {name.split("|")[0] for name in cluster.master.cmd("COMMAND", "LIST")}
@@ -96,15 +91,6 @@ def test_what_is_refused(world):
         assert "cannot find its keys" not in str(replies), name
     assert strict.command("HELLO", 3)[b"mode"] == b"standalone"
     assert cluster.router.info("cluster") == {"cluster_enabled": "0"}
-
-
-def test_a_script_cannot_list_or_flush_other_databases(world):
-    connection = OverCluster(world).router.raw()
-    pipeline(connection, "MSET a 1 b 2 c 3", "SELECT 1")
-    for words in ("FLUSHDB", "KEYS *", "SCAN 0", "RANDOMKEY", "DBSIZE"):
-        reply = connection.command("EVAL", "return redis.call(unpack(ARGV))", 0, *words.split())
-        assert "cannot list or flush" in str(reply)
-    assert pipeline(connection, "SELECT 0", "DBSIZE")[1] == 3
 
 
 def test_arguments_count_toward_the_memory_limit(world):

@@ -154,5 +154,5 @@ def test_sentinels_that_name_no_master_still_count_as_sources(world):
         node.start()
     for sentinel in group.sentinels:
         wait_until(lambda: sentinel.cmd("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster") is None, "it names none")
-    wait_until(lambda: "MASTERDOWN" in router.raw().command("ROUTER", "PING"), "the router knows of no master")
+    wait_until(lambda: "MASTERDOWN" in str(router.raw().command("ROUTER", "PING")), "the router knows of no master")
     assert "malformed" not in router.log()

@@ -1,15 +1,16 @@
-"""Real libraries behind the router, in sync mode, through crashes and stalls of the master. None of them may notice."""
+"""Real libraries behind the router, through crashes and stalls in sync mode, and through a reshard. None may notice."""
 
 import os
 import shutil
 import sys
 
 import pytest
+from redis.crc import key_slot
 
 from harness import wait_until
 from programs import LIBS, Aside
-from router_support import Router
-from sync_support import RECOVERY, sync_group, wait_healthy
+from router_support import OverCluster, Router, move_key_by_key
+from sync_support import RECOVERY, others, owner_of, sync_group, wait_healthy
 from test_cluster import address
 from test_lib_node import packages
 
@@ -19,17 +20,18 @@ KILLS_PER_STALL = 6
 STALLS = int(os.environ.get("E2E_REPLAY_STALLS", "5"))
 
 
-def start_libraries(world, url):
+def start_libraries(world, url, **environment):
     """Returns the programs that work in rounds, and the workers that run their jobs."""
     shutil.copytree(LIBS / "js", world.dir / "js")
     (world.dir / "js" / "node_modules").symlink_to(packages("E2E_NODE") / "node_modules")
 
     def start(name, *words, program=sys.executable):
-        return Aside(words, world, name, program=program, E2E_REDIS_URL=url)
+        return Aside(words, world, name, program=program, E2E_REDIS_URL=url, **environment)
 
+    rq_url = url + environment.get("E2E_REDIS_PATH", "/2")
     workers = {
         "Celery's worker": start("celery-worker", "-m", "celery", "-A", "replay_work", "worker", "--concurrency", 2),
-        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{url}/2"),
+        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", rq_url),
     }
     programs = {name: start(name, "-m", "replay_work", name) for name in ("celery", "rq")}
     # These take longest to start, and the others keep the machine busy.
@@ -49,6 +51,15 @@ def wait_rounds(programs, workers):
         wait_until(lambda: rounds(name) >= target, f"{name} goes on", 2 * RECOVERY, 0.1)
 
 
+def finish(world, programs, workers):
+    """Each program checks at its end that no job was lost or doubled."""
+    (world.dir / "stop").touch()
+    for name, program in programs.items():
+        assert program.process.wait(2 * RECOVERY) == 0, f"{name}: {program.text()[-3000:]}"
+    for name, worker in workers.items():
+        assert worker.process.poll() is None and "Traceback" not in worker.text(), f"{name}: {worker.text()[-3000:]}"
+
+
 def test_no_library_notices_a_crash_or_a_stall(world):
     group = sync_group(world, 3, "appendonly yes", down_after=2000)
     group.poll_often()
@@ -61,10 +72,25 @@ def test_no_library_notices_a_crash_or_a_stall(world):
         group.wait_new_master(old, RECOVERY)
         old.start() if fault == "kill" else old.resume()
         wait_rounds(programs, workers)
-    (world.dir / "stop").touch()
-    for name, program in programs.items():
-        assert program.process.wait(2 * RECOVERY) == 0, f"{name}: {program.text()[-3000:]}"
-    for name, worker in workers.items():
-        assert worker.process.poll() is None and "Traceback" not in worker.text(), f"{name}: {worker.text()[-3000:]}"
+    finish(world, programs, workers)
     assert router.metric("resumes_total") > 0
     assert router.metric("unknown_outcomes_total") == router.metric("subscriber_gaps_total") == 0
+
+
+@pytest.mark.parametrize(("path", "tag"), [("/1", b"redoubt-db1"), ("", b"redoubt-pin0")], ids=["1", "pinned-0"])
+def test_no_library_notices_that_its_database_moves(world, path, tag):
+    cluster, slot = OverCluster(world, "--pin-database-0", timeout=120000), key_slot(tag)
+    programs, workers = start_libraries(world, f"redis://{address(cluster.router)}", E2E_REDIS_PATH=path)
+    wait_rounds(programs, workers)
+    for is_atomic in (False, True, False):
+        source = owner_of(cluster.masters, slot)
+        target = others(cluster.masters, source)[0]
+        if is_atomic:
+            target.cmd("CLUSTER", "MIGRATION", "IMPORT", slot, slot)
+        else:
+            move_key_by_key(slot, source, target)
+        wait_until(lambda: owner_of(cluster.masters, slot) is target, "the slot has moved")
+        wait_rounds(programs, workers)
+    finish(world, programs, workers)
+    assert all(key.startswith(f"{{{tag.decode()}}}") for node in cluster.masters for key in node.cmd("KEYS", "*"))
+    assert cluster.router.metric("unknown_outcomes_total") == cluster.router.metric("timeouts_total") == 0

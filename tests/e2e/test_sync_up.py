@@ -103,3 +103,13 @@ def test_the_router_counts_on_through_a_failover_and_a_restart(world, cluster):
     up.on_dir("up", "--detach", *router)
     assert count() == "3"
     assert all(node["sync"]["possible_loss_epoch"] == 0 for node in up.status()["nodes"])
+
+
+@pytest.mark.full
+def test_up_gives_the_router_its_cluster_options(world):
+    up = Up(world, "up-password")
+    router = ["--router", "--router-port", free_port(), "--pin-database-0", "--split-transactions"]
+    up.on_dir("up", "--detach", "--cluster", "--replicas", 0, "--base-port", up.base, *router)
+    status = up.status()["router"]
+    assert up.tool("cli", "-p", status["port"], "msetnx", "a", 1, "b", 1).stdout.strip() == "1"
+    assert b"--split-transactions" in Path(f"/proc/{status['pid']}/cmdline").read_bytes()

@@ -19,6 +19,7 @@ pub mod args;
 pub mod digest;
 pub mod family;
 pub mod mem;
+pub mod numbered;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 

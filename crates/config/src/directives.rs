@@ -13,8 +13,9 @@ use crate::text::{Text, lossy};
 use crate::types::{
     AclPubsubDefault, Allowed, AppendFsync, ClusterEndpointType, EmptyMasterGuard, HostPort,
     LogLevel, MaxmemoryPolicy, MemoryOrPercent, MinCopies, NotifyFlags, OomScoreAdj,
-    OutputBufferLimits, PropagationErrorBehavior, ReplDisklessLoad, ReplicationMode,
-    SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised, SyslogFacility, TlsAuthClients,
+    OutputBufferLimits, PropagationErrorBehavior, RdbVersionCheck, ReplDisklessLoad,
+    ReplicationMode, SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised, SyslogFacility,
+    TlsAuthClients,
 };
 use crate::value::{Origin, Value};
 use crate::views::AnnounceViews;
@@ -619,7 +620,7 @@ directives! {
         min_string_size_avoid_copy_reply_threaded: u64 = "min-string-size-avoid-copy-reply-threaded", memory(0, LONG), "65536", Runtime, HIDDEN | NO_EFFECT, "Threshold for zero-copy replies (Valkey).";
         mptcp: bool = "mptcp", BOOL, "no", Runtime, HIDDEN | NO_EFFECT, "Multipath TCP for clients (Valkey).";
         repl_mptcp: bool = "repl-mptcp", BOOL, "no", Runtime, HIDDEN | NO_EFFECT, "Multipath TCP for replication (Valkey).";
-        rdb_version_check: Text = "rdb-version-check", TEXT, "strict", Runtime, HIDDEN | NO_EFFECT, "Whether to try RDB files of unknown versions (Valkey).";
+        rdb_version_check: RdbVersionCheck = "rdb-version-check", CHOICE, "relaxed", Runtime, HIDDEN, "Whether to load RDB versions after those of Redis 8.8 and Valkey 9.1 (Valkey).";
         rdma_bind: Vec<String> = "rdma-bind", Kind::Words("addresses"), "", Runtime, HIDDEN | NO_EFFECT, "Addresses for RDMA (Valkey).";
         rdma_completion_vector: i64 = "rdma-completion-vector", int(-1, 1024), "-1", Runtime, HIDDEN | NO_EFFECT, "RDMA tuning (Valkey).";
         rdma_rx_size: u64 = "rdma-rx-size", memory(0, LONG), "1mb", Runtime, HIDDEN | NO_EFFECT, "RDMA tuning (Valkey).";

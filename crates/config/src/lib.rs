@@ -36,8 +36,8 @@ pub use textfile::redact;
 pub use types::{
     AclPubsubDefault, Allowed, AppendFsync, ClusterEndpointType, EmptyMasterGuard, HostPort,
     LogLevel, MaxmemoryPolicy, MemoryOrPercent, MinCopies, NotifyFlags, OomScoreAdj,
-    OutputBufferLimit, OutputBufferLimits, PropagationErrorBehavior, ReplDisklessLoad,
-    ReplicationMode, SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised, SyslogFacility,
-    TlsAuthClients,
+    OutputBufferLimit, OutputBufferLimits, PropagationErrorBehavior, RdbVersionCheck,
+    ReplDisklessLoad, ReplicationMode, SanitizeDumpPayload, SavePoint, ShutdownFlags, Supervised,
+    SyslogFacility, TlsAuthClients,
 };
 pub use views::{AnnounceViews, Asker, ViewItem};

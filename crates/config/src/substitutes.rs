@@ -10,16 +10,10 @@ const SUBSTITUTES: &[(&str, &[&str], &str)] = &[
     ("shutdown-on-sigterm", &["safe", "failover"], "default"),
 ];
 
-/// Classes of `notify-keyspace-events` that are never published.
-const EVENT_CLASSES: &str = "ocaSTIV";
-
 /// Replaces unsupported values of the directive `name`, and returns a warning if there were any.
 pub(crate) fn apply(name: &str, values: &mut Vec<Vec<u8>>) -> Option<String> {
     let given = values.clone();
     for value in values.iter_mut() {
-        if name == "notify-keyspace-events" {
-            value.retain(|class| !EVENT_CLASSES.as_bytes().contains(class));
-        }
         for (_, newer, substitute) in SUBSTITUTES.iter().filter(|row| row.0 == name) {
             let text = String::from_utf8_lossy(value).to_ascii_lowercase();
             if text.split(' ').all(|word| newer.contains(&word)) {
@@ -43,8 +37,7 @@ pub(crate) fn reference() -> String {
     format!(
         "\n## Substituted values\n\n\
          A file with one of these Redis 8 or Valkey values loads with a warning. CONFIG SET refuses them.\n\n\
-         | directive | value | Redoubt uses |\n|---|---|---|\n{}\
-         | `notify-keyspace-events` | the classes `{EVENT_CLASSES}` | the other classes |\n",
+         | directive | value | Redoubt uses |\n|---|---|---|\n{}",
         rows.collect::<String>()
     )
 }

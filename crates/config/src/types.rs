@@ -58,6 +58,13 @@ choices! {
         /// No log at all (since 7.2).
         Nothing = "nothing",
     }
+    /// Which RDB versions are loaded (`rdb-version-check`).
+    RdbVersionCheck {
+        /// Only those up to Redis 8.8 and Valkey 9.1.
+        Strict = "strict",
+        /// Later ones too, as long as every record is known.
+        Relaxed = "relaxed",
+    }
     /// What is removed when `maxmemory` is reached (`maxmemory-policy`).
     MaxmemoryPolicy {
         /// Among keys with a time to live, the least recently used.
@@ -298,7 +305,7 @@ pub struct ShutdownFlags {
 
 /// The classes of `notify-keyspace-events`, one bit per letter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NotifyFlags(u16);
+pub struct NotifyFlags(u32);
 
 impl NotifyFlags {
     /// `g`: generic commands (DEL, EXPIRE, RENAME, …).
@@ -322,21 +329,33 @@ impl NotifyFlags {
     /// `d`: module types.
     pub const MODULE: NotifyFlags = NotifyFlags(1 << 9);
     /// `n`: new keys.
-    pub const NEW: NotifyFlags = NotifyFlags(1 << 10);
+    pub const NEW: NotifyFlags = NotifyFlags(1 << 11);
+    /// `o`: overwritten keys.
+    pub const OVERWRITTEN: NotifyFlags = NotifyFlags(1 << 12);
+    /// `c`: keys whose type has changed.
+    pub const TYPE_CHANGED: NotifyFlags = NotifyFlags(1 << 13);
     /// `K`: events on `__keyspace@db__:key`.
-    pub const KEYSPACE: NotifyFlags = NotifyFlags(1 << 11);
+    pub const KEYSPACE: NotifyFlags = NotifyFlags(1 << 14);
     /// `E`: events on `__keyevent@db__:event`.
-    pub const KEYEVENT: NotifyFlags = NotifyFlags(1 << 12);
+    pub const KEYEVENT: NotifyFlags = NotifyFlags(1 << 15);
     /// `m`: key misses.
-    pub const KEY_MISS: NotifyFlags = NotifyFlags(1 << 13);
-    /// `A`: all classes but `m` and `n`.
+    pub const KEY_MISS: NotifyFlags = NotifyFlags(1 << 16);
+    /// `S`: events with hash fields on `__subkeyspace@db__:key`.
+    pub const SUBKEYSPACE: NotifyFlags = NotifyFlags(1 << 17);
+    /// `T`: on `__subkeyevent@db__:event`.
+    pub const SUBKEYEVENT: NotifyFlags = NotifyFlags(1 << 18);
+    /// `I`: on `__subkeyspaceitem@db__:key`, a line feed and the field.
+    pub const SUBKEYSPACE_ITEM: NotifyFlags = NotifyFlags(1 << 19);
+    /// `V`: on `__subkeyspaceevent@db__:event|key`.
+    pub const SUBKEYSPACE_EVENT: NotifyFlags = NotifyFlags(1 << 20);
+    /// `A`: the classes from `g` to `d`.
     pub const ALL: NotifyFlags = NotifyFlags((1 << 10) - 1);
 
-    /// The class letters that `A` stands for, then `n`, in the order in which Redis prints them.
-    const LETTERS: &'static [u8] = b"g$lshzxetdnKEm";
+    /// The letters by bit, which is the order in which Redis prints them. `a` stands for arrays, which do not exist here.
+    const LETTERS: &'static [u8] = b"g$lshzxetdanocKEmSTIV";
 
     /// The raw bits.
-    pub fn bits(self) -> u16 {
+    pub fn bits(self) -> u32 {
         self.0
     }
 
@@ -372,7 +391,7 @@ impl NotifyFlags {
             out.push('A');
         }
         for (bit, &letter) in NotifyFlags::LETTERS.iter().enumerate() {
-            let flag = 1u16 << bit;
+            let flag = 1u32 << bit;
             if self.0 & flag != 0 && !(all && NotifyFlags::ALL.0 & flag != 0) {
                 out.push(char::from(letter));
             }

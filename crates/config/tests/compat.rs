@@ -156,6 +156,10 @@ fn config_set_session() {
         if args == [&b"maxmemory"[..], b"10%"] || args == [&b"activedefrag"[..], b"yes"] {
             continue;
         }
+        // Redis 8 has given `o` a meaning.
+        if args == [&b"notify-keyspace-events"[..], b"no"] {
+            continue;
+        }
         let reply = with_newer_policies(&reply);
         let ours = match config.prepare_set(&args, SetRules::default()) {
             Ok(prepared) => {

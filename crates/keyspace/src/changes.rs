@@ -37,6 +37,20 @@ impl EventClass {
     pub const MODULE: EventClass = EventClass(1 << 13);
     /// `n`: a key was created.
     pub const NEW: EventClass = EventClass(1 << 14);
+    /// `o`: a key's whole value was replaced.
+    pub const OVERWRITTEN: EventClass = EventClass(1 << 15);
+    /// `c`: by a value of another type.
+    pub const TYPE_CHANGED: EventClass = EventClass(1 << 16);
+    /// `S`: publish the fields of a hash on `__subkeyspace@…`.
+    pub const SUBKEYSPACE: EventClass = EventClass(1 << 17);
+    /// `T`: on `__subkeyevent@…`.
+    pub const SUBKEYEVENT: EventClass = EventClass(1 << 18);
+    /// `I`: on `__subkeyspaceitem@…`.
+    pub const SUBKEYSPACE_ITEM: EventClass = EventClass(1 << 19);
+    /// `V`: on `__subkeyspaceevent@…`.
+    pub const SUBKEYSPACE_EVENT: EventClass = EventClass(1 << 20);
+    /// These four together.
+    pub const SUBKEYS: EventClass = EventClass(0b1111 << 17);
 }
 
 /// One keyspace event to publish.
@@ -50,6 +64,15 @@ pub struct KeyEvent {
     pub db: usize,
     /// The key.
     pub key: Box<[u8]>,
+    /// The fields of a hash that it concerns, if somebody wants them.
+    pub fields: Vec<Vec<u8>>,
+}
+
+impl KeyEvent {
+    /// An event without fields.
+    pub fn new(class: EventClass, name: &'static str, db: usize, key: &[u8]) -> KeyEvent {
+        KeyEvent { class, name, db, key: Box::from(key), fields: Vec::new() }
+    }
 }
 
 /// A key or fields that the server removed by itself, to be put on the log before the command's own effect.

@@ -326,9 +326,10 @@ impl Keys<'_> {
             return;
         }
         stripe.stats.expired_fields += gone.len() as u64;
-        self.changes.implied.push(Change::ExpiredFields { db, key: Box::from(key), fields: gone });
         self.signal(key);
         self.notify(EventClass::HASH, "hexpired", key);
+        self.name_fields(&gone);
+        self.changes.implied.push(Change::ExpiredFields { db, key: Box::from(key), fields: gone });
         self.remove_if_empty(key);
     }
 }

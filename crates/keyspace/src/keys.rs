@@ -215,12 +215,7 @@ impl<'a> Keys<'a> {
             None => {
                 stats.misses += 1;
                 if options.notify & EventClass::KEY_MISS.0 != 0 {
-                    changes.events.push(KeyEvent {
-                        class: EventClass::KEY_MISS,
-                        name: "keymiss",
-                        db: *db,
-                        key: Box::from(key),
-                    });
+                    changes.events.push(KeyEvent::new(EventClass::KEY_MISS, "keymiss", *db, key));
                 }
                 None
             }
@@ -427,6 +422,14 @@ impl<'a> Keys<'a> {
         }
     }
 
+    /// As [`Keys::set_string`], for commands whose value does not derive from the old one.
+    #[inline]
+    pub fn overwrite_string(&mut self, key: &[u8], value: &[u8], ttl: SetTtl) {
+        let before = self.type_before(key);
+        self.set_string(key, value, ttl);
+        self.notify_overwritten(key, before);
+    }
+
     /// A key that was only hidden has made room for a new one. Who runs the command again sees hidden keys.
     #[cold]
     fn note_hidden_gone(&mut self, key: &[u8]) {
@@ -455,12 +458,13 @@ impl<'a> Keys<'a> {
     /// As [`Keys::put`] without a time to live, for commands that overwrite in one step: a key that
     /// was there is no new one for notify-keyspace-events.
     pub fn put_over(&mut self, key: &[u8], value: Value) {
-        let notify = self.options.notify;
+        let (notify, before) = (self.options.notify, self.type_before(key));
         if self.expire_time(key).is_some() {
             self.options.notify &= !EventClass::NEW.0;
         }
         self.put(key, value, SetTtl::Clear);
         self.options.notify = notify;
+        self.notify_overwritten(key, before);
     }
 
     /// Adds an entry whose key is not there.
@@ -594,7 +598,42 @@ impl<'a> Keys<'a> {
     #[inline]
     pub fn notify(&mut self, class: EventClass, name: &'static str, key: &[u8]) {
         if self.options.notify & class.0 != 0 {
-            self.changes.events.push(KeyEvent { class, name, db: self.db, key: Box::from(key) });
+            self.changes.events.push(KeyEvent::new(class, name, self.db, key));
+        }
+    }
+
+    /// Whether events about hashes name their fields.
+    #[inline]
+    pub fn wants_fields(&self) -> bool {
+        let notify = self.options.notify;
+        notify & EventClass::SUBKEYS.0 != 0 && notify & EventClass::HASH.0 != 0
+    }
+
+    /// Names the fields of the hash event that was just published.
+    #[inline]
+    pub fn name_fields<T: AsRef<[u8]>>(&mut self, fields: impl IntoIterator<Item = T>) {
+        if self.wants_fields()
+            && let Some(event) = self.changes.events.last_mut()
+        {
+            event.fields = fields.into_iter().map(|field| field.as_ref().to_vec()).collect();
+        }
+    }
+
+    /// The type of a key that is about to be replaced, if it exists and somebody wants [`Keys::notify_overwritten`].
+    #[inline]
+    pub fn type_before(&mut self, key: &[u8]) -> Option<&'static str> {
+        let classes = EventClass::OVERWRITTEN.0 | EventClass::TYPE_CHANGED.0;
+        if self.options.notify & classes == 0 { None } else { self.peek(key).map(Entry::type_name) }
+    }
+
+    /// Publishes that a key's whole value was replaced, if [`Keys::type_before`] found one.
+    #[inline]
+    pub fn notify_overwritten(&mut self, key: &[u8], before: Option<&'static str>) {
+        if before.is_some() {
+            self.notify(EventClass::OVERWRITTEN, "overwritten", key);
+            if self.view(key).map(Entry::type_name).is_some_and(|now| Some(now) != before) {
+                self.notify(EventClass::TYPE_CHANGED, "type_changed", key);
+            }
         }
     }
 

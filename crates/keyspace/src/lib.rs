@@ -34,7 +34,7 @@ pub use defrag::StripeDefrag;
 pub use evict::{Candidate, Evictable};
 pub use fields::ExpiredFields;
 pub use keys::{ExpireRule, KeyOptions, Keys, WrongType, effort_to_free};
-pub use numbered::{NUMBERED_PREFIX, split_numbered};
+pub use numbered::{Database, split_numbered};
 pub use slots::SLOTS;
 pub use snapshot::{Handed, HeldBytes, PassEncoder, PassProgress, SlotBits, TablePass, ValuePart};
 pub use stdx::key_hash_slot;

@@ -87,30 +87,43 @@ impl SlotNotes {
 
     /// Calls `f` with every key of `table` that has these notes, until it says false.
     fn walk(&self, table: &Table<Entry>, slot: u16, f: &mut dyn FnMut(&Entry) -> bool) {
-        for leaf in &self.leaves {
-            for (at, &note) in leaf.iter().enumerate() {
-                // Keys that share a note are all found by its first.
-                if leaf[..at].contains(&note) {
-                    continue;
-                }
-                let mut more = true;
-                table.scan(u64::from(note), &mut |entry| {
-                    let key = entry.key();
-                    if more && hash_bytes(key) as u32 == note && key_hash_slot(key) == slot {
-                        more = f(entry);
-                    }
-                });
-                if !more {
-                    return;
-                }
-            }
-        }
+        self.leaves.iter().all(|leaf| walk_leaf(leaf, table, slot, f));
+    }
+
+    /// The leaf at a cursor, and the cursor after it. Cursors count with their bits reversed, so leaves may split and merge in between.
+    fn step(&self, cursor: u32) -> (&[u32], u32) {
+        let (leaf, mask) = (self.leaf_of(cursor), self.leaves.len().next_power_of_two() - 1);
+        let is_split = leaf | (mask ^ (mask >> 1)) < self.leaves.len();
+        let mask = if is_split { mask } else { mask >> 1 } as u32;
+        (&self.leaves[leaf], (cursor | !mask).reverse_bits().wrapping_add(1).reverse_bits())
     }
 
     fn mem_usage(&self) -> usize {
         let notes: usize = self.leaves.iter().map(|leaf| leaf.capacity() * size_of::<u32>()).sum();
         notes + self.leaves.capacity() * size_of::<Vec<u32>>()
     }
+}
+
+/// False once `f` has said false.
+fn walk_leaf(
+    leaf: &[u32],
+    table: &Table<Entry>,
+    slot: u16,
+    f: &mut dyn FnMut(&Entry) -> bool,
+) -> bool {
+    let mut more = true;
+    for (at, &note) in leaf.iter().enumerate() {
+        // Keys that share a note are all found by its first.
+        if more && !leaf[..at].contains(&note) {
+            table.scan(u64::from(note), &mut |entry| {
+                let key = entry.key();
+                if more && hash_bytes(key) as u32 == note && key_hash_slot(key) == slot {
+                    more = f(entry);
+                }
+            });
+        }
+    }
+    more
 }
 
 /// The slots of one stripe of one database.
@@ -170,6 +183,19 @@ impl DbStripe {
         if let Some(notes) = self.slots.as_ref().and_then(|index| index.of(slot)) {
             notes.walk(&self.table, slot, f);
         }
+    }
+
+    /// One step of a scan over a slot: calls `f` with about a hundred keys, and returns the next cursor, or 0 at the end.
+    /// A key that exists from the first step to the last is seen.
+    pub fn scan_slot(&self, slot: u16, cursor: u32, f: &mut dyn FnMut(&Entry)) -> u32 {
+        let notes = self.slots.as_ref().and_then(|index| index.of(slot));
+        let Some(notes) = notes.filter(|notes| notes.len > 0) else { return 0 };
+        let (leaf, next) = notes.step(cursor);
+        walk_leaf(leaf, &self.table, slot, &mut |entry| {
+            f(entry);
+            true
+        });
+        next
     }
 
     /// Up to `count` keys of a slot of this stripe.

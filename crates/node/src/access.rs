@@ -316,7 +316,7 @@ impl Node {
         args: &Args<'_>,
     ) -> Result<(), Denied> {
         let db = session.multi.as_ref().and_then(|multi| multi.db).unwrap_or(session.db);
-        self.check_user(&session.user, db, command, args)
+        self.check_client(&session.info, &session.user, db, command, args)
     }
 
     /// Whether a connection may run a request that reads keys which its arguments don't name.
@@ -327,8 +327,9 @@ impl Node {
         args: &Args<'_>,
     ) -> bool {
         let user = &session.user;
-        user.is_free()
-            || user.rules.load().reads_every_key(session.db, command.spec, command.index, args)
+        let db =
+            || crate::numbered::acl_database(&session.info, command, args).unwrap_or(session.db);
+        user.is_free() || user.rules.load().reads_every_key(db(), command.spec, command.index, args)
     }
 
     /// Keeps in ACL LOG and in INFO that a request was not allowed; returns the error for it,
@@ -351,7 +352,10 @@ impl Node {
             Denied::Key(at) => (Reason::Key, args.at(at)),
             Denied::Channel(at) => (Reason::Channel, args.at(at)),
         };
-        self.note_incident(now, client, user.name(), context, reason, object);
+        // Libraries try this on every connection. Redis lacks it, so it logs nothing there.
+        if command.spec.name != "client|maint_notifications" {
+            self.note_incident(now, client, user.name(), context, reason, object);
+        }
         denied_text(denied, user.name(), command, args, false)
     }
 

@@ -134,6 +134,14 @@ pub struct ClientInfo {
     pub is_router: AtomicBool,
     /// Its part in exactly-once replay.
     pub router: crate::replay::RouterMarks,
+    /// Its part in the router's databases on a cluster.
+    pub numbered: crate::numbered::Marks,
+    /// Bytes that it has sent.
+    pub net_in: AtomicU64,
+    /// Bytes that were queued for it.
+    pub net_out: AtomicU64,
+    /// Commands that it has run, those of its scripts included.
+    pub commands: AtomicU64,
     /// How it tracks keys, the bits of [`Track`].
     pub tracking: AtomicU32,
     /// Number of the connection that gets its invalidations, 0 for itself.
@@ -202,6 +210,10 @@ impl ClientInfo {
             capa_redirect: AtomicBool::new(false),
             is_router: AtomicBool::new(false),
             router: Default::default(),
+            numbered: Default::default(),
+            net_in: AtomicU64::new(0),
+            net_out: AtomicU64::new(0),
+            commands: AtomicU64::new(0),
             tracking: AtomicU32::new(0),
             redirect: AtomicU64::new(0),
             unix,
@@ -231,7 +243,7 @@ impl ClientInfo {
             ClientKind::Master
         } else if self.replica.load(Relaxed) && !self.monitor.load(Relaxed) {
             ClientKind::Replica
-        } else if self.is_subscribed() {
+        } else if self.is_subscribed() || self.numbered.has_events() {
             ClientKind::Pubsub
         } else {
             ClientKind::Normal
@@ -278,20 +290,15 @@ impl ClientInfo {
         }
     }
 
-    /// Its line in CLIENT LIST. Source: redis 7.2 `networking.c:catClientInfoString`.
-    pub fn line(&self, now: u64, command: &str) -> String {
-        self.line_running(now, command, 0)
+    /// The database that its client has selected.
+    pub(crate) fn database(&self) -> u32 {
+        self.numbered.database().map_or(self.db.load(Relaxed), |it| it.number().into())
     }
 
-    /// The same for a connection whose own request, of so many bytes, is being run: it still lies in the query buffer.
-    pub(crate) fn line_running(&self, now: u64, command: &str, request: u64) -> String {
-        let names = lock(&self.names).clone();
+    /// The letters of `flags=`.
+    pub(crate) fn flags(&self, names: &ClientNames) -> String {
         let mut flags = String::new();
         let track = self.track();
-        let redirect = match track.contains(Track::ON) {
-            true => self.redirect.load(Relaxed) as i64,
-            false => -1,
-        };
         for (set, letter) in [
             (self.replica.load(Relaxed) && self.monitor.load(Relaxed), 'O'),
             (self.replica.load(Relaxed) && !self.monitor.load(Relaxed), 'S'),
@@ -316,11 +323,28 @@ impl ClientInfo {
         if flags.is_empty() {
             flags.push('N');
         }
+        flags
+    }
+
+    /// Its line in CLIENT LIST. Source: redis 7.2 `networking.c:catClientInfoString`.
+    pub fn line(&self, now: u64, command: &str) -> String {
+        self.line_running(now, command, 0)
+    }
+
+    /// The same for a connection whose own request, of so many bytes, is being run: it still lies in the query buffer.
+    pub(crate) fn line_running(&self, now: u64, command: &str, request: u64) -> String {
+        let names = lock(&self.names).clone();
+        let flags = self.flags(&names);
+        let redirect = match self.track().contains(Track::ON) {
+            true => self.redirect.load(Relaxed) as i64,
+            false => -1,
+        };
         let buffers = self.buffers();
         format!(
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} \
              multi={} watch={} qbuf={} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} obl={} oll={} omem={} \
-             tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={}{}",
+             tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} \
+             tot-net-in={} tot-net-out={} tot-cmds={}{}",
             self.id,
             self.addr,
             self.laddr,
@@ -329,7 +353,7 @@ impl ClientInfo {
             now.saturating_sub(self.created) / 1000,
             now.saturating_sub(self.last_active.load(Relaxed)) / 1000,
             flags,
-            self.db.load(Relaxed),
+            self.database(),
             self.subs.load(Relaxed),
             self.psubs.load(Relaxed),
             self.ssubs.load(Relaxed),
@@ -352,6 +376,9 @@ impl ClientInfo {
             self.resp.load(Relaxed),
             names.lib_name,
             names.lib_ver,
+            self.net_in.load(Relaxed),
+            self.net_out.load(Relaxed),
+            self.commands.load(Relaxed),
             self.capa_field(),
         )
     }

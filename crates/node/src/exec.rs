@@ -21,6 +21,7 @@ use self::locks::Unavailable;
 pub(crate) use self::long_sort::HalfSorted;
 pub(crate) use self::route::NOT_LOCAL;
 use crate::connection::{HoldReason, State};
+use crate::numbered;
 use crate::prepare::Prepared;
 use crate::registry::{CommandRef, Run};
 use crate::replay;
@@ -357,7 +358,7 @@ impl Node {
             if let Some(held) = place.and_then(|place| self.hold_single(command, place.stripe)) {
                 Ok(held)
             } else if command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
-                self.hold_for_script(worker, session.db, command, args, options, from_master)
+                self.hold_for_script(worker, session, command, args, options, from_master)
             } else {
                 let waits = from_master || session.importing;
                 self.hold_for(worker, session.db, command, args, options, waits)
@@ -521,7 +522,14 @@ impl Node {
                     || self.may_read_every_key(session, command, args);
                 let rng = &mut worker.rng;
                 let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
-                match run(&mut ctx, args) {
+                let result = match numbered::confinement(&session.info, command, args) {
+                    None => run(&mut ctx, args),
+                    Some(database) => {
+                        let admitted = (worker.routes.as_deref(), worker.era);
+                        numbered::run_confined(self, admitted, database, command, &mut ctx, args)
+                    }
+                };
+                match result {
                     Ok(Effect::Block(mut block)) => {
                         let done = std::mem::take(&mut block.done);
                         (Ok(Effect::of(done)), Outcome::Wait(block))

@@ -35,6 +35,8 @@ mod migrate;
 mod monitors;
 mod moves;
 mod node;
+mod notify;
+mod numbered;
 mod pause;
 mod prepare;
 mod propagate;

@@ -67,6 +67,8 @@ pub struct Node {
     pub(crate) drift: crate::drift::Drift,
     pub(crate) clients: Clients,
     pub(crate) pubsub: PubSub,
+    /// The subscriptions of `ROUTER EVENTS`.
+    pub(crate) router_events: PubSub,
     pub(crate) replay: crate::replay::Replay,
     /// Client-side caching.
     pub(crate) tracking: crate::Tracking,
@@ -197,6 +199,7 @@ impl Node {
             drift: Default::default(),
             clients: Clients::default(),
             pubsub: PubSub::default(),
+            router_events: PubSub::default(),
             replay: Default::default(),
             tracking: crate::Tracking::new(options.stripes, started as u64),
             mailboxes: options.mailboxes,
@@ -321,27 +324,6 @@ impl Node {
         self.stats.sum(|worker| &worker.dirty)
     }
 
-    /// Publishes the events of keys that changed. Source: redis 7.0 `notify.c`.
-    pub(crate) fn publish_events(
-        &self,
-        notify: u32,
-        events: &[keyspace::KeyEvent],
-        own: u64,
-        own_out: &mut Vec<u8>,
-    ) {
-        for event in events {
-            if notify & EventClass::KEYSPACE.0 != 0 {
-                let mut channel = format!("__keyspace@{}__:", event.db).into_bytes();
-                channel.extend_from_slice(&event.key);
-                self.pubsub.publish(self, false, &channel, event.name.as_bytes(), own, own_out);
-            }
-            if notify & EventClass::KEYEVENT.0 != 0 {
-                let channel = format!("__keyevent@{}__:{}", event.db, event.name);
-                self.pubsub.publish(self, false, channel.as_bytes(), &event.key, own, own_out);
-            }
-        }
-    }
-
     /// Does something; if that takes as long as the latency monitor wants to know, it is noted under these names.
     pub fn timed<T>(&self, events: &[&'static str], work: impl FnOnce() -> T) -> T {
         let threshold_ms = self.settings.load().config.latency_monitor_threshold;
@@ -432,10 +414,17 @@ fn event_classes(flags: NotifyFlags) -> u32 {
         (NotifyFlags::KEY_MISS, EventClass::KEY_MISS),
         (NotifyFlags::MODULE, EventClass::MODULE),
         (NotifyFlags::NEW, EventClass::NEW),
+        (NotifyFlags::OVERWRITTEN, EventClass::OVERWRITTEN),
+        (NotifyFlags::TYPE_CHANGED, EventClass::TYPE_CHANGED),
+        (NotifyFlags::SUBKEYSPACE, EventClass::SUBKEYSPACE),
+        (NotifyFlags::SUBKEYEVENT, EventClass::SUBKEYEVENT),
+        (NotifyFlags::SUBKEYSPACE_ITEM, EventClass::SUBKEYSPACE_ITEM),
+        (NotifyFlags::SUBKEYSPACE_EVENT, EventClass::SUBKEYSPACE_EVENT),
     ];
     let all = pairs
         .iter()
         .filter(|(flag, _)| flags.intersects(*flag))
         .fold(0, |bits, (_, class)| bits | class.0);
-    if all & (EventClass::KEYSPACE.0 | EventClass::KEYEVENT.0) == 0 { 0 } else { all }
+    let channels = EventClass::KEYSPACE.0 | EventClass::KEYEVENT.0 | EventClass::SUBKEYS.0;
+    if all & channels == 0 { 0 } else { all }
 }

@@ -185,8 +185,11 @@ impl Node {
                 self.log.append(&AppendRecord::new(&[Part::new(*db as u32, &record.bytes, 1)]));
             }
             self.key_went(key);
-            let event = |class, name| KeyEvent { class, name, db: *db, key: key.clone() };
+            let event = |class, name| KeyEvent::new(class, name, *db, key);
             let mut events = vec![event(EventClass::HASH, "hexpired")];
+            if notify & EventClass::SUBKEYS.0 != 0 {
+                events[0].fields.clone_from(fields);
+            }
             if emptied.is_some() {
                 events.push(event(EventClass::GENERIC, "del"));
             }
@@ -237,8 +240,10 @@ impl Node {
         self.key_went(key);
         let notify = self.settings.load().notify;
         if notify & class.0 != 0 {
-            let event = KeyEvent { class, name, db, key: Box::from(key) };
-            self.publish_events(notify, &[event], 0, &mut Vec::new());
+            // The server deletes a key by itself only when its slot has gone to another node.
+            let is_move = |_: &KeyEvent| class == EventClass::GENERIC;
+            let events = [KeyEvent::new(class, name, db, key)];
+            self.publish_moves(notify, &events, is_move, 0, &mut Vec::new());
         }
     }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 type Listeners = BTreeMap<u64, Arc<ClientInfo>>;
 
 /// What a subscription is to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     /// A channel.
     Channel,
@@ -52,12 +52,17 @@ pub(crate) enum Audience {
     All,
     Unnumbered,
     Numbered(u64),
+    /// A keyspace event as this node sees it, which a router that names its database does not want.
+    Unrouted,
+    /// One as the router's client sees it. It is a push in any protocol.
+    Routed,
 }
 
 impl Audience {
     fn includes(self, client: &ClientInfo) -> bool {
         match self {
-            Audience::All => true,
+            Audience::All | Audience::Routed => true,
+            Audience::Unrouted => client.numbered.database().is_none(),
             Audience::Unnumbered => !client.router.is_subscriber(),
             Audience::Numbered(_) => client.router.is_listening(),
         }
@@ -66,6 +71,13 @@ impl Audience {
     fn push_of(self, frames: Reply) -> Vec<u8> {
         match self {
             Audience::Numbered(number) => crate::replay::wrap(number, frames.bytes()),
+            Audience::Routed => {
+                let mut push = Reply::new(Protocol::Resp3);
+                push.push(2);
+                push.text("event");
+                push.bulk(frames.bytes());
+                push.into_bytes()
+            }
             _ => frames.into_bytes(),
         }
     }

@@ -53,9 +53,10 @@ impl Node {
         .then(|| CommandError::new(NOT_MASTER))
     }
 
-    /// Whether any router is connected.
+    /// Whether any router is connected for a client.
     pub fn has_routers(&self) -> bool {
-        self.clients.all().iter().any(|client| client.is_router.load(Relaxed))
+        let serves = |it: &ClientInfo| it.is_router.load(Relaxed) && !it.numbered.has_layout();
+        self.clients.all().iter().any(|client| serves(client))
     }
 
     /// Whether the blocked client is a router.

@@ -98,6 +98,8 @@ pub struct Session {
     pub patterns: BTreeSet<Vec<u8>>,
     /// Shard channels subscribed to.
     pub shards: BTreeSet<Vec<u8>>,
+    /// Subscriptions of `ROUTER EVENTS`.
+    pub(crate) events: BTreeSet<(Topic, Vec<u8>)>,
     /// Bytes of all names subscribed to.
     pub topic_bytes: usize,
     /// Bytes that the connection holds beside its buffers.
@@ -195,6 +197,7 @@ impl Session {
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shards: BTreeSet::new(),
+            events: BTreeSet::new(),
             topic_bytes: 0,
             held_bytes: 0,
             reply_mode: ReplyMode::On,

@@ -4,10 +4,12 @@
 //! server never does is zero. The snapshot is not atomic: the keyspace is walked once, stripe by stripe, and only if a
 //! wanted section needs it.
 
+mod keysizes;
 mod memory;
 mod stats;
 mod walk;
 
+pub(crate) use keysizes::keysizes;
 pub(crate) use memory::{MemoryReport, difference, human_bytes, ratio};
 pub(crate) use walk::{KeyspaceWalk, LastSums};
 
@@ -33,6 +35,8 @@ pub(crate) struct Source<'a> {
     /// Addresses of other nodes are given in this client's view.
     pub client: Option<&'a ClientInfo>,
     pub walk: KeyspaceWalk,
+    /// From before the sections were collected, which takes memory too.
+    pub used_memory: u64,
 }
 
 type Collect = fn(&Source<'_>, &mut Fields);
@@ -332,7 +336,14 @@ fn cpu(src: &Source<'_>, out: &mut Fields) {
 }
 
 fn keyspace(src: &Source<'_>, out: &mut Fields) {
-    for (index, db) in src.walk.dbs.iter().enumerate().filter(|(_, db)| db.keys > 0) {
+    let mut dbs = std::collections::BTreeMap::<usize, walk::DbSums>::new();
+    if src.client.is_some_and(|client| client.numbered.database().is_some()) {
+        let routed = src.walk.routed.iter();
+        routed.for_each(|(database, db)| dbs.entry(database.number().into()).or_default().add(db));
+    } else {
+        dbs.extend(src.walk.dbs.iter().cloned().enumerate());
+    }
+    for (index, db) in dbs.into_iter().filter(|(_, db)| db.keys > 0) {
         let ttl = db.ttl_sum.checked_div(db.ttl_samples).unwrap_or(0);
         out.add(
             format!("db{index}"),
@@ -349,8 +360,14 @@ impl Node {
     /// Collects the sections whose names are `wanted`. Call it without stripe locks.
     pub fn status(&self, wanted: impl Fn(&str) -> bool) -> Status {
         let (now, config) = (self.host.now(), &self.settings.load_full().config);
-        let source =
-            Source { node: self, config, now, client: None, walk: KeyspaceWalk::default() };
+        let source = Source {
+            node: self,
+            config,
+            now,
+            client: None,
+            walk: KeyspaceWalk::default(),
+            used_memory: self.host.used_memory(),
+        };
         Status::collect(source, wanted, || {
             let mut held = self.keyspace.hold(StripeMask::default());
             KeyspaceWalk::over(self, &mut held, now, &mut Prng::new(now.mono_us))

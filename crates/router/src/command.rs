@@ -104,6 +104,18 @@ impl Command {
             && !matches!(self.spec.name, "move" | "swapdb")
     }
 
+    /// Whether it works on keys of the selected database.
+    pub fn uses_database(&self) -> bool {
+        !self.spec.keys.is_empty()
+            || matches!(self.kind, Kind::Unknown | Kind::Exec)
+            || (self.kind == Kind::Global && commands::numbered::is_about_database(&self.spec))
+    }
+
+    /// Whether it ends a script, and so must reach a node that answers little else.
+    pub fn kills(&self) -> bool {
+        self.kind == Kind::Global && self.spec.short_name() == "kill"
+    }
+
     pub fn may_block(&self, args: &Args<'_>) -> bool {
         self.spec.flags.contains(Flags::BLOCKING)
             && (self.spec.group != Group::Stream || (1..args.len()).any(|at| args.is(at, "block")))
@@ -143,6 +155,7 @@ const TABLE: &[(Kind, Flags, &str)] = &[
     (Kind::Script, WRITE, "eval evalsha fcall"),
     (Kind::Script, READ, "eval_ro evalsha_ro fcall_ro"),
     (Kind::Global, READ, "dbsize info keys randomkey scan script|exists script|load"),
+    (Kind::Global, READ, "function|kill script|kill"),
     (Kind::Global, READ, "pubsub|channels pubsub|numpat pubsub|numsub"),
     (Kind::Global, READ, "pubsub|shardchannels pubsub|shardnumsub"),
     (Kind::Global, WRITE, "flushall flushdb script|flush"),

@@ -120,6 +120,18 @@ pub fn field<'a>(frame: &'a [u8], name: &str) -> Option<&'a [u8]> {
         .find_map(|(key, value)| (string(key)? == name.as_bytes()).then_some(value))
 }
 
+/// Appends a frame, replacing each bulk string for which `map` returns another.
+pub fn map_strings(mut rest: &[u8], out: &mut Vec<u8>, map: impl Fn(&[u8]) -> Option<&[u8]>) {
+    while let Ok(Some(header)) = header(rest)
+        && let Some(token) = rest.split_off(..header.len + header.payload)
+    {
+        match string(token).filter(|_| token[0] == b'$').and_then(&map) {
+            Some(text) => resp::push_bulk(out, text),
+            None => out.extend_from_slice(token),
+        }
+    }
+}
+
 pub const OK: &[u8] = b"+OK\r\n";
 pub const QUEUED: &[u8] = b"+QUEUED\r\n";
 

@@ -23,9 +23,15 @@ pub struct Options {
     /// One or more nodes of a cluster; the others are discovered
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address, group = "source")]
     pub cluster: Vec<(String, u16)>,
-    /// On a cluster, split a transaction by slot if it has only SET, MSET, DEL, UNLINK and expiry commands
+    /// On a cluster, split a transaction by slot if it only sets, deletes and expires keys
     #[arg(long)]
     pub split_transactions: bool,
+    /// On a cluster, keep database 0 on one shard like the others, so that every command works there
+    #[arg(long = "pin-database-0")]
+    pub pin_database_0: bool,
+    /// Run scripts in a numbered database also on cluster nodes that cannot keep them inside it
+    #[arg(long)]
+    pub allow_unconfined_scripts: bool,
     /// The number of databases on a cluster
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = value_parser!(u16).range(1..=1024))]
     pub databases: u16,
@@ -123,6 +129,8 @@ impl Options {
         Settings {
             is_cluster: !self.cluster.is_empty(),
             splits_transactions: self.split_transactions,
+            pins_database_0: self.pin_database_0,
+            allows_unconfined_scripts: self.allow_unconfined_scripts,
             databases: self.databases,
             hold_timeout_ms: self.hold_timeout,
             held_bytes_max: self.max_held_bytes,

@@ -150,6 +150,11 @@ impl Topology {
         &self.masters
     }
 
+    /// Each run of slots with its owner, in order.
+    pub fn runs(&self) -> &[(RangeInclusive<u16>, SocketAddr)] {
+        &self.runs
+    }
+
     /// Whether the node owns slots.
     pub fn is_master(&self, node: SocketAddr) -> bool {
         self.masters.iter().any(|master| master.1 == node)

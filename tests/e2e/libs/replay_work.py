@@ -18,7 +18,14 @@ from celery import Celery, chord
 
 URL = os.environ["E2E_REDIS_URL"]
 PATIENCE = 120
-app = Celery("replay", broker=f"{URL}/1", backend=f"{URL}/1")
+
+
+def url(database: int) -> str:
+    """Each library has a database of its own, unless E2E_REDIS_PATH names one for all."""
+    return URL + os.environ.get("E2E_REDIS_PATH", f"/{database}")
+
+
+app = Celery("replay", broker=url(1), backend=url(1))
 
 
 def note(library: str, job: int) -> int:
@@ -62,7 +69,7 @@ def celery() -> None:
 def rq() -> None:
     from rq import Queue
 
-    queue, count = Queue(connection=redis.from_url(f"{URL}/2")), 0
+    queue, count = Queue(connection=redis.from_url(url(2))), 0
     for _ in rounds():
         first = queue.enqueue("replay_jobs.run", count)
         second = queue.enqueue("replay_jobs.run", count + 1, depends_on=first)
@@ -78,7 +85,7 @@ def django_redis() -> None:
     from django.conf import settings
     from django.core.cache import caches
 
-    settings.configure(CACHES={"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": f"{URL}/3"}})
+    settings.configure(CACHES={"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": url(3)}})
     cache = caches["default"]
     cache.set("count", 0, None)
     for number in rounds():
@@ -93,7 +100,7 @@ def channels() -> None:
 
     async def work() -> None:
         members = []
-        for layer in (RedisChannelLayer(hosts=[f"{URL}/4"]), RedisPubSubChannelLayer(hosts=[f"{URL}/4"])):
+        for layer in (RedisChannelLayer(hosts=[url(4)]), RedisPubSubChannelLayer(hosts=[url(4)])):
             members.append((layer, await layer.new_channel()))
             await layer.group_add("room", members[-1][1])
         # The second layer does not wait for its subscriptions to be confirmed.
@@ -110,7 +117,7 @@ def channels() -> None:
 
 
 def locks() -> None:
-    client, inside, errors = redis.from_url(f"{URL}/5"), threading.Lock(), []
+    client, inside, errors = redis.from_url(url(5)), threading.Lock(), []
 
     def enter() -> None:
         try:

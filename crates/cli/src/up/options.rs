@@ -46,6 +46,14 @@ pub struct UpOptions {
     /// Port of the router; ports in use are skipped [default: 6400]
     #[arg(long, value_name = "PORT", requires = "router", value_parser = clap::value_parser!(u16).range(1..))]
     pub router_port: Option<u16>,
+    /// Have the router keep database 0 on one shard, so that job queues work with the default URL
+    #[arg(long = "pin-database-0", requires_all = ["router", "cluster"])]
+    #[serde(default)]
+    pub pin_database_0: bool,
+    /// Have the router split transactions that only set, delete and expire keys by slot
+    #[arg(long, requires_all = ["router", "cluster"])]
+    #[serde(default)]
+    pub split_transactions: bool,
     /// Also serve the web console, on the loopback address
     #[arg(long)]
     pub console: bool,

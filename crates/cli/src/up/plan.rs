@@ -43,6 +43,8 @@ pub struct Plan {
     pub cluster_replicas: u16,
     /// Password of all members.
     pub password: Option<String>,
+    /// Options that the router is given.
+    pub router_flags: Vec<&'static str>,
     /// Things that the user should know, such as ports that were taken.
     pub notes: Vec<String>,
 }
@@ -103,7 +105,12 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
     let writer = Writer { layout: &layout, options, state: &state, old: old.as_ref(), master };
     writer.write_all(&files, found.map_or(0, |found| found.config_epoch), password.as_deref())?;
     let cluster_replicas = options.replicas.unwrap_or(DEFAULT_CLUSTER_REPLICAS);
-    Ok(Plan { layout, state, master, cluster_replicas, password, notes })
+    let flags = [
+        ("--pin-database-0", options.pin_database_0),
+        ("--split-transactions", options.split_transactions),
+    ];
+    let router_flags = flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
+    Ok(Plan { layout, state, master, cluster_replicas, password, router_flags, notes })
 }
 
 /// Path of a member's configuration file.

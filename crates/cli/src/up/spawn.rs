@@ -59,7 +59,10 @@ pub fn spawn(plan: &Plan, member: &MemberRecord) -> io::Result<Child> {
 }
 
 fn spawn_router(mut command: Command, plan: &Plan, port: u16) -> io::Result<Child> {
-    command.arg(own_program()).args(["router", "--port", &port.to_string()]);
+    command
+        .arg(own_program())
+        .args(["router", "--port", &port.to_string()])
+        .args(&plan.router_flags);
     for ip in &plan.state.bind {
         command.args(["--bind", ip]);
     }

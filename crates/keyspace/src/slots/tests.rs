@@ -125,3 +125,29 @@ fn without_cluster_mode_there_is_no_index() {
     assert_eq!(held.slot_len(key_hash_slot(b"k")), 0);
     assert!(held.slot_keys(key_hash_slot(b"k"), 10).is_empty());
 }
+
+#[test]
+fn a_scan_sees_every_note_that_stays_while_leaves_split_and_merge() {
+    for seed in 0..40 {
+        let (mut rng, mut notes) = (stdx::Prng::new(seed), super::SlotNotes::default());
+        let stay: Vec<u32> = (0..1 + seed * 20).map(|_| rng.below(1 << 32) as u32).collect();
+        stay.iter().for_each(|note| notes.add(*note));
+        let (mut others, mut seen, mut cursor) = (Vec::new(), std::collections::BTreeSet::new(), 0);
+        loop {
+            if rng.chance(40) {
+                others.drain(..).for_each(|note| notes.remove(note));
+            }
+            for _ in 0..rng.below(2) * rng.below(2000) {
+                others.push(rng.below(1 << 32) as u32);
+                notes.add(others[others.len() - 1]);
+            }
+            let (leaf, next) = notes.step(cursor);
+            seen.extend(leaf.iter().copied());
+            cursor = next;
+            if cursor == 0 {
+                break;
+            }
+        }
+        assert!(stay.iter().all(|note| seen.contains(note)), "seed {seed}");
+    }
+}

@@ -3,12 +3,14 @@
 //! Another connection is only reached through its owner's mailbox; its owner ends it, answers it or
 //! lets it go on.
 
+mod filter;
+
+use self::filter::Filter;
 use super::connection::valid_name;
 use crate::block::EndWait;
 use crate::registry::registry;
 use crate::{
-    After, ClientInfo, ClientKind, Message, Node, NodeCtx, NodeFn, PauseFor, ReplyMode, Session,
-    Track, lock,
+    After, ClientInfo, Message, Node, NodeCtx, NodeFn, PauseFor, ReplyMode, Session, Track, lock,
 };
 use commands::args::timeout_ms;
 use commands::{Command, CommandError, CommandSpec, Flags, Group};
@@ -184,21 +186,10 @@ const LIST: Command<NodeFn> = Command::new(
 
 /// Source: redis 7.0 `networking.c:clientCommand` (LIST).
 fn list(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    let chosen = if args.len() == 2 {
-        cx.node.clients.all()
-    } else if args.len() == 4 && args.is(2, "type") {
-        let kind = client_kind(args.at(3))?;
-        cx.node.clients.all().into_iter().filter(|client| client.kind() == kind).collect()
-    } else if args.len() > 3 && args.is(2, "id") {
-        let mut found = Vec::new();
-        for arg in args.tail(3).iter() {
-            let id = stdx::parse_i64(arg).ok_or(CommandError::new("ERR Invalid client ID"))?;
-            found.extend(u64::try_from(id).ok().and_then(|id| cx.node.clients.get(id)));
-        }
-        found
-    } else {
-        return Err(CommandError::SYNTAX);
-    };
+    let filter = Filter::of_list(cx.node, args)?;
+    let (own, now) = (cx.session.id(), cx.worker.now.mono().0);
+    let mut chosen = filter.candidates(cx.node);
+    chosen.retain(|client| filter.matches(client, own, now));
     let text = lines(cx, args, &chosen);
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(After::Done)
@@ -224,123 +215,20 @@ fn lines(cx: &NodeCtx<'_, '_>, args: &Args<'_>, clients: &[Arc<ClientInfo>]) -> 
     text
 }
 
-/// Source: redis 7.0 `networking.c:getClientTypeByName`.
-fn client_kind(word: &[u8]) -> std::result::Result<ClientKind, CommandError> {
-    match word.to_ascii_lowercase().as_slice() {
-        b"normal" => Ok(ClientKind::Normal),
-        b"slave" | b"replica" => Ok(ClientKind::Replica),
-        b"pubsub" => Ok(ClientKind::Pubsub),
-        b"master" => Ok(ClientKind::Master),
-        _ => Err(CommandError::quoting(&[b"ERR Unknown client type '", word, b"'"])),
-    }
-}
-
 // ---- ending ------------------------------------------------------------------------------------
 
 const KILL: Command<NodeFn> =
     Command::new(spec("client|kill", -3, ADMIN, "2.4.0").doc(MANY, "Closes connections."), kill);
 
-/// What CLIENT KILL is to find; all conditions must hold.
-struct KillFilter<'a> {
-    id: Option<u64>,
-    kind: Option<ClientKind>,
-    user: Option<&'a [u8]>,
-    addr: Option<&'a [u8]>,
-    laddr: Option<&'a [u8]>,
-    /// Connected for so many seconds or longer.
-    max_age: Option<u64>,
-    skip_me: bool,
-}
-
-impl<'a> KillFilter<'a> {
-    /// Source: redis 7.4 `networking.c:parseClientFiltersOrReply`.
-    fn parse(node: &Node, args: &Args<'a>) -> std::result::Result<KillFilter<'a>, CommandError> {
-        let mut filter = KillFilter {
-            id: None,
-            kind: None,
-            user: None,
-            addr: None,
-            laddr: None,
-            max_age: None,
-            skip_me: true,
-        };
-        if args.len() == 3 {
-            // The old form: an address, and our own is no exception.
-            filter.addr = Some(args.at(2));
-            filter.skip_me = false;
-            return Ok(filter);
-        }
-        for at in (2..args.len()).step_by(2) {
-            let value = args.get(at + 1).ok_or(CommandError::SYNTAX)?;
-            filter.option(node, args, at, value)?;
-        }
-        Ok(filter)
-    }
-
-    fn option(
-        &mut self,
-        node: &Node,
-        args: &Args<'a>,
-        at: usize,
-        value: &'a [u8],
-    ) -> std::result::Result<(), CommandError> {
-        let number = || stdx::parse_i64(value);
-        if args.is(at, "id") {
-            let id = number().filter(|&id| id > 0);
-            let id = id.ok_or(CommandError::new("ERR client-id should be greater than 0"))?;
-            self.id = Some(id as u64);
-        } else if args.is(at, "type") {
-            self.kind = Some(client_kind(value)?);
-        } else if args.is(at, "addr") {
-            self.addr = Some(value);
-        } else if args.is(at, "laddr") {
-            self.laddr = Some(value);
-        } else if args.is(at, "user") {
-            if node.access.find(value).is_none() {
-                return Err(CommandError::quoting(&[b"ERR No such user '", value, b"'"]));
-            }
-            self.user = Some(value);
-        } else if args.is(at, "maxage") {
-            let age = number()
-                .ok_or(CommandError::new("ERR maxage is not an integer or out of range"))?;
-            if age <= 0 {
-                return Err(CommandError::new("ERR maxage should be greater than 0"));
-            }
-            self.max_age = Some(age as u64);
-        } else if args.is(at, "skipme") {
-            self.skip_me = match value.to_ascii_lowercase().as_slice() {
-                b"yes" => true,
-                b"no" => false,
-                _ => return Err(CommandError::SYNTAX),
-            };
-        } else {
-            return Err(CommandError::SYNTAX);
-        }
-        Ok(())
-    }
-
-    fn matches(&self, client: &ClientInfo, own: u64, now: u64) -> bool {
-        let age = now.saturating_sub(client.created) / 1000;
-        let spared = client.killed.load(Relaxed) || (self.skip_me && client.id == own);
-        !spared
-            && self.id.is_none_or(|id| id == client.id)
-            && self.kind.is_none_or(|kind| kind == client.kind())
-            && self.addr.is_none_or(|addr| addr == client.addr.as_bytes())
-            && self.laddr.is_none_or(|laddr| laddr == client.laddr.as_bytes())
-            && self.user.is_none_or(|user| user == lock(&client.names).user)
-            && self.max_age.is_none_or(|least| age >= least)
-    }
-}
-
 fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
-    let filter = KillFilter::parse(cx.node, args)?;
+    let filter = Filter::of_kill(cx.node, args)?;
     let (own, now) = (cx.session.id(), cx.worker.now.mono().0);
     // After a switchover the node disconnects its clients itself, between their requests.
     let spares = cx.node.role.writes() == role::Writes::Forward && cx.session.info.is_sentinel();
     let mut killed = 0;
     let mut after = After::Done;
     for client in cx.node.clients.all() {
-        if !filter.matches(&client, own, now) {
+        if client.killed.load(Relaxed) || !filter.matches(&client, own, now) {
             continue;
         }
         killed += 1;
@@ -685,17 +573,19 @@ const HELP_LINES: &[&str] = &[
     "    Close the connection from this address.",
     "KILL <option> <value> [<option> <value> [...]]",
     "    Close the connections that match all of these:",
-    "    * ID <client-id>",
+    "    * ID <client-id> [<client-id> ...]",
     "    * ADDR <ip:port>: where it comes from.",
     "    * LADDR <ip:port>: which of the server's addresses it came to.",
     "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
     "    * USER <username>",
     "    * MAXAGE <seconds>: it is older than that.",
+    "    * IDLE <seconds>: it has been silent for that long.",
+    "    * NAME, LIB-NAME, LIB-VER, DB or IP <value>: it has this value.",
+    "    * FLAGS or CAPA <letters>: it has all of these.",
     "    * SKIPME (YES|NO): skip the calling connection (default YES).",
-    "LIST [options ...]",
-    "    Show a line for each connection, or only for:",
-    "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
-    "    * ID <client-id> [<client-id> ...]",
+    "    NOT- before an option negates it, except for MAXAGE, IDLE and SKIPME.",
+    "LIST [<option> <value> [...]]",
+    "    Show a line for each connection that matches the options of KILL.",
     "UNPAUSE",
     "    End a pause early.",
     "PAUSE <timeout> [WRITE|ALL]",

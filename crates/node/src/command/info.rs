@@ -39,8 +39,12 @@ fn text(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> String {
         now: cx.worker.now,
         client: Some(&client),
         walk: KeyspaceWalk::default(),
+        used_memory: node.host.used_memory(),
     };
-    let status = Status::collect(source, wanted, || KeyspaceWalk::new(cx));
+    let mut status = Status::collect(source, wanted, || KeyspaceWalk::new(cx));
+    if sentinel.is_none() && asked("keysizes") {
+        status.sections.push(("Keysizes", crate::status::keysizes(cx)));
+    }
     let texts = status.sections.iter().map(|(name, fields)| format!("# {name}\r\n{fields}"));
     let Some(sentinel) = sentinel else { return texts.collect::<Vec<_>>().join("\r\n") };
     let names: Vec<_> = status.sections.iter().map(|(name, _)| name.to_ascii_lowercase()).collect();

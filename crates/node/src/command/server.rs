@@ -413,6 +413,7 @@ impl Node {
     pub fn session_ended(&self, session: &mut Session) {
         super::transactions::end(self, session);
         super::pubsub::unsubscribe_all(self, session);
+        crate::numbered::forget_events(self, session);
         self.tracking.disable(&self.keyspace, session);
         self.stop_monitor(session);
         if let State::Blocked(waiting) = session.enter(State::Ready)

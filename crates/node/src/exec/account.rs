@@ -60,7 +60,10 @@ impl Node {
             State::Blocked(waiting) if command.spec.flags.contains(Flags::BLOCKING) => {
                 waiting.uncounted = Some((command, usec));
             }
-            _ => count_call(worker, command, usec, failed),
+            _ => {
+                bump(&session.info.commands, 1);
+                count_call(worker, command, usec, failed);
+            }
         }
         let config = &worker.settings.config;
         let is_over = !matches!(session.blocked_on(), Some(BlockedOn::Keys(_)));
@@ -91,6 +94,7 @@ impl Node {
         if refused {
             return;
         }
+        bump(&session.info.commands, 1);
         count_call(worker, command, usec, answer.first() == Some(&b'-'));
         let config = &worker.settings.config;
         if is_slow(config, command, usec)

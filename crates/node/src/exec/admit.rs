@@ -313,7 +313,7 @@ impl Node {
 
     /// Why the connection's user may not run this, if so.
     #[inline]
-    pub(super) fn refuse_user(
+    pub(crate) fn refuse_user(
         &self,
         worker: &Worker,
         session: &Session,

@@ -70,7 +70,10 @@ impl Node {
         match command.cost {
             Cost::Unbounded => true,
             Cost::UnboundedWith(at, word) => args.len() > at && args.is(at, word),
-            Cost::Report => self.keyspace.taken().any(stays_taken),
+            Cost::Report => {
+                (1..args.len()).any(|at| args.is(at, "keysizes"))
+                    || self.keyspace.taken().any(stays_taken)
+            }
             _ => false,
         }
     }

@@ -5,7 +5,7 @@ use crate::stats::bump;
 use crate::tracking::Own;
 use crate::{Node, Session, Worker};
 use commands::{Effect, Flags, keys_of};
-use keyspace::{Keys, StripeMask};
+use keyspace::{EventClass, KeyEvent, Keys, StripeMask};
 use replication::Targets;
 use resp::Args;
 
@@ -66,7 +66,11 @@ impl Node {
             worker.pushed_bytes += EVENT_BYTES + names.map(|len| len + EVENT_BYTES).sum::<usize>();
         }
         if !changes.events.is_empty() {
-            self.publish_events(worker.settings.notify, &changes.events, own.id, own.after);
+            let is_move = |event: &KeyEvent| {
+                ["migrate", "restore-asking", "trimslots"].iter().any(|name| args.is(0, name))
+                    && event.class != EventClass::EXPIRED
+            };
+            self.publish_moves(worker.settings.notify, &changes.events, is_move, own.id, own.after);
         }
         if changes.flushed {
             if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {

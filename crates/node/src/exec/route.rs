@@ -6,6 +6,7 @@
 //!
 //! Source: redis 7.0 `cluster.c:getNodeByQuery`, `script.c:scriptVerifyClusterState`.
 
+use crate::numbered::whole_slot;
 use crate::registry::CommandRef;
 use crate::session::Multi;
 use crate::{ClientInfo, Node, Session, Worker};
@@ -91,7 +92,8 @@ impl Node {
         let queue = session.multi.as_ref().filter(|_| command.spec.name == "exec");
         if !self.cluster.is_trusted(worker.now.mono_us) {
             let about = About::of(queue, command, args);
-            if !about.names.is_empty() && !about.channels {
+            let whole = whole_slot(&session.info, queue, command, args);
+            if (!about.names.is_empty() && !about.channels) || whole.is_some() {
                 return Some(CommandError::owned(Redirect::DownState.to_string()));
             }
         }
@@ -137,14 +139,21 @@ impl Node {
         keys: Option<&Keys<'_>>,
     ) -> Option<CommandError> {
         let about = About::of(queue, command, args);
-        let first = about.names.first()?;
+        let (first, whole) = (about.names.first(), whole_slot(&session.info, queue, command, args));
+        if first.is_none() && whole.is_none() {
+            return None;
+        }
+        if whole.is_some_and(|slot| routes.moving(slot) && (routes.is_mine(slot) || session.asking))
+        {
+            return Some(CommandError::owned(Redirect::TryAgain.to_string()));
+        }
         let mut query = Query {
             asking: session.asking || about.flags.contains(Flags::ASKING),
             readonly: session.info.readonly.load(Relaxed),
             reads_only: !about.flags.contains(Flags::WRITE),
             pubsubshard: about.channels,
             migrate: about.migrates,
-            several_keys: about.names.iter().any(|name| name != first),
+            several_keys: about.names.iter().any(|name| Some(name) != first),
             tls: false,
         };
         if query.reads_only && (routes.replica || routes.down) {
@@ -158,7 +167,7 @@ impl Node {
             // Judged again with the stripes.
             None => Found { here: 1, missing: 0 },
         };
-        let slots = || about.names.iter().map(|name| key_hash_slot(name));
+        let slots = || whole.into_iter().chain(about.names.iter().map(|name| key_hash_slot(name)));
         let Decision::Refuse(mut redirect) = routes.decide(slots(), query, found) else {
             return None;
         };
@@ -214,7 +223,7 @@ impl Node {
         slot: &mut Option<u16>,
     ) -> Result<(), &'static str> {
         let Some(routes) = worker.routes.as_deref() else { return Ok(()) };
-        if routes.any_held() && empties(command) {
+        if routes.any_held() && empties(command) && session.info.numbered.pinned().is_none() {
             return Err(NOT_LOCAL);
         }
         let about = About::of(None, command, args);
@@ -254,6 +263,9 @@ fn is_held(routes: &Routes, session: &Session, command: CommandRef, args: &Args<
         return false;
     }
     let queue = session.multi.as_ref().filter(|_| exec);
+    if whole_slot(&session.info, queue, command, args).is_some_and(|slot| routes.is_held(slot)) {
+        return true;
+    }
     // Whether it empties them depends on whose they are.
     if empties(command) || queue.is_some_and(|queue| queue.queue.iter().any(|(c, _)| empties(c))) {
         return !routes.down;

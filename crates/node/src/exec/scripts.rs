@@ -19,13 +19,13 @@ impl Node {
     pub(super) fn hold_for_script<'k>(
         &'k self,
         worker: &mut Worker,
-        db: usize,
+        session: &Session,
         command: &CommandEntry,
         args: &Args<'k>,
         options: KeyOptions,
         from_master: bool,
     ) -> Result<Held<'k>, Unavailable> {
-        let start = std::mem::take(&mut worker.script_start);
+        let (start, db) = (std::mem::take(&mut worker.script_start), session.db);
         let by = match command.spec.name {
             "eval" | "eval_ro" => Some(EvalBy::Source),
             "evalsha" | "evalsha_ro" => Some(EvalBy::Sha),
@@ -48,7 +48,10 @@ impl Node {
         let mut mask = StripeMask::default();
         names.iter().for_each(|name| mask.add(self.keyspace.stripe_of(name)));
         if names.is_empty() {
-            mask.add(worker.index % self.keyspace.stripes());
+            // No key leaves a pinned database while its stripe is held.
+            let slot = session.info.numbered.database().and_then(keyspace::Database::slot);
+            let any = worker.index % self.keyspace.stripes();
+            mask.add(slot.map_or(any, |slot| self.keyspace.stripe_of_slot(slot)));
         }
         loop {
             let held = match right {

@@ -87,10 +87,10 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Option<CommandError> {
-        let user = blocked.user.as_ref()?;
-        let denied = self.check_user(user, blocked.db, command, args).err()?;
+        let user = blocked.user.as_ref().filter(|user| !user.is_free())?;
         // A connection that is just going is not answered anyway.
         let client = self.clients.get(blocked.client)?;
+        let denied = self.check_client(&client, user, blocked.db, command, args).err()?;
         let now = worker.now;
         let context = Context::Toplevel;
         let text = self.note_denied(now, &client, user, context, denied, command, args);

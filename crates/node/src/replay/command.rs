@@ -73,6 +73,7 @@ impl Call<'_> {
                 self.attach(&mut self.node.replay.lock(), number(2)?, number(3)?);
                 Ok(Next::Continue)
             }
+            3 if args.is(1, "database") => self.about_databases(args),
             _ if self.node.must_authenticate(self.session) => {
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
@@ -82,8 +83,12 @@ impl Call<'_> {
             2 if args.is(1, "listen") => self.listen(None),
             4 if args.is(1, "listen") => self.listen(Some((number(2)?, number(3)?))),
             2 if args.is(1, "plain") => self.plain(),
-            _ => Err(CommandError::SYNTAX),
+            _ => self.about_databases(args),
         }
+    }
+
+    fn about_databases(self, args: &Args<'_>) -> Result {
+        crate::numbered::run_command(self.node, self.worker, self.session, args, self.reply)
     }
 
     /// `BATCH first answered` numbers the commands that follow. It has no reply.

@@ -5,7 +5,7 @@ use super::share::Shared;
 use super::{Running, Script};
 use crate::exec::Writer;
 use crate::registry::{CommandRef, registry};
-use crate::{Node, Session, Worker};
+use crate::{Node, Session, Worker, numbered};
 use acl::Context;
 use commands::{CommandError, Flags};
 use keyspace::Keys;
@@ -59,6 +59,13 @@ fn text(text: &str) -> Vec<u8> {
 }
 
 impl ScriptHost<'_, '_> {
+    /// The command with stored names, in a pinned database of the router.
+    #[inline]
+    fn stored(&self, command: CommandRef, args: &Args<'_>) -> Option<OwnedArgs> {
+        let database = self.session.info.numbered.pinned()?;
+        Some(commands::numbered::to_stored(database, command.spec, args))
+    }
+
     /// May the script call this command now?
     fn judge(&mut self, command: CommandRef, args: &Args<'_>) -> Result<(), Vec<u8>> {
         let (node, flags) = (self.node, command.spec.flags);
@@ -70,14 +77,10 @@ impl ScriptHost<'_, '_> {
             }
         }
         let config = &self.worker.settings.config;
-        // On a cluster the router's databases share database 0, and these commands would reach them all.
         if config.cluster_enabled
-            && self.session.info.is_router.load(Ordering::Relaxed)
-            && matches!(command.spec.name, "flushdb" | "keys" | "scan" | "randomkey" | "dbsize")
+            && let Some(error) = numbered::refuse_in_script(&self.session.info, command.spec, args)
         {
-            return Err(text(
-                "ERR Through the router, a script on a cluster cannot list or flush a database",
-            ));
+            return Err(text(error));
         }
         let obey = self.from_master;
         let stale =
@@ -137,6 +140,8 @@ impl Host for ScriptHost<'_, '_> {
             self.count_error("ERR");
             return Err(text("ERR Wrong number of args calling Redis command from script"));
         }
+        let stored = self.stored(command, &args);
+        let args = stored.as_ref().map_or(args, OwnedArgs::as_args);
         if let Err(error) = self.judge(command, &args) {
             if !self.over {
                 self.count_rejected(command);
@@ -184,6 +189,10 @@ impl Host for ScriptHost<'_, '_> {
             self.from_master,
         );
         self.worker.targets = targets;
+        if let Some(database) = self.session.info.numbered.pinned() {
+            numbered::strip_reply(database, command.spec, reply);
+        }
+        crate::stats::bump(&self.session.info.commands, 1);
         self.count_call(command, &args, failed.is_some(), timing);
         if let Some(error) = &failed {
             self.count_error(error.text());
@@ -216,7 +225,9 @@ impl Host for ScriptHost<'_, '_> {
     fn may_run(&mut self, args: &OwnedArgs) -> Option<bool> {
         registry().find(args.as_args().at(0))?;
         let command = self.node.find_command(&args.as_args())?;
-        Some(self.node.check_session(self.session, command, &args.as_args()).is_ok())
+        let stored = self.stored(command, &args.as_args());
+        let args = stored.as_ref().unwrap_or(args).as_args();
+        Some(self.node.check_session(self.session, command, &args).is_ok())
     }
 }
 

@@ -326,6 +326,9 @@ fn run(
     }
     cx.node.scripts.begin();
     let slot = cx.worker.routes.as_ref().and(keys.first()).map(|key| keyspace::key_hash_slot(key));
+    let plain: Option<Words<'_>> = (cx.session.info.numbered.pinned())
+        .map(|database| keys.iter().map(|key| database.visible(key).unwrap_or(key)).collect());
+    let keys = plain.as_deref().unwrap_or(keys);
     let mut host = ScriptHost {
         node: cx.node,
         worker: cx.worker,

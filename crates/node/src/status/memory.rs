@@ -34,7 +34,10 @@ pub(crate) fn difference(a: u64, b: u64) -> i64 {
 impl MemoryReport {
     /// Source: redis 7.0 `object.c:getMemoryOverheadData`.
     pub(crate) fn new(node: &Node, walk: &KeyspaceWalk) -> MemoryReport {
-        let facts = node.host.memory();
+        MemoryReport::of(node, walk, node.host.memory())
+    }
+
+    fn of(node: &Node, walk: &KeyspaceWalk, facts: MemoryFacts) -> MemoryReport {
         let log = node.log.stats();
         let backlog = log.memory_bytes.min(log.size);
         let mut replicas = 0;
@@ -94,7 +97,9 @@ pub(crate) fn human_bytes(bytes: u64) -> String {
 }
 
 pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
-    let report = MemoryReport::new(src.node, &src.walk);
+    let facts = src.node.host.memory();
+    let facts = MemoryFacts { used_memory: facts.used_memory.min(src.used_memory), ..facts };
+    let report = MemoryReport::of(src.node, &src.walk, facts);
     let facts = &report.facts;
     let config = src.config;
     with_human(out, "used_memory", facts.used_memory);

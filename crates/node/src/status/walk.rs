@@ -3,7 +3,7 @@
 //! A stripe that a long command holds contributes its last known figures, so that monitoring goes on.
 
 use crate::{Node, NodeCtx, Now, lock};
-use keyspace::{Held, StripeData, StripeMask};
+use keyspace::{Database, DbStripe, Held, StripeData, StripeMask};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +17,8 @@ const LONG_US: u64 = 2000;
 pub(crate) struct KeyspaceWalk {
     /// By database.
     pub(crate) dbs: Vec<DbSums>,
+    /// On a cluster node, database 0 by the router's databases. Hashes with field TTLs all count for the spread one.
+    pub(crate) routed: BTreeMap<Database, DbSums>,
     pub(super) stats: keyspace::KeyspaceStats,
     /// Different keys that somebody waits for.
     pub(super) waited_keys: usize,
@@ -41,6 +43,33 @@ pub(crate) struct DbSums {
     pub(super) ttl_samples: u64,
     /// Hashes that have fields with a time.
     pub(super) timed_hashes: u64,
+}
+
+impl DbSums {
+    pub(super) fn add(&mut self, other: &DbSums) {
+        self.keys += other.keys;
+        self.volatile += other.volatile;
+        self.timed_hashes += other.timed_hashes;
+        self.table_bytes += other.table_bytes;
+        self.index_bytes += other.index_bytes;
+        self.ttl_samples += other.ttl_samples;
+        self.ttl_sum = self.ttl_sum.saturating_add(other.ttl_sum);
+    }
+}
+
+/// Splits the figures of a stripe's database 0. Their TTL is that of the key `sampled`.
+fn by_routed(db: &DbStripe, all: &DbSums, sampled: Option<&[u8]>) -> BTreeMap<Database, DbSums> {
+    let (mut split, mut rest) = (BTreeMap::new(), DbSums { ttl_sum: 0, ttl_samples: 0, ..*all });
+    for (number, keys, volatile) in db.pinned() {
+        let sums = DbSums { keys: keys as u64, volatile: volatile as u64, ..DbSums::default() };
+        (rest.keys, rest.volatile) = (rest.keys - sums.keys, rest.volatile - sums.volatile);
+        split.insert(Database::Pinned(number), sums);
+    }
+    split.insert(Database::Spread, rest);
+    if let Some(sums) = sampled.and_then(|key| split.get_mut(&Database::split(key).0)) {
+        (sums.ttl_sum, sums.ttl_samples) = (all.ttl_sum, all.ttl_samples);
+    }
+    split
 }
 
 /// Keys looked at per stripe and database to find one for the mean time to live.
@@ -74,8 +103,9 @@ impl Node {
                 continue;
             }
             let tries = if db.volatile() == 0 { 0 } else { TTL_TRIES };
-            let expiry =
-                (0..tries).filter_map(|_| db.table().random(rng)?.stamp()).find(|&at| at > now);
+            let mut drawn = (0..tries).filter_map(|_| db.table().random(rng));
+            let sampled = drawn.find(|entry| entry.stamp().is_some_and(|at| at > now));
+            let expiry = sampled.and_then(structures::Entry::stamp);
             let figures = DbSums {
                 keys: db.len() as u64,
                 volatile: db.volatile() as u64,
@@ -85,6 +115,9 @@ impl Node {
                 ttl_samples: expiry.is_some().into(),
                 timed_hashes: db.timed_hashes() as u64,
             };
+            if number == 0 && self.cluster.is_on() {
+                sums.totals.routed = by_routed(db, &figures, sampled.map(structures::Entry::key));
+            }
             sums.dbs.push((number, figures));
         }
         lock(&self.stats.last_sums.0).insert(index, sums);
@@ -112,7 +145,7 @@ impl KeyspaceWalk {
     }
 
     /// `held` has all stripes or none.
-    pub(super) fn over(node: &Node, held: &mut Held<'_>, now: Now, rng: &mut Prng) -> KeyspaceWalk {
+    pub(crate) fn over(node: &Node, held: &mut Held<'_>, now: Now, rng: &mut Prng) -> KeyspaceWalk {
         let space = held.space();
         for index in 0..space.stripes() {
             if held.mask().has(index) {
@@ -138,15 +171,10 @@ impl KeyspaceWalk {
         self.watched_keys += totals.watched_keys;
         self.waited_keys += totals.waited_keys;
         self.own_times += totals.own_times;
-        for (number, db) in dbs {
-            let sums = &mut self.dbs[*number];
-            sums.keys += db.keys;
-            sums.volatile += db.volatile;
-            sums.timed_hashes += db.timed_hashes;
-            sums.table_bytes += db.table_bytes;
-            sums.index_bytes += db.index_bytes;
-            sums.ttl_samples += db.ttl_samples;
-            sums.ttl_sum = sums.ttl_sum.saturating_add(db.ttl_sum);
-        }
+        dbs.iter().for_each(|(number, db)| self.dbs[*number].add(db));
+        totals
+            .routed
+            .iter()
+            .for_each(|(database, db)| self.routed.entry(*database).or_default().add(db));
     }
 }

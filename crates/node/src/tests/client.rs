@@ -46,12 +46,9 @@ fn names() {
         ("client maint_notifications maybe", "-ERR syntax error"),
     ]);
     let text = kit.text("client info");
-    assert!(
-        text.ends_with(
-            "cmd=client|info user=default redir=-1 resp=2 lib-name=redis-py lib-ver=5.0 capa=r\n"
-        ),
-        "{text}"
-    );
+    let names =
+        "cmd=client|info user=default redir=-1 resp=2 lib-name=redis-py lib-ver=5.0 tot-net-in=";
+    assert!(text.contains(names) && text.ends_with(" capa=r\n"), "{text}");
 }
 
 #[test]
@@ -67,8 +64,8 @@ fn lists() {
         ("client list id 1 2 x", "-ERR Invalid client ID"),
         ("client list id 999", "$0 "),
         ("client list foo bar", "-ERR syntax error"),
-        ("client list id 1 type normal", "-ERR Invalid client ID"),
-        ("client list type normal id 1", "-ERR syntax error"),
+        ("client list id 1 type pubsub", "$0 "),
+        ("client list type pubsub id 1", "$0 "),
     ]);
     let text = kit.text("client list");
     let lines: Vec<&str> = text.lines().collect();

@@ -1,16 +1,25 @@
 //! Turns the replies to a plan's parts into the client's reply, or into the next plan.
 
-use super::database::{KeyNames, map_strings, replace};
-use super::global::{Purpose, Scan};
+use super::scan::{Purpose, Scan};
 use super::transaction::{self, Placement};
-use super::{Plan, SYNTAX, Scope};
-use crate::frame;
+use super::{Plan, SYNTAX, Scope, UNCONFINED, global, info};
+use crate::frame::{self, map_strings};
+use commands::numbered::KeyNames;
+use keyspace::Database;
 use std::collections::BTreeSet;
 
 pub enum Merge {
     /// The first reply stands for all.
     First,
     Strip(KeyNames),
+    /// The node has confined this command to a pinned database, or else the router does without its help.
+    Confined(&'static str),
+    /// The node has only checked the permission.
+    Select,
+    /// CLIENT TRACKINGINFO, without the stored forms of the prefixes.
+    Prefixes,
+    /// One shard that ends a script is enough.
+    Kill,
     /// Of integers, or element by element of arrays.
     Sum,
     Min,
@@ -30,7 +39,9 @@ pub enum Merge {
         cursor: u64,
     },
     /// These two hide cluster mode from clients that would switch to it.
-    Info,
+    Info {
+        missing: usize,
+    },
     Hello,
     Transaction(Vec<Placement>),
 }
@@ -51,7 +62,27 @@ impl Merge {
         is_write: bool,
         random: u64,
     ) -> Merged {
+        let first = frame::error(&replies[0]).unwrap_or_default();
+        let is_unhelped = first == UNCONFINED.as_bytes();
         match self {
+            Merge::Confined(name) if is_unhelped => {
+                return Merged::Continue(global::without_help(scope, name));
+            }
+            Merge::Scan(step) if is_unhelped => return Merged::Continue(step.without_help(scope)),
+            Merge::Select
+                if [
+                    &b"ERR SELECT is not allowed in cluster mode"[..],
+                    b"ERR DB index is out of range",
+                ]
+                .contains(&first) =>
+            {
+                return Merged::Reply(frame::OK.to_vec());
+            }
+            Merge::Kill => {
+                replies
+                    .sort_by_key(|reply| (frame::is_error(reply), reply.starts_with(b"-NOTBUSY")));
+                return Merged::Reply(replies.swap_remove(0));
+            }
             Merge::Transaction(placements) => {
                 let reply = transaction::merge(scope, placements, &replies);
                 return reply.map_or(Merged::Unknown, Merged::Reply);
@@ -83,8 +114,17 @@ impl Merge {
         let scan = |purpose, cursor| Some(Merged::Continue(Scan::own(scope, purpose, cursor)));
         let mut out = Vec::new();
         match self {
-            Merge::First | Merge::Transaction(_) => out = replies.swap_remove(0),
-            Merge::Strip(names) => database.strip(*names, &replies[0], &mut out),
+            Merge::First | Merge::Select | Merge::Kill | Merge::Transaction(_) => {
+                out = replies.swap_remove(0)
+            }
+            Merge::Strip(names) => names.strip(database, &replies[0], &mut out),
+            Merge::Confined(_) => KeyNames::Shallow.strip(database, &replies[0], &mut out),
+            Merge::Prefixes => {
+                let (reply, list) = (&replies[0], frame::elements(&replies[0]).last()?);
+                let prefixes = frame::elements(list).filter_map(frame::string);
+                let plain = frame::command(prefixes.filter_map(|it| Database::Spread.visible(it)));
+                out = [&reply[..reply.len() - list.len()], &plain].concat();
+            }
             Merge::Sum => out = fold(&replies, i64::saturating_add)?,
             Merge::Min => out = fold(&replies, i64::min)?,
             Merge::Values(positions) => {
@@ -103,7 +143,7 @@ impl Merge {
             Merge::Keys => out = frame::command(keys()),
             Merge::Size => {
                 let mut size = keys().count() as i64;
-                if database.0 == 0 {
+                if database == Database::Spread {
                     let sizes = replies.iter().filter_map(|reply| frame::integer(reply));
                     size = sizes.fold(size - strings().count() as i64, i64::saturating_add);
                 }
@@ -125,13 +165,16 @@ impl Merge {
             Merge::MayFlush => return scan(Purpose::Flush, 0),
             Merge::Flushed { cursor: 0 } => out = frame::OK.to_vec(),
             Merge::Flushed { cursor } => return scan(Purpose::Flush, *cursor),
-            Merge::Info => {
-                let text = scope.database.with_own_policy(frame::string(&replies[0])?);
-                let text = replace(&text, b"_mode:cluster", b"_mode:standalone");
-                resp::push_bulk(
-                    &mut out,
-                    &replace(&text, b"cluster_enabled:1", b"cluster_enabled:0"),
-                );
+            Merge::Info { missing } => {
+                // A verbatim string starts with its format.
+                let format: &[u8] = if replies[0].starts_with(b"=") { b"txt:" } else { b"" };
+                let text = |reply| {
+                    Some(String::from_utf8_lossy(frame::string(reply)?.strip_prefix(format)?))
+                };
+                let texts: Vec<_> =
+                    replies.iter().map(|reply| text(reply)).collect::<Option<_>>()?;
+                let text = info::merge(&texts, *missing, database.number());
+                resp::push_bulk(&mut out, &[format, text.as_bytes()].concat());
                 out[0] = replies[0][0];
             }
             Merge::Hello => {

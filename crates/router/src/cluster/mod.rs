@@ -1,17 +1,20 @@
 //! Makes a cluster look like one server: turns a command into parts for single nodes, and their replies into one.
 //!
 //! Parts are addressed by slot, never by node, so that they follow a failover while they wait.
+//! `docs/internals/databases.md` describes what the nodes do for the router's databases.
 
-pub mod database;
 mod global;
+mod info;
 mod merge;
+mod scan;
 pub mod transaction;
 
 pub use merge::{Merge, Merged};
 
 use crate::command::{Command, Kind};
 use crate::frame;
-use database::{Database, KeyNames};
+use commands::numbered::{KeyNames, to_stored};
+use keyspace::Database;
 use resp::{Args, Protocol};
 use std::collections::BTreeMap;
 use stdx::key_hash_slot;
@@ -19,6 +22,19 @@ use topology::Topology;
 
 pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const SYNTAX: &str = "ERR syntax error";
+/// The reply to a part that [needs its node's help](Part::needs_help) and does not get it.
+pub const UNCONFINED: &str = "ERR Only a node of Redoubt 0.2.0 or later can keep this command inside the selected database. \
+    For scripts that declare all their keys, the router has --allow-unconfined-scripts";
+
+/// Whether database 0 may be used in the way that this router keeps it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// The nodes have not been asked yet.
+    Unknown,
+    Agreed,
+    /// With the reason.
+    Refused(String),
+}
 
 /// What routing depends on, besides the command.
 #[derive(Clone, Copy)]
@@ -27,6 +43,7 @@ pub struct Scope<'a> {
     pub database: Database,
     pub databases: u16,
     pub protocol: Protocol,
+    pub allows_unconfined_scripts: bool,
 }
 
 /// Commands for one node.
@@ -36,11 +53,19 @@ pub struct Part {
     pub bytes: Vec<u8>,
     /// How many frames answer it.
     pub replies: usize,
+    /// Only a node that knows the router's databases may get it.
+    pub needs_help: bool,
 }
 
 impl Part {
     pub fn new<T: AsRef<[u8]>>(slot: Option<u16>, words: impl IntoIterator<Item = T>) -> Part {
-        Part { slot, bytes: frame::command(words), replies: 1 }
+        Part { slot, bytes: frame::command(words), replies: 1, needs_help: false }
+    }
+
+    /// A command for a pinned database, with stored names.
+    fn pinned(database: Database, command: &Command, args: &Args<'_>, needs_help: bool) -> Part {
+        let stored = to_stored(database, &command.spec, args);
+        Part { needs_help, ..Part::new(database.slot(), stored.as_args().iter()) }
     }
 }
 
@@ -65,7 +90,7 @@ pub enum Route {
 }
 
 /// Refuses what no node of a cluster should get.
-pub fn check(command: &Command, args: &Args<'_>) -> Result<(), String> {
+pub fn check(database: Database, command: &Command, args: &Args<'_>) -> Result<(), String> {
     let spec = &command.spec;
     if !spec.arity_fits(args.len()) || (spec.name == "mset" && args.len().is_multiple_of(2)) {
         return Err(format!("ERR wrong number of arguments for '{}' command", spec.name));
@@ -74,8 +99,14 @@ pub fn check(command: &Command, args: &Args<'_>) -> Result<(), String> {
         "cluster" | "asking" | "readonly" | "readwrite" => {
             return Err("ERR This instance has cluster support disabled".into());
         }
+        _ if command.kind == Kind::Unknown && database != Database::Spread => {
+            let name = String::from_utf8_lossy(&args[0][..args[0].len().min(128)]);
+            return Err(format!("ERR unknown command '{name}': the router cannot find its keys"));
+        }
         "copy" if (3..args.len()).any(|at| args.is(at, "db")) => "COPY with DB".into(),
-        _ if spec.reaches_everywhere(args) => "SORT with a BY or GET pattern".into(),
+        _ if database == Database::Spread && spec.reaches_everywhere(args) => {
+            "SORT with a BY or GET pattern".into()
+        }
         name if matches!(command.kind, Kind::Admin | Kind::Tunnel) => {
             format!("This {} command", name.to_uppercase().replace('|', " "))
         }
@@ -90,30 +121,26 @@ pub fn unsupported(what: &str) -> String {
 
 /// Routes a command that has passed [`check`]. The error is the client's reply.
 pub fn route(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Route, String> {
-    let (spec, home) = (&command.spec, scope.database.slot());
+    let (spec, database) = (&command.spec, scope.database);
+    let is_pinned = database != Database::Spread;
     match command.kind {
-        Kind::Global => return global::plan(scope, spec.name, args).map(Route::FanOut),
-        Kind::Unknown if home.is_some() => {
-            let name = String::from_utf8_lossy(&args[0][..args[0].len().min(128)]);
-            return Err(format!("ERR unknown command '{name}': the router cannot find its keys"));
-        }
+        Kind::Global => return global::plan(scope, command, args).map(Route::FanOut),
         // Most module commands start with a key, and MOVED corrects a wrong guess.
         Kind::Unknown => return Ok(Route::Unchanged(args.get(1).map(key_hash_slot))),
+        Kind::Script if is_pinned => {
+            // An unconfined script sees stored names, and may return them.
+            let is_confined = !scope.allows_unconfined_scripts;
+            let names = if is_confined { KeyNames::None } else { KeyNames::Anywhere };
+            return Ok(Route::Renamed(Part::pinned(database, command, args, is_confined), names));
+        }
         _ if spec.name == "spublish" => return Ok(Route::Unchanged(Some(key_hash_slot(&args[1])))),
+        _ if is_pinned && !spec.keys.is_empty() => {
+            let part = Part::pinned(database, command, args, false);
+            return Ok(Route::Renamed(part, KeyNames::of(spec)));
+        }
         _ => {}
     }
     let keys = commands::keys_of(spec, args);
-    if home.is_some() {
-        let mut words: Vec<_> = args.iter().map(std::borrow::Cow::from).collect();
-        for (at, _) in keys.ok_or(SYNTAX)? {
-            words[at] = scope.database.stored(&args[at]).into();
-        }
-        return Ok(match command.kind {
-            Kind::Script => Route::Renamed(Part::new(home, words), KeyNames::Anywhere),
-            _ if spec.keys.is_empty() => Route::Unchanged(None),
-            _ => Route::Renamed(Part::new(home, words), KeyNames::of(spec)),
-        });
-    }
     let mut slots = keys.iter().flatten().map(|&(at, _)| key_hash_slot(&args[at]));
     let first = slots.next();
     if slots.all(|slot| Some(slot) == first) {

@@ -1,16 +1,17 @@
 //! Transactions on a cluster. The router queues the commands itself, since their node is known only at EXEC.
 
-use super::database::KeyNames;
 use super::merge::{Merge, fold, partial};
 use super::{CROSSSLOT, Part, Plan, Route, Scope, route, unsupported};
 use crate::command::{Command, Kind};
 use crate::frame;
+use commands::numbered::{KeyNames, is_about_database};
+use keyspace::Database;
 use resp::{Args, OwnedArgs};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What `--split-transactions` may split.
-const SPLITTABLE: [&str; 9] =
-    ["set", "mset", "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist"];
+/// What `--split-transactions` may split: SET, DEL and EXPIRE in all their spellings.
+const SPLITTABLE: &str = "set setex psetex setnx getset mset msetex msetnx del unlink getdel delex delifeq \
+    expire pexpire expireat pexpireat persist getex";
 
 /// Where the results of one queued command are.
 pub struct Placement {
@@ -20,8 +21,9 @@ pub struct Placement {
 }
 
 /// Refuses a command that cannot be part of a transaction.
-pub fn check(command: &Command) -> Result<(), String> {
+pub fn check(database: Database, command: &Command) -> Result<(), String> {
     match command.kind {
+        _ if database != Database::Spread && is_about_database(&command.spec) => Ok(()),
         Kind::Plain | Kind::Script | Kind::Unknown | Kind::Unwatch => Ok(()),
         _ => {
             let name = command.spec.name.to_uppercase().replace('|', " ");
@@ -35,6 +37,10 @@ fn pieces(
     command: &Command,
     args: &Args<'_>,
 ) -> Result<(Vec<Part>, KeyNames), String> {
+    if is_about_database(&command.spec) {
+        let part = Part::pinned(scope.database, command, args, true);
+        return Ok((vec![part], KeyNames::of(&command.spec)));
+    }
     Ok(match route(scope, command, args)? {
         Route::Unchanged(slot) => (vec![Part::new(slot, args.iter())], KeyNames::None),
         Route::Renamed(part, names) => (vec![part], names),
@@ -53,8 +59,9 @@ pub fn plan(
     let commands: Vec<_> = commands.collect::<Result<_, _>>()?;
     let slots = commands.iter().flat_map(|(pieces, _)| pieces).filter_map(|piece| piece.slot);
     let slots: BTreeSet<u16> = slots.chain(watched).collect();
-    let is_splittable =
-        || queued.iter().all(|(command, _)| SPLITTABLE.contains(&command.spec.name));
+    let is_splittable = || {
+        queued.iter().all(|(command, _)| SPLITTABLE.split(' ').any(|it| it == command.spec.name))
+    };
     if slots.len() > 1 && !(may_split && watched.is_none() && is_splittable()) {
         return Err(CROSSSLOT.into());
     }
@@ -72,6 +79,7 @@ pub fn plan(
         let mut placement = Placement { parts: Vec::new(), names };
         for piece in pieces {
             let index = piece.slot.map_or(0, |slot| index_of[&slot]);
+            parts[index].needs_help |= piece.needs_help;
             append(&mut parts[index], piece.bytes);
             placement.parts.push(index);
         }
@@ -115,7 +123,7 @@ pub fn merge(scope: Scope<'_>, placements: &[Placement], replies: &[Vec<u8>]) ->
         let pieces = placement.parts.iter().map(|&part| results[part].next());
         let pieces: Vec<_> = pieces.collect::<Option<_>>()?;
         match (&pieces[..], pieces.iter().find_map(|piece| frame::error(piece))) {
-            ([only], _) => scope.database.strip(placement.names, only, &mut out),
+            ([only], _) => placement.names.strip(scope.database, only, &mut out),
             (_, Some(error)) => out.extend(partial(error)),
             (_, None) => out.extend(fold(&pieces, i64::saturating_add)?),
         }

@@ -4,6 +4,7 @@ use super::client::{self, Client, Next, Shared};
 use super::credentials::Credentials;
 use super::socket::Socket;
 use super::{discovery, log, now};
+use crate::cluster::Layout;
 use crate::options::{Options, bind_words};
 use crate::session::{Context, Session};
 use os::mio::net::{TcpListener, TcpStream};
@@ -30,6 +31,7 @@ const RESERVED_FILES: u64 = 64;
 
 pub enum Message {
     Topology(Topology),
+    Layout(Layout),
     ShutDown,
 }
 
@@ -101,6 +103,7 @@ impl EventLoop {
                 now: now(),
                 settings: options.settings(),
                 topology: Topology::default(),
+                layout: if options.cluster.is_empty() { Layout::Agreed } else { Layout::Unknown },
                 failover_at: None,
                 outages: Default::default(),
                 stats: Arc::default(),
@@ -240,6 +243,10 @@ impl EventLoop {
         while let Ok(message) = self.messages.try_recv() {
             match message {
                 Message::Topology(topology) => self.set_topology(topology),
+                Message::Layout(layout) => {
+                    self.cx.layout = layout;
+                    self.for_each_client(|_, _| {});
+                }
                 Message::ShutDown => {
                     log::notice("Shutting down after the requests in flight");
                     runtime::process::notify_supervisor("STOPPING=1\n");

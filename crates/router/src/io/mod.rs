@@ -5,6 +5,7 @@ mod credentials;
 mod discovery;
 mod event_loop;
 mod http;
+mod layout;
 mod memory;
 mod socket;
 
@@ -36,6 +37,11 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
         let (discovery, stats) = (&event_loop.discovery, &event_loop.cx.stats);
         let endpoint =
             http::start(&options, &credentials, Arc::clone(discovery), Arc::clone(stats))?;
+        if !options.cluster.is_empty() {
+            let mailbox = mailbox.clone();
+            let publish = move |layout| mailbox.send(Message::Layout(layout));
+            layout::start(options.pin_database_0, Arc::clone(discovery), publish)?;
+        }
         log::notice("Ready to accept connections");
         let is_embedded = options.is_embedded;
         runtime::spawn("router", move || {

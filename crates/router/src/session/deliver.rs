@@ -5,7 +5,6 @@ use super::queue::{Completion, Finish, Traits};
 use super::setup::Setup;
 use super::{Context, Pace, Session};
 use crate::cluster::Merged;
-use crate::cluster::database::Database;
 use crate::command::{Command, Kind};
 use crate::frame;
 use resp::{Args, OwnedArgs};
@@ -55,7 +54,9 @@ impl Session {
                 Kind::Reset | Kind::Subscribe(_) | Kind::Unsubscribe(_) => traits.is_silent = false,
                 _ => {}
             }
+            let names = self.events.concerned_by(traits.kind, &args.as_args());
             self.change_state(cx, command, args, &reply);
+            self.forget_events(names);
         }
         if !traits.is_silent {
             self.output.extend(&reply);
@@ -100,7 +101,7 @@ impl Session {
     /// A command has succeeded on the home link, and the others follow.
     fn apply(&mut self, cx: &Context, kind: Kind, args: &Args<'_>) {
         if kind == Kind::Select && cx.settings.is_cluster {
-            let database = Database(stdx::parse_u64(&args[1]).unwrap_or(0) as u16);
+            let database = stdx::parse_u64(&args[1]).unwrap_or(0) as u16;
             if database != self.state.database && self.state.subscriptions.is_empty() {
                 self.home = None;
             }

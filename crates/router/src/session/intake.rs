@@ -138,6 +138,7 @@ impl Session {
                 publishes: open.publishes,
                 runs_script: open.runs_script,
                 is_unlogged: open.is_unlogged,
+                uses_database: true,
                 ..traits
             },
             _ => Traits {
@@ -146,6 +147,8 @@ impl Session {
                 publishes: publishes(command),
                 runs_script: command.kind == Kind::Script,
                 is_unlogged: command.is_unlogged(),
+                uses_database: command.uses_database(),
+                kills: command.kills(),
                 ..traits
             },
         }
@@ -235,7 +238,7 @@ impl Session {
         change: Option<(&'static Command, OwnedArgs)>,
     ) {
         for part in plan.parts {
-            self.queue.push(traits, part.slot, &part.bytes, part.replies, Finish::Part);
+            self.queue.push_part(traits, &part, Finish::Part);
         }
         let last = self.queue.numbers().end - 1;
         self.queue[last].finish =

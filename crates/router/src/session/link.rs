@@ -9,6 +9,7 @@ use crate::buffer::Buffer;
 use crate::command::Topic;
 use crate::frame::Framer;
 use crate::replay::Status;
+use keyspace::Database;
 use resp::Protocol;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -87,6 +88,11 @@ pub struct Link {
     pub(super) needs_header: bool,
     /// It has asked for messages with their positions.
     pub(super) is_subscriber: bool,
+    /// What a cluster node was last told, and whether it understands that.
+    pub(super) database: Database,
+    pub(super) knows_databases: bool,
+    /// A busy node has refused a part of the setup, so the link is only good for ending the script.
+    pub(super) lacks_state: bool,
 }
 
 impl Link {
@@ -187,21 +193,26 @@ impl Session {
             lease: None,
             needs_header: true,
             is_subscriber: false,
+            database: self.database(cx),
+            knows_databases: false,
+            lacks_state: false,
         });
         self.start_setup(cx, self.links.len() - 1);
         self.links.len() - 1
     }
 
-    /// A numbered database uses its own shard. Otherwise the first master that answers will do, so a dead one delays nobody.
+    /// A pinned database uses its own shard. Otherwise the first master that answers will do, so a dead one delays nobody.
     fn find_home(&mut self, cx: &Context) -> Option<SocketAddr> {
+        if self.home.is_some() {
+            return self.home;
+        }
         let serving = || self.links.iter().find(|link| link.health == Health::Serving);
-        match (self.home, self.state.database.slot()) {
-            (Some(_), _) => {}
-            (None, Some(slot)) => {
+        match self.database(cx).slot() {
+            Some(slot) => {
                 let at = self.link_to(cx, cx.topology.owner(slot)?)?;
                 self.home = Some(self.links[at].node);
             }
-            (None, None) => self.home = serving().map(|link| link.node),
+            None => self.home = serving().map(|link| link.node),
         }
         let hedge_at = self.links.last().map_or(cx.now, |link| link.heard_at + HEDGE_MS);
         if self.home.is_none() && self.is_due(cx, hedge_at) {
@@ -253,6 +264,14 @@ impl Session {
                 self.invalidate_cache();
                 if cx.failover_at == Some(cx.now) {
                     self.note_lost_publisher(cx);
+                } else if !self.events.is_empty()
+                    && cx
+                        .topology
+                        .live_masters()
+                        .any(|node| self.links.iter().all(|it| it.node != node))
+                {
+                    // A new shard has served keys before the router knew of it.
+                    self.note_gap(cx);
                 }
             }
         }
@@ -309,6 +328,9 @@ impl Session {
     fn forget_state_on(&mut self, cx: &Context, link: &Link) {
         let lost = self.state.subscriptions.on(Some(link.node));
         self.interrupt_subscriptions(cx, if link.has_served { &lost } else { &[] });
+        if link.has_served && lost.is_empty() && !self.events.is_empty() {
+            self.note_gap(cx);
+        }
         let state = &mut self.state;
         self.needs_restore = true;
         self.has_lost_link |= link.has_served;

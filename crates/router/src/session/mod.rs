@@ -21,6 +21,7 @@
 mod blocking;
 mod deliver;
 mod drain;
+mod events;
 mod intake;
 mod lease;
 mod link;
@@ -40,9 +41,10 @@ pub use lease::Replay;
 pub use link::Link;
 
 use crate::buffer::Buffer;
-use crate::cluster::Scope;
+use crate::cluster::{Layout, Scope};
 use crate::frame;
 use crate::stats::Stats;
+use keyspace::Database;
 use queue::Queue;
 use state::State;
 use std::cell::RefCell;
@@ -62,6 +64,8 @@ const GIVEN_UP_MS: u64 = 1000;
 pub struct Settings {
     pub is_cluster: bool,
     pub splits_transactions: bool,
+    pub pins_database_0: bool,
+    pub allows_unconfined_scripts: bool,
     pub databases: u16,
     pub hold_timeout_ms: u64,
     pub held_bytes_max: usize,
@@ -76,6 +80,7 @@ pub struct Context {
     pub now: MonoMs,
     pub settings: Settings,
     pub topology: Topology,
+    pub layout: Layout,
     /// When a node last stopped being a master.
     pub failover_at: Option<MonoMs>,
     pub outages: outage::Outages,
@@ -143,6 +148,7 @@ pub struct Session {
     holds_writes_until: MonoMs,
     /// Present while its subscriptions can be resumed.
     place: Option<subscriber::Place>,
+    events: events::Events,
     blocking: blocking::Blocking,
     scripts: scripts::Scripts,
     has_lost_link: bool,
@@ -304,12 +310,21 @@ impl Session {
         self.links.iter().any(|link| link.is_streaming)
     }
 
+    /// The selected database of a cluster.
+    fn database(&self, cx: &Context) -> Database {
+        match self.state.database {
+            0 if !cx.settings.pins_database_0 => Database::Spread,
+            number => Database::Pinned(number),
+        }
+    }
+
     fn scope<'a>(&self, cx: &'a Context) -> Scope<'a> {
         Scope {
             topology: &cx.topology,
-            database: self.state.database,
+            database: self.database(cx),
             databases: cx.settings.databases,
             protocol: self.state.protocol,
+            allows_unconfined_scripts: cx.settings.allows_unconfined_scripts,
         }
     }
 }

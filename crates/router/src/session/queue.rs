@@ -2,7 +2,7 @@
 
 use super::HIGH_WATER;
 use crate::buffer::Buffer;
-use crate::cluster::Merge;
+use crate::cluster::{Merge, Part};
 use crate::command::{Command, Kind};
 use crate::replay::Status;
 use resp::OwnedArgs;
@@ -23,6 +23,10 @@ pub struct Traits {
     pub runs_script: bool,
     /// See [`Command::is_unlogged`].
     pub is_unlogged: bool,
+    /// See [`Command::uses_database`].
+    pub uses_database: bool,
+    /// See [`Command::kills`].
+    pub kills: bool,
     /// CLIENT REPLY suppresses its reply.
     pub is_silent: bool,
 }
@@ -35,6 +39,8 @@ impl Traits {
         publishes: false,
         runs_script: false,
         is_unlogged: false,
+        uses_database: false,
+        kills: false,
         is_silent: false,
     };
 }
@@ -66,6 +72,8 @@ pub struct Request {
     /// How many frames answer it. A request with none only waits for a link.
     pub replies: usize,
     pub finish: Finish,
+    /// See [`Part::needs_help`].
+    pub needs_help: bool,
     pub is_replay: bool,
     /// It is a script whose link was lost once.
     pub was_lost: bool,
@@ -150,6 +158,10 @@ impl Queue {
         self.requests.front().is_some_and(|request| request.traits.may_block)
     }
 
+    pub fn kills(&self) -> bool {
+        self.requests.front().is_some_and(|request| request.traits.kills)
+    }
+
     pub fn may_have_written(&self) -> bool {
         let has_begun =
             |request: &Request| request.status != Status::Unsent || !self.parts.is_empty();
@@ -172,6 +184,7 @@ impl Queue {
             slot,
             replies,
             finish,
+            needs_help: false,
             is_replay: false,
             was_lost: false,
             redirect: None,
@@ -179,6 +192,12 @@ impl Queue {
             bytes: start..start + bytes.len(),
             reply: Vec::new(),
         });
+    }
+
+    pub fn push_part(&mut self, traits: Traits, part: &Part, finish: Finish) {
+        self.push(traits, part.slot, &part.bytes, part.replies, finish);
+        let last = self.numbers().end - 1;
+        self[last].needs_help = part.needs_help;
     }
 
     /// Queues a reply that needs no node.

@@ -7,11 +7,11 @@ use super::setup::Setup;
 use super::state::{Watch, Writes};
 use super::{Context, Session};
 use crate::buffer::Buffer;
-use crate::cluster::database::{Database, map_strings};
 use crate::cluster::transaction;
 use crate::command::{Kind, Topic};
-use crate::frame::{self, Malformed};
+use crate::frame::{self, Malformed, map_strings};
 use crate::replay::{self, NotRun, Refusal, Status};
+use keyspace::Database;
 use std::net::SocketAddr;
 
 /// A longer reply is passed on while it arrives. Its request can then no longer be replayed.
@@ -110,7 +110,7 @@ impl Session {
                     let frames_left = frames_left - 1;
                     link.expected.push_front(Expected::Request { number, frames_left, sent });
                 } else if !self.was_refused(cx, at, number, sent.number != 0) {
-                    self.note_node_state(at, number);
+                    self.note_node_state(cx, at, number);
                     self.answered(cx, at, number);
                 }
             }
@@ -139,6 +139,7 @@ impl Session {
     fn on_push(&mut self, cx: &Context, word: &[u8], frame: &[u8]) {
         match word {
             b"position" => self.on_position(frame),
+            b"event" if cx.settings.is_cluster => self.on_event(frame),
             b"invalidate" if cx.settings.is_cluster => {
                 let mut visible = Vec::new();
                 map_strings(frame, &mut visible, |name| Some(Database::split(name).1));
@@ -203,6 +204,12 @@ impl Session {
                 (status, node.map(|node| Box::new(Redirect { node, is_ask })))
             }
             Some(Refusal::Migrating) if !cx.settings.is_cluster => return false,
+            // Nothing in the slot may overtake a script that can use any of its keys.
+            Some(Refusal::Migrating)
+                if request.traits.runs_script && link.database != Database::Spread =>
+            {
+                (Status::Refused, None)
+            }
             Some(Refusal::Migrating) => (Status::Migrated, None),
             Some(Refusal::Unavailable) => (Status::Refused, None),
             Some(Refusal::NotMaster) => {
@@ -221,7 +228,7 @@ impl Session {
     }
 
     /// Records the state that belongs to one node: watches and subscriptions.
-    fn note_node_state(&mut self, at: usize, number: usize) {
+    fn note_node_state(&mut self, cx: &Context, at: usize, number: usize) {
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         let node = Some(link.node);
         match request.traits.kind {
@@ -232,6 +239,14 @@ impl Session {
                 watch.node.take_if(|watcher| *watcher != link.node);
             }
             Kind::Exec => link.is_watching = false,
+            // A node with `cluster-databases` has really selected one, and the user may lack the permission to go back.
+            Kind::Select if cx.settings.is_cluster && !link.knows_databases => {
+                let number =
+                    frame::elements(self.queue.bytes(number)).nth(1).and_then(frame::string);
+                if number != Some(b"0") {
+                    link.retire(cx);
+                }
+            }
             Kind::Subscribe(topic) => self.confirm(number, topic, node),
             Kind::Unsubscribe(topic) => self.confirm(number, topic, None),
             _ => {}

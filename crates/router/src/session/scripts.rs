@@ -96,7 +96,13 @@ impl Session {
         let Some(hash) = parse_hash(text).filter(|hash| sources.entries.contains_key(hash)) else {
             return true;
         };
-        if self.has_lost_link && !self.scripts.entries.contains_key(&hash) {
+        let rank = self.scripts.entries.get(&hash).map(|entry| entry.0);
+        // On a cluster EVAL has reached one shard, and the slot may move to any that already has a link.
+        let may_be_missing = match cx.settings.is_cluster {
+            true => !rank.is_some_and(|rank| rank.is_named),
+            false => self.has_lost_link && rank.is_none(),
+        };
+        if may_be_missing {
             // No command can be put in there unnoticed, but a new link loads the script first.
             let is_open = self.state.transaction.is_some() || self.state.caching.is_some();
             let needs_new_link = is_open && !cx.settings.is_cluster;

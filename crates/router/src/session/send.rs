@@ -5,6 +5,7 @@ use super::queue::{Finish, Request};
 use super::setup::Setup;
 use super::state::Writes;
 use super::{Context, Pace, Session};
+use crate::cluster::{Layout, UNCONFINED};
 use crate::command::Kind;
 use crate::replay::{self, Attempt, Status};
 use crate::{cluster, frame};
@@ -64,8 +65,29 @@ impl Session {
                 if self.queue.can_deliver() { return } else { continue }
             }
             let Some(at) = link else { return };
-            self.transmit(cx, number, at);
+            match self.refusal_on(number, at) {
+                Some(reply) => self.queue.settle(number, &reply),
+                None => self.transmit(cx, number, at),
+            }
         }
+    }
+
+    /// The error for a request that this link's node, or another, would not serve as one server does.
+    fn refusal_on(&mut self, number: usize, at: usize) -> Option<Vec<u8>> {
+        let request = &self.queue[number];
+        match request.traits.kind {
+            Kind::Subscribe(_) => self.events.take_refusal(),
+            _ if request.needs_help && !self.links[at].knows_databases => {
+                Some(frame::error_reply(UNCONFINED))
+            }
+            _ => None,
+        }
+    }
+
+    /// What is known of the layout that a request depends on.
+    fn layout<'a>(&self, cx: &'a Context, number: usize) -> &'a Layout {
+        let is_concerned = self.queue[number].traits.uses_database && self.state.database == 0;
+        if is_concerned { &cx.layout } else { &Layout::Agreed }
     }
 
     fn must_await_earlier(&self, cx: &Context, number: usize) -> bool {
@@ -86,14 +108,29 @@ impl Session {
                 && number > self.queue.numbers().start
                 && is_read(&self.queue[number - 1])
         };
+        // While its slot migrates, a node refuses the script and runs the write. In a session it refuses both.
+        let follows_script = || {
+            let mut earlier =
+                (self.queue.numbers().start..number).rev().map(|number| &self.queue[number]);
+            let traits = self.queue[number].traits;
+            traits.is_write
+                && !traits.runs_script
+                && self.database(cx) != keyspace::Database::Spread
+                && self.links.iter().any(|link| link.lease.is_none() && !link.is_idle())
+                && (earlier.find(|it| it.traits.is_write || it.traits.runs_script))
+                    .is_some_and(|it| it.traits.runs_script && it.status() == Status::InFlight)
+        };
         self.queue.in_flight() > 0
             && (self.pace == Pace::Serial
-                || (cx.settings.is_cluster && follows_keys())
+                || (cx.settings.is_cluster && (follows_keys() || follows_script()))
                 || follows_large_read())
     }
 
     /// The reply to a request that its node would answer wrongly, not knowing what happened on another link.
     fn own_answer(&mut self, cx: &Context, number: usize) -> Option<Vec<u8>> {
+        if let Layout::Refused(why) = self.layout(cx, number) {
+            return Some(frame::error_reply(format!("ERR The router refuses database 0: {why}")));
+        }
         let (request, state) = (&self.queue[number], &mut self.state);
         match request.traits.kind {
             Kind::Exec if state.transaction.as_ref()?.is_doomed => Some(frame::error_reply(
@@ -132,6 +169,14 @@ impl Session {
             Some(redirect) => self.link_to(cx, redirect.node)?,
             None => self.link_for(cx, request.slot)?,
         };
+        if self.links[at].lacks_state && !traits.kills {
+            self.links[at].retire(cx);
+        }
+        if *self.layout(cx, number) == Layout::Unknown
+            || (matches!(traits.kind, Kind::Subscribe(_)) && !self.has_events_everywhere(cx))
+        {
+            return None;
+        }
         let after_failover =
             cx.failover_at.filter(|_| traits.publishes && !self.links[at].resumes_subscribers(cx));
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
@@ -149,6 +194,10 @@ impl Session {
         if let Kind::Subscribe(_) = traits.kind {
             self.before_subscribing(cx, at);
         }
+        let (database, link) = (self.database(cx), &mut self.links[at]);
+        if link.knows_databases && link.database != database {
+            link.name_database(Setup::Restore, database);
+        }
         let changed = traits.may_block.then(|| self.prepare_blocking(cx, number, at)).flatten();
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
@@ -157,6 +206,9 @@ impl Session {
         let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
         link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));
         link.expected.push_back(Expected::Request { number, frames_left: replies, sent });
+        if link.lacks_state {
+            link.retire(cx);
+        }
         if request.is_replay {
             cx.stats.replays.increment();
         }

@@ -8,6 +8,7 @@ use super::link::{Expected, Health, Link};
 use super::{Context, Session};
 use crate::command::{Kind, Topic};
 use crate::{frame, replay};
+use keyspace::Database;
 use resp::Protocol;
 
 const DENIED: &str = "DENIED The router is running in protected mode and the node needs no password, so only clients on the \
@@ -18,6 +19,8 @@ const DENIED: &str = "DENIED The router is running in protected mode and the nod
 pub enum Setup {
     /// Identifies the router to a Redoubt node, which confirms its ID. Other servers answer with a syntax error.
     Announce,
+    /// Names the selected database. Only a Redoubt node of a cluster accepts it.
+    Database,
     /// Shows whether the node needs a login, or else its role.
     Probe,
     /// Must succeed before anything else is sent: Redis 8.8 may not answer a failed AUTH inside a pipeline.
@@ -29,6 +32,8 @@ pub enum Setup {
     /// Must succeed.
     Restore,
     Subscribe(Topic),
+    /// Subscribes to a node's keyspace notifications.
+    Events,
     Replay(Step),
     Ignore,
 }
@@ -88,6 +93,15 @@ impl Link {
         true
     }
 
+    pub(super) fn name_database(&mut self, setup: Setup, database: Database) {
+        let name = match database {
+            Database::Spread => "SPREAD".into(),
+            Database::Pinned(number) => number.to_string(),
+        };
+        self.database = database;
+        self.send_setup(setup, &frame::command(["ROUTER", "DATABASE", &name]));
+    }
+
     pub(super) fn verify(&mut self, protocol: Protocol) {
         let version = if protocol == Protocol::Resp3 { "3" } else { "2" };
         self.send_setup(Setup::Verify, &frame::command(["HELLO", version]));
@@ -104,6 +118,9 @@ impl Session {
             Setup::Announce,
             &frame::command(["HELLO", "2", "ROUTER"].into_iter().chain(expected)),
         );
+        if cx.settings.is_cluster {
+            link.name_database(Setup::Database, link.database);
+        }
         self.ask_for_offer(cx, at);
         let (link, state) = (&mut self.links[at], &self.state);
         link.send_setup(Setup::Probe, &frame::command(["HELLO", "2"]));
@@ -121,7 +138,7 @@ impl Session {
         }
         self.load_scripts(cx, at);
         if cx.settings.is_cluster {
-            return;
+            return self.events.restore(&mut self.links[at]);
         }
         let subscriptions = self.state.subscriptions.on(None);
         if !subscriptions.is_empty() {
@@ -161,7 +178,8 @@ impl Session {
         }
         self.check_broken_link(cx);
         let mut is_complete = true;
-        if self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast) {
+        let tracks_all = self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast);
+        if tracks_all || !self.events.is_empty() {
             for node in cx.topology.live_masters() {
                 is_complete &= self.link_to(cx, node).is_some();
             }
@@ -188,9 +206,16 @@ impl Session {
         let mut is_usable = true;
         match (setup, error.as_deref()) {
             (Setup::Ignore, _) => {}
+            (Setup::Database, _) => self.links[at].knows_databases = error.is_none(),
+            (Setup::Identify | Setup::Restore, Some(error))
+                if error.starts_with("BUSY ") && cx.settings.is_cluster && self.queue.kills() =>
+            {
+                self.links[at].lacks_state = true
+            }
             (Setup::Replay(step), _) => is_usable = self.on_replay_reply(cx, at, step, reply),
             (_, Some(error)) if is_transient(error) => is_usable = false,
             (Setup::Identify, _) => {}
+            (Setup::Events, Some(error)) => self.on_events_refused(at, error),
             (Setup::Announce, Some(error))
                 if ["NOAUTH", "ERR Syntax", "WRONGNODE"]
                     .iter()

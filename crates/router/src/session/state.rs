@@ -1,6 +1,5 @@
 //! What a client has set up on its connection, and the router must restore on a new link.
 
-use crate::cluster::database::Database;
 use crate::command::{Command, Kind, Topic};
 use crate::frame;
 use resp::{Args, OwnedArgs, Protocol};
@@ -16,7 +15,7 @@ pub struct State {
     pub login: Option<Vec<u8>>,
     pub protocol: Protocol,
     /// On a cluster. Over a Sentinel group, SELECT is one of the settings.
-    pub database: Database,
+    pub database: u16,
     /// The last encoded command for each property.
     settings: Vec<(Vec<u8>, Vec<u8>)>,
     pub tracking: Option<Tracking>,

@@ -1,14 +1,12 @@
 //! Keeps a subscriber's place in the messages of a group in sync mode, and reports a gap wherever that is impossible.
 
+use super::events::may_be_notified;
 use super::lease::{Replay, Step, command};
 use super::link::Link;
 use super::setup::Setup;
 use super::{Context, Session};
 use crate::command::Topic;
 use crate::frame;
-
-/// Keyspace notifications start with this. They are not in the log, so they cannot be resumed.
-const NOTIFICATIONS: &[u8] = b"__key";
 
 /// The last message that the client has got or does not subscribe to.
 #[derive(Clone, Copy)]
@@ -90,16 +88,11 @@ impl Session {
 
     /// A link with these subscriptions is gone.
     pub(super) fn interrupt_subscriptions(&mut self, cx: &Context, lost: &[(Topic, Vec<u8>)]) {
-        let may_be_notified = |(topic, name): &(Topic, Vec<u8>)| {
-            let is_wild = |byte: &u8| *topic == Topic::Pattern && b"*?[\\".contains(byte);
-            let literal = name.iter().position(is_wild).map(|end| &name[..end]);
-            *topic != Topic::Shard
-                && (name.starts_with(NOTIFICATIONS)
-                    || literal.is_some_and(|start| NOTIFICATIONS.starts_with(start)))
-        };
+        // Keyspace notifications are not in the log, so they cannot be resumed.
+        let has_notifications = || lost.iter().any(|(topic, name)| may_be_notified(*topic, name));
         if self.state.subscriptions.is_empty() {
             self.place = None;
-        } else if !lost.is_empty() && (self.place.is_none() || lost.iter().any(may_be_notified)) {
+        } else if !lost.is_empty() && (self.place.is_none() || has_notifications()) {
             self.note_gap(cx);
         }
     }

@@ -129,7 +129,8 @@ fn open<R: Read>(node: &Node, input: R) -> RdbReader<R> {
         decode: DecodeOptions { limits: settings.env.limits },
         checksum: settings.config.rdbchecksum && !settings.env.skips_checksums,
     };
-    RdbReader::new(input, options)
+    let is_strict = settings.config.rdb_version_check == config::RdbVersionCheck::Strict;
+    RdbReader::new(input, options).strict(is_strict)
 }
 
 /// Finds the errors that loading a master's RDB would meet, except duplicate keys. Changes nothing.

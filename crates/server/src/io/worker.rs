@@ -491,6 +491,7 @@ impl EventLoop {
         let EventLoop { worker, conns, unsent, .. } = self;
         let Some(conn) = conns.get_mut(at) else { return };
         bump(&worker.stats.net_output, bytes.len() as u64);
+        bump(&conn.session.info.net_out, bytes.len() as u64);
         conn.output.append(bytes);
         if conn.output.is_gated() {
             return;

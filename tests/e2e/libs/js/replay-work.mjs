@@ -7,7 +7,7 @@ import { FlowProducer, QueueEvents, Worker } from "bullmq";
 import Redis from "ioredis";
 import { until } from "./common.mjs";
 
-const url = `${process.env.E2E_REDIS_URL}/6`;
+const url = process.env.E2E_REDIS_URL + (process.env.E2E_REDIS_PATH ?? "/6");
 const PATIENCE = 120_000;
 const fail = (error) => {
   console.error(error);

@@ -28,6 +28,7 @@ fn model() -> Model {
         master: 0,
         cluster_replicas: 1,
         password: None,
+        router_flags: Vec::new(),
         notes: Vec::new(),
     });
     for member in &mut model.members {

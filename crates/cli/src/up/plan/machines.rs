@@ -60,7 +60,15 @@ pub fn prepare(
             .and_then(|()| layout::write_private(&path, &conf.text()))
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
-    Ok(Plan { layout, state, master: 0, cluster_replicas: 0, password, notes })
+    Ok(Plan {
+        layout,
+        state,
+        master: 0,
+        cluster_replicas: 0,
+        password,
+        router_flags: Vec::new(),
+        notes,
+    })
 }
 
 fn fill(conf: &mut ConfFile, state: &State, index: usize, options: &UpOptions) {

@@ -94,7 +94,7 @@ fn bitop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::Verbatim);
     }
     let result = combined(ctx, args, operation, len)?;
-    ctx.keys.set_string(dest, &result[LEAD..], SetTtl::Clear);
+    ctx.keys.overwrite_string(dest, &result[LEAD..], SetTtl::Clear);
     if let Some(entry) = ctx.keys.write(dest) {
         // Its encoding is `raw`, also if it is short or looks like a number.
         entry.grow_str(0);

@@ -120,6 +120,7 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         (ttl, true) => Some(ttl),
         (ttl, false) => Some(ttl.saturating_add(ctx.env.now.0)),
     };
+    let before = ctx.keys.type_before(key);
     let replaced = ctx.keys.remove(key);
     ctx.reply.ok();
     if at.is_some_and(|at| already_expired(ctx, at)) {
@@ -132,6 +133,7 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     ctx.keys.put(key, value, at.map_or(SetTtl::Clear, SetTtl::At));
     set_access(ctx, key, &options);
     ctx.keys.modified(EventClass::GENERIC, "restore", key);
+    ctx.keys.notify_overwritten(key, before);
     // Older servers would refuse it in the stream and in the append-only file.
     let stored = ctx.keys.view(key).map(|entry| entry.value());
     let older = stored

@@ -51,12 +51,14 @@ fn rename(ctx: &mut Ctx<'_, '_>, from: &[u8], to: &[u8]) {
     if from == to {
         return;
     }
+    let before = ctx.keys.type_before(to);
     ctx.keys.remove(to);
     let Some(entry) = ctx.keys.take(from) else { return };
     ctx.keys.insert(entry.rename(to));
     ctx.keys.modified(EventClass::GENERIC, "rename_from", from);
     ctx.keys.signal(to);
     ctx.keys.notify(EventClass::GENERIC, "rename_to", to);
+    ctx.keys.notify_overwritten(to, before);
 }
 
 /// An index of a database that is there.
@@ -139,6 +141,7 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::None);
     };
     let copied = in_db(ctx, target, |ctx| {
+        let before = ctx.keys.type_before(to);
         if ctx.keys.exists(to) {
             if !replace {
                 return false;
@@ -147,6 +150,7 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
         ctx.keys.insert(twin);
         ctx.keys.modified(EventClass::GENERIC, "copy_to", to);
+        ctx.keys.notify_overwritten(to, before);
         true
     });
     ctx.reply.integer(i64::from(copied));

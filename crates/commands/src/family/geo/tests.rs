@@ -86,7 +86,11 @@ fn searches() {
         ("GEORADIUS s 15 37 100 km ANY", "-ERR the ANY argument requires COUNT argument"),
     ]);
     kit.check_events(&[
-        ("GEOSEARCHSTORE d s FROMLONLAT 15 37 BYRADIUS 200 km", "geosearchstore d", 2),
+        (
+            "GEOSEARCHSTORE d s FROMLONLAT 15 37 BYRADIUS 200 km",
+            "overwritten d, geosearchstore d",
+            2,
+        ),
         ("GEORADIUS s 15 37 200 km STORE d STOREDIST e", "georadiusstore e", 2),
         ("GEOSEARCHSTORE d s FROMLONLAT 0 0 BYRADIUS 1 m", "del d", 1),
         ("GEOSEARCHSTORE d s FROMLONLAT 0 0 BYRADIUS 1 m", "", 0),

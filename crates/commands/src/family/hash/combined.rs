@@ -56,6 +56,7 @@ fn take_fields(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: Args<'_>) -> CommandRe
     }
     ctx.keys.fields_changed(key);
     ctx.keys.modified(EventClass::HASH, "hdel", key);
+    ctx.keys.name_fields(&removed);
     ctx.keys.dirty(removed.len() as u64 - 1);
     ctx.keys.remove_if_empty(key);
     Ok(Effect::Replace(vec![delete_command(key, &removed)]))
@@ -112,6 +113,7 @@ fn take_times_away(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: Args<'_>) -> Comma
     }
     ctx.keys.fields_changed(key);
     ctx.keys.modified(EventClass::HASH, "hpersist", key);
+    ctx.keys.name_fields(&changed);
     ctx.keys.dirty(changed.len() as u64 - 1);
     Ok(Effect::Replace(vec![persist_command(key, &changed)]))
 }
@@ -246,6 +248,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     }
     ctx.keys.fields_changed(key);
     ctx.keys.modified(EventClass::HASH, "hset", key);
+    ctx.keys.name_fields(options.fields());
     ctx.keys.dirty(count as u64 - 1);
     ctx.reply.integer(1);
     set_ex_times(ctx, key, &options)
@@ -272,6 +275,7 @@ fn set_ex_times(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &Options<'_>) -> Com
         fields.iter().for_each(|field| names.push(field));
         remove_fields(ctx, key, names.as_args())?;
         ctx.keys.notify(EventClass::HASH, "hdel", key);
+        ctx.keys.name_fields(&fields);
         ctx.keys.remove_if_empty(key);
         return Ok(Effect::Replace(vec![delete_command(key, &fields)]));
     }
@@ -281,5 +285,6 @@ fn set_ex_times(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &Options<'_>) -> Com
     });
     ctx.keys.fields_changed(key);
     ctx.keys.notify(EventClass::HASH, "hexpire", key);
+    ctx.keys.name_fields(&fields);
     Ok(Effect::Replace(vec![set, expire_command(key, time, &fields)]))
 }

@@ -231,6 +231,7 @@ pub(super) fn times_changed(
         return Effect::None;
     }
     ctx.keys.modified(EventClass::HASH, if past { "hdel" } else { "hexpire" }, key);
+    ctx.keys.name_fields(changed);
     ctx.keys.dirty(changed.len() as u64 - 1);
     if past {
         ctx.keys.count_expired_fields(key, changed.len());
@@ -338,6 +339,7 @@ fn hpersist(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::None);
     }
     ctx.keys.modified(EventClass::HASH, "hpersist", key);
+    ctx.keys.name_fields(&changed);
     // A replica would also persist the fields that have expired here.
     Ok(Effect::Replace(vec![persist_command(key, &changed)]))
 }

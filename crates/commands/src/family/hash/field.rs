@@ -57,6 +57,7 @@ fn set_fields(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, name: &str) -> Result<usiz
         ctx.keys.fields_changed(key);
     }
     ctx.keys.modified(EventClass::HASH, "hset", key);
+    ctx.keys.name_fields(args.tail(2).iter().step_by(2));
     ctx.keys.dirty(pairs as u64 - 1);
     Ok(new)
 }
@@ -83,6 +84,7 @@ fn hsetnx(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         ctx.keys.fields_changed(key);
     }
     ctx.keys.modified(EventClass::HASH, "hset", key);
+    ctx.keys.name_fields([field]);
     ctx.reply.integer(1);
     Ok(Effect::Verbatim)
 }
@@ -138,9 +140,10 @@ pub const HDEL: Command<DataFn> = Command::new(
 
 fn hdel(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let key = args.at(1);
-    let removed = remove_fields(ctx, key, args.tail(2))?;
+    let (removed, names) = remove_fields(ctx, key, args.tail(2))?;
     if removed > 0 {
         ctx.keys.modified(EventClass::HASH, "hdel", key);
+        ctx.keys.name_fields(names);
         ctx.keys.dirty(removed as u64 - 1);
         ctx.keys.remove_if_empty(key);
     }
@@ -149,17 +152,23 @@ fn hdel(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Removes fields and counts them. As in Redis, an expired field counts until something has removed it.
-pub(super) fn remove_fields(
+/// Their names are returned only if an event needs them.
+pub(super) fn remove_fields<'a>(
     ctx: &mut Ctx<'_, '_>,
     key: &[u8],
-    fields: Args<'_>,
-) -> Result<usize, CommandError> {
-    let Some(hash) = ctx.keys.hash_mut(key)? else { return Ok(0) };
-    let removed = fields.iter().filter(|field| hash.remove(field)).count();
+    fields: Args<'a>,
+) -> Result<(usize, Vec<&'a [u8]>), CommandError> {
+    let (wants_names, mut names) = (ctx.keys.wants_fields(), Vec::new());
+    let Some(hash) = ctx.keys.hash_mut(key)? else { return Ok((0, names)) };
+    let mut removed = 0;
+    for field in fields.iter().filter(|field| hash.remove(field)) {
+        removed += 1;
+        names.extend(wants_names.then_some(field));
+    }
     if hash.knows_times() {
         ctx.keys.fields_changed(key);
     }
-    Ok(removed)
+    Ok((removed, names))
 }
 
 /// HLEN key

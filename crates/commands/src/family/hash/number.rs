@@ -35,6 +35,7 @@ fn hincrby(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     stdx::push_i64(&mut text, sum);
     set_computed(ctx, key, field, &text)?;
     ctx.keys.modified(EventClass::HASH, "hincrby", key);
+    ctx.keys.name_fields([field]);
     ctx.reply.integer(sum);
     Ok(Effect::Verbatim)
 }
@@ -64,6 +65,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let sum = old.add(by).ok_or(NAN_OR_INF)?.to_text();
     let time = set_computed(ctx, key, field, &sum)?;
     ctx.keys.modified(EventClass::HASH, "hincrbyfloat", key);
+    ctx.keys.name_fields([field]);
     ctx.reply.bulk(&sum);
     // The result and not the increment: whoever replays it may compute with other precision.
     let mut commands = vec![OwnedArgs::from_parts(&[b"HSET", key, field, &sum])];

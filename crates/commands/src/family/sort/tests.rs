@@ -56,7 +56,7 @@ fn what_is_stored() {
     ]);
     kit.check_effects(&[("SORT l LIMIT 0 1 STORE d", "SORT l LIMIT 0 1 STORE d"), ("SORT l", "")]);
     kit.check_events(&[
-        ("SORT l STORE d", "sortstore d", 3),
+        ("SORT l STORE d", "overwritten d, sortstore d", 3),
         ("SORT nokey STORE d", "del d", 1),
         ("SORT nokey STORE d", "", 0),
     ]);

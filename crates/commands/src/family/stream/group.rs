@@ -134,7 +134,8 @@ fn create(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Err(wrong_subcommand(args));
     }
     let last_id = group_start(args.at(4), stream)?;
-    let group = StreamGroup::new(last_id, options.entries_read.unwrap_or(UNKNOWN_READ));
+    let (read, effect) = entries_read(ctx.env, args, &options, stream);
+    let group = StreamGroup::new(last_id, read);
     if !ctx.keys.stream_or_new(key)?.add_group(name, group) {
         return Err(CommandError::new("BUSYGROUP Consumer Group name already exists"));
     }
@@ -143,7 +144,27 @@ fn create(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     }
     ctx.reply.ok();
     changed(ctx, "xgroup-create", key);
-    Ok(Effect::Verbatim)
+    Ok(effect)
+}
+
+/// ENTRIESREAD, capped at the entries that the stream ever had, and the effect that gives a replica the same count.
+/// Source: the replies of redis-server 8.8.
+fn entries_read(
+    env: &crate::Env,
+    args: &Args<'_>,
+    options: &Options,
+    stream: Option<&Stream>,
+) -> (i64, Effect) {
+    let read = options.entries_read.unwrap_or(UNKNOWN_READ);
+    let added =
+        i64::try_from(stream.map_or(0, |stream| stream.meta().entries_added)).unwrap_or(i64::MAX);
+    if read <= added || env.from_master {
+        return (read, Effect::Verbatim);
+    }
+    let (mut words, count): (Vec<_>, _) = (args.iter().take(5).collect(), added.to_string());
+    words.extend(options.make.then_some(&b"MKSTREAM"[..]));
+    words.extend([&b"ENTRIESREAD"[..], count.as_bytes()]);
+    (added, Effect::replace(&words))
 }
 
 /// XGROUP SETID key group id|$ [ENTRIESREAD entries-read]
@@ -169,12 +190,12 @@ const SETID: Command<DataFn> = Command::new(
             b"+" => StreamId::MAX,
             id => group_start(id, Some(stream))?,
         };
+        let (read, effect) = entries_read(ctx.env, args, &options, Some(stream));
         let group = stream.group_mut(args.at(3)).ok_or_else(|| no_group(args.at(3), key))?;
-        group.last_id = last_id;
-        group.entries_read = options.entries_read.unwrap_or(UNKNOWN_READ);
+        (group.last_id, group.entries_read) = (last_id, read);
         ctx.reply.ok();
         changed(ctx, "xgroup-setid", key);
-        Ok(Effect::Verbatim)
+        Ok(effect)
     },
 );
 

@@ -90,7 +90,8 @@ fn put_progress(reply: &mut Reply, stream: &Stream, group: &StreamGroup) {
     }
     reply.text("lag");
     match stream.lag(group) {
-        Some(lag) => reply.integer(lag),
+        // XSETID, or a second reading of the same entries, can leave more read than added.
+        Some(lag) => reply.integer(lag.max(0)),
         None => reply.null(),
     }
 }

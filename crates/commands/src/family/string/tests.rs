@@ -89,8 +89,8 @@ fn a_key_whose_time_has_come_goes_first() {
 fn events_and_counts() {
     Kit::default().check_events(&[
         ("SET a 1", "set a", 1),
-        ("SET a 1 EX 5", "set a, expire a", 1),
-        ("MSET a 1 b 2", "set a, set b", 2),
+        ("SET a 1 EX 5", "overwritten a, set a, expire a", 1),
+        ("MSET a 1 b 2", "overwritten a, set a, set b", 2),
         ("APPEND a x", "append a", 1),
         ("SETRANGE a 0 x", "setrange a", 1),
         ("SETRANGE a 0 \"\"", "", 0),
@@ -106,7 +106,7 @@ fn events_and_counts() {
     kit.check_events(&[
         ("GET a", "keymiss a", 0),
         ("SET a 1", "new a, set a", 1),
-        ("SET a 1", "set a", 1),
+        ("SET a 1", "overwritten a, set a", 1),
         ("INCR b", "new b, incrby b", 1),
     ]);
 }

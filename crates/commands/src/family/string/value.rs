@@ -142,7 +142,7 @@ pub const SET: Command<DataFn> = Command::new(
 fn set(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let (key, value) = (args.at(1), args.at(2));
     if args.len() == 3 {
-        ctx.keys.set_string(key, value, SetTtl::Clear);
+        ctx.keys.overwrite_string(key, value, SetTtl::Clear);
         ctx.keys.modified(EventClass::STRING, "set", key);
         ctx.reply.ok();
         return Ok(Effect::Verbatim);
@@ -175,7 +175,7 @@ fn set(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 
 /// Sets the string, with the events `set` and, if it has a time, `expire`.
 fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], value: &[u8], ttl: SetTtl) {
-    ctx.keys.set_string(key, value, ttl);
+    ctx.keys.overwrite_string(key, value, ttl);
     ctx.keys.modified(EventClass::STRING, "set", key);
     if matches!(ttl, SetTtl::At(_)) {
         ctx.keys.notify(EventClass::GENERIC, "expire", key);
@@ -437,7 +437,7 @@ fn msetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
     }
     for (key, value) in pairs() {
-        ctx.keys.set_string(key, value, ttl);
+        ctx.keys.overwrite_string(key, value, ttl);
         // Unlike for SET, Redis publishes this event first.
         if options.time.is_some() {
             ctx.keys.notify(EventClass::GENERIC, "expire", key);

@@ -69,7 +69,10 @@ pub fn migrateslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let mut at = 2;
     while at < args.len() {
         let end = (at..args.len()).find(|at| args.is(*at, "node"));
-        let Some(end) = end.filter(|end| args.is(at, "slotsrange") && end + 1 < args.len()) else {
+        // valkey-cli 9.1 sends a zero byte after the word.
+        let is_range =
+            args.is(at, "slotsrange") || args.at(at).eq_ignore_ascii_case(b"slotsrange\0");
+        let Some(end) = end.filter(|end| is_range && end + 1 < args.len()) else {
             return Err(CommandError::SYNTAX);
         };
         let slots = ranges_between(args, at + 1, end)?;

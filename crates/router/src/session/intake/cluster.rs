@@ -1,7 +1,6 @@
 //! Intake on a cluster, for the commands that depend on the connection's state. [`crate::cluster`] routes the others.
 
 use super::Call;
-use crate::cluster::database::KeyNames;
 use crate::cluster::{self, CROSSSLOT, Merge, Part, Plan, Route, transaction};
 use crate::command::{Kind, Topic};
 use crate::frame;
@@ -9,6 +8,8 @@ use crate::session::queue::Finish;
 use crate::session::state::tracking_options;
 use crate::session::{Context, Pace, Session};
 use commands::Group;
+use commands::numbered::KeyNames;
+use keyspace::Database;
 use resp::OwnedArgs;
 
 impl Session {
@@ -21,14 +22,18 @@ impl Session {
         if self.needs_login() && !matches!(traits.kind, Kind::Auth | Kind::Hello | Kind::Reset) {
             return Err("NOAUTH Authentication required.".into());
         }
-        cluster::check(command, &args)?;
+        cluster::check(self.database(cx), command, &args)?;
         match traits.kind {
             Kind::Reset => self.forward(call, None),
             _ if self.state.transaction.is_some() => return self.continue_transaction(cx, call),
             Kind::Subscribe(Topic::Shard) | Kind::Unsubscribe(Topic::Shard) => {
                 self.shard_channels(call)
             }
-            Kind::Subscribe(_) | Kind::Unsubscribe(_) => self.forward(call, None),
+            Kind::Subscribe(topic) => {
+                self.subscribe_to_events(topic, &args);
+                self.forward(call, None);
+            }
+            Kind::Unsubscribe(_) => self.forward(call, None),
             _ if self.state.is_resp2_subscriber() => return self.as_subscriber(call),
             Kind::Auth | Kind::Setting | Kind::Reply => self.forward(call, None),
             Kind::Hello => {
@@ -41,10 +46,14 @@ impl Session {
                 if !(0..cx.settings.databases.into()).contains(&number) {
                     return Err("ERR DB index is out of range".into());
                 }
-                // The node checks the permission.
-                self.enqueue(traits, Part::new(None, ["SELECT", "0"]).into(), call.change());
+                let plan = Plan { merge: Merge::Select, ..Part::new(None, args.iter()).into() };
+                self.enqueue(traits, plan, call.change());
             }
-            Kind::Tracking => return self.track(call),
+            Kind::Tracking => return self.track(cx, call),
+            Kind::Plain if command.spec.name == "client|trackinginfo" => {
+                let plan = Plan { merge: Merge::Prefixes, ..Part::new(None, args.iter()).into() };
+                self.enqueue(traits, plan, None);
+            }
             Kind::Caching if self.state.tracking.is_none() => self.forward(call, None),
             Kind::Caching | Kind::Multi | Kind::Unwatch => self.answer(call, frame::OK),
             Kind::Exec => return Err("ERR EXEC without MULTI".into()),
@@ -71,9 +80,9 @@ impl Session {
             Route::Unchanged(slot) => self.forward(call, slot),
             // The errors of stream commands quote the key.
             Route::Renamed(part, KeyNames::None)
-                if traits.kind == Kind::Plain && command.spec.group != Group::Stream =>
+                if !traits.kind.changes_state() && command.spec.group != Group::Stream =>
             {
-                self.queue.push(traits, part.slot, &part.bytes, 1, Finish::Relay);
+                self.queue.push_part(traits, &part, Finish::Relay);
             }
             Route::Renamed(part, names) => {
                 self.enqueue(traits, Plan { merge: Merge::Strip(names), ..part.into() }, None)
@@ -101,7 +110,7 @@ impl Session {
                 self.enqueue(call.traits, plan, call.change());
             }
             _ => {
-                transaction::check(call.command)?;
+                transaction::check(self.database(cx), call.command)?;
                 self.answer(call, frame::QUEUED);
             }
         }
@@ -134,17 +143,29 @@ impl Session {
         Ok(())
     }
 
-    fn track(&mut self, call: Call<'_>) -> Result<(), String> {
+    /// As on one server, a prefix applies to every database.
+    fn track(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
         let mut words = OwnedArgs::from_parts(&call.args.iter().take(3).collect::<Vec<_>>());
+        let has = |mode: &[u8]| tracking_options(&call.args).any(|(name, _)| name == mode);
+        let has_conflict =
+            [&b"bcast"[..], b"optin", b"optout"].into_iter().filter(|it| has(it)).count() > 1;
         for (name, value) in tracking_options(&call.args) {
             match &name[..] {
                 b"redirect" => return Err(cluster::unsupported("CLIENT TRACKING with REDIRECT")),
                 // CLIENT CACHING and ASKING each apply to the very next command. Tracking every key is safe.
-                b"optin" | b"optout" => {}
+                b"optin" | b"optout" if !has_conflict => {}
                 _ => words.push(&name),
             }
             if let Some(prefix) = value {
-                words.push(&self.state.database.stored(prefix));
+                words.push(prefix);
+                let first = u16::from(!cx.settings.pins_database_0);
+                let stored =
+                    (first..cx.settings.databases).map(|it| Database::Pinned(it).stored(prefix));
+                // Prefixes must not overlap.
+                for stored in stored.filter(|stored| !stored.starts_with(prefix)) {
+                    words.push(&name);
+                    words.push(&stored);
+                }
             }
         }
         self.forward(Call { args: words.as_args(), ..call }, None);

@@ -47,6 +47,7 @@ impl EventLoop {
         }
         conn.output.gate_push(needs, bytes);
         bump(&self.worker.stats.net_output, bytes.len() as u64);
+        bump(&conn.session.info.net_out, bytes.len() as u64);
         if conn.pending_output() > QUEUE_BYTES {
             self.flush_and_judge(at);
         }

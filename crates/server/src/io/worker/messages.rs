@@ -238,6 +238,7 @@ impl EventLoop {
             conn.output.gate_replies(needs);
         }
         bump(&self.worker.stats.net_output, sent.len() as u64);
+        bump(&conn.session.info.net_out, sent.len() as u64);
         if conn.send(sent) == Flush::Broken {
             return self.close(at);
         }

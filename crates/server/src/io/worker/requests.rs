@@ -226,6 +226,7 @@ impl EventLoop {
                 bump(&self.worker.stats.net_input, read as u64);
                 let now = self.worker.now.mono().0;
                 let conn = &mut self.conns[at];
+                bump(&conn.session.info.net_in, read as u64);
                 conn.session.info.last_active.store(now, Ordering::Relaxed);
                 self.gather.note_read(&mut conn.last_read);
                 return Some(read);
@@ -536,6 +537,7 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
         return false;
     }
     bump(&worker.stats.net_output, reply.len() as u64);
+    bump(&conn.session.info.net_out, reply.len() as u64);
     if conn.send_from(reply.buffer_mut()) == Flush::Broken {
         return false;
     }

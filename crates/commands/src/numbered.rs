@@ -1,0 +1,209 @@
+//! Translates between the names that a client of the router uses in a pinned database and the names that a cluster stores.
+//!
+//! The router does this for its clients' commands, and a node for the commands of their scripts.
+
+use crate::{Begin, CommandSpec, Find, Flags, Group, KeyFlags, keys_of};
+use keyspace::Database;
+use resp::{Args, OwnedArgs};
+use smallvec::SmallVec;
+
+/// Whether a command is about the whole selected database. A node confines these to a pinned one.
+pub fn is_about_database(spec: &CommandSpec) -> bool {
+    matches!(spec.name, "keys" | "scan" | "dbsize" | "randomkey" | "flushdb")
+}
+
+/// The low bits of a cursor of a SCAN by slots. They tell it from the cursors that the router makes for other servers.
+const BY_SLOTS: u64 = (1 << 10) - 1;
+
+/// The cursor for a position in a SCAN by slots.
+pub fn wrap_cursor(position: u64) -> u64 {
+    if position == 0 { 0 } else { position << BY_SLOTS.count_ones() | BY_SLOTS }
+}
+
+/// The reverse. `None` for a cursor of another kind.
+pub fn unwrap_cursor(cursor: u64) -> Option<u64> {
+    (cursor == 0 || cursor & BY_SLOTS == BY_SLOTS).then_some(cursor >> BY_SLOTS.count_ones())
+}
+
+/// The arguments that are key names or patterns of them, in order.
+fn name_positions(spec: &CommandSpec, args: &Args<'_>) -> SmallVec<[usize; 8]> {
+    let mut positions: SmallVec<[usize; 8]> = match keys_of(spec, args) {
+        Some(keys) => keys.iter().map(|&(at, _)| at).collect(),
+        // The command will fail, but may look at a key of fixed position first.
+        None => {
+            let keys = spec.keys.iter().filter(|key| !key.flags.contains(KeyFlags::NOT_KEY));
+            keys.filter_map(|key| match (key.begin, key.find) {
+                (Begin::Index(at), Find::Range { last: 0, .. }) => Some(at),
+                _ => None,
+            })
+            .collect()
+        }
+    };
+    match spec.name {
+        "keys" => positions.push(1),
+        "scan" => {
+            positions.extend((3..args.len()).step_by(2).filter(|at| args.is(at - 1, "match")))
+        }
+        "sort" | "sort_ro" => {
+            let mut at = 2;
+            while at + 1 < args.len() {
+                let has_pattern = args.is(at, "by") || args.is(at, "get");
+                if has_pattern && !matches!(args.at(at + 1), b"#" | [b'#', 0, ..]) {
+                    positions.push(at + 1);
+                }
+                at += 1 + usize::from(has_pattern || args.is(at, "store"));
+            }
+        }
+        _ => {}
+    }
+    positions.sort_unstable();
+    positions.dedup();
+    positions
+}
+
+fn rename(spec: &CommandSpec, args: &Args<'_>, new: impl Fn(&[u8]) -> Vec<u8>) -> OwnedArgs {
+    let mut positions = name_positions(spec, args).into_iter().peekable();
+    let mut renamed = OwnedArgs::default();
+    for (at, word) in args.iter().enumerate() {
+        match positions.next_if_eq(&at) {
+            Some(_) => renamed.push(&new(word)),
+            None => renamed.push(word),
+        }
+    }
+    renamed
+}
+
+/// A command with stored names in place of the plain ones.
+pub fn to_stored(database: Database, spec: &CommandSpec, args: &Args<'_>) -> OwnedArgs {
+    rename(spec, args, |name| database.stored(name))
+}
+
+/// The reverse. `None` if it names a key of another database.
+pub fn to_plain(database: Database, spec: &CommandSpec, args: &Args<'_>) -> Option<OwnedArgs> {
+    let is_own = |&at: &usize| args.get(at).is_none_or(|name| database.visible(name).is_some());
+    (name_positions(spec, args).iter().all(is_own))
+        .then(|| rename(spec, args, |name| Database::split(name).1.to_vec()))
+}
+
+/// Where a reply names keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyNames {
+    /// Only in the text of an error.
+    None,
+    /// In the first element.
+    First,
+    /// In each string that lies no deeper than in an element's elements, as in XREAD and SCAN.
+    Shallow,
+    /// In any string.
+    Anywhere,
+}
+
+impl KeyNames {
+    /// Of this command's reply.
+    pub fn of(spec: &CommandSpec) -> KeyNames {
+        match spec.name {
+            "blpop" | "brpop" | "bzpopmin" | "bzpopmax" => KeyNames::First,
+            "lmpop" | "blmpop" | "zmpop" | "bzmpop" => KeyNames::First,
+            "keys" | "scan" | "randomkey" => KeyNames::Shallow,
+            _ if spec.group == Group::Stream && spec.flags.contains(Flags::BLOCKING) => {
+                KeyNames::Shallow
+            }
+            _ => KeyNames::None,
+        }
+    }
+
+    /// Appends a whole, well-formed reply with plain names in place of the stored ones.
+    pub fn strip(self, database: Database, mut reply: &[u8], out: &mut Vec<u8>) {
+        let prefix = database.stored(b"");
+        if reply.first() == Some(&b'-')
+            && let Some(at) = (0..reply.len()).find(|&at| reply[at..].starts_with(&prefix))
+        {
+            return out.extend([&reply[..at], &reply[at + prefix.len()..]].concat());
+        }
+        // The values that each open aggregate still lacks.
+        let (mut open, mut index) = (SmallVec::<[u64; 8]>::new(), 0);
+        while self != KeyNames::None
+            && let Some(end) = reply.iter().position(|&byte| byte == b'\n')
+        {
+            let count = reply.get(1..end.saturating_sub(1)).and_then(stdx::parse_u64);
+            let (payload, children) = match (reply[0], count) {
+                (b'$' | b'=' | b'!', Some(len)) => (len.saturating_add(2), 0),
+                (b'*' | b'~' | b'>', Some(len)) => (0, len),
+                (b'%', Some(pairs)) => (0, pairs.saturating_mul(2)),
+                _ => (0, 0),
+            };
+            let len = (payload as usize).saturating_add(end + 1);
+            let Some(token) = reply.split_off(..len) else { break };
+            let is_name = match self {
+                KeyNames::First => index == 1,
+                KeyNames::Shallow => open.len() <= 2,
+                _ => true,
+            };
+            let text = token.get(end + 1..len.saturating_sub(2));
+            match text.filter(|_| is_name && token[0] == b'$').and_then(|it| database.visible(it)) {
+                Some(name) => resp::push_bulk(out, name),
+                None => out.extend_from_slice(token),
+            }
+            index += 1;
+            if let Some(left) = open.last_mut() {
+                *left -= 1;
+            }
+            open.push(children);
+            while open.last() == Some(&0) {
+                open.pop();
+            }
+        }
+        out.extend_from_slice(reply);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: Database = Database::Pinned(1);
+
+    #[test]
+    fn keys_and_patterns_are_renamed_and_nothing_else() {
+        for line in [
+            "MSET @a b @c d",
+            "XREAD COUNT 1 STREAMS @a @b 0 0",
+            "ZUNIONSTORE @a 2 @b @c WEIGHTS 1 2",
+            "ZUNIONSTORE @a x b",
+            "SORT @get BY @by GET # GET @w*->f LIMIT 0 1 STORE @get ALPHA",
+            "KEYS @*",
+            "SCAN 0 TYPE match MATCH @a*",
+            "DBSIZE",
+        ] {
+            let words = |text: String| OwnedArgs::from_parts(&text.split(' ').collect::<Vec<_>>());
+            let (plain, stored) =
+                (words(line.replace('@', "")), words(line.replace('@', "{redoubt-db1}")));
+            let (plain, stored) = (plain.as_args(), stored.as_args());
+            let spec = &crate::all().find(|it| plain.is(0, it.spec.name)).unwrap().spec;
+            assert!(to_stored(ONE, spec, &plain).as_args().iter().eq(stored.iter()), "{line}");
+            assert!(
+                to_plain(ONE, spec, &stored).unwrap().as_args().iter().eq(plain.iter()),
+                "{line}"
+            );
+            assert_eq!(to_plain(Database::Pinned(2), spec, &stored).is_some(), line == "DBSIZE");
+        }
+    }
+
+    #[test]
+    fn a_value_that_looks_like_a_stored_name_is_left_alone() {
+        let (name, value) = ("$14\r\n{redoubt-db1}k\r\n", "$14\r\n{redoubt-db1}v\r\n");
+        for (names, shape) in [
+            (KeyNames::None, "V"),
+            (KeyNames::First, "*2\r\nKV"),
+            (KeyNames::First, "*-1\r\n"),
+            (KeyNames::Shallow, "K"),
+            (KeyNames::Shallow, "*2\r\n*2\r\nK*1\r\n*2\r\nV*1\r\nV*2\r\nK*0\r\n"),
+            (KeyNames::Shallow, "%2\r\nK*1\r\n*2\r\nV_\r\nK*0\r\n"),
+            (KeyNames::Anywhere, "*2\r\n$-1\r\n*1\r\n*1\r\nK"),
+        ] {
+            let (shape, mut out) = (shape.replace('V', value), Vec::new());
+            names.strip(ONE, shape.replace('K', name).as_bytes(), &mut out);
+            assert_eq!(String::from_utf8(out).unwrap(), shape.replace('K', "$1\r\nk\r\n"));
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Keyspace notifications: the channels and messages of an event.
+//! Source: redis 7.0 `notify.c`; for the fields of hashes, the messages of redis-server 8.8.
+
+use crate::Node;
+use crate::pubsub::{Audience, Event};
+use keyspace::{EventClass, KeyEvent, split_numbered};
+
+/// Calls `send` with each channel and message of an event about this key of this database.
+fn messages(
+    notify: u32,
+    event: &KeyEvent,
+    (db, key): (usize, &[u8]),
+    mut send: impl FnMut(&[u8], &[u8]),
+) {
+    let wants = |class: EventClass| notify & class.0 != 0;
+    let channel = |kind: &str, rest: &[&[u8]]| {
+        let mut channel = format!("__{kind}@{db}__:").into_bytes();
+        rest.iter().for_each(|part| channel.extend_from_slice(part));
+        channel
+    };
+    let name = event.name.as_bytes();
+    if wants(EventClass::KEYSPACE) {
+        send(&channel("keyspace", &[key]), name);
+    }
+    if wants(EventClass::KEYEVENT) {
+        send(&channel("keyevent", &[name]), key);
+    }
+    if event.fields.is_empty() {
+        return;
+    }
+    let counted = |text: &[u8]| [format!("{}:", text.len()).as_bytes(), text].concat();
+    let fields = event.fields.iter().map(|field| counted(field)).collect::<Vec<_>>().join(&b',');
+    if wants(EventClass::SUBKEYSPACE) {
+        send(&channel("subkeyspace", &[key]), &[name, b"|", &fields].concat());
+    }
+    if wants(EventClass::SUBKEYEVENT) {
+        send(&channel("subkeyevent", &[name]), &[&counted(key)[..], b"|", &fields].concat());
+    }
+    // A line feed in the key would make the channel ambiguous.
+    if wants(EventClass::SUBKEYSPACE_ITEM) && !key.contains(&b'\n') {
+        for field in &event.fields {
+            send(&channel("subkeyspaceitem", &[key, b"\n", field]), name);
+        }
+    }
+    if wants(EventClass::SUBKEYSPACE_EVENT) {
+        send(&channel("subkeyspaceevent", &[name, b"|", key]), &fields);
+    }
+}
+
+impl Node {
+    /// Publishes the events of keys that changed. Messages for the connection `own` go to `own_out`.
+    pub(crate) fn publish_events(
+        &self,
+        notify: u32,
+        events: &[KeyEvent],
+        own: u64,
+        own_out: &mut Vec<u8>,
+    ) {
+        self.publish_moves(notify, events, |_| false, own, own_out);
+    }
+
+    /// The same, where some only say that a key has come from another node or gone there. To a router's client nothing has happened.
+    pub(crate) fn publish_moves(
+        &self,
+        notify: u32,
+        events: &[KeyEvent],
+        is_move: impl Fn(&KeyEvent) -> bool,
+        own: u64,
+        own_out: &mut Vec<u8>,
+    ) {
+        for event in events {
+            if self.pubsub.has_listeners() {
+                messages(notify, event, (event.db, &event.key), |channel, message| {
+                    let event = Event { shard: false, channel, message };
+                    self.pubsub.publish_to(self, Audience::Unrouted, &event, own, own_out);
+                });
+            }
+            if self.router_events.has_listeners() && event.db == 0 && !is_move(event) {
+                let (db, key) = split_numbered(&event.key);
+                messages(notify, event, (db.into(), key), |channel, message| {
+                    let event = Event { shard: false, channel, message };
+                    self.router_events.publish_to(self, Audience::Routed, &event, 0, own_out);
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The node's part in the router's databases on a cluster. `docs/internals/databases.md` describes the protocol.
+//!
+//! The router names its client's [`Database`] with `ROUTER DATABASE`, and sends stored names. The node confines what the router cannot
+//! see into: scripts, and commands about the whole database.
+//!
+//! Invariant: such a command runs only while its whole slot is on this node. So no key that it finds by itself is elsewhere.
+
+mod command;
+mod script;
+mod walk;
+
+pub(crate) use command::{forget_events, run as run_command, select};
+pub(crate) use script::{refuse_in_script, strip_reply};
+pub(crate) use walk::{confinement, run as run_confined};
+
+use crate::registry::CommandRef;
+use crate::session::Multi;
+use crate::{ClientInfo, Node, UserCell};
+use acl::Denied;
+use commands::numbered::{is_about_database, to_plain};
+use commands::{Flags, Group, keys_of};
+use keyspace::Database;
+use resp::Args;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32};
+
+/// What a router has said on a connection.
+#[derive(Debug, Default)]
+pub struct Marks {
+    /// 0 for none, 1 for the spread database, or 2 plus the number of a pinned one.
+    database: AtomicU32,
+    /// A [`command::Layout`], or 0.
+    layout: AtomicU8,
+    has_events: AtomicBool,
+}
+
+impl Marks {
+    /// The database of the router's client.
+    #[inline]
+    pub(crate) fn database(&self) -> Option<Database> {
+        match self.database.load(Relaxed) {
+            0 => None,
+            1 => Some(Database::Spread),
+            code => Some(Database::Pinned((code - 2) as u16)),
+        }
+    }
+
+    /// The same, if it is pinned.
+    #[inline]
+    pub(crate) fn pinned(&self) -> Option<Database> {
+        self.database().filter(|database| *database != Database::Spread)
+    }
+
+    fn set_database(&self, database: Database) {
+        let code = if database == Database::Spread { 1 } else { 2 + u32::from(database.number()) };
+        self.database.store(code, Relaxed);
+    }
+
+    /// Whether it is the router's own, which holds its claim of `ROUTER LAYOUT`.
+    pub(crate) fn has_layout(&self) -> bool {
+        self.layout.load(Relaxed) != 0
+    }
+
+    /// Whether it has subscribed with `ROUTER EVENTS`.
+    pub(crate) fn has_events(&self) -> bool {
+        self.has_events.load(Relaxed)
+    }
+}
+
+/// The slot that a command needs whole. `queue`: EXEC's commands.
+#[inline]
+pub(crate) fn whole_slot(
+    client: &ClientInfo,
+    queue: Option<&Multi>,
+    command: CommandRef,
+    args: &Args<'_>,
+) -> Option<u16> {
+    let database = client.numbered.database()?;
+    if database == Database::Spread {
+        return walk::spread_cursor(command, args).map(walk::slot_of);
+    }
+    let finds_keys = |command: CommandRef| {
+        command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) || is_about_database(command.spec)
+    };
+    let is_needed = match queue {
+        Some(multi) => multi.queue.iter().any(|(command, _)| finds_keys(command)),
+        None => finds_keys(command),
+    };
+    if is_needed { database.slot() } else { None }
+}
+
+/// The command with plain names, if it stays in the pinned database. Anybody can claim to be a router, so to ACL rules any other
+/// command is one in database 0.
+fn confined(database: Database, command: CommandRef, args: &Args<'_>) -> Option<resp::OwnedArgs> {
+    to_plain(database, command.spec, args).filter(|_| command.spec.group != Group::Cluster)
+}
+
+/// The database in which ACL rules see a command, if not in the selected one.
+pub(crate) fn acl_database(
+    client: &ClientInfo,
+    command: CommandRef,
+    args: &Args<'_>,
+) -> Option<usize> {
+    let database = client.numbered.pinned()?;
+    confined(database, command, args).map(|_| database.number().into())
+}
+
+impl Node {
+    /// [`Node::check_user`] for a connection. In a pinned database, key patterns may match the stored names or the plain ones.
+    #[inline]
+    pub(crate) fn check_client(
+        &self,
+        client: &ClientInfo,
+        user: &UserCell,
+        db: usize,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> Result<(), Denied> {
+        let database = client.numbered.pinned().filter(|_| !user.is_free());
+        let Some((database, plain)) =
+            database.and_then(|it| Some((it, confined(it, command, args)?)))
+        else {
+            return self.check_user(user, db, command, args);
+        };
+        let (db, plain) = (database.number().into(), plain.as_args());
+        // A pattern that was written for another database's stored names gives nothing here.
+        let is_plain = |&(at, _): &(usize, _)| Database::Spread.visible(plain.at(at)).is_some();
+        match self.check_user(user, db, command, args) {
+            Err(Denied::Key(_)) if keys_of(command.spec, &plain).iter().flatten().all(is_plain) => {
+                self.check_user(user, db, command, &plain)
+            }
+            verdict => verdict,
+        }
+    }
+}

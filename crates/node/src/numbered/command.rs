@@ -1,0 +1,138 @@
+//! `ROUTER DATABASE`, `EVENTS` and `LAYOUT`, and SELECT after the first of them.
+
+use crate::exec::LOADING;
+use crate::pubsub::Topic;
+use crate::session::NAME_BYTES;
+use crate::status::KeyspaceWalk;
+use crate::{ClientInfo, Mode, Next, Node, Session, Worker};
+use commands::CommandError;
+use keyspace::{Database, StripeMask};
+use resp::{Args, OwnedArgs, Reply};
+use std::sync::atomic::Ordering::Relaxed;
+
+type Result<T = Next> = std::result::Result<T, CommandError>;
+
+/// How a router keeps database 0.
+#[derive(Clone, Copy)]
+pub(super) enum Layout {
+    Spread = 1,
+    Pinned,
+}
+
+/// Runs a request whose first word is ROUTER. Only DATABASE may come before the login.
+pub(crate) fn run(
+    node: &Node,
+    worker: &mut Worker,
+    session: &mut Session,
+    args: &Args<'_>,
+    reply: &mut Reply,
+) -> Result {
+    match args.len() {
+        _ if !node.cluster.is_on() || session.db != 0 => return Err(CommandError::SYNTAX),
+        3 if args.is(1, "database") => {
+            let number = stdx::parse_u64(args.at(2)).and_then(|number| number.try_into().ok());
+            let database =
+                number.map(Database::Pinned).or(args.is(2, "spread").then_some(Database::Spread));
+            session.info.numbered.set_database(database.ok_or(CommandError::SYNTAX)?);
+        }
+        4 if args.is(1, "events") => events(node, worker, session, &args.tail(2))?,
+        3 if args.is(1, "layout") => return layout(node, worker, session, args, reply),
+        _ => return Err(CommandError::SYNTAX),
+    }
+    reply.ok();
+    Ok(Next::Continue)
+}
+
+/// SELECT only has the permission checked, since the router names the database itself. A script stays in that one.
+pub(crate) fn select(database: Database, index: i64, in_script: bool) -> Result<()> {
+    if in_script && index != i64::from(database.number()) {
+        return Err(CommandError::new(
+            "ERR Through the router, a script on a cluster cannot select another database",
+        ));
+    }
+    Ok(())
+}
+
+/// Checks the permission for the command that a router's command stands for.
+fn permit(node: &Node, worker: &Worker, session: &Session, args: &Args<'_>) -> Result<()> {
+    let command = node.find_command(args).ok_or(CommandError::SYNTAX)?;
+    node.refuse_user(worker, session, command, args).map_or(Ok(()), Err)
+}
+
+/// `EVENTS (P)SUBSCRIBE|(P)UNSUBSCRIBE name` is about this node's keyspace events, under the router's numbers and plain names.
+/// The connection does not become a subscriber.
+fn events(node: &Node, worker: &Worker, session: &mut Session, args: &Args<'_>) -> Result<()> {
+    let is_pattern = args.is(0, "psubscribe") || args.is(0, "punsubscribe");
+    let topic = if is_pattern { Topic::Pattern } else { Topic::Channel };
+    let (name, bytes) = (args.at(1), args.at(1).len() + NAME_BYTES);
+    if args.is(0, "subscribe") || args.is(0, "psubscribe") {
+        permit(node, worker, session, args)?;
+        if session.events.insert((topic, name.to_vec())) {
+            node.router_events.subscribe(topic, name, &session.info);
+            session.topic_bytes += bytes;
+        }
+    } else if !args.is(0, "unsubscribe") && !args.is(0, "punsubscribe") {
+        return Err(CommandError::SYNTAX);
+    } else if session.events.remove(&(topic, name.to_vec())) {
+        node.router_events.unsubscribe(topic, name, session.id());
+        session.topic_bytes -= bytes;
+    }
+    session.info.numbered.has_events.store(!session.events.is_empty(), Relaxed);
+    session.publish_state();
+    Ok(())
+}
+
+/// The connection has ended.
+pub(crate) fn forget_events(node: &Node, session: &mut Session) {
+    for (topic, name) in std::mem::take(&mut session.events) {
+        node.router_events.unsubscribe(topic, &name, session.id());
+    }
+}
+
+/// `LAYOUT SPREAD|PINNED` claims a layout of database 0 for as long as the connection lasts. It answers this node's spread keys, its
+/// keys of the pinned database 0, and the connections of routers that spread and that pin.
+fn layout(
+    node: &Node,
+    worker: &mut Worker,
+    session: &Session,
+    args: &Args<'_>,
+    reply: &mut Reply,
+) -> Result {
+    if worker.mode == Mode::EventLoop {
+        return Ok(Next::Long);
+    }
+    let claim = match args.is(2, "pinned") {
+        true => Layout::Pinned,
+        false if args.is(2, "spread") => Layout::Spread,
+        false => return Err(CommandError::SYNTAX),
+    };
+    // What a router's own user must be able to run.
+    permit(node, worker, session, &OwnedArgs::from_parts(&["cluster", "nodes"]).as_args())?;
+    if node.persistence.is_loading() {
+        return Err(CommandError::new(LOADING));
+    }
+    // Before the count, so that of two routers at least one sees the other.
+    session.info.numbered.layout.store(claim as u8, Relaxed);
+    let clients = node.clients.all();
+    let count = |layout: Layout| clients.iter().filter(|it| layout_of(it) == layout as u8).count();
+    let mut held = node.keyspace.hold(StripeMask::default());
+    let walk = KeyspaceWalk::over(node, &mut held, worker.now, &mut worker.rng);
+    let keys = |database| walk.routed.get(&database).map_or(0, |sums| sums.keys as usize);
+    let counts = [
+        keys(Database::Spread),
+        keys(Database::Pinned(0)),
+        count(Layout::Spread),
+        count(Layout::Pinned),
+    ];
+    reply.array(counts.len());
+    counts.into_iter().for_each(|count| reply.count(count));
+    Ok(Next::Continue)
+}
+
+/// A router of 0.1.0 names no database, and always spreads.
+fn layout_of(client: &ClientInfo) -> u8 {
+    match client.numbered.database() {
+        None if client.is_router.load(Relaxed) => Layout::Spread as u8,
+        _ => client.numbered.layout.load(Relaxed),
+    }
+}

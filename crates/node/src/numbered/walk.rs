@@ -1,0 +1,256 @@
+//! KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB, confined to one of the router's databases. Patterns and replies have stored names.
+//!
+//! SCAN goes slot by slot, so its cursor stays valid when a slot moves. Within a slot the order depends on the process: that part of a
+//! cursor carries a mark of the process, and another one starts the slot again.
+
+use crate::registry::CommandRef;
+use crate::{ClientInfo, Node};
+use cluster::{Redirect, Routes};
+use commands::args::{ScanKind, ScanOptions, cursor};
+use commands::numbered::{is_about_database, unwrap_cursor, wrap_cursor};
+use commands::{CommandError, CommandResult, Ctx, Effect};
+use keyspace::{Database, DbStripe, ExpireRule, KeyOptions, SLOTS};
+use resp::{Args, OwnedArgs, Reply};
+use structures::Entry;
+
+const SLOT_BITS: u32 = SLOTS.ilog2();
+const MARK_BITS: u32 = 16;
+/// Keys in each UNLINK that stands for a FLUSHDB in the log.
+const UNLINK_KEYS: usize = 1000;
+
+/// The cursor of `SCAN @cursor`, by which a router asks for the spread database slot by slot.
+pub(super) fn spread_cursor(command: CommandRef, args: &Args<'_>) -> Option<u64> {
+    let text = args.get(1).filter(|_| command.spec.name == "scan")?;
+    stdx::parse_u64(text.strip_prefix(b"@")?).map(|it| unwrap_cursor(it).unwrap_or(0))
+}
+
+pub(super) fn slot_of(spread_cursor: u64) -> u16 {
+    (spread_cursor % u64::from(SLOTS)) as u16
+}
+
+/// The database to which this data command is confined.
+#[inline]
+pub(crate) fn confinement(
+    client: &ClientInfo,
+    command: CommandRef,
+    args: &Args<'_>,
+) -> Option<Database> {
+    client.numbered.database().filter(|database| match database {
+        Database::Spread => spread_cursor(command, args).is_some(),
+        Database::Pinned(_) => is_about_database(command.spec),
+    })
+}
+
+/// Runs such a command. It was admitted under these routes, in this era.
+#[cold]
+pub(crate) fn run(
+    node: &Node,
+    (routes, era): (Option<&Routes>, u64),
+    database: Database,
+    command: CommandRef,
+    ctx: &mut Ctx<'_, '_>,
+    args: &Args<'_>,
+) -> CommandResult {
+    let mark = structures::hash::hash_bytes(node.run_id.as_bytes()) % (1 << MARK_BITS);
+    let options = ctx.keys.options;
+    let mut walk = Walk { ctx, view: View { database, options }, mark };
+    match (command.spec.name, database.slot()) {
+        ("flushdb", Some(slot)) => return walk.flush(slot, args),
+        ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
+        ("dbsize", Some(slot)) => walk.size(slot),
+        ("randomkey", Some(slot)) => walk.random(slot),
+        (_, Some(slot)) => walk.scan_pinned(slot, args)?,
+        (_, None) => {
+            let (start, routes) =
+                spread_cursor(command, args).zip(routes).ok_or(CommandError::SYNTAX)?;
+            walk.scan_spread(routes, start, args)?;
+        }
+    }
+    // Without a stripe from the start, keys may have left since the admission.
+    if ctx.keys.held().mask().0 == 0 && node.role.era() != era {
+        return Err(CommandError::owned(Redirect::TryAgain.to_string()));
+    }
+    Ok(Effect::None)
+}
+
+#[derive(Clone, Copy)]
+struct View {
+    database: Database,
+    options: KeyOptions,
+}
+
+impl View {
+    fn has(self, entry: &Entry) -> bool {
+        self.database.visible(entry.key()).is_some()
+    }
+
+    /// Expired keys are left to the expiry cycle.
+    fn shows(self, entry: &Entry) -> bool {
+        let KeyOptions { expire, now, .. } = self.options;
+        self.has(entry)
+            && (expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > now.0))
+    }
+}
+
+/// The reply to one SCAN.
+struct Page<'a> {
+    options: ScanOptions<'a>,
+    items: Reply,
+    seen: usize,
+    found: usize,
+}
+
+impl<'a> Page<'a> {
+    fn new(args: &Args<'a>, reply: &Reply) -> Result<Page<'a>, CommandError> {
+        let options = ScanOptions::parse(args, 2, ScanKind::Keys)?;
+        Ok(Page { options, items: Reply::new(reply.protocol()), seen: 0, found: 0 })
+    }
+
+    fn is_full(&self) -> bool {
+        self.seen >= self.options.count
+    }
+
+    fn write(self, next: u64, reply: &mut Reply) {
+        reply.array(2);
+        reply.text(&next.to_string());
+        reply.array(self.found);
+        reply.buffer_mut().extend_from_slice(self.items.bytes());
+    }
+}
+
+struct Walk<'c, 'a, 'k> {
+    ctx: &'c mut Ctx<'a, 'k>,
+    view: View,
+    mark: u64,
+}
+
+impl Walk<'_, '_, '_> {
+    fn in_slot<R>(&mut self, slot: u16, look: impl FnOnce(&DbStripe) -> R) -> R {
+        let stripe = self.ctx.keys.space().stripe_of_slot(slot);
+        self.ctx.keys.with_stripe(stripe, |data| look(data.db(0)))
+    }
+
+    fn names(&mut self, slot: u16, wanted: impl Fn(&Entry) -> bool) -> Vec<Box<[u8]>> {
+        let mut names = Vec::new();
+        self.in_slot(slot, |db| {
+            db.walk_slot(slot, &mut |entry| {
+                names.extend(wanted(entry).then(|| Box::from(entry.key())));
+                true
+            });
+        });
+        names
+    }
+
+    fn keys(&mut self, slot: u16, pattern: &[u8]) {
+        let view = self.view;
+        let names =
+            self.names(slot, |it| view.shows(it) && stdx::glob_match(pattern, it.key(), false));
+        self.ctx.reply.array(names.len());
+        names.iter().for_each(|name| self.ctx.reply.bulk(name));
+    }
+
+    fn size(&mut self, slot: u16) {
+        let number = self.view.database.number();
+        let counts = self.in_slot(slot, |db| db.pinned().find(|counts| counts.0 == number));
+        self.ctx.reply.count(counts.map_or(0, |counts| counts.1));
+    }
+
+    fn random(&mut self, slot: u16) {
+        let (view, start, mut names) = (self.view, self.ctx.rng.below(1 << 32) as u32, Vec::new());
+        self.in_slot(slot, |db| {
+            db.scan_slot(slot, start, &mut |entry| {
+                names.extend(view.shows(entry).then(|| Box::from(entry.key())));
+            })
+        });
+        if names.is_empty() {
+            names = self.names(slot, |entry| view.shows(entry));
+        }
+        match names.len() {
+            0 => self.ctx.reply.null(),
+            len => self.ctx.reply.bulk(&names[self.ctx.rng.below(len as u64) as usize]),
+        }
+    }
+
+    /// Replicas of any version get the names. Like a real FLUSHDB it publishes no events.
+    fn flush(&mut self, slot: u16, args: &Args<'_>) -> CommandResult {
+        if args.len() > 1 + usize::from(args.is(1, "sync") || args.is(1, "async")) {
+            return Err(CommandError::SYNTAX);
+        }
+        let view = self.view;
+        let (names, keys) = (self.names(slot, |entry| view.has(entry)), &mut *self.ctx.keys);
+        keys.options.expire = ExpireRule::Ignore;
+        for name in &names {
+            keys.remove(name);
+            keys.signal(name);
+        }
+        keys.options.expire = view.options.expire;
+        keys.dirty(names.len() as u64);
+        self.ctx.reply.ok();
+        let unlink = |names: &[Box<[u8]>]| {
+            let mut command = OwnedArgs::from_parts(&["UNLINK"]);
+            names.iter().for_each(|name| command.push(name));
+            command
+        };
+        Ok(Effect::of(names.chunks(UNLINK_KEYS).map(unlink).collect()))
+    }
+
+    /// Fills the page from a place in the slot. Returns the next place, or 0 at the slot's end.
+    fn scan_slot(&mut self, slot: u16, place: u64, page: &mut Page<'_>) -> u64 {
+        let (view, mark) = (self.view, self.mark);
+        let mut at = if place % (1 << MARK_BITS) == mark { (place >> MARK_BITS) as u32 } else { 0 };
+        self.in_slot(slot, |db| {
+            loop {
+                at = db.scan_slot(slot, at, &mut |entry| {
+                    page.seen += 1;
+                    let is_of =
+                        |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
+                    let ScanOptions { of_type, .. } = page.options;
+                    if view.shows(entry)
+                        && page.options.matches(entry.key())
+                        && of_type.is_none_or(is_of)
+                    {
+                        page.items.bulk(entry.key());
+                        page.found += 1;
+                    }
+                });
+                if at == 0 || page.is_full() {
+                    break;
+                }
+            }
+        });
+        if at == 0 { 0 } else { u64::from(at) << MARK_BITS | mark }
+    }
+
+    fn scan_pinned(&mut self, slot: u16, args: &Args<'_>) -> Result<(), CommandError> {
+        let (start, mut page) = (cursor(args.at(1))?, Page::new(args, self.ctx.reply)?);
+        let next = self.scan_slot(slot, unwrap_cursor(start).unwrap_or(0), &mut page);
+        page.write(wrap_cursor(next), self.ctx.reply);
+        Ok(())
+    }
+
+    /// Goes on until the page is full, or a slot is not wholly here. The cursor is the slot, and above it the place in that slot.
+    fn scan_spread(
+        &mut self,
+        routes: &Routes,
+        start: u64,
+        args: &Args<'_>,
+    ) -> Result<(), CommandError> {
+        let mut page = Page::new(args, self.ctx.reply)?;
+        let (mut slot, mut place) = (slot_of(start), start >> SLOT_BITS);
+        let is_whole = |slot| routes.is_mine(slot) && !routes.moving(slot) && !routes.is_held(slot);
+        while slot < SLOTS && !page.is_full() && is_whole(slot) {
+            place = self.scan_slot(slot, place, &mut page);
+            if place == 0 {
+                slot =
+                    (slot + 1..SLOTS).find(|next| routes.place(*next).is_some()).unwrap_or(SLOTS);
+            }
+        }
+        let next = if slot == SLOTS { 0 } else { place << SLOT_BITS | u64::from(slot) };
+        // Only a replica that serves reads gets here with a slot that is not its own.
+        if next == start && page.seen == 0 && slot < SLOTS {
+            return Err(CommandError::owned(Redirect::TryAgain.to_string()));
+        }
+        page.write(wrap_cursor(next), self.ctx.reply);
+        Ok(())
+    }
+}
