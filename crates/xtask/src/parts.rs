@@ -217,6 +217,7 @@ fn compare(tier: Tier) -> Result<(Counts, bool)> {
     let seeded = |server, seed, only| diff::Options::seeded(server, seed, commands, only);
     let mut runs: Vec<_> = (1..=seeds).map(|seed| seeded("redis-server", seed, None)).collect();
     runs.push(seeded("redis-server", 1, None).through_router());
+    runs.push(seeded("redis-server", 1, None).through_cluster());
     if let Some(why) = newer::missing() {
         summary::skip("diff against newer servers", why);
     } else {

@@ -56,7 +56,7 @@ impl Nodes {
 const SLOTS: [&str; 5] = ["0", "3300", "3301", "15495", "16383"];
 
 /// A new node does not serve at once.
-fn wait_for_slots(client: &mut Client) -> Result<()> {
+pub fn wait_for_slots(client: &mut Client) -> Result<()> {
     let until = Instant::now() + Duration::from_secs(20);
     let is_up =
         |info: &Value| info.bytes().is_some_and(|text| text.starts_with(b"cluster_state:ok"));

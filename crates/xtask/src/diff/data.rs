@@ -20,6 +20,7 @@ impl Session {
             return Ok(());
         }
         let (a, b) = self.both(&["DEBUG", "DIGEST"])?;
+        // A router on a cluster refuses it.
         if a == b {
             return Ok(());
         }
@@ -35,7 +36,7 @@ impl Session {
                 self.check(&[b"TTL", key], Compare::Within(2))?;
             }
         }
-        if !self.tainted && self.yardstick < OTHER_DIGEST {
+        if !self.tainted && self.yardstick < OTHER_DIGEST && self.cluster.is_none() {
             self.expect(&["DEBUG", "DIGEST"], Compare::Exact, &a, &b);
         }
         self.both(&[&b"SELECT"[..], &here])?;
@@ -59,6 +60,14 @@ impl Session {
             Some(b"stream") => vec![b"XRANGE", key, b"-", b"+"],
             _ => vec![b"DUMP", key],
         };
+        if self.cluster.is_some() {
+            let (read, compare) = match kind.bytes() {
+                Some(b"hash") => (vec![&b"HGETALL"[..], key], Compare::Pairs),
+                Some(b"set") => (vec![&b"SMEMBERS"[..], key], Compare::Sorted),
+                _ => (read, Compare::Exact),
+            };
+            return self.check(&read, compare).map(drop);
+        }
         if kind.bytes() == Some(b"zset") && self.yardstick >= OTHER_DIGEST {
             return self.check(&read, Compare::Exact).map(drop);
         }

@@ -8,7 +8,8 @@ use crate::wire::{Value, render};
 pub struct Exception {
     command: String,
     rule: Rule,
-    line: usize,
+    /// The file and line.
+    place: String,
     used: u64,
 }
 
@@ -24,24 +25,24 @@ enum Rule {
 }
 
 /// All rows, with counts of their use.
+#[derive(Default)]
 pub struct Exceptions {
     rows: Vec<Exception>,
 }
 
 impl Exceptions {
-    /// Reads the table; an error names its line.
-    pub fn parse(text: &str) -> Result<Exceptions> {
-        let mut rows = Vec::new();
+    /// Reads a table; an error names its line.
+    pub fn add(&mut self, file: &str, text: &str) -> Result<()> {
         for (at, line) in text.lines().enumerate() {
             if line.trim().is_empty() || line.starts_with('#') {
                 continue;
             }
             let columns: Vec<&str> = line.split('\t').collect();
             let [command, rule, a, b, source] = columns[..] else {
-                bail!("exceptions, line {}: {} columns instead of 5", at + 1, columns.len());
+                bail!("{file}, line {}: {} columns instead of 5", at + 1, columns.len());
             };
             if source.trim().is_empty() {
-                bail!("exceptions, line {}: no source", at + 1);
+                bail!("{file}, line {}: no source", at + 1);
             }
             let rule = match rule {
                 "patterns" => Rule::Patterns(a.to_owned(), b.to_owned()),
@@ -50,11 +51,12 @@ impl Exceptions {
                 "apart-from" => {
                     Rule::ApartFrom(a.split(' ').map(|name| Value::Bulk(name.into())).collect())
                 }
-                other => bail!("exceptions, line {}: unknown rule {other:?}", at + 1),
+                other => bail!("{file}, line {}: unknown rule {other:?}", at + 1),
             };
-            rows.push(Exception { command: command.to_lowercase(), rule, line: at + 1, used: 0 });
+            let place = format!("{file} line {}", at + 1);
+            self.rows.push(Exception { command: command.to_lowercase(), rule, place, used: 0 });
         }
-        Ok(Exceptions { rows })
+        Ok(())
     }
 
     /// True when a row allows this difference; counts its use. `command` holds the words of the command.
@@ -92,7 +94,7 @@ impl Exceptions {
         self.rows
             .iter()
             .filter(|row| row.used > 0)
-            .map(|row| format!("line {} ({}): {} times", row.line, row.command, row.used))
+            .map(|row| format!("{} ({}): {} times", row.place, row.command, row.used))
             .collect()
     }
 }
@@ -194,7 +196,8 @@ mod tests {
     fn a_row_allows_its_command_only() {
         let text = "object encoding\tpatterns\t\"hashtable\"\t\"listpack\"\tRedis 7.2 notes\n\
                     zscore\tdoubles\t\t\tRedis 7.2 notes\n";
-        let mut rows = Exceptions::parse(text).unwrap();
+        let mut rows = Exceptions::default();
+        rows.add("table", text).unwrap();
         let words =
             |text: &str| text.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
         let bulk = |text: &str| Value::Bulk(text.as_bytes().to_vec());

@@ -61,12 +61,20 @@ pub struct Options {
     /// Reach the server under test through `redoubt router`.
     #[arg(long)]
     router: bool,
+    /// Run three of it as a cluster, behind a router with `--pin-database-0`.
+    #[arg(long, conflicts_with = "router")]
+    router_cluster: bool,
 }
 
 impl Options {
     /// The same run with `--router`.
     pub fn through_router(self) -> Options {
         Options { router: true, ..self }
+    }
+
+    /// The same run with `--router-cluster`.
+    pub fn through_cluster(self) -> Options {
+        Options { router_cluster: true, ..self }
     }
 
     /// As [`Options::seeded`] with `--additions`.
@@ -86,6 +94,7 @@ impl Options {
             only,
             additions: false,
             router: false,
+            router_cluster: false,
         }
     }
 }
@@ -167,21 +176,30 @@ pub fn run(options: &Options) -> Result<u64> {
     for program in &programs {
         println!("  {}: {}", program.name, program.version()?);
     }
-    let exceptions = Exceptions::parse(&read_for(&programs[0], "tests/exceptions.tsv")?)?;
+    let mut exceptions = Exceptions::default();
+    let files = ["tests/exceptions.tsv", "tests/exceptions-router.tsv"];
+    for file in files.into_iter().take(1 + usize::from(options.router_cluster)) {
+        exceptions.add(file, &read_for(&programs[0], file)?)?;
+    }
     let file =
         if options.additions { "tests/diff-additions.txt" } else { "tests/diff-grammar.txt" };
     let grammar = read_grammar(&programs[0], file, options.only.as_deref())?;
     // Redis looks for expired timeouts of blocked clients once a tick.
     let directives = [("enable-debug-command", "yes"), ("hz", "500")];
-    let mut servers =
-        [Server::start(&programs[0], &directives)?, Server::start(&programs[1], &directives)?];
+    let (tested, cluster) = match options.router_cluster {
+        true => {
+            router::cluster(&programs[1], &directives).map(|(first, all)| (first, Some(all)))?
+        }
+        false => (Server::start(&programs[1], &directives)?, None),
+    };
+    let mut servers = [Server::start(&programs[0], &directives)?, tested];
     if servers[0].name == servers[1].name {
         servers[0].name.push_str(" (a)");
         servers[1].name.push_str(" (b)");
     }
     let _router = options.router.then(|| router::interpose(&mut servers[1])).transpose()?;
     let mut run = Run {
-        session: Session::new(programs, servers, exceptions)?,
+        session: Session::new(programs, servers, cluster, exceptions)?,
         grammar,
         random: Gen::new(seed, clock.as_secs() as i64),
         only: options.only.clone(),
@@ -273,7 +291,7 @@ impl Run {
         let index = args.get(2).and_then(|index| stdx::parse_i64(index));
         let overflows =
             args[0] == b"LSET" && index.is_some_and(|index| index.unsigned_abs() >= 1 << 62);
-        if overflows || sets_a_short_time(&args) {
+        if overflows || sets_a_short_time(&args) || self.is_left_out(&args, false) {
             return self.step();
         }
         vary_case(&mut args, &mut self.random);
@@ -284,6 +302,10 @@ impl Run {
             self.session.db = args[1].clone();
         }
         Step { args, compare }
+    }
+
+    fn is_left_out(&self, args: &[Vec<u8>], in_transaction: bool) -> bool {
+        self.session.cluster.is_some() && router::is_left_out(args, in_transaction)
     }
 
     fn batch(&mut self) -> Result<()> {
@@ -305,7 +327,9 @@ impl Run {
         for step in inner {
             // These end the transaction or are not queued.
             let name = step.args[0].to_ascii_lowercase();
-            if [&b"exec"[..], b"discard", b"multi"].contains(&name.as_slice()) {
+            if [&b"exec"[..], b"discard", b"multi"].contains(&name.as_slice())
+                || self.is_left_out(&step.args, true)
+            {
                 continue;
             }
             rules.push((step.compare, step.args.clone()));
@@ -343,7 +367,7 @@ impl Run {
         if self.random.rng.chance(30) {
             rules.push("+multi");
         }
-        self.session.check(&rules, Compare::Exact)?;
+        self.session.administer(&rules)?;
         let mut pair = self.session.second_pair()?;
         let db = self.session.db.clone();
         let mut steps = vec![
@@ -379,6 +403,9 @@ impl Run {
                 return Ok(());
             }
         }
+        if self.session.cluster.is_some() {
+            return Ok(());
+        }
         // Of several forbidden keys in a malformed command that stores, Redis may name another one (docs/compatibility.md).
         let stores = steps
             .iter()
@@ -394,7 +421,7 @@ impl Run {
     fn with_keyspace_events(&mut self) -> Result<()> {
         let classes = self.random.one_of(&["KEA", "KEA", "Kg$l", "Eshz", "KEg$lshzxetn"]);
         let on: [&[u8]; 4] = [b"CONFIG", b"SET", b"notify-keyspace-events", &classes];
-        self.session.check(&on, Compare::Exact)?;
+        self.session.administer(&on)?;
         let mut pair = self.session.second_pair()?;
         for client in &mut pair {
             client.push(&["PSUBSCRIBE", "__key*__:*"]);
@@ -403,7 +430,13 @@ impl Run {
             client.read()?;
             client.read()?;
         }
-        let steps: Vec<Step> = (0..30).map(|_| self.step()).collect();
+        let db = self.session.db.clone();
+        let mut steps: Vec<Step> = (0..30).map(|_| self.step()).collect();
+        if self.session.cluster.is_some() {
+            // The events of different shards have no order.
+            steps.retain(|step| !step.args[0].eq_ignore_ascii_case(b"select"));
+            self.session.db = db;
+        }
         self.session.pipeline(&steps)?;
         self.session.both(&["PUBLISH", "the end", ""])?;
         let mut events = Vec::new();
@@ -422,7 +455,7 @@ impl Run {
             client.call(&["RESET"])?;
             events.push(seen);
         }
-        self.session.check(&["CONFIG", "SET", "notify-keyspace-events", ""], Compare::Exact)?;
+        self.session.administer(&["CONFIG", "SET", "notify-keyspace-events", ""])?;
         if !self.session.tainted && events[0] != events[1] {
             self.event_difference(&events, &steps, &classes);
         }
@@ -460,7 +493,13 @@ impl Run {
                 .as_deref()
                 .is_none_or(|word| name.to_lowercase().contains(&word.to_lowercase()))
         };
-        let scenes: Vec<_> = procedures::SCENES.iter().filter(|scene| fits(scene.1)).collect();
+        let is_left_out = |name: &str| {
+            self.session.cluster.is_some() && router::SCENES_LEFT_OUT.iter().any(|it| it.0 == name)
+        };
+        let scenes: Vec<_> = procedures::SCENES
+            .iter()
+            .filter(|scene| fits(scene.1) && !is_left_out(scene.1))
+            .collect();
         let total: u64 = scenes.iter().map(|scene| scene.0).sum();
         if total == 0 {
             return self.batch();
@@ -535,14 +574,18 @@ impl Run {
             self.repeats
         );
         for line in self.session.exceptions.summary() {
-            println!("  exception, tests/exceptions.tsv {line}");
+            println!("  exception, {line}");
         }
         for server in &mut self.session.servers {
             if !server.alive() {
                 bail!("{} is not running any more:\n{}", server.name, server.log_tail());
             }
         }
-        if options.only.is_none() && !options.additions && sent >= COVERS_ALL {
+        if options.only.is_none()
+            && !options.additions
+            && !options.router_cluster
+            && sent >= COVERS_ALL
+        {
             self.check_coverage()?;
         }
         if !self.session.mismatches.is_empty() {

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use super::cluster::Nodes;
 use super::compare::{Compare, sorted};
 use super::exceptions::Exceptions;
+use super::router::Cluster;
 use super::versions::Version;
 use crate::server::{Program, Server};
 use crate::wire::{Client, Value, escape, render};
@@ -85,6 +86,8 @@ pub struct Session {
     pub yardstick: Version,
     /// The same programs as nodes of a cluster, once they were needed.
     pub nodes: Option<Nodes>,
+    /// What stands behind the second server, if that is a router on a cluster.
+    pub cluster: Option<Cluster>,
     /// The main connection to each.
     pub clients: [Client; 2],
     /// RESP version of the main connections.
@@ -113,6 +116,7 @@ impl Session {
     pub fn new(
         programs: [Program; 2],
         servers: [Server; 2],
+        cluster: Option<Cluster>,
         exceptions: Exceptions,
     ) -> Result<Session> {
         let mut clients = [servers[0].client()?, servers[1].client()?];
@@ -130,6 +134,7 @@ impl Session {
             yardstick: Version::of(&programs[0])?,
             programs,
             nodes: None,
+            cluster,
             clients,
             proto: 2,
             db: b"0".to_vec(),
@@ -310,11 +315,25 @@ impl Session {
         )
     }
 
+    /// A new connection to each server, or in place of a router on a cluster to each of its nodes.
+    fn connect_to_nodes(&self) -> Result<Vec<Client>> {
+        let own = [self.servers[1].port];
+        let tested = self.cluster.as_ref().map_or(&own[..], |cluster| &cluster.ports);
+        let ports = [self.servers[0].port].into_iter().chain(tested.iter().copied());
+        ports.map(|port| Client::connect(port, Duration::from_secs(20))).collect()
+    }
+
+    /// Changes a setting of both servers.
+    pub fn administer<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<()> {
+        if self.cluster.is_none() {
+            return self.check(args, Compare::Exact).map(drop);
+        }
+        self.connect_to_nodes()?.iter_mut().try_for_each(|client| client.expect_ok(args).map(drop))
+    }
+
     /// Empties both servers and puts both connections back into the state of a new one (RESP version kept).
     pub fn reset(&mut self) -> Result<()> {
-        for at in 0..2 {
-            self.clients[at] = self.servers[at].client()?;
-            let client = &mut self.clients[at];
+        for mut client in self.connect_to_nodes()? {
             client.expect_ok(&["FLUSHALL"])?;
             for (name, value) in super::INITIAL_CONFIG {
                 client.expect_ok(&["CONFIG", "SET", name, value])?;
@@ -328,7 +347,10 @@ impl Session {
                 }
             }
             client.expect_ok(&["ACL", "LOG", "RESET"])?;
-            client.expect_ok(&["HELLO", if self.proto == 3 { "3" } else { "2" }])?;
+        }
+        for at in 0..2 {
+            self.clients[at] = self.servers[at].client()?;
+            self.clients[at].expect_ok(&["HELLO", if self.proto == 3 { "3" } else { "2" }])?;
         }
         self.db = b"0".to_vec();
         self.history.clear();
