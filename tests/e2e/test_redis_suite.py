@@ -1,6 +1,7 @@
 """Redis's own test-suite, as Debian's source package of redis-server ships it, against Redoubt.
 
-What does not pass stands with its reason in libs/redis_suite_known.tsv. The short units run in the full tier; all of them, and the suites
+What does not pass stands with its reason in libs/redis_suite_known.tsv, and a row that is no longer needed fails.
+Each unit runs with one thread and with the default number. The short units run in the full tier; all of them, and the suites
 of Sentinel and Cluster, by `cargo xtask e2e suite-full`.
 """
 
@@ -9,7 +10,6 @@ import os
 import re
 import shutil
 import subprocess
-import warnings
 from pathlib import Path
 
 import pytest
@@ -24,6 +24,8 @@ FULL = os.environ.get("E2E_SUITE_FULL") == "1"
 PROGRAMS = ["redis-server", "redis-sentinel", "redis-cli", "redis-benchmark", "redis-check-aof", "redis-check-rdb"]
 # Stands in the list for a unit that a failure outside its tests ends.
 NO_END = "(comes to no end)"
+# Reasons that start so are races in the test itself.
+MAY_PASS = ("varies: ", "threads: ")
 COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
 # Units of a few seconds.
@@ -31,6 +33,11 @@ QUICK = [
     "unit/protocol", "unit/keyspace", "unit/scan", "unit/info", "unit/type/incr", "unit/type/hash", "unit/type/stream-cgroups",
     "unit/sort", "unit/expire", "unit/multi", "unit/acl", "unit/acl-v2", "unit/pubsub", "unit/pubsubshard", "unit/scripting",
     "unit/functions", "unit/introspection-2", "unit/bitfield", "unit/tracking", "unit/slowlog",
+]
+# These send on several connections without waiting, and count on an order that only one thread keeps.
+RACING = [
+    "unit/protocol", "unit/info", "unit/type/stream-cgroups", "unit/multi", "unit/acl", "unit/pubsub",
+    "unit/pubsubshard", "unit/scripting", "unit/functions", "unit/tracking", "unit/slowlog",
 ]
 
 
@@ -49,11 +56,12 @@ def units():
     return re.search(r"set ::all_tests \{(.*?)\}", text, re.S)[1].split()
 
 
-def known(unit):
+def known(unit, is_threaded=True):
     """Patterns of tests that fail in this unit, with their reasons."""
     rows = [line.split("\t") for line in KNOWN.read_text().splitlines() if line and not line.startswith("#")]
     assert all(len(row) == 3 and row[2] for row in rows), rows
-    return {row[1]: row[2] for row in rows if row[0] == unit}
+    other_mode = "one thread: " if is_threaded else "threads: "
+    return {row[1]: row[2] for row in rows if row[0] == unit and not row[2].startswith(other_mode)}
 
 
 def run(world, program, *arguments, timeout):
@@ -74,19 +82,19 @@ def run(world, program, *arguments, timeout):
     return COLOURS.sub("", log.read_text(errors="replace"))
 
 
-def unexpected(unit, passed, failed):
-    """What failed, by name, and is not known to fail."""
-    patterns = known(unit)
+def unexpected(unit, passed, failed, is_threaded=True):
+    """The tests that failed and are not known to, and the rows whose tests all passed."""
+    patterns = known(unit, is_threaded)
     listed = {name: [p for p in patterns if matches(name, p)] for name in {*passed, *failed}}
     print(f"{unit}: {len(passed)} passed, {len(failed)} failed")
-    failing = {p for name in failed for p in listed[name]}
-    for pattern in sorted({p for name in passed for p in listed[name]} - failing):
-        warnings.warn(f"{KNOWN.name}: {unit} {pattern!r} passes now: its row can go")
-    return [f"{unit}: {name}: {why}" for name, why in failed.items() if not listed[name]]
+    stale = {p for name in passed for p in listed[name]} - {p for name in failed for p in listed[name]}
+    stale = sorted(p for p in stale if not patterns[p].startswith(MAY_PASS) and harness.PRODUCT != "redis")
+    new = [f"{unit}: {name}: {why}" for name, why in failed.items() if not listed[name]]
+    return new + [f"{unit}: {pattern}: passes, so remove its row" for pattern in stale]
 
 
 def judge(new, text):
-    assert not new, f"{len(new)} tests that are not in {KNOWN.name} failed:\n" + "\n".join(new)
+    assert not new, f"{len(new)} results differ from {KNOWN.name}:\n" + "\n".join(new)
     assert "OK" in text or "[ok]" in text, f"no test passed:\n{text[-3000:]}"
 
 
@@ -95,20 +103,29 @@ def matches(name, pattern):
     return fnmatch.fnmatchcase(name, re.sub(r"([\[?])", r"[\1]", pattern))
 
 
-@pytest.mark.parametrize("unit", units() if FULL else QUICK)
-def test_unit(world, unit):
-    skipped = [word for test, why in known(unit).items() if why.startswith("hangs: ") for word in ("--skiptest", test)]
-    # The tests count on the order in which several connections have sent something: one thread keeps it.
-    one_thread = ["--config", "threads", "1"] if harness.PRODUCT == "redoubt" else []
-    words = ["--clients", "1", "--durable", "--single", unit, "--timeout", "240", *one_thread, *skipped]
+def runs():
+    for unit in units() if FULL else QUICK:
+        yield pytest.param(unit, False, id=f"{unit}-one-thread")
+        if FULL or unit not in RACING:
+            yield pytest.param(unit, True, id=f"{unit}-default-threads")
+
+
+@pytest.mark.parametrize(("unit", "is_threaded"), list(runs()))
+def test_unit(world, unit, is_threaded):
+    hanging = [test for test, why in known(unit, is_threaded).items() if why.startswith("hangs: ")]
+    skipped = [word for test in hanging for word in ("--skiptest", test)]
+    threads = ["--config", "threads", "1"] if harness.PRODUCT == "redoubt" and not is_threaded else []
+    words = ["--clients", "1", "--durable", "--single", unit, "--timeout", "240", *threads, *skipped]
     text = run(world, "runtest", *words, timeout=600)
     # At the end the runner lists all failures once more.
     text = text.split("\n*** [err]")[0]
     passed = re.findall(r"^\[ok\]: (.*) \(\d+ ms\)$", text, re.M)
     failed = dict(re.findall(rf"^\[err\]: (.*?)(?: in tests/{unit}\.tcl)?\n(.*)$", text, re.M))
-    if f"done]: {unit} " not in text:
+    if f"done]: {unit} " in text:
+        passed.append(NO_END)
+    else:
         failed[NO_END] = text[-3000:]
-    judge(unexpected(unit, passed, failed), text)
+    judge(unexpected(unit, passed, failed, is_threaded), text)
 
 
 @pytest.mark.skipif(not FULL, reason="takes many minutes: cargo xtask e2e suite-full")
