@@ -22,7 +22,10 @@ use crate::hello::{HELLO_CHANNEL, REQUEST_CHANNEL};
 use crate::io::Io;
 use crate::model::{MasterId, ReplicaKey};
 use crate::refusals::{self, Refusals};
-use crate::timing::{BREAK_MS, CONNECT_WAIT_MS, PENDING_MAX, RETRY_MS, SILENT_RECYCLE_MS};
+use crate::timing::{
+    BREAK_MS, CONNECT_WAIT_MS, PATIENCE_MAX_MS, PENDING_MAX, QUICK_ATTEMPTS, RETRY_MS,
+    SILENT_RECYCLE_MS,
+};
 
 /// Names a link inside the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -185,6 +188,8 @@ pub(crate) struct Link {
     /// The command connection stood at least once.
     pub ever_up: bool,
     failures: u32,
+    /// Command connections given up for their silence since the last answer to PING.
+    abandoned: u32,
     created: MonoMs,
     grace: u64,
 }
@@ -225,6 +230,7 @@ impl Link {
             request_channel: format!("{REQUEST_CHANNEL}{myid}"),
             ever_up: false,
             failures: 0,
+            abandoned: 0,
             created: now,
             grace: 0,
         }
@@ -321,6 +327,7 @@ impl Link {
         self.last_pong = now;
         self.settled += 1;
         self.failures = 0;
+        self.abandoned = 0;
         self.refusals.clear(refusals::CONNECTION);
         if let Channel::Up { heard, .. } = &mut self.cmd {
             *heard = true;
@@ -373,8 +380,9 @@ impl Link {
                 io.wake_at(now + CONNECT_WAIT_MS);
             }
             Channel::Connecting { conn, since } => {
-                if io.due(since, CONNECT_WAIT_MS) {
+                if io.due(since, self.patience(CONNECT_WAIT_MS)) {
                     io.close(conn);
+                    self.abandoned = self.abandoned.saturating_add(1);
                     self.connect_failed(now);
                     self.cmd = self.open(io, LinkPurpose::Command);
                     io.wake_at(now + CONNECT_WAIT_MS);
@@ -383,6 +391,7 @@ impl Link {
             Channel::Up { conn, since, .. } => {
                 if self.silent_too_long(io, since, care) {
                     io.close(conn);
+                    self.abandoned = self.abandoned.saturating_add(1);
                     self.forget_cmd(now);
                     self.cmd = self.open(io, LinkPurpose::Command);
                     return io.wake_at(now + CONNECT_WAIT_MS);
@@ -408,6 +417,13 @@ impl Link {
         }
     }
 
+    /// How long a new connection may take. With a fixed limit, an instance that is slower would stay down for good, and the
+    /// attempts would add to the load that slows it.
+    fn patience(&self, least: u64) -> u64 {
+        let is_stuck = self.abandoned >= QUICK_ATTEMPTS;
+        if is_stuck { PATIENCE_MAX_MS } else { (4 * self.rtt).clamp(least, PATIENCE_MAX_MS) }
+    }
+
     /// True when a connection has been silent so long that a new one has better chances.
     fn silent_too_long(&self, io: &mut Io, up_since: MonoMs, care: &Care) -> bool {
         // Every connection begins with a PING: the oldest that waits tells how long it is silent.
@@ -418,7 +434,7 @@ impl Link {
         let Some(sent) = oldest else { return false };
         if care.s_down {
             let limit = if self.is_peer() { 2 * SILENT_RECYCLE_MS } else { SILENT_RECYCLE_MS };
-            return io.due(sent, limit);
+            return io.due(sent, self.patience(limit));
         }
         io.due(up_since, care.min_reconnect) && io.due(sent, care.down_after / 2)
     }
@@ -438,7 +454,7 @@ impl Link {
                 io.wake_at(now + CONNECT_WAIT_MS);
             }
             Channel::Connecting { conn, since } => {
-                if io.due(since, CONNECT_WAIT_MS) {
+                if io.due(since, self.patience(CONNECT_WAIT_MS)) {
                     io.close(conn);
                     self.pubsub = Channel::Idle { retry_at: now + RETRY_MS };
                     io.wake_at(now + RETRY_MS);

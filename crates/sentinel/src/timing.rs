@@ -30,6 +30,11 @@ pub const SIGN_OF_LIFE_MS: u64 = 50;
 /// A silent connection to a node that is down is replaced: after a long silence the transport
 /// itself retries too slowly to notice that the node is back.
 pub const SILENT_RECYCLE_MS: u64 = 500;
+/// After so many connections in a row were replaced, each gets [`PATIENCE_MAX_MS`].
+pub const QUICK_ATTEMPTS: u32 = 6;
+/// The most time that a slow instance gets to accept a connection, and then to answer on it. Within it the transport itself
+/// retries at least once a second.
+pub const PATIENCE_MAX_MS: u64 = 2000;
 /// A leader that was voted for is silent when its link has been down, or a PING to it unanswered,
 /// for so long.
 pub const LEADER_SILENT_MS: u64 = 500;

@@ -171,6 +171,18 @@ fn silence_takes_down_after() {
 }
 
 #[test]
+fn attempts_to_connect_get_more_time_once_several_went_unanswered() {
+    let mut bench = Bench::simple();
+    for limit in [500, 500, 500, 500, 500, 500, 2000, 2000] {
+        let conn = bench.conn(MASTER, LinkPurpose::Command);
+        bench.pass(limit - 1);
+        assert_eq!(bench.conn(MASTER, LinkPurpose::Command), conn);
+        bench.pass(1);
+        assert_ne!(bench.conn(MASTER, LinkPurpose::Command), conn);
+    }
+}
+
+#[test]
 fn proof_of_death() {
     for (how, refused, proven) in [
         (CloseReason::Fin, true, true),

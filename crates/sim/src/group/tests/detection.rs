@@ -248,3 +248,25 @@ fn a_replica_that_drains_is_not_taken_for_down() {
     await_successor(&mut world, 0);
     assert_eq!(world.elections(), 1, "{}", world.log_text());
 }
+
+/// A round trip takes longer than a new connection is given at first, and less than `down-after`.
+#[test]
+fn a_slow_node_that_was_down_is_up_again() {
+    let mut world = world(Options { down_after: 3000, ..Default::default() });
+    let (replica, sentinel) = (1, world.sentinels()[0]);
+    let is_down = |world: &mut World| {
+        let reply = world.must(sentinel, &["SENTINEL", "REPLICAS", "mymaster"]);
+        let fields = reply.as_array().unwrap().iter().flat_map(|it| it.as_array().unwrap());
+        fields.filter_map(|field| field.as_str()).any(|field| field.starts_with("s_down"))
+    };
+    world.kill(replica);
+    world.run_ms(5000);
+    assert!(is_down(&mut world));
+    world.slow(replica, 400_000);
+    world.start(replica);
+    world.run_ms(10_000);
+    for _ in 0..40 {
+        assert!(!is_down(&mut world), "{}", world.log_text());
+        world.run_ms(500);
+    }
+}
