@@ -1,9 +1,10 @@
-# sentinel: one master with replicas and sentinels. cluster: several shards. Fixed after installation.
+# node: identical pods that each hold a data node, a sentinel and a router; recommended. sentinel: the same as three workloads.
+# cluster: several shards. Fixed after installation.
 topology: sentinel
-# async or sync. In sync mode a failover loses no acknowledged write.
-replicationMode: async
-# Milliseconds of silence after which a node counts as down.
-downAfterMs: 5000
+# async or sync. In sync mode a failover loses no acknowledged write. Empty: async. The topology node always begins in sync mode.
+replicationMode: ""
+# Milliseconds of silence after which a node counts as down. 0: 1000 for the topology node, otherwise 5000.
+downAfterMs: 0
 
 image:
   # Required: where you pushed the image. None is published.
@@ -36,7 +37,7 @@ cluster:
   protectBus: true
 
 node:
-  # Data nodes of a Sentinel group, the master included.
+  # Data nodes of a group, the master included. The topology node takes three to seven.
   count: 3
   # Any directive, such as `maxmemory: 1gb`.
   config:
@@ -50,6 +51,7 @@ node:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
+# The topology node uses only masterName.
 sentinel:
   # The quorum is a majority of these.
   count: 3
@@ -64,6 +66,7 @@ sentinel:
   resources:
     requests: {cpu: 50m, memory: 32Mi}
 
+# Not used by the topology node.
 router:
   count: 2
   # On a cluster, split simple transactions by slot, as Django's set_many needs.
@@ -76,7 +79,7 @@ backup:
   to: ""
   # How long points stay restorable.
   keep: 7d
-  # Followers. One writes, and any others stand by.
+  # Followers. One writes, and any others stand by. In the topology node each pod has one, which uses the node's resources.
   count: 1
   # A Secret whose entries become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
   credentialsSecret: ""
@@ -100,6 +103,9 @@ antiAffinity:
 
 # The pause after each pod of a rolling restart. Keep it above the time for which your DNS caches a pod's address.
 minReadySeconds: 35
+# Admission policies that make a rollout wait while any pod is down. They are cluster-wide objects, so set false if you have rights
+# only in the namespace. auto: on for a new release, and unchanged in an upgrade.
+rolloutGuard: auto
 clusterDomain: cluster.local
 
 podSecurityContext:

@@ -55,9 +55,12 @@ def request(ip, port, path, tls, method="GET", body=None, headers=None):
 
 
 class ApiServer:
-    """kube-apiserver and etcd on loopback."""
+    """kube-apiserver and etcd on loopback. An older `version` is found beside the one on the PATH."""
 
-    def __init__(self, world):
+    def __init__(self, world, version=None):
+        self.programs = Path(tool("kube-apiserver")).parent
+        if version:
+            self.programs = self.programs.parents[1] / f"kubernetes-{version}" / "bin"
         self.dir, self.port, self.token, self.processes = world.dir, free_port(), os.urandom(16).hex(), []
         world.background(self)
         authority = make(self.dir, "ca")
@@ -89,16 +92,26 @@ class ApiServer:
     def _start(self, name, *words):
         with open(self.dir / f"{name}.log", "wb") as log:
             self.processes.append(subprocess.Popen(
-                [tool(name), *words], cwd=self.dir, env={}, stdout=log, stderr=log, preexec_fn=_die_with_parent,
+                [tool(self.programs / name if name.startswith("kube") else name), *words], cwd=self.dir, env={},
+                stdout=log, stderr=log, preexec_fn=_die_with_parent,
             ))
+
+    def start_controller(self):
+        """The real StatefulSet controller, under its own service account as in a cluster."""
+        self._start(
+            "kube-controller-manager", "--kubeconfig=kubeconfig", "--controllers=statefulset", "--leader-elect=false",
+            "--use-service-account-credentials", "--secure-port=0",
+        )
 
     def _is_ready(self):
         assert all(process.poll() is None for process in self.processes), f"see the logs in {self.dir}"
         return request("127.0.0.1", self.port, "/readyz", True)[0] == 200
 
-    def call(self, path, post=None):
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
-        method = "POST" if post else "GET"
+    def call(self, path, post=None, method=None, user=None):
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
+        headers.update({"Impersonate-User": user} if user else {})
+        method = method or ("POST" if post else "GET")
         status, text = request("127.0.0.1", self.port, path, True, method, post and json.dumps(post), headers)
         assert status < 300, text
         return json.loads(text)
@@ -147,11 +160,15 @@ class Pod:
 
     def _volume(self, name):
         path, group = self.dir / name, self.spec["securityContext"]["fsGroup"]
+        volumes = [volume for volume in self.spec.get("volumes", []) if volume["name"] == name]
+        if any("persistentVolumeClaim" in volume for volume in volumes):
+            # A claim that the pod template names is shared by all pods.
+            path = self.release.world.dir / name
         if not path.exists():
             (path / "lost+found").mkdir(0o700, parents=True)
             os.chown(path, 0, group)
             path.chmod(0o2775)
-            for secret in (volume["secret"] for volume in self.spec.get("volumes", []) if volume["name"] == name):
+            for secret in (volume["secret"] for volume in volumes if "secret" in volume):
                 for key, text in self.release.secrets[secret["secretName"]].items():
                     (path / key).write_text(text)
                     (path / key).chmod(secret["defaultMode"])
@@ -182,6 +199,21 @@ class Pod:
                  "sh", "-ec", "\n".join(shlex.join(map(str, line)) for line in script)],
                 env={"PATH": os.environ["PATH"], **environment}, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             )
+
+    def execute(self, *words):
+        """As `kubectl exec POD -- redoubt WORDS`."""
+        pid = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()[0]
+        user = self.spec["securityContext"]
+        done = subprocess.run(
+            [tool("nsenter"), "--target", pid, "--mount", "--net", "--pid", "--root", "--wd",
+             f"--setuid={user['runAsUser']}", f"--setgid={user['runAsGroup']}",
+             f"/usr/local/bin/{Path(redoubt_binary()).name}", *words],
+            env=self._environment_and_arguments()[0], stdin=subprocess.DEVNULL, capture_output=True, text=True,
+            timeout=3 * PATIENCE,
+        )
+        if done.returncode != 0:
+            raise ChildProcessError(done.stdout + done.stderr)
+        return True
 
     def send_signal(self, number):
         if self.process and self.process.poll() is None:
@@ -271,7 +303,7 @@ class Release:
 
     def update_dns(self):
         lines = [f"{pod.host.ip} {pod.dns_name}\n" for pod in self.pods.values() if pod.process and pod.dns_name]
-        (self.etc / "hosts.new").write_text("".join(lines))
+        (self.etc / "hosts.new").write_text("".join(["127.0.0.1 localhost\n", *lines]))
         (self.etc / "hosts.new").replace(self.etc / "hosts")
 
     def start(self):

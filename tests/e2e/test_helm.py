@@ -23,6 +23,7 @@ VARIANTS = {
     "strict": "replicationMode=sync,antiAffinity.required=true,auth.existingSecret=own,node.storage.className=fast",
     "shards": "topology=cluster,replicationMode=sync,tls.enabled=true,tls.existingSecret=tls",
     "saved": "backup.to=s3://bucket/shop,backup.credentialsSecret=aws,backup.keySecret=key",
+    "machines": "topology=node,backup.to=s3://bucket/shop,backup.keySecret=key,tls.enabled=true,tls.existingSecret=tls",
 }
 
 
@@ -42,6 +43,10 @@ def test_lint():
     ("auth.password=x,auth.existingSecret=y", "set only one"),
     ("tls.enabled=true", "needs tls.existingSecret"),
     ("backup.to=/backups", "backup.to must be"),
+    ("topology=node,node.count=2", "must be 3 to 7"),
+    ("topology=node,replicationMode=async", "begins in sync mode"),
+    ("topology=node,backup.to=/backups", "backup.to must be"),
+    ("topology=node,node.config.peers=a", "node.config.peers: the chart sets"),
     ("node.config.port=1", "node.config.port: the chart sets"),
 ])
 def test_bad_values_are_named(values, error):
@@ -105,7 +110,7 @@ def test_a_real_api_server_accepts_install_and_upgrade(world):
         item for kind in ("statefulsets", "deployments")
         for item in api.call(f"/apis/apps/v1/namespaces/shop/{kind}")["items"]
     ]
-    assert len(workloads) == 15
+    assert len(workloads) == 16
     for item in workloads:
         pod = item["spec"]["template"]
         pod["metadata"]["name"] = item["metadata"]["name"]
@@ -135,13 +140,16 @@ class Application:
         self.thread.start()
         release.world.background(self)
 
+    def entrances(self):
+        return self.release["router"] or self.release["node"]
+
     def _write(self):
         client = None
         for number in itertools.count():
             if self.stopping.wait(0.02):
                 return
             try:
-                client = client or next(pod for pod in self.release["router"] if pod.process).client()
+                client = client or next(pod for pod in self.entrances() if pod.process).client()
                 client.rpush(f"list-{number % 10}", number)
                 self.acknowledged.append(number)
             except (redis.RedisError, StopIteration):
@@ -154,7 +162,7 @@ class Application:
 
     def verify(self):
         def read():
-            with self.release["router"][0].client() as client:
+            with self.entrances()[0].client() as client:
                 return [int(item) for key in range(10) for item in client.lrange(f"list-{key}", 0, -1)]
 
         expected = set(self.acknowledged)
@@ -247,6 +255,59 @@ def test_life_of_a_release(world, topology, mode, security):
     # Two more nodes: replicas in a group, a shard without slots in a cluster.
     release.upgrade("node.count=5,cluster.shards=4")
     settle(release)
+    application.verify()
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.parametrize("security", ["tls", "open"])
+def test_life_of_one_stateful_set(world, security):
+    mount, volume = "backup.extraVolumeMounts[0]", "backup.extraVolumes[0]"
+    release = Release(
+        world, f"topology=node,auth.enabled={str(security != 'open').lower()},downAfterMs=5000,backup.to=/archive",
+        f"{mount}.name=archive,{mount}.mountPath=/archive",
+        f"{volume}.name=archive,{volume}.persistentVolumeClaim.claimName=archive", tls=security == "tls",
+    )
+    assert list(release.pods) == [f"redoubt-node-{ordinal}" for ordinal in range(3)]
+    release.start()
+    assert release["node"][0].cmd("INFO")["replication_mode"] == "sync"
+    application = Application(release)
+    application.wait_for_writes()
+
+    release.upgrade("node.config.maxclients=777")
+    for pod in reversed(release["node"]):
+        pod.stop()
+        release.start()
+        application.wait_for_writes()
+    assert release["node"][0].cmd("INFO")["maxclients"] == 777
+    wait_until(lambda: pod.cmd("INFO").get("backup_age_seconds", -1) >= 0, "a backup runs", 3 * PATIENCE, 0.5)
+
+    release["node"][0].stop(signal.SIGKILL)
+    release["node"][0].lose_volume()
+    release.start()
+    application.wait_for_writes()
+    application.close()
+    application.verify()
+
+    for pod in release.pods.values():
+        pod.send_signal(signal.SIGTERM)
+    for pod in release.pods.values():
+        pod.stop(0)
+    release.start()
+    release.upgrade("node.count=4")
+    release.start()
+    application.verify()
+    first, last = release["node"][0], release["node"][3]
+    assert last.cmd("INFO")["sync_copies"] == 4
+
+    # The manual's commands.
+    first.execute("group", "remove", last.dns_name, "--dir", "/data")
+    assert last.process.wait(PATIENCE) == 78
+    wait_until(lambda: 0 <= first.cmd("INFO").get("backup_age_seconds", -1) < 9, "a recent backup", 3 * PATIENCE, 0.5)
+    first.cmd("FLUSHALL")
+    tls = ["--tls", "--cacert=/tls/ca.crt", "--cert=/tls/tls.crt", "--key=/tls/tls.key"] * (security == "tls")
+    restore = ["backup", "restore", "/archive", "--to", "localhost:26379", "--before-flush", "--yes", *tls]
+    wait_until(lambda: first.execute(*restore), "the flush is in the archive, and undone", 3 * PATIENCE, 1)
     application.verify()
 
 

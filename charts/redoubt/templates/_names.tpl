@@ -33,6 +33,27 @@ labels:
 {{ eq (last .) "sentinel" | ternary 26379 6379 }}
 {{- end -}}
 
+{{/* The components that are StatefulSets, as a JSON list. */}}
+{{- define "redoubt.sets" -}}
+{{ eq .Values.topology "sentinel" | ternary (list "node" "sentinel") (list "node") | toJson }}
+{{- end -}}
+
+{{/* Not empty for the pods of the topology node, which run `redoubt node`. */}}
+{{- define "redoubt.isMachine" -}}
+{{ if and (eq (first .).Values.topology "node") (eq (last .) "node") }}true{{ end }}
+{{- end -}}
+
+{{/* The release's revision since which a StatefulSet has had its rollout guard; empty without one. */}}
+{{- define "redoubt.guardedSince" -}}
+{{- $root := first . -}}
+{{- $wanted := toString (dig "rolloutGuard" "auto" $root.Values.AsMap) -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" (include "redoubt.name" $root) (last .)) -}}
+{{- $since := dig "metadata" "annotations" "redoubt/guarded-since" "" $installed -}}
+{{- if or (eq $wanted "true") (and (eq $wanted "auto") (or $since (not $installed))) -}}
+{{ $since | default $root.Release.Revision }}
+{{- end -}}
+{{- end -}}
+
 {{- define "redoubt.count" -}}
 {{- $values := (first .).Values -}}
 {{- if and (eq (last .) "node") (eq $values.topology "cluster") -}}

@@ -6,6 +6,14 @@
 {{- $own := get $values $component -}}
 {{- $isRouter := eq $component "router" -}}
 {{- $isBackup := eq $component "backup" -}}
+{{- $isMachine := include "redoubt.isMachine" . -}}
+{{- if and $isMachine $values.backup.to -}}
+{{- /* Its follower runs in the same container. */ -}}
+{{- $own = merge (pick $values.backup "keySecret" "credentialsSecret" "serviceAccountName") $own -}}
+{{- range list "extraEnv" "extraVolumes" "extraVolumeMounts" -}}
+{{- $_ := set $own . (concat (get $values.node . | default list) (get $values.backup . | default list)) -}}
+{{- end -}}
+{{- end -}}
 {{- $scheme := ternary "HTTPS" "HTTP" $values.tls.enabled -}}
 {{- $selector := include "redoubt.selector" . | fromYaml -}}
 {{- $volumes := $own.extraVolumes | default list -}}
@@ -74,6 +82,10 @@ spec:
       {{- if not $isBackup }}
       ports:
         - {name: redis, containerPort: {{ include "redoubt.port" . }}}
+        {{- if $isMachine }}
+        - {name: data, containerPort: 6380}
+        - {name: sentinel, containerPort: 26379}
+        {{- end }}
         - {name: http, containerPort: 9121}
       {{- /* A data node opens its ports only when the sentinels have answered. */}}
       startupProbe:
@@ -92,7 +104,7 @@ spec:
         timeoutSeconds: 2
         failureThreshold: 2
       {{- end }}
-      {{- if $isRouter }}
+      {{- if or $isRouter $isMachine }}
       {{- /* The kubelet waits while the Service stops sending new connections here. */}}
       lifecycle:
         preStop: {sleep: {seconds: 5}}

@@ -10,7 +10,7 @@ REDOUBT_CLUSTER_JOIN: true
 REDIS_NODES: {{ include "redoubt.addresses" (list . "node") }}
 REDIS_CLUSTER_REPLICAS: {{ .Values.cluster.replicasPerShard }}
 REDOUBT_CLUSTER_ANNOUNCE_HOSTNAME: {{ $host }}
-REDOUBT_CLUSTER_NODE_TIMEOUT: {{ int .Values.downAfterMs }}
+REDOUBT_CLUSTER_NODE_TIMEOUT: {{ int .Values.downAfterMs | default 5000 }}
 {{- /* A shard keeps its pods, so that removing the last pods removes exactly the last shard. */}}
 REDOUBT_CLUSTER_ALLOW_REPLICA_MIGRATION: false
 REDOUBT_TLS_CLUSTER: {{ .Values.tls.enabled }}
@@ -25,12 +25,44 @@ REDOUBT_REPLICA_ANNOUNCE_IP: {{ $host }}
 REDIS_MASTER_SET: {{ .Values.sentinel.masterName | quote }}
 REDIS_MASTER_HOST: {{ include "redoubt.name" . }}-node-0.{{ include "redoubt.domain" (list . "node") }}
 REDIS_SENTINEL_QUORUM: {{ div .Values.sentinel.count 2 | add1 }}
-REDOUBT_SENTINEL_DOWN_AFTER_MILLISECONDS: {{ int .Values.downAfterMs }}
+REDOUBT_SENTINEL_DOWN_AFTER_MILLISECONDS: {{ int .Values.downAfterMs | default 5000 }}
 REDOUBT_SENTINEL_ANNOUNCE_HOSTNAMES: true
 REDOUBT_SENTINEL_ANNOUNCE_IP: $(POD_NAME).{{ include "redoubt.domain" (list . "sentinel") }}
 {{- end -}}
 
-{{/* The variables of a node or a sentinel, as a map. */}}
+{{/* The variables of `redoubt node`, as a map. */}}
+{{- define "redoubt.machine.variables" -}}
+{{- $domain := include "redoubt.domain" (list . "node") -}}
+REDOUBT_PEERS: {{ include "redoubt.addresses" (list . "node") | replace ":6379" "" }}
+REDOUBT_ANNOUNCE: $(POD_NAME).{{ $domain }}
+REDOUBT_NAME: {{ .Values.sentinel.masterName | quote }}
+REDOUBT_PORT: 6379
+REDOUBT_HTTP_PORT: 9121
+{{- if eq .Values.replicationMode "async" }}
+{{- fail "the topology node begins in sync mode: leave replicationMode empty, and use `redoubt group set` to change the mode" }}
+{{- end }}
+{{- with int .Values.downAfterMs }}
+REDOUBT_DOWN_AFTER_MILLISECONDS: {{ . }}
+{{- end }}
+{{- if not .Values.auth.enabled }}
+ALLOW_EMPTY_PASSWORD: true
+{{- end }}
+{{- if .Values.tls.enabled }}
+REDOUBT_TLS_CERT_FILE: /tls/tls.crt
+REDOUBT_TLS_KEY_FILE: /tls/tls.key
+REDOUBT_TLS_CA_CERT_FILE: /tls/ca.crt
+REDOUBT_TLS_AUTH_CLIENTS: {{ .Values.tls.authClients }}
+{{- end }}
+{{- if .Values.backup.to }}
+REDOUBT_BACKUP_TO: {{ .Values.backup.to | replace "$" "$$" | quote }}
+REDOUBT_BACKUP_KEEP: {{ .Values.backup.keep }}
+{{- if .Values.backup.keySecret }}
+REDOUBT_BACKUP_KEY_FILE: /backup-key/key
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The variables of a data node or a sentinel, as a map. */}}
 {{- define "redoubt.variables" -}}
 {{- $values := (first .).Values -}}
 {{ include (printf "redoubt.%s.variables" (last .)) (first .) }}
@@ -78,11 +110,17 @@ REDOUBT_HTTP_TLS: true
 {{- $secrets = list "REDIS_PASSWORD" "REDIS_SENTINEL_PASSWORD" "REDISCLI_AUTH" -}}
 - name: POD_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
-{{- $variables := include "redoubt.variables" . | fromYaml }}
+{{- $variables := dict }}
+{{- if include "redoubt.isMachine" . }}
+{{- $secrets = list "REDOUBT_PASSWORD" "REDISCLI_AUTH" }}
+{{- $variables = include "redoubt.machine.variables" $root | fromYaml }}
+{{- else }}
+{{- $variables = include "redoubt.variables" . | fromYaml }}
+{{- end }}
 {{- $secretConfig := include "redoubt.secretConfig" . | fromJson }}
 {{- range $directive, $value := (get $root.Values $component).config }}
 {{- $name := printf "REDOUBT_%s" (upper $directive | replace "-" "_") }}
-{{- if or (hasKey $variables $name) (has $directive (list "requirepass" "masterauth" "replicaof" "replication-mode" "dir" "cluster-enabled")) }}
+{{- if or (hasKey $variables $name) (has $directive (list "password" "requirepass" "masterauth" "replicaof" "replication-mode" "dir" "cluster-enabled")) }}
 {{- fail (printf "%s.config.%s: the chart sets this directive from its other values" $component $directive) }}
 {{- end }}
 {{- if hasKey $secretConfig $directive }}
@@ -108,7 +146,7 @@ REDOUBT_HTTP_TLS: true
 {{- end }}
 {{- end -}}
 
-{{- define "redoubt.node.args" }}- server{{ end -}}
+{{- define "redoubt.node.args" }}- {{ eq .Values.topology "node" | ternary "node" "server" }}{{ end -}}
 
 {{- define "redoubt.sentinel.args" }}- sentinel{{ end -}}
 

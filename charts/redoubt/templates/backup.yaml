@@ -2,7 +2,8 @@
 {{- $this := list . "backup" -}}
 {{- if not (or (hasPrefix "s3://" .Values.backup.to) .Values.backup.extraVolumeMounts) }}
 {{- fail "backup.to must be an s3:// URL, or a directory in backup.extraVolumeMounts" }}
-{{- end -}}
+{{- end }}
+{{- if ne .Values.topology "node" }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,4 +14,5 @@ spec:
   selector:
     matchLabels: {{- include "redoubt.selector" $this | nindent 6 }}
   template: {{- include "redoubt.pod" $this | nindent 4 }}
+{{- end }}
 {{- end }}

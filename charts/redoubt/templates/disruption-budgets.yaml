@@ -1,4 +1,4 @@
-{{- range eq .Values.topology "cluster" | ternary (list "node" "router") (list "node" "sentinel" "router") }}
+{{- range concat (include "redoubt.sets" . | fromJsonArray) (eq .Values.topology "node" | ternary list (list "router")) }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,4 @@
-{{- $this := list . "router" -}}
+{{- $this := list . (eq .Values.topology "node" | ternary "node" "router") -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,6 +12,7 @@ spec:
   selector: {{- include "redoubt.selector" $this | nindent 4 }}
   ports:
     - {name: redis, port: {{ .Values.service.port }}, targetPort: redis}
+{{- if ne .Values.topology "node" }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -25,3 +26,4 @@ spec:
   selector:
     matchLabels: {{- include "redoubt.selector" $this | nindent 6 }}
   template: {{- include "redoubt.pod" $this | nindent 4 }}
+{{- end }}

@@ -1,9 +1,12 @@
 {{- $isCluster := eq .Values.topology "cluster" }}
-{{- $layout := printf "topology=sentinel, sentinel.masterName=%s" .Values.sentinel.masterName }}
+{{- $layout := printf "topology=%s, sentinel.masterName=%s" .Values.topology .Values.sentinel.masterName }}
 {{- if $isCluster }}
 {{- $layout = printf "topology=cluster, cluster.replicasPerShard=%v" .Values.cluster.replicasPerShard }}
 {{- end }}
-{{- range $component := ternary (list "node") (list "node" "sentinel") $isCluster }}
+{{- if and (eq .Values.topology "node") (or (lt (int .Values.node.count) 3) (gt (int .Values.node.count) 7)) }}
+{{- fail "node.count must be 3 to 7 in the topology node" }}
+{{- end }}
+{{- range $component := include "redoubt.sets" . | fromJsonArray }}
 {{- $this := list $ $component }}
 {{- $name := printf "%s-%s" (include "redoubt.name" $) $component }}
 {{- $storage := (get $.Values $component).storage }}
@@ -24,6 +27,10 @@ spec:
   selector: {{- include "redoubt.selector" $this | nindent 4 }}
   ports:
     - {name: redis, port: {{ include "redoubt.port" $this }}, targetPort: redis}
+    {{- if include "redoubt.isMachine" $this }}
+    - {name: data, port: 6380, targetPort: data}
+    - {name: sentinel, port: 26379, targetPort: sentinel}
+    {{- end }}
     - {name: http, port: 9121, targetPort: http}
 ---
 apiVersion: apps/v1
@@ -33,10 +40,13 @@ metadata:
   {{- include "redoubt.metadata" $this | nindent 2 }}
   annotations:
     redoubt/layout: {{ quote $layout }}
+    {{- with include "redoubt.guardedSince" $this }}
+    redoubt/guarded-since: {{ quote . }}
+    {{- end }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ include "redoubt.count" $this }}
-  # No pod becomes ready alone. Updates still replace one pod at a time.
+  # No pod becomes ready alone. Updates still replace one pod at a time, and rollout-guard.yaml makes them wait.
   podManagementPolicy: Parallel
   minReadySeconds: {{ $.Values.minReadySeconds }}
   selector:

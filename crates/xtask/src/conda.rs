@@ -21,6 +21,10 @@ pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
     Ok(())
 }
 
+/// The rollouts of the Helm chart are also tested on the oldest Kubernetes that it accepts, and on one that ignores
+/// `minReadySeconds`. The tests find them in `target/tools/kubernetes-VERSION`.
+const OLDER_KUBERNETES: [&str; 2] = ["1.30.3", "1.33.4"];
+
 /// Installs what the tests of the Helm chart and of backups need in this tier. Returns directories for `PATH`.
 pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
     let mut packages = vec![("kubernetes-helm", "4.2.0")];
@@ -30,6 +34,10 @@ pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
             ("etcd", "3.4.16"),
             ("seaweedfs", "4.18"),
         ]);
+        for version in OLDER_KUBERNETES {
+            let prefix = paths::target().join(format!("tools/kubernetes-{version}"));
+            install(&prefix, "kubernetes-server", version)?;
+        }
     }
     let bin = |(package, version)| {
         let prefix = paths::target().join("tools").join(package);
