@@ -1,4 +1,4 @@
-"""The examples with their sync.yml and router.yml, as their READMEs describe them."""
+"""compose-node, and the other examples with their sync.yml and router.yml, as their READMEs describe them."""
 
 import contextlib
 import json
@@ -7,7 +7,8 @@ import urllib.request
 
 import pytest
 
-from engine import build_python_image, docker, wait_until
+from engine import build_python_image, docker, ip_of, wait_until
+from node_example import walk_through
 from test_compose import NODES, REDIS_SERVICES, SENTINELS, example
 
 
@@ -97,3 +98,17 @@ def test_the_django_example_loses_no_count(tmp_path, monkeypatch, python_image, 
         stack.compose("up", "-d")
         assert stack.info(master())["sync_possible_loss_epoch"] == "0"
         visit(3)
+
+
+def test_the_node_example(tmp_path, monkeypatch, python_image):
+    stack = example("compose-node", tmp_path, f"node{os.getpid()}")
+    file = stack.folder / "docker-compose.yml"
+    built = "build: ../compose-django/project\n  image: redoubt-django-example"
+    assert built in file.read_text()
+    file.write_text(file.read_text().replace(built, f"image: {python_image}"))
+    stack.execute = lambda service, *words: docker("exec", stack.container(service), *words, check=False)
+    stack.remove_volume = lambda name: docker("volume", "rm", f"{stack.project}_{name}")
+    stack.ip = lambda service: ip_of(stack.container(service))
+    stack.site = lambda: f"127.0.0.1:{stack.ports[8000]}"
+    with running(stack, monkeypatch):
+        walk_through(stack, wait_until)

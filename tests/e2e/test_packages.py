@@ -133,7 +133,7 @@ def test_the_debian_package_from_install_to_purge(world):
     shutil.copy(deb, machine.root / "run/redoubt.deb")
     machine.run("dpkg --install /run/redoubt.deb")
     units = "redoubt-server.service redoubt-server@a.service redoubt-sentinel.service redoubt-router.service"
-    assert "redoubt" not in machine.run(f"{analyze} verify {units} 2>&1")
+    assert "redoubt" not in machine.run(f"{analyze} verify redoubt-node.service {units} 2>&1")
     assert "_redoubt" in machine.run("bash -c '. /usr/share/bash-completion/completions/redoubt; complete -p redoubt'")
     for name in ("server", "sentinel", "router"):
         machine.start(f"redoubt-{name}")

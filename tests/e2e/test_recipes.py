@@ -56,6 +56,30 @@ def test_the_units_run_with_the_sample_files(world):
     assert machine.run("redoubt cli get greeting") == "hello\n"
 
 
+def test_three_machines_run_the_node_unit(world):
+    machines = [Machine(world) for _ in range(3)]
+    # The sample names no peers. That is an error, which no restart would cure.
+    assert machines[0].attempt("systemctl start redoubt-node").returncode != 0
+    state = machines[0].run("systemctl show redoubt-node --property=ExecMainStatus,ActiveState")
+    assert set(state.split()) == {"ExecMainStatus=78", "ActiveState=failed"}
+
+    addresses = {f"10.0.0.{number}": machine.ip for number, machine in enumerate(machines, 1)}
+    file, start, check = blocks("docs/installation.md", "A group of three", **addresses)
+    for machine in machines:
+        machine.run(f"cat >> {file.path}", file.body)
+        machine.run(start.body)
+
+    def wait_for_copies():
+        wait_until(lambda: machines[0].attempt(check.body).returncode == 0, "every machine counts", 4 * PATIENCE, 0.5)
+
+    for count, machine in enumerate(machines, 1):
+        wait_for_copies()
+        assert machine.run("REDISCLI_AUTH=secret redoubt cli incr restarts") == f"{count}\n"
+        machine.run("systemctl reload redoubt-node; systemctl restart redoubt-node")
+    wait_for_copies()
+    assert machines[0].run("REDISCLI_AUTH=secret redoubt cli get restarts") == "3\n"
+
+
 class ThreeMachines:
     def __init__(self, world):
         self.machines = [Machine(world) for _ in range(3)]
