@@ -78,6 +78,7 @@ def test_bad_database_lists_are_refused(world):
     connection = world.server(PRODUCT, "eviction-databases 3").raw()
     for value in ["", "0,1", "-1", "all 1", "99999999999"]:
         assert "must be 'all' or database numbers" in connection.command("CONFIG", "SET", "eviction-databases", value)
+    assert "there is no database 16" in connection.command("CONFIG", "SET", "eviction-databases", "0 16")
     assert connection.command("CONFIG", "GET", "eviction-databases")[1] == b"3"
 
 

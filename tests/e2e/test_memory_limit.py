@@ -95,6 +95,21 @@ def test_what_does_not_fit_is_refused(world):
     assert cap.kills() == 0
 
 
+def test_a_result_that_does_not_fit_is_refused(world):
+    node, cap = capped(world, 128)
+    client = node.raw()
+    for _ in range(64):
+        client.command("SADD", "set", *(os.urandom(50_000) for _ in range(20)))
+    for words in [("COPY", "set", "new"), ("SUNIONSTORE", "new", "set"), ("SORT", "set", "ALPHA", "STORE", "new"),
+                  ("SETRANGE", "new", 400 * MIB, "x"), ("SETBIT", "new", 2**32 - 1, 1),
+                  ("EVAL", "return redis.call('COPY', 'set', 'new')", 0)]:
+        assert "OOM" in str(client.command(*words)), words
+    assert client.command("SADD", "small", 1) == 1
+    assert client.command("SINTERSTORE", "new", "set", "small") == 0
+    assert client.command("COPY", "small", "new") == 1
+    assert cap.kills() == 0
+
+
 def test_a_stalled_replica_is_dropped_in_time(world):
     master, cap = capped(world, 128, "maxmemory 50%")
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}")

@@ -127,6 +127,8 @@ impl Config {
                 changes.push(Change { directive: row, name, old, new });
             }
         }
+        let evictable = crate::memory::check_eviction_databases(&config);
+        evictable.map_err(|reason| SetError::failed("eviction-databases", &reason))?;
         Ok(Prepared { config, changes })
     }
 }

@@ -441,6 +441,9 @@ impl Loader {
 
     fn between(&self) -> Option<LoadError> {
         let config = &self.loaded.config;
+        if let Err(reason) = crate::memory::check_eviction_databases(config) {
+            return Some(LoadError::General(format!("eviction-databases: {reason}")));
+        }
         let refused =
             [("replicaof", config.replicaof.is_some()), ("group-settings", config.group_settings)];
         let (name, _) =

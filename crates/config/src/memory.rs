@@ -1,6 +1,6 @@
 //! The values of `maxmemory` and `eviction-databases`.
 
-use crate::directives::Directive;
+use crate::directives::{Config, Directive};
 use crate::value::{Origin, Value, format_memory, line, one, parse_memory};
 
 /// `maxmemory`. CONFIG GET shows bytes, which tools expect, and CONFIG REWRITE keeps a percentage.
@@ -33,8 +33,9 @@ impl Maxmemory {
 impl Value for Maxmemory {
     fn set(&mut self, _: &Directive, words: &[&[u8]], _: Origin) -> Result<(), String> {
         let bad = "argument must be a memory value";
+        let whole = "a percentage must be a whole number";
         *self = match one(words)? {
-            [digits @ .., b'%'] => match stdx::parse_u64(digits).ok_or(bad)? {
+            [digits @ .., b'%'] => match stdx::parse_u64(digits).ok_or(whole)? {
                 0 => Maxmemory::default(),
                 percent @ 1..=100 => Maxmemory::percent(percent as u8),
                 _ => return Err("percentage argument must be less or equal to 100".into()),
@@ -65,6 +66,17 @@ impl Databases {
     /// The numbers in ascending order; `None` for all.
     pub fn listed(&self) -> Option<&[u32]> {
         self.0.as_deref()
+    }
+}
+
+/// Refuses a database that does not exist, because the cache would then never be evicted. In a cluster the numbers are the router's.
+pub(crate) fn check_eviction_databases(config: &Config) -> Result<(), String> {
+    match config.eviction_databases.listed().and_then(<[u32]>::last) {
+        Some(last) if *last >= config.databases && !config.cluster_enabled => Err(format!(
+            "there is no database {last}: the numbers run from 0 to {}",
+            config.databases - 1
+        )),
+        _ => Ok(()),
     }
 }
 

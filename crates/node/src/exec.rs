@@ -505,6 +505,13 @@ impl Node {
         in_exec: bool,
     ) -> Result<Outcome, CommandError> {
         worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
+        if worker.settings.memory.is_container
+            && command.cost != cost::Cost::Constant
+            && !from_master
+            && !session.importing
+        {
+            self.check_growth(command.spec, args, keys)?;
+        }
         let (result, outcome) = match command.run {
             Run::Data(run) => {
                 // CLIENT NO-TOUCH does not take TOUCH its meaning.

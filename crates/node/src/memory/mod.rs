@@ -10,6 +10,7 @@
 
 mod backlog;
 mod defrag;
+mod growth;
 mod recency;
 
 pub use defrag::DefragStats;
