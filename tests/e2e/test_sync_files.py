@@ -58,6 +58,20 @@ def test_a_changed_aof_is_not_complete(world, change):
     assert successor.cmd("GET", "k10") == "v"
 
 
+def test_a_repair_is_noticed_although_a_power_failure_left_an_old_end_mark(world):
+    group = sync_group(world, 2, *PERSISTENCE["always"], down_after=1000)
+    master = wait_healthy(group)
+    assert master.cmd("SET", "k9", "v") == "OK"
+    [mark] = wait_until(lambda: list(master.dir.glob("redoubt-sync-end*")), "the mark exists")
+    old = mark.read_bytes()
+    assert master.cmd("SET", "k10", "v") == "OK"
+    kill_all(group.data)
+    mark.write_bytes(old)
+    repair(max(master.dir.glob("appendonlydir/*.incr.aof")))
+    master.start()
+    wait_fields(master, sync_reason="missing-member")
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 def test_a_rewritten_aof_is_complete(world, preamble):

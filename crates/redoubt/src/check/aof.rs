@@ -285,6 +285,11 @@ fn fix(path: &Path, name: &str, size: u64, ok: u64) -> Result<Outcome, Stop> {
 }
 
 fn cut(path: &Path, name: &str, to: u64) -> Result<(), Stop> {
+    let data_directory =
+        path.canonicalize().ok().and_then(|path| path.ancestors().nth(2)?.read_dir().ok());
+    for file in data_directory.into_iter().flatten().flatten() {
+        server::data::note_aof_repair(file.path());
+    }
     OpenOptions::new()
         .write(true)
         .open(path)

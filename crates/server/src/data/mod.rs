@@ -598,3 +598,4 @@ pub fn configure_log(config: &Config) -> std::io::Result<()> {
 }
 
 pub use host::level_number as host_level;
+pub use sync::note_aof_repair;

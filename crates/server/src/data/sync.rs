@@ -6,6 +6,7 @@ mod end_mark;
 use crate::io::votes::VotesFile;
 use crate::io::worker::Shared;
 use end_mark::EndMark;
+pub use end_mark::note_aof_repair;
 use node::{DataFile, Node, SyncDisk, SyncDriver, SyncFile, SyncStore};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::{Duration, Instant};
@@ -99,7 +100,7 @@ impl SyncThread {
         let driver =
             SyncDriver::new(node, saved, voters.unwrap_or_default(), super::random_seed(), wake);
         let end_mark =
-            Arc::new(EndMark::new(state.with_file_name(format!("redoubt-sync-end{suffix}"))));
+            Arc::new(EndMark::new(state.with_file_name(format!("{}{suffix}", end_mark::NAME))));
         let mark = Arc::clone(&end_mark);
         node.mark_aof_end_with(Box::new(move |owner, offset| mark.write(owner, offset)));
         Ok(SyncThread { driver, files: Files { state, votes, end_mark }, wakeups })

@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
 use structures::crc64::Crc64;
 
+/// How the file's name starts.
+pub const NAME: &str = "redoubt-sync-end";
+
 /// See the module's documentation.
 pub struct EndMark {
     path: PathBuf,
@@ -58,6 +61,17 @@ impl EndMark {
         if self.is_dirty.swap(false, SeqCst) {
             let _ = File::open(&self.path).and_then(|file| file.sync_data());
         }
+    }
+}
+
+/// Tells the next start that an AOF was repaired, if `path` is an end mark. The mark alone may be too old to show that.
+pub fn note_aof_repair(path: PathBuf) {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let is_mark = name.is_some_and(|name| name.starts_with(NAME));
+    let mark = EndMark::new(path);
+    if is_mark && let Some((owner, _)) = mark.read() {
+        mark.write(owner, u64::MAX);
+        mark.sync();
     }
 }
 
