@@ -189,3 +189,14 @@ def test_a_backup_is_restored_with_accept_loss(world, directories):
     assert wait_healthy(group).cmd("GET", "k") == "backed up"
     same_data(*group.data)
     assert fail_over(group).cmd("GET", "k") == "backed up"
+
+
+def test_a_replica_that_is_busy_with_a_large_value_stays_a_member(world):
+    group = sync_group(world, 2, "sync-min-copies 2", "appendonly yes")
+    master = wait_healthy(group)
+    client = master.raw()
+    for number in range(3):
+        assert client.command("SET", f"large{number}", b"v" * (100 << 20)) == b"OK"
+        assert client.command("INCR", "small") == number + 1
+    wait_fields(master, sync_copies=2, sync_state="ok")
+    assert master.info("stats")["sync_full"] == "1"

@@ -125,6 +125,11 @@ impl Exchange {
         }
     }
 
+    /// This node's ID.
+    pub fn me(&self) -> &str {
+        &self.me
+    }
+
     /// This node's shard ID.
     pub fn shard(&self) -> &str {
         self.peers.get(&self.me).map_or("", |peer| &peer.shard)

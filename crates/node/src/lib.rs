@@ -106,7 +106,9 @@ pub use slowlog::{LatencyMonitor, SlowEntry, SlowLog};
 pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};
-pub use sync::{CallOutcome, Callee, DataFile, SyncDisk, SyncDriver, SyncFile, SyncStore};
+pub use sync::{
+    CallOutcome, Callee, DataFile, SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore,
+};
 pub use tracking::{Track, Tracking, TrackingCounts};
 pub use worker::{Mode, Now, Worker};
 

@@ -144,6 +144,20 @@ impl SyncSide {
     }
 }
 
+/// How a node stands in sync mode.
+pub struct SyncStatus {
+    /// A master does not serve, or a replica does not count.
+    pub is_blocked: bool,
+    /// Why it is blocked or has a single copy; otherwise empty.
+    pub trouble: Trouble,
+    /// This process is in the in-sync set.
+    pub is_member: bool,
+    /// The size of that set.
+    pub copies: usize,
+    /// The last committed record that this node knows.
+    pub record: membership::Record,
+}
+
 impl Node {
     /// The watermark of the in-sync set.
     #[inline]
@@ -203,6 +217,33 @@ impl Node {
         self.is_replica() && self.repl.is_link_up() && lock(&self.sync.published).is_removable
     }
 
+    /// How this node stands in sync mode; `None` in asynchronous mode.
+    pub fn sync_status(&self) -> Option<SyncStatus> {
+        self.in_sync().is_on().then(|| self.judge_sync(lock(&self.sync.published).clone()))
+    }
+
+    fn judge_sync(&self, shown: Published) -> SyncStatus {
+        let report = shown.report.unwrap_or_default();
+        let record = report.committed.filter(|record| record.is_on).unwrap_or_default();
+        let is_member = record.has_incarnation(report.summary.member.incarnation);
+        let is_ok = if self.is_replica() {
+            shown.trouble.is_none()
+        } else {
+            self.sync.access() == Access::Serve && !shown.is_refusing
+        };
+        let is_blocked = !is_ok || !is_member;
+        let starting = || {
+            Trouble::new("catching-up", "This node is starting or taking over.", "Wait a moment.")
+        };
+        SyncStatus {
+            is_blocked,
+            trouble: shown.trouble.or(is_blocked.then(starting)).unwrap_or_default(),
+            is_member: is_member && !shown.is_outsider,
+            copies: shown.copies,
+            record,
+        }
+    }
+
     /// Adds the fields of INFO replication.
     pub(crate) fn sync_info(&self, config: &Config, out: &mut Fields) {
         let (gate, shown) = (self.in_sync(), lock(&self.sync.published).clone());
@@ -213,29 +254,18 @@ impl Node {
         } else if !gate.is_on() && shown.trouble.is_none() {
             return;
         }
-        let report = shown.report.unwrap_or_default();
-        let record = report.committed.filter(|record| record.is_on).unwrap_or_default();
-        let is_member = record.has_incarnation(report.summary.member.incarnation);
-        let is_ok = if self.is_replica() {
-            shown.trouble.is_none()
-        } else {
-            self.sync.access() == Access::Serve && !shown.is_refusing
-        };
-        let state = match shown.copies {
-            _ if !is_ok || !is_member => "blocked",
+        let SyncStatus { is_blocked, trouble, is_member, copies, record } = self.judge_sync(shown);
+        let state = match copies {
+            _ if is_blocked => "blocked",
             1 => "degraded",
             _ => "ok",
         };
-        let starting = || {
-            Trouble::new("catching-up", "This node is starting or taking over.", "Wait a moment.")
-        };
-        let trouble = shown.trouble.or((state == "blocked").then(starting)).unwrap_or_default();
         out.add("sync_state", state);
         out.add("sync_reason", trouble.reason);
         out.add("sync_detail", trouble.detail);
         out.add("sync_remedy", trouble.remedy);
-        out.add("sync_member", u64::from(is_member && !shown.is_outsider));
-        out.add("sync_copies", shown.copies as u64);
+        out.add("sync_member", u64::from(is_member));
+        out.add("sync_copies", copies as u64);
         out.add("sync_min_copies", record.minimum() as u64);
         out.add("sync_voters", record.voters.len() as u64);
         out.add("sync_epoch", record.ballot.epoch);

@@ -78,6 +78,8 @@ fn where_is(group: &Group, addr: &Address, why: &str) -> &'static str {
         views.filter(|listed| listed.address() == *addr).map(Instance::is_lost).collect();
     if lost.is_empty() && why == "connection closed" {
         "If it uses TLS, pass --tls and the certificates."
+    } else if why.contains("CertificateRequired") {
+        "It asks for a client certificate: pass --cert and --key."
     } else if lost.is_empty() {
         "Is it running?"
     } else if lost.iter().all(|&lost| lost) {

@@ -122,7 +122,10 @@ impl SyncDriver {
                 &detail,
                 "Replace them with Redoubt nodes, or CONFIG SET replication-mode async.",
             ))
+        } else if silent == [exchange.me()] {
+            Some(Trouble::new("no-record", "This node has just started.", "Wait a moment."))
         } else if !silent.is_empty() {
+            let silent: Vec<_> = silent.into_iter().filter(|name| *name != exchange.me()).collect();
             let detail = format!(
                 "These nodes of the shard have not said whether they hold a record: {}.",
                 silent.join(", ")

@@ -1,6 +1,6 @@
 //! The probes and metrics of a data node.
 
-use node::{Node, Status};
+use node::Node;
 use role::Transition;
 use web::endpoint::Probe;
 use web::metrics::Metrics;
@@ -9,39 +9,32 @@ use web::metrics::Metrics;
 const WITHOUT_STRIPES: [&str; 6] =
     ["Server", "Replication", "CPU", "Commandstats", "Errorstats", "Cluster"];
 
-fn text(status: &Status, field: &str) -> String {
-    status.get(field).map(ToString::to_string).unwrap_or_default()
-}
-
 /// Why sync mode keeps this node from serving.
-fn sync_blocker(status: &Status) -> Option<String> {
-    let is_blocked =
-        text(status, "replication_mode") == "sync" && text(status, "sync_state") == "blocked";
-    is_blocked.then(|| text(status, "sync_reason"))
+fn sync_blocker(node: &Node) -> Option<String> {
+    node.sync_status().filter(|sync| sync.is_blocked).map(|sync| sync.trouble.reason)
 }
 
 pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
-    let status = node.status(|section| section == "Replication");
     if let Some(why) = node.why_unavailable() {
         // Sync mode holds writes as `unconfirmed`, and knows the cause.
-        return Err(sync_blocker(&status).filter(|_| why == "unconfirmed").unwrap_or(why.into()));
+        return Err(sync_blocker(node).filter(|_| why == "unconfirmed").unwrap_or(why.into()));
     }
-    let is_master = text(&status, "role") == "master";
+    let is_master = !node.is_replica();
     let require = |holds: bool, why: &str| if holds { Ok(()) } else { Err(why.to_owned()) };
-    let is_linked = is_master || text(&status, "master_link_status") == "up";
+    let is_linked = is_master || node.repl().is_link_up();
     match probe {
         Probe::Master => {
             require(is_master, "replica")?;
-            sync_blocker(&status).map_or(Ok(()), Err)?;
+            sync_blocker(node).map_or(Ok(()), Err)?;
             // That is how an isolated master looks.
             require(node.why_writes_held() != Some("too-few-replicas"), "too-few-replicas")
         }
         _ if node.is_shutting_down() => Err("shutting-down".into()),
         Probe::Replica => require(!is_master, "master").and(require(is_linked, "link-down")),
-        Probe::Ready if text(&status, "replication_mode") == "sync" => {
-            require(text(&status, "sync_member") == "1", "not-member")
-        }
-        Probe::Ready => require(is_linked, "link-down"),
+        Probe::Ready => match node.sync_status() {
+            Some(sync) => require(sync.is_member, "not-member"),
+            None => require(is_linked, "link-down"),
+        },
     }
 }
 
@@ -68,7 +61,7 @@ pub fn metrics(node: &Node, out: &mut Metrics) {
         out.gauge(name, "The directive's value.", &[], value);
     }
 
-    let held = sync_blocker(&status).filter(|_| text(&status, "role") == "master");
+    let held = sync_blocker(node).filter(|_| !node.is_replica());
     let held = held.as_deref().or_else(|| node.why_writes_held());
     let help = "Whether this master holds or refuses writes, and why.";
     out.flag("redoubt_writes_held", help, &[("reason", held.unwrap_or(""))], held.is_some());
