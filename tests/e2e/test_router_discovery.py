@@ -6,7 +6,7 @@ import pytest
 
 from harness import PATIENCE, PRODUCT, encode, wait_until
 from router_support import OVER, TAG, OverGroup, Router
-from sync_support import kill_all, sync_group
+from sync_support import RECOVERY, kill_all, others, sync_group, wait_healthy
 from test_cluster import address
 
 pytestmark = pytest.mark.redoubt_only
@@ -143,6 +143,26 @@ def test_a_long_outage_is_not_waited_for_again(world, over):
     wait_until(lambda: router.metric("replays_total") > replays, "the request is held")
     master.cmd("CONFIG", "SET", "min-replicas-to-write", 0)
     assert client.read() == 3
+
+
+@pytest.mark.full
+def test_a_dead_sentinels_answer_does_not_bring_back_a_former_master(world):
+    group = sync_group(world, 3, down_after=1000)
+    router = Router(world, "--sentinel", ",".join(map(address, group.sentinels)))
+    old = wait_healthy(group)
+    for number in range(2):
+        assert router.cmd("SET", "key", number) == "OK"
+        if number:
+            group.sentinels[0].kill9()
+        old.kill9()
+        successor = group.wait_new_master(old, RECOVERY)
+        old.start()
+        old = wait_healthy(group)
+    assert router.cmd("GET", "key") == "1"
+    routed = router.log().count("Routing to the master")
+    kill_all([successor, *others(group.data, successor)])
+    wait_until(lambda: "MASTERDOWN" in str(router.raw().command("ROUTER", "PING")), "the router knows of no master")
+    assert router.log().count("Routing to the master") == routed
 
 
 def test_sentinels_that_name_no_master_still_count_as_sources(world):

@@ -205,7 +205,7 @@ impl Topology {
     }
 
     /// The next view. Each claim comes with its resolved address, and with whether it is recent enough to speak for the node's
-    /// liveness. Among equal epochs the later claim wins.
+    /// liveness. Among equal epochs a node that its source can reach wins, and then the later claim.
     pub(crate) fn merge(
         &self,
         now: MonoMs,
@@ -226,7 +226,9 @@ impl Topology {
             };
         }
         down.extend(suspected.difference(&up));
-        claims.sort_by_key(|(claim, addr, _)| (claim.config_epoch, addr.is_some()));
+        claims.sort_by_key(|&(claim, addr, is_recent)| {
+            (claim.config_epoch, addr.is_some(), is_recent && claim.liveness == Some(Liveness::Up))
+        });
         // A slot that nobody claims keeps its owner. One whose new owner has no address must not stay with the old one.
         let old = self.runs.iter().map(|(slots, addr)| (std::slice::from_ref(slots), Some(*addr)));
         new.runs = runs(old.chain(claims.iter().map(|(claim, addr, _)| (&claim.slots[..], *addr))));

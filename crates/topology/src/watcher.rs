@@ -236,7 +236,8 @@ fn is_odown(event: &Value, name: &str, master: &Address) -> bool {
 }
 
 /// Asks a sentinel for its SENTINEL MASTER entry, and for the node to which it sends clients. In sync mode it
-/// names none while no master is appointed; the entry's master is then a suspect that any named master outranks.
+/// names none while no master is appointed; the entry's master is then a suspect. It keeps its epoch, or an outdated
+/// answer would bring back a former master.
 pub fn current_master(sentinel: &mut Client, name: &str) -> Result<(Instance, Claim), Failure> {
     let mut ask = |what| Failure::check(sentinel.call(&["SENTINEL", what, name])?);
     // A failover's leader shows the new epoch beside the old address here, so the address comes from a second, later question.
@@ -255,7 +256,7 @@ pub fn current_master(sentinel: &mut Client, name: &str) -> Result<(Instance, Cl
         (claim.ids, claim.liveness) = (Claim::from(&entry).ids, Some(entry.liveness()));
     }
     if is_unnamed {
-        (claim.config_epoch, claim.liveness) = (0, Some(Liveness::Suspected));
+        claim.liveness = Some(Liveness::Suspected);
     }
     Ok((entry, claim))
 }
