@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -175,6 +176,18 @@ def test_foreign_locations_are_refused(world):
     follower = Follower(archive, stranger)
     assert follower.wait_exit() == 1 and "neither empty nor an archive" in follower.log()
     assert "holds no backup archive" in archive.restore(stranger, status=1)
+
+
+@pytest.mark.parametrize("name", ["plain", "encrypted"])
+def test_a_frozen_archive_of_format_1_is_restored(world, name):
+    frozen = shutil.copytree(Path(__file__).parents[1] / "fixtures" / "archive-1", world.dir / "frozen")
+    archive = Archive(world, frozen / name, args=["--key-file", frozen / "key"] if name == "encrypted" else [])
+    archive.run("verify")
+    target = world.server(PRODUCT)
+    archive.restore(target, "--before-flush")
+    assert (target.cmd("GET", "in the snapshot"), target.cmd("LRANGE", "in the log", 0, -1)) == ("1", ["a", "b"])
+    archive.restore(target, "--replace")
+    assert target.cmd("KEYS", "*") == ["after the flush"]
 
 
 def test_an_encrypted_archive_needs_its_key(world):
