@@ -201,6 +201,8 @@ impl Session {
         let is_transient = |error: &str| {
             replay::refusal(Kind::Plain, reply).is_some()
                 || error.starts_with("BUSY ")
+                // The commands of an open transaction are queued again, which a master refuses until its disk works.
+                || error.starts_with("MISCONF ")
                 || (error.starts_with("ERR max number of clients") && needs_login.is_some())
         };
         let mut is_usable = true;

@@ -74,7 +74,12 @@ impl Site {
                 waiting_since_us = world.now_us();
                 recovery::act_as_operator(world, &self.options, &self.promise);
             }
-            recovery::is_whole(world, &self.options)
+            recovery::is_whole(world, &self.options)?;
+            // An empty cluster node looks like a master of its own until the operator has made it a replica.
+            let is_blocked =
+                |node: &HostId| recovery::field(world, *node, "sync_state") == "blocked";
+            let blocked = world.masters().into_iter().find(is_blocked);
+            blocked.map_or(Ok(()), |node| Err(format!("node{node} is blocked")))
         })?;
         if !world.lines(None, "+possible-loss").is_empty() {
             world.report.count("beyond the promise: loss announced", 1);
