@@ -172,6 +172,8 @@ def test_a_cache_and_celery_share_capped_processes(world):
         ],
     )
     master, replica, router = deployment.master, deployment.replica, deployment.router
+    # Or it would hand over to the replica when the master restarts under its cap.
+    deployment.sentinel.end()
     caps = [MemoryCap(master, 128), MemoryCap(replica, 128), MemoryCap(deployment.sentinel, 48), MemoryCap(router, 48)]
     replica.wait_link_up()
     wait_until(lambda: router.cmd("SET", "ready", 1), "the router serves")
