@@ -215,6 +215,8 @@ def test_scripts_wait_while_sync_mode_is_blocked(world):
     group = sync_group(world, 2)
     master, router = group.data[0], Router(world, "--sentinel", address(group.sentinels[0]))
     connection = router.raw(proto=3)
+    # Without a session, the router would hold the script and not send it.
+    assert connection.command("SET", "key", 1) == b"OK"
     master.cmd("CONFIG", "SET", "sync-min-copies", 2)
     group.data[1].kill9()
     wait_fields(master, sync_state="blocked")

@@ -151,7 +151,8 @@ def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world, 
     master = master_with(world, kind, "snapshot-memory-max 4mb", "repl-diskless-sync-max-replicas 2")
     master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", "600")
     # A folder in its place: that stops root, too.
-    (master.dir / f"temp-snapshot-{master.pid}.spill").mkdir()
+    for name in ("snapshot", "replica"):
+        (master.dir / f"temp-{name}-{master.pid}.spill").mkdir()
     quick = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", name="quick")
     stuck_replica(world, master)
     wait_until(stands_still(master), "the quick replica has all there is", every=0.5)
