@@ -180,7 +180,7 @@ def test_foreign_locations_are_refused(world):
 
 @pytest.mark.parametrize("name", ["plain", "encrypted"])
 def test_a_frozen_archive_of_format_1_is_restored(world, name):
-    frozen = shutil.copytree(Path(__file__).parents[1] / "fixtures" / "archive-1", world.dir / "frozen")
+    frozen = shutil.copytree(Path(__file__).parents[1] / "archives" / "format-1", world.dir / "frozen")
     archive = Archive(world, frozen / name, args=["--key-file", frozen / "key"] if name == "encrypted" else [])
     archive.run("verify")
     target = world.server(PRODUCT)
@@ -199,6 +199,9 @@ def test_an_encrypted_archive_needs_its_key(world):
     target = world.server(PRODUCT)
     archive.restore(target)
     assert target.cmd("KEYS", "*") == ["confidential"]
+    for encoding in ("utf-8-sig", "utf-16"):
+        (world.dir / "key").write_bytes(("key" * 20 + "\r\n").encode(encoding))
+        archive.run("verify")
     for archive.args, error in (([], "give --key-file"), (["--key-file", world.dir / "wrong"], "another key")):
         assert error in archive.run("list", status=1)
         follower = Follower(archive, source)

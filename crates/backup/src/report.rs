@@ -30,7 +30,7 @@ pub fn list(archive: &Archive) -> Result<()> {
         HumanBytes(bytes)
     );
     let (writer, now) = (&index.writer, time::now());
-    let state = if writer.is_running(now) { "running" } else { "not running" };
+    let state = if writer.is_running(now) { "running" } else { "stopped, or unable to write" };
     let (host, age) =
         (topology::printable(&writer.host), show_length(now.saturating_sub(writer.time)));
     say!("Follower: {state}; process {} on {host} wrote {age} ago", writer.pid);

@@ -21,13 +21,15 @@ const KEY_FILE_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 pub struct Key(Arc<[u8]>);
 
 impl Key {
-    /// Reads a key file. White space at its ends does not count.
+    /// Reads a key file. White space at its ends does not count, nor does the encoding of a key that is ASCII text.
     pub fn read(path: &Path) -> Result<Key> {
         let mut bytes = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(2 * *KEY_FILE_BYTES.end() as u64).read_to_end(&mut bytes))
             .with_context(|| format!("cannot read the key file {}", path.display()))?;
-        Key::new(bytes.trim_ascii())
+        let is_text = |text: &Vec<u8>| text.trim_ascii().iter().all(u8::is_ascii_graphic);
+        let text = textfile::decode(&bytes).ok().filter(is_text);
+        Key::new(text.unwrap_or(bytes).trim_ascii())
     }
 
     pub(crate) fn new(secret: &[u8]) -> Result<Key> {
