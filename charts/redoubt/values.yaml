@@ -103,8 +103,8 @@ antiAffinity:
 
 # The pause after each pod of a rolling restart. Keep it above the time for which your DNS caches a pod's address.
 minReadySeconds: 35
-# Admission policies that make a rollout wait while any pod is down. They are cluster-wide objects, so set false if you have rights
-# only in the namespace. auto: on for a new release, and unchanged in an upgrade.
+# Admission policies that make a rollout wait while any pod is down. They need cluster-wide rights.
+# auto: on for a new release with topology node, and unchanged in an upgrade.
 rolloutGuard: auto
 clusterDomain: cluster.local
 

@@ -79,7 +79,7 @@ class Site:
 
 @pytest.mark.parametrize("version, topology", [("1.30.3", "sentinel"), ("1.33.4", "node"), (None, "node")])
 def test_a_rollout_never_stops_a_second_pod(world, version, topology):
-    site, values = Site(world, version), f"topology={topology}"
+    site, values = Site(world, version), "topology=node" if topology == "node" else "rolloutGuard=true"
     site.install(values)
     site.wait_guard()
     site.deploy(values, "image.tag=new")
@@ -128,7 +128,7 @@ def test_a_rollout_never_stops_a_second_pod(world, version, topology):
 
 def test_without_the_guard_it_does_and_an_upgrade_needs_no_new_rights(world):
     site = Site(world, None)
-    site.install("rolloutGuard=false")
+    site.install()
     site.report(0, is_ready=False)
     site.wait_available(2)
     assert "set rolloutGuard=true" in site.deploy("image.tag=new")

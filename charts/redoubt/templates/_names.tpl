@@ -49,7 +49,7 @@ labels:
 {{- $wanted := toString (dig "rolloutGuard" "auto" $root.Values.AsMap) -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" (include "redoubt.name" $root) (last .)) -}}
 {{- $since := dig "metadata" "annotations" "redoubt/guarded-since" "" $installed -}}
-{{- if or (eq $wanted "true") (and (eq $wanted "auto") (or $since (not $installed))) -}}
+{{- if or (eq $wanted "true") (and (eq $wanted "auto") (or $since (and (not $installed) (eq $root.Values.topology "node")))) -}}
 {{ $since | default $root.Release.Revision }}
 {{- end -}}
 {{- end -}}
