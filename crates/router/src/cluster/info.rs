@@ -103,7 +103,7 @@ fn combine(section: &str, name: &str, own: &str, other: &str) -> Option<String> 
         // One shard without a limit leaves the whole without one.
         "Memory" if name == "maxmemory" && (own == "0" || other == "0") => Some("0".into()),
         "Clients" | "Memory" | "Stats" | "CPU" => match name {
-            "maxclients" | "total_system_memory" | "memory_limit" => None,
+            "maxclients" | "total_system_memory" | "memory_limit" | "eviction_databases" => None,
             _ if has_word(&[
                 "max", "latest", "current", "perc", "ratio", "running", "duration",
             ]) =>
