@@ -563,7 +563,8 @@ def test_the_tutorials_file_mounted_by_itself_is_rewritten_in_place(world, conta
     for line in before.splitlines():
         assert line in kept.splitlines(), line
     assert "taken as a comment" in node.log()
-    assert "Failed to resolve hostname 'redis-master': waiting until it resolves" in node.log()
+    waiting = "Failed to resolve hostname 'redis-master': waiting until it resolves"
+    wait_until(lambda: waiting in node.log(), "the lookup has failed")
     assert node.cmd("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster") == [b"redis-master", b"6379"]
     node.stop(signal.SIGKILL)
     node.start()

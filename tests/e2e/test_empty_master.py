@@ -195,9 +195,8 @@ def test_without_sentinels_but_told_to(world, master_kind, load, way):
     if master_kind == PRODUCT:
         wait_told(master)
     assert replica.cmd("REPLICAOF", "127.0.0.1", master.port) == "OK"
-    replica.wait_link_up(60)
-    wait_until(lambda: replica.cmd("DBSIZE") == 0, "the replica obeys")
-    assert "master_empty_refused" not in replica.info("replication")
+    wait_until(lambda: replica.cmd("DBSIZE") == 0, "the replica obeys", 60)
+    wait_until(lambda: "master_empty_refused" not in replica.info("replication"), "it no longer refuses")
 
 
 def test_a_master_with_an_empty_file_is_told_until_it_is_confirmed(world):

@@ -157,7 +157,8 @@ def test_without_a_file_the_slow_replica_is_dropped_and_the_other_served(world, 
     stuck_replica(world, master)
     wait_until(stands_still(master), "the quick replica has all there is", every=0.5)
     list(write(master.client(), kind, new=True))
-    master.wait_log("Disconnecting slow replica")
+    # Either the old values or, after two seconds, the rest of the snapshot find no file first.
+    master.wait_log("Disconnecting slow replica|Sending the snapshot to a replica failed")
     quick.wait_link_up(90)
     same_data(master, quick, timeout=90)
     assert quick.log().count("Full resync") == 1

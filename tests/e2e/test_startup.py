@@ -155,7 +155,6 @@ BAD_SENTINEL_FILES = [
     "sentinel monitor a 127.0.0.1 6379 2\nsentinel down-after-milliseconds a 0\n",
     "sentinel monitor a 127.0.0.1 6379 2\nsentinel nosuch a 1\n",
     "sentinel monitor a 127.0.0.1 6379 2\nsentinel notification-script a /no/such/script\n",
-    "sentinel monitor a no.such.host.invalid 6379 2\n",
     "sentinel myid 123\n",
 ]
 

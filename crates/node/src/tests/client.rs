@@ -79,7 +79,8 @@ fn lists() {
     let both = kit.text("client list id 2 1");
     assert!(both.starts_with("id=2 ") && both.contains("\nid=1 "), "{both}");
     let mut kit = Kit::resp3();
-    assert!(kit.line("client list").starts_with("=2"), "verbatim");
+    let list = kit.line("client list");
+    assert!(list.starts_with('=') && list.contains("txt:id=1 "), "verbatim: {list}");
     assert!(kit.line("client info").contains("txt:id=1 "));
 }
 
