@@ -30,9 +30,15 @@ def get(node, directive):
     return node.cmd("CONFIG", "GET", directive)[1]
 
 
+def wait_current(node):
+    """INFO shows the link as up while the master's settings are still being saved."""
+    node.wait_link_up()
+    wait_until(lambda: node.info("replication").get("group_settings", "current") == "current", "it has the settings")
+
+
 def follower(world, master, *lines, kind=PRODUCT, **options):
     node = world.server(kind, f"replicaof {master.ip} {master.port}", *lines, **options)
-    node.wait_link_up()
+    wait_current(node)
     return node
 
 
@@ -108,7 +114,7 @@ def test_a_change_during_a_full_sync_and_a_chain(world):
     wait_until(lambda: "wait_bgsave" in master.cmd("INFO", "replication"), "the handshake is over")
     master.cmd(*SHOP)
     master.cmd("CONFIG", "SET", "repl-diskless-sync-delay", 0)
-    replica.wait_link_up()
+    wait_current(replica)
     last = follower(world, replica, ON)
     assert last.cmd("ACL", "USERS") == ["default", "shop"]
     assert last.cmd("ACL", "DELUSER", "shop") == 1
@@ -132,7 +138,7 @@ def test_other_servers_ignore_the_settings(world, kind):
 
     other.cmd("REPLICAOF", "NO", "ONE")
     master.cmd("REPLICAOF", other.ip, other.port)
-    master.wait_link_up()
+    wait_current(master)
     assert login(master, "shop", "shop-secret") == "OK"
     with pytest.raises(redis.ResponseError, match="does not have `group-settings yes`"):
         master.cmd("ACL", "DELUSER", "shop")
