@@ -5,7 +5,7 @@ import hashlib
 import pytest
 import redis
 
-from harness import PRODUCT, RespError, wait_until
+from harness import PRODUCT, RespError, free_port, wait_until
 
 
 def allowed(node, name, *rules):
@@ -312,10 +312,9 @@ def test_users_of_a_sentinel(world):
 
 @pytest.mark.parametrize("kind", ["redis", PRODUCT])
 def test_a_sentinel_keeps_users_in_its_file(world, kind):
-    data = world.server(PRODUCT)
-    sentinel = world.sentinel(
-        kind, f"sentinel monitor mymaster 127.0.0.1 {data.port} 1", "# Ann watches.", "user ann on >pw +ping", "user eve on nopass +ping",
-    )
+    # No master runs, because what a sentinel learns from one changes the file.
+    monitor = f"sentinel monitor mymaster 127.0.0.1 {free_port()} 2"
+    sentinel = world.sentinel(kind, monitor, "# Ann watches.", "user ann on >pw +ping", "user eve on nopass +ping")
     assert sentinel.cmd("ACL", "SETUSER", "bob", "on", ">pw", "+sentinel|masters") == "OK"
     assert sentinel.cmd("ACL", "SETUSER", "ann", "+role") == "OK"
     assert sentinel.cmd("ACL", "DELUSER", "eve") == 1

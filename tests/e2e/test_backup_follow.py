@@ -183,6 +183,7 @@ def test_a_follower_that_fell_behind_leaves_a_listed_gap(world):
     missed = moment()
     archive.follow(source)
     load.record()
+    archive.wait_current()
     assert "\ngap " in archive.run("list") and "in a gap" in archive.restore(source, until=missed, status=1)
     load.check(archive, [world.server(PRODUCT)])
 
@@ -246,7 +247,10 @@ def test_other_masters_are_followed_and_catching_up_is_inexact(world, kind):
     assert "inexact" in archive.run("list") and "inexact" in archive.restore(world.server(PRODUCT), until=missed)
     assert group.sentinels[0].master_state()["num-slaves"] == "1"
     connection = master.raw()
-    assert (connection.command("SET", "a", 1), connection.command("WAIT", 2, 1000)) == (b"OK", 1)
+    assert (connection.command("SET", "a", 1), connection.command("WAIT", 1, 0)) == (b"OK", 1)
+    assert connection.command("WAIT", 2, 1000) == 1
+    # Redis promotes no replica whose last INFO is older than three periods.
+    group.sentinels[0].cmd("SENTINEL", "DEBUG", "INFO-PERIOD", 10_000)
 
     group.sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster")
     master = group.wait_new_master(master)
@@ -264,6 +268,7 @@ def test_a_redis_master_that_counts_its_replicas_is_read_through_one(world):
     wait_until(lambda: client.set("first", 1) and replica.client(db=4).exists("first"), "the master takes writes")
     archive.follow(master)
     client.set("second", 1)
+    archive.wait_current()
     assert master.info("replication")["min_slaves_good_slaves"] == "1"
     target = world.server(PRODUCT)
     archive.restore(target)
@@ -302,6 +307,7 @@ def test_a_cluster_through_slot_moves_and_a_flush(world):
 
     for node in nodes:
         node.cmd("FLUSHALL")
+    archive.wait_current()
     assert f"Restored {len(data)} keys" in archive.restore(first, "--before-flush")
     assert sum(node.cmd("DBSIZE") for node in nodes) == len(data)
     assert len(archive.list()["flushes"]) == 1

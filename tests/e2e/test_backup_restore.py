@@ -76,10 +76,10 @@ def test_keys_that_have_expired_since_are_left_out(world):
     source, archive = world.server(PRODUCT), Archive(world)
     archive.follow(source)
     source.cmd("SET", "lasting", 1)
-    source.cmd("SET", "brief", 1, "PX", 1000)
-    when = int(source.cmd("PEXPIRETIME", "brief")) - 1
+    when = source.client().pipeline().set("brief", 1, px=1000).pexpiretime("brief").execute()[1] - 1
     wait_until(lambda: not source.cmd("EXISTS", "brief"), "the key has expired")
     source.cmd("FLUSHALL")
+    archive.wait_current()
     assert "Omit:    1 keys that have expired" in archive.restore(source, until=when)
     assert source.cmd("KEYS", "*") == ["lasting"]
 
@@ -98,6 +98,7 @@ def test_output_and_snapshots_are_ordinary_rdb_files(world):
     first = contents([source], (0, 3))
     archive.follow(source)
     source.cmd("DEL", "huge")
+    archive.wait_current()
     from_output, from_snapshot = (world.server("redis", start=False) for _ in range(2))
     archive.run("restore", "--output", from_output.dir / "dump.rdb")
     assert "exists" in archive.run("restore", "--output", from_output.dir / "dump.rdb", status=1)

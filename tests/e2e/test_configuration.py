@@ -329,11 +329,12 @@ def test_threads_keep_to_their_cpus(world):
     )
     workers = lambda: [p.read_text().strip() for p in Path(f"/proc/{node.pid}/task").glob("*/comm")].count("worker")
     # One worker for one CPU. SAVE starts its standby.
-    assert workers() == 1
+    wait_until(lambda: workers() == 1, "there is one worker")
     assert node.cmd("SAVE") == "OK"
-    seen = allowed_cpus(node)
-    assert [seen[name] for name in ("worker", "cron", "link")] == [{first}] * 3
-    assert [seen[name] for name in ("aof", "free", "snapshot")] == [{last}] * 3
+    # A thread takes its name and its CPUs once it runs.
+    for cpu, names in ((first, ("worker", "cron", "link")), (last, ("aof", "free", "snapshot"))):
+        for name in names:
+            wait_until(lambda: allowed_cpus(node).get(name) == {cpu}, f"{name} runs on CPU {cpu}")
     wait_until(lambda: workers() == 2 and allowed_cpus(node)["worker"] == {first}, "the standby has the server's CPU")
     assert node.cmd("BGREWRITEAOF")
     wait_until(lambda: allowed_cpus(node)["snapshot"] == {first}, "a rewrite has the CPUs of the server, as it has no own")

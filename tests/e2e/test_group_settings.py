@@ -47,7 +47,7 @@ def doctor(node):
 
 
 def test_changes_through_any_machine_survive_a_failover_and_a_power_cut(world):
-    group = sync_group(world, 3, ON, "user old on >old-secret ~* +@all", down_after=2000)
+    group = sync_group(world, 3, ON, "user old on >old-secret ~* +@all")
     first, second, away = group.data
     router = Router(world, "--sentinel", address(group.sentinels[0]))
     away.kill9()

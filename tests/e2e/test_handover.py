@@ -124,7 +124,7 @@ def test_the_stopped_master_comes_back_without_a_full_sync(world):
 
 def test_a_file_that_cannot_be_written_holds_up_nobody(world):
     """The new master has everything, so the old one ends in time without its snapshot."""
-    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, data_lines=["save 3600 1"])
+    group = world.group([PRODUCT] * 2, [PRODUCT] * 3, down_after=30_000, data_lines=["save 3600 1"])
     old = group.data[0]
     old.client().set("last words", 1)
     file = old.dir / "dump.rdb"

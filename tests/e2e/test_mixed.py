@@ -94,7 +94,7 @@ def client_dump(client, key):
 @pytest.mark.parametrize("kinds", [["redis", PRODUCT, PRODUCT], [PRODUCT, "redis", "redis"]], ids="-".join)
 def test_failover_between_kinds(world, kinds):
     """Product sentinels over a group of both kinds: the master dies, one of the other kind takes over, the old one returns."""
-    group = world.group(kinds, [PRODUCT] * 3)
+    group = world.group(kinds, [PRODUCT] * 3, down_after=5000)
     writer = world.background(Writer(group, copies=1))
     writer.wait_writes()
     old = group.data[0]

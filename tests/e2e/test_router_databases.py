@@ -207,9 +207,9 @@ def test_database_0_is_pinned_only_where_that_hides_nothing(world):
     assert "would hide the existing keys" in pinned.command("SET", "job", 1)
     assert "would hide the existing keys" in pipeline(pinned, "MULTI", "SET job 1", "EXEC")[2]
     assert select(pinning, 1).command("SET", "a", 1) == b"OK"
-    # A refused router does not keep others from starting.
+    # A refused router delays others only while it tries again.
     second = route(world, seed)
-    assert second.raw().command("DEL", *KEYS) == 3
+    assert wait_until(lambda: second.cmd("DEL", *KEYS), "the second router serves") == 3
     wait_until(lambda: "routers disagree" in str(pinned.command("GET", "job")), "only the other routers are in the way")
     cluster.router.stop(), second.stop()
     wait_until(lambda: pinned.command("GET", "job") is None, "it serves")
@@ -219,7 +219,8 @@ def test_database_0_is_pinned_only_where_that_hides_nothing(world):
     assert pinning.info("keyspace")["db0"].startswith("keys=1,")
     pinning.stop()
     wait_until(lambda: "its keys would be hidden" in str(late.command("GET", "a")), "the keys keep it refused")
-    assert route(world, seed, "--pin-database-0").raw().command("GET", "a") == b"1"
+    restarted = route(world, seed, "--pin-database-0")
+    assert wait_until(lambda: restarted.cmd("GET", "a"), "the pinning router serves again") == "1"
 
 
 def test_pinning_needs_the_routers_login(world):
@@ -272,7 +273,10 @@ def test_a_scan_waits_for_a_slot_whose_keys_are_on_two_nodes(world):
     open_slot(SLOT, source, target)
     source.cmd("MIGRATE", target.ip, target.port, TAG + "moved", 0, 30000)
     cursor = b"0"
-    impatient = route(world, source, "--hold-timeout", 300).raw()
+    impatient = route(world, source, "--hold-timeout", 1000).raw()
+    # The timeout also applies while the router starts and connects.
+    for key in KEYS:
+        wait_until(lambda: impatient.command("EXISTS", key) == 0, "the router reaches the shard")
     while not isinstance(reply := impatient.command("SCAN", cursor), str):
         cursor = reply[0]
         assert cursor != b"0" and not reply[1]

@@ -41,6 +41,8 @@ class Site:
         send()
         wait_until(lambda: check(watched), "a replica has the writes")
         old.kill9()
+        # Any member may win the election, and the frozen one may lack the writes.
+        watched.wait_role("master", RECOVERY)
         frozen.resume()
         self.master = self.group.wait_new_master(old, RECOVERY)
         return old
@@ -72,10 +74,12 @@ def test_every_kind_of_request_gets_its_true_reply(world):
     counts = []
 
     def has_settled(replica):
-        """A request that meets a taken lock may wait for the frozen member, so not all have to arrive."""
+        """The rest of a pipeline may wait for the frozen member. The transaction must arrive, or its WATCH fails."""
+        if "db1" not in replica.info("keyspace"):
+            return False
         done = [replica.cmd("EXISTS", key) for key in "bsf"] + [replica.cmd("XLEN", "stream")]
-        counts.append(sum(done) + ("db1" in replica.info("keyspace")) + 1 - replica.cmd("EXISTS", "large"))
-        return counts[-1] == 6 or (counts[-1] > 0 and counts[-20:] == counts[-1:] * 20)
+        counts.append(1 + sum(done) + (not replica.cmd("EXISTS", "large")))
+        return counts[-1] == 6 or counts[-20:] == counts[-1:] * 20
 
     site.crash_before_replying(send, has_settled)
     assert [mixed.read() for _ in range(6)] == [None, 1, 0, b"1", 1, 1]

@@ -30,7 +30,7 @@ def append_a_command(part):
 
 
 def crashed_pair(world, *lines, last=None):
-    group = sync_group(world, 2, *PERSISTENCE["always"], *lines, down_after=1000)
+    group = sync_group(world, 2, *PERSISTENCE["always"], *lines)
     master = wait_healthy(group)
     for number in range(20):
         assert master.cmd("SET", f"k{number}", "v") == "OK"
@@ -59,7 +59,7 @@ def test_a_changed_aof_is_not_complete(world, change):
 
 
 def test_a_repair_is_noticed_although_a_power_failure_left_an_old_end_mark(world):
-    group = sync_group(world, 2, *PERSISTENCE["always"], down_after=1000)
+    group = sync_group(world, 2, *PERSISTENCE["always"])
     master = wait_healthy(group)
     assert master.cmd("SET", "k9", "v") == "OK"
     [mark] = wait_until(lambda: list(master.dir.glob("redoubt-sync-end*")), "the mark exists")

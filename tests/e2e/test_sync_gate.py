@@ -80,9 +80,12 @@ def test_errors_of_blocked_commands_wait_for_the_replica(world):
     master.wait_blocked(2)
     master.cmd("SET", "commits", "what XREADGROUP has written")
     replica.pause()
-    writer = send(master, "DEL s", "SET text v", "RPUSH list job")
-    wait_executed(master, "rpush")
-    assert_held({"DEL": writer, **blocked})
+    # A pipeline would stop at its first held reply if its time slice ended there.
+    writers = {}
+    for line in ("DEL s", "APPEND text v", "RPUSH list job"):
+        writers[line] = send(master, line)
+        wait_executed(master, line.split()[0].lower())
+    assert_held({**writers, **blocked})
     replica.resume()
     assert [str(connection.read()).split()[0] for connection in blocked.values()] == list(blocked)
 
