@@ -1,50 +1,101 @@
 """The README's tour and the set-up recipes, with the commands and files of the pages themselves."""
 
-import os
+import json
 import re
-import shlex
+import shutil
 import subprocess
+import urllib.parse
 
 import pytest
 import yaml
 
-from harness import PATIENCE, _die_with_parent, redoubt_binary, wait_until
-from manual import blocks
+from backup_support import S3
+from harness import PATIENCE, ROOT, _die_with_parent, free_port, redoubt_binary, wait_until
+from machine import tool
+from manual import Shell, blocks
+from network import Proxy
 from systemd import Machine
 from web import request
 
 pytestmark = [pytest.mark.redoubt_only, pytest.mark.full, pytest.mark.root]
+GUIDE = "docs/getting-started.md"
+WHOLE = "mymaster: ok, sync mode, 3 copies on 3 machines"
+
+
+def wait_output(shell, script, pattern):
+    """Repeats a check that a page says will succeed after a few seconds."""
+    def check():
+        done = shell.attempt(script)
+        if done.returncode != 0 or not re.search(pattern, done.stdout):
+            raise OSError(done.stdout + done.stderr)
+        return True
+    wait_until(check, f"`{script}` prints {pattern}", 6 * PATIENCE, 0.5)
+
+
+def wait_backed_up(shell, script):
+    wait_output(shell, script, r"Newest: +\d")
+
+
+def check_metrics(shell, script):
+    tool("curl")
+    assert "redoubt_group_machines 3" in shell.run(script)
+
+
+def undo_flushall(shell, script):
+    said = shell.run(script, "y\n").splitlines()
+    assert said[:2] == ["OK", "OK"] and said[-2:] == ["Restored 1 keys.", "hello"], said
+
+
+def start_tour(world, page, heading):
+    """Starts the page's `up`. Returns a second shell, and the steps for it."""
+    start, tour = blocks(page, heading)
+    (world.dir / "target/release").mkdir(parents=True)
+    (world.dir / "target/release/redoubt").symlink_to(redoubt_binary())
+    # The tours use the default ports.
+    shell = Shell(world, world.dir, has_redoubt=False)
+    shell.start(start.body.splitlines()[0].replace("cargo run --release --", "target/release/redoubt"))
+    wait_until(lambda: "ready:" in shell.log.read_text(), "the group is up", 6 * PATIENCE)
+    shell.prelude, *steps = tour.body.splitlines()
+    return shell, steps
 
 
 def test_the_readme_tour(world):
-    start, tour = blocks("README.md", "Redoubt")
-    (world.dir / "target/release").mkdir(parents=True)
-    (world.dir / "target/release/redoubt").symlink_to(redoubt_binary())
-    # The tour uses the default ports.
-    inside = ["ip", "netns", "exec", world.network.host().namespace]
-    path, *steps = tour.body.splitlines()
+    shell, (*steps, doctor) = start_tour(world, "README.md", "Redoubt")
+    printed = [shell.run(step).strip() for step in steps]
+    assert all(printed) and (printed[0], printed[2]) == ("OK", "hello"), printed
+    wait_output(shell, doctor, "nothing is wrong")
 
-    def run(line):
-        done = subprocess.run(
-            [*inside, "sh", "-ec", f"{path}\n{line}"], cwd=world.dir, env={"PATH": os.environ["PATH"]},
-            stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=6 * PATIENCE,
-        )
-        return done.stdout if done.returncode == 0 else ""
 
-    arguments = shlex.split(start.body.splitlines()[0].removeprefix("cargo run --release --"), comments=True)
-    with open(world.dir / "up.out", "wb") as log:
-        up = subprocess.Popen(
-            [*inside, redoubt_binary(), *arguments], cwd=world.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            preexec_fn=_die_with_parent,
-        )
-    try:
-        wait_until(lambda: "ready:" in (world.dir / "up.out").read_text(), "the group is up", 6 * PATIENCE)
-        printed = [run(step).strip() for step in steps[:-1]]
-        assert all(printed) and (printed[0], printed[2]) == ("OK", "hello"), printed
-        wait_until(lambda: "nothing is wrong" in run(steps[-1]), "doctor is content", 3 * PATIENCE, 1)
-    finally:
-        up.terminate()
-        up.wait(3 * PATIENCE)
+def test_the_readme_leads_to_an_undone_flushall(world):
+    shells = [Shell(world, world.dir / f"machine-{number}") for number in range(3)]
+    addresses = {f"10.0.0.{number}": shell.ip for number, shell in enumerate(shells, 1)}
+    start, use = blocks("README.md", "Three machines", **addresses, **{"/mnt/backups": str(world.dir / "backups")})
+    for shell in shells:
+        shell.start(start.body)
+    shell = shells[2]
+    shell.prelude, status, metrics, archive, *undo = use.body.splitlines()
+    wait_output(shell, status, WHOLE)
+    check_metrics(shell, metrics)
+    wait_backed_up(shell, archive)
+    undo_flushall(shell, "\n".join(undo))
+
+
+def test_getting_started_freezes_a_master(world):
+    shell, steps = start_tour(world, GUIDE, "1. Try a failover")
+    written, paused, read, stopped = (shell.run(step).strip() for step in steps)
+    assert (written, read) == ("OK", "hello") and "paused" in paused and "nothing runs" in stopped
+
+
+def test_getting_started_is_rehearsed_on_one_machine(world):
+    shell = Shell(world, world.dir)
+    start, check = blocks(GUIDE, "Rehearse on one machine")
+    shell.start(f"{start.body}wait")
+    shell.prelude, status, archive = check.body.splitlines()
+    wait_output(shell, status, WHOLE)
+    wait_backed_up(shell, archive)
+    rehearsal = {"10.0.0.": "127.0.0.", "s3://backups/orders": "archive"}
+    check_metrics(shell, blocks(GUIDE, "4. Monitor", **rehearsal)[0].body)
+    undo_flushall(shell, blocks(GUIDE, "5. Undo a FLUSHALL", **rehearsal)[0].body)
 
 
 def test_the_units_run_with_the_sample_files(world):
@@ -56,28 +107,109 @@ def test_the_units_run_with_the_sample_files(world):
     assert machine.run("redoubt cli get greeting") == "hello\n"
 
 
+class NodeUnits:
+    """The machines of Getting started. `shell` is the reader's, on the first."""
+
+    def __init__(self, world):
+        self.world, self.machines = world, [Machine(world) for _ in range(3)]
+        self.shell = self.machines[0]
+        self.addresses = {f"10.0.0.{number}": machine.ip for number, machine in enumerate(self.machines, 1)}
+
+    def blocks(self, heading, **replacements):
+        return blocks(GUIDE, heading, **self.addresses, **replacements)
+
+    def start(self):
+        file, start, check = self.blocks("2. Start three machines")
+        for machine in self.machines:
+            machine.run(f"cat >> {file.path}", file.body)
+            machine.run(start.body)
+        self.login, self.status = check.body.splitlines()
+        self.wait_whole()
+
+    def wait_whole(self):
+        wait_output(self.shell, f"{self.login}\n{self.status}", WHOLE)
+
+    def back_up_to_s3(self):
+        s3 = S3(self.world)
+        proxy = Proxy(s3.port, ip=f"{self.world.network.prefix}.1")
+        self.world.background(proxy)
+        keys = {"your-key-id": "AWS_ACCESS_KEY_ID", "your-secret-key": "AWS_SECRET_ACCESS_KEY"}
+        keys = {placeholder: s3.variables[name] for placeholder, name in keys.items()}
+        variables, file, restart, check = self.blocks("3. Back up", **keys)
+        endpoint = f"AWS_ENDPOINT_URL=http://{self.world.network.prefix}.1:{proxy.port}\n"
+        for machine in self.machines:
+            machine.run(f"cat > {variables.path}", variables.body + endpoint)
+            machine.run(f"cat >> {file.path}", file.body)
+            machine.run(restart.body)
+            self.wait_whole()
+        credentials, archive = check.body.splitlines()
+        self.login += f"\n{credentials}"
+        wait_backed_up(self.shell, f"{self.login}\n{archive}")
+
+    def monitor(self):
+        user, config = self.blocks("4. Monitor")
+        check_metrics(self.shell, f"{self.login}\n{user.body}")
+        prometheus = Prometheus(self.world, config.body)
+        prometheus.wait("sum(up) == 3 and sum(redoubt_group_copy) == 3 and max(redoubt_backup_age_seconds) >= 0")
+        rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
+        assert {"RedoubtDown", "RedoubtSyncBlocked", "RedoubtBackupStale"} <= {rule["name"] for rule in rules}
+        # No rule of a healthy group is even pending.
+        for rule in rules:
+            prometheus.wait(f"absent({rule['query']})")
+
+
+class Prometheus:
+    """Runs with a page's configuration, beside the shipped rules, but scrapes every second."""
+
+    def __init__(self, world, config):
+        (world.dir / "prometheus.yml").write_text(re.sub(r"scrape_interval: \w+", "scrape_interval: 1s", config))
+        shutil.copy(ROOT / "monitoring/alerts.yml", world.dir)
+        self.port = free_port()
+        self.process = subprocess.Popen(
+            [tool("prometheus"), "--config.file=prometheus.yml", f"--web.listen-address=127.0.0.1:{self.port}"],
+            cwd=world.dir, preexec_fn=_die_with_parent,
+        )
+        world.background(self)
+        wait_until(lambda: request(self.port, "/-/ready").status == 200, "Prometheus is ready", 3 * PATIENCE, 0.2)
+
+    def get(self, route, **parameters):
+        response = request(self.port, f"/api/v1/{route}?{urllib.parse.urlencode(parameters)}")
+        assert response.status == 200, response.text
+        return json.loads(response.text)["data"]
+
+    def wait(self, query):
+        wait_until(lambda: self.get("query", query=query)["result"], f"{query} has a result", 3 * PATIENCE, 0.5)
+
+    def close(self):
+        self.process.kill()
+        self.process.wait()
+
+
+def test_getting_started_leads_to_a_monitored_group_and_an_undone_flushall(world):
+    group = NodeUnits(world)
+    group.start()
+    group.back_up_to_s3()
+    group.monitor()
+    (undo,) = group.blocks("5. Undo a FLUSHALL")
+    undo_flushall(group.shell, f"{group.login}\n{undo.body}")
+
+
 def test_three_machines_run_the_node_unit(world):
-    machines = [Machine(world) for _ in range(3)]
+    group = NodeUnits(world)
     # The sample names no peers. That is an error, which no restart would cure.
-    assert machines[0].attempt("systemctl start redoubt-node").returncode != 0
-    state = machines[0].run("systemctl show redoubt-node --property=ExecMainStatus,ActiveState")
+    assert group.shell.attempt("systemctl start redoubt-node").returncode != 0
+    state = group.shell.run("systemctl show redoubt-node --property=ExecMainStatus,ActiveState")
     assert set(state.split()) == {"ExecMainStatus=78", "ActiveState=failed"}
 
-    addresses = {f"10.0.0.{number}": machine.ip for number, machine in enumerate(machines, 1)}
-    file, start, check = blocks("docs/installation.md", "A group of three", **addresses)
-    for machine in machines:
-        machine.run(f"cat >> {file.path}", file.body)
-        machine.run(start.body)
-
-    def wait_for_copies():
-        wait_until(lambda: machines[0].attempt(check.body).returncode == 0, "every machine counts", 4 * PATIENCE, 0.5)
-
-    for count, machine in enumerate(machines, 1):
-        wait_for_copies()
+    group.start()
+    # This restarts each unit. The machines share no file system here, so each writes an archive of its own.
+    (allow_directory,) = blocks("docs/backups.md", "A shared directory")
+    for count, machine in enumerate(group.machines, 1):
         assert machine.run("REDISCLI_AUTH=secret redoubt cli incr restarts") == f"{count}\n"
-        machine.run("systemctl reload redoubt-node; systemctl restart redoubt-node")
-    wait_for_copies()
-    assert machines[0].run("REDISCLI_AUTH=secret redoubt cli get restarts") == "3\n"
+        machine.run(f"systemctl reload redoubt-node\n{allow_directory.body}")
+        group.wait_whole()
+    assert group.shell.run("REDISCLI_AUTH=secret redoubt cli get restarts") == "3\n"
+    wait_backed_up(group.shell, "redoubt backup list /mnt/backups/orders")
 
 
 class ThreeMachines:
@@ -116,7 +248,7 @@ class ThreeMachines:
         self.wait_healthy()
 
     def monitor(self):
-        stop, *files, start, prometheus = self.blocks("monitoring", "Prometheus and Grafana")
+        stop, *files, start, prometheus = self.blocks("monitoring", "Separate data nodes and sentinels")
         for machine in self.machines:
             machine.run(stop.body)
             for file in files:

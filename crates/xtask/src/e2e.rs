@@ -174,6 +174,7 @@ pub fn install_tools() -> Result<()> {
         ("npm", "npm"),
         ("prometheus-redis-exporter", "prometheus-redis-exporter"),
         ("lz4", "lz4"),
+        ("curl", "curl"),
         ("tclsh", "tcl"),
         ("promtool", "prometheus"),
         ("chromium", "chromium"),
