@@ -1,5 +1,7 @@
 """The router's databases on a cluster are real ones for scripts, events, ACLs and reports, also while slots move."""
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha1
 
 import pytest
@@ -90,6 +92,48 @@ def test_a_script_waits_until_its_whole_database_is_on_one_node(world):
     move_key_by_key(SLOT, source, target)
     assert [connection.read() for _ in range(3)] == [2, b"OK", 2]
     assert connection.command("MGET", "moved", "stays") == [b"7", b"2"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_atomic", [False, True], ids=["key-by-key", "atomic"])
+def test_a_move_aborts_no_transaction(world, is_atomic):
+    cluster = OverCluster(world)
+    connections, is_over = [select(cluster.router, 1) for _ in range(2)], threading.Event()
+
+    def count(connection, key):
+        rounds = 0
+        while not is_over.is_set():
+            assert pipeline(connection, f"WATCH {key}", f"EXISTS {key}") == [b"OK", min(rounds, 1)]
+            is_over.wait(0.05)
+            rounds += 1
+            assert pipeline(connection, "MULTI", f"INCR {key}", "EXEC")[2] == [rounds]
+        return rounds
+
+    with ThreadPoolExecutor() as pool:
+        counters = [pool.submit(count, connection, key) for connection, key in zip(connections, "ab")]
+        try:
+            for _ in range(4):
+                wait_until(lambda: select(cluster.router, 1).command("EXISTS", "a", "b") == 2, "both keys are there")
+                source = owner_of(cluster.masters, SLOT)
+                target = others(cluster.masters, source)[0]
+                if is_atomic:
+                    wait_until(lambda: target.cmd("CLUSTER", "MIGRATION", "IMPORT", SLOT, SLOT), "the import begins")
+                else:
+                    move_key_by_key(SLOT, source, target)
+                wait_until(lambda: owner_of(cluster.masters, SLOT) is target, "the slot has moved")
+        finally:
+            is_over.set()
+        assert all(counter.result() > 0 for counter in counters)
+
+
+@pytest.mark.full
+def test_a_forgotten_watch_does_not_keep_its_slot(world):
+    cluster = OverCluster(world)
+    connection = select(cluster.router, 1)
+    assert pipeline(connection, "SET k 1", "WATCH k") == [b"OK", b"OK"]
+    move_key_by_key(SLOT, cluster.master, others(cluster.masters, cluster.master)[0])
+    assert select(cluster.router, 1).command("SET", "k", 2) == b"OK"
+    assert pipeline(connection, "MULTI", "SET k 3", "EXEC", "GET k")[2:] == [None, b"2"]
 
 
 def test_a_script_follows_its_database_to_another_shard(world):

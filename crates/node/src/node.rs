@@ -92,6 +92,7 @@ pub struct Node {
     /// Slots that others copy from here.
     pub(crate) exports: crate::Exports,
     pub(crate) moves: crate::SlotMoves,
+    pub(crate) watches: crate::numbered::Watches,
     pub(crate) scripts: crate::Scripts,
     /// Connections that get every command.
     pub(crate) monitors: Monitors,
@@ -217,6 +218,7 @@ impl Node {
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
             moves: crate::SlotMoves::default(),
+            watches: crate::numbered::Watches::default(),
             scripts: crate::Scripts::default(),
             monitors: Monitors::default(),
             slowlog: Mutex::new(SlowLog::default()),

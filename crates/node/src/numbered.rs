@@ -8,10 +8,12 @@
 mod command;
 mod script;
 mod walk;
+mod watches;
 
 pub(crate) use command::{forget_events, run as run_command, select};
 pub(crate) use script::{refuse_in_script, strip_reply};
 pub(crate) use walk::{confinement, run as run_confined};
+pub(crate) use watches::{Claim, Watches};
 
 use crate::registry::CommandRef;
 use crate::session::Multi;
@@ -84,7 +86,8 @@ pub(crate) fn whole_slot(
     };
     let is_needed = match queue {
         Some(multi) => multi.queue.iter().any(|(command, _)| finds_keys(command)),
-        None => finds_keys(command),
+        // A watch that began during a migration would not see its end.
+        None => finds_keys(command) || command.spec.name == "watch",
     };
     if is_needed { database.slot() } else { None }
 }

@@ -53,6 +53,8 @@ pub struct Watch {
     pub keys: BTreeMap<usize, BTreeSet<Vec<u8>>>,
     /// Bytes of the keys.
     pub bytes: usize,
+    /// Keeps the slot of a router's database on this node.
+    pub(crate) claim: Option<crate::numbered::Claim>,
 }
 
 impl Watch {

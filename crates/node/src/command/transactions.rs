@@ -76,7 +76,12 @@ fn watch(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
     }
     let db = cx.session.db;
+    let slot = cx.session.info.numbered.pinned().and_then(keyspace::Database::slot);
+    let has_claim = cx.session.watch.as_ref().is_some_and(|watch| watch.claim.is_some());
+    let begin = |slot| cx.node.watches.begin(slot, cx.worker.now.mono());
+    let claim = slot.filter(|_| !has_claim).map(begin).transpose()?;
     let watch = cx.session.watch.get_or_insert_with(Watch::default);
+    watch.claim = claim.or(watch.claim.take());
     for key in args.iter().skip(1) {
         if !watch.keys.entry(db).or_default().insert(key.to_vec()) {
             continue;

@@ -45,7 +45,12 @@ impl Node {
         {
             return admission;
         }
-        if self.waits_for_slots(worker, session, command, args) {
+        let begins_move = flags.contains(Flags::ADMIN)
+            && spec.name == "cluster|setslot"
+            && session.multi.is_none();
+        if self.waits_for_slots(worker, session, command, args)
+            || (begins_move && self.watches.delay_setslot(args, worker.now.mono()))
+        {
             return Admission::Held(HoldReason::SlotMigration);
         }
         if let Some(error) = self.redirect(worker, session, command, args) {

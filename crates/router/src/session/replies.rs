@@ -204,9 +204,10 @@ impl Session {
                 (status, node.map(|node| Box::new(Redirect { node, is_ask })))
             }
             Some(Refusal::Migrating) if !cx.settings.is_cluster => return false,
-            // Nothing in the slot may overtake a script that can use any of its keys.
+            // Nothing in the slot may overtake a script that can use any of its keys, or a WATCH.
             Some(Refusal::Migrating)
-                if request.traits.runs_script && link.database != Database::Spread =>
+                if (request.traits.runs_script || kind == Kind::Watch)
+                    && link.database != Database::Spread =>
             {
                 (Status::Refused, None)
             }
@@ -235,7 +236,9 @@ impl Session {
             _ if frame::is_error(request.reply()) => {}
             Kind::Watch => {
                 link.is_watching = true;
-                let watch = self.state.watch.get_or_insert(Watch { slot: request.slot, node });
+                let known_owner = request.slot.map_or(node, |slot| cx.topology.owner(slot));
+                let watch =
+                    self.state.watch.get_or_insert(Watch { slot: request.slot, known_owner, node });
                 watch.node.take_if(|watcher| *watcher != link.node);
             }
             Kind::Exec => link.is_watching = false,

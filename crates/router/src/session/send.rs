@@ -3,7 +3,7 @@
 use super::link::{Expected, Sent};
 use super::queue::{Finish, Request};
 use super::setup::Setup;
-use super::state::Writes;
+use super::state::{Watch, Writes};
 use super::{Context, Pace, Session};
 use crate::cluster::{Layout, UNCONFINED};
 use crate::command::Kind;
@@ -138,8 +138,10 @@ impl Session {
             )),
             Kind::Exec => {
                 let owner = cx.topology.owner(request.slot.unwrap_or(0));
+                let Watch { node, known_owner, .. } = state.watch?;
+                let has_moved = node != owner && (node.is_none() || known_owner != owner);
                 // A refused EXEC has ended the watch.
-                let is_lost = state.watch?.node != owner || request.is_replay;
+                let is_lost = has_moved || request.is_replay;
                 is_lost.then(|| frame::reply(state.protocol, resp::Reply::null_array))
             }
             Kind::Wait if state.writes != Writes::Countable => {
@@ -165,8 +167,9 @@ impl Session {
         let request = &self.queue[number];
         let traits = request.traits;
         let after_failure = request.is_replay.then_some(self.backoff.until);
-        let at = match &request.redirect {
-            Some(redirect) => self.link_to(cx, redirect.node)?,
+        let watcher = self.state.watch.filter(|_| traits.kind == Kind::Exec).and_then(|it| it.node);
+        let at = match request.redirect.as_ref().map(|redirect| redirect.node).or(watcher) {
+            Some(node) => self.link_to(cx, node)?,
             None => self.link_for(cx, request.slot)?,
         };
         if self.links[at].lacks_state && !traits.kills {

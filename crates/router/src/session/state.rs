@@ -47,6 +47,8 @@ pub enum ReplyMode {
 #[derive(Clone, Copy)]
 pub struct Watch {
     pub slot: Option<u16>,
+    /// The slot's owner according to the topology of that time, which lags behind a redirection.
+    pub known_owner: Option<SocketAddr>,
     /// The node that watches the keys; `None` once they may have changed unnoticed.
     pub node: Option<SocketAddr>,
 }

@@ -234,6 +234,9 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             "TRYAGAIN The former keys of this slot are still being deleted",
         ));
     }
+    if !matches!(to, SetSlot::Migrating(_)) {
+        cx.node.watches.keep(slot);
+    }
     let keys = match to {
         SetSlot::Node(_) => cx.node.keys_in_slot(cx.keys, slot),
         _ => 0,

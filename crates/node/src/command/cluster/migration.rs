@@ -270,6 +270,9 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
     if !cx.node.may_hand_over_slots() {
         return Err(CommandError::new("TRYAGAIN the source node does not accept writes"));
     }
+    if cx.node.watches.delay(slots, cx.worker.now.mono()) {
+        return Err(CommandError::new("TRYAGAIN transactions in these slots are about to end"));
+    }
     let held = cx.node.call_cluster(|machine, now| machine.hold_slots(now, id, slots, target));
     held.map_err(|text| CommandError::quoting(&[text.as_bytes()]))?;
     cx.node.moves.update(&id, |one| one.state = "handover");
