@@ -105,6 +105,8 @@ pub(crate) struct SyncSide {
     /// Messages for the cluster bus that wait at the gate.
     messages: Mutex<VecDeque<shard::GatedMessage>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The driver was woken for more than such a message.
+    needs_step: AtomicBool,
 }
 
 impl SyncSide {
@@ -115,6 +117,11 @@ impl SyncSide {
     }
 
     pub(crate) fn wake(&self) {
+        self.needs_step.store(true, SeqCst);
+        self.wake_for_messages();
+    }
+
+    fn wake_for_messages(&self) {
         self.wake.get().iter().for_each(|wake| wake());
     }
 

@@ -78,6 +78,8 @@ pub struct SyncDriver {
     service: Option<Service>,
     holds_until: MonoMs,
     leader: Option<Ballot>,
+    /// When the next step is due without a wake-up.
+    due: Option<MonoMs>,
 }
 
 fn appointment(group: Id, ballot: Ballot) -> Appointment {
@@ -143,6 +145,7 @@ impl SyncDriver {
             service: None,
             holds_until: now,
             leader: None,
+            due: Some(now),
         };
         driver.apply_mode(node);
         driver.observe_cluster(node, now);
@@ -183,7 +186,15 @@ impl SyncDriver {
 
     /// Does what is due. Returns the longest pause before the next step, in milliseconds; `None` to wait for a wake-up.
     pub fn step(&mut self, node: &Node, disk: &mut dyn SyncDisk) -> Option<u64> {
-        let (now, demotions) = (node.now().mono(), node.in_sync().demotions());
+        let now = node.now().mono();
+        if node.sync.needs_step.swap(false, SeqCst) || self.due.is_some_and(|due| now >= due) {
+            self.due = self.run_protocol(node, now, disk).map(|pause| now + pause);
+        }
+        if node.release_messages() { Some(1) } else { self.due.map(|due| due.since(now)) }
+    }
+
+    fn run_protocol(&mut self, node: &Node, now: MonoMs, disk: &mut dyn SyncDisk) -> Option<u64> {
+        let demotions = node.in_sync().demotions();
         if std::mem::replace(&mut self.demotions, demotions) != demotions {
             self.was_handed_over = false;
             self.agent.resign();
@@ -218,12 +229,7 @@ impl SyncDriver {
         let is_news = self.publish(node, now, disk);
         let is_in_use =
             self.agent.is_active() || self.exchange.as_ref().is_some_and(Exchange::is_in_use);
-        let pauses = [
-            (is_news, 1),
-            (node.release_messages(), 1),
-            (self.agent.is_busy(), BUSY_MS),
-            (is_in_use, IDLE_MS),
-        ];
+        let pauses = [(is_news, 1), (self.agent.is_busy(), BUSY_MS), (is_in_use, IDLE_MS)];
         pauses.into_iter().filter_map(|(applies, ms)| applies.then_some(ms)).chain(opens_in).min()
     }
 

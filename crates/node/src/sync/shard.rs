@@ -40,7 +40,7 @@ impl Node {
             channel: channel.to_vec(),
             text: text.to_vec(),
         });
-        self.sync.wake();
+        self.sync.wake_for_messages();
     }
 
     /// Sends the messages that may leave. True if some still wait.
