@@ -78,7 +78,8 @@ def test_a_cache_that_fragments_at_the_limit_takes_every_write(world):
 
 
 def test_what_does_not_fit_is_refused(world):
-    node, cap = capped(world, 128, "maxmemory 50%", "maxmemory-policy allkeys-lru")
+    # No key may be evicted, or the replies below would be small.
+    node, cap = capped(world, 128, "maxmemory 50%", "maxmemory-policy volatile-lru")
     bystander = node.raw()
     assert bystander.command("SET", "large", b"v" * (20 * MIB)) == b"OK"
     assert len(bystander.command("GET", "large")) == 20 * MIB
@@ -89,8 +90,9 @@ def test_what_does_not_fit_is_refused(world):
     hoard = "local t = {} for i = 1, 3000 do t[i] = i .. redis.call('GET', KEYS[1]) end"
     assert is_refused(node, "EVAL", hoard, 1, "key0")
     slow = node.raw()
+    slow_id = slow.command("CLIENT", "ID")
     slow.send(b"GET key0\r\n" * 3000)
-    wait_until(lambda: number(node, "stats", "evicted_clients") > 0, "the client that does not read is disconnected")
+    wait_until(lambda: not bystander.command("CLIENT", "LIST", "ID", slow_id), "the client that does not read is disconnected")
     wait_until(lambda: bystander.command("SET", "small", 1) == b"OK", "writes are accepted")
     assert cap.kills() == 0
 
