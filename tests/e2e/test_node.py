@@ -63,6 +63,21 @@ def test_a_group_keeps_its_data_users_and_settings_through_a_crash_and_a_lost_di
     assert all(PASSWORD not in machine.log() for machine in machines)
 
 
+@pytest.mark.full
+def test_a_shutdown_in_async_mode_recalls_blocked_pops(world):
+    machines = found(world)
+    machines[0].group("set", "replication-mode", "async")
+    master = master_of(machines)
+    leaving = others(machines, master)[0]
+    connection = leaving.raw()
+    assert connection.command("AUTH", PASSWORD) == b"OK"
+    connection.send(b"BLPOP jobs 0\r\n")
+    wait_until(lambda: master.info("clients")["blocked_clients"] == "1", "it blocks")
+    assert leaving.stop() == 0
+    assert master.info("everything")["replay_resumes"] != "0"
+    assert master.cmd("RPUSH", "jobs", 1) == master.cmd("LLEN", "jobs") == 1
+
+
 def test_a_rolling_restart_loses_and_doubles_no_job(world):
     machines = found(world)
     jobs = Jobs(world, plain(machines))
@@ -182,7 +197,11 @@ def test_a_blocked_group_names_the_command_that_ends_it(world):
         machine.kill9()
     survivor.start().wait_log("`redoubt group accept-loss`", survivor.log_mark())
     assert "accept-loss" in group("status", survivor.address, code=1, REDOUBT_PASSWORD=PASSWORD)
-    group("accept-loss", survivor.address, REDOUBT_PASSWORD=PASSWORD)
+    # It cannot know whether the others have revoked the password.
+    assert "--dir" in group("accept-loss", survivor.address, code=1, REDOUBT_PASSWORD=PASSWORD)
+    assert "NOPERM" in str(survivor.at(survivor.sentinel_port, "SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS"))
+    assert "revoked" in str(survivor.at(survivor.sentinel_port, "SENTINEL", "GROUP", '{"Remove": 1}'))
+    survivor.group("accept-loss")
     assert survivor.cmd("GET", "k") == "w"
     for machine in (master, lost):
         machine.wipe()

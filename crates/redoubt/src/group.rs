@@ -158,6 +158,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let run = |mut group: Group| {
         let text = match command {
             Command::Status { json, .. } => return Ok(status::show(&group, json)),
+            _ if group.doubts_login() => Err(service::message::LOGIN_IN_DOUBT.into()),
             Command::Add { machine } => change::add(&mut group, &machine),
             Command::Remove { machine } => change::remove(&mut group, &machine),
             Command::Switchover { to, .. } => change::switchover(&mut group, to.as_deref()),

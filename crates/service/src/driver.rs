@@ -3,7 +3,7 @@
 use crate::contact::{self, Caller};
 use crate::file::{self, Local, Saved};
 use crate::formation::{Answer, Formation, Input, Settings};
-use crate::message::{Card, Health, Request, User};
+use crate::message::{Card, Health, LOGIN_IN_DOUBT, Request, User};
 use crate::roles::{self, Roles};
 use crate::roster::{self, Machine};
 use crate::upkeep::{self, Upkeep};
@@ -273,9 +273,9 @@ impl Driver {
         if !lock(&self.roles).is_stopping {
             self.start_roles(roles)?;
         }
-        let users = self.current_users();
+        let (users, is_doubted) = (self.current_users(), self.doubts_logins());
         let roles = lock(&self.roles).clone();
-        self.upkeep.set_logins(&roles, self.formation.saved().roster.as_ref(), users);
+        self.upkeep.set_logins(&roles, self.formation.saved().roster.as_ref(), users, is_doubted);
         self.upkeep.step(&roles, &self.formation, &health);
         self.publish();
         self.log_changes(now, &health);
@@ -317,6 +317,15 @@ impl Driver {
         Arc::clone(&self.newer_users.as_ref().unwrap_or(&self.users).1)
     }
 
+    /// See [`Card::doubts_logins`]. Users cannot have changed in a group that has not served yet, or that has guests.
+    fn doubts_logins(&self) -> bool {
+        let roster = self.formation.saved().roster.as_ref();
+        let data = lock(&self.roles).data.clone();
+        roster.is_some_and(|roster| roster.is_established && !roster.has_guests)
+            && !self.formation.hears_most()
+            && !data.is_some_and(|data| data.role().node().has_group_settings())
+    }
+
     fn start_roles(&mut self, roles: Roles) -> Result<(), String> {
         let is_member = self.formation.saved().roster.is_some();
         let is_durable = self.durable.as_ref().is_some_and(|durable| durable.roster.is_some());
@@ -336,9 +345,12 @@ impl Driver {
             lock(&self.roles).data = Some(self.supervise(data));
         }
         if roles.sentinel.is_none() {
-            let users = logins::lines(&options, &self.current_users(), saved.roster.as_ref());
+            let (users, is_doubted) = (self.current_users(), self.doubts_logins());
+            let users = logins::lines(&options, &users, saved.roster.as_ref(), is_doubted);
+            self.publish();
             let (board, events) = (Arc::clone(&self.board), self.events.clone());
-            let handler = Box::new(move |text: &[u8]| answer(text, &board, &events));
+            let handler =
+                Box::new(move |user: &[u8], text: &[u8]| answer(user, text, &board, &events));
             let sentinel = roles::start_sentinel(&options, &saved, &users, handler)?;
             lock(&self.roles).sentinel = Some(self.supervise(sentinel));
             Instance::current().set_ready();
@@ -382,6 +394,7 @@ impl Driver {
 
     fn publish(&mut self) {
         let (mut card, saved) = (self.formation.card(), self.formation.saved());
+        card.doubts_logins = self.doubts_logins();
         let is_running = lock(&self.roles).router.is_some();
         let mut board = lock(&self.board);
         if let Some(durable) = self.durable.as_ref().filter(|durable| *durable != saved) {
@@ -466,10 +479,18 @@ fn log_roster(before: Option<&roster::Roster>, after: &roster::Roster, own: rost
 }
 
 /// Answers SENTINEL GROUP, on the sentinel's event loop.
-fn answer(text: &[u8], board: &Mutex<Board>, events: &Sender<Event>) -> Result<String, String> {
+fn answer(
+    user: &[u8],
+    text: &[u8],
+    board: &Mutex<Board>,
+    events: &Sender<Event>,
+) -> Result<String, String> {
     let request = Request::parse(text)
         .map_err(|why| format!("ERR Invalid message: {}", topology::printable(&why)))?;
     let board = lock(board);
+    if board.card.doubts_logins && !roster::is_login_name(user) && request != Request::Status {
+        return Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"));
+    }
     let mut card = Card::clone(&board.card);
     if matches!(&request, Request::Exchange(asker) if asker.users_stamp < card.users_stamp) {
         card.users = Some(board.users.to_vec());

@@ -212,6 +212,13 @@ impl Formation {
         self.machines().iter().all(|it| it.id == self.me.id || self.card_of(it.id).is_some())
     }
 
+    /// Whether most active machines answer, counting this one.
+    pub fn hears_most(&self) -> bool {
+        let machines = self.machines();
+        let is_heard = |it: &&&Machine| it.id == self.me.id || self.card_of(it.id).is_some();
+        machines.iter().filter(is_heard).count() > machines.len() / 2
+    }
+
     /// The card of a member that is not absent.
     fn card_of(&self, id: Id) -> Option<&Card> {
         self.heard.get(&id).filter(|(at, _)| self.now.since(*at) < ABSENT_MS).map(|(_, card)| card)

@@ -1,6 +1,8 @@
 //! The users of the Sentinel port: the group's own, with the rights that fit there, and the machines.
 //!
 //! A user who may change users may do everything. Any other may only find the master.
+//!
+//! A machine that cannot know whether a login has been revoked lets it change nothing.
 
 use crate::message::User;
 use crate::roster::{self, Roster};
@@ -50,13 +52,20 @@ pub fn of_members(roster: Option<&Roster>) -> BTreeMap<String, String> {
     machines.map(|it| (roster::login_name(it.id), it.login_hash.clone())).collect()
 }
 
-/// The `user` lines of the sentinel.
-pub fn lines(options: &Options, users: &[User], roster: Option<&Roster>) -> String {
+/// The `user` lines of the sentinel. `is_doubted`: see [`crate::message::Card::doubts_logins`].
+pub fn lines(
+    options: &Options,
+    users: &[User],
+    roster: Option<&Roster>,
+    is_doubted: bool,
+) -> String {
     let line = |name: &str, user: &User, rights: &str| {
         let hashes: String = user.hashes.iter().map(|hash| format!(" #{hash}")).collect();
         format!("user {name} on{} {rights}\n", if user.is_open { " nopass" } else { &hashes })
     };
-    let rights = |user: &User| if user.is_admin { ALL } else { LOOKUPS };
+    let status = format!("{LOOKUPS} +sentinel|group");
+    let admin = if is_doubted { &status } else { ALL };
+    let rights = |user: &User| if user.is_admin { admin } else { LOOKUPS };
     let is_plain = |name: &str| {
         !name.is_empty()
             && !name.starts_with("__")

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 /// The directives that the master keeps in the sync record.
 pub const RECORD_SETTINGS: [&str; 2] = ["replication-mode", "sync-min-copies"];
 
+/// Why a password may change nothing; see [`Card::doubts_logins`].
+pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password may have been revoked. Run the command on a machine, \
+     with --dir instead of --host.";
+
 /// What a machine or an operator asks. The reply is always the callee's [`Card`], from before the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -41,6 +45,8 @@ pub struct Card {
     pub users_stamp: Vec<u64>,
     /// That copy, in a reply to a machine with an older one.
     pub users: Option<Vec<User>>,
+    /// Neither a master nor most machines confirm its copy, so only a member's login may change anything here.
+    pub doubts_logins: bool,
 }
 
 /// A machine's part in a founding.
@@ -115,11 +121,11 @@ impl Health {
             "" | "catching-up" | "not-appointed" => return None,
             "too-few-copies" => {
                 "Start the missing machines. If most machines run, `redoubt group set sync-min-copies 1` accepts fewer copies. If \
-                 most are lost, make sure that they stay down, and run `redoubt group accept-loss`."
+                 most are lost, make sure that they stay down, and run `redoubt group accept-loss` on a machine."
             }
             "no-voter-majority" | "missing-member" => {
                 "Start the missing machines with their directories. If those are lost, make sure that the machines stay down, and \
-                 run `redoubt group accept-loss`."
+                 run `redoubt group accept-loss` on a machine."
             }
             "too-few-voters" | "no-record" => {
                 "Start the missing machines; `redoubt group status` lists them."

@@ -182,8 +182,9 @@ fn add_password(options: &Options, loaded: &mut Loaded) {
 pub fn start_router(options: &Options, saved: &Saved) -> Result<Handle<router::Router>, String> {
     let (config, sentinel) = (&options.config, options.local(options.sentinel_port));
     let sentinel = stdx::show_host_port(&sentinel.host, sentinel.port);
-    let mut router = router::Options::try_parse_from(["--sentinel", &sentinel, "--close-on-gap"])
-        .map_err(|error| error.to_string())?;
+    // Replay also recalls blocked pops at a shutdown, so it is on in async mode too.
+    let words = ["--sentinel", &sentinel, "--close-on-gap", "--replay", "yes"];
+    let mut router = router::Options::try_parse_from(words).map_err(|error| error.to_string())?;
     (router.master, router.bind) = (options.name.clone(), options.bind.clone());
     (router.protected_mode, router.maxclients) = (config.protected_mode, config.maxclients);
     let Login { user, password } = saved.login();

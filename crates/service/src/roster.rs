@@ -80,6 +80,11 @@ pub fn login_name(id: Id) -> String {
     format!("__member-{}", show(id))
 }
 
+/// Whether a user's name is that of a machine.
+pub fn is_login_name(name: &[u8]) -> bool {
+    name.starts_with(b"__member-")
+}
+
 /// The run ID of a machine's sentinel.
 pub(crate) fn sentinel_id(id: Id) -> String {
     show(id).repeat(3)[..40].to_owned()

@@ -81,8 +81,8 @@ pub struct Upkeep {
     connection: topology::Options,
     events: Sender<Event>,
     members: Logins,
-    /// The sentinel's users were made from these, and whether the group had guests.
-    sentinel_users: Option<(Arc<Vec<User>>, Logins, bool)>,
+    /// The sentinel's users were made from these, and from whether the group had guests and the logins were in doubt.
+    sentinel_users: Option<(Arc<Vec<User>>, Logins, [bool; 2])>,
     sentinel_settings: Vec<Vec<String>>,
     addresses: Option<(Vec<At>, Instant)>,
     /// Since when a group without a record has had the wrong master.
@@ -142,16 +142,23 @@ impl Upkeep {
     }
 
     /// Installs the logins of the machines, and on the sentinel those of the group's users.
-    pub fn set_logins(&mut self, roles: &Roles, roster: Option<&Roster>, users: Arc<Vec<User>>) {
+    pub fn set_logins(
+        &mut self,
+        roles: &Roles,
+        roster: Option<&Roster>,
+        users: Arc<Vec<User>>,
+        is_doubted: bool,
+    ) {
         let members = logins::of_members(roster);
         if let Some(data) = roles.data.as_ref().filter(|_| members != self.members) {
             data.role().node().set_member_logins(&members);
             self.members.clone_from(&members);
         }
-        let sources = (users, members, roster.is_some_and(|roster| roster.has_guests));
+        let sources =
+            (users, members, [roster.is_some_and(|roster| roster.has_guests), is_doubted]);
         let is_new = self.sentinel_users.as_ref() != Some(&sources);
         if let Some(sentinel) = roles.sentinel.as_ref().filter(|_| is_new) {
-            let text = logins::lines(&self.options, &sources.0, roster);
+            let text = logins::lines(&self.options, &sources.0, roster, is_doubted);
             if let Err(why) = sentinel.role().machine().node().load_users(text.as_bytes()) {
                 log::warning(&format!("Cannot update the users of the Sentinel port: {why}"));
             }

@@ -2,7 +2,7 @@
 //!
 //! A member's login is no ACL user. No command lists, changes or replicates it, so a change of users never cuts the group.
 
-use super::UserCell;
+use super::{Access, UserCell};
 use crate::{Node, lock};
 use acl::User;
 use std::collections::BTreeMap;
@@ -11,6 +11,13 @@ impl UserCell {
     /// Whether this user can grant itself every right.
     pub fn is_admin(&self) -> bool {
         self.is_free() || self.may_run("acl|setuser", &[b"acl", b"setuser", self.name()])
+    }
+}
+
+impl Access {
+    /// Whether this is the name of a member's login.
+    pub(crate) fn is_member(&self, name: &[u8]) -> bool {
+        lock(&self.members).contains_key(name)
     }
 }
 

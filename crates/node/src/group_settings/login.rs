@@ -76,6 +76,10 @@ impl Node {
     /// `group-settings-peers`
     fn is_peer(&self, name: &[u8]) -> bool {
         let config = &self.settings().config;
+        // A machine uses its own login once its group has no other servers.
+        if config.masteruser.non_empty().is_some_and(|own| self.access.is_member(own)) {
+            return self.access.is_member(name);
+        }
         let mut patterns =
             config.group_settings_peers.iter().filter(|it| !it.is_empty()).peekable();
         if patterns.peek().is_some() {

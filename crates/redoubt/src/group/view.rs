@@ -194,6 +194,13 @@ impl Group {
         Some(&self.answers.get(&id)?.as_ref().ok()?.1)
     }
 
+    /// Whether no machine would let this login change anything.
+    pub fn doubts_login(&self) -> bool {
+        let user = self.access.login.as_ref().and_then(|login| login.user.as_deref());
+        !user.is_some_and(|user| roster::is_login_name(user.as_bytes()))
+            && self.live().all(|(_, card)| card.doubts_logins)
+    }
+
     /// The master, if it accepts writes.
     pub fn serving(&self) -> Option<&(Address, Card)> {
         self.live().find(|(_, card)| card.health.is_serving())

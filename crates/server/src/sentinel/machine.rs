@@ -78,8 +78,8 @@ pub struct SharedMachine {
     group: OnceLock<GroupHandler>,
 }
 
-/// Answers SENTINEL GROUP with a text or an error. It runs on the event loop.
-pub type GroupHandler = Box<dyn Fn(&[u8]) -> Result<String, String> + Send + Sync>;
+/// Answers SENTINEL GROUP, given the user and the argument, with a text or an error. It runs on the event loop.
+pub type GroupHandler = Box<dyn Fn(&[u8], &[u8]) -> Result<String, String> + Send + Sync>;
 
 /// A node's time as the machine takes it.
 pub fn machine_time(now: node::Now) -> Now {
@@ -316,7 +316,8 @@ impl SharedMachine {
         if let Some(handler) = self.group.get().filter(|_| args.is(0, "sentinel"))
             && args.is(1, "group")
         {
-            match handler(args.at(2)) {
+            let user = client.names.lock().unwrap_or_else(PoisonError::into_inner).user.clone();
+            match handler(&user, args.at(2)) {
                 Ok(text) => reply.bulk(text.as_bytes()),
                 Err(error) => reply.error(&error),
             }
