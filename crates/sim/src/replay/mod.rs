@@ -92,6 +92,10 @@ impl Site {
         }
         // For the last messages.
         world.run_until(5000, |_| audit::messages(&self.ledger.borrow()).is_ok());
+        if !self.ledger.borrow().closes.is_empty() {
+            // The router counts the warnings that it left out once a second.
+            world.run_ms(1100);
+        }
         let doubts = audit::doubts(world, self.router, self.may_lose_table)?;
         // The subscribers go on while the audit reads the data.
         let ledger = self.ledger.borrow().clone();
