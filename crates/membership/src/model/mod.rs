@@ -3,6 +3,7 @@
 //! Each scenario is explored completely within its bounds. It is then run again without each of the rules
 //! that it names, and must give a counterexample. `--nocapture` prints those and the numbers of states.
 
+mod founding;
 mod group;
 mod handover;
 mod scenarios;
@@ -65,6 +66,14 @@ pub enum Rule {
     SeeCommitted,
     /// A re-elected master drops the migrations of its earlier ballot.
     MovesEndWithBallot,
+    /// New voters listen for calls before a group is founded.
+    ListenFirst,
+    /// No group is founded while a node that the voters know may have a record.
+    AwaitKnownNodes,
+    /// A group that began empty stops when a survivor calls.
+    EmptyGroupStops,
+    /// Only the later of two groups stops.
+    OlderGroupStays,
 }
 
 thread_local! {

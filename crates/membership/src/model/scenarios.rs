@@ -2,6 +2,7 @@
 
 use super::Rule::{self, *};
 use super::check;
+use super::founding::Founding;
 use super::group::{Budget, Group};
 use super::handover::Handover;
 use stateright::Model;
@@ -98,6 +99,13 @@ fn a_lease_outlasts_a_failover() {
         &[WaitOutLease, WaitAfterRestart],
     );
     group(1, 2, Budget { writes: 2, periods: 2, additions: 1, ..base() }, &[FreshLease]);
+}
+
+#[test]
+fn new_voters_start_beside_a_survivor() {
+    let rules = [ListenFirst, AwaitKnownNodes, EmptyGroupStops];
+    check(|waived| Founding { cuts: 2, older_began_empty: false, waived }, &rules);
+    check(|waived| Founding { cuts: 2, older_began_empty: true, waived }, &[OlderGroupStays]);
 }
 
 #[test]
