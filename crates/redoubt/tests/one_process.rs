@@ -5,8 +5,9 @@ use clap::Parser;
 use net::{Client, Stream};
 use runtime::{Handle, Instance, Signal};
 use server::data::config_file::{self, Composed, ConfigFile};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,8 +23,9 @@ impl Site {
         std::fs::create_dir(root.join(name)).unwrap();
         // An address of this process alone, so that no other test can take the port.
         let [_, b, c, d] = std::process::id().to_be_bytes();
-        let free = TcpListener::bind((std::net::Ipv4Addr::new(127, b + 64, c, d), 0)).unwrap();
-        Site { dir: root.join(name), addr: free.local_addr().unwrap() }
+        static NEXT_PORT: AtomicU16 = AtomicU16::new(10_500);
+        let port = NEXT_PORT.fetch_add(1, Relaxed);
+        Site { dir: root.join(name), addr: SocketAddr::from(([127, b + 64, c, d], port)) }
     }
 
     fn instance(&self) -> Instance {
@@ -110,6 +112,7 @@ fn a_group_and_its_router_fail_over_within_one_process() {
     assert_eq!(call(&mut client, "INCR n"), ":2\r\n");
     assert_eq!(b.call("GET n"), "$1\r\n2\r\n");
 
+    wait_until(|| watcher.log().contains("+switch-master"));
     router.signal(Signal::Terminate);
     assert_eq!(router.wait(), 0);
     assert!(watcher.connect().unwrap().call(&["SHUTDOWN"]).is_err());
@@ -128,7 +131,6 @@ fn a_group_and_its_router_fail_over_within_one_process() {
     };
     assert!(letters(a, "CMS") && letters(b, "CMS") && letters(watcher, "X") && letters(front, "R"));
     assert!(a.log().contains("Received SIGTERM") && !b.log().contains("Received SIGTERM"));
-    assert!(watcher.log().contains("+switch-master"));
 }
 
 #[test]
