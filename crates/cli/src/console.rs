@@ -1,26 +1,34 @@
 //! `redoubt console`: the command line of the web console.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
-use topology::Address;
 use topology::args::{Disk, TlsArgs};
-use web::console::{Control, DEFAULT_PORT, Target};
+use topology::{Address, Login};
+use web::console::{DEFAULT_PORT, History, Router, Target};
 
 use crate::doctor::diagnose;
 
 /// Serve a web console for a running Sentinel group, cluster or replication group.
 ///
 /// Pass any member; the others are discovered. If the nodes need a login, the page asks for it.
+/// To record charts and failovers while nobody is logged in, set REDOUBT_CONSOLE_PASSWORD and, if needed, REDOUBT_CONSOLE_USER.
 #[derive(Parser)]
 #[command(name = "redoubt console", bin_name = "redoubt console")]
 pub(crate) struct Options {
     /// Sentinels or data nodes
     #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:26379")]
     addresses: Vec<Address>,
+    /// Routers to show, separated by commas
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    router: Vec<Address>,
+    /// Keep charts and failovers in this directory, so that they survive a restart
+    #[arg(long)]
+    dir: Option<PathBuf>,
     /// The console's port; 0 picks a free one
     #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
@@ -58,12 +66,25 @@ fn run(options: Options) -> Result<(), String> {
     // The first process of a container ignores signals that it does not handle.
     let signals = signal_hook::iterator::Signals::new(signal_hook::consts::TERM_SIGNALS);
     let mut signals = signals.map_err(|error| error.to_string())?;
+    let history = match &options.dir {
+        Some(dir) => {
+            std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+            History::open(dir)
+        }
+        None => Arc::default(),
+    };
+    history.problem().iter().for_each(|problem| eprintln!("Warning: {problem}"));
+    let (login, routers) = (own_login()?, options.router);
+    let router = |address: &Address| Router { name: None, address: address.clone() };
     let target = Target {
         seeds: options.addresses,
         tls: options.tls.load()?,
         protected_mode: options.protected_mode == "yes",
         doctor: diagnose,
         control: None,
+        history: Arc::clone(&history),
+        own_login: Box::new(move || login.clone()),
+        routers: Box::new(move || routers.iter().map(router).collect()),
     };
     let tls = options.https_cert.zip(options.https_key).map(https).transpose()?;
     let is_local = |host: &String| host.starts_with("127.") || host == "::1" || host == "localhost";
@@ -74,7 +95,16 @@ fn run(options: Options) -> Result<(), String> {
     let url = web::console::start(web::Listen { bind, port, allowed_hosts, tls }, target)?;
     println!("Console: {url}");
     signals.forever().next();
+    history.save();
     Ok(())
+}
+
+fn own_login() -> Result<Option<Login>, String> {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    match (variable("REDOUBT_CONSOLE_USER"), variable("REDOUBT_CONSOLE_PASSWORD")) {
+        (Some(_), None) => Err("REDOUBT_CONSOLE_USER needs REDOUBT_CONSOLE_PASSWORD".into()),
+        (user, password) => Ok(password.map(|password| Login { user, password: password.into() })),
+    }
 }
 
 fn https((cert_file, key_file): (String, String)) -> Result<web::TlsSource, String> {
@@ -83,18 +113,4 @@ fn https((cert_file, key_file): (String, String)) -> Result<web::TlsSource, Stri
     let seconds = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let settings = tls::Settings::new(&options, &Disk, seconds)?.server;
     Ok(Arc::new(move || Some(settings.clone())))
-}
-
-/// Starts the console of `redoubt up` on the loopback interface and returns its URL.
-pub fn start_for_up(port: u16, control: Arc<dyn Control>) -> Result<String, String> {
-    let listen =
-        web::Listen { bind: vec!["127.0.0.1".into()], port, allowed_hosts: Vec::new(), tls: None };
-    let target = Target {
-        seeds: Vec::new(),
-        tls: None,
-        protected_mode: true,
-        doctor: diagnose,
-        control: Some(control),
-    };
-    web::console::start(listen, target)
 }

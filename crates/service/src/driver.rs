@@ -41,7 +41,7 @@ pub struct Board {
     /// See [`Formation::contacts`].
     pub gets_password: Vec<Address>,
     /// How a tool logs in, once the roles run.
-    login: Option<Option<Login>>,
+    pub login: Option<Option<Login>>,
 }
 
 /// A running machine.

@@ -6,6 +6,8 @@ use crate::roles::Roles;
 use crate::{Options, lock};
 use runtime::tls::Tls;
 use std::sync::{Arc, Mutex};
+use topology::Address;
+use web::console::{History, Router};
 use web::endpoint::{Denial, Login, Probe, Source};
 use web::metrics::Metrics;
 
@@ -34,17 +36,33 @@ pub fn start(
     };
     // The console connects with this machine's certificate, which must not stand in for a login.
     let certificate_is_login = options.has_tls() && options.password.is_none();
-    let console = options.doctor.map(|doctor| web::console::Target {
-        seeds: vec![options.local(options.sentinel_port)],
-        tls: options.connection(tls).tls,
-        protected_mode: config.protected_mode || certificate_is_login,
-        doctor,
-        control: None,
+    let console = options.doctor.map(|doctor| {
+        let history = History::open(&os::folder());
+        history.problem().iter().for_each(|problem| runtime::log::warning(problem));
+        lock(roles).history = Some(Arc::clone(&history));
+        let (for_login, for_routers) = (Arc::clone(board), Arc::clone(board));
+        web::console::Target {
+            seeds: vec![options.local(options.sentinel_port)],
+            tls: options.connection(tls).tls,
+            protected_mode: config.protected_mode || certificate_is_login,
+            doctor,
+            control: None,
+            history,
+            own_login: Box::new(move || lock(&for_login).login.clone().flatten()),
+            routers: Box::new(move || routers(&lock(&for_routers).card)),
+        }
     });
     let endpoint = Endpoint { roles: Arc::clone(roles), board: Arc::clone(board) };
     web::endpoint::start_with_console(listen, Arc::new(endpoint), console)?;
     runtime::log::notice(&format!("The HTTP endpoint is listening on port {}", config.http_port));
     Ok(())
+}
+
+fn routers(card: &Card) -> Vec<Router> {
+    let machines = card.roster.iter().flat_map(|roster| roster.active());
+    let addresses =
+        machines.filter(|it| !it.host.is_empty()).map(|it| Address::new(&it.host, it.port));
+    addresses.map(|address| Router { name: None, address }).collect()
 }
 
 impl Endpoint {

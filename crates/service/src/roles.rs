@@ -11,7 +11,7 @@ use server::Refusal;
 use server::data::config_file::{self, Composed, ConfigFile, Container};
 use server::sentinel::GroupHandler;
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use topology::Login;
 
 /// The directives that the sentinel shares with the data node, besides those for TLS.
@@ -36,6 +36,8 @@ pub struct Roles {
     pub sentinel: Option<Handle<server::sentinel::Server>>,
     pub data: Option<Handle<server::data::Server>>,
     pub router: Option<Handle<router::Router>>,
+    /// The console's, if it is served.
+    pub history: Option<Arc<web::console::History>>,
     pub is_stopping: bool,
 }
 
@@ -55,8 +57,10 @@ impl Roles {
                 role.wait()
             })
         }
-        let Roles { router, data, sentinel, .. } = lock(roles).clone();
-        stop(router, signal).max(stop(data, signal)).max(stop(sentinel, signal))
+        let Roles { router, data, sentinel, history, .. } = lock(roles).clone();
+        let exit_code = stop(router, signal).max(stop(data, signal)).max(stop(sentinel, signal));
+        history.iter().for_each(|history| history.save());
+        exit_code
     }
 }
 

@@ -38,6 +38,9 @@
  * @property {number} time
  * @property {string | null} user
  * @property {boolean} is_truncated
+ * @property {Record<string, number | undefined>} rates The clients' commands per second, by node.
+ * @property {{name: string | null, address: string, state: "routing" | "no master" | "down" | "", detail: string}[]} routers
+ * @property {string | null} history_problem
  */
 
 /**
@@ -56,6 +59,8 @@
  * @property {[string, number][]} phases
  * @property {{time: number, sentinel: string, event: string, text: string}[]} steps
  * @property {number} omitted_steps
+ * @property {boolean} is_polled It is a cluster's, and its times are those of the console's polls.
+ * @property {string | null} aftermath
  */
 
 const TOKEN = "redoubt-session";

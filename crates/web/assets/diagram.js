@@ -71,9 +71,10 @@ function nodeCard(state, group, address) {
   const node = state.members[address];
   const [problem, role] = [trouble(node), node?.follows ? "replica" : "master"];
   const keys = node?.keys === 1 ? "1 key" : `${count(node?.keys ?? 0)} keys`;
+  const rate = state.rates[address];
   const figures =
     node && !problem
-      ? [`${count(+node.info.instantaneous_ops_per_sec)} ops/s`, keys, bytes(+node.info.used_memory)]
+      ? [`${rate === undefined ? "–" : count(rate)} ops/s`, keys, bytes(+node.info.used_memory)]
       : [node?.error ?? problem];
   const votes = group.views.map((view) => {
     const [tone, verdict] = !view.is_up ? ["off", "unknown"] : view.down.includes(address) ? ["bad", "down"] : ["good", "up"];

@@ -1,4 +1,4 @@
-// Each failover with its phases, its explanation and the merged events of all sentinels.
+// Each failover with its phases, its explanation and its events.
 
 import { badge, facts, h, table } from "./dom.js";
 import { dateTime, duration, nameOf } from "./format.js";
@@ -15,9 +15,10 @@ const LOSSES = {
 const PHASES = ["Detection", "Quorum", "Election", "Selection", "Promotion", "Announcement", "Remainder"];
 
 /** @param {Failover} failover */
-function heading({ outcome, group, old_master, new_master, loss, started, duration: ms }) {
+function heading({ outcome, group, old_master, new_master, loss, started, duration: ms, is_polled }) {
+  const time = is_polled ? `within ${duration(Math.ceil(ms / 100) * 100)}` : `in ${duration(ms)}`;
   return [
-    h("h2", {}, `${OUTCOMES[outcome]}${new_master ? ` in ${duration(ms)}` : ""}`),
+    h("h2", {}, `${OUTCOMES[outcome]}${new_master ? ` ${time}` : ""}`),
     h("span", {}, `${group}: ${old_master}${new_master ? ` → ${new_master}` : ""}`),
     (new_master || loss !== "unknown") && badge(LOSSES[loss][0], LOSSES[loss][1]),
     h("small.muted.end", {}, dateTime(started)),
@@ -25,7 +26,7 @@ function heading({ outcome, group, old_master, new_master, loss, started, durati
 }
 
 /** @param {Failover} failover */
-function explanation({ phases, detection, election, selection, loss_reason }) {
+function explanation({ phases, detection, election, selection, loss_reason, aftermath }) {
   let end = 0;
   const bars = phases.map(([name, ms]) => {
     end += ms;
@@ -42,6 +43,7 @@ function explanation({ phases, detection, election, selection, loss_reason }) {
       ["Who voted?", election],
       ["Why this replica?", selection],
       ["Were writes lost?", loss_reason],
+      ["What was left?", aftermath],
     ]),
   ];
 }
@@ -69,19 +71,20 @@ export function failoverPage(state, failovers) {
     ]);
     return h(
       "details.panel.failover",
-      { "data-key": failover.steps[0].time, open: index === 0 },
+      { "data-key": failover.steps[0]?.time ?? failover.started, open: index === 0 },
       h("summary", {}, heading(failover)),
       explanation(failover),
-      table(["Time", "Sentinel", "Step", "Event"], rows),
+      table(["Time", failover.is_polled ? "Node" : "Sentinel", "Step", "Event"], rows),
       failover.omitted_steps > 0 && h("p.muted", {}, `${failover.omitted_steps} steps in the middle are not shown.`),
     );
   });
-  const nothing =
-    state.layout === "sentinel"
-      ? "No failover is on record. A sentinel keeps its history until it restarts."
-      : "Timelines come from sentinels, and this deployment has none. See the nodes' logs.";
+  const [source, nothing] = {
+    sentinel: ["Merged from all sentinels, newest first", "No failover is on record."],
+    cluster: ["As the console's polls saw them, newest first", "No failover has happened while the console was watching."],
+    replication: ["", "This deployment has no sentinels, so nothing fails over by itself."],
+  }[state.layout];
   return [
-    h("header", {}, h("h1", {}, "Failovers"), h("span.muted", {}, "Merged from all sentinels, newest first")),
+    h("header", {}, h("h1", {}, "Failovers"), h("span.muted", {}, source)),
     names && h("p.banner.warn", {}, `Timelines may be incomplete: SENTINEL HISTORY is not available from ${names}.`),
     ...(panels.length ? panels : [h("p.panel.empty", {}, nothing)]),
   ];

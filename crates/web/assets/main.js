@@ -2,11 +2,13 @@
 
 import { closeDialog } from "./actions.js";
 import { LoginNeeded, call, logIn, logOut, messageOf } from "./api.js";
-import { addSamples } from "./charts.js";
+import { loadCharts } from "./charts.js";
+import { dataPage } from "./data.js";
 import { badge, byId, h, render, say } from "./dom.js";
 import { failoverPage } from "./failovers.js";
 import { health, overview } from "./overview.js";
 import { doctorPage, slowLogPage } from "./reports.js";
+import { settingsPage } from "./settings.js";
 
 /** @import {Failover, State} from "./api.js" */
 
@@ -16,21 +18,30 @@ let state;
 let failovers = [];
 /** @type {import("./reports.js").SlowLog | undefined} */
 let slowLog;
+/** @type {import("./data.js").Survey | undefined} */
+let survey;
 let problem = "";
 
-/** @type {{hash: string, title: string, content: (state: State) => import("./dom.js").Child[]}[]} */
+/**
+ * While a page is open, its `load` runs once a second.
+ * @type {{hash: string, title: string, load?: () => Promise<unknown>, content: (state: State) => import("./dom.js").Child[]}[]}
+ */
 const PAGES = [
-  { hash: "#overview", title: "Overview", content: (state) => overview(state, failovers, draw) },
+  { hash: "#overview", title: "Overview", load: loadCharts, content: (state) => overview(state, failovers, draw) },
   { hash: "#failovers", title: "Failovers", content: (state) => failoverPage(state, failovers) },
-  { hash: "#slowlog", title: "Slow log", content: (state) => slowLogPage(state, slowLog) },
+  { hash: "#data", title: "Data", load: async () => (survey = await call("data", {})), content: (state) => dataPage(state, survey) },
+  { hash: "#settings", title: "Settings", content: (state) => settingsPage(state, draw) },
+  { hash: "#slowlog", title: "Slow log", load: async () => (slowLog = await call("slowlog")), content: (state) => slowLogPage(state, slowLog) },
   { hash: "#doctor", title: "Doctor", content: () => doctorPage(draw) },
 ];
+
+const currentPage = () => PAGES.find(({ hash }) => hash === location.hash) ?? PAGES[0];
 
 function draw() {
   say("problem", problem && `${problem}${state ? " This is the last known state." : ""} Retrying…`);
   byId("page").classList.toggle("stale", Boolean(problem));
   if (!state) return ["tabs", "account", "page"].forEach((id) => byId(id).replaceChildren());
-  const page = PAGES.find(({ hash }) => hash === location.hash) ?? PAGES[0];
+  const page = currentPage();
   const [tone, word] = problem ? ["", "Disconnected"] : health(state);
   document.title = `${word} · Redoubt console`;
   render(byId("tabs"), PAGES.map((one) => h("a", { href: one.hash, "aria-current": one === page && "page" }, one.title)));
@@ -45,13 +56,11 @@ function draw() {
 async function poll() {
   let delay = 1000;
   try {
-    const wanted = [call("state"), call("failovers"), location.hash === "#slowlog" ? call("slowlog") : slowLog];
-    const replies = /** @type {[State, Failover[], typeof slowLog]} */ (await Promise.all(wanted));
-    [state, failovers, slowLog] = replies;
-    addSamples(state);
+    const wanted = [call("state"), call("failovers"), currentPage().load?.()];
+    [state, failovers] = /** @type {[State, Failover[]]} */ (await Promise.all(wanted));
     problem = "";
-    // The server polls the members on each full second.
-    delay = 1200 - (state.time % 1000);
+    // The server polls the members on each full second, and records them 150 ms later.
+    delay = 1250 - (state.time % 1000);
   } catch (error) {
     if (error instanceof LoginNeeded) return showLogin(error.message);
     problem = messageOf(error);

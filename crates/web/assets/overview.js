@@ -1,11 +1,12 @@
 // The first page: health, charts and a panel for each group or shard.
 
 import { switchoverButton } from "./actions.js";
-import { charts, scopePicker } from "./charts.js";
+import { chartPickers, charts } from "./charts.js";
 import { diagram, linkOf, opinion, sentinelCards, trouble } from "./diagram.js";
 import { badge, h, panel } from "./dom.js";
 import { latestFailover } from "./failovers.js";
-import { duration, nameOf, plural } from "./format.js";
+import { nameOf, plural } from "./format.js";
+import { servicePanels } from "./services.js";
 import { settingsBanner } from "./settings.js";
 import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
 
@@ -43,12 +44,30 @@ function modeOf(state, group) {
   };
 }
 
+/** @param {State} state */
+const servingGroups = (state) =>
+  state.groups.filter((group) => state.layout === "replication" || group.views.length || group.slots.length);
+
+/**
+ * A warning if nothing could replace a group's master.
+ * @param {State} state
+ * @param {Group} group
+ */
+function lastCopyBanner(state, group) {
+  const isRunning = (/** @type {string} */ node) => !trouble(state.members[node]) || state.members[node]?.is_denied;
+  const replicas = group.nodes.filter((node) => node !== group.master);
+  if (!(group.slots.length || group.views.length) || !isRunning(group.master) || replicas.some(isRunning)) return null;
+  const headline = `${group.name} ${replicas.length ? "has lost its last replica" : "has no replica"}.`;
+  const stake = group.slots.length ? `its ${plural(slotCount([group]), "slot")} go offline` : "the group goes offline";
+  return h("p.banner.warn", {}, h("b", {}, headline), ` If ${nameOf(state, group.master)} fails, ${stake}.`);
+}
+
 /**
  * The tone and word for the whole deployment.
  * @param {State} state
  */
 export function health(state) {
-  const serving = state.groups.filter((group) => state.layout === "replication" || group.views.length || group.slots.length);
+  const serving = servingGroups(state);
   const masters = serving.map((group) => state.members[group.master]);
   if (masters.some((master) => trouble(master) && !master?.is_denied)) return ["bad", "Master unavailable"];
   if (state.layout === "cluster" && slotCount(serving) < SLOTS) return ["bad", "Slots unassigned"];
@@ -62,7 +81,8 @@ export function health(state) {
       group.nodes.some((node) => node !== group.master && linkOf(state, group, node)[0] !== "good") ||
       group.views.some((view) => view.down.length || opinion(state, group, view)[0] !== "good"),
   );
-  return isDegraded ? ["warn", "Degraded"] : ["good", "Healthy"];
+  const hasBadRouter = state.routers.some((router) => router.state && router.state !== "routing");
+  return isDegraded || hasBadRouter ? ["warn", "Degraded"] : ["good", "Healthy"];
 }
 
 /**
@@ -73,7 +93,6 @@ export function health(state) {
 function groupPanel(state, group, index) {
   const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
   const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
-  const backupAge = Number(state.members[group.master]?.info.backup_age_seconds);
   const notes = [
     group.slots.length > 0 && plural(slotCount([group]), "slot"),
     copies && `${copies} in-sync ${copies === "1" ? "copy" : "copies"}${minimum ? `, minimum ${minimum}` : ""}`,
@@ -84,12 +103,11 @@ function groupPanel(state, group, index) {
       group.slots.length > 0 && h(`i.swatch.${colorOf(index)}`),
       name && badge(tone, name),
       h("small.muted", {}, notes.filter(Boolean).join(" · ")),
-      backupAge < 0 && badge("warn", "no backup yet"),
-      backupAge >= 0 && badge(backupAge > 60 ? "warn" : "good", `backup ${duration(1000 * backupAge)} old`),
       switchoverButton(state, group),
     ],
     reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
     lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
+    lastCopyBanner(state, group),
     settingsBanner(state, group),
     diagram(state, group),
   );
@@ -105,6 +123,7 @@ export function overview(state, failovers, redraw) {
     shard: state.groups.filter((group) => group.slots.length).length,
     "data node": state.groups.flatMap((group) => group.nodes).length,
     sentinel: new Set(state.groups.flatMap((group) => group.views.map((view) => view.sentinel))).size,
+    router: state.routers.length,
   });
   const summary = totals.filter(([, total]) => total).map(([noun, total]) => plural(total, noun));
   const groups = state.groups.map((group, index) => {
@@ -118,16 +137,19 @@ export function overview(state, failovers, redraw) {
     const failed = group.nodes.filter((node) => trouble(state.members[node]));
     const notes = failed.map((node) => `${nameOf(state, node)} ${trouble(state.members[node])}`);
     if (modeOf(state, group).tone === "bad") notes.push("writes blocked");
+    if (notes.length && lastCopyBanner(state, group)) notes.push("no replica left");
     return notes.length ? [h("p", {}, h("b", {}, `${group.name}: `), notes.join(", "))] : [];
   });
   const hasControl = Object.values(state.members).some((member) => member?.process);
   return [
-    h("header", {}, h("h1", {}, TITLES[state.layout]), h("span.muted", {}, summary.join(" · ")), scopePicker(state, redraw)),
+    h("header", {}, h("h1", {}, TITLES[state.layout]), h("span.muted", {}, summary.join(" · ")), chartPickers(state, redraw)),
     state.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of members. Some are not polled."),
+    state.history_problem && h("p.banner.warn", {}, state.history_problem),
     groups.length > 3 && problems.length > 0 && h("div.banner.warn", {}, problems),
     charts(state, redraw),
     ...(state.layout === "cluster" ? [slotPanel(state), h("div.shards", {}, groups)] : groups),
     latestFailover(failovers),
+    servicePanels(state, servingGroups(state)),
     h("small.muted", {}, `Select a member to see its details${hasControl ? ", or to kill, pause or start it" : ""}.`),
   ];
 }

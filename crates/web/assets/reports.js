@@ -15,6 +15,17 @@ const GRADES = { broken: "bad", risk: "warn", advice: "" };
 let checkup;
 
 /**
+ * One banner for each error, with the nodes that gave it.
+ * @param {State} state
+ * @param {[string, string][]} errors
+ */
+export const errorBanners = (state, errors) =>
+  [...new Set(errors.map(([, error]) => error))].map((error) => {
+    const nodes = errors.filter(([, other]) => other === error).map(([node]) => nameOf(state, node));
+    return h("p.banner.warn", {}, `${nodes.join(", ")}: ${error}`);
+  });
+
+/**
  * @param {State} state
  * @param {SlowLog | undefined} log
  */
@@ -26,10 +37,7 @@ export function slowLogPage(state, log) {
     h("code", {}, entry.command),
     h("span.muted", {}, `${entry.client_name} ${entry.client}`),
   ]);
-  const errors = [...new Set(log?.errors.map(([, error]) => error))].map((error) => {
-    const nodes = log?.errors.filter(([, other]) => other === error).map(([node]) => nameOf(state, node));
-    return h("p.banner.warn", {}, `${nodes?.join(", ")}: ${error}`);
-  });
+  const errors = errorBanners(state, log?.errors ?? []);
   const nothing = log ? "No command has taken longer than slowlog-log-slower-than." : "Loading…";
   return [
     h("header", {}, h("h1", {}, "Slow log"), h("span.muted", {}, "All nodes, newest first")),

@@ -2,17 +2,47 @@
 
 use std::sync::Arc;
 
-use web::console::{Action, Control, DEFAULT_PORT, Process};
+use topology::Login;
+use web::console::{Action, Control, DEFAULT_PORT, History, Process, Router, Target};
 
 use super::control::Verb;
 use super::layout::Layout;
+use super::plan::Plan;
 use super::snapshot::MemberStatus;
 use super::steer;
 
 /// Starts the console and returns its URL. If the default port is in use, it takes any free one.
-pub fn start(layout: &Layout, port: Option<u16>) -> Result<String, String> {
-    let start_on = |port| crate::console::start_for_up(port, Arc::new(Members(layout.clone())));
+pub fn start(plan: &Plan, port: Option<u16>, history: &Arc<History>) -> Result<String, String> {
+    let start_on = |port| {
+        let (layout, login) = (plan.layout.clone(), plan.password.clone().map(Login::password));
+        let target = Target {
+            seeds: Vec::new(),
+            tls: None,
+            protected_mode: true,
+            doctor: crate::doctor::diagnose,
+            control: Some(Arc::new(Members(layout.clone()))),
+            history: Arc::clone(history),
+            own_login: Box::new(move || login.clone()),
+            routers: Box::new(move || routers(&layout)),
+        };
+        let bind = vec!["127.0.0.1".into()];
+        web::console::start(
+            web::Listen { bind, port, allowed_hosts: Vec::new(), tls: None },
+            target,
+        )
+    };
     port.map_or_else(|| start_on(DEFAULT_PORT).or_else(|_| start_on(0)), start_on)
+}
+
+fn routers(layout: &Layout) -> Vec<Router> {
+    let Ok(Some(snapshot)) = steer::snapshot(layout) else { return Vec::new() };
+    let built_in =
+        snapshot.nodes.iter().zip(&snapshot.machines).map(|(node, it)| (&node.member, it.port));
+    let router = |(member, port): (&MemberStatus, u16)| {
+        let address = topology::Address { port, ..member.address.parse().ok()? };
+        Some(Router { name: Some(member.name.clone()), address })
+    };
+    built_in.chain(snapshot.router.iter().map(|it| (it, it.port))).filter_map(router).collect()
 }
 
 struct Members(Layout);

@@ -146,8 +146,11 @@ pub fn run(options: &UpOptions, show: Show) -> Result<ExitCode, String> {
     };
     supervisor.save();
     control::serve(&layout, to.clone()).map_err(in_dir)?;
-    if options.console {
-        supervisor.model.console = Some(console::start(&layout, options.console_port)?);
+    let history = options.console.then(|| web::console::History::open(&layout.dir));
+    if let Some(history) = &history {
+        notes.extend(history.problem());
+        let url = console::start(&supervisor.model.plan, options.console_port, history)?;
+        supervisor.model.console = Some(url);
     }
     if show == Show::View {
         supervisor.view = Some(View::open(to).map_err(|error| format!("terminal: {error}"))?);
@@ -156,6 +159,7 @@ pub fn run(options: &UpOptions, show: Show) -> Result<ExitCode, String> {
         supervisor.tell(Event::now("up", note));
     }
     let result = supervisor.live();
+    history.iter().for_each(|history| history.save());
     // Both are of no meaning without a running `up`; the next one replaces what is left of them.
     let _ = std::fs::remove_file(layout.socket());
     result

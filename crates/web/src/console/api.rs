@@ -1,20 +1,24 @@
 //! The JSON API behind the page. Whatever has an effect is a POST with a JSON body, which no HTML form can send.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use serde::Deserialize;
 use serde_json::{Value, json};
+use topology::Failure;
 
 use super::overview::{self, Overview};
+use super::routers::Routers;
 use super::session::{Credentials, Session, Sessions};
 use super::watch::{MEMBERS_MAX, Members};
-use super::{Error, actions, unix_ms};
+use super::{Error, actions, history, lock, settings, unix_ms};
 use crate::Peer;
 use crate::serve::Pool;
 
@@ -24,18 +28,28 @@ const SLOW_COMMANDS_MAX: usize = 200;
 type Reply = Result<Json<Value>, Error>;
 
 struct Api {
-    sessions: Sessions,
+    sessions: Arc<Sessions>,
+    routers: Routers,
     requests: Pool,
     /// Each attempt connects to every member, so few run at once.
     logins: Pool,
 }
 
-pub fn routes(sessions: Sessions) -> Router {
-    let api = Api { sessions, requests: Pool::new(16, TIMEOUT), logins: Pool::new(2, TIMEOUT) };
+pub fn routes(sessions: Arc<Sessions>) -> Router {
+    let api = Api {
+        sessions,
+        routers: Routers::default(),
+        requests: Pool::new(16, TIMEOUT),
+        logins: Pool::new(2, TIMEOUT),
+    };
     Router::new()
         .route("/api/state", get(state))
         .route("/api/failovers", get(failovers))
         .route("/api/slowlog", get(slowlog))
+        .route("/api/charts", get(charts))
+        .route("/api/settings", get(users_and_settings))
+        // Each request scans a slice of the keys.
+        .route("/api/data", post(data))
         .route("/api/login", post(login))
         .route("/api/logout", post(logout))
         // `doctor` has each sentinel rewrite its file.
@@ -95,9 +109,20 @@ async fn logout(caller: Caller, _: Json<Value>) -> Json<Value> {
 }
 
 async fn state(caller: Caller) -> Reply {
-    let work = |session: &Session, members: &Members| {
-        let login = session.watch.options.login.as_ref();
-        let mut state = json!(Overview::new(members));
+    let api = Arc::clone(&caller.api);
+    let work = move |session: &Session, members: &Members| {
+        let (login, target) = (session.watch.options.login.as_ref(), &session.watch.target);
+        let mut overview = Overview::new(members);
+        overview.keep_failed_masters(&target.history.failovers());
+        let mut state = json!(overview);
+        let rates: BTreeMap<_, _> = target.history.series(|series| {
+            let up = members.iter().filter(|(_, member)| member.is_up());
+            let rate = |node: &str| Some(series.latest(node, unix_ms() - 5000)?.rate());
+            up.filter_map(|(node, _)| Some((node, rate(node)?))).collect()
+        });
+        state["rates"] = json!(rates);
+        state["routers"] = json!(api.routers.statuses(target));
+        state["history_problem"] = json!(target.history.problem());
         state["time"] = json!(unix_ms());
         state["user"] = json!(
             (!session.watch.is_anonymous())
@@ -110,7 +135,56 @@ async fn state(caller: Caller) -> Reply {
 }
 
 async fn failovers(caller: Caller) -> Reply {
-    caller.run(|_, members| Ok(json!(overview::failovers(members)))).await
+    let api = Arc::clone(&caller.api);
+    let work = move |session: &Session, members: &Members| {
+        let (stored, mut current) = (&session.watch.target.history, overview::failovers(members));
+        stored.remember(&current);
+        current.extend(lock(&api.sessions.live.incidents).clone());
+        let mut all = stored.failovers();
+        history::merge(&mut all, current);
+        // A user gets only what the members would have told that user.
+        all.retain(|failover| {
+            members.values().any(|member| match failover.is_polled {
+                true => !member.report.cluster.is_empty(),
+                false => member.report.histories.contains_key(&failover.group),
+            })
+        });
+        Ok(json!(all))
+    };
+    caller.run(work).await
+}
+
+#[derive(Deserialize)]
+struct ChartQuery {
+    /// An address; empty for all nodes.
+    #[serde(default)]
+    node: String,
+    minutes: u16,
+}
+
+async fn charts(caller: Caller, Query(query): Query<ChartQuery>) -> Reply {
+    let work = move |session: &Session, members: &Members| {
+        let is_chosen = |node: &str| {
+            let failure = members.get(node).and_then(|member| member.failure.as_ref());
+            (query.node.is_empty() || query.node == node)
+                && !matches!(failure, Some(Failure::Denied(_) | Failure::Untrusted))
+        };
+        let after = unix_ms() - 60_000 * i64::from(query.minutes);
+        Ok(json!(session.watch.target.history.series(|series| series.chart(after, is_chosen))))
+    };
+    caller.run(work).await
+}
+
+async fn users_and_settings(caller: Caller) -> Reply {
+    caller.run(|session, members| Ok(json!(settings::read(&session.watch, members)))).await
+}
+
+async fn data(caller: Caller, _: Json<Value>) -> Reply {
+    let api = Arc::clone(&caller.api);
+    let work = move |session: &Session, members: &Members| {
+        Ok(json!(lock(&session.survey).advance(&session.watch, members, &api.sessions.live)))
+    };
+    caller.run(work).await
 }
 
 async fn slowlog(caller: Caller) -> Reply {

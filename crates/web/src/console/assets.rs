@@ -18,6 +18,7 @@ pub fn routes() -> Router {
         "actions.js",
         "api.js",
         "charts.js",
+        "data.js",
         "diagram.js",
         "dom.js",
         "failovers.js",
@@ -25,6 +26,7 @@ pub fn routes() -> Router {
         "main.js",
         "overview.js",
         "reports.js",
+        "services.js",
         "settings.js",
         "slots.js"
     );

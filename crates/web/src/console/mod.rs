@@ -1,13 +1,20 @@
 //! The web console: a page, and a JSON API that polls a group or cluster as an ordinary client.
 //!
 //! The console has no password of its own. Each session connects with its user's credentials, so the nodes enforce the ACLs.
+//! Only the `recorder` may use a login of the process, and only for charts and failovers.
 
 mod actions;
 mod api;
 mod assets;
+mod data;
+mod history;
+mod load;
 mod overview;
+mod recorder;
 mod report;
+mod routers;
 mod session;
+mod settings;
 mod timeline;
 mod watch;
 
@@ -15,9 +22,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use topology::{Address, Member, Options};
+use topology::{Address, Login, Member, Options};
 
 use crate::{Listen, guard, serve};
+
+pub use history::History;
+pub use routers::Router;
 
 /// The console's port unless another is given.
 pub const DEFAULT_PORT: u16 = 8379;
@@ -37,6 +47,12 @@ pub struct Target {
     pub doctor: Doctor,
     /// The supervisor of the members' processes, if there is one.
     pub control: Option<Arc<dyn Control>>,
+    /// Where charts and failovers are kept.
+    pub history: Arc<History>,
+    /// The login with which they are recorded while no page is open. It is asked for once a second.
+    pub own_login: Box<dyn Fn() -> Option<Login> + Send + Sync>,
+    /// The routers to show. It may block.
+    pub routers: Box<dyn Fn() -> Vec<Router> + Send + Sync>,
 }
 
 /// A finding of `doctor`.

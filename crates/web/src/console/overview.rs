@@ -14,7 +14,7 @@ use super::watch::{Member, Members};
 const FAILOVERS_MAX: usize = 50;
 /// The INFO fields that the page uses, by prefix.
 const SHOWN_FIELDS: [&str; 20] = [
-    "backup_age_seconds",
+    "backup_",
     "cluster_state",
     "role",
     "run_id",
@@ -62,7 +62,10 @@ pub struct Group {
     pub master: String,
     pub nodes: BTreeSet<String>,
     pub views: Vec<SentinelView>,
-    slots: Vec<(u16, u16)>,
+    pub slots: Vec<(u16, u16)>,
+    /// A shard's configuration epoch.
+    #[serde(skip)]
+    pub epoch: u64,
 }
 
 #[derive(Serialize)]
@@ -177,7 +180,7 @@ impl<'a> Directory<'a> {
             master: newest.map(|view| address(view.current_master())).unwrap_or_default(),
             nodes: current.flat_map(View::nodes).map(address).collect(),
             views: views.collect(),
-            slots: Vec::new(),
+            ..Group::default()
         }
     }
 
@@ -209,6 +212,7 @@ impl<'a> Directory<'a> {
                 nodes: nodes.map(|node| self.name(node.address())).collect(),
                 slots: master.slots.iter().map(|run| run.clone().into_inner()).collect(),
                 views: Vec::new(),
+                epoch: master.config_epoch,
             }
         };
         masters.iter().enumerate().map(shard).collect()
@@ -336,6 +340,36 @@ impl Overview {
             groups,
             members: members.collect(),
             migrations: directory.migrations(table),
+        }
+    }
+
+    /// A replica's lag in bytes, or 0.
+    pub fn lag(&self, address: &str) -> u64 {
+        self.members.get(address).and_then(|member| member.lag).unwrap_or(0).unsigned_abs()
+    }
+
+    /// Shows a shard's failed master with its successor. The cluster itself lists it as a master without slots.
+    pub fn keep_failed_masters(&mut self, newest_first: &[Failover]) {
+        let has_name = |address: &String, name: &str| {
+            let process = self.members.get(address).and_then(|member| member.process.as_ref());
+            process.map_or(address, |process| &process.name) == name
+        };
+        for failover in newest_first.iter().filter(|failover| failover.is_polled) {
+            let Some(successor) = &failover.new_master else { continue };
+            let alone = self.groups.iter().position(|group| {
+                group.slots.is_empty()
+                    && group.nodes.len() == 1
+                    && has_name(&group.master, &failover.old_master)
+            });
+            let shard = self.groups.iter().position(|group| {
+                !group.slots.is_empty() && group.nodes.iter().any(|node| has_name(node, successor))
+            });
+            let Some((alone, shard)) = alone.zip(shard) else { continue };
+            let master = self.groups[alone].master.clone();
+            if self.members.get(&master).is_some_and(|member| member.error.is_some()) {
+                self.groups[shard].nodes.insert(master);
+                self.groups.remove(alone);
+            }
         }
     }
 }

@@ -52,7 +52,8 @@ pub struct History {
 }
 
 impl Report {
-    pub fn collect(link: &mut Link, last: &Report) -> Result<Report, Failure> {
+    /// The details are the slow log and the migrations.
+    pub fn collect(link: &mut Link, last: &Report, wants_details: bool) -> Result<Report, Failure> {
         let (time, basic) = (unix_ms(), topology::Report::collect(link, &["all"])?);
         let mut report = Report { time, basic, ..Report::default() };
         for name in report.basic.views.iter().map(|view| view.name()) {
@@ -64,7 +65,7 @@ impl Report {
                 .histories
                 .extend(history.update(link, name)?.map(|history| (name.into(), history)));
         }
-        if link.kind == Kind::Node {
+        if link.kind == Kind::Node && wants_details {
             match link.optional(&["SLOWLOG", "GET", "32"])? {
                 error @ Value::Error(_) => report.slowlog_error = Some(text(&error)),
                 entries => {
@@ -72,7 +73,7 @@ impl Report {
                 }
             }
         }
-        if !report.cluster.is_empty() {
+        if !report.cluster.is_empty() && wants_details {
             report.migrations =
                 records(&link.optional(&["CLUSTER", "MIGRATION", "STATUS", "ALL"])?);
         }
@@ -110,7 +111,7 @@ fn slow_command(entry: &Value) -> Option<SlowCommand> {
 }
 
 /// Quotes an argument that has spaces, control characters or invalid UTF-8.
-fn quote(word: &[u8]) -> String {
+pub fn quote(word: &[u8]) -> String {
     let Ok(text) = str::from_utf8(word) else { return format!("\"{}\"", word.escape_ascii()) };
     let quoted = format!("{text:?}");
     let is_plain = quoted.len() == text.len() + 2 && !text.is_empty() && !text.contains(' ');

@@ -10,7 +10,9 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde::Deserialize;
 use topology::{Failure, Kind, Login, Options};
 
-use super::watch::{Member, Members, Watch};
+use super::data::Survey;
+use super::recorder::{self, Live};
+use super::watch::{IDLE_AFTER, Member, Members, Watch};
 use super::{Error, Target, actions, lock};
 use crate::Peer;
 
@@ -49,29 +51,46 @@ pub struct Session {
     pub watch: Arc<Watch>,
     /// The nodes' last answer to whether this user may stop them. It decides while none is running.
     pub may_control: Mutex<Option<bool>>,
+    pub survey: Mutex<Survey>,
 }
 
 pub struct Sessions {
+    pub live: Live,
     anonymous: Arc<Session>,
     /// With the time of last use.
     by_token: Mutex<HashMap<String, (Arc<Session>, Instant)>>,
 }
 
 impl Sessions {
-    pub fn new(target: Target) -> Sessions {
+    pub fn new(target: Target) -> Arc<Sessions> {
         let watch = Watch::new(Arc::new(target), Options::default());
         let first = Arc::clone(&watch);
         // Discover the members while the seeds are known to be up.
         std::thread::spawn(move || first.members());
-        let anonymous = Arc::new(Session { watch, may_control: Mutex::default() });
-        Sessions { anonymous, by_token: Mutex::default() }
+        let anonymous = Arc::new(Session::new(watch));
+        let sessions =
+            Arc::new(Sessions { live: Live::default(), anonymous, by_token: Mutex::default() });
+        let weak = Arc::downgrade(&sessions);
+        std::thread::spawn(move || recorder::run(&weak));
+        sessions
+    }
+
+    pub fn anonymous(&self) -> &Arc<Watch> {
+        &self.anonymous.watch
+    }
+
+    /// The watch of the login that made the last request, if it is still polling.
+    pub fn last_used(&self) -> Option<Arc<Watch>> {
+        let sessions = lock(&self.by_token);
+        let (session, used) = sessions.values().max_by_key(|(_, used)| *used)?;
+        (used.elapsed() < IDLE_AFTER).then(|| Arc::clone(&session.watch))
     }
 
     /// Returns a token if the nodes accept the credentials.
     pub fn log_in(&self, peer: Peer, credentials: Credentials) -> Result<String, Error> {
         let watch = Watch::new(Arc::clone(&self.anonymous.watch.target), credentials.into());
         watch.learn_from(&self.anonymous.watch);
-        let session = Session { watch, may_control: Mutex::default() };
+        let session = Session::new(watch);
         let members = session.admit(peer)?;
         self.anonymous.watch.learn_from(&session.watch);
         if session.watch.target.control.is_some() {
@@ -105,6 +124,10 @@ impl Sessions {
 }
 
 impl Session {
+    fn new(watch: Arc<Watch>) -> Session {
+        Session { watch, may_control: Mutex::default(), survey: Mutex::default() }
+    }
+
     /// The members' reports, if a data node vouches for this session.
     ///
     /// Sentinels cannot vouch, because they often have no password. While no data node answers, their last answers count.

@@ -1,11 +1,13 @@
 //! Merges the sentinels' histories and cuts them into incidents, one for each failover or attempt.
 
+mod cluster;
 mod explain;
 mod sync;
 #[cfg(test)]
 mod tests;
 
-pub use explain::Failover;
+pub use cluster::Observer;
+pub use explain::{Failover, Outcome};
 
 use topology::Record;
 

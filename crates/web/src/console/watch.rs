@@ -14,7 +14,7 @@ use super::{Process, Target, lock, unix_ms};
 pub const TIMEOUT: Duration = Duration::from_secs(3);
 pub const MEMBERS_MAX: usize = 256;
 const INTERVAL_MS: i64 = 1000;
-const IDLE_AFTER: Duration = Duration::from_secs(30);
+pub const IDLE_AFTER: Duration = Duration::from_secs(30);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// A connection outlives a change of password, so the console logs in again this often.
 const RELOGIN_AFTER: Duration = Duration::from_secs(10);
@@ -64,12 +64,22 @@ struct State {
 pub struct Watch {
     pub target: Arc<Target>,
     pub options: Options,
+    /// It serves no browser, so it keeps its connections and skips what is not recorded.
+    is_recorder: bool,
     state: Mutex<State>,
     polled: Condvar,
 }
 
 impl Watch {
     pub fn new(target: Arc<Target>, options: Options) -> Arc<Watch> {
+        Watch::start(target, options, false)
+    }
+
+    pub fn for_recorder(target: Arc<Target>, options: Options) -> Arc<Watch> {
+        Watch::start(target, options, true)
+    }
+
+    fn start(target: Arc<Target>, options: Options, is_recorder: bool) -> Arc<Watch> {
         let state = State {
             members: Members::new(),
             seeds: target.seeds.iter().flat_map(topology::Address::expand).collect(),
@@ -79,7 +89,13 @@ impl Watch {
         };
         let options =
             Options { is_strict: true, tls: target.tls.clone(), timeout: TIMEOUT, ..options };
-        Arc::new(Watch { target, options, state: Mutex::new(state), polled: Condvar::new() })
+        Arc::new(Watch {
+            target,
+            options,
+            is_recorder,
+            state: Mutex::new(state),
+            polled: Condvar::new(),
+        })
     }
 
     /// Takes over the addresses that another watch has found, since the seeds may be down by now.
@@ -95,6 +111,11 @@ impl Watch {
 
     pub fn is_anonymous(&self) -> bool {
         self.options.login.is_none() && self.options.sentinel_login.is_none()
+    }
+
+    /// The latest reports. This does not keep the polling going.
+    pub fn latest(&self) -> Members {
+        lock(&self.state).members.clone()
     }
 
     /// The latest reports. Waits for members that are being polled for the first time.
@@ -193,7 +214,8 @@ impl Watch {
 
     /// Polls once, and returns the connection if it is still usable.
     fn poll(self: &Arc<Self>, address: &str, last: &Member, link: Option<Link>) -> Option<Link> {
-        let collect = |mut link| Ok((Report::collect(&mut link, &last.report)?, link));
+        let collect =
+            |mut link| Ok((Report::collect(&mut link, &last.report, !self.is_recorder)?, link));
         // A role change closes the connections of a healthy node, so a quick failure is tried again.
         let started = Instant::now();
         let result =
@@ -242,7 +264,7 @@ impl Watch {
     }
 }
 
-fn spawn(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+pub fn spawn(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     std::thread::Builder::new().name("console-poll".into()).spawn(work).map(drop)
 }
 
@@ -251,10 +273,16 @@ fn poll_until_idle(watch: &Weak<Watch>, address: &str) {
     while let Some(watch) = watch.upgrade()
         && let Some(member) = watch.due(address)
     {
-        if logged_in_at.elapsed() >= RELOGIN_AFTER {
-            (link, logged_in_at) = (None, Instant::now());
+        let is_login_due = logged_in_at.elapsed() >= RELOGIN_AFTER;
+        if is_login_due {
+            link.take_if(|_| !watch.is_recorder);
+            logged_in_at = Instant::now();
         }
-        link = watch.poll(address, &member, link);
+        // The recorder never stops, so it must not repeat a refused login every second.
+        let is_refused = matches!(member.failure, Some(Failure::Denied(_)));
+        if !watch.is_recorder || !is_refused || is_login_due || member.poller == Poller::Starting {
+            link = watch.poll(address, &member, link);
+        }
         drop(watch);
         // All members are polled at the same instant, so that their offsets can be compared.
         std::thread::sleep(Duration::from_millis((INTERVAL_MS - unix_ms() % INTERVAL_MS) as u64));

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Entry, Event, Incident, Names, sync};
 use topology::Record;
 
-/// Of a longer incident, the beginning and the end are shown.
-const STEPS_MAX: usize = 120;
+/// Two readings of one event differ by up to a round trip if the sentinel's clock is wrong.
+const SAME_STEP_MS: u64 = 100;
+pub const SYNC_NO_LOSS: &str =
+    "No. In sync mode, every member of the in-sync set has every acknowledged write.";
+pub const ASYNC_LOSS: &str = "Possibly. Replication was asynchronous, so the old master may have acknowledged writes that it had not yet sent.";
 const NO_LEADER: &str = "Unknown: the leader's history is not available.";
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     Failover,
@@ -22,7 +25,7 @@ pub enum Outcome {
     Abandoned,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Loss {
     None,
@@ -31,7 +34,8 @@ pub enum Loss {
     Unknown,
 }
 
-#[derive(Debug, Serialize)]
+/// The console's history file stores these.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failover {
     pub group: String,
     pub started: i64,
@@ -45,17 +49,22 @@ pub struct Failover {
     pub loss: Loss,
     pub loss_reason: String,
     /// Names and milliseconds.
-    pub phases: Vec<(&'static str, i64)>,
+    pub phases: Vec<(String, i64)>,
     pub steps: Vec<Step>,
     pub omitted_steps: usize,
+    /// It is a cluster's, and its times are those of the console's polls.
+    pub is_polled: bool,
+    /// The replicas that a shard was left with.
+    pub aftermath: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    time: i64,
-    sentinel: String,
-    event: String,
-    text: String,
+    pub time: i64,
+    /// Who took it. In a cluster that is a node, or the console.
+    pub sentinel: String,
+    pub event: String,
+    pub text: String,
 }
 
 /// Orders the events of one millisecond.
@@ -126,6 +135,29 @@ impl<'a> Attempt<'a> {
 }
 
 impl Failover {
+    /// Of a longer incident, only some steps are shown.
+    pub(super) const STEPS_MAX: usize = 120;
+
+    pub fn step_count(&self) -> usize {
+        self.steps.len().saturating_add(self.omitted_steps)
+    }
+
+    /// Whether both tell of one incident: they share a step.
+    pub fn is_same(&self, other: &Failover) -> bool {
+        let is_shared = |own: &Step| {
+            other.steps.iter().any(|step| {
+                step.time.abs_diff(own.time) <= SAME_STEP_MS
+                    && step.event == own.event
+                    && step.sentinel == own.sentinel
+            })
+        };
+        let span = |it: &Failover| Some((it.steps.first()?.time, it.steps.last()?.time));
+        let overlap = span(self).zip(span(other)).is_some_and(|(a, b)| {
+            a.0.max(b.0) <= a.1.min(b.1).saturating_add_unsigned(SAME_STEP_MS)
+        });
+        self.group == other.group && overlap && self.steps.iter().any(is_shared)
+    }
+
     pub(super) fn new(group: &str, incident: &Incident<'_>, names: Names<'_>) -> Failover {
         let attempt = Attempt::of(incident);
         let (started, phases) = phases(incident, &attempt);
@@ -140,10 +172,12 @@ impl Failover {
             None => Outcome::Abandoned,
         };
         let (loss, loss_reason) = loss(incident, &attempt);
-        let omitted_steps = incident.entries.len().saturating_sub(STEPS_MAX);
+        let omitted_steps = incident.entries.len().saturating_sub(Self::STEPS_MAX);
         let entries = incident.entries.iter();
-        let shown =
-            entries.clone().take(STEPS_MAX / 2).chain(entries.skip(STEPS_MAX / 2 + omitted_steps));
+        let shown = entries
+            .clone()
+            .take(Self::STEPS_MAX / 2)
+            .chain(entries.skip(Self::STEPS_MAX / 2 + omitted_steps));
         Failover {
             group: group.into(),
             started,
@@ -159,12 +193,14 @@ impl Failover {
             phases,
             steps: shown.map(|entry| step(*entry, names)).collect(),
             omitted_steps,
+            is_polled: false,
+            aftermath: None,
         }
     }
 }
 
 /// The start, and the phases up to the first sentinel's switch.
-fn phases(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (i64, Vec<(&'static str, i64)>) {
+fn phases(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (i64, Vec<(String, i64)>) {
     let first = |name| incident.all(name).next().map(|(_, event)| event.time);
     let opened = incident.entries.first().map_or(0, |(_, event)| event.time);
     // The master was alive until the last reply that any sentinel got.
@@ -192,7 +228,7 @@ fn phases(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (i64, Vec<(&'static
     let (mut previous, limit) = (started, time(attempt.switched).unwrap_or(i64::MAX));
     let phases = ends.into_iter().filter_map(|(name, end)| {
         let end = end?.min(limit).max(previous);
-        Some((name, end - std::mem::replace(&mut previous, end)))
+        Some((name.into(), end - std::mem::replace(&mut previous, end)))
     });
     (started, phases.collect())
 }
@@ -225,6 +261,9 @@ fn detection(incident: &Incident<'_>, attempt: &Attempt<'_>, names: Names<'_>) -
         }
         _ if incident.all("requested").next().is_some() => {
             "No fault. An operator, or the master at its shutdown, requested it.".into()
+        }
+        _ if attempt.sync.is_some() => {
+            "No available history shows the master as down. It may have handed over as its machine shut down.".into()
         }
         _ => "No available history shows the master as down.".into(),
     }
@@ -310,10 +349,7 @@ fn loss(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (Loss, String) {
         Some("handover") => {
             (Loss::None, "No. The old master paused writes until the replica had all of them.")
         }
-        Some("sync") => (
-            Loss::None,
-            "No. In sync mode, every member of the in-sync set has every acknowledged write.",
-        ),
+        Some("sync") => (Loss::None, SYNC_NO_LOSS),
         // A master that still runs is drained after the selection.
         Some(_) if behind > 0 && attempt.cause() == "down" => {
             return (
@@ -323,10 +359,7 @@ fn loss(incident: &Incident<'_>, attempt: &Attempt<'_>) -> (Loss, String) {
                 ),
             );
         }
-        Some(_) => (
-            Loss::Possible,
-            "Possibly. Replication was asynchronous, so the old master may have acknowledged writes that it had not yet sent.",
-        ),
+        Some(_) => (Loss::Possible, ASYNC_LOSS),
     };
     (loss, why.into())
 }

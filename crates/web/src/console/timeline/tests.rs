@@ -84,6 +84,17 @@ fn incidents_stay_apart_and_late_sentinels_join_theirs() {
 }
 
 #[test]
+fn the_fullest_account_of_a_failover_is_kept() {
+    let partial: Vec<_> = CRASH.lines().filter(|line| line.contains(" s2 ")).collect();
+    let (partial, next) = (partial.join("\n"), "9000 s1 b:1 +switch-master text=g b 1 a 1,epoch=2");
+    let mut known = Vec::new();
+    for history in [&partial, CRASH, &partial, next, CRASH] {
+        crate::console::history::merge(&mut known, explain(history));
+    }
+    assert_eq!(known.iter().map(Failover::step_count).collect::<Vec<_>>(), [1, 10]);
+}
+
+#[test]
 fn a_wrong_clock_is_corrected_to_within_a_round_trip() {
     for (stamp, expected) in [(4005, 4005), (900_000, 4012), (7, 3998)] {
         let fields = Record::from_list(&format!("time={stamp},age=1000"));

@@ -1,0 +1,102 @@
+// The Data page: queues, memory by database and prefix, and the largest keys.
+
+import { badge, h, panel, table } from "./dom.js";
+import { bytes, count, nameOf, plural } from "./format.js";
+import { errorBanners } from "./reports.js";
+
+/** @import {State} from "./api.js" */
+/** @typedef {{db: number, prefix: string | null, keys: number, bytes: number}} Usage */
+/** @typedef {{library: string, name: string, db: number, node: string, depth: number, growth: number | null, depths: number[]}} Queue */
+
+/**
+ * @typedef {object} Survey
+ * @property {Usage[]} databases
+ * @property {Usage[]} prefixes
+ * @property {number} omitted_prefixes
+ * @property {{db: number, name: string, bytes: number, kind: string, node: string}[]} largest
+ * @property {Queue[]} queues
+ * @property {number} refused
+ * @property {number} scanned
+ * @property {number} keys
+ * @property {boolean} is_complete
+ * @property {boolean} is_truncated
+ * @property {[string, string][]} errors
+ */
+
+/** @param {number} share From 0 to 1. */
+const bar = (share) =>
+  h("svg.bar", { viewBox: "0 0 1 1", preserveAspectRatio: "none", "aria-hidden": true }, h("rect", { width: share, height: 1 }));
+
+/** @param {number[]} depths */
+function trend(depths) {
+  const peak = 1.25 * Math.max(1, ...depths);
+  const places = depths.map((depth, at) => `${at} ${(19 - (18 * depth) / peak).toFixed(1)}`);
+  const box = { viewBox: `0 0 ${Math.max(1, depths.length - 1)} 20`, preserveAspectRatio: "none", "aria-hidden": true };
+  return h("svg.trend", box, h("path.area", { d: `M0 20L${places.join("L")}V20Z` }), h("path.line", { d: `M${places.join("L")}` }));
+}
+
+/** @param {number | null} perSecond */
+function growth(perSecond) {
+  if (perSecond === null) return badge("", "measuring");
+  const perMinute = Math.round(60 * perSecond);
+  return perMinute ? badge(perMinute > 0 ? "warn" : "good", `${perMinute > 0 ? "+" : "−"}${count(Math.abs(perMinute))} per min`) : badge("", "steady");
+}
+
+/**
+ * @param {State} state
+ * @param {Survey | undefined} survey
+ */
+export function dataPage(state, survey) {
+  const title = h("h1", {}, "Data");
+  if (!survey) return [h("header", {}, title), h("p.panel.empty", {}, "Sampling…")];
+  const { databases, prefixes, largest, is_complete, scanned, keys, refused, errors } = survey;
+  const total = databases.reduce((sum, usage) => sum + usage.bytes, 0);
+  const about = is_complete ? "" : "≈ ";
+  const hasSeveralMasters = state.groups.length > 1;
+  /** @param {{db: number, node?: string}} place */
+  const where = ({ db, node }) => h("span.muted", {}, `db ${db}${node && hasSeveralMasters ? ` · ${nameOf(state, node)}` : ""}`);
+  /** @param {Usage} usage */
+  const figures = (usage) => [
+    about + (usage.keys < 1000 ? plural(Math.round(usage.keys), "key") : `${count(usage.keys)} keys`),
+    h("b", {}, about + bytes(usage.bytes)),
+    bar(usage.bytes / (total || 1)),
+  ];
+  const queues = survey.queues
+    .toSorted((a, b) => a.library.localeCompare(b.library) || a.name.localeCompare(b.name) || a.db - b.db)
+    .map((one) => [h("code", {}, one.name), one.library, where(one), h("b", {}, plural(one.depth, "job")), growth(one.growth), trend(one.depths)]);
+  const byDatabase = databases.map((usage) => [`db ${usage.db}`, ...figures(usage)]);
+  const byPrefix = prefixes.map((usage) => [
+    usage.prefix === null ? h("span.muted", {}, "Other keys") : h("code", {}, usage.prefix),
+    where(usage),
+    ...figures(usage),
+  ]);
+  const byKey = largest.map((key) => [h("code", {}, key.name), where(key), key.kind, h("b", {}, bytes(key.bytes))]);
+  const progress = is_complete ? `${plural(scanned, "key")} scanned` : `Estimated from ${count(scanned)} of ${count(keys)} keys so far`;
+  const omitted = survey.omitted_prefixes > 0 && h("small.muted", {}, `${survey.omitted_prefixes} smaller ones are not shown`);
+  const noQueue = `No queue of Celery, RQ, Sidekiq or BullMQ was found${is_complete ? "" : " so far"}.`;
+  const panels = [
+    panel(
+      "Queues",
+      [],
+      queues.length ? table(["Queue", "Library", "Database", "Waiting", "Growth", "Last minute"], queues) : h("p.muted", {}, noQueue),
+    ),
+    h(
+      "div.columns",
+      {},
+      h(
+        "div.stack",
+        {},
+        panel("Memory by database", [], table(["Database", "Keys", "Memory", "Share"], byDatabase)),
+        panel("Memory by prefix", [omitted], table(["Prefix", "Database", "Keys", "Memory", "Share"], byPrefix)),
+      ),
+      panel(`Largest keys${is_complete ? "" : " so far"}`, [], table(["Key", "Database", "Type", "Memory"], byKey)),
+    ),
+  ];
+  return [
+    h("header", {}, title, h("span.muted", {}, progress)),
+    ...errorBanners(state, errors),
+    refused > 0 && h("p.banner.warn", {}, `${plural(refused, "key")} that this user may not read ${refused === 1 ? "is" : "are"} left out.`),
+    survey.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of databases. Some are not scanned."),
+    ...(databases.length || queues.length ? panels : [!errors.length && !refused && h("p.panel.empty", {}, is_complete ? "There are no keys." : "Sampling…")]),
+  ];
+}
