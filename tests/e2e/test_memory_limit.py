@@ -92,7 +92,7 @@ def test_what_does_not_fit_is_refused(world):
     slow = node.raw()
     slow_id = slow.command("CLIENT", "ID")
     slow.send(b"GET key0\r\n" * 3000)
-    wait_until(lambda: not bystander.command("CLIENT", "LIST", "ID", slow_id), "the client that does not read is disconnected")
+    wait_until(lambda: not bystander.command("CLIENT", "LIST", "ID", slow_id), "the slow client is disconnected")
     wait_until(lambda: bystander.command("SET", "small", 1) == b"OK", "writes are accepted")
     assert cap.kills() == 0
 

@@ -110,7 +110,7 @@ def test_a_move_aborts_no_transaction(world, is_atomic):
         return rounds
 
     with ThreadPoolExecutor() as pool:
-        counters = [pool.submit(count, connection, key) for connection, key in zip(connections, "ab")]
+        counters = [pool.submit(count, connection, key) for connection, key in zip(connections, "ab", strict=True)]
         try:
             for _ in range(4):
                 wait_until(lambda: select(cluster.router, 1).command("EXISTS", "a", "b") == 2, "both keys are there")

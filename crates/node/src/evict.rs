@@ -124,7 +124,9 @@ impl Node {
         let (now, input) =
             (worker.now.mono_us, self.stats.workers[worker.index].net_input.load(Relaxed));
         if now < worker.next_look.at_us && input < worker.next_look.at_input {
-            return !self.eviction.over.load(Acquire) && self.memory.last_free() >= 0;
+            // The last look may have counted what another thread held for a moment, such as the text of INFO.
+            let fits = !self.eviction.over.load(Acquire) || self.excess(&worker.settings) == 0;
+            return fits && self.memory.last_free() >= 0;
         }
         let settings = Arc::clone(&worker.settings);
         let (fits, more) = self.make_room(&settings, worker.now.unix());
