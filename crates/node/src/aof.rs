@@ -44,6 +44,7 @@ pub struct Aof {
     stalled: AtomicBool,
     stalls: AtomicU64,
     busy_since: AtomicU64,
+    thread_busy_since: AtomicU64,
     hangs: AtomicBool,
     seen_offset: AtomicU64,
     parked: AtomicBool,
@@ -96,10 +97,16 @@ impl Aof {
         self.busy_since.store(ms, Relaxed);
     }
 
-    /// Decides whether the write in progress hangs. Returns the verdict if it has changed.
+    /// The same for the other work of the AOF thread, such as replacing the manifest. No fsync happens meanwhile.
+    pub fn set_thread_busy_since(&self, ms: u64) {
+        self.thread_busy_since.store(ms, Relaxed);
+    }
+
+    /// Decides whether either of them hangs. Returns the verdict if it has changed.
     pub fn detect_hang(&self, now: stdx::MonoMs, limit_ms: u64) -> Option<bool> {
-        let since = self.busy_since.load(Relaxed);
-        let hangs = since != 0 && now.0.saturating_sub(since) > limit_ms;
+        let starts = [&self.busy_since, &self.thread_busy_since].map(|since| since.load(Relaxed));
+        let hangs =
+            starts.iter().any(|&since| since != 0 && now.0.saturating_sub(since) > limit_ms);
         (self.hangs.swap(hangs, Relaxed) != hangs).then_some(hangs)
     }
 

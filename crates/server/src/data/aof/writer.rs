@@ -88,12 +88,18 @@ impl DerefMut for InHand<'_> {
 impl Drop for InHand<'_> {
     fn drop(&mut self) {
         self.appender = None;
+        note_busy(self.node, true);
         // Under `always` most replies wait for a sync: nobody is woken for nothing.
         if self.node.aof().is_written_by_workers() || self.node.commit().committed() != self.open_to
         {
             self.node.wake_gated_workers();
         }
     }
+}
+
+/// Whether the thread may hang on the disk from now on. Writes and the fsync of `everysec` are watched by themselves.
+fn note_busy(node: &Node, is_busy: bool) {
+    node.aof().set_thread_busy_since(if is_busy { node.role().awake_at().0 } else { 0 });
 }
 
 impl Writer {
@@ -115,6 +121,7 @@ impl Writer {
     }
 
     fn appender(&self) -> InHand<'_> {
+        note_busy(&self.node, false);
         let appender = Some(AofControl::appender(&self.appender));
         InHand { appender, node: &self.node, open_to: self.node.commit().committed() }
     }
@@ -173,6 +180,7 @@ impl Writer {
         self.node.log().open_file();
         self.node.set_aof_state(AofState::On);
         self.node.set_file_gate();
+        note_busy(&self.node, false);
         Ok(())
     }
 
@@ -184,6 +192,7 @@ impl Writer {
         sys::ask_for_slices_of(100);
         let instance = runtime::Instance::current();
         while !instance.has_ended() {
+            note_busy(&self.node, true);
             for task in self.tools.aof.take_tasks() {
                 self.act(task);
             }
@@ -202,6 +211,7 @@ impl Writer {
                 let wait = if unsynced { until_sync } else { IDLE };
                 self.sleep(wait.max(COLLECT), true);
             } else if self.policy() != AppendFsync::Always {
+                note_busy(&self.node, false);
                 os::thread::sleep(COLLECT);
             } else if let Some(us) =
                 self.node.aof().group().end(served, began.elapsed().as_micros() as u64)
@@ -218,6 +228,7 @@ impl Writer {
     /// Sleeps until a task comes, with `for_bytes` also until the log has something that no worker
     /// writes.
     fn sleep(&self, time: Duration, for_bytes: bool) {
+        note_busy(&self.node, false);
         self.node.aof().set_parked(for_bytes);
         // What workers are about to write is no reason to stay awake.
         let for_bytes = for_bytes && !self.node.aof().is_written_by_workers();
@@ -314,6 +325,8 @@ impl Writer {
         let Some((file, upto)) = self.appender().to_sync() else { return Ok(()) };
         self.last_sync = Instant::now();
         let len = file.metadata().map_or(0, |metadata| metadata.len());
+        // Under `no` a long fsync is normal.
+        note_busy(&self.node, self.policy() == AppendFsync::Always);
         self.tools.aof.begin_sync();
         let result = self.node.aof().while_syncing(|| file.sync_data());
         self.tools.aof.end_sync(&self.node);

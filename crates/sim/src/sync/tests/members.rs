@@ -110,6 +110,21 @@ fn a_master_whose_disk_keeps_it_from_removing_a_replica_is_replaced() {
 }
 
 #[test]
+fn a_master_whose_disk_hangs_at_any_point_of_a_rewrite_is_replaced() {
+    for delay_us in (0..6000).step_by(1500) {
+        let (mut world, shard) = start(Topology::Three, "appendonly yes\nappendfsync always");
+        world.must(shard[0], &["SET", KEY, "kept"]);
+        world.must(shard[0], &["BGREWRITEAOF"]);
+        world.run_us(delay_us);
+        world.stall_disk(shard[0], 600_000);
+        world.send(shard[0], &["SET", "waits", "1"]);
+        world.expect(60_000, "a successor", |world| {
+            shard[1..].iter().any(|it| world.is_master(*it))
+        });
+    }
+}
+
+#[test]
 fn a_stopping_replica_leaves_the_in_sync_set_first() {
     for topology in BOTH {
         let (mut world, shard) = start(topology, "save 3600 1");
