@@ -85,6 +85,7 @@ def test_a_script_waits_until_its_whole_database_is_on_one_node(world):
     pipeline(connection, "MSET moved 1 stays 1")
     open_slot(SLOT, source, target)
     source.cmd("MIGRATE", target.ip, target.port, "{redoubt-db1}moved", 0, 30000)
+    assert select(cluster.router, 0).command("DBSIZE") == 0
     both = "redis.call('incr', KEYS[1]) return redis.call('incr', 'moved')"
     connection.send(encode("EVAL", both, 1, "stays") + encode("SET", "moved", 7) + encode("DBSIZE"))
     wait_until(lambda: "errorstat_TRYAGAIN" in source.info("errorstats"), "the node has refused it")
@@ -134,6 +135,18 @@ def test_a_forgotten_watch_does_not_keep_its_slot(world):
     move_key_by_key(SLOT, cluster.master, others(cluster.masters, cluster.master)[0])
     assert select(cluster.router, 1).command("SET", "k", 2) == b"OK"
     assert pipeline(connection, "MULTI", "SET k 3", "EXEC", "GET k")[2:] == [None, b"2"]
+
+
+@pytest.mark.full
+def test_a_flush_that_stops_halfway_says_so(world):
+    cluster = OverCluster(world, "--hold-timeout", "2000")
+    connection = select(cluster.router, 0)
+    first = min(KEYS, key=lambda key: key_slot(key.encode()))
+    assert key_slot(first.encode()) < SLOT and connection.command("SET", first, 1) == b"OK"
+    assert select(cluster.router, 1).command("SET", "k", 1) == b"OK"
+    open_slot(SLOT, cluster.master, others(cluster.masters, cluster.master)[0])
+    assert str(connection.command("FLUSHDB")).startswith("PARTIAL")
+    assert str(connection.command("FLUSHDB")).startswith("MASTERDOWN")
 
 
 def test_a_script_follows_its_database_to_another_shard(world):

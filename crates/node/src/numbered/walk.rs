@@ -36,7 +36,7 @@ pub(crate) fn confinement(
     args: &Args<'_>,
 ) -> Option<Database> {
     client.numbered.database().filter(|database| match database {
-        Database::Spread => spread_cursor(command, args).is_some(),
+        Database::Spread => command.spec.name == "dbsize" || spread_cursor(command, args).is_some(),
         Database::Pinned(_) => is_about_database(command.spec),
     })
 }
@@ -58,6 +58,7 @@ pub(crate) fn run(
         ("flushdb", Some(slot)) => return walk.flush(slot, args),
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
         ("dbsize", Some(slot)) => walk.size(slot),
+        ("dbsize", None) => walk.spread_size(),
         ("randomkey", Some(slot)) => walk.random(slot),
         (_, Some(slot)) => walk.scan_pinned(slot, args)?,
         (_, None) => {
@@ -153,6 +154,14 @@ impl Walk<'_, '_, '_> {
         let number = self.view.database.number();
         let counts = self.in_slot(slot, |db| db.pinned().find(|counts| counts.0 == number));
         self.ctx.reply.count(counts.map_or(0, |counts| counts.1));
+    }
+
+    fn spread_size(&mut self) {
+        let mut count = 0;
+        self.ctx.keys.each_stripe(|data| {
+            count += data.db(0).len() - data.db(0).pinned().map(|counts| counts.1).sum::<usize>();
+        });
+        self.ctx.reply.count(count);
     }
 
     fn random(&mut self, slot: u16) {

@@ -81,7 +81,9 @@ pub fn without_help(scope: Scope<'_>, name: &str) -> Plan {
                 Some(slot) => [slot].into(),
                 None => (1..scope.databases).filter_map(|it| Database::Pinned(it).slot()).collect(),
             };
-            parts.extend(slots.into_iter().map(|slot| keys_in_slot(slot, "2147483647")));
+            let is_correction = database == Database::Spread;
+            let names = |slot| Part { is_correction, ..keys_in_slot(slot, "2147483647") };
+            parts.extend(slots.into_iter().map(names));
             Plan { parts, merge: Merge::Size }
         }
         "randomkey" => {

@@ -37,6 +37,8 @@ pub enum Merge {
     /// FLUSHDB has deleted a page and continues at this cursor.
     Flushed {
         cursor: u64,
+        /// It was not the first.
+        has_deleted: bool,
     },
     /// These two hide cluster mode from clients that would switch to it.
     Info {
@@ -95,7 +97,13 @@ impl Merge {
         if !matches!(self, Merge::Strip(_))
             && let Some(error) = replies.iter().find_map(|reply| frame::error(reply))
         {
-            let is_partial = is_write && !replies.iter().all(|reply| frame::is_error(reply));
+            let has_deleted = match self {
+                Merge::Scan(step) => step.has_deleted(),
+                Merge::Flushed { has_deleted, .. } => *has_deleted,
+                _ => false,
+            };
+            let is_partial =
+                has_deleted || (is_write && !replies.iter().all(|reply| frame::is_error(reply)));
             return Merged::Reply(if is_partial {
                 partial(error)
             } else {
@@ -162,9 +170,11 @@ impl Merge {
                 );
             }
             Merge::Scan(step) => return step.merge(scope, &replies[0]),
-            Merge::MayFlush => return scan(Purpose::Flush, 0),
-            Merge::Flushed { cursor: 0 } => out = frame::OK.to_vec(),
-            Merge::Flushed { cursor } => return scan(Purpose::Flush, *cursor),
+            Merge::MayFlush => return scan(Purpose::Flush { has_deleted: false }, 0),
+            Merge::Flushed { cursor: 0, .. } => out = frame::OK.to_vec(),
+            Merge::Flushed { cursor, .. } => {
+                return scan(Purpose::Flush { has_deleted: true }, *cursor);
+            }
             Merge::Info { missing } => {
                 // A verbatim string starts with its format.
                 let format: &[u8] = if replies[0].starts_with(b"=") { b"txt:" } else { b"" };

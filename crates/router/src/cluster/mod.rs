@@ -55,11 +55,19 @@ pub struct Part {
     pub replies: usize,
     /// Only a node that knows the router's databases may get it.
     pub needs_help: bool,
+    /// It lists what other servers count wrongly. For a node that knows the router's databases, the list is empty.
+    pub is_correction: bool,
 }
 
 impl Part {
     pub fn new<T: AsRef<[u8]>>(slot: Option<u16>, words: impl IntoIterator<Item = T>) -> Part {
-        Part { slot, bytes: frame::command(words), replies: 1, needs_help: false }
+        Part {
+            slot,
+            bytes: frame::command(words),
+            replies: 1,
+            needs_help: false,
+            is_correction: false,
+        }
     }
 
     /// A command for a pinned database, with stored names.

@@ -21,7 +21,9 @@ const FIELD: u64 = (1 << FIELD_BITS) - 1;
 pub enum Purpose {
     Client,
     /// FLUSHDB: delete each page.
-    Flush,
+    Flush {
+        has_deleted: bool,
+    },
     /// RANDOMKEY drew only keys of other databases: find any key of this one.
     AnyKey,
 }
@@ -97,6 +99,11 @@ impl Scan {
         scan.step(shards.get(shard).copied(), node_cursor.to_string())
     }
 
+    /// Whether earlier steps have removed keys.
+    pub fn has_deleted(&self) -> bool {
+        matches!(self.purpose, Purpose::Flush { has_deleted: true })
+    }
+
     /// The node cannot scan by slots, so the scan starts over by shards.
     pub fn without_help(&self, scope: Scope<'_>) -> Plan {
         Scan { options: self.options.clone(), ..*self }.by_shards(scope, 0)
@@ -129,12 +136,15 @@ impl Scan {
             }
             (Purpose::AnyKey, Some(key)) => reply.bulk(key),
             (Purpose::AnyKey, None) => reply.null(),
-            (Purpose::Flush, None) => reply.ok(),
-            (Purpose::Flush, Some(_)) => {
+            (Purpose::Flush { .. }, None) => reply.ok(),
+            (Purpose::Flush { has_deleted }, Some(_)) => {
                 let mut unlink = OwnedArgs::from_parts(&["UNLINK"]);
                 keys.iter().for_each(|key| unlink.push(&scope.database.stored(key)));
                 let (parts, _) = super::split(&unlink.as_args(), 1);
-                return Some(Merged::Continue(Plan { parts, merge: Merge::Flushed { cursor } }));
+                return Some(Merged::Continue(Plan {
+                    parts,
+                    merge: Merge::Flushed { cursor, has_deleted },
+                }));
             }
         }
         Some(Merged::Reply(reply.into_bytes()))

@@ -74,6 +74,8 @@ pub struct Request {
     pub finish: Finish,
     /// See [`Part::needs_help`].
     pub needs_help: bool,
+    /// See [`Part::is_correction`].
+    pub is_correction: bool,
     pub is_replay: bool,
     /// It is a script whose link was lost once.
     pub was_lost: bool,
@@ -185,6 +187,7 @@ impl Queue {
             replies,
             finish,
             needs_help: false,
+            is_correction: false,
             is_replay: false,
             was_lost: false,
             redirect: None,
@@ -197,7 +200,7 @@ impl Queue {
     pub fn push_part(&mut self, traits: Traits, part: &Part, finish: Finish) {
         self.push(traits, part.slot, &part.bytes, part.replies, finish);
         let last = self.numbers().end - 1;
-        self[last].needs_help = part.needs_help;
+        (self[last].needs_help, self[last].is_correction) = (part.needs_help, part.is_correction);
     }
 
     /// Queues a reply that needs no node.

@@ -72,7 +72,7 @@ impl Session {
         }
     }
 
-    /// The error for a request that this link's node, or another, would not serve as one server does.
+    /// The reply to a request that this link's node need not serve, or would not serve as one server does.
     fn refusal_on(&mut self, number: usize, at: usize) -> Option<Vec<u8>> {
         let request = &self.queue[number];
         match request.traits.kind {
@@ -80,6 +80,7 @@ impl Session {
             _ if request.needs_help && !self.links[at].knows_databases => {
                 Some(frame::error_reply(UNCONFINED))
             }
+            _ if request.is_correction && self.links[at].knows_databases => Some(b"*0\r\n".into()),
             _ => None,
         }
     }
