@@ -38,6 +38,12 @@ def recreate(group, sentinel):
     sentinel.write_config(sentinel_lines(group.data[0]))
 
 
+@pytest.mark.full
+def test_a_full_sync_is_not_delayed(world):
+    group = sync_group(world, 2, "repl-diskless-sync-delay 3600")
+    assert wait_healthy(group).info("stats")["sync_full"] == "1"
+
+
 def test_every_data_node_is_replaced(world):
     group = sync_group(world)
     ledger = Ledger.on_group(group)

@@ -56,8 +56,10 @@ impl MasterSide {
                 return;
             }
             let is_blank = self.options.syncs_at_once_when_blank && self.log.offset() == 0;
+            // In sync mode the group may be blocked until it has this copy.
+            let is_needed = self.watermarks.in_sync().is_on();
             if let Some(conn) = self.find(id) {
-                conn.is_urgent = conn.is_follower || (is_blank && argument > 1);
+                conn.is_urgent = conn.is_follower || is_needed || (is_blank && argument > 1);
             }
         } else if let Some(conn) = self.find(id) {
             conn.pre_psync = true;
