@@ -3,7 +3,7 @@
 //! It reads the records from the voters' disks. Whether a member still has its data follows from what was
 //! done to its host, not from what the node claims.
 
-use super::{Options, Persistence};
+use super::{Options, Persistence, Switch};
 use crate::chaos::Fault;
 use crate::{HostId, World};
 use membership::{Id, Member, Record, Stamp, Vote};
@@ -56,6 +56,8 @@ pub struct Promise {
     groups: BTreeMap<String, Group>,
     /// When the last loss was proposed.
     pub loss_us: Option<u64>,
+    /// The records are from a mode switch, during which an asynchronous failover may have lost writes.
+    follows_switch: bool,
 }
 
 impl Promise {
@@ -67,8 +69,10 @@ impl Promise {
             births: BTreeMap::new(),
             groups: BTreeMap::new(),
             loss_us: None,
+            follows_switch: options.switch != Switch::Never,
         }));
         promise.borrow_mut().look(world);
+        promise.borrow_mut().follows_switch = false;
         let watcher = Rc::clone(&promise);
         world.every(LOOK_MS, move |world| watcher.borrow_mut().look(world));
         promise
@@ -202,7 +206,7 @@ impl Promise {
         }
         group.records.retain(|stamp, _| Some(*stamp) >= committed);
         for record in group.records.values().filter(|record| record.loss_epoch > 0) {
-            if group.losses.insert(record.loss_epoch) {
+            if group.losses.insert(record.loss_epoch) && !self.follows_switch {
                 self.loss_us = Some(world.now_us());
                 if !group.is_void {
                     world.violation("a loss is announced although a member kept its data".into());

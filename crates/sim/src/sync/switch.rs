@@ -69,6 +69,8 @@ pub fn run(world: &mut World, options: &Options) -> Result<(), String> {
     }
     if has_faults {
         world.history.borrow_mut().forgive(world.now_us());
+    } else if !world.lines(None, "+possible-loss").is_empty() {
+        return Err("a switch without faults announces a loss".into());
     }
     Ok(())
 }
