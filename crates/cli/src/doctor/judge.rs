@@ -162,8 +162,10 @@ fn masters(group: &Group, found: &mut Found) {
 /// A sentinel takes a node for down that answers us: its password or its way there is wrong.
 fn not_reached_by(group: &Group, sentinel: &SentinelFacts, listed: &Instance, found: &mut Found) {
     // A node of another group is flagged as down although it answers.
+    // So is one whose disk fails.
     if listed.is_lost()
         && !listed.has("stranger")
+        && !listed.get("last-error").contains("MISCONF")
         && asked(group).any(|node| node.addr == listed.address())
     {
         found.add(

@@ -50,6 +50,9 @@ pub fn findings(group: &Group) -> Vec<Finding> {
         for entry in sentinel.view.instances() {
             for &(name, grade, what, remedy) in ENTRY_FIELDS {
                 let Some(detail) = entry.0.0.get(name) else { continue };
+                let is_disk = detail.contains("MISCONF");
+                let remedy =
+                    if is_disk { "Free space on its disk, or repair that." } else { remedy };
                 let text = format!(
                     "The sentinel at {} {what} {} ({detail}). {remedy}",
                     sentinel.addr,
