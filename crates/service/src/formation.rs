@@ -411,6 +411,11 @@ impl Formation {
         self.settle_shared_place();
         self.follow_health();
         self.note_strangers();
+        if self.me.host.is_empty() {
+            self.problems.push(
+                "This machine cannot tell its own address, because it reaches no peer. If they will not return, set --announce.".into(),
+            );
+        }
         let has_only_members = self.has_only_members();
         let Some(roster) = &mut self.saved.roster else { return };
         roster.is_established |= self.health.has_record || self.health.has_voted;

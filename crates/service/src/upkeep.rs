@@ -178,9 +178,14 @@ impl Upkeep {
             !health.is_seated,
             if roster.has_guests { 0 } else { roster.active().count() },
         );
+        // The sentinel would learn a loopback address for this machine's node, and send the replicas there.
+        if formation.me().host.is_empty() {
+            return;
+        }
         let monitored = sentinel.with_machine(|it| it.status()).masters;
         let group = monitored.into_iter().find(|group| group.name == roster.name);
-        let is_misled = self.is_misled(node, formation, group.as_ref().map(|group| &group.addr));
+        let master = group.as_ref().map(|group| (&group.addr, group.s_down.is_some()));
+        let is_misled = self.is_misled(node, formation, master);
         let guess = || self.first_guess(formation).unwrap_or_else(|| self.own_address(formation));
         let mut commands = Vec::new();
         if group.is_none() || is_misled {
@@ -203,19 +208,22 @@ impl Upkeep {
         }
     }
 
-    /// Whether a group without a record waits for a first master that has moved or was replaced.
+    /// Whether a group without a record waits for a first master that has moved or was replaced. `monitored` is the sentinel's master,
+    /// and whether that seems down, as a new node at the old one's address does.
     fn is_misled(
         &mut self,
         node: &Node,
         formation: &Formation,
-        monitored: Option<&sentinel::Addr>,
+        monitored: Option<(&sentinel::Addr, bool)>,
     ) -> bool {
         let is_wrong =
             formation.first_master().filter(|_| formation.hears_all()).is_some_and(|first| {
                 let follows =
                     node.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)));
                 follows != (first.id != formation.me().id).then(|| first.data_address())
-                    || monitored.is_some_and(|at| !at.is(&first.host, first.data_port))
+                    || monitored.is_some_and(|(at, is_down)| {
+                        is_down || !at.is(&first.host, first.data_port)
+                    })
             });
         self.misled_since = self.misled_since.or(Some(Instant::now())).filter(|_| is_wrong);
         self.misled_since.take_if(|since| since.elapsed() >= RETRY).is_some()

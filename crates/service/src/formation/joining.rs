@@ -98,12 +98,17 @@ impl Formation {
         absent.max_by_key(|machine| machine.address() == self.me.address())
     }
 
-    /// Two machines that join together may take the same place. The one with the higher ID takes another.
+    /// Two machines that join together may take the same place. The one with the higher ID takes another. So does one whose
+    /// predecessor was only away.
     pub(super) fn settle_shared_place(&mut self) {
         let Some(roster) = self.saved.roster.as_ref().filter(|_| self.me.replaces.is_some()) else {
             return;
         };
-        if roster.active().any(|it| it.replaces == self.me.replaces && it.id < self.me.id) {
+        let holds_it = |it: &Machine| {
+            Some(it.id) == self.me.replaces
+                || (it.replaces == self.me.replaces && it.id < self.me.id)
+        };
+        if roster.active().any(holds_it) {
             let absent = self.pick_absent(roster).cloned();
             self.me.replaces = absent.as_ref().map(|machine| machine.id);
             if let Some((roster, absent)) = self.saved.roster.as_mut().zip(absent) {

@@ -143,6 +143,22 @@ fn a_replaced_machine_counts_again_when_it_returns_and_a_removed_one_does_not() 
 }
 
 #[test]
+fn a_newcomer_ends_up_in_the_place_of_the_machine_that_is_gone() {
+    for away in [1, 2] {
+        let mut net = Net::new(2, &[THREE; 3]);
+        net.run(1000);
+        let (kept, lost) = (net.machines[away].saved.clone(), net.machines[3 - away].saved.id);
+        [1, 2].into_iter().for_each(|at| net.machines[at].refusal = Some("down".into()));
+        net.run(3000);
+        net.start(3, &[0], None);
+        net.run(3000);
+        net.start(away, THREE, Some(kept));
+        net.run(3000);
+        assert!(net.active(0).len() == 3 && !net.active(0).contains(&lost), "{away}");
+    }
+}
+
+#[test]
 fn a_copied_directory_is_refused_whether_or_not_the_original_runs() {
     let mut net = Net::new(3, &[THREE; 3]);
     net.run(1000);
