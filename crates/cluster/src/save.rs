@@ -152,6 +152,11 @@ impl Cluster {
         self.owner_of(slot) == Some(self.me) && !self.face.slots.contains(slot)
     }
 
+    /// Whether there is such a slot, which this node cannot serve.
+    pub fn has_unsaved_slots(&self) -> bool {
+        !self.pending.is_empty() && (0..crate::SLOTS).any(|slot| self.is_unsaved(slot))
+    }
+
     /// Runs of slots with one owner, in ascending order.
     pub(crate) fn owned_ranges(&self) -> impl Iterator<Item = (Ix, (u16, u16))> {
         runs(&self.owner).filter(|(ix, _)| *ix != 0)

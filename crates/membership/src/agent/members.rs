@@ -46,6 +46,8 @@ pub(super) struct Members {
     pub unheard: Since,
     /// Since when a voter is missing.
     pub voter_absent: Since,
+    /// Since when more voters are heard than there are machines.
+    pub voter_surplus: Since,
     is_busy: bool,
 }
 
@@ -139,9 +141,16 @@ impl Agent {
         };
         let would_help = self.copies() >= record.minimum()
             || self.facts.acks.keys().any(|id| !record.has_incarnation(*id));
+        // A migration that cannot take its next step keeps its slots from both shards.
+        let has_due_step = || {
+            let mut ledger = record.ledger.clone();
+            ledger.advance(&self.facts.moves);
+            ledger != record.ledger
+        };
+        let is_blocked = matches!(self.service(), Some(Service::Stalled | Service::ReadOnly));
         // The members stop acknowledging once they are asked, which must not withdraw the request.
         self.facts.disk_error.is_some()
-            && matches!(self.service(), Some(Service::Stalled | Service::ReadOnly))
+            && (is_blocked || has_due_step())
             && (would_help || self.summary.needs_successor)
     }
 

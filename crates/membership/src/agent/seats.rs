@@ -7,6 +7,8 @@ use crate::{Id, Record, Seat, VOTERS_MIN};
 const VOTERS_MAX: usize = 9;
 /// A missing sentinel that nobody replaces loses its seat after this long.
 const ABSENT_MS: u64 = 600_000;
+/// A voter's last poll stops counting well within this time.
+const SURPLUS_MS: u64 = 10_000;
 
 impl Agent {
     pub(super) fn in_cluster(&self) -> bool {
@@ -38,6 +40,12 @@ impl Agent {
     /// Lists every available voter. Missing ones keep their seats until others take them.
     pub(super) fn choose_voters(&mut self, record: &mut Record) {
         let mut seats = self.available_seats();
+        // The voter of a machine that has just been replaced still seems to answer. A seat for both would raise the majority.
+        let has_surplus = self.facts.voter_count.is_some_and(|count| seats.len() > count);
+        self.members.voter_surplus.track(self.now, has_surplus);
+        if has_surplus && !self.members.voter_surplus.at_least(self.now, SURPLUS_MS) {
+            return;
+        }
         let is_taken =
             |old: &Seat| seats.iter().any(|seat| seat.id == old.id || seat.name == old.name);
         let mut missing: Vec<Seat> =

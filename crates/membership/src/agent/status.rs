@@ -149,6 +149,9 @@ impl Agent {
     fn why_no_quorum(&self, record: &Record) -> Trouble {
         let heard = record.voters.iter().filter(|seat| self.hears(seat.id)).count();
         let mut remedy = "Start the missing voters, or start new ones and every member.".to_owned();
+        if heard == 0 && !self.in_cluster() {
+            remedy += " If they run, they may not know this node's address: they hear its calls only if they accept `masterauth`.";
+        }
         if let Some(poll) = self.polls.values().find(|poll| poll.cannot_save) {
             remedy = format!("Repair the disk of the voter {}. {remedy}", poll.from);
         }

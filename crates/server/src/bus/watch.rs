@@ -45,6 +45,8 @@ impl Watch {
             Some("the AOF cannot be written")
         } else if needs_rdb && node.persistence().bgsave_failed() {
             Some("the RDB cannot be written")
+        } else if node.in_sync().is_on() && node.drive_cluster(|it, _| it.has_unsaved_slots()) {
+            Some("nodes.conf cannot be written")
         } else if is_stuck
             || node.scripts().is_busy()
             || shared.sleep_until_us.load(Relaxed) > node.host().mono_us()
