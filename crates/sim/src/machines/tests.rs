@@ -73,6 +73,32 @@ fn a_machine_counts_only_once_its_vote_is_seated() {
 }
 
 #[test]
+fn a_replacement_at_a_new_address_adds_no_fourth_seat() {
+    let mut scene = whole(2, 3);
+    let master = scene.master().unwrap();
+    let host = (master + 1) % 3;
+    scene.world.power_off(host);
+    scene.world.wipe(host);
+    scene.world.set_address(host, [10, 0, 6, 1].into());
+    scene.world.start(host);
+    require(&mut scene, Scene::wait_until_whole);
+    assert!(!scene.world.log_text().contains("4 voters"), "{}", scene.world.log_text());
+}
+
+#[test]
+fn a_machine_that_moves_and_reaches_nobody_names_no_loopback_address() {
+    let mut scene = whole(2, 3);
+    scene.world.power_off(0);
+    scene.world.set_address(0, [10, 0, 6, 1].into());
+    scene.world.partition(&[0], &[0, 1, 2]);
+    scene.world.start(0);
+    scene.world.run_ms(5000);
+    scene.world.heal_all();
+    require(&mut scene, Scene::wait_until_whole);
+    assert!(!scene.world.log_text().contains("127.0.0.1 6380"), "{}", scene.world.log_text());
+}
+
+#[test]
 fn empty_machines_found_no_group_while_a_survivor_is_away() {
     let mut scene = whole(3, 3);
     assert_eq!(write(&mut scene, 0), resp::Value::Int(1));

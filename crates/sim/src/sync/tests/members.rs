@@ -125,6 +125,21 @@ fn a_master_whose_disk_hangs_at_any_point_of_a_rewrite_is_replaced() {
 }
 
 #[test]
+fn a_source_whose_disk_stalls_a_migration_is_replaced() {
+    let (mut world, shard) = start(Topology::Cluster, "");
+    world.must(shard[0], &["SET", KEY, "kept"]);
+    world.disk_faults(shard[0], |faults| faults.free_bytes = Some(0));
+    let target = world.masters().into_iter().find(|master| *master != shard[0]).unwrap();
+    let slot = stdx::key_hash_slot(KEY.as_bytes()).to_string();
+    world.must(target, &["CLUSTER", "MIGRATION", "IMPORT", &slot, &slot]);
+    world.expect(30_000, "a successor", |world| !world.is_master(shard[0]));
+    world.run_ms(6000);
+    let owner = world.master_of(KEY).unwrap();
+    assert_eq!(world.must(owner, &["GET", KEY]).as_str(), Some("kept"));
+    world.assert_clean();
+}
+
+#[test]
 fn a_stopping_replica_leaves_the_in_sync_set_first() {
     for topology in BOTH {
         let (mut world, shard) = start(topology, "save 3600 1");
