@@ -210,6 +210,23 @@ def test_a_blocked_group_names_the_command_that_ends_it(world):
 
 
 @pytest.mark.full
+def test_a_replica_that_survives_alone_names_the_command_too(world):
+    machines = found(world)
+    machines[0].cmd("SET", "k", "v")
+    master = master_of(machines)
+    survivor, lost = others(machines, master)
+    mark = survivor.log_mark()
+    for machine in (master, lost):
+        machine.kill9()
+    survivor.wait_log("`redoubt group accept-loss`", mark)
+    status = survivor.group("status", code=1)
+    assert "accept-loss" in status and "group remove" not in status
+    assert "accept-loss" in survivor.group("remove", master.address, code=1)
+    survivor.group("accept-loss")
+    assert survivor.cmd("GET", "k") == "v"
+
+
+@pytest.mark.full
 def test_the_password_changes_with_an_overlap_and_is_reset_through_the_directory(world):
     machines = found(world)
     first, second, away = machines

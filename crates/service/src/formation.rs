@@ -14,7 +14,7 @@ mod joining;
 mod tests;
 
 use crate::file::Saved;
-use crate::message::{Card, Health, Offer, Request};
+use crate::message::{Card, Health, MOST_ARE_DOWN, Offer, Request, absence_remedy};
 use crate::roster::{self, Id, Inherited, MACHINES_MIN, Machine, Roster};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -484,15 +484,21 @@ impl Formation {
             }
         }
         let absent = |it: &&Machine| it.id != self.me.id && self.card_of(it.id).is_none();
+        let lacks_majority = ours.is_established
+            && !ours.has_guests
+            && !self.hears_most()
+            && !self.health.is_serving();
         for machine in self.machines().into_iter().filter(absent) {
-            problems.push(format!(
-                "Machine {id} at {} does not answer. Start it, or a machine with an empty directory in its place. To go on \
-                 without one, run `redoubt group remove {id}`.",
-                machine.address(),
-                id = roster::show(machine.id)
-            ));
+            let (id, at) = (roster::show(machine.id), machine.address());
+            problems.push(match lacks_majority {
+                true => format!("Machine {id} at {at} does not answer."),
+                false => {
+                    format!("Machine {id} at {at} does not answer. {}", absence_remedy(machine.id))
+                }
+            });
         }
-        problems.extend(self.health.advice().map(|advice| format!("Blocked, {advice}")));
+        let advice = lacks_majority.then(|| MOST_ARE_DOWN.into()).or_else(|| self.health.advice());
+        problems.extend(advice.map(|advice| format!("Blocked, {advice}")));
         self.problems = problems;
     }
 }

@@ -10,6 +10,18 @@ pub const RECORD_SETTINGS: [&str; 2] = ["replication-mode", "sync-min-copies"];
 pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password may have been revoked. Run the command on a machine, \
      with --dir instead of --host.";
 
+/// Why a group without a majority is blocked, and what ends that.
+pub const MOST_ARE_DOWN: &str = "most machines do not answer. Start them with their directories. If those are lost, make sure that the \
+     machines stay down, and run `redoubt group accept-loss` with --dir on one that runs.";
+
+/// What to do about a machine that does not answer, while most do.
+pub fn absence_remedy(id: Id) -> String {
+    format!(
+        "Start it, or a machine with an empty directory in its place. To go on without one, run `redoubt group remove {}`.",
+        roster::show(id)
+    )
+}
+
 /// What a machine or an operator asks. The reply is always the callee's [`Card`], from before the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -121,11 +133,11 @@ impl Health {
             "" | "catching-up" | "not-appointed" => return None,
             "too-few-copies" => {
                 "Start the missing machines. If most machines run, `redoubt group set sync-min-copies 1` accepts fewer copies. If \
-                 most are lost, make sure that they stay down, and run `redoubt group accept-loss` on a machine."
+                 most are lost, make sure that they stay down, and run `redoubt group accept-loss` with --dir."
             }
             "no-voter-majority" | "missing-member" => {
                 "Start the missing machines with their directories. If those are lost, make sure that the machines stay down, and \
-                 run `redoubt group accept-loss` on a machine."
+                 run `redoubt group accept-loss` with --dir."
             }
             "too-few-voters" | "no-record" => {
                 "Start the missing machines; `redoubt group status` lists them."

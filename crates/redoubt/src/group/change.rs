@@ -54,6 +54,9 @@ pub fn add(group: &mut Group, text: &str) -> Outcome {
 pub fn remove(group: &mut Group, text: &str) -> Outcome {
     let machine = group.resolve(text)?;
     let (id, name) = (machine.id, title(&machine));
+    if group.lacks_majority() {
+        return Err(format!("Nothing was changed. The group is blocked, {}", group.why_blocked()));
+    }
     if let Some(health) = group.card(id).map(|card| card.health.clone()) {
         let count = group.roster.active().count();
         let copies =

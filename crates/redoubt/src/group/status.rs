@@ -2,6 +2,7 @@
 
 use super::view::{Group, explain, title};
 use serde_json::json;
+use service::message::absence_remedy;
 use service::roster::{self, MACHINES_MIN, Machine};
 use std::process::ExitCode;
 use topology::printable;
@@ -29,13 +30,9 @@ fn notes(group: &Group, copies: usize) -> Vec<String> {
     if group.serving().is_none() && group.guest_master().is_none() {
         notes.push(format!("Blocked, {}", group.why_blocked()));
     }
-    for machine in roster.active().filter(|it| group.card(it.id).is_none()) {
-        notes.push(format!(
-            "{} does not answer. Start it, or a machine with an empty directory in its place. To go on without one, run \
-             `redoubt group remove {}`.",
-            title(machine),
-            roster::show(machine.id)
-        ));
+    let absent = roster.active().filter(|it| group.card(it.id).is_none());
+    for machine in absent.filter(|_| !group.lacks_majority()) {
+        notes.push(format!("{} does not answer. {}", title(machine), absence_remedy(machine.id)));
     }
     if roster.has_guests {
         notes.push("The group is moving in, and still has servers that are not machines.".into());

@@ -5,7 +5,7 @@ use clap::Parser;
 use net::Client;
 use service::contact;
 use service::file::Saved;
-use service::message::{Card, Request};
+use service::message::{Card, MOST_ARE_DOWN, Request};
 use service::options::parse_peer;
 use service::roster::{self, Id, Machine, Roster};
 use std::collections::BTreeMap;
@@ -62,6 +62,7 @@ pub fn explain(failure: &Failure) -> String {
     match failure {
         Failure::Denied(_) => "it refuses the login. Set REDOUBT_PASSWORD to the group's password, or use --dir on a machine".into(),
         other if other.to_string() == "connection closed" => "connection closed; if it uses TLS, add --cacert".into(),
+        other if other.to_string().contains("wrong version number") => "it does not use TLS".into(),
         other => printable(&other.to_string()),
     }
 }
@@ -219,8 +220,19 @@ impl Group {
         self.live().find_map(|(_, card)| card.health.master.as_ref()).filter(|_| is_guest)
     }
 
+    /// Whether only the absent machines, or `accept-loss`, can make the group serve again.
+    pub fn lacks_majority(&self) -> bool {
+        self.roster.is_established
+            && !self.roster.has_guests
+            && self.serving().is_none()
+            && self.live().count() <= self.roster.active().count() / 2
+    }
+
     /// Why the group does not serve, in the words of the machine that knows best.
     pub fn why_blocked(&self) -> String {
+        if self.lacks_majority() {
+            return MOST_ARE_DOWN.into();
+        }
         let advised = self
             .live()
             .filter_map(|(_, card)| Some((card.health.is_master, card.health.advice()?)));
