@@ -86,6 +86,11 @@ fn appointment(group: Id, ballot: Ballot) -> Appointment {
     Appointment { group, ballot: [ballot.generation, ballot.epoch, ballot.owner] }
 }
 
+/// It is not promoted, even if it has won: a master's first writes would follow its last save, and leave the file incomplete.
+pub(super) fn is_stopping_replica(node: &Node) -> bool {
+    node.is_replica() && node.shutdown.is_running()
+}
+
 impl SyncDriver {
     /// Puts the node in the mode of its file and configuration, before it loads data or meets anybody.
     pub fn new(
@@ -338,7 +343,7 @@ impl SyncDriver {
 
     /// Becomes master by role, and waits out the predecessor's lease. Returns the time that is still needed.
     fn prepare_to_serve(&self, node: &Node) -> Option<u64> {
-        if node.is_replica() && self.exchange.is_none() {
+        if node.is_replica() && self.exchange.is_none() && !is_stopping_replica(node) {
             let _all = node.all_keys();
             // A demotion since this step began has ended the tenure.
             if node.in_sync().demotions() == self.demotions {

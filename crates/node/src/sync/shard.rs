@@ -1,5 +1,6 @@
 //! Connects the sync protocol to the cluster bus.
 
+use super::driver::is_stopping_replica;
 use super::{Event, SyncDisk, SyncDriver, SyncStore};
 use crate::{Node, Worker, lock};
 use cluster::{MasterHealth, ShardState};
@@ -149,7 +150,7 @@ impl SyncDriver {
             shard: self.file.shard.clone(),
             is_on: node.in_sync().is_on(),
             record: proposer.committed().filter(|record| record.is_on).cloned(),
-            leads: proposer.tenure().is_some(),
+            leads: proposer.tenure().is_some() && !is_stopping_replica(node),
             is_serving: node.in_sync().is_serving(),
             is_member: self.agent.is_member(),
             has_leader: self.agent.leader().is_some(),

@@ -50,7 +50,7 @@ impl SyncDriver {
             ),
             (self.disk_error.is_some(), ("it cannot save its sync state", "Repair its disk.")),
             (
-                node.is_replica() && node.shutdown.is_running(),
+                super::is_stopping_replica(node),
                 ("it is shutting down", "Start it again, or run SHUTDOWN ABORT."),
             ),
         ]);
