@@ -1,6 +1,7 @@
 """What hangs Redis, or fills its memory, does not hang Redoubt: other connections are answered meanwhile."""
 
 import select
+import signal
 import threading
 
 import pytest
@@ -217,6 +218,15 @@ def test_a_crash_leaves_a_report(world, how, sign):
     # It starts again.
     node.start()
     assert node.cmd("PING") == "PONG"
+
+
+@pytest.mark.full
+def test_an_abort_from_outside_leaves_a_whole_report(world):
+    node = world.server(PRODUCT)
+    node.send_signal(signal.SIGABRT)
+    assert node.process.wait(PATIENCE) == -signal.SIGABRT
+    node.process = None
+    assert "=== REDIS BUG REPORT END." in node.log()
 
 
 def test_no_report_if_it_is_not_wanted(world):

@@ -126,6 +126,8 @@ pub fn report_crashes() {
         }
         std::process::abort();
     }));
+    // This thread gets the signals that other processes send.
+    sys::large_signal_stack();
     sys::on_crash_signals(server::crash::on_signal);
 }
 
