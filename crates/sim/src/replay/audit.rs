@@ -1,6 +1,7 @@
 //! Compares what the clients have seen with the final data.
 
 use super::load::{Append, Ledger, jobs};
+use crate::sync::recovery::{RECOVERY_MS, field};
 use crate::{HostId, World};
 use resp::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,8 @@ pub fn doubts(world: &mut World, router: HostId, may_lose_table: bool) -> Result
 
 fn read_list(world: &mut World, key: &str) -> Result<Vec<u64>, String> {
     let master = world.master_of(key).ok_or_else(|| format!("no master serves {key}"))?;
+    // After a repair, retransmissions can make a replica late once more. The router would hold this read.
+    world.run_until(RECOVERY_MS, |world| field(world, master, "sync_state") != "blocked");
     let reply = world.command(master, &["LRANGE", key, "0", "-1"]);
     let numbers = |items: &[Value]| items.iter().map(|item| item.as_str()?.parse().ok()).collect();
     reply.as_array().and_then(numbers).ok_or_else(|| format!("{key} holds {reply:?}"))
