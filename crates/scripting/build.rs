@@ -1,4 +1,4 @@
-//! Builds Lua 5.1.5 from the `lua-src` package, with the patches below.
+//! Builds Lua 5.1.5 from the `lua-src` package, with the patches below and the additions in `lua/`.
 //!
 //! Published Lua 5.1 defects that need no patch here:
 //! - CVE-2014-5461 (stack overflow with many fixed parameters and `...`) is fixed in the package.
@@ -52,21 +52,45 @@ const PATCHES: &[(&str, &str, &str)] = &[
          luaX_setinput(L, &lexstate, z, rawtsvalue(L->top - 1));",
     ),
     ("lparser.c", "return funcstate.f;", "L->top--; return funcstate.f;"),
+    // Calling a finalizer near the limits of nested calls raises an error from any allocation. It waits for the next cycle.
+    (
+        "lgc.c",
+        "      if (g->tmudata) {",
+        "if (g->tmudata && L->nCcalls < LUAI_MAXCCALLS / 2 && L->ci - L->base_ci < LUAI_MAXCALLS / 2) {",
+    ),
+    // Free lists: `lua/blocks.c`.
+    ("lstate.h", "lu_mem GCthreshold;", "lu_mem GCthreshold; void *spare[17]; size_t sparebytes;"),
+    (
+        "lstate.c",
+        "g->frealloc = f;",
+        "g->frealloc = f; memset(g->spare, 0, sizeof g->spare); g->sparebytes = 0;",
+    ),
+    ("lstate.c", "  freestack(L, L);", "freestack(L, L); release_spare_blocks(g);"),
+    (
+        "lgc.c",
+        "    singlestep(L);\n  }\n  setthreshold(g);",
+        "singlestep(L); } setthreshold(g); release_spare_blocks(g);",
+    ),
+    (
+        "lmem.c",
+        "(*g->frealloc)(g->ud, block, osize, nsize);",
+        "resize_block(g, block, osize, nsize);",
+    ),
+    // `lua/numbers.c`.
+    ("lvm.c", "lua_number2str(s, n);", "format_number(s, n);"),
+    ("lobject.c", "char *endptr;", "char *endptr; if (parse_digits(s, result)) return 1;"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-changed=lua");
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let patched = out.join("patched");
     fs::create_dir_all(&patched)?;
-    let mut sources = Vec::new();
     for entry in fs::read_dir(packaged_source(&out.join("probe"))?)? {
         let entry = entry?;
-        let copy = patched.join(entry.file_name());
-        fs::write(&copy, fs::read(entry.path())?)?;
-        sources.extend(copy.extension().is_some_and(|end| end == "c").then_some(copy));
+        fs::write(patched.join(entry.file_name()), fs::read(entry.path())?)?;
     }
-    sources.sort();
     for (file, old, new) in PATCHES {
         let text = fs::read_to_string(patched.join(file))?;
         if text.matches(old).count() != 1 {
@@ -75,7 +99,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         fs::write(patched.join(file), text.replace(old, new))?;
     }
     cc::Build::new()
-        .files(sources)
+        .file("lua/all.c")
+        .include(patched)
+        .flag("-fno-semantic-interposition")
         .define("LUA_USE_POSIX", None)
         // CVE-2025-46817: the range checks of `unpack` and of table lookups rely on signed overflow wrapping.
         .flag("-fwrapv")

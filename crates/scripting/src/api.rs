@@ -4,6 +4,7 @@
 use crate::args::as_bytes;
 use crate::current::{self, Ask};
 use crate::raise::{self, error_table};
+use crate::stack::{self, Stack};
 use mlua::{Lua, MultiValue, Table, Value};
 use sha1::{Digest, Sha1};
 
@@ -34,12 +35,9 @@ pub fn sha1_hex(bytes: &[u8]) -> String {
 }
 
 fn asks(lua: &Lua, what: Ask) -> mlua::Result<mlua::Function> {
-    if matches!(what, Ask::Log | Ask::SetRepl | Ask::SetResp) {
-        return lua.create_function(move |lua, args: MultiValue| {
-            current::ask(lua, what, args).map(|_| ())
-        });
-    }
-    lua.create_function(move |lua, args: MultiValue| current::ask(lua, what, args))
+    lua.create_function(move |lua, args: MultiValue| {
+        current::ask(|run| run.answer(lua, what, args))
+    })
 }
 
 /// One string in a table, or an error table for wrong arguments.
@@ -77,15 +75,18 @@ pub(crate) fn common(lua: &Lua, about: About) -> mlua::Result<Table> {
 /// The whole table.
 pub(crate) fn library(lua: &Lua, about: About, for_eval: bool) -> mlua::Result<Table> {
     let table = common(lua, about)?;
-    for (name, what) in [
-        ("call", Ask::Call),
-        ("pcall", Ask::Pcall),
-        ("set_repl", Ask::SetRepl),
-        ("setresp", Ask::SetResp),
-        ("acl_check_cmd", Ask::AclCheck),
-    ] {
+    for (name, raises) in [("call", true), ("pcall", false)] {
+        let call = move |stack: &mut Stack<'_>| current::ask(|run| run.call(stack, raises));
+        table.raw_set(name, stack::function(lua, call)?)?;
+    }
+    for (name, what) in [("set_repl", Ask::SetRepl), ("setresp", Ask::SetResp)] {
         table.raw_set(name, asks(lua, what)?)?;
     }
+    let check = stack::function(lua, |stack| {
+        let may = current::ask(|run| run.may_run(stack))?;
+        stack.push_boolean(may).map(drop)
+    })?;
+    table.raw_set("acl_check_cmd", check)?;
     for (name, bits) in [
         ("REPL_NONE", 0),
         ("REPL_AOF", REPL_AOF),

@@ -4,8 +4,8 @@
 mod decode;
 mod encode;
 
-use crate::args::{Argv, type_name};
-use crate::memory::making;
+use crate::args::Argv;
+use crate::stack::{self, Slot, Stack};
 use mlua::{Lua, MultiValue, Table, Value};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -199,8 +199,11 @@ fn flag_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> 
     table.raw_set("decode_invalid_numbers", decode)
 }
 
-fn one_argument(argv: &Argv<'_>) -> mlua::Result<()> {
-    if argv.len() == 1 { Ok(()) } else { Err(argv.bad(1, "expected 1 argument")) }
+fn one_argument<'l>(stack: &mut Stack<'l>, name: &'l str) -> mlua::Result<Slot> {
+    match stack.args().len() {
+        1 => Ok(stack.top()),
+        _ => Err(stack.argv(name)?.bad(1, "expected 1 argument")),
+    }
 }
 
 /// The library, with options of its own.
@@ -208,20 +211,17 @@ pub(crate) fn library(lua: &Lua) -> mlua::Result<Table> {
     let shared = Shared::default();
     let table = lua.create_table()?;
     let options = shared.clone();
-    let encode = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "encode", args);
-        one_argument(&argv)?;
-        let mut out = Vec::with_capacity(256);
-        encode::value(lua, &options.get(), &argv.values()[0], 0, &mut out)?;
-        making(lua, out.len(), || lua.create_string(&out))
+    let encode = stack::function(lua, move |stack| {
+        let (value, mut out) = (one_argument(stack, "encode")?, Vec::with_capacity(256));
+        encode::value(stack, &options.get(), value, 0, &mut out)?;
+        stack.push_text(&out).map(drop)
     })?;
     table.raw_set("encode", encode)?;
     let options = shared.clone();
-    let decode = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "decode", args);
-        one_argument(&argv)?;
-        let text = argv.text(1)?;
-        making(lua, text.len(), || decode::document(lua, &options.get(), &text))
+    let decode = stack::function(lua, move |stack| {
+        one_argument(stack, "decode")?;
+        let text = stack.text_arg("decode", 1)?;
+        decode::document(stack, &options.get(), &text)
     })?;
     table.raw_set("decode", decode)?;
     let int_max = i64::from(i32::MAX);
@@ -240,8 +240,4 @@ pub(crate) fn library(lua: &Lua) -> mlua::Result<Table> {
     table.raw_set("_NAME", "cjson")?;
     table.raw_set("_VERSION", "2.1.0")?;
     Ok(table)
-}
-
-fn cannot(lua: &Lua, value: &Value, why: &str) -> mlua::Error {
-    crate::raise::text(lua, format!("Cannot serialise {}: {why}", type_name(value)))
 }

@@ -1,10 +1,9 @@
 //! The library `cmsgpack`: MessagePack both ways.
 //! Source: behaviour of lua-cmsgpack 0.4.0 as Redis has it; the MessagePack specification.
 
-use crate::args::Argv;
-use crate::memory::making;
+use crate::stack::{self, Item, Slot, Stack, whole};
 use crate::{current, raise};
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table};
 
 /// Tables nested deeper than this are packed as nil.
 const NESTING_MAX: usize = 16;
@@ -88,48 +87,56 @@ fn head(out: &mut Vec<u8>, length: usize, fix: u8, long: u8) {
     }
 }
 
-/// Number of elements if the keys are 1 to that number, else `None` and the number of pairs.
-fn shape(table: &Table) -> mlua::Result<(bool, usize)> {
+/// Whether the keys are 1 to the number of entries, and that number.
+fn shape(stack: &mut Stack<'_>, table: Slot) -> mlua::Result<(bool, usize)> {
     let (mut highest, mut count, mut array) = (0i64, 0usize, true);
-    table.for_each(|key: Value, _: bool| {
+    stack.for_each(table, |stack, key, _| {
         count += 1;
-        match key {
-            Value::Integer(index) if index > 0 && index <= i64::from(i32::MAX) => {
-                highest = highest.max(index);
+        let index = if let Item::Number(number) = stack.get(key) { whole(number) } else { None };
+        match index {
+            Some(index) if index > 0 && index <= i64::from(i32::MAX) => {
+                highest = highest.max(index)
             }
             _ => array = false,
         }
-        Ok(())
+        Ok(true)
     })?;
     Ok((array && highest == count as i64, count))
 }
 
-fn pack_value(lua: &Lua, out: &mut Vec<u8>, value: &Value, level: usize) -> mlua::Result<()> {
+fn pack_value(
+    stack: &mut Stack<'_>,
+    out: &mut Vec<u8>,
+    value: Slot,
+    level: usize,
+) -> mlua::Result<()> {
     current::step()?;
     if out.len() > BYTES_MAX {
-        return Err(raise::text(lua, "resulting string too large"));
+        return Err(raise::text(stack.lua, "resulting string too large"));
     }
-    match value {
-        Value::String(bytes) => text(out, &bytes.as_bytes()),
-        Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
-        Value::Integer(value) => integer(out, *value),
-        // Minus zero.
-        Value::Number(0.0) => integer(out, 0),
-        Value::Number(value) => float(out, *value),
-        Value::Table(table) if level < NESTING_MAX => {
-            let (array, count) = shape(table)?;
+    match stack.get(value) {
+        Item::Text(bytes) => text(out, bytes),
+        Item::Boolean(value) => out.push(if value { 0xc3 } else { 0xc2 }),
+        // Adding zero turns minus zero into zero.
+        Item::Number(number) => match whole(number + 0.0) {
+            Some(number) => integer(out, number),
+            None => float(out, number),
+        },
+        Item::Table if level < NESTING_MAX => {
+            let (array, count) = shape(stack, value)?;
             if array {
                 head(out, count, 0x90, 0xdc);
-                for index in 1..=count {
-                    pack_value(lua, out, &table.raw_get(index)?, level + 1)?;
+                for index in 1..=count as i32 {
+                    let element = stack.push_element(value, index)?;
+                    pack_value(stack, out, element, level + 1)?;
+                    stack.pop();
                 }
             } else {
                 head(out, count, 0x80, 0xde);
-                for pair in table.pairs::<Value, Value>() {
-                    let (key, value) = pair?;
-                    pack_value(lua, out, &key, level + 1)?;
-                    pack_value(lua, out, &value, level + 1)?;
-                }
+                stack.for_each(value, |stack, key, value| {
+                    pack_value(stack, out, key, level + 1)?;
+                    pack_value(stack, out, value, level + 1).map(|()| true)
+                })?;
             }
         }
         _ => out.push(0xc0),
@@ -137,16 +144,15 @@ fn pack_value(lua: &Lua, out: &mut Vec<u8>, value: &Value, level: usize) -> mlua
     Ok(())
 }
 
-fn pack(lua: &Lua, args: MultiValue) -> mlua::Result<mlua::LuaString> {
-    let argv = Argv::new(lua, "pack", args);
-    if argv.len() == 0 {
-        return Err(argv.bad(0, "MessagePack pack needs input."));
+fn pack(stack: &mut Stack<'_>) -> mlua::Result<()> {
+    if stack.args().len() == 0 {
+        return Err(stack.argv("pack")?.bad(0, "MessagePack pack needs input."));
     }
     let mut out = Vec::with_capacity(256);
-    for value in argv.values() {
-        pack_value(lua, &mut out, value, 0)?;
+    for value in stack.args() {
+        pack_value(stack, &mut out, value, 0)?;
     }
-    making(lua, out.len(), || lua.create_string(&out))
+    stack.push_text(&out).map(drop)
 }
 
 struct Cursor<'a> {
@@ -178,83 +184,74 @@ impl<'a> Cursor<'a> {
         Ok(((self.unsigned(size)? << shift) as i64 >> shift) as f64)
     }
 
-    fn string(&mut self, length: u64) -> mlua::Result<Value> {
-        let bytes = self.take(usize::try_from(length).unwrap_or(usize::MAX))?;
-        Ok(Value::String(self.lua.create_string(bytes)?))
+    fn string(&mut self, stack: &mut Stack<'_>, length: u64) -> mlua::Result<Slot> {
+        stack.push_text(self.take(usize::try_from(length).unwrap_or(usize::MAX))?)
     }
 
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    fn value(&mut self, stack: &mut Stack<'_>, depth: usize) -> mlua::Result<Slot> {
         if depth > DEPTH_MAX {
             let what = "stack overflow (in function mp_decode_to_lua_type)";
             return Err(raise::text(self.lua, what));
         }
         let mark = self.take(1)?[0];
-        Ok(match mark {
-            0..=0x7f => Value::Number(f64::from(mark)),
-            0xe0..=0xff => Value::Number(f64::from(mark as i8)),
-            0x80..=0x8f => self.map(u64::from(mark & 0xf), depth)?,
-            0x90..=0x9f => self.array(u64::from(mark & 0xf), depth)?,
-            0xa0..=0xbf => self.string(u64::from(mark & 0x1f))?,
-            0xc0 => Value::Nil,
-            0xc2 => Value::Boolean(false),
-            0xc3 => Value::Boolean(true),
-            0xca => {
-                let bits = self.unsigned(4)? as u32;
-                Value::Number(f64::from(f32::from_bits(bits)))
-            }
-            0xcb => Value::Number(f64::from_bits(self.unsigned(8)?)),
-            0xcc..=0xcf => Value::Number(self.unsigned(1 << (mark - 0xcc))? as f64),
-            0xd0..=0xd3 => Value::Number(self.signed(1 << (mark - 0xd0))?),
-            0xc4..=0xc6 => {
-                let length = self.unsigned(1 << (mark - 0xc4))?;
-                self.string(length)?
-            }
-            0xd9..=0xdb => {
-                let length = self.unsigned(1 << (mark - 0xd9))?;
-                self.string(length)?
+        let number = match mark {
+            0..=0x7f => f64::from(mark),
+            0xe0..=0xff => f64::from(mark as i8),
+            0xca => f64::from(f32::from_bits(self.unsigned(4)? as u32)),
+            0xcb => f64::from_bits(self.unsigned(8)?),
+            0xcc..=0xcf => self.unsigned(1 << (mark - 0xcc))? as f64,
+            0xd0..=0xd3 => self.signed(1 << (mark - 0xd0))?,
+            0xc0 => return stack.push_nil(),
+            0xc2 | 0xc3 => return stack.push_boolean(mark == 0xc3),
+            0x80..=0x8f => return self.map(stack, u64::from(mark & 0xf), depth),
+            0x90..=0x9f => return self.array(stack, u64::from(mark & 0xf), depth),
+            0xa0..=0xbf => return self.string(stack, u64::from(mark & 0x1f)),
+            0xc4..=0xc6 | 0xd9..=0xdb => {
+                let length = self.unsigned(1 << (mark - if mark < 0xd9 { 0xc4 } else { 0xd9 }))?;
+                return self.string(stack, length);
             }
             0xdc | 0xdd => {
                 let count = self.unsigned(2 << (mark - 0xdc))?;
-                self.array(count, depth)?
+                return self.array(stack, count, depth);
             }
             0xde | 0xdf => {
                 let count = self.unsigned(2 << (mark - 0xde))?;
-                self.map(count, depth)?
+                return self.map(stack, count, depth);
             }
             _ => return Err(raise::text(self.lua, "Bad data format in input.")),
-        })
+        };
+        stack.push_number(number)
     }
 
-    fn array(&mut self, count: u64, depth: usize) -> mlua::Result<Value> {
+    fn array(&mut self, stack: &mut Stack<'_>, count: u64, depth: usize) -> mlua::Result<Slot> {
         // Room is not reserved by the announced count: it may be a lie, and `#` of an array with holes would differ.
-        let table = self.lua.create_table()?;
-        for index in 1..=count as i64 {
-            let value = self.value(depth + 1)?;
-            table.raw_set(index, value)?;
+        let table = stack.push_table(0, 0)?;
+        for index in 1..=count {
+            self.value(stack, depth + 1)?;
+            stack.append(table, index as i32)?;
         }
-        Ok(Value::Table(table))
+        Ok(table)
     }
 
-    fn map(&mut self, count: u64, depth: usize) -> mlua::Result<Value> {
-        let table = self.lua.create_table()?;
-        for _ in 0..count {
-            let key = self.value(depth + 1)?;
-            let value = self.value(depth + 1)?;
-            match &key {
-                Value::Nil => return Err(raise::text(self.lua, "table index is nil")),
-                Value::Number(number) if number.is_nan() => {
-                    return Err(raise::text(self.lua, "table index is NaN"));
-                }
-                _ => table.raw_set(key, value)?,
-            }
+    fn map(&mut self, stack: &mut Stack<'_>, count: u64, depth: usize) -> mlua::Result<Slot> {
+        let table = stack.push_table(0, 0)?;
+        for number in 1..=count {
+            self.value(stack, depth + 1)?;
+            self.value(stack, depth + 1)?;
+            stack.set(table, number as usize)?;
         }
-        Ok(Value::Table(table))
+        Ok(table)
     }
 }
 
-fn unpack_from(argv: &Argv<'_>, limit: i64, offset: i64) -> mlua::Result<MultiValue> {
-    let lua = argv.lua;
-    let bytes = argv.text(1)?;
+fn unpack_from<'l>(
+    stack: &mut Stack<'l>,
+    name: &'l str,
+    limit: i64,
+    offset: i64,
+) -> mlua::Result<()> {
+    let lua = stack.lua;
+    let bytes = stack.text_arg(name, 1)?;
     let all = limit == 0 && offset == 0;
     let shown = offset as i32;
     if limit < 0 || offset < 0 {
@@ -271,36 +268,34 @@ fn unpack_from(argv: &Argv<'_>, limit: i64, offset: i64) -> mlua::Result<MultiVa
     }
     let limit = if all { usize::MAX } else { limit as usize };
     let mut cursor = Cursor { lua, bytes: &bytes, at: offset as usize };
-    let mut values = Vec::new();
-    while cursor.left() > 0 && values.len() < limit {
-        if values.len() >= RESULTS_MAX {
+    let (mut first, mut count) = (None, 0);
+    while cursor.left() > 0 && count < limit {
+        if count >= RESULTS_MAX {
             return Err(raise::text(lua, "stack overflow (too many results)"));
         }
-        values.push(making(lua, cursor.left(), || cursor.value(0))?);
+        first.get_or_insert(cursor.value(stack, 0)?);
+        count += 1;
     }
     if !all {
-        let next = if cursor.left() == 0 { -1.0 } else { cursor.at as f64 };
-        values.insert(0, Value::Number(next));
+        let next = stack.push_number(if cursor.left() == 0 { -1.0 } else { cursor.at as f64 })?;
+        stack.insert(first.unwrap_or(next));
     }
-    Ok(MultiValue::from_vec(values))
+    Ok(())
 }
 
 /// The library.
 pub(crate) fn library(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    table.raw_set("pack", lua.create_function(pack)?)?;
-    let all = lua.create_function(|lua, args: MultiValue| {
-        unpack_from(&Argv::new(lua, "unpack", args), 0, 0)
-    })?;
-    table.raw_set("unpack", all)?;
-    let one = lua.create_function(|lua, args: MultiValue| {
-        let argv = Argv::new(lua, "unpack_one", args);
-        unpack_from(&argv, 1, argv.integer_or(2, 0)?)
+    table.raw_set("pack", stack::function(lua, pack)?)?;
+    table.raw_set("unpack", stack::function(lua, |stack| unpack_from(stack, "unpack", 0, 0))?)?;
+    let one = stack::function(lua, |stack| {
+        let offset = stack.argv("unpack_one")?.integer_or(2, 0)?;
+        unpack_from(stack, "unpack_one", 1, offset)
     })?;
     table.raw_set("unpack_one", one)?;
-    let some = lua.create_function(|lua, args: MultiValue| {
-        let argv = Argv::new(lua, "unpack_limit", args);
-        unpack_from(&argv, argv.integer(2)?, argv.integer_or(3, 0)?)
+    let some = stack::function(lua, |stack| {
+        let argv = stack.argv("unpack_limit")?;
+        unpack_from(stack, "unpack_limit", argv.integer(2)?, argv.integer_or(3, 0)?)
     })?;
     table.raw_set("unpack_limit", some)?;
     table.raw_set("_NAME", "cmsgpack")?;

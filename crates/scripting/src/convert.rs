@@ -2,42 +2,55 @@
 //! Source: redis 7.0 `script_lua.c:redisProtocolToLuaType*`, `luaReplyToRedisReply`.
 
 use crate::args::to_integer;
-use crate::current;
-use crate::memory::{MEMORY_MAX, unlimited};
-use crate::raise::{self, error_table};
-use mlua::{Either, IntoLua, Lua, Table, Value};
+use crate::engine::Failure;
+use crate::memory::MEMORY_MAX;
+use crate::stack::{Item, Slot, Stack};
+use crate::{current, raise};
+use mlua::Result;
 use resp::Reply;
 
 /// Nesting beyond this is refused.
 const DEPTH_MAX: usize = 1000;
 
-/// Longest text that is worth the look whether it is UTF-8.
-const SHORT: usize = 256;
-
-/// A string on its way into a table. A `&str` is the one form that gets there without a handle being made for it.
-pub(crate) fn text(bytes: &[u8]) -> impl IntoLua {
-    struct Bytes<'a>(&'a [u8]);
-    impl IntoLua for Bytes<'_> {
-        fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
-            lua.create_string(self.0).map(Value::String)
-        }
-    }
-    let short = (bytes.len() <= SHORT).then(|| str::from_utf8(bytes).ok()).flatten();
-    short.map_or(Either::Right(Bytes(bytes)), Either::Left)
-}
-
-/// One reply as a value; an error reply is `Err` with its text.
-pub(crate) fn to_lua(lua: &Lua, bytes: &[u8]) -> mlua::Result<Result<Value, Vec<u8>>> {
+/// Pushes one reply as a value; an error reply is `Err` with its text.
+pub(crate) fn to_lua(
+    stack: &mut Stack<'_>,
+    bytes: &[u8],
+) -> Result<std::result::Result<(), Vec<u8>>> {
     if let [b'-', text @ ..] = bytes {
         let end = text.iter().position(|&b| b == b'\r').unwrap_or(text.len());
         return Ok(Err(text[..end].to_vec()));
     }
-    let mut cursor = Cursor { lua, bytes, at: 0 };
-    Ok(Ok(cursor.value()?))
+    Cursor { bytes, at: 0 }.value(stack).map(Ok)
+}
+
+/// Pushes a table with one field, whose value `push` pushes.
+fn push_wrapped<'l, T>(
+    stack: &mut Stack<'l>,
+    name: &str,
+    push: impl FnOnce(&mut Stack<'l>) -> Result<T>,
+) -> Result<()> {
+    let table = stack.push_table(0, 1)?;
+    stack.push_text(name.as_bytes())?;
+    push(stack)?;
+    stack.set(table, 1)
+}
+
+/// Pushes what [`raise::error_table`] makes.
+pub(crate) fn push_error(stack: &mut Stack<'_>, text: &[u8], counted: bool) -> Result<()> {
+    let table = stack.push_table(0, 2)?;
+    stack.push_text(b"err")?;
+    stack.push_text(text)?;
+    stack.set(table, 1)?;
+    if counted {
+        stack.push_text(b"ignore_error_stats_update")?;
+        stack.push_boolean(true)?;
+        stack.set(table, 2)?;
+    }
+    Ok(())
 }
 
 struct Cursor<'a> {
-    lua: &'a Lua,
     bytes: &'a [u8],
     at: usize,
 }
@@ -58,210 +71,199 @@ impl<'a> Cursor<'a> {
         Some(bytes)
     }
 
-    fn string(&self, bytes: &[u8]) -> mlua::Result<Value> {
-        Ok(Value::String(self.lua.create_string(bytes)?))
-    }
-
-    fn field(&self, name: &str, value: impl IntoLua) -> mlua::Result<Value> {
-        let table = self.lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(name, value)?;
-        Ok(Value::Table(table))
-    }
-
-    fn array(&mut self, count: usize) -> mlua::Result<Value> {
-        let (lua, mut failed) = (self.lua, None);
-        let table = lua.create_sequence_from((0..count).map(|_| {
-            if let Some([b'$', b'0'..=b'9', ..]) = self.bytes.get(self.at..) {
-                let length = stdx::parse_i64(&self.line()[1..]).unwrap_or(0);
-                return Either::Left(text(self.bulk(length).unwrap_or_default()));
+    /// Pushes a table of `count` keys, each with the value that follows it or with true.
+    fn entries(&mut self, stack: &mut Stack<'_>, count: i64, has_values: bool) -> Result<()> {
+        let table = stack.push_table(0, 0)?;
+        (1..=count).try_for_each(|number| {
+            self.value(stack)?;
+            if has_values {
+                self.value(stack)?;
+            } else {
+                stack.push_boolean(true)?;
             }
-            Either::Right(self.value().map_err(|error| failed = Some(error)).ok())
-        }))?;
-        failed.map_or(Ok(Value::Table(table)), Err)
+            stack.set(table, number as usize)
+        })
     }
 
     /// Replies are our own: they are whole, and nested as deep as commands nest them.
-    fn value(&mut self) -> mlua::Result<Value> {
-        let line = self.line();
-        let Some((&mark, rest)) = line.split_first() else { return Ok(Value::Nil) };
+    fn value(&mut self, stack: &mut Stack<'_>) -> Result<()> {
+        let (mark, rest) = self.line().split_first().unwrap_or((&b'_', &[]));
         let number = || stdx::parse_i64(rest).unwrap_or(0);
         match mark {
-            b':' => Ok(Value::Number(number() as f64)),
-            b'+' => self.field("ok", text(rest)),
-            b'-' => Ok(Value::Table(error_table(self.lua, rest, true)?)),
+            b':' => stack.push_number(number() as f64).map(drop),
+            b'+' => push_wrapped(stack, "ok", |stack| stack.push_text(rest)),
+            b'-' => push_error(stack, rest, true),
             b'$' => match self.bulk(number()) {
-                Some(bytes) => self.string(bytes),
-                None => Ok(Value::Boolean(false)),
+                Some(bytes) => stack.push_text(bytes).map(drop),
+                None => stack.push_boolean(false).map(drop),
             },
-            b'_' => Ok(Value::Nil),
-            b'#' => Ok(Value::Boolean(rest == b"t")),
+            b'#' => stack.push_boolean(rest == b"t").map(drop),
             b',' => {
                 let value = crate::number::strtod(rest).map_or(0.0, |(value, _)| value);
-                self.field("double", Value::Number(value))
+                push_wrapped(stack, "double", |stack| stack.push_number(value))
             }
-            b'(' => self.field("big_number", self.string(rest)?),
-            b'=' => {
-                let bytes = self.bulk(number()).unwrap_or_default();
-                let table = self.lua.create_table()?;
-                table.raw_set("string", self.string(bytes.get(4..).unwrap_or_default())?)?;
-                table.raw_set("format", self.string(bytes.get(..3).unwrap_or_default())?)?;
-                self.field("verbatim_string", Value::Table(table))
-            }
-            b'*' | b'>' => match usize::try_from(number()) {
-                Ok(count) => self.array(count),
-                Err(_) => Ok(Value::Boolean(false)),
+            b'(' => push_wrapped(stack, "big_number", |stack| stack.push_text(rest)),
+            b'=' => push_wrapped(stack, "verbatim_string", |stack| {
+                let (bytes, table) =
+                    (self.bulk(number()).unwrap_or_default(), stack.push_table(0, 0)?);
+                let fields = [(b"string", bytes.get(4..)), (b"format", bytes.get(..3))];
+                fields.into_iter().zip(1..).try_for_each(|((name, text), number)| {
+                    stack.push_text(name)?;
+                    stack.push_text(text.unwrap_or_default())?;
+                    stack.set(table, number)
+                })
+            }),
+            b'*' | b'>' => match i32::try_from(number()) {
+                Ok(count @ 0..) => {
+                    let table = stack.push_table(count, 0)?;
+                    (1..=count).try_for_each(|index| {
+                        self.value(stack)?;
+                        stack.set_element(table, index)
+                    })
+                }
+                _ => stack.push_boolean(false).map(drop),
             },
-            b'~' => {
-                let table = self.lua.create_table()?;
-                for _ in 0..number() {
-                    let value = self.value()?;
-                    table.raw_set(value, true)?;
-                }
-                self.field("set", Value::Table(table))
-            }
-            b'%' => {
-                let table = self.lua.create_table()?;
-                for _ in 0..number() {
-                    let key = self.value()?;
-                    let value = self.value()?;
-                    table.raw_set(key, value)?;
-                }
-                self.field("map", Value::Table(table))
-            }
+            b'~' => push_wrapped(stack, "set", |stack| self.entries(stack, number(), false)),
+            b'%' => push_wrapped(stack, "map", |stack| self.entries(stack, number(), true)),
             b'|' => {
                 // An attribute says something about the reply behind it; scripts do not see it.
-                for _ in 0..number() * 2 {
-                    self.value()?;
-                }
-                self.value()
+                self.entries(stack, number(), true)?;
+                stack.pop();
+                self.value(stack)
             }
-            _ => Ok(Value::Nil),
+            _ => stack.push_nil().map(drop),
         }
     }
 }
 
 /// Writes what a script returned. `script_resp3` says whether the script asked for RESP3: then
-/// booleans are written as such. An error table as the whole result is `Err` with its text.
+/// booleans are written as such. An error table as the whole result is a failure.
 pub(crate) fn to_reply(
-    lua: &Lua,
-    value: &Value,
+    stack: &mut Stack<'_>,
+    value: Slot,
     script_resp3: bool,
     reply: &mut Reply,
-) -> mlua::Result<Result<(), Vec<u8>>> {
-    match value {
+) -> Result<std::result::Result<(), Failure>> {
+    if matches!(stack.get(value), Item::Table) && stack.may_have_fields(value) {
         // The names that it is asked for are all the strings that are made.
-        Value::Table(table) => unlimited(lua, || match error_of(table)? {
-            Some(text) => Ok(Err(text)),
-            None => write_table(table, script_resp3, 1, reply).map(Ok),
-        }),
-        _ => write(value, script_resp3, 0, reply).map(Ok),
-    }
-}
-
-/// The text of an error table.
-fn error_of(table: &Table) -> mlua::Result<Option<Vec<u8>>> {
-    let err: Value = table.raw_get("err")?;
-    Ok(err.as_string().map(|text| up_to_nul(&text.as_bytes()).to_vec()))
-}
-
-fn write(value: &Value, script_resp3: bool, depth: usize, reply: &mut Reply) -> mlua::Result<()> {
-    if depth > 0 {
-        // Tables may hold the same value many times, and themselves.
-        current::step()?;
-        if reply.bytes().len() > MEMORY_MAX {
-            return Err(raise::bare("the result is too large"));
+        stack.ignore_limit()?;
+        let err = stack.push_field(value, "err")?;
+        let mark = stack.push_field(value, "ignore_error_stats_update")?;
+        if let Item::Text(text) = stack.get(err) {
+            let (text, counted) = (up_to_nul(text).to_vec(), stack.get(mark).is_true());
+            return Ok(Err(Failure { text, counted }));
         }
     }
-    match value {
-        Value::String(text) => reply.bulk(&text.as_bytes()),
-        Value::Boolean(value) if script_resp3 => reply.boolean(*value),
-        Value::Boolean(true) => reply.integer(1),
-        Value::Integer(number) => reply.integer(*number),
-        Value::Number(number) => reply.integer(to_integer(*number)),
-        Value::Table(table) => {
-            if depth >= DEPTH_MAX {
-                reply.error("ERR reached lua stack limit");
-            } else if let Some(text) = error_of(table)? {
-                reply.error_bytes(&text);
-            } else {
-                write_table(table, script_resp3, depth + 1, reply)?;
-            }
-        }
-        _ => reply.null(),
-    }
-    Ok(())
+    Writer { reply, script_resp3, depth: 0 }.value(stack, value).map(Ok)
 }
 
-fn write_table(
-    table: &Table,
+struct Writer<'r> {
+    reply: &'r mut Reply,
     script_resp3: bool,
     depth: usize,
-    reply: &mut Reply,
-) -> mlua::Result<()> {
-    if let Value::String(text) = table.raw_get::<Value>("ok")? {
-        simple(&text.as_bytes(), reply);
-        return Ok(());
-    }
-    match table.raw_get::<Value>("double")? {
-        Value::Number(number) => {
-            reply.double(number);
-            return Ok(());
+}
+
+impl Writer<'_> {
+    fn value(&mut self, stack: &mut Stack<'_>, value: Slot) -> Result<()> {
+        if self.depth > 0 {
+            // Tables may hold the same value many times, and themselves.
+            current::step()?;
+            if self.reply.bytes().len() > MEMORY_MAX {
+                return Err(raise::bare("the result is too large"));
+            }
         }
-        Value::Integer(number) => {
-            reply.double(number as f64);
-            return Ok(());
+        match stack.get(value) {
+            Item::Text(text) => self.reply.bulk(text),
+            Item::Boolean(value) if self.script_resp3 => self.reply.boolean(value),
+            Item::Boolean(true) => self.reply.integer(1),
+            Item::Number(number) => self.reply.integer(to_integer(number)),
+            Item::Table if self.depth >= DEPTH_MAX => {
+                self.reply.error("ERR reached lua stack limit")
+            }
+            Item::Table => {
+                let before = stack.top();
+                self.depth += 1;
+                if !(stack.may_have_fields(value) && self.typed(stack, value)?) {
+                    self.array(stack, value)?;
+                }
+                self.depth -= 1;
+                stack.pop_to(before);
+            }
+            _ => self.reply.null(),
         }
-        _ => {}
+        Ok(())
     }
-    if let Value::Table(map) = table.raw_get::<Value>("map")? {
-        let mark = reply.mark();
-        let mut pairs = 0;
-        for pair in map.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            write(&key, script_resp3, depth, reply)?;
-            write(&value, script_resp3, depth, reply)?;
-            pairs += 1;
+
+    fn array(&mut self, stack: &mut Stack<'_>, table: Slot) -> Result<()> {
+        let (mark, mut count) = (self.reply.mark(), 0);
+        loop {
+            let element = stack.push_element(table, count + 1)?;
+            if matches!(stack.get(element), Item::Nil) {
+                self.reply.array_at(mark, count as usize);
+                return Ok(());
+            }
+            self.value(stack, element)?;
+            stack.pop();
+            count += 1;
         }
-        reply.map_at(mark, pairs);
-        return Ok(());
     }
-    if let Value::Table(set) = table.raw_get::<Value>("set")? {
-        let mark = reply.mark();
-        let mut members = 0;
-        for pair in set.pairs::<Value, Value>() {
-            write(&pair?.0, script_resp3, depth, reply)?;
-            members += 1;
+
+    /// Writes a table that has a field which names a type of reply. False if it has none.
+    fn typed(&mut self, stack: &mut Stack<'_>, table: Slot) -> Result<bool> {
+        stack.ignore_limit()?;
+        for name in ["err", "ok", "double", "map", "set", "big_number", "verbatim_string"] {
+            let field = stack.push_field(table, name)?;
+            match (name, stack.get(field)) {
+                ("err", Item::Text(text)) => self.reply.error_bytes(up_to_nul(text)),
+                ("ok", Item::Text(text)) => simple(text, self.reply),
+                ("double", Item::Number(number)) => self.reply.double(number),
+                ("map" | "set", Item::Table) => self.entries(stack, field, name == "map")?,
+                ("big_number", Item::Text(digits)) => {
+                    self.reply
+                        .big_number(&String::from_utf8_lossy(digits).replace(['\r', '\n'], " "));
+                }
+                ("verbatim_string", Item::Table) => return self.verbatim(stack, field),
+                _ => {
+                    stack.pop();
+                    continue;
+                }
+            }
+            return Ok(true);
         }
-        reply.set_at(mark, members);
-        return Ok(());
+        Ok(false)
     }
-    if let Value::String(digits) = table.raw_get::<Value>("big_number")? {
-        let shown: String = String::from_utf8_lossy(&digits.as_bytes())
-            .chars()
-            .map(|c| if matches!(c, '\r' | '\n') { ' ' } else { c })
-            .collect();
-        reply.big_number(&shown);
-        return Ok(());
+
+    fn entries(&mut self, stack: &mut Stack<'_>, table: Slot, has_values: bool) -> Result<()> {
+        let (mark, mut count) = (self.reply.mark(), 0);
+        stack.for_each(table, |stack, key, value| {
+            count += 1;
+            self.value(stack, key)?;
+            if has_values {
+                self.value(stack, value)?;
+            }
+            Ok(true)
+        })?;
+        if has_values {
+            self.reply.map_at(mark, count)
+        } else {
+            self.reply.set_at(mark, count)
+        }
+        Ok(())
     }
-    if let Value::Table(verbatim) = table.raw_get::<Value>("verbatim_string")?
-        && let (Value::String(text), Value::String(format)) =
-            (verbatim.raw_get::<Value>("string")?, verbatim.raw_get::<Value>("format")?)
-    {
-        let mut shown = String::from_utf8_lossy(&format.as_bytes()).into_owned();
+
+    fn verbatim(&mut self, stack: &mut Stack<'_>, table: Slot) -> Result<bool> {
+        let (text, format) =
+            (stack.push_field(table, "string")?, stack.push_field(table, "format")?);
+        let (Item::Text(text), Item::Text(format)) = (stack.get(text), stack.get(format)) else {
+            return Ok(false);
+        };
+        let mut shown = String::from_utf8_lossy(format).into_owned();
         shown.retain(|c| c.is_ascii() && !c.is_ascii_control());
         shown.push_str("   ");
         shown.truncate(3);
-        reply.verbatim(&shown, &text.as_bytes());
-        return Ok(());
+        self.reply.verbatim(&shown, text);
+        Ok(true)
     }
-    let mark = reply.mark();
-    let mut items = 0;
-    table.for_each_value(|value: Value| {
-        items += 1;
-        write(&value, script_resp3, depth, reply)
-    })?;
-    reply.array_at(mark, items);
-    Ok(())
 }
 
 /// Status and error texts end at a NUL: Redis reads them as C strings.

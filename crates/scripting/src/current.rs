@@ -2,25 +2,27 @@
 //!
 //! A run puts its way to the server into the thread that it runs on, and takes it away at its end.
 
-use mlua::{Lua, MultiValue, Value};
+use crate::stack::Stack;
+use mlua::{Lua, MultiValue};
 use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
 use std::cell::Cell;
 
 /// What is asked of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
-    Call,
-    Pcall,
     Log,
     SetRepl,
     SetResp,
-    AclCheck,
 }
 
 /// A run in progress.
 pub(crate) trait Asked {
-    /// One of the functions of `redis` was called.
-    fn answer(&mut self, lua: &Lua, what: Ask, args: MultiValue) -> mlua::Result<Option<Value>>;
+    /// `redis.call`, which raises a command's error, or `redis.pcall`.
+    fn call(&mut self, stack: &mut Stack<'_>, raises: bool) -> mlua::Result<()>;
+    /// `redis.acl_check_cmd`.
+    fn may_run(&mut self, stack: &Stack<'_>) -> mlua::Result<bool>;
+    /// Another function of `redis` was called.
+    fn answer(&mut self, lua: &Lua, what: Ask, args: MultiValue) -> mlua::Result<()>;
     /// Time has passed. False if the script has to end.
     fn tick(&mut self) -> bool;
     /// What a killed script says.
@@ -48,9 +50,9 @@ fn with<R>(f: impl FnOnce(&mut dyn Asked) -> R) -> Option<R> {
     RUN.is_set().then(|| RUN.with(|way| f(&mut *way.0)))
 }
 
-/// Asks the server something; the answer, if there is one.
-pub(crate) fn ask(lua: &Lua, what: Ask, args: MultiValue) -> mlua::Result<Option<Value>> {
-    with(|run| run.answer(lua, what, args)).unwrap_or_else(|| {
+/// Asks the server something.
+pub(crate) fn ask<T>(question: impl FnOnce(&mut dyn Asked) -> mlua::Result<T>) -> mlua::Result<T> {
+    with(question).unwrap_or_else(|| {
         Err(crate::raise::table("ERR redis API can only be called by a running script"))
     })
 }

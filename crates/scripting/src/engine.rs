@@ -4,16 +4,16 @@ use crate::api::{self, About};
 use crate::args::{as_bytes, as_number, to_integer};
 use crate::convert;
 use crate::current::{self, Ask, Asked};
-use crate::memory::{MEMORY_MAX, making, unlimited};
+use crate::memory::MEMORY_MAX;
 use crate::raise::{self, Raise};
 use crate::random::Random;
 use crate::sandbox::{Sandbox, compile};
+use crate::stack::{self, Item, Slot, Stack, whole};
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, Value, VmState,
+    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Value, VmState,
 };
 use resp::{OwnedArgs, Protocol, Reply};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// What a running script asks of the server.
@@ -91,10 +91,10 @@ pub struct Engine {
     pub(crate) lua: Lua,
     pub(crate) about: About,
     pub(crate) sandbox: Sandbox,
-    /// Runs (code, keys, arguments).
-    with_lists: Function,
-    /// Runs (code, key or nil, argument or nil), as most scripts are called.
-    with_one: Function,
+    /// The table that holds `KEYS` and `ARGV`. Functions get them as arguments.
+    globals: Option<RegistryKey>,
+    /// Gets the errors that end a run.
+    handler: RegistryKey,
     seen: Seen,
     /// Room for a run's replies and commands, kept for the next run.
     room: (Vec<u8>, OwnedArgs),
@@ -127,13 +127,10 @@ impl Engine {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         let seen = Seen::default();
-        let sandbox = Sandbox::new(&lua, random, error_handler(&lua, seen.clone())?)?;
-        let (with_lists, with_one) = match kind {
-            Kind::Eval => ("script_with_lists", "script_with_one"),
-            Kind::Functions => ("function_with_lists", "function_with_one"),
-        };
-        let (with_lists, with_one) =
-            (sandbox.glue.raw_get(with_lists)?, sandbox.glue.raw_get(with_one)?);
+        let sandbox = Sandbox::new(&lua, random)?;
+        let handler = lua.create_registry_value(error_handler(&lua, seen.clone())?)?;
+        let globals = (kind == Kind::Eval).then(|| lua.create_registry_value(&sandbox.globals));
+        let globals = globals.transpose()?;
         let redis = api::library(&lua, about, kind == Kind::Eval)?;
         let redis = sandbox.protect(&lua, &redis)?;
         sandbox.globals.raw_set("redis", &redis)?;
@@ -150,8 +147,8 @@ impl Engine {
             lua,
             about,
             sandbox,
-            with_lists,
-            with_one,
+            globals,
+            handler,
             seen,
             room,
             suspicious: 0,
@@ -207,7 +204,14 @@ impl Engine {
         let (buffer, words) = std::mem::take(&mut self.room);
         let scratch = Reply::with_buffer(buffer, Protocol::Resp2);
         let mut run = Run { host, scratch, words, killed: false };
-        let result = self.run_protected(script, name, keys, argv, &mut run, reply);
+        let result = stack::scope(&self.lua, |stack| {
+            let (value, is_done) = self.start(stack, script, [keys, argv], &mut run)?;
+            if !is_done {
+                return Ok(Err(self.failure(name, &stack.value(value)?, run.killed)));
+            }
+            let resp3 = run.scratch.is_resp3();
+            current::enter(&mut run, || convert::to_reply(stack, value, resp3, reply))
+        });
         self.room = (std::mem::take(run.scratch.buffer_mut()), run.words);
         self.limit_growth(None);
         self.clean_up();
@@ -221,37 +225,32 @@ impl Engine {
         }
     }
 
-    fn run_protected(
-        &mut self,
+    /// Calls a script. Returns its result and true, or its error and false.
+    fn start(
+        &self,
+        stack: &mut Stack<'_>,
         script: &Compiled,
-        name: &str,
-        keys: &[&[u8]],
-        argv: &[&[u8]],
+        [keys, argv]: [&[&[u8]]; 2],
         run: &mut Run<'_>,
-        reply: &mut Reply,
-    ) -> mlua::Result<Result<(), Failure>> {
-        let lua = &self.lua;
-        // With lists of their own, whatever the last script has left is gone.
-        let afresh = self.sandbox.has_marked.swap(false, Ordering::Relaxed);
-        let (ok, value): (bool, Value) = if keys.len() <= 1 && argv.len() <= 1 && !afresh {
-            let first =
-                |words: &[&[u8]]| words.first().map(|word| lua.create_string(word)).transpose();
-            let (key, arg) = unlimited(lua, || Ok((first(keys)?, first(argv)?)))?;
-            current::enter(run, || self.with_one.call((&script.0, key.as_ref(), arg.as_ref())))?
-        } else {
-            let (keys, argv) = unlimited(lua, || Ok((list(lua, keys)?, list(lua, argv)?)))?;
-            current::enter(run, || self.with_lists.call((&script.0, &keys, &argv)))?
-        };
-        if !ok {
-            return Ok(Err(self.failure(name, &value, run.killed)));
+    ) -> mlua::Result<(Slot, bool)> {
+        stack.ignore_limit()?;
+        let handler = stack.push_registered(&self.handler)?;
+        let globals = self.globals.as_ref().map(|key| stack.push_registered(key)).transpose()?;
+        let function = stack.push_registered(&script.0)?;
+        for (name, words) in [(b"KEYS", keys), (b"ARGV", argv)] {
+            if globals.is_some() {
+                stack.push_text(name)?;
+            }
+            let list = stack.push_table(words.len() as i32, 0)?;
+            for (word, index) in words.iter().zip(1..) {
+                stack.push_text(word)?;
+                stack.set_element(list, index)?;
+            }
+            if let Some(globals) = globals {
+                stack.set(globals, 1)?;
+            }
         }
-        let resp3 = run.scratch.is_resp3();
-        let written = current::enter(run, || convert::to_reply(lua, &value, resp3, reply))?;
-        Ok(written.map_err(|text| {
-            let counted = matches!(&value, Value::Table(table)
-                if table.raw_get::<bool>("ignore_error_stats_update").unwrap_or(false));
-            Failure { text, counted }
-        }))
+        Ok((function, current::enter(run, || stack.call(function, handler))))
     }
 
     fn failure(&self, name: &str, value: &Value, killed: bool) -> Failure {
@@ -298,10 +297,6 @@ pub(crate) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 fn running(name: &str, text: &[u8]) -> Vec<u8> {
     let text = &text[..text.len().min(100)];
     [b"ERR Error running script ", name.as_bytes(), b", ", text].concat()
-}
-
-fn list(lua: &Lua, items: &[&[u8]]) -> mlua::Result<Table> {
-    lua.create_sequence_from(items.iter().map(|item| convert::text(item)))
 }
 
 /// The text of an error value: of `error("x")`, of `error({err = "x"})`, of one of our own.
@@ -362,7 +357,40 @@ struct Run<'h> {
 }
 
 impl Asked for Run<'_> {
-    fn answer(&mut self, lua: &Lua, what: Ask, args: MultiValue) -> mlua::Result<Option<Value>> {
+    fn call(&mut self, stack: &mut Stack<'_>, raises: bool) -> mlua::Result<()> {
+        self.scratch.buffer_mut().clear();
+        let outcome = match read_command(stack, &mut self.words) {
+            Err(text) => Err((text.as_bytes().to_vec(), false)),
+            Ok(()) => match self.host.call(&self.words, &mut self.scratch) {
+                Ok(()) => {
+                    convert::to_lua(stack, self.scratch.bytes())?.map_err(|text| (text, true))
+                }
+                Err(text) => {
+                    self.end_if_over()?;
+                    Err((text, true))
+                }
+            },
+        };
+        if self.words.mem_usage() > 1 << 20 {
+            self.words = OwnedArgs::default();
+        }
+        if self.scratch.buffer_mut().capacity() > 1 << 20 {
+            *self.scratch.buffer_mut() = Vec::new();
+        }
+        match outcome {
+            Ok(()) => Ok(()),
+            Err((text, counted)) if raises => Err(raise::of_command(text, counted)),
+            Err((text, counted)) => convert::push_error(stack, &text, counted),
+        }
+    }
+
+    fn may_run(&mut self, stack: &Stack<'_>) -> mlua::Result<bool> {
+        read_command(stack, &mut self.words).map_err(raise::table)?;
+        let unknown = || raise::table("ERR Invalid command passed to redis.acl_check_cmd()");
+        self.host.may_run(&self.words).ok_or_else(unknown)
+    }
+
+    fn answer(&mut self, lua: &Lua, what: Ask, args: MultiValue) -> mlua::Result<()> {
         answer(lua, self, what, args)
     }
 
@@ -388,21 +416,13 @@ impl Run<'_> {
     }
 }
 
-/// What the script's functions ask; some have no result.
-fn answer(
-    lua: &Lua,
-    run: &mut Run<'_>,
-    what: Ask,
-    args: MultiValue,
-) -> mlua::Result<Option<Value>> {
-    let value = match what {
-        Ask::Call => call(lua, run, &args, true)?,
-        Ask::Pcall => call(lua, run, &args, false)?,
+/// What the script's functions without a result ask.
+fn answer(lua: &Lua, run: &mut Run<'_>, what: Ask, args: MultiValue) -> mlua::Result<()> {
+    match what {
         Ask::Log => {
             let (level, line) = log_line(&args)?;
             run.host.log(level, &line);
             run.end_if_over()?;
-            return Ok(None);
         }
         Ask::SetRepl => {
             let bits = match (args.len(), args.front()) {
@@ -415,7 +435,6 @@ fn answer(
                 ));
             }
             run.host.set_repl(bits);
-            return Ok(None);
         }
         Ask::SetResp => {
             let version = match (args.len(), args.front()) {
@@ -427,26 +446,9 @@ fn answer(
                 3 => Protocol::Resp3,
                 _ => return Err(raise::table("ERR RESP version must be 2 or 3.")),
             });
-            return Ok(None);
         }
-        Ask::AclCheck => {
-            if args.is_empty() {
-                return Err(raise::table(NO_ARGUMENT));
-            }
-            if !command_args(&args, &mut run.words) {
-                return Err(raise::table(NO_TEXT));
-            }
-            match run.host.may_run(&run.words) {
-                Some(may) => Value::Boolean(may),
-                None => {
-                    return Err(raise::table(
-                        "ERR Invalid command passed to redis.acl_check_cmd()",
-                    ));
-                }
-            }
-        }
-    };
-    Ok(Some(value))
+    }
+    Ok(())
 }
 
 const NO_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
@@ -455,60 +457,31 @@ const NO_TEXT: &str = "ERR Lua redis lib command arguments must be strings or in
 /// More than a command's words may have together, far above what the interpreter's memory is for.
 const WORDS_MAX: usize = 2 << 30;
 
-/// Makes a command of a call's arguments. False if one of them is neither text nor a number, or
-/// if they are too large together.
-fn command_args(args: &MultiValue, out: &mut OwnedArgs) -> bool {
+/// Makes a command of a call's arguments, which must be text or numbers and not too large together.
+fn read_command(stack: &Stack<'_>, out: &mut OwnedArgs) -> Result<(), &'static str> {
+    if stack.args().len() == 0 {
+        return Err(NO_ARGUMENT);
+    }
     out.clear();
     let mut room = WORDS_MAX;
-    for value in args {
-        match value {
-            Value::String(text) => {
-                let text = text.as_bytes();
-                let Some(left) = room.checked_sub(text.len()) else { return false };
-                room = left;
-                out.push(&text);
+    for slot in stack.args() {
+        match stack.get(slot) {
+            Item::Text(text) => {
+                room = room.checked_sub(text.len()).ok_or(NO_TEXT)?;
+                out.push(text);
             }
-            Value::Integer(number) => out.push(itoa::Buffer::new().format(*number).as_bytes()),
-            Value::Number(number) => {
-                let mut text = Vec::new();
-                stdx::format_f64(&mut text, *number);
-                out.push(&text);
-            }
-            _ => return false,
-        }
-    }
-    true
-}
-
-fn call(lua: &Lua, run: &mut Run<'_>, args: &MultiValue, raises: bool) -> mlua::Result<Value> {
-    let outcome = if args.is_empty() {
-        Err((NO_ARGUMENT.as_bytes().to_vec(), false))
-    } else {
-        if command_args(args, &mut run.words) {
-            run.scratch.buffer_mut().clear();
-            match run.host.call(&run.words, &mut run.scratch) {
-                Ok(()) => making(lua, 0, || convert::to_lua(lua, run.scratch.bytes()))?
-                    .map_err(|text| (text, true)),
-                Err(text) => {
-                    run.end_if_over()?;
-                    Err((text, true))
+            Item::Number(number) => match whole(number) {
+                Some(number) => out.push(itoa::Buffer::new().format(number).as_bytes()),
+                None => {
+                    let mut text = Vec::new();
+                    stdx::format_f64(&mut text, number);
+                    out.push(&text);
                 }
-            }
-        } else {
-            Err((NO_TEXT.as_bytes().to_vec(), false))
+            },
+            _ => return Err(NO_TEXT),
         }
-    };
-    if run.words.mem_usage() > 1 << 20 {
-        run.words = OwnedArgs::default();
     }
-    if run.scratch.buffer_mut().capacity() > 1 << 20 {
-        *run.scratch.buffer_mut() = Vec::new();
-    }
-    match outcome {
-        Ok(value) => Ok(value),
-        Err((text, counted)) if raises => Err(raise::of_command(text, counted)),
-        Err((text, counted)) => Ok(Value::Table(raise::error_table(lua, &text, counted)?)),
-    }
+    Ok(())
 }
 
 /// Bytes at which a line for the log is cut.

@@ -2,10 +2,10 @@
 -- pass unchanged. Names ending in 0 are the originals.
 local globals, string, table, coroutine, backing, own = ...
 local pcall0, xpcall0, error0, type0 = globals.pcall, globals.xpcall, globals.error, globals.type
-local select0, next0, loadstring = globals.select, globals.next, globals.loadstring
+local select0, loadstring = globals.select, globals.loadstring
 local resume0, sort0, foreach0, concat0, gsub0 = coroutine.resume, table.sort, table.foreach, table.concat, string.gsub
 local visible, refuse_write, refuse, refuse_type = own.visible, own.refuse_write, own.refuse, own.refuse_type
-local next_match, gsub_arguments, handler = own.next_match, own.gsub_arguments, own.handler
+local next_match, gsub_arguments = own.next_match, own.gsub_arguments
 
 -- pcall: an error table is seen as its text. An end that must not be held up goes on.
 local function after_pcall(ok, ...)
@@ -118,46 +118,4 @@ function globals.load(...)
     parts[#parts + 1] = piece
   end
   return loadstring(concat0(parts), name or '=(load)')
-end
-
--- How the source of a library is run.
-own.xpcall = xpcall0
-
--- How a library's function is run. xpcall hands no arguments on, and a closure for each call would be garbage.
-local due, due_keys, due_argv
-local function run_due()
-  local f, keys, argv = due, due_keys, due_argv
-  due, due_keys, due_argv = nil
-  return f(keys, argv)
-end
-
-function own.function_with_lists(f, keys, argv)
-  due, due_keys, due_argv = f, keys, argv
-  return xpcall0(run_due, handler)
-end
-
-function own.function_with_one(f, key, arg)
-  due, due_keys, due_argv = f, key and {key} or {}, arg and {arg} or {}
-  return xpcall0(run_due, handler)
-end
-
--- Tables for at most one key and one argument. They are used again as long as scripts leave them as they were made,
--- and only for as many; `shown` is false if the globals have had other tables since.
-local no_keys, one_key, no_args, one_arg, shown
-
-function own.script_with_lists(f, keys, argv)
-  globals.KEYS, globals.ARGV, shown = keys, argv, false
-  return xpcall0(f, handler)
-end
-
-function own.script_with_one(f, key, arg)
-  if not shown then no_keys, one_key, no_args, one_arg, shown = {}, {false}, {}, {false}, true end
-  local keys, argv = no_keys, no_args
-  if key then keys, one_key[1] = one_key, key end
-  if arg then argv, one_arg[1] = one_arg, arg end
-  if next0(keys, key and 1) ~= nil or next0(argv, arg and 1) ~= nil then
-    keys, argv, shown = {key}, {arg}, false
-  end
-  globals.KEYS, globals.ARGV = keys, argv
-  return xpcall0(f, handler)
 end

@@ -22,8 +22,10 @@ mod pattern;
 mod raise;
 mod random;
 mod sandbox;
+mod stack;
 mod strings;
 mod structs;
+mod tables;
 #[cfg(test)]
 mod tests;
 

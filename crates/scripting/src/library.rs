@@ -8,6 +8,7 @@ use crate::engine::{Compiled, Engine, log_line};
 use crate::header::{self, Flags};
 use crate::raise::{self, Raise};
 use crate::sandbox::{compile, guard_missing};
+use crate::stack::Stack;
 use mlua::{Lua, MultiValue, Table, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -107,10 +108,7 @@ impl Engine {
         let describing = self.describing(lua)?;
         metatable.raw_set("__index", globals)?;
         let result = current::enter(&mut Loading { go_on, log }, || {
-            self.sandbox
-                .glue
-                .raw_get::<mlua::Function>("xpcall")?
-                .call::<(bool, Value)>((code, describing))
+            self.sandbox.xpcall.call::<(bool, Value)>((code, describing))
         });
         metatable.raw_set("__index", &self.sandbox.globals)?;
         let (ok, value) = result?;
@@ -145,14 +143,24 @@ struct Loading<'a, 'b> {
     log: &'b mut dyn FnMut(u8, &[u8]),
 }
 
+const LOADING: &str = "ERR redis API can not be called while a library is loaded";
+
 impl Asked for Loading<'_, '_> {
-    fn answer(&mut self, _: &Lua, what: Ask, args: MultiValue) -> mlua::Result<Option<Value>> {
+    fn call(&mut self, _: &mut Stack<'_>, _: bool) -> mlua::Result<()> {
+        Err(raise::table(LOADING))
+    }
+
+    fn may_run(&mut self, _: &Stack<'_>) -> mlua::Result<bool> {
+        Err(raise::table(LOADING))
+    }
+
+    fn answer(&mut self, _: &Lua, what: Ask, args: MultiValue) -> mlua::Result<()> {
         if what != Ask::Log {
-            return Err(raise::table("ERR redis API can not be called while a library is loaded"));
+            return Err(raise::table(LOADING));
         }
         let (level, line) = log_line(&args)?;
         (self.log)(level, &line);
-        Ok(None)
+        Ok(())
     }
 
     fn tick(&mut self) -> bool {

@@ -12,9 +12,9 @@ pub(crate) const MEMORY_MAX: usize = 1 << 30;
 /// What is made of a text up to this size is far below the limit: a table for each byte takes some 100 MB.
 const SOURCE_MAX: usize = 1 << 20;
 
-/// Makes values of the server's own, without the limit. A script that has too much then ends where it wants more.
+/// Makes values without the limit. A script that has too much then ends where it wants more.
 /// `make` must not run a script's code.
-pub(crate) fn unlimited<T>(lua: &Lua, make: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
+fn unlimited<T>(lua: &Lua, make: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     let limit = lua.set_memory_limit(0)?;
     let made = make();
     lua.set_memory_limit(limit)?;

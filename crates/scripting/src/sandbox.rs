@@ -6,13 +6,10 @@
 //! `next`, …) is replaced by one that knows which tables are protected.
 
 use crate::args::Argv;
-use crate::memory::making;
 use crate::random::Random;
-use crate::{bit, cjson, cmsgpack, current, raise, random, strings, structs};
+use crate::{bit, cjson, cmsgpack, current, raise, random, strings, structs, tables};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, MultiValue, Table, Value};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Text of every refused write.
 pub(crate) const READONLY: &str = "Attempt to modify a readonly table";
@@ -49,15 +46,13 @@ pub(crate) struct Sandbox {
     pub visible: Table,
     /// Real tables by their protected ones.
     pub backing: Table,
-    /// What `glue.lua` is given, and what it makes: the ways to run scripts and functions.
-    pub glue: Table,
-    /// A script has given some table a metatable: its `KEYS` and `ARGV` are not for others.
-    pub has_marked: Arc<AtomicBool>,
+    /// Lua's own `xpcall`.
+    pub xpcall: Function,
 }
 
 impl Sandbox {
-    /// Cuts a fresh interpreter down. `handler` gets the errors that end a run.
-    pub(crate) fn new(lua: &Lua, generator: &Random, handler: Function) -> mlua::Result<Sandbox> {
+    /// Cuts a fresh interpreter down.
+    pub(crate) fn new(lua: &Lua, generator: &Random) -> mlua::Result<Sandbox> {
         let original = lua.globals();
         let globals = lua.create_table()?;
         for name in BASE {
@@ -72,13 +67,13 @@ impl Sandbox {
         os.raw_set("clock", original.raw_get::<Table>("os")?.raw_get::<Value>("clock")?)?;
         random::install(lua, &math, generator)?;
         globals.raw_set("loadstring", lua.create_function(load_string)?)?;
-        let glue = for_glue(lua, handler)?;
+        let glue = for_glue(lua)?;
         strings::install(lua, &string, &glue)?;
         let source = lua.load(include_str!("glue.lua")).set_name(raise::GLUE);
         source.call::<()>((&globals, &string, &table, &coroutine, &backing, &glue))?;
         install_coroutines(lua, &coroutine)?;
+        tables::install(lua, &globals, &table, &backing)?;
         install_raw(lua, &globals, &backing)?;
-        install_tables(lua, &table, &backing)?;
 
         for (name, library) in [
             ("string", string),
@@ -98,14 +93,12 @@ impl Sandbox {
         let seen = lua.create_table()?;
         seen.raw_set("__index", globals.raw_get::<Table>("string")?)?;
         let string_metatable = protect(lua, &backing, &seen)?;
-        let has_marked = Arc::new(AtomicBool::new(false));
-        let marks = Arc::clone(&has_marked);
-        install_getmetatable(lua, &globals, &backing, metatable, string_metatable, marks)?;
+        install_getmetatable(lua, &globals, &backing, metatable, string_metatable)?;
         guard_missing(lua, &globals)?;
         let visible = protect(lua, &backing, &globals)?;
         globals.raw_set("_G", &visible)?;
         lua.set_globals(visible.clone())?;
-        Ok(Sandbox { globals, visible, backing, glue, has_marked })
+        Ok(Sandbox { globals, visible, backing, xpcall: original.raw_get("xpcall")? })
     }
 
     /// A table that shows another one and refuses writes.
@@ -146,7 +139,7 @@ pub(crate) fn guard_missing(lua: &Lua, globals: &Table) -> mlua::Result<()> {
 }
 
 /// What `glue.lua` needs of us.
-fn for_glue(lua: &Lua, handler: Function) -> mlua::Result<Table> {
+fn for_glue(lua: &Lua) -> mlua::Result<Table> {
     // Turns an error object into what scripts see. With a second argument an end that must not be
     // held up is raised again; without, it is told by a second result.
     let visible = lua.create_function(|lua, (value, strict): (Value, Option<bool>)| {
@@ -166,7 +159,6 @@ fn for_glue(lua: &Lua, handler: Function) -> mlua::Result<Table> {
         Err::<(), _>(Argv::new(lua, &name, args).wrong_type(at, &wanted))
     })?;
     lua.create_table_from([
-        ("handler", handler),
         ("visible", visible),
         ("refuse_write", write),
         ("refuse", value),
@@ -226,23 +218,6 @@ pub(crate) fn compile(lua: &Lua, text: &[u8], name: &str) -> Result<Function, Ve
     })
 }
 
-/// Values that `unpack` may return: what the stack of a function in C holds, but for two places that the way there
-/// takes. In Redis it is one more.
-const UNPACK_MAX: i64 = 7998;
-
-/// Lua's own writes beyond its stack if the number of elements overflows (CVE-2025-46817): it is never called.
-fn unpack(lua: &Lua, args: MultiValue) -> mlua::Result<MultiValue> {
-    let argv = Argv::new(lua, "unpack", args);
-    let table = argv.table(1)?;
-    let first = argv.integer_or(2, 1)? as i32;
-    let last = argv.integer_or(3, table.raw_len() as i64)? as i32;
-    // The arguments stay on the stack.
-    if i64::from(last) - i64::from(first) + argv.len() as i64 > UNPACK_MAX {
-        return Err(raise::text(lua, "too many results to unpack"));
-    }
-    (first..=last).map(|at| table.raw_get::<Value>(at)).collect()
-}
-
 fn install_raw(lua: &Lua, globals: &Table, backing: &Table) -> mlua::Result<()> {
     let known = backing.clone();
     let rawset = lua.create_function(move |lua, args: MultiValue| {
@@ -274,13 +249,6 @@ fn install_raw(lua: &Lua, globals: &Table, backing: &Table) -> mlua::Result<()> 
     globals.raw_set("rawget", rawget)?;
     let plain_next: Function = globals.raw_get("next")?;
     let known = backing.clone();
-    let next = plain_next.clone();
-    let pairs = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "pairs", args);
-        Ok((next.clone(), real(&known, argv.table(1)?)?, Value::Nil))
-    })?;
-    globals.raw_set("pairs", pairs)?;
-    let known = backing.clone();
     let next = lua.create_function(move |lua, args: MultiValue| {
         let argv = Argv::new(lua, "next", args);
         let real = real(&known, argv.table(1)?)?;
@@ -290,8 +258,7 @@ fn install_raw(lua: &Lua, globals: &Table, backing: &Table) -> mlua::Result<()> 
             Err(error) => Err(raise::bare(raise::read(&error).to_string())),
         }
     })?;
-    globals.raw_set("next", next)?;
-    globals.raw_set("unpack", lua.create_function(unpack)?)
+    globals.raw_set("next", next)
 }
 
 fn real(backing: &Table, table: &Table) -> mlua::Result<Table> {
@@ -311,7 +278,6 @@ fn install_getmetatable(
     backing: &Table,
     string_metatable: Table,
     shown: Table,
-    marks: Arc<AtomicBool>,
 ) -> mlua::Result<()> {
     let plain: Function = globals.raw_get("getmetatable")?;
     let known = backing.clone();
@@ -356,59 +322,7 @@ fn install_getmetatable(
             mlua::Error::RuntimeError(_) => raise::text(lua, "cannot change a protected metatable"),
             other => other,
         })?;
-        marks.store(true, Ordering::Relaxed);
         Ok(table.clone())
     })?;
     globals.raw_set("setmetatable", setmetatable)
-}
-
-fn install_tables(lua: &Lua, table: &Table, backing: &Table) -> mlua::Result<()> {
-    let known = backing.clone();
-    let insert = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "insert", args);
-        let table = argv.table(1)?;
-        let end = table.raw_len() as i64 + 1;
-        match argv.len() {
-            2 => {
-                // A protected table is empty.
-                if end == 1 {
-                    refuse_protected(&known, table)?;
-                }
-                making(lua, 0, || table.raw_set(end, &argv.values()[1]))?;
-            }
-            3 => {
-                let at = i64::from(argv.integer(2)? as i32);
-                refuse_protected(&known, table)?;
-                let mut index = end.max(at);
-                while index > at {
-                    current::step()?;
-                    table.raw_set(index, table.raw_get::<Value>(index - 1)?)?;
-                    index -= 1;
-                }
-                table.raw_set(at, &argv.values()[2])?;
-            }
-            _ => return Err(raise::text(lua, "wrong number of arguments to 'insert'")),
-        }
-        Ok(())
-    })?;
-    table.raw_set("insert", insert)?;
-    let known = backing.clone();
-    let remove = lua.create_function(move |lua, args: MultiValue| {
-        let argv = Argv::new(lua, "remove", args);
-        let table = argv.table(1)?;
-        let end = table.raw_len() as i64;
-        let at = i64::from(argv.integer_or(2, end)? as i32);
-        if at < 1 || at > end {
-            return Ok(MultiValue::new());
-        }
-        refuse_protected(&known, table)?;
-        let removed: Value = table.raw_get(at)?;
-        for index in at..end {
-            current::step()?;
-            table.raw_set(index, table.raw_get::<Value>(index + 1)?)?;
-        }
-        table.raw_set(end, Value::Nil)?;
-        Ok(MultiValue::from_vec(vec![removed]))
-    })?;
-    table.raw_set("remove", remove)
 }

@@ -3,14 +3,16 @@
 use super::{ARRAY_MARK, DEPTH_MAX, Options};
 use crate::number::strtod;
 use crate::raise;
-use mlua::{Lua, Value};
+use crate::stack::{Slot, Stack};
+use mlua::Lua;
+use std::borrow::Cow;
 
-enum Token {
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    Text(Vec<u8>),
+    Text(Cow<'a, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -20,7 +22,7 @@ enum Token {
     Wrong(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     fn name(&self) -> &'static str {
         match self {
             Token::ObjectBegin => "T_OBJ_BEGIN",
@@ -49,22 +51,23 @@ struct Parser<'a> {
     depth: i64,
 }
 
-/// Reads a whole document.
-pub(super) fn document(lua: &Lua, options: &Options, bytes: &[u8]) -> mlua::Result<Value> {
+/// Reads a whole document, and pushes its value.
+pub(super) fn document(stack: &mut Stack<'_>, options: &Options, bytes: &[u8]) -> mlua::Result<()> {
+    let lua = stack.lua;
     if bytes.len() >= 2 && (bytes[0] == 0 || bytes[1] == 0) {
         return Err(raise::text(lua, "JSON parser does not support UTF-16 or UTF-32"));
     }
     let mut parser = Parser { lua, options, bytes, at: 0, index: 0, depth: 0 };
     let token = parser.next();
-    let value = parser.value(token)?;
+    parser.value(stack, token)?;
     match parser.next() {
-        Token::End => Ok(value),
+        Token::End => Ok(()),
         other => Err(parser.expected("the end", &other)),
     }
 }
 
-impl Parser<'_> {
-    fn expected(&self, what: &str, found: &Token) -> mlua::Error {
+impl<'a> Parser<'a> {
+    fn expected(&self, what: &str, found: &Token<'_>) -> mlua::Error {
         let place = self.index + 1;
         let text = format!("Expected {what} but found {} at character {place}", found.name());
         raise::text(self.lua, text)
@@ -75,17 +78,17 @@ impl Parser<'_> {
         self.bytes.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    fn wrong(&mut self, what: &'static str) -> Token {
+    fn wrong(&mut self, what: &'static str) -> Token<'a> {
         self.index = self.at;
         Token::Wrong(what)
     }
 
-    fn one(&mut self, token: Token) -> Token {
+    fn one(&mut self, token: Token<'a>) -> Token<'a> {
         self.at += 1;
         token
     }
 
-    fn next(&mut self) -> Token {
+    fn next(&mut self) -> Token<'a> {
         while matches!(self.byte(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
@@ -117,11 +120,11 @@ impl Parser<'_> {
         }
     }
 
-    fn rest(&self) -> &[u8] {
+    fn rest(&self) -> &'a [u8] {
         self.bytes.get(self.at..).unwrap_or_default()
     }
 
-    fn word(&mut self, length: usize, token: Token) -> Token {
+    fn word(&mut self, length: usize, token: Token<'a>) -> Token<'a> {
         self.at += length;
         token
     }
@@ -144,7 +147,7 @@ impl Parser<'_> {
         }
     }
 
-    fn number(&mut self) -> Token {
+    fn number(&mut self) -> Token<'a> {
         match strtod(self.rest()) {
             Some((number, used)) => {
                 self.at += used;
@@ -154,8 +157,12 @@ impl Parser<'_> {
         }
     }
 
-    fn text(&mut self) -> Token {
+    fn text(&mut self) -> Token<'a> {
         self.at += 1;
+        let rest = self.rest();
+        if let Some(end) = memchr::memchr3(b'"', b'\\', 0, rest).filter(|end| rest[*end] == b'"') {
+            return self.word(end + 1, Token::Text(Cow::Borrowed(&rest[..end])));
+        }
         let mut out = Vec::new();
         loop {
             match self.byte(0) {
@@ -190,7 +197,7 @@ impl Parser<'_> {
             }
         }
         self.at += 1;
-        Token::Text(out)
+        Token::Text(Cow::Owned(out))
     }
 
     fn hex4(&self, ahead: usize) -> Option<u32> {
@@ -231,37 +238,38 @@ impl Parser<'_> {
         Err(raise::text(self.lua, text))
     }
 
-    fn value(&mut self, token: Token) -> mlua::Result<Value> {
-        Ok(match token {
-            Token::Text(text) => Value::String(self.lua.create_string(text)?),
-            Token::Number(number) => Value::Number(number),
-            Token::Boolean(value) => Value::Boolean(value),
-            Token::Null => Value::NULL,
-            Token::ObjectBegin => self.object()?,
-            Token::ArrayBegin => self.array()?,
-            other => return Err(self.expected("value", &other)),
-        })
+    fn value(&mut self, stack: &mut Stack<'_>, token: Token<'a>) -> mlua::Result<Slot> {
+        match token {
+            Token::Text(text) => stack.push_text(&text),
+            Token::Number(number) => stack.push_number(number),
+            Token::Boolean(value) => stack.push_boolean(value),
+            Token::Null => stack.push_null(),
+            Token::ObjectBegin => self.object(stack),
+            Token::ArrayBegin => self.array(stack),
+            other => Err(self.expected("value", &other)),
+        }
     }
 
-    fn object(&mut self) -> mlua::Result<Value> {
+    fn object(&mut self, stack: &mut Stack<'_>) -> mlua::Result<Slot> {
         self.descend()?;
-        let table = self.lua.create_table()?;
+        let table = stack.push_table(0, 0)?;
         let mut token = self.next();
         if matches!(token, Token::ObjectEnd) {
             self.depth -= 1;
-            return Ok(Value::Table(table));
+            return Ok(table);
         }
-        loop {
+        for number in 1.. {
             let Token::Text(key) = token else {
                 return Err(self.expected("object key string", &token));
             };
+            stack.push_text(&key)?;
             match self.next() {
                 Token::Colon => {}
                 other => return Err(self.expected("colon", &other)),
             }
             let inner = self.next();
-            let value = self.value(inner)?;
-            table.raw_set(crate::convert::text(&key), value)?;
+            self.value(stack, inner)?;
+            stack.set(table, number)?;
             match self.next() {
                 Token::ObjectEnd => break,
                 Token::Comma => token = self.next(),
@@ -269,31 +277,35 @@ impl Parser<'_> {
             }
         }
         self.depth -= 1;
-        Ok(Value::Table(table))
+        Ok(table)
     }
 
     // Not inlined, to keep the frames of the recursion small.
     #[inline(never)]
-    fn new_array(&self) -> mlua::Result<mlua::Table> {
-        let table = self.lua.create_table()?;
+    fn new_array(&self, stack: &mut Stack<'_>) -> mlua::Result<Slot> {
+        let table = stack.push_table(0, 0)?;
         if self.options.marks_arrays {
             // Each has its own, so that a script which changes one affects no other.
-            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+            let metatable = stack.push_table(0, 1)?;
+            stack.push_text(ARRAY_MARK.as_bytes())?;
+            stack.push_boolean(true)?;
+            stack.set(metatable, 1)?;
+            stack.set_metatable(table);
         }
         Ok(table)
     }
 
-    fn array(&mut self) -> mlua::Result<Value> {
+    fn array(&mut self, stack: &mut Stack<'_>) -> mlua::Result<Slot> {
         self.descend()?;
-        let table = self.new_array()?;
+        let table = self.new_array(stack)?;
         let mut token = self.next();
         if matches!(token, Token::ArrayEnd) {
             self.depth -= 1;
-            return Ok(Value::Table(table));
+            return Ok(table);
         }
-        for index in 1i64.. {
-            let value = self.value(token)?;
-            table.raw_set(index, value)?;
+        for index in 1.. {
+            self.value(stack, token)?;
+            stack.append(table, index)?;
             match self.next() {
                 Token::ArrayEnd => break,
                 Token::Comma => token = self.next(),
@@ -301,6 +313,6 @@ impl Parser<'_> {
             }
         }
         self.depth -= 1;
-        Ok(Value::Table(table))
+        Ok(table)
     }
 }

@@ -1,57 +1,44 @@
 //! Lua values as JSON.
 
-use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Options, cannot};
+use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Options};
 use crate::number::format_g;
+use crate::stack::{Item, Slot, Stack};
 use crate::{current, raise};
-use mlua::{Lua, Table, Value};
 
 /// The most bytes that are written: a string cannot be longer.
 const BYTES_MAX: usize = 512 << 20;
 
+#[cold]
+fn cannot(stack: &Stack<'_>, value: Slot, why: &str) -> mlua::Error {
+    raise::text(stack.lua, format!("Cannot serialise {}: {why}", stack.get(value).type_name()))
+}
+
 /// Appends a value.
 pub(super) fn value(
-    lua: &Lua,
+    stack: &mut Stack<'_>,
     options: &Options,
-    value: &Value,
+    value: Slot,
     depth: i64,
     out: &mut Vec<u8>,
 ) -> mlua::Result<()> {
     current::step()?;
     if out.len() > BYTES_MAX {
-        return Err(raise::text(lua, "resulting string too large"));
+        return Err(raise::text(stack.lua, "resulting string too large"));
     }
-    match value {
-        Value::String(text) => string(&text.as_bytes(), out),
-        Value::Integer(number) => out.extend(format_g(*number as f64, options.precision as usize)),
-        Value::Number(n) => number(lua, options, value, *n, out)?,
-        Value::Boolean(true) => out.extend_from_slice(b"true"),
-        Value::Boolean(false) => out.extend_from_slice(b"false"),
-        Value::Nil => out.extend_from_slice(b"null"),
-        Value::LightUserData(pointer) if pointer.0.is_null() => out.extend_from_slice(b"null"),
-        Value::Table(inner) => table(lua, options, value, inner, depth + 1, out)?,
-        _ => return Err(cannot(lua, value, "type not supported")),
-    }
-    Ok(())
-}
-
-fn number(
-    lua: &Lua,
-    options: &Options,
-    value: &Value,
-    number: f64,
-    out: &mut Vec<u8>,
-) -> mlua::Result<()> {
-    if !number.is_finite() {
-        match options.encode_invalid {
-            Invalid::Refuse => return Err(cannot(lua, value, "must not be NaN or Inf")),
-            Invalid::Null => {
-                out.extend_from_slice(b"null");
-                return Ok(());
-            }
-            Invalid::Write => {}
+    match stack.get(value) {
+        Item::Text(text) => string(text, out),
+        Item::Number(number) if number.is_finite() || options.encode_invalid == Invalid::Write => {
+            out.extend(format_g(number, options.precision as usize));
         }
+        Item::Number(_) if options.encode_invalid == Invalid::Refuse => {
+            return Err(cannot(stack, value, "must not be NaN or Inf"));
+        }
+        Item::Boolean(true) => out.extend_from_slice(b"true"),
+        Item::Boolean(false) => out.extend_from_slice(b"false"),
+        Item::Nil | Item::Null | Item::Number(_) => out.extend_from_slice(b"null"),
+        Item::Table => table(stack, options, value, depth + 1, out)?,
+        Item::Other(_) => return Err(cannot(stack, value, "type not supported")),
     }
-    out.extend(format_g(number, options.precision as usize));
     Ok(())
 }
 
@@ -82,34 +69,35 @@ fn string(text: &[u8], out: &mut Vec<u8>) {
 // Not inlined, to keep the frames of the recursion small.
 #[inline(never)]
 fn array_length(
-    lua: &Lua,
+    stack: &mut Stack<'_>,
     options: &Options,
-    value: &Value,
-    table: &Table,
+    table: Slot,
 ) -> mlua::Result<Option<i64>> {
-    // `Table::metatable` panics when handles have run out. This fails first, and leaves a free one.
-    drop(lua.create_string("")?);
-    if let Some(metatable) = table.metatable()
-        && metatable.raw_get::<bool>(ARRAY_MARK)?
-    {
-        return Ok(Some(table.raw_len() as i64));
+    let before = stack.top();
+    if let Some(metatable) = stack.push_metatable(table)? {
+        let mark = stack.push_field(metatable, ARRAY_MARK)?;
+        let is_marked = stack.get(mark).is_true();
+        stack.pop_to(before);
+        if is_marked {
+            return Ok(Some(stack.length(table).into()));
+        }
     }
     let (mut highest, mut items) = (0i64, 0i64);
-    for pair in table.pairs::<Value, bool>() {
-        let index = match pair?.0 {
-            Value::Integer(index) if index >= 1 => index,
-            Value::Number(index) if index >= 1.0 && index.floor() == index => index as i64,
-            _ => return Ok(None),
+    stack.for_each(table, |stack, key, _| {
+        (highest, items) = match stack.get(key) {
+            Item::Number(index) if index >= 1.0 && index.floor() == index => {
+                (highest.max(index as i64), items + 1)
+            }
+            _ => (0, 0),
         };
-        highest = highest.max(index);
-        items += 1;
-    }
+        Ok(items > 0)
+    })?;
     let sparse = options.sparse_ratio > 0
         && highest > items.saturating_mul(options.sparse_ratio)
         && highest > options.sparse_safe;
     if sparse {
         if !options.sparse_convert {
-            return Err(cannot(lua, value, "excessively sparse array"));
+            return Err(cannot(stack, table, "excessively sparse array"));
         }
         return Ok(None);
     }
@@ -117,50 +105,48 @@ fn array_length(
 }
 
 fn table(
-    lua: &Lua,
+    stack: &mut Stack<'_>,
     options: &Options,
-    whole: &Value,
-    table: &Table,
+    table: Slot,
     depth: i64,
     out: &mut Vec<u8>,
 ) -> mlua::Result<()> {
     if depth > options.encode_max_depth.min(DEPTH_MAX) {
         let text = format!("Cannot serialise, excessive nesting ({depth})");
-        return Err(raise::text(lua, text));
+        return Err(raise::text(stack.lua, text));
     }
-    if let Some(length) = array_length(lua, options, whole, table)? {
+    if let Some(length) = array_length(stack, options, table)? {
         out.push(b'[');
-        for index in 1..=length {
+        // The output is too large long before the index is.
+        for index in 1..=i32::try_from(length).unwrap_or(i32::MAX) {
             if index > 1 {
                 out.push(b',');
             }
-            value(lua, options, &table.raw_get(index)?, depth, out)?;
+            let element = stack.push_element(table, index)?;
+            value(stack, options, element, depth, out)?;
+            stack.pop();
         }
         out.push(b']');
         return Ok(());
     }
     out.push(b'{');
-    let mut first = true;
-    for pair in table.pairs::<Value, Value>() {
-        let (key, inner) = pair?;
-        if !first {
+    let start = out.len();
+    stack.for_each(table, |stack, key, inner| {
+        if out.len() > start {
             out.push(b',');
         }
-        first = false;
-        match &key {
-            Value::Integer(_) | Value::Number(_) => {
+        match stack.get(key) {
+            Item::Number(_) => {
                 out.push(b'"');
-                value(lua, options, &key, depth, out)?;
-                out.extend_from_slice(b"\":");
+                value(stack, options, key, depth, out)?;
+                out.push(b'"');
             }
-            Value::String(text) => {
-                string(&text.as_bytes(), out);
-                out.push(b':');
-            }
-            _ => return Err(cannot(lua, &key, "table key must be a number or string")),
+            Item::Text(text) => string(text, out),
+            _ => return Err(cannot(stack, key, "table key must be a number or string")),
         }
-        value(lua, options, &inner, depth, out)?;
-    }
+        out.push(b':');
+        value(stack, options, inner, depth, out).map(|()| true)
+    })?;
     out.push(b'}');
     Ok(())
 }

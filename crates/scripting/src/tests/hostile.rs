@@ -211,3 +211,39 @@ fn arguments_may_take_the_last_handle() {
         end return 1";
     assert_eq!(run(source), ":1");
 }
+
+/// Each text is small, and its tables are far beyond the limit.
+#[test]
+fn decoding_stops_at_the_limit_of_memory() {
+    let mut engine = engine();
+    for source in [
+        "return #cjson.decode('[' .. ('[],'):rep(1e5) .. '1]')",
+        "return #cjson.decode('[' .. ('1,'):rep(2e5) .. '1]')",
+        "return #cmsgpack.unpack('\\221\\0\\2\\0\\0' .. ('\\144'):rep(2^17))",
+        "local t = {} for i = 1, 2e5 do table.insert(t, i) end return #t",
+    ] {
+        assert!(run_on(&mut engine, &mut Notes::default(), source).starts_with(':'), "{source}");
+        let mut engine = self::engine();
+        engine.limit_growth(Some(2 << 20));
+        let got = run_on(&mut engine, &mut Notes::default(), source);
+        assert!(got.contains("not enough memory"), "{source}: {got}");
+        assert!(engine.memory() < 3 << 20, "{source}: {}", engine.memory());
+    }
+}
+
+/// `gmatch` leaves finalizers, which an allocation may run. An error from one would skip the code that restores the limit.
+#[test]
+fn the_limit_of_memory_holds_after_allocations_at_the_limit_of_nesting() {
+    let source = "local function deep()
+          local ok = pcall(deep)
+          if not ok then
+            for i = 1, 3000 do pcall(string.gmatch, 'a', 'a') pcall(cjson.decode, '[[1],[2],[3]]') end
+          end
+        end
+        deep()
+        return #('x'):rep(1e7)";
+    let mut engine = engine();
+    engine.limit_growth(Some(4 << 20));
+    let got = run_on(&mut engine, &mut Notes::default(), source);
+    assert!(got.contains("not enough memory"), "{got}");
+}

@@ -41,3 +41,37 @@ fn published_defects_are_absent() {
         ("local n = 0 load(function() n = n + 1 collectgarbage() end) return n", ":1"),
     ]);
 }
+
+#[test]
+fn numbers_convert_as_with_printf_and_strtod() {
+    let source = "
+        local numbers = {0, -0.0, -1, 0.5, 1.5, 1e14 - 0.5, 1/0}
+        for power = 0, 16 do for near = -1, 1 do numbers[#numbers + 1] = 10^power + near end end
+        for _, n in ipairs(numbers) do
+          local whole = string.format('%.0f', n)
+          if n .. '' ~= string.format('%.14g', n) or tonumber(whole) ~= tonumber(whole .. ' ') then return whole end
+        end
+        return {tonumber('007'), tonumber('0x10'), tonumber('1e3'), tostring(tonumber('')), tostring(tonumber('1a'))}";
+    assert_eq!(run(source), "*5 :7 :16 :1000 $3 nil $3 nil");
+}
+
+#[test]
+fn reused_blocks_keep_their_contents_and_are_released() {
+    let source = "
+        local kept = {}
+        for i = 1, 50000 do
+          local t = {}
+          for j = 1, i % 23 do t[j] = ('x'):rep((i + j) % 300) end
+          kept[i % 97] = {i, t}
+        end
+        for _, pair in pairs(kept) do
+          for j, text in ipairs(pair[2]) do if text ~= ('x'):rep((pair[1] + j) % 300) then return -1 end end
+        end
+        kept = nil
+        collectgarbage()
+        return 0";
+    let mut engine = super::engine();
+    let before = engine.memory();
+    assert_eq!(super::run_on(&mut engine, &mut Default::default(), source), ":0");
+    assert!(engine.memory() < before + (32 << 10), "{before} to {}", engine.memory());
+}
