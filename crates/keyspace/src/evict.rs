@@ -111,11 +111,14 @@ impl DbStripe {
         let mut tries = LOOKED_AT_MAX.max(count);
         while out.len() < end && tries > 0 {
             // All are drawn before any is read, so that their cache misses overlap.
-            let mut drawn = SmallVec::<[&Entry; 16]>::new();
+            let mut drawn = SmallVec::<[&Entry; 32]>::new();
             // A whole bucket costs less than one exact draw. Taking only part of it would favor some places.
             match count {
                 1 => drawn.extend(self.table.random(rng)),
-                _ => self.table.random_bucket(rng, |entry| drawn.push(entry)),
+                _ => {
+                    let buckets = (end - out.len()).div_ceil(structures::GROW_AT);
+                    self.table.random_buckets(rng, buckets, |entry| drawn.push(entry));
+                }
             }
             tries = tries.saturating_sub(drawn.len());
             out.extend(drawn.into_iter().filter(|entry| rule.has(db, self, entry)).map(candidate));

@@ -18,6 +18,8 @@ use stdx::{Prng, UnixMs};
 
 /// Candidates that the pool keeps.
 const POOL: usize = 16;
+/// The samples for so many evictions are drawn in one visit to a stripe, where their cache misses overlap.
+const EVICTIONS_PER_DRAW: usize = 4;
 /// Longest time between two looks at the memory in use while commands run, microseconds.
 const LOOK_US: u64 = 1000;
 /// Bytes of requests of one worker after which it looks again.
@@ -41,6 +43,8 @@ pub struct Eviction {
 struct Pool {
     best: Vec<(u64, Candidate)>,
     drawn: Vec<Candidate>,
+    /// Samples of the last draw that no eviction has used yet.
+    unused: usize,
     /// Evictable keys of each stripe when it was sampled last.
     keys: [u64; STRIPES_MAX],
     rng: Prng,
@@ -325,7 +329,13 @@ fn tenacity_us(tenacity: u32) -> Option<u64> {
 
 impl Pool {
     fn new(seed: u64) -> Pool {
-        Pool { best: Vec::new(), drawn: Vec::new(), keys: [0; STRIPES_MAX], rng: Prng::new(seed) }
+        Pool {
+            best: Vec::new(),
+            drawn: Vec::new(),
+            unused: 0,
+            keys: [0; STRIPES_MAX],
+            rng: Prng::new(seed),
+        }
     }
 
     /// Draws a stripe by its number of keys: a hash tag, or a numbered database of the router, puts any number of them
@@ -352,6 +362,14 @@ impl Pool {
         let rule = settings.evictable();
         let random = matches!(config.maxmemory_policy, AllkeysRandom | VolatileRandom);
         let samples = if random { 1 } else { config.maxmemory_samples as usize };
+        if !random
+            && self.unused >= samples
+            && let Some((_, candidate)) = self.best.pop()
+        {
+            self.unused -= samples;
+            return Ok(candidate);
+        }
+        let count = if random { 1 } else { samples * EVICTIONS_PER_DRAW };
         let first = self.draw_stripe(space.stripes());
         let mut skipped = false;
         for offset in 0..space.stripes() {
@@ -361,7 +379,7 @@ impl Pool {
                 continue;
             };
             self.keys[stripe] =
-                held.stripe(stripe).sample(rule, samples, &mut self.rng, &mut self.drawn) as u64;
+                held.stripe(stripe).sample(rule, count, &mut self.rng, &mut self.drawn) as u64;
             drop(held);
             self.drawn.retain(|candidate| !node.is_copy(&candidate.key));
             if random && !self.drawn.is_empty() {
@@ -370,6 +388,7 @@ impl Pool {
                 self.drawn.clear();
                 return Ok(chosen);
             }
+            self.unused = self.drawn.len().min(count).saturating_sub(samples);
             while let Some(candidate) = self.drawn.pop() {
                 let score = match config.maxmemory_policy {
                     VolatileTtl => u64::MAX - candidate.stamp.unwrap_or(i64::MAX).max(0) as u64,

@@ -55,6 +55,6 @@ pub use stream::{
     ConsumerNo, Dedup, DedupWindow, Pending, Producer, RefPolicy, Stream, StreamConsumer,
     StreamEntry, StreamFields, StreamGroup, StreamId, StreamIter, StreamMeta, TrimTo, UNKNOWN_READ,
 };
-pub use table::{Prefetch, PrefetchHint, Stretch, Table, TableEntry, TableIter};
+pub use table::{GROW_AT, Prefetch, PrefetchHint, Stretch, Table, TableEntry, TableIter};
 pub use value::{StrRef, Value, ValueRef};
 pub use zset::{LexBound, LexRange, ScoreRange, ZAdd, Zset, ZsetIter};

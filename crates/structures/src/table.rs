@@ -637,18 +637,21 @@ impl<E: TableEntry> Table<E> {
         }
     }
 
-    /// Calls `f` on the entries of a random bucket, which it prefetches. Each entry has the same chance to be among them.
-    pub fn random_bucket<'t>(&'t self, prng: &mut Prng, mut f: impl FnMut(&'t E)) {
+    /// Calls `f` on the entries of so many random buckets, and prefetches them. Each entry has the same chance to be among them.
+    pub fn random_buckets<'t>(&'t self, prng: &mut Prng, buckets: usize, mut f: impl FnMut(&'t E)) {
         if self.len == 0 {
             return;
         }
-        let next_bucket = prng.below(self.buckets as u64) as usize;
-        // SAFETY: the chain belongs to this table and nobody changes it during the call.
-        let count = unsafe { self.chain_at(next_bucket).count() };
-        for entry in (TableIter { table: self, next_bucket, chain: None, left: count }).take(count)
-        {
-            prefetch(entry.address());
-            f(entry);
+        let draw = |_| prng.below(self.buckets as u64) as usize;
+        let drawn: SmallVec<[usize; 8]> = (0..buckets).map(draw).collect();
+        drawn.iter().for_each(|index| prefetch(self.segments.address(*index).cast_const().cast()));
+        for next_bucket in drawn {
+            // SAFETY: the chain belongs to this table and nobody changes it during the call.
+            let left = unsafe { self.chain_at(next_bucket).count() };
+            for entry in (TableIter { table: self, next_bucket, chain: None, left }).take(left) {
+                prefetch(entry.address());
+                f(entry);
+            }
         }
     }
 
