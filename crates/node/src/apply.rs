@@ -12,11 +12,11 @@ mod errors;
 use crate::client::ClientInfo;
 use crate::evict::NextLook;
 use crate::replay;
-use crate::{Next, Node, Session, Worker};
+use crate::{Next, Node, Prepared, Session, Worker};
 use config::PropagationErrorBehavior;
 use errors::{describe, is_data_error};
 use replication::AppliedPart;
-use resp::{Args, Decoded, Decoder, Limits, ProtocolError, Reply};
+use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -88,6 +88,18 @@ fn stops_stream(worker: &Worker, command: &str, error: &str) -> bool {
     !changes_nothing && !is_local_conflict
 }
 
+/// Commands that are decoded, and whose keys are prefetched, together.
+#[derive(Default)]
+struct Ahead {
+    batch: Batch,
+    prepared: Vec<Prepared>,
+}
+
+impl Ahead {
+    /// A write from a router is four commands.
+    const COMMANDS: usize = 64;
+}
+
 /// The master's link as a session.
 pub struct StreamApplier {
     session: Session,
@@ -104,10 +116,9 @@ pub struct StreamApplier {
     failure: Option<ApplyFailure>,
     /// Why the group's settings in the stream were not taken. The driver has to close the link.
     pub settings_error: Option<String>,
-    lookahead: crate::prepare::Lookahead,
+    ahead: Ahead,
     /// The next command is alone in a transaction with a router's record. This is the length of their EXEC; see [`replay::plain_write`].
     exec_bytes: usize,
-    peek: Decoder,
 }
 
 impl StreamApplier {
@@ -139,9 +150,8 @@ impl StreamApplier {
             tenure: node.log.tenure(),
             failure: None,
             settings_error: None,
-            lookahead: Default::default(),
+            ahead: Ahead::default(),
             exec_bytes: 0,
-            peek: Decoder::new(),
         }
     }
 
@@ -193,70 +203,109 @@ impl StreamApplier {
         (worker.tenure, worker.applies_file) = (self.tenure, false);
         // The stream is no input of clients, by which a look at the memory in use would become due.
         worker.next_look = NextLook::default();
+        let mut ahead = std::mem::take(&mut self.ahead);
+        let result = loop {
+            match self.run_batch(node, worker, &mut ahead) {
+                Ok(true) => {}
+                ended => break ended.map(drop),
+            }
+        };
+        ahead.batch.clear();
+        self.ahead = ahead;
+        result
+    }
+
+    /// Applies the next commands. False if no further one can run for now.
+    fn run_batch(
+        &mut self,
+        node: &Node,
+        worker: &mut Worker,
+        Ahead { batch, prepared }: &mut Ahead,
+    ) -> Result<bool, ProtocolError> {
         // The master's commands are not judged: no limit but memory.
-        let limits = Limits { bulk_max: u64::MAX, authenticated: true };
-        let mut prefetched = 0;
-        loop {
-            if self.start >= prefetched && !self.decoder.in_progress() {
-                prefetched = self.start
-                    + self.lookahead.prefetch(node, &self.session, &self.buffer[self.start..]);
+        let (limits, from) = (Limits { bulk_max: u64::MAX, authenticated: true }, self.start);
+        self.decoder.decode_ahead(&self.buffer[from..], &limits, Ahead::COMMANDS, batch)?;
+        if batch.is_empty() {
+            if from == self.buffer.len() {
+                self.start = 0;
+                empty(&mut self.buffer);
             }
-            if self.session.multi.is_none()
-                && !self.decoder.in_progress()
-                && !self.held
-                && let Some((multi, exec)) =
-                    replay::plain_write(&mut self.peek, &self.buffer[self.start..])
-            {
-                worker.verbatim.extend_from_slice(&self.buffer[self.start..][..multi]);
-                (self.start, self.exec_bytes) = (self.start + multi, exec);
+            return Ok(false);
+        }
+        // What surrounds a router's write has no key, and is rarely run. `run` looks it up if it is.
+        let is_left = |args: &Args<'_>| args.len() == 1 || replay::is_record(args);
+        node.prepare_batch_except(&self.session, batch, &self.buffer[from..], prepared, is_left);
+        if prepared.len() > 1 {
+            node.prefetch(prepared.iter());
+        }
+        for (index, prepared) in prepared.iter().enumerate() {
+            let (stream, end) = (&self.buffer[from..], from + batch.end(index));
+            // An EXEC that went with the command before it.
+            if end <= self.start {
+                continue;
             }
-            match self.decoder.decode(&self.buffer[self.start..], &limits)? {
-                Decoded::Incomplete => {
-                    if self.start == self.buffer.len() {
-                        self.start = 0;
-                        empty(&mut self.buffer);
-                    }
-                    return Ok(());
+            let bytes = &self.buffer[self.start..end];
+            if batch.args(index, stream).is_empty() {
+                // It counts with the next command: another master may have a message in the place of these newlines.
+                worker.verbatim.extend_from_slice(bytes);
+                worker.applied.for_routers.note_filler();
+                self.start = end;
+                continue;
+            }
+            // No master speaks inline: this is the middle of something.
+            // Source: redis 7.0 `networking.c:processInlineBuffer`.
+            if bytes[0] != b'*' {
+                self.decoder.start_over();
+                return Err(ProtocolError::new("Master using the inline protocol. Desync?"));
+            }
+            if self.session.multi.is_none() && !self.held && bytes == replay::MULTI {
+                if index > 0 && index + 2 >= batch.len() {
+                    // The next batch begins here, and shows what this transaction is.
+                    self.decoder.start_over();
+                    return Ok(true);
                 }
-                Decoded::Nothing { consumed } => {
-                    let bytes = &self.buffer[self.start..self.start + consumed];
+                if let Some(exec_bytes) = replay::plain_write(batch, index, stream) {
                     worker.verbatim.extend_from_slice(bytes);
-                    worker.applied.for_routers.note_filler();
-                    self.start += consumed;
-                    // It counts with the next command: another master may have a message in the place of these newlines.
+                    (self.start, self.exec_bytes) = (end, exec_bytes);
                     continue;
                 }
-                // No master speaks inline: this is the middle of something.
-                // Source: redis 7.0 `networking.c:processInlineBuffer`.
-                Decoded::Request { .. } if self.buffer[self.start] != b'*' => {
-                    return Err(ProtocolError::new("Master using the inline protocol. Desync?"));
+            }
+            let consumed = bytes.len();
+            match self.run(node, worker, (batch, index, from), *prepared, consumed) {
+                Next::Hold(_) => {
+                    self.held = true;
+                    self.decoder.start_over();
+                    return Ok(false);
                 }
-                Decoded::Request { consumed } => match self.run(node, worker, consumed) {
-                    Next::Hold(_) => {
-                        self.held = true;
-                        return Ok(());
-                    }
-                    Next::Close => {
-                        // This node was promoted, or the command failed: what is left of the stream counts no more.
-                        worker.verbatim.clear();
-                        worker.applied.clear();
-                        self.buffer.clear();
-                        (self.start, self.exec_bytes) = (0, 0);
-                        return Ok(());
-                    }
-                    _ => self.start += consumed,
-                },
+                Next::Close => {
+                    // This node was promoted, or the command failed: what is left of the stream counts no more.
+                    worker.verbatim.clear();
+                    worker.applied.clear();
+                    self.buffer.clear();
+                    self.decoder.start_over();
+                    (self.start, self.exec_bytes) = (0, 0);
+                    return Ok(false);
+                }
+                _ => self.start += consumed,
             }
             if self.session.multi.is_none() && self.exec_bytes == 0 {
                 node.append_verbatim(worker, self.session.db);
             }
         }
+        Ok(true)
     }
 
-    /// Runs the command at `start`, which is so long.
-    fn run(&mut self, node: &Node, worker: &mut Worker, consumed: usize) -> Next {
+    /// Runs the command at `start`, which is so long. It has this index in a batch that was cut at `from`.
+    fn run(
+        &mut self,
+        node: &Node,
+        worker: &mut Worker,
+        (batch, index, from): (&Batch, usize, usize),
+        mut prepared: Prepared,
+        consumed: usize,
+    ) -> Next {
         let bytes = &self.buffer[self.start..self.start + consumed];
-        let args = self.decoder.args(bytes);
+        let args = batch.args(index, &self.buffer[from..]);
         let asks = args.is(0, "replconf") && args.is(1, "getack");
         if std::mem::take(&mut self.held) {
             // It is noted already.
@@ -289,7 +338,6 @@ impl StreamApplier {
         node.take_read_notes(&args);
         node.make_room_for_stream(worker);
         let (session, reply) = (&mut self.session, &mut self.reply);
-        let mut prepared = node.prepare(session.db, &args, node.last_command(session));
         if prepared.command.is_none() {
             prepared = node.prepare_logged(session.db, &args);
         }

@@ -8,7 +8,7 @@ use crate::registry::{CommandRef, registry};
 use crate::{Node, Session};
 use commands::CommandError;
 use keyspace::Place;
-use resp::{Args, Batch, Decoder, Limits};
+use resp::{Args, Batch};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Where EVAL, FCALL and their like have their first key, if they have any.
@@ -27,34 +27,6 @@ pub struct Prepared {
     member: u64,
     /// The connection's database at that moment: a SELECT in between only spoils the prefetch.
     db: usize,
-}
-
-/// Prefetches for a replica, which decodes and applies its master's commands one by one.
-#[derive(Default)]
-pub(crate) struct Lookahead {
-    decoder: Decoder,
-    batch: Batch,
-    prepared: Vec<Prepared>,
-}
-
-impl Lookahead {
-    const COMMANDS: usize = 32;
-    const BYTES: usize = 16 << 10;
-
-    /// Prefetches the keys of the first commands in `stream`, and returns their length in bytes.
-    pub(crate) fn prefetch(&mut self, node: &Node, session: &Session, stream: &[u8]) -> usize {
-        let Lookahead { decoder, batch, prepared } = self;
-        let stream = &stream[..stream.len().min(Self::BYTES)];
-        decoder.start_over();
-        if decoder.decode_ahead(stream, &Limits::default(), Self::COMMANDS, batch).is_err()
-            || batch.len() < 2
-        {
-            return 0;
-        }
-        node.prepare_batch(session, batch, stream, prepared);
-        node.prefetch(prepared.iter());
-        batch.end(batch.len() - 1)
-    }
 }
 
 impl Node {
@@ -88,10 +60,27 @@ impl Node {
         bytes: &[u8],
         out: &mut Vec<Prepared>,
     ) {
+        self.prepare_batch_except(session, batch, bytes, out, |_| false);
+    }
+
+    /// The same, but requests that `is_left` picks get no command.
+    #[inline]
+    pub(crate) fn prepare_batch_except(
+        &self,
+        session: &Session,
+        batch: &Batch,
+        bytes: &[u8],
+        out: &mut Vec<Prepared>,
+        is_left: impl Fn(&Args<'_>) -> bool,
+    ) {
         out.clear();
         let mut last = self.last_command(session);
         for index in 0..batch.len() {
             let args = batch.args(index, bytes);
+            if is_left(&args) {
+                out.push(Prepared::default());
+                continue;
+            }
             let mut prepared = self.prepare(session.db, &args, last);
             last = prepared.command;
             if prepared.place.is_none() && last.is_some_and(|command| command.runs_script()) {
@@ -119,7 +108,7 @@ impl Node {
 
     /// The command that the connection has run last.
     #[inline]
-    pub(crate) fn last_command(&self, session: &Session) -> Option<CommandRef> {
+    pub fn last_command(&self, session: &Session) -> Option<CommandRef> {
         registry().by_index.get(session.info.last_command.load(Relaxed) as usize).copied()
     }
 

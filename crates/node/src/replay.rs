@@ -26,7 +26,7 @@ mod upkeep;
 pub(crate) use command::run as run_command;
 pub(crate) use messages::{is_numbered_message, tell_position, wrap};
 pub(crate) use numbering::{Numbering, Slip, may_write, whole};
-pub(crate) use stream::{Arrivals, plain_write};
+pub(crate) use stream::{Arrivals, MULTI, is_record, plain_write};
 
 use crate::{ClientInfo, Node, lock};
 use keyspace::Held;

@@ -1,14 +1,14 @@
 //! Records and messages in the master's stream, on their way into a replica's table.
 
-use super::record::{MAGIC, PING};
+use super::record::MAGIC;
 use super::{Replay, ring_bytes};
 use crate::Node;
 use crate::command::pubsub::HELLO_CHANNEL;
-use resp::{Args, Decoded, Decoder, Limits};
+use resp::{Args, Batch};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Acquire;
 
-const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+pub(crate) const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
 enum Arrival {
@@ -26,7 +26,7 @@ impl Arrivals {
     /// Takes a command that lies at `place`. True for a record, which is no command to run.
     #[inline]
     pub fn note(&mut self, replay: &Replay, args: &Args<'_>, place: Range<usize>) -> bool {
-        if args.len() == 2 && args.at(1).starts_with(MAGIC) && args.is(0, "ping") {
+        if is_record(args) {
             let end = place.end - 2;
             self.0.push((Arrival::Record, end - args.at(1).len()..end));
             return true;
@@ -89,24 +89,23 @@ impl Replay {
     }
 }
 
-/// If `stream` starts with a transaction of a record and one command, the lengths of its MULTI and of its EXEC. A replica runs that
-/// command by itself, which saves queueing it.
+/// If the MULTI at `index` begins a transaction of a record and one command, the length of its EXEC. A replica runs that command by
+/// itself, which saves queueing it.
 #[inline]
-pub(crate) fn plain_write(decoder: &mut Decoder, stream: &[u8]) -> Option<(usize, usize)> {
-    let mut rest = stream.strip_prefix(MULTI).filter(|rest| rest.starts_with(PING))?;
-    let limits = Limits { bulk_max: u64::MAX, authenticated: true };
-    for is_record in [true, false] {
-        decoder.start_over();
-        let Ok(Decoded::Request { consumed }) = decoder.decode(rest, &limits) else { return None };
-        let args = decoder.args(rest);
-        let fits = match is_record {
-            true => args.at(1).starts_with(MAGIC),
-            false => {
-                rest[0] == b'*'
-                    && !["ping", "exec", "multi", "replconf"].iter().any(|it| args.is(0, it))
-            }
-        };
-        rest = fits.then_some(&rest[consumed..])?;
+pub(crate) fn plain_write(batch: &Batch, index: usize, stream: &[u8]) -> Option<usize> {
+    if index + 2 >= batch.len() {
+        return None;
     }
-    rest.starts_with(EXEC).then_some((MULTI.len(), EXEC.len()))
+    let (record, command) = (batch.args(index + 1, stream), batch.args(index + 2, stream));
+    let fits = is_record(&record)
+        && record.encoded().is_some()
+        && command.encoded().is_some()
+        && !["ping", "exec", "multi", "replconf"].iter().any(|name| command.is(0, name))
+        && stream[batch.end(index + 2)..].starts_with(EXEC);
+    fits.then_some(EXEC.len())
+}
+
+#[inline]
+pub(crate) fn is_record(args: &Args<'_>) -> bool {
+    args.len() == 2 && args.at(1).starts_with(MAGIC) && args.is(0, "ping")
 }

@@ -109,6 +109,27 @@ fn every_prefix_of_the_stream_has_a_reply_exactly_for_each_effect() {
     assert!(file.matches("incr").count() == 3 && !file.contains("PING"), "{file}");
 }
 
+/// A batch of the replica may end at any of a write's four commands.
+#[test]
+fn a_long_stream_applies_alike_wherever_it_is_cut() {
+    for offset in 0..4 {
+        let mut group = Group::new(|_| {});
+        let mut plain = group.master.connect();
+        (0..offset).for_each(|_| _ = group.master.line_of(&mut plain, "incr n"));
+        group.master.line("router batch 1 0");
+        (0..100).for_each(|_| _ = group.master.line("incr n"));
+        group.master.line(&format!("set large {}", "x".repeat(100_000)));
+        let stream = group.stream();
+        for piece in [61, 4999, stream.len()] {
+            let replica = replica_of(&stream, piece);
+            assert_eq!(replica.node.log.offset(), stream.len() as u64);
+            let (stored, mut kit) = promote_and_resume(replica, 0);
+            assert!(stored.starts_with("*101 "), "{stored}");
+            kit.check(&[("incr n", &format!(":{}", 101 + offset)), ("strlen large", ":100000")]);
+        }
+    }
+}
+
 #[test]
 fn a_resume_fences_commands_and_blocked_pops_of_earlier_attempts() {
     let mut group = Group::new(|_| {});

@@ -65,6 +65,8 @@ struct Connection {
     output: Vec<u8>,
     /// The socket may have more to read although no event will come.
     readable: bool,
+    /// Reading will reach the end of the stream or an error, without another event.
+    has_hung_up: bool,
     /// What was read before its turn: it comes first.
     ahead: Option<Ahead>,
 }
@@ -92,6 +94,7 @@ impl Connection {
                 Ok(n) => {
                     let counter = &worker.stats.repl_input;
                     counter.store(counter.load(Ordering::Relaxed) + n as u64, Ordering::Relaxed);
+                    self.readable = n == buffer.len() || self.stream.has_more() || self.has_hung_up;
                     return Ok(&buffer[..n]);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable = false,
@@ -213,8 +216,8 @@ impl LinkDriver {
                     _ => None,
                 };
                 if let Some(connection) = connection {
-                    connection.readable |=
-                        event.is_readable() || event.is_read_closed() || event.is_error();
+                    connection.has_hung_up |= event.is_read_closed() || event.is_error();
+                    connection.readable |= event.is_readable() || connection.has_hung_up;
                     if event.is_writable() {
                         connection.flush();
                     }
@@ -439,7 +442,17 @@ impl LinkDriver {
             None => Stream::Tcp(tcp),
         };
         stream.register(self.poll.registry(), token)?;
-        Ok((Connection { link, stream, output: Vec::new(), readable, ahead: None }, ip))
+        Ok((
+            Connection {
+                link,
+                stream,
+                output: Vec::new(),
+                readable,
+                has_hung_up: false,
+                ahead: None,
+            },
+            ip,
+        ))
     }
 
     /// The connection ended, or has to, without a word from the link.
