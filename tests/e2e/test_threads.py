@@ -186,6 +186,26 @@ def test_writers_on_several_threads_leave_one_order(world):
     assert master.start().digest() == digest
 
 
+@pytest.mark.redoubt_only
+def test_replicas_move_between_workers_and_miss_no_write(world):
+    master = world.server("redoubt", "threads 4")
+    master.cmd("DEBUG", "ACTIVE-WORKERS", 4)
+    writer = only_client(master)
+    replicas = [world.server("redoubt", f"replicaof {master.ip} {master.port}") for _ in range(2)]
+    for replica in replicas:
+        replica.wait_link_up()
+    for workers in [1, 4, 2, 1]:
+        writer.command("DEBUG", "ACTIVE-WORKERS", workers)
+        # Workers hand their connections over within 100 ms.
+        until = time.monotonic() + 0.3
+        while time.monotonic() < until:
+            writer.command("APPEND", "log", workers)
+            assert writer.command("WAIT", 2, 0) == 2
+    for replica in replicas:
+        same_data(master, replica)
+    assert b"sync_partial_ok:0\r" in writer.command("INFO", "stats")
+
+
 SPARE_CORE = pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="with one core there are no helpers")
 
 

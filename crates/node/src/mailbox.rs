@@ -118,26 +118,37 @@ pub struct Mailbox {
     push_bytes: AtomicUsize,
     /// True while the worker has been told that there is something.
     signalled: AtomicBool,
+    /// True while the worker waits for events, or is about to. At other times waking it would be a wasted system call.
+    is_asleep: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Mailbox {
     /// A mailbox whose owner is woken by `wake`, from any thread.
     pub fn new(wake: Box<dyn Fn() + Send + Sync>) -> Mailbox {
-        let (push_bytes, signalled) = (AtomicUsize::new(0), AtomicBool::new(false));
-        Mailbox { queue: Mutex::new(Vec::new()), push_bytes, signalled, wake }
+        let (queue, push_bytes, signalled, is_asleep) = Default::default();
+        Mailbox { queue, push_bytes, signalled, is_asleep, wake }
     }
 
-    /// Leaves a message and wakes the owner.
+    /// Leaves a message, and wakes the owner if it sleeps.
     pub fn send(&self, message: Message) {
         let mut queue = lock(&self.queue);
         let bytes = self.push_bytes.load(Ordering::Relaxed) + message.push_bytes();
         self.push_bytes.store(bytes, Ordering::Relaxed);
         queue.push(message);
         drop(queue);
-        if !self.signalled.swap(true, Ordering::AcqRel) {
+        if !self.signalled.swap(true, Ordering::SeqCst) && self.is_asleep.load(Ordering::SeqCst) {
             (self.wake)();
         }
+    }
+
+    /// The owner's wait for events. `wait` is told whether messages are there already; if not, the next one wakes it.
+    pub fn sleep<T>(&self, wait: impl FnOnce(bool) -> T) -> T {
+        // Each side writes its flag and then reads the other's, so at least one of them sees the other.
+        self.is_asleep.store(true, Ordering::SeqCst);
+        let result = wait(self.signalled.load(Ordering::SeqCst));
+        self.is_asleep.store(false, Ordering::Relaxed);
+        result
     }
 
     /// Takes everything that is there.
@@ -211,5 +222,26 @@ impl Mailbox {
     /// True if messages wait.
     pub fn is_signalled(&self) -> bool {
         self.signalled.load(Ordering::Acquire)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_sleeping_owner_is_woken_and_no_other_falls_asleep() {
+        let wakes = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&wakes);
+        let mailbox = Mailbox::new(Box::new(move || _ = counter.fetch_add(1, Ordering::Relaxed)));
+        mailbox.send(Message::Resume);
+        assert!(mailbox.sleep(|has_messages| has_messages));
+        assert_eq!((mailbox.take().len(), wakes.load(Ordering::Relaxed)), (1, 0));
+        mailbox.sleep(|has_messages| {
+            assert!(!has_messages);
+            mailbox.send(Message::Resume);
+            mailbox.send(Message::Resume);
+        });
+        assert_eq!((mailbox.take().len(), wakes.load(Ordering::Relaxed)), (2, 1));
     }
 }

@@ -286,7 +286,10 @@ impl EventLoop {
     /// Waits for events and serves them. Parked connections follow, and then [`EventLoop::end_turn`].
     fn begin_turn(&mut self, events: &mut Events) {
         let timeout = self.timeout();
-        if let Err(error) = self.poll.poll(events, Some(timeout))
+        let wait = |has_messages| {
+            self.poll.poll(events, Some(if has_messages { Duration::ZERO } else { timeout }))
+        };
+        if let Err(error) = self.shared.node.mailbox(self.worker.index).sleep(wait)
             && error.kind() != ErrorKind::Interrupted
         {
             panic!("epoll_wait failed: {error}");
@@ -302,9 +305,10 @@ impl EventLoop {
             self.take_messages();
         }
         self.run_events(events);
+        self.take_messages();
+        // After the mailbox is emptied: a message announces these, and no event may follow it.
         self.take_new_conns();
         self.take_moved();
-        self.take_messages();
         self.flush_unsent();
         self.housekeeping();
         self.carry_on();

@@ -3,6 +3,7 @@
 //! Only a connection that nothing hangs on is moved: no request half read or waiting, no reply on
 //! its way, no subscription, no transaction. A message to it that comes to the worker that it has
 //! left is sent on. Replies at the gate go along: under `appendfsync always` a busy writer is hardly ever without them.
+//! So does a replica that follows the log: left behind, it would cost two wakeups of threads for each batch of writes.
 
 use super::EventLoop;
 use crate::io::balance::{Balancer, WINDOW_MS, Window};
@@ -179,6 +180,9 @@ impl EventLoop {
         conn.is_watched = false;
         conn.stream.deregister(self.poll.registry());
         self.by_client.remove(&conn.session.id());
+        if self.feeds.remove(&at) {
+            self.publish_streaming();
+        }
         let handover = &self.shared.handover;
         handover.loads[self.worker.index].fetch_sub(1, Ordering::Relaxed);
         handover.loads[target].fetch_add(1, Ordering::Relaxed);
@@ -205,6 +209,12 @@ impl EventLoop {
             if self.conns[at].output.is_gated() {
                 self.gated.push(at);
             }
+            if self.conns[at].feed.is_some() {
+                self.feeds.insert(at);
+                self.publish_streaming();
+                // Nobody was told of what the log has gained meanwhile.
+                self.pump_again = true;
+            }
             if self.conns[at].stream.register(self.poll.registry(), Token(at)).is_err() {
                 self.close(at);
             } else {
@@ -224,10 +234,11 @@ impl EventLoop {
     }
 }
 
-/// True if nothing hangs on the connection but its socket, its settings and what it has at the gate.
+/// True if nothing hangs on the connection but its socket, its settings, its place in the log and what it has at the gate.
 fn may_move(conn: &Conn) -> bool {
     let session = &conn.session;
-    let plain = !session.is_replica
+    let is_streaming = conn.feed.as_ref().is_some_and(|feed| feed.is_streaming());
+    let plain = (is_streaming || (!session.is_replica && conn.feed.is_none()))
         && !session.is_monitor
         && !session.is_carried
         && session.subscriptions() == 0
@@ -242,5 +253,5 @@ fn may_move(conn: &Conn) -> bool {
         // It stands on this worker's list; the next one would never put it on its own, and leave replies of scripts unsent.
         && !conn.unsent
         && conn.input.is_empty();
-    plain && idle && conn.feed.is_none()
+    plain && idle
 }

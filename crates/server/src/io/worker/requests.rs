@@ -9,7 +9,7 @@
 use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump};
 use crate::io::conn::{Conn, Flush};
 use node::connection::{BlockedOn, ParkReason};
-use node::{Next, Node, Prepared, Session, Stray, Worker};
+use node::{Mode, Next, Node, Prepared, Session, Stray, Worker};
 use replication::{ConnId, MasterInput};
 use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
 use std::io::ErrorKind;
@@ -49,7 +49,10 @@ impl Ahead {
     ) -> Result<(), ProtocolError> {
         let authenticated = !node.must_authenticate(session);
         let limits = Limits { bulk_max: worker.settings.config.proto_max_bulk_len, authenticated };
-        let most = if authenticated { AHEAD } else { 1 };
+        // A script goes to a runner, which cuts it and the requests behind it again.
+        let expects_script = worker.mode == Mode::EventLoop
+            && node.last_command(session).is_some_and(|command| command.runs_script());
+        let most = if authenticated && !expects_script { AHEAD } else { 1 };
         decoder.decode_ahead(bytes, &limits, most, &mut self.batch)?;
         node.prepare_batch(session, &self.batch, bytes, &mut self.prepared);
         Ok(())
