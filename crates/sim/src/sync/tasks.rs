@@ -5,7 +5,9 @@
 //! its appointment or the contact with most voters.
 
 use super::promise::Promise;
+use super::recovery::RECOVERY_MS;
 use super::{Options, load};
+use crate::chaos::settle;
 use crate::client::{Connection, Directory, moved_to};
 use crate::{HostId, World};
 use os::net::SocketAddr;
@@ -105,9 +107,14 @@ impl Tasks {
         let end_us = world.now_us();
         world.run_ms(2 * LOOK_MS);
         for tag in &self.tags {
-            let (master, prefix) = (world.master_of(tag).ok_or("no master")?, taken_key(tag, ""));
-            let reply = world.command(master, &["KEYS", &format!("{prefix}*")]);
-            let keys = reply.as_array().ok_or_else(|| format!("KEYS gives {reply:?}"))?;
+            let (prefix, mut keys) = (taken_key(tag, ""), Vec::new());
+            // An election that began during the faults may end only now.
+            settle(world, RECOVERY_MS, 0, |world| {
+                let master = world.master_of(tag).ok_or("no master")?;
+                let reply = world.command(master, &["KEYS", &format!("{prefix}*")]);
+                keys = reply.as_array().ok_or_else(|| format!("KEYS gives {reply:?}"))?.to_vec();
+                Ok(())
+            })?;
             let state = self.state.borrow();
             for key in keys {
                 let id = key.as_str().and_then(|key| key.strip_prefix(&prefix)?.parse().ok());
