@@ -31,6 +31,7 @@ static void *resize_block(global_State *g, void *block, size_t old_size, size_t 
     spare = new_size <= BLOCK_MAX ? g->spare[new_size / BLOCK_STEP] : NULL;
     if (spare == NULL) return g->frealloc(g->ud, block, old_size, new_size);
     g->spare[new_size / BLOCK_STEP] = *(void **)spare;
+    __builtin_prefetch(*(void **)spare, 1);
     g->sparebytes -= new_size;
     if (old_size == 0) return spare;
     memcpy(spare, block, old_size < new_size ? old_size : new_size);

@@ -54,10 +54,9 @@ pub enum Kind {
 
 /// Instructions between two questions to the host.
 const INSTRUCTIONS: u32 = 10_000;
-/// Memory at which a round of the garbage collector begins, in percent of what the last one left. All that an
-/// interpreter consists of is looked at in each round, some 60 KB: rounds are rare. They must not be so rare that a
-/// script which has much meets the limit by its garbage.
-const PAUSE: i32 = 400;
+/// Memory at which a round of the garbage collector begins, in percent of what the last one left. With rarer rounds the garbage
+/// outgrows the processor's cache, which costs more than the rounds.
+const PAUSE: i32 = 200;
 /// So many bytes between two scripts are always worth a collection.
 const SUSPICIOUS_MAX: usize = MEMORY_MAX / 2;
 
@@ -287,7 +286,7 @@ impl Engine {
         // An error of the collector is an error of a finalizer; scripts have none.
         let _ = self.lua.gc_collect();
         self.memory = self.lua.used_memory();
-        self.suspicious = (self.memory / 100 * PAUSE as usize * 2).min(SUSPICIOUS_MAX);
+        self.suspicious = (self.memory * 8).min(SUSPICIOUS_MAX);
     }
 }
 

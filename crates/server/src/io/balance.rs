@@ -3,7 +3,7 @@
 //! More workers than cores that are free do harm: requests are answered in smaller batches, and the
 //! workers take cores from those who wait for the answers (redis-benchmark and a server with two
 //! threads on two cores are 5 to 25 % slower than with one). So while workers have to wait for
-//! cores, only as many serve as their work needs: that follows from the time that they run, which
+//! cores, or are half idle on a busy machine, only as many serve as their work needs: that follows from the time that they run, which
 //! is a steadier figure than requests per second. Whether more would help shows only when those
 //! that serve have no idle moment left, and the machine has. Then it is tried, and kept if more requests
 //! are served. A neighbour's noise can look like a gain, so both numbers take turns until one of them has
@@ -21,6 +21,9 @@ const QUIET_CORES: f64 = 0.3;
 const SHORT_OF_CORES: f64 = 0.15;
 /// The same where one window is enough to say so.
 const CLEARLY_SHORT: f64 = 0.3;
+/// Share of its time below which a worker is woken for nearly every request. It takes a core from a client then without
+/// waiting for it, since the scheduler prefers threads that sleep.
+const HALF_IDLE: f64 = 0.6;
 /// Work of spread workers that one alone can do: it answers larger batches, which cost less.
 const WORK_OF_ONE: f64 = 1.4;
 /// Share of its time that a worker without an idle moment runs or waits for a core.
@@ -142,11 +145,16 @@ impl Balancer {
         let wanted = busy / (1.0 - waited.min(0.99));
         let has_syncs = self.recent.iter().all(|window| window.has_syncs);
         let saturated = if has_syncs { SATURATED_WITH_SYNCS } else { SATURATED };
-        if waited > SHORT_OF_CORES && needed < self.active && now >= self.no_less_until {
+        let idle = mean(|w| w.idle);
+        let is_crowded = idle < IDLE_CORES_MIN && busy < HALF_IDLE * self.active as f64;
+        if (waited > SHORT_OF_CORES || is_crowded)
+            && needed < self.active
+            && now >= self.no_less_until
+        {
             self.serve_with(needed.max(1));
         } else if wanted > saturated * self.active as f64
             && self.active < self.workers
-            && mean(|w| w.idle) > (WORTH_A_TRIAL * busy).max(IDLE_CORES_MIN)
+            && idle > (WORTH_A_TRIAL * busy).max(IDLE_CORES_MIN)
             && now >= self.no_more_until
         {
             let to = (self.active * 2).min(self.workers);
@@ -267,6 +275,15 @@ mod tests {
     fn workers_that_are_in_the_way_get_nothing_soon() {
         let (seen, _) = drive(&mut Balancer::new(2), 0, 600, |active| two_cores(13.0, 9.0, active));
         assert_eq!(seen, [0, 598, 2]);
+    }
+
+    #[test]
+    fn half_idle_workers_are_merged_only_on_a_busy_machine() {
+        for (idle, serving) in [(0.2, 1), (4.0, 2)] {
+            let window = Window { rate: 25e3, busy: 0.9, waited: 0.05, idle, has_syncs: false };
+            let (seen, _) = drive(&mut Balancer::new(2), 0, 600, |_| window);
+            assert!(seen[serving] >= 598, "{seen:?}");
+        }
     }
 
     #[test]
