@@ -189,7 +189,8 @@ fn target(node: &Node) -> Option<(String, u16)> {
 /// Runs the commands at the new master. Whoever cannot be answered is closed.
 fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
     let mailbox = shared.node.mailbox(worker);
-    let mut far = Far::connect(shared, host, port);
+    let confirm = |mut far: Far| far.confirm_role(&shared.node).map(|()| far);
+    let mut far = Far::connect(shared, host, port).and_then(confirm);
     let alike = jobs.chunk_by(|_, next| !next.carried.has_script);
     for jobs in alike.flat_map(|jobs| jobs.chunks(TOGETHER)) {
         let mut answers = Vec::new();
@@ -199,6 +200,10 @@ fn carry(shared: &Shared, worker: usize, host: &str, port: u16, jobs: &[Job]) {
                 far = Err(error);
                 None
             }));
+        }
+        far = far.and_then(confirm);
+        if far.is_err() && shared.node.in_sync().is_on() {
+            answers.fill(None);
         }
         far = far.and_then(|mut far| far.wait_for_stream(&shared.node).map(|()| far));
         for (job, answer) in jobs.iter().zip(answers) {
@@ -234,6 +239,18 @@ impl Far {
             client.call_ok(&words)?;
         }
         Ok(Far { client, db: 0, protocol: Protocol::Resp2, patience: COME_BACK })
+    }
+
+    /// A new master may restart as a replica with old data, which answers reads. So in sync mode an answer counts only if
+    /// its node was a master both before and after it. HELLO tells that to any user.
+    fn confirm_role(&mut self, node: &Node) -> std::io::Result<()> {
+        const MASTER: &[u8] = b"$4\r\nrole\r\n$6\r\nmaster\r\n";
+        if !node.in_sync().is_on() {
+            return Ok(());
+        }
+        self.client.send_raw(b"*1\r\n$5\r\nHELLO\r\n")?;
+        let is_master = self.client.receive_raw()?.windows(MASTER.len()).any(|part| part == MASTER);
+        if is_master { Ok(()) } else { Err(std::io::Error::other("it is no master")) }
     }
 
     /// Until what was carried is back here, where its clients read next; at once if the new master does not tell its offset.
