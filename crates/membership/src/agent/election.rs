@@ -105,7 +105,7 @@ impl Agent {
         let is_present = |member: &Member| self.nodes().any(|node| node.member.node == member.node);
         let is_sealable = (self.proposer.is_sealed() || !self.has_quorum())
             && self.available_seats().len() >= VOTERS_MIN
-            && record.members.iter().all(is_present);
+            && record.members.iter().all(|member| is_present(member) && !self.cannot_save(member));
         let is_lost = record.members.iter().all(|member| self.is_lost(record, member));
         let (highest, election) = (self.proposer.highest(), &mut self.election);
         election.vacant.track(now, is_vacant);
@@ -127,6 +127,13 @@ impl Agent {
 
     pub(super) fn is_absent(&self, member: &Member) -> bool {
         self.nodes().all(|node| node.member.node != member.node)
+    }
+
+    /// Whether a member's node is known to have a failing disk. A seal cannot be withdrawn, and would wait for that disk even
+    /// after the voters have returned.
+    pub(super) fn cannot_save(&self, member: &Member) -> bool {
+        self.nodes().any(|node| node.member.node == member.node && node.cannot_save)
+            || self.polls.values().any(|poll| poll.from == member.name && poll.cannot_save)
     }
 
     /// Whether a member's data is gone. An empty node at its address shows that only in a cache: elsewhere it may be a

@@ -221,6 +221,8 @@ impl Agent {
             )
         } else if is_listed && !is_vacant && !self.facts.is_master {
             return None;
+        } else if let Some(trouble) = self.why_seal_waits(record) {
+            trouble
         } else if !self.has_quorum() && self.is_gathering() {
             Trouble::new(
                 "not-appointed",
@@ -254,6 +256,23 @@ impl Agent {
                 "catching-up",
                 "This replica is not in the in-sync set yet.",
                 "Wait for its sync, and check master_link_status.",
+            )
+        })
+    }
+
+    /// A seal that has begun needs every member's disk, whether or not the old voters return.
+    fn why_seal_waits(&self, record: &Record) -> Option<Trouble> {
+        let failing = names(record.members.iter().filter(|member| self.cannot_save(member)));
+        (self.proposer.is_sealed() && !failing.is_empty()).then(|| {
+            Trouble::new(
+                "missing-member",
+                &format!(
+                    "The sync record is moving to new voters, and {failing} cannot save that."
+                ),
+                &self.or_accept_loss(
+                    &format!("Repair the disk of {failing}, or free space on it."),
+                    "it",
+                ),
             )
         })
     }

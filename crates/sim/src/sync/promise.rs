@@ -6,7 +6,7 @@
 use super::{Options, Persistence, Switch};
 use crate::chaos::Fault;
 use crate::{HostId, World};
-use membership::{Id, Member, Record, Stamp, Vote};
+use membership::{Id, Journal, Member, Record, Stamp, Vote};
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +24,11 @@ struct VotesFile {
 struct Voter {
     vote: Vote,
     committed: Option<Record>,
+}
+
+#[derive(Deserialize)]
+struct SyncFile {
+    journal: Journal,
 }
 
 #[derive(Default)]
@@ -100,7 +105,8 @@ impl Promise {
     }
 
     /// Whether the guarantee says that every group recovers by itself while only these servers work: a member with its
-    /// data runs, most voters run with their files, and `sync-min-copies` nodes are up.
+    /// data runs, most voters run with their files, and `sync-min-copies` nodes are up. Once a member has sealed the record,
+    /// every member must work.
     pub fn must_recover(&self, world: &World, working: &[HostId]) -> bool {
         let recovers = |name: &str, record: &Record| {
             let is_working =
@@ -112,7 +118,16 @@ impl Promise {
                 !world.sentinels().is_empty()
                     || text.lines().any(|line| line.contains("myself") && line.contains(name))
             };
+            let hosts =
+                || record.members.iter().filter_map(|it| Some(self.births.get(&it.incarnation)?.0));
+            let has_sealed = |host: HostId| {
+                let (disk, port) = (world.sim.disk(host), world.addr(host).port());
+                let text = disk.read_file(format!("redoubt-sync-{port}")).unwrap_or_default();
+                membership::decode(text)
+                    .is_ok_and(|file: SyncFile| file.journal.seal > record.ballot)
+            };
             record.members.iter().any(is_working)
+                && (!hosts().any(has_sealed) || hosts().all(|host| working.contains(&host)))
                 && self.has_quorum(name, record, |host| working.contains(&host))
                 && nodes.filter(is_in_group).count() >= record.minimum()
         };

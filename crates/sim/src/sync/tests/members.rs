@@ -239,3 +239,62 @@ fn min_replicas_to_write_is_named_when_it_blocks() {
     serves(&mut world, 0);
     world.assert_clean();
 }
+
+const DURABLE_PAIR: &str = "appendonly yes\nappendfsync always\nsync-min-copies 2";
+
+fn has_sealed(world: &World) -> bool {
+    !world.lines(None, "sealing the sync record").is_empty()
+}
+
+fn serves_after_repair(mut world: World) {
+    crate::chaos::repair_all(&mut world);
+    world.expect(30_000, "both copies", |world| {
+        (0..2).all(|node| field(world, node, "sync_state") == "ok")
+    });
+    world.assert_clean();
+}
+
+#[test]
+fn no_seal_begins_while_a_member_is_known_to_have_a_failing_disk() {
+    let (mut world, _) = start(Topology::Two, DURABLE_PAIR);
+    world.disk_faults(1, |faults| faults.free_bytes = Some(0));
+    world.kill(0);
+    world.expect(20_000, "the error", |world| reason(world, 1) == "disk-error");
+    world.start(0);
+    world.run_ms(5000);
+    replace_sentinels(&mut world);
+    world.run_ms(10_000);
+    assert!(!has_sealed(&world));
+    serves_after_repair(world);
+}
+
+#[test]
+fn a_seal_that_waits_for_a_disk_names_it() {
+    let (mut world, _) = start(Topology::Two, DURABLE_PAIR);
+    world.disk_faults(1, |faults| faults.free_bytes = Some(0));
+    replace_sentinels(&mut world);
+    world.expect(20_000, "the seal", has_sealed);
+    world.run_ms(500);
+    world.kill(0);
+    world.start(0);
+    world.expect(20_000, "the advice", |world| {
+        field(world, 0, "sync_remedy").contains("Repair the disk of 10.0.0.2")
+    });
+    serves_after_repair(world);
+}
+
+#[test]
+fn a_read_is_not_carried_to_a_successor_that_has_restarted_empty() {
+    let (mut world, _) = start(Topology::Two, "");
+    world.must(0, &["SET", KEY, "v"]);
+    // The successor is never appointed, so the old master keeps carrying its clients' commands.
+    world.disk_faults(1, |faults| faults.free_bytes = Some(0));
+    world.must(2, &["SENTINEL", "FAILOVER", group::NAME, "COORDINATED"]);
+    world.expect(3000, "the handover", |world| world.is_master(1) && !world.is_master(0));
+    world.run_ms(20);
+    world.kill(1);
+    world.start(1);
+    world.run_ms(50);
+    let reply = world.command(0, &["GET", KEY]);
+    assert!(is_error(&reply, "IOERR"), "{reply:?}");
+}
