@@ -7,10 +7,9 @@ ARG SHELL_IMAGE=debian:bookworm-slim
 FROM ${RUST_IMAGE} AS build
 WORKDIR /source
 COPY . .
-# The target is named so that the flag is not used for procedural macros.
-RUN RUSTFLAGS="-C target-feature=+crt-static" \
-    cargo build --release --locked --package redoubt --target "$(rustc -vV | sed -n 's/^host: //p')" \
-    && docker/root.sh target/*-linux-gnu/release/redoubt /image
+# A profile-guided build. `--build-arg BUILD_FLAGS=--no-pgo` is quicker to build and slower to run.
+ARG BUILD_FLAGS=
+RUN cargo xtask build --static ${BUILD_FLAGS} && docker/root.sh target/product/redoubt /image
 
 FROM ${SHELL_IMAGE} AS with-shell
 COPY --from=build /image/usr/local/bin/ /usr/local/bin/

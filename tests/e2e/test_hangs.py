@@ -212,8 +212,10 @@ def test_a_crash_leaves_a_report(world, how, sign):
     log = node.log()
     report = log[log.index("=== REDIS BUG REPORT START: Cut & paste starting from here ==="):]
     assert "=== REDIS BUG REPORT END." in report
-    for part in (sign, "redoubt_version:", "uptime_in_seconds:", "STACK TRACE", "argv[0]: 'debug", "run_batch"):
+    for part in (sign, "redoubt_version:", "uptime_in_seconds:", "STACK TRACE", "argv[0]: 'debug"):
         assert part in report, (part, report)
+    # Without debug information, inlined functions have no name.
+    assert "run_batch" in report or "server::io::worker" in report, report
     assert "secret" not in report
     # It starts again.
     node.start()

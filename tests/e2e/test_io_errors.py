@@ -22,6 +22,8 @@ pytestmark = pytest.mark.redoubt_only
 @pytest.fixture
 def failing(world, monkeypatch):
     """For the processes that are started within it."""
+    if "libc.so" not in subprocess.run(["ldd", os.environ["REDOUBT_BIN"]], capture_output=True, text=True).stdout:
+        pytest.skip("a static binary ignores LD_PRELOAD")
     library = world.dir / "fail_once.so"
     subprocess.run([tool("cc"), "-shared", "-fPIC", "-o", library, Path(__file__).parent / "libs" / "fail_once.c"], check=True)
 

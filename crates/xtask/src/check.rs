@@ -9,6 +9,8 @@
 //! | downloads | the build of the product |
 //! | end-to-end tests | at the lowest priority, what depends on no clock: lints and the other builds |
 //! | rolling upgrades, containers, packages | unit tests, simulator, differential test, storm |
+//!
+//! The full tier ends with the profile-guided build and its tests.
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -154,6 +156,7 @@ pub fn test(options: &Options) -> Result<()> {
         },
     );
     side_by_side(|| run(&[Upgrade, Containers, Packages]), || run(&[Unit, Sim, Diff, Storm]));
+    run(&[Profiled]);
     if tier == Tier::Quick {
         println!("\nThis was the quick tier. `cargo xtask test --extra` runs the rest.");
     }

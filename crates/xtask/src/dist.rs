@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{bench, e2e, paths, run};
+use crate::{e2e, paths, recipe, run};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CARGO_DEB: &str = "cargo-deb@3.8.0";
@@ -29,7 +29,7 @@ pub struct Options {
     /// Package this binary instead of building one.
     #[arg(long, value_name = "FILE")]
     pub binary: Option<PathBuf>,
-    /// Make an ordinary release build instead of a profile-guided one.
+    /// Build once, without a profile. The binary is slower.
     #[arg(long, conflicts_with = "binary")]
     pub no_pgo: bool,
     /// Where the packages go [default: target/dist].
@@ -51,8 +51,7 @@ pub fn run(options: &Options) -> Result<PathBuf> {
     );
     let binary = match &options.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None if options.no_pgo => build()?,
-        None => bench::pgo::build().context("the profile-guided build (--no-pgo skips it)")?,
+        None => recipe::build(&recipe::Options { no_pgo: options.no_pgo, ..Default::default() })?,
     };
     let out = options.out.clone().unwrap_or_else(|| paths::target().join("dist"));
     let out = std::path::absolute(out)?;
@@ -82,11 +81,6 @@ pub fn run(options: &Options) -> Result<PathBuf> {
         println!("{}", out.join(package).display());
     }
     Ok(out)
-}
-
-fn build() -> Result<PathBuf> {
-    run::must(run::cargo().args(["build", "--release", "--locked", "--package", "redoubt"]))?;
-    Ok(paths::target().join("release/redoubt"))
 }
 
 /// Lays out the tarball's files in `directory`.

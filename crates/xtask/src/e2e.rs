@@ -13,6 +13,8 @@ use anyhow::{Context, Result, bail};
 mod libs;
 mod suite;
 
+pub use self::libs::node_packages;
+
 use crate::parts::Tier;
 use crate::run::{self, Counts};
 use crate::{conda, newer, paths, python, summary};
@@ -67,6 +69,14 @@ pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
     run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
 }
 
+/// The quick tier's tests, on another binary than the one under test.
+pub fn run_on(binary: &Path) -> Result<(Counts, bool)> {
+    let mut command = pytest_with_peers(Tier::Quick)?;
+    command.args(["-m", "not full", "-n", workers(Tier::Quick)]);
+    environment(&mut command, Some(binary))?;
+    counted(&mut command)
+}
+
 /// The rolling upgrades from the released binaries, each given with its variable.
 pub fn run_upgrades(released: Vec<(String, PathBuf)>) -> Result<(Counts, bool)> {
     let mut command = pytest()?;
@@ -114,6 +124,10 @@ pub fn pytest_with_peers(tier: Tier) -> Result<Command> {
 
 fn run_against(pytest: &mut Command, against: &str) -> Result<(Counts, bool)> {
     product_environment(pytest, against)?;
+    counted(pytest)
+}
+
+fn counted(pytest: &mut Command) -> Result<(Counts, bool)> {
     let (counts, fine) = run::counted(pytest)?;
     if counts == Counts::default() {
         bail!("no end-to-end test ran");
@@ -123,14 +137,19 @@ fn run_against(pytest: &mut Command, against: &str) -> Result<(Counts, bool)> {
 
 /// Sets what the Python harness reads; builds the product if it is the one under test.
 pub fn product_environment(command: &mut Command, against: &str) -> Result<()> {
-    command.env("E2E_AGAINST", against).env("E2E_RUNS", paths::target().join("e2e-runs"));
     match against {
-        "redis" => {}
-        "redoubt" => {
-            let binary = build_product()?;
-            command.env("REDOUBT_LINKS", make_links(&binary)?).env("REDOUBT_BIN", binary);
-        }
+        "redis" => environment(command, None),
+        "redoubt" => environment(command, Some(&build_product()?)),
         other => bail!("--against {other}: it must be redoubt or redis"),
+    }
+}
+
+/// Without a binary, the tests run against Redis.
+fn environment(command: &mut Command, binary: Option<&Path>) -> Result<()> {
+    command.env("E2E_AGAINST", if binary.is_some() { "redoubt" } else { "redis" });
+    command.env("E2E_RUNS", paths::target().join("e2e-runs"));
+    if let Some(binary) = binary {
+        command.env("REDOUBT_LINKS", make_links(binary)?).env("REDOUBT_BIN", binary);
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ mod newer;
 mod parts;
 mod paths;
 mod python;
+mod recipe;
 mod release;
 mod run;
 mod server;
@@ -46,11 +47,16 @@ enum Task {
     Tidy,
     /// Seeds of the simulator: `sim [--cluster] [--seeds N] [--seconds N] [--seed S [--log]]`.
     Sim(sim::Options),
+    /// Builds the profile-guided binary that the packages and the image contain.
+    Build(recipe::Options),
+    /// Runs the loads from which `build` takes its profile.
+    #[command(hide = true)]
+    Train,
     /// Builds the tarball and the Debian package in target/dist.
     Dist(dist::Options),
     /// Runs the fuzz targets.
     Fuzz(fuzz::Options),
-    /// Measures beside redis-server: throughput, memory, growth, sync, failover.
+    /// Measures beside Redis and Valkey: commands, applications, memory, stalls, failover.
     Bench(bench::Options),
     /// Compares replies with redis-server over random commands.
     Diff(diff::Options),
@@ -78,12 +84,15 @@ fn closing_docker(outcome: docker::Outcome) -> anyhow::Result<()> {
     }
 }
 
-fn main() -> ExitCode {
-    let outcome = match Arguments::parse().task {
+fn run_task() -> anyhow::Result<()> {
+    recipe::wrap_rustc()?;
+    match Arguments::parse().task {
         Task::Check => check::check(),
         Task::Test(options) => check::test(&options),
         Task::Tidy => tidy::run(),
         Task::Sim(options) => sim::run(&options),
+        Task::Build(options) => recipe::build(&options).map(drop),
+        Task::Train => bench::training::run(),
         Task::Dist(options) => dist::run(&options).map(drop),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Bench(options) => bench::run(&options),
@@ -94,8 +103,11 @@ fn main() -> ExitCode {
             docker::run_dockerfile().and_then(closing_docker)
         }
         Task::E2e(options) => e2e::run(&options).and_then(closing),
-    };
-    match outcome {
+    }
+}
+
+fn main() -> ExitCode {
+    match run_task() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");

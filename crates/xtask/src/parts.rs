@@ -9,7 +9,8 @@ use clap::ValueEnum;
 
 use crate::run::{self, Counts, cargo};
 use crate::{
-    diff, dist, docker, e2e, javascript, newer, paths, python, release, storm, summary, tidy,
+    diff, dist, docker, e2e, javascript, newer, paths, python, recipe, release, storm, summary,
+    tidy,
 };
 
 /// Newer servers for the differential test, and a filter on its grammar.
@@ -59,6 +60,8 @@ pub enum Part {
     Packages,
     /// The image and the examples, with a Docker engine (full tier).
     Containers,
+    /// The image's profile-guided build, and the quick end-to-end tests on it (full tier).
+    Profiled,
 }
 
 impl Part {
@@ -73,7 +76,7 @@ impl Part {
         match self {
             Format | Tidy | Python | Javascript | Clippy => tier != Tier::Extra,
             Unit | Sim | E2e | Diff => true,
-            Storm | Upgrade | Packages | Containers => tier != Tier::Quick,
+            Storm | Upgrade | Packages | Containers | Profiled => tier != Tier::Quick,
         }
     }
 
@@ -85,7 +88,9 @@ impl Part {
             Ok((Counts::default(), true))
         };
         match self {
-            Python | E2e | Upgrade | Packages | Containers if !python::is_available() => {
+            Python | E2e | Upgrade | Packages | Containers | Profiled
+                if !python::is_available() =>
+            {
                 skip("needs python3 with its venv module")
             }
             Diff if !e2e::have("redis-server") => {
@@ -127,6 +132,10 @@ impl Part {
                 docker::Outcome::Ran(counts, succeeded) => Ok((counts, succeeded)),
                 docker::Outcome::Skipped(why) => skip(&why),
             },
+            Profiled => {
+                let options = recipe::Options { is_static: true, ..Default::default() };
+                e2e::run_on(&recipe::build(&options)?)
+            }
         }
     }
 }

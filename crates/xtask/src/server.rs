@@ -162,12 +162,7 @@ impl Server {
 
     /// Microseconds that its present threads have run: finer than [`Server::cpu_seconds`], but without threads that have ended.
     pub fn run_micros(&self) -> Result<f64> {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?;
-        let nanos = threads.filter_map(|thread| {
-            let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
-            text.split(' ').next()?.parse::<f64>().ok()
-        });
-        Ok(nanos.reduce(|a, b| a + b).context("this kernel has no schedstat")? / 1e3)
+        run_micros(self.pid())
     }
 
     /// A size in bytes from the process's status: `VmRSS` is resident memory.
@@ -180,6 +175,16 @@ impl Server {
         let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
         Ok(kib * 1024)
     }
+}
+
+/// [`Server::run_micros`] of any child process.
+pub fn run_micros(pid: u32) -> Result<f64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))?;
+    let nanos = threads.filter_map(|thread| {
+        let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+        text.split(' ').next()?.parse::<f64>().ok()
+    });
+    Ok(nanos.reduce(|a, b| a + b).context("this kernel has no schedstat")? / 1e3)
 }
 
 impl Drop for Server {

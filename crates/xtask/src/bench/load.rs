@@ -2,13 +2,20 @@
 //!
 //! Cheap enough to keep a server busy on a machine of two cores. It understands RESP2 replies.
 
+use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
+use rustix::event::{PollFd, PollFlags};
 use stdx::Prng;
+
+use super::probe::Latencies;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What to send.
 pub struct Load<'a> {
@@ -101,9 +108,8 @@ impl Scanner {
 }
 
 impl Load<'_> {
-    /// Sends everything and waits for every reply.
-    pub fn run(self) -> Result<Outcome> {
-        let mut poll = Poll::new()?;
+    fn connect(&self) -> Result<(Poll, Vec<Connection>)> {
+        let poll = Poll::new()?;
         let mut connections = Vec::new();
         for at in 0..self.clients {
             let stream = std::net::TcpStream::connect(("127.0.0.1", self.port))?;
@@ -123,6 +129,57 @@ impl Load<'_> {
                 scanner: Scanner::default(),
             });
         }
+        Ok((poll, connections))
+    }
+
+    /// An open loop: sends `rate` requests a second, whether or not earlier ones have been answered. The connections take turns,
+    /// and each request is timed from when it was due.
+    pub fn run_at(self, rate: f64) -> Result<Latencies> {
+        let (mut poll, mut connections) = self.connect()?;
+        // A router opens its own connection at a client's first request.
+        for connection in &mut connections {
+            connection.refill(1, &mut 1, self.make);
+            connection.write()?;
+        }
+        let (mut events, mut buffer) = (Events::with_capacity(1024), vec![0; 256 << 10]);
+        let mut due_times = vec![VecDeque::new(); self.clients];
+        let (mut waits, mut sent, mut missing) = (Latencies::default(), 0, self.clients);
+        let mut began = None;
+        rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
+        while missing > 0 || sent < self.requests {
+            began = began.or_else(|| (missing == 0).then(Instant::now));
+            let due = began.map(|began| began + Duration::from_secs_f64(sent as f64 / rate));
+            let due = due.filter(|_| sent < self.requests);
+            let early = due.map_or(PATIENCE, |due| due.saturating_duration_since(Instant::now()));
+            if let Some(due) = due.filter(|_| early.is_zero()) {
+                let at = (sent % self.clients as u64) as usize;
+                (self.make)(&mut connections[at].outgoing);
+                connections[at].awaited += 1;
+                connections[at].write()?;
+                due_times[at].push_back(due);
+                (sent, missing) = (sent + 1, missing + 1);
+            } else {
+                // epoll's own timeout counts whole milliseconds.
+                let mut all = [PollFd::new(poll.registry(), PollFlags::IN)];
+                let ready = rustix::event::poll(&mut all, Some(&early.try_into()?))?;
+                ensure!(ready > 0 || due.is_some(), "no reply for a minute, {missing} missing");
+            }
+            poll.poll(&mut events, Some(Duration::ZERO))?;
+            for at in events.iter().map(|event| event.token().0) {
+                connections[at].write()?;
+                let (replies, errors) = connections[at].read(&mut buffer)?;
+                ensure!(errors == 0, "an error reply");
+                missing -= replies;
+                let answered = std::iter::from_fn(|| due_times[at].pop_front()).take(replies);
+                answered.for_each(|due: Instant| waits.add(due.elapsed()));
+            }
+        }
+        Ok(waits)
+    }
+
+    /// Sends everything and waits for every reply.
+    pub fn run(self) -> Result<Outcome> {
+        let (mut poll, mut connections) = self.connect()?;
         let started = Instant::now();
         let (mut unsent, mut missing, mut errors) = (self.requests, self.requests, 0);
         let make = self.make;
@@ -133,7 +190,7 @@ impl Load<'_> {
         let mut events = Events::with_capacity(1024);
         let mut buffer = vec![0; 256 << 10];
         while missing > 0 {
-            poll.poll(&mut events, Some(Duration::from_secs(60)))?;
+            poll.poll(&mut events, Some(PATIENCE))?;
             if events.is_empty() {
                 bail!("no reply for a minute, {missing} missing");
             }

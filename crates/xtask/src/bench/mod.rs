@@ -14,8 +14,8 @@ mod failover;
 mod growth;
 mod load;
 mod memory;
+mod mixes;
 mod peers;
-pub mod pgo;
 mod probe;
 mod replay;
 mod report;
@@ -28,6 +28,7 @@ mod sync;
 mod sync_mode;
 mod tasks;
 mod throughput;
+pub mod training;
 
 use std::process::Command;
 
@@ -35,7 +36,7 @@ use anyhow::{Context as _, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::server::Program;
-use crate::{e2e, paths};
+use crate::{e2e, paths, recipe};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -48,7 +49,7 @@ pub struct Options {
     /// The server under test; the default is the release build of redoubt, or $REDOUBT_BIN. `redis-server` proves the tool.
     #[arg(long)]
     program: Option<String>,
-    /// Builds the server with fat LTO and profile-guided optimisation first.
+    /// Measures the image's profile-guided binary, against its targets. It is built first, unless $REDOUBT_BIN names it.
     #[arg(long, conflicts_with = "program")]
     pgo: bool,
     /// Small sizes, for a quick look.
@@ -121,7 +122,10 @@ pub fn run(options: &Options) -> Result<()> {
         |name: &str| options.names.is_empty() || options.names.iter().any(|one| one == name);
     e2e::install_tools()?;
     if options.pgo && paths::given_binary().is_none() {
-        paths::set_redoubt_binary(pgo::build()?);
+        paths::set_redoubt_binary(recipe::build(&recipe::Options {
+            is_static: true,
+            ..Default::default()
+        })?);
     }
     if options.program.is_none() {
         e2e::build_product()?;
@@ -129,6 +133,9 @@ pub fn run(options: &Options) -> Result<()> {
     if is_wanted("peers") || is_wanted("cache-and-queue") || is_wanted("sync-mode") {
         // While the network is still reachable.
         crate::newer::install()?;
+    }
+    if is_wanted("peers") {
+        e2e::node_packages("js")?;
     }
     if is_wanted("router") {
         router::install()?;

@@ -19,6 +19,11 @@ pub struct Latencies {
 }
 
 impl Latencies {
+    /// Adds one.
+    pub fn add(&mut self, wait: Duration) {
+        self.micros.push(u32::try_from(wait.as_micros()).unwrap_or(u32::MAX));
+    }
+
     /// The value below which this share (0..=1) of the requests stays, in milliseconds.
     pub fn quantile(&mut self, share: f64) -> f64 {
         if self.micros.is_empty() {
@@ -89,7 +94,7 @@ fn probe(
         client.push_raw(&request);
         client.flush()?;
         client.read()?;
-        found.micros.push(u32::try_from(due.elapsed().as_micros()).unwrap_or(u32::MAX));
+        found.add(due.elapsed());
         due += step;
     }
     Ok(found)

@@ -4,7 +4,6 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value as Json;
 
 use super::Setting;
 use super::load::{Kind, Load, Requests};
@@ -35,8 +34,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
     );
     let mut report = Report::new("replay", about);
     let up = Up::start(&paths::redoubt_binary(), &["--sync"])?;
-    let status: Json = serde_json::from_slice(&up.tool(&["status", "--json"])?)?;
-    let sentinel = port_of(&status["sentinels"][0]);
+    let sentinel = port_of(&up.status()?["sentinels"][0]);
     let routers = [Router::start(sentinel, "no")?, Router::start(sentinel, "auto")?];
     for (kinds, pipeline, least) in LOADS {
         let mut rates = [Vec::new(), Vec::new()];

@@ -17,14 +17,16 @@ pub enum Bound {
 }
 
 impl Bound {
-    fn holds(self, figure: f64) -> bool {
+    /// Whether a figure is within it.
+    pub fn holds(self, figure: f64) -> bool {
         match self {
             Bound::AtMost(limit) => figure <= limit,
             Bound::AtLeast(limit) => figure >= limit,
         }
     }
 
-    fn text(self) -> String {
+    /// As reports show it.
+    pub fn text(self) -> String {
         match self {
             Bound::AtMost(limit) => format!("<= {}", figure(limit)),
             Bound::AtLeast(limit) => format!(">= {}", figure(limit)),

@@ -65,6 +65,27 @@ impl Template {
     }
 }
 
+/// The list's lines, each with its seed.
+fn lines() -> impl Iterator<Item = (&'static str, u64)> {
+    LIST.lines().zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// What a line that is no case sends, and how often.
+fn setup(line: &str) -> Result<Option<(&str, u64)>> {
+    Ok(match line.strip_prefix("+ ").and_then(|rest| rest.split_once(' ')) {
+        Some((times, fill)) => Some((fill, times.parse()?)),
+        None => line.starts_with('[').then_some(("FLUSHALL", 1)),
+    })
+}
+
+/// Sends each case so many times, and measures nothing.
+pub fn rehearse(server: &Server, times: u64) -> Result<()> {
+    lines().try_for_each(|(line, seed)| {
+        let (commands, times) = setup(line)?.unwrap_or((line, times));
+        send(server, &Template::parse(commands, seed)?.make(times)?).map(drop).context(line)
+    })
+}
+
 /// The measurement.
 pub fn run(setting: &Setting) -> Result<Report> {
     let rounds = setting.rounds.unwrap_or(if setting.quick { 1 } else { 9 });
@@ -77,21 +98,14 @@ pub fn run(setting: &Setting) -> Result<Report> {
              rounds in which the servers take turns with the same requests; ratios are those of the rounds."
         ),
     );
-    for (line, seed) in
-        LIST.lines().zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-    {
+    for (line, seed) in lines() {
         let both = |template: &mut Template, times: u64| -> Result<(f64, f64)> {
             let bytes = template.make(times)?;
             let each = |server| send(server, &bytes).context(line).map(|us| us / times as f64);
             Ok((each(&servers[0])?, each(&servers[1])?))
         };
-        if line.starts_with('[') {
-            println!("  {line}");
-            both(&mut Template::parse("FLUSHALL", seed)?, 1)?;
-        } else if let Some((times, fill)) =
-            line.strip_prefix("+ ").and_then(|rest| rest.split_once(' '))
-        {
-            both(&mut Template::parse(fill, seed)?, times.parse()?)?;
+        if let Some((setup, times)) = setup(line)? {
+            both(&mut Template::parse(setup, seed)?, times)?;
         } else {
             let mut template = Template::parse(line, seed)?;
             let (redis, ours) = both(&mut template, 500)?;

@@ -3,6 +3,7 @@
 //!
 //! `redoubt up` runs our groups. With `REDOUBT_BASELINE_BIN`, async mode is also compared with that binary's.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use serde_json::Value as Json;
 use super::Setting;
 use super::load::{Kind, Load, Requests};
 use super::report::{Bound, Report, Row, median};
-use crate::server::{Server, free_port, scratch_dir};
+use crate::server::{Program, Server, free_port, scratch_dir};
 use crate::wire::{Client, encode};
 use crate::{newer, paths};
 
@@ -79,7 +80,7 @@ impl Bench {
         }
         drop(plain);
         for peer in PEERS {
-            let servers = start_peer(peer)?;
+            let servers = start_replicated(&newer::program(peer)?)?;
             for pipeline in [16, 1] {
                 let targets = [Target::WithWait(servers[0].port), ours];
                 self.compare(
@@ -185,12 +186,11 @@ fn rate(target: Target, kind: Kind, pipeline: usize, batches: u64) -> Result<f64
 }
 
 /// A master and two replicas that follow it.
-fn start_peer(name: &str) -> Result<Vec<Server>> {
-    let program = newer::program(name)?;
+pub fn start_replicated(program: &Program) -> Result<Vec<Server>> {
     let mut servers =
-        vec![Server::start(&program, &[("save", ""), ("repl-diskless-sync-delay", "0")])?];
+        vec![Server::start(program, &[("save", ""), ("repl-diskless-sync-delay", "0")])?];
     for _ in 0..2 {
-        let replica = Server::start(&program, &[("save", "")])?;
+        let replica = Server::start(program, &[("save", "")])?;
         replica.client()?.expect_ok(&["REPLICAOF", "127.0.0.1", &servers[0].port.to_string()])?;
         servers.push(replica);
     }
@@ -235,20 +235,22 @@ impl Up {
         let child = command.env_remove("REDOUBT_PASSWORD").stdout(Stdio::null()).spawn()?;
         let mut up = Up { binary: binary.into(), dir, child, first_port: 0 };
         let nodes = up.ready_nodes()?;
-        for node in &nodes {
+        // Machines of `redoubt node` have no save points, and share their settings.
+        for node in nodes.iter().filter(|_| !flags.contains(&"--node")) {
             Client::connect(port_of(node), TIMEOUT)?.expect_ok(&["CONFIG", "SET", "save", ""])?;
         }
         up.first_port = port_of(&nodes[0]);
         Ok(up)
     }
 
-    pub fn tool(&self, words: &[&str]) -> Result<Vec<u8>> {
+    fn tool(&self, words: &[&str]) -> Result<Vec<u8>> {
         let output = Command::new(&self.binary).args(words).arg("--dir").arg(&self.dir).output()?;
         ensure!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(output.stdout)
     }
 
-    fn ready_nodes(&self) -> Result<Vec<Json>> {
+    /// The status, once the group is ready.
+    pub fn status(&self) -> Result<Json> {
         retry(Duration::from_millis(100), || {
             let status: Json = serde_json::from_slice(&self.tool(&["status", "--json"])?)?;
             ensure!(
@@ -256,8 +258,33 @@ impl Up {
                 "waiting for {}",
                 status["waiting_for"]
             );
-            status["nodes"].as_array().cloned().context("no nodes in the status")
+            Ok(status)
         })
+    }
+
+    pub fn ready_nodes(&self) -> Result<Vec<Json>> {
+        self.status()?["nodes"].as_array().cloned().context("no nodes in the status")
+    }
+
+    pub fn master_port(&self) -> Result<u16> {
+        let nodes = self.ready_nodes()?;
+        nodes.iter().find(|node| node["role"] == "master").map(port_of).context("no master")
+    }
+
+    /// The port of the router, or of the first machine's.
+    pub fn router_port(&self) -> Result<u16> {
+        let status = self.status()?;
+        let port = status["router"]["port"].as_u64().or(status["machines"][0]["port"].as_u64());
+        Ok(port.context("no router")?.try_into()?)
+    }
+
+    /// The processes of its nodes and sentinels.
+    pub fn pids(&self) -> Result<Vec<u32>> {
+        let status = self.status()?;
+        let members = ["nodes", "sentinels"].iter().filter_map(|kind| status[kind].as_array());
+        let pids = members.flatten().filter_map(|member| member["pid"].as_u64()?.try_into().ok());
+        // A machine's node and sentinel are one process.
+        Ok(pids.collect::<BTreeSet<u32>>().into_iter().collect())
     }
 
     /// Kills a node of the first shard, times the next write that any node acknowledges, and restarts the node.

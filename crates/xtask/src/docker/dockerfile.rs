@@ -14,6 +14,8 @@ use crate::{e2e, paths, run};
 
 /// What the official image of Rust has, and a build of ours needs.
 const PACKAGES: &str = "gcc,libc6-dev,make,ca-certificates";
+/// The part `profiled` tests the build with a profile.
+const QUICK: &str = "--build-arg=BUILD_FLAGS=--no-pgo";
 /// Where the stand-in has its Rust and the crates.
 const RUST: &str = "opt/rust";
 const CARGO_HOME: &str = "opt/cargo";
@@ -38,7 +40,7 @@ pub fn build(engine: &Engine, folder: &Path) -> Result<()> {
     import(engine, &root, rust, &variables)?;
     std::fs::remove_dir_all(&root)?;
     // Without BuildKit all stages are built, also the one with a shell.
-    let mut build = engine.docker(&["build", "--network", "none", "--tag", IMAGE, "."]);
+    let mut build = engine.docker(&["build", "--network", "none", QUICK, "--tag", IMAGE, "."]);
     let done = run::must(build.env("DOCKER_BUILDKIT", "0").current_dir(paths::root()));
     let done = done.and_then(|()| check_drop_in(engine, folder));
     for name in [rust, shell] {
@@ -50,8 +52,17 @@ pub fn build(engine: &Engine, folder: &Path) -> Result<()> {
 /// The `drop-in` target starts as root and hands a root-owned bind mount to user 999.
 fn check_drop_in(engine: &Engine, folder: &Path) -> Result<()> {
     const TAG: &str = "redoubt:e2e-drop-in";
-    let mut build =
-        engine.docker(&["build", "--network", "none", "--target", "drop-in", "--tag", TAG, "."]);
+    let mut build = engine.docker(&[
+        "build",
+        "--network",
+        "none",
+        QUICK,
+        "--target",
+        "drop-in",
+        "--tag",
+        TAG,
+        ".",
+    ]);
     run::must(build.env("DOCKER_BUILDKIT", "0").current_dir(paths::root()))?;
     let mount = format!("{}/drop-in:/data", folder.display());
     let script = "redoubt container & until redis-cli save | grep -q OK; do sleep 1; done; \

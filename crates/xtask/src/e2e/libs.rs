@@ -12,7 +12,6 @@ const NODE_FOLDERS: &[(&str, &str)] = &[("js", "E2E_NODE"), ("redlock", "E2E_NOD
 
 /// Installs the libraries, and tells the tests where they are.
 pub fn environment(command: &mut Command, python: &Path) -> Result<()> {
-    node_is_new_enough()?;
     for (folder, variable) in NODE_FOLDERS {
         command.env(variable, node_packages(folder)?);
     }
@@ -49,7 +48,8 @@ fn node_is_new_enough() -> Result<()> {
 }
 
 /// A folder with the packages of one package.json; made anew when that changes.
-fn node_packages(folder: &str) -> Result<PathBuf> {
+pub fn node_packages(folder: &str) -> Result<PathBuf> {
+    node_is_new_enough()?;
     let pins = paths::root().join("tests/e2e/libs").join(folder).join("package.json");
     let wanted = std::fs::read_to_string(&pins)?;
     let home = paths::target().join(format!("e2e-node-{folder}"));

@@ -1,6 +1,6 @@
 //! Redoubt beside Redis 8.8 and Valkey 9.1, all with default settings apart from save points.
 
-mod celery;
+mod applications;
 mod scenarios;
 mod table;
 
@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use self::applications::Shape;
+pub use self::scenarios::Certificate;
 use self::table::{Series, Table};
 use super::Setting;
 use super::report::Report;
@@ -20,7 +22,7 @@ use crate::{newer, paths};
 #[derive(Clone, clap::Args)]
 #[group(id = "peers")]
 pub struct Options {
-    /// Only these parts of `peers`, such as pipeline-16,tls,idle.
+    /// Only these parts of `peers`, such as pipeline-16,cache,applications,sync,node.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// What `peers` compares with: a name or a command line, such as "old/redoubt server".
@@ -39,7 +41,9 @@ const PARTS: &[(&str, Part)] = &[
     ("replicas", scenarios::replicas),
     ("tls", scenarios::tls),
     ("cache", scenarios::cache),
-    ("celery", celery::run),
+    ("applications", |bench, table| applications::run(bench, table, Shape::Alone)),
+    ("sync", |bench, table| applications::run(bench, table, Shape::Sync)),
+    ("node", |bench, table| applications::run(bench, table, Shape::Node)),
     ("connections", scenarios::connections),
     ("idle", scenarios::idle),
     ("collections", scenarios::collections),
@@ -78,6 +82,8 @@ const COMMANDS: &[(&str, u64)] = &[
 struct Bench {
     /// Redoubt first.
     programs: Vec<Program>,
+    /// False if another program stands in for Redoubt.
+    is_product: bool,
     redis_benchmark: PathBuf,
     rounds: usize,
     /// Divides all sizes.
@@ -121,9 +127,11 @@ pub fn run(setting: &Setting) -> Result<Report> {
         redis_benchmark: newer::install()?.join("redis-8.8/bin/redis-benchmark"),
         rounds: setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 }).max(1),
         scale: if setting.quick { 10 } else { 1 },
+        is_product: setting.product,
         programs,
     };
-    let mut table = Table::new(bench.programs.iter().map(|program| program.name.clone()).collect());
+    let names = bench.programs.iter().map(|program| program.name.clone()).collect();
+    let mut table = Table::new(names, setting.pgo);
     for (name, part) in PARTS {
         if options.only.is_empty() || options.only.iter().any(|only| only == name) {
             part(&bench, &mut table).context(*name)?;

@@ -1,5 +1,6 @@
 //! Comparisons beyond single commands: replicas, TLS, eviction, connections and memory.
 
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use super::table::mean_ratios;
 use super::{Bench, GET, KEYS, SET, Series, Table, Turn, cpu_of};
 use crate::bench::load::{Kind, Load, Requests};
 use crate::bench::memory::COLLECTIONS;
+use crate::bench::mixes::cache_request;
 use crate::run;
 use crate::server::{Server, free_port, scratch_dir};
 use crate::wire::{Value, encode};
@@ -82,29 +84,60 @@ pub fn replicas(bench: &Bench, table: &mut Table) -> Result<()> {
         table.add(&format!("{what}: one replica's CPU, µs"), &replica);
         table.add(&format!("{what}: p99, ms"), &p99);
         if pipeline > 1 {
+            table.add_target(
+                "p99 of SET with two replicas, pipeline 16",
+                &p99.ratios(),
+                [1.0, 0.8],
+            );
             table.add(&format!("{what}: WAIT after the load, ms"), &lag);
         }
     }
     Ok(())
 }
 
+/// A self-signed certificate, in a folder that goes with it.
+pub struct Certificate {
+    dir: PathBuf,
+    key: String,
+    cert: String,
+}
+
+impl Certificate {
+    pub fn new() -> Result<Certificate> {
+        let dir = scratch_dir("tls")?;
+        let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out cert";
+        run::must(
+            Command::new("openssl")
+                .args(request.split(' '))
+                .current_dir(&dir)
+                .stderr(Stdio::null()),
+        )?;
+        let [key, cert] = ["key", "cert"].map(|name| dir.join(name).display().to_string());
+        Ok(Certificate { dir, key, cert })
+    }
+
+    /// The directives of a server that offers it on this port.
+    pub fn directives<'a>(&'a self, port: &'a str) -> [(&'a str, &'a str); 4] {
+        [
+            ("tls-port", port),
+            ("tls-key-file", &self.key),
+            ("tls-cert-file", &self.cert),
+            ("tls-auth-clients", "no"),
+        ]
+    }
+}
+
+impl Drop for Certificate {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.dir);
+    }
+}
+
 pub fn tls(bench: &Bench, table: &mut Table) -> Result<()> {
-    let dir = scratch_dir("tls")?;
-    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out cert";
-    run::must(
-        Command::new("openssl").args(request.split(' ')).current_dir(&dir).stderr(Stdio::null()),
-    )?;
-    let [key, cert] = ["key", "cert"].map(|name| dir.join(name).display().to_string());
-    let mut servers = Vec::new();
+    let (certificate, mut servers) = (Certificate::new()?, Vec::new());
     for program in &bench.programs {
         let port = free_port()?.to_string();
-        let directives = [
-            ("tls-port", &*port),
-            ("tls-key-file", &key),
-            ("tls-cert-file", &cert),
-            ("tls-auth-clients", "no"),
-        ];
-        let server = Server::start(program, &directives)?;
+        let server = Server::start(program, &certificate.directives(&port))?;
         fill(&server, KEYS, 64)?;
         servers.push((server, port));
     }
@@ -118,20 +151,17 @@ pub fn tls(bench: &Bench, table: &mut Table) -> Result<()> {
         })?;
         table.add(&format!("TLS, GET, pipeline {pipeline}: CPU, µs"), &cpu);
     }
-    Ok(std::fs::remove_dir_all(dir)?)
+    Ok(())
 }
 
-/// A full cache: 80% GET and 20% SET with a TTL, over a million keys of which low numbers are more popular.
+/// A full cache: 80% GET and 20% SET.
 pub fn cache(bench: &Bench, table: &mut Table) -> Result<()> {
     let servers = bench.start(&[("maxmemory", "32mb"), ("maxmemory-policy", "allkeys-lru")])?;
-    let (mut rng, value) = (Prng::new(1), "v".repeat(500));
+    let mut rng = Prng::new(1);
     let mut request = |set_percent| {
-        let bound = 1 + rng.below(1_000_000);
-        let key = format!("key:{:012}", rng.below(bound));
-        match rng.below(100) < set_percent {
-            true => encoded(&["SET", &key, &value, "EX", &(1 + rng.below(300)).to_string()]),
-            false => encoded(&["GET", &key]),
-        }
+        let mut bytes = Vec::new();
+        cache_request(&mut rng, set_percent, &mut bytes);
+        bytes
     };
     let warm_up: Vec<_> = (0..100_000).map(|_| request(100)).collect();
     for server in &servers {
@@ -150,6 +180,7 @@ pub fn cache(bench: &Bench, table: &mut Table) -> Result<()> {
         Ok([send(&servers[at], 50, &mix)?])
     })?;
     table.add("Cache with TTLs and eviction, pipeline 16: CPU, µs", &cpu);
+    table.add_target("CPU for the cache with eviction", &cpu.ratios(), [0.8, 0.7]);
     Ok(())
 }
 
@@ -158,7 +189,7 @@ pub fn connections(bench: &Bench, table: &mut Table) -> Result<()> {
     let turn = Turn { requests: 5000, flags: &["-k", "0"], ..Turn::new(GET, 1) };
     let [cpu, ..] = bench.interleave(|at| bench.drive(&servers[at], turn))?;
     table.add("New connection per request: CPU, µs", &cpu);
-    table.add_target("CPU for a new connection per request", &cpu.ratios(), 1.0);
+    table.add_target("CPU for a new connection per request", &cpu.ratios(), [1.0; 2]);
     Ok(())
 }
 
@@ -182,7 +213,7 @@ pub fn idle(bench: &Bench, table: &mut Table) -> Result<()> {
         }
     }
     table.add("Idle with 1000 connections: CPU, ms per second", &cpu);
-    table.add_target("CPU when idle", &cpu.ratios(), 1.0);
+    table.add_target("CPU when idle", &cpu.ratios(), [1.0; 2]);
     Ok(())
 }
 
@@ -221,7 +252,7 @@ pub fn collections(bench: &Bench, table: &mut Table) -> Result<()> {
     table.add_target(
         "Memory of small hashes, lists and sorted sets",
         &mean_ratios(all.iter()),
-        0.95,
+        [0.95; 2],
     );
     Ok(())
 }

@@ -12,6 +12,12 @@ impl Series {
         self.0[0].iter().zip(better.into_iter().flatten()).map(|(ours, peer)| ours / peer).collect()
     }
 
+    /// The same for rates, where the better peer has the higher median.
+    fn rate_ratios(&self) -> Vec<f64> {
+        let inverse = |rounds: &Vec<f64>| rounds.iter().map(|figure| figure.recip()).collect();
+        inverse(&Series(self.0.iter().map(inverse).collect()).ratios())
+    }
+
     fn medians(&self) -> String {
         self.0.iter().map(|rounds| figure(median(rounds))).collect::<Vec<_>>().join(" / ")
     }
@@ -31,16 +37,28 @@ pub fn mean_ratios<'a>(all: impl Iterator<Item = &'a Series>) -> Vec<f64> {
 }
 
 fn with_spread(ratios: &[f64]) -> String {
+    spread(ratios, median(ratios) > 1.0)
+}
+
+fn rate_with_spread(ratios: &[f64]) -> String {
+    spread(ratios, median(ratios) < 1.0)
+}
+
+fn spread(ratios: &[f64], is_worse: bool) -> String {
     let middle = median(ratios);
     let (low, high) =
         ratios.iter().fold((middle, middle), |(low, high), &one| (low.min(one), high.max(one)));
-    let bold = if middle > 1.0 { "**" } else { "" };
+    let bold = if is_worse { "**" } else { "" };
     let spread = if ratios.len() > 1 { format!(" ({low:.2}–{high:.2})") } else { String::new() };
     format!("{bold}{middle:.2}{bold}{spread}")
 }
 
+/// A target for the release build, and one for the profile-guided build.
+type Target = [f64; 2];
+
 /// The results so far.
 pub struct Table {
+    is_profiled: bool,
     names: Vec<String>,
     report: Report,
     targets: String,
@@ -49,9 +67,10 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn new(names: Vec<String>) -> Table {
+    pub fn new(names: Vec<String>, is_profiled: bool) -> Table {
         let (targets, commands, scenarios) = Default::default();
         Table {
+            is_profiled,
             names,
             report: Report::new("peers", "Ratios to the better peer."),
             targets,
@@ -65,10 +84,28 @@ impl Table {
         self.scenarios += &format!("| {what} | {} |\n", series.cells());
     }
 
-    pub fn add_target(&mut self, what: &str, ratios: &[f64], most: f64) {
-        self.report.add(Row::new(what, "x", None, median(ratios)).within(Bound::AtMost(most)));
-        let verdict = if median(ratios) <= most { "met" } else { "**missed**" };
-        self.targets += &format!("| {what} | {} | {most:.2}, {verdict} |\n", with_spread(ratios));
+    /// A row in which higher is better.
+    pub fn add_rate(&mut self, what: &str, series: &Series) {
+        let ratios = series.rate_ratios();
+        self.report.add(Row::new(what, "x", None, median(&ratios)));
+        self.scenarios +=
+            &format!("| {what} | {} | {} |\n", series.medians(), rate_with_spread(&ratios));
+    }
+
+    pub fn add_target(&mut self, what: &str, ratios: &[f64], target: Target) {
+        let bound = Bound::AtMost(target[usize::from(self.is_profiled)]);
+        self.judge(what, median(ratios), &with_spread(ratios), bound);
+    }
+
+    pub fn add_rate_target(&mut self, what: &str, series: &Series, target: Target) {
+        let (ratios, least) = (series.rate_ratios(), target[usize::from(self.is_profiled)]);
+        self.judge(what, median(&ratios), &rate_with_spread(&ratios), Bound::AtLeast(least));
+    }
+
+    fn judge(&mut self, what: &str, ratio: f64, shown: &str, bound: Bound) {
+        self.report.add(Row::new(what, "x", None, ratio).within(bound));
+        let verdict = if bound.holds(ratio) { "met" } else { "**missed**" };
+        self.targets += &format!("| {what} | {shown} | {}, {verdict} |\n", bound.text());
     }
 
     /// Each row has the CPU, p99 and rate of one command.
@@ -85,19 +122,16 @@ impl Table {
         self.add_target(
             &format!("CPU per request, {what}"),
             &mean(0),
-            if pipeline == 1 { 0.85 } else { 0.65 },
+            if pipeline == 1 { [0.85; 2] } else { [0.65, 0.5] },
         );
-        let ratios = rows.iter().map(|(name, [cpu, ..])| (name, cpu.ratios()));
-        if pipeline > 1
-            && let Some((name, worst)) = ratios.max_by(|a, b| median(&a.1).total_cmp(&median(&b.1)))
-        {
-            self.add_target(&format!("The worst of them, {name}"), &worst, 0.9);
-            self.add_target(&format!("p99, {what}"), &mean(1), 0.8);
+        if let Some((_, [cpu, ..])) = rows.iter().find(|(name, _)| name == "EVAL" && pipeline > 1) {
+            self.add_target("CPU per EVAL, pipeline 16", &cpu.ratios(), [0.75, 0.6]);
+            self.add_target(&format!("p99, {what}"), &mean(1), [0.8; 2]);
         }
     }
 
     pub fn into_report(self, about: &str) -> Report {
-        let Table { names, report, targets, commands, scenarios } = self;
+        let Table { names, report, targets, commands, scenarios, .. } = self;
         let names = names.join(" / ");
         report.with_markdown(format!(
             "{about}\n\n| Summary | Ratio | Target |\n|---|---|---|\n{targets}\n\
@@ -115,6 +149,7 @@ mod tests {
     fn every_round_is_compared_with_the_peer_whose_median_is_lower() {
         let series = Series(vec![vec![1.0, 2.0, 6.0], vec![1.0, 9.0, 9.0], vec![4.0, 4.0, 4.0]]);
         assert_eq!(series.cells(), "2.00 / 9.00 / 4.00 | 0.50 (0.25–1.50)");
+        assert_eq!(rate_with_spread(&series.rate_ratios()), "**0.67** (0.22–1.00)");
         let other = Series(vec![vec![8.0; 3], vec![1.0; 3]]);
         assert_eq!(
             with_spread(&mean_ratios([&series, &other].into_iter())),
