@@ -228,17 +228,17 @@ impl<'a> Cursor<'a> {
         let table = stack.push_table(0, 0)?;
         for index in 1..=count {
             self.value(stack, depth + 1)?;
-            stack.append(table, index as i32)?;
+            stack.set_element(table, index as i32)?;
         }
         Ok(table)
     }
 
     fn map(&mut self, stack: &mut Stack<'_>, count: u64, depth: usize) -> mlua::Result<Slot> {
         let table = stack.push_table(0, 0)?;
-        for number in 1..=count {
+        for _ in 0..count {
             self.value(stack, depth + 1)?;
             self.value(stack, depth + 1)?;
-            stack.set(table, number as usize)?;
+            stack.set(table)?;
         }
         Ok(table)
     }

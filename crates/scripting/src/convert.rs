@@ -33,7 +33,7 @@ fn push_wrapped<'l, T>(
     let table = stack.push_table(0, 1)?;
     stack.push_text(name.as_bytes())?;
     push(stack)?;
-    stack.set(table, 1)
+    stack.set(table)
 }
 
 /// Pushes what [`raise::error_table`] makes.
@@ -41,11 +41,11 @@ pub(crate) fn push_error(stack: &mut Stack<'_>, text: &[u8], counted: bool) -> R
     let table = stack.push_table(0, 2)?;
     stack.push_text(b"err")?;
     stack.push_text(text)?;
-    stack.set(table, 1)?;
+    stack.set(table)?;
     if counted {
         stack.push_text(b"ignore_error_stats_update")?;
         stack.push_boolean(true)?;
-        stack.set(table, 2)?;
+        stack.set(table)?;
     }
     Ok(())
 }
@@ -74,14 +74,14 @@ impl<'a> Cursor<'a> {
     /// Pushes a table of `count` keys, each with the value that follows it or with true.
     fn entries(&mut self, stack: &mut Stack<'_>, count: i64, has_values: bool) -> Result<()> {
         let table = stack.push_table(0, 0)?;
-        (1..=count).try_for_each(|number| {
+        (0..count).try_for_each(|_| {
             self.value(stack)?;
             if has_values {
                 self.value(stack)?;
             } else {
                 stack.push_boolean(true)?;
             }
-            stack.set(table, number as usize)
+            stack.set(table)
         })
     }
 
@@ -107,10 +107,10 @@ impl<'a> Cursor<'a> {
                 let (bytes, table) =
                     (self.bulk(number()).unwrap_or_default(), stack.push_table(0, 0)?);
                 let fields = [(b"string", bytes.get(4..)), (b"format", bytes.get(..3))];
-                fields.into_iter().zip(1..).try_for_each(|((name, text), number)| {
+                fields.into_iter().try_for_each(|(name, text)| {
                     stack.push_text(name)?;
                     stack.push_text(text.unwrap_or_default())?;
-                    stack.set(table, number)
+                    stack.set(table)
                 })
             }),
             b'*' | b'>' => match i32::try_from(number()) {

@@ -246,7 +246,7 @@ impl Engine {
                 stack.set_element(list, index)?;
             }
             if let Some(globals) = globals {
-                stack.set(globals, 1)?;
+                stack.set(globals)?;
             }
         }
         Ok((function, current::enter(run, || stack.call(function, handler))))

@@ -17,6 +17,12 @@ use std::ffi::c_int;
 unsafe extern "C" {
     /// In `lua/all.c`.
     fn redoubt_may_have_fields(state: *mut ffi::lua_State, index: c_int) -> c_int;
+    /// In `lua/all.c`.
+    fn redoubt_bytes_to_store(
+        state: *mut ffi::lua_State,
+        index: c_int,
+        element: Option<&c_int>,
+    ) -> usize;
 }
 
 /// Slots that stay free for mlua, which builds the errors.
@@ -485,39 +491,29 @@ impl<'l> Stack<'l> {
 
     // ---- changing tables -----------------------------------------------------------------
 
-    /// Precedes the insertion of a table's entry of this number, from 1. The table doubles when it passes a power of two.
-    /// The memory limit is too low for the 2^26 entries at which that fails.
+    /// Precedes a store into a table. The memory limit is too low for the 2^26 entries at which its growth fails.
     #[inline]
-    fn prepare_entry(&mut self, table: Slot, number: usize, bytes: usize) -> Result<c_int> {
+    fn prepare_store(&mut self, table: Slot, element: Option<&c_int>) -> Result<c_int> {
         assert!(self.floor == self.base + self.args, "a table changes during a walk");
-        let doubles = number.saturating_sub(1).is_power_of_two();
-        self.charge(if doubles { 2 * number * bytes } else { bytes })?;
-        Ok(self.table(table))
+        let table = self.table(table);
+        // SAFETY: it is a table, and `element` is a valid pointer or null.
+        self.charge(unsafe { redoubt_bytes_to_store(self.state, table, element) })?;
+        Ok(table)
     }
 
-    /// Pops a value into the table, at the index after its last element.
+    /// Pops a value into the table.
     #[inline]
-    pub(crate) fn append(&mut self, table: Slot, index: c_int) -> Result<()> {
-        self.store(table, index, index.max(0) as usize)
-    }
-
-    /// Pops a value into the table, at any other index.
     pub(crate) fn set_element(&mut self, table: Slot, index: c_int) -> Result<()> {
-        self.store(table, index, 0)
-    }
-
-    #[inline]
-    fn store(&mut self, table: Slot, index: c_int, number: usize) -> Result<()> {
-        let table = self.prepare_entry(table, number, ELEMENT_BYTES)?;
+        let table = self.prepare_store(table, Some(&index))?;
         self.give_up(1);
         // SAFETY: it is a table, the value is on top, and the limit is lifted.
         unsafe { ffi::lua_rawseti_(self.state, table, index) };
         Ok(())
     }
 
-    /// Pops a key and its value into the table, as its entry of this number.
+    /// Pops a key and its value into the table.
     #[inline]
-    pub(crate) fn set(&mut self, table: Slot, number: usize) -> Result<()> {
+    pub(crate) fn set(&mut self, table: Slot) -> Result<()> {
         match self.get(Slot(self.top - 1)) {
             Item::Nil => return Err(raise::text(self.lua, "table index is nil")),
             Item::Number(key) if key.is_nan() => {
@@ -525,7 +521,7 @@ impl<'l> Stack<'l> {
             }
             _ => {}
         }
-        let table = self.prepare_entry(table, number, FIELD_BYTES)?;
+        let table = self.prepare_store(table, None)?;
         self.give_up(2);
         // SAFETY: it is a table, a valid key and a value are on top, and the limit is lifted.
         unsafe { ffi::lua_rawset(self.state, table) };

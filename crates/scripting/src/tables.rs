@@ -64,17 +64,13 @@ fn insert(stack: &mut Stack<'_>, backing: &RegistryKey) -> Result<()> {
     if end == 1 && push_real(stack, backing, table)? {
         return Err(raise::bare(READONLY));
     }
-    let store = |stack: &mut Stack<'_>, index| match index == end {
-        true => stack.append(table, index),
-        false => stack.set_element(table, index),
-    };
     for from in (at..end).rev() {
         current::step()?;
         stack.push_element(table, from)?;
-        store(stack, from + 1)?;
+        stack.set_element(table, from + 1)?;
     }
     stack.push_copy(value)?;
-    store(stack, at)
+    stack.set_element(table, at)
 }
 
 /// A protected table is empty, and so stays as it is.

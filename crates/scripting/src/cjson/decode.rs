@@ -258,7 +258,7 @@ impl<'a> Parser<'a> {
             self.depth -= 1;
             return Ok(table);
         }
-        for number in 1.. {
+        loop {
             let Token::Text(key) = token else {
                 return Err(self.expected("object key string", &token));
             };
@@ -269,7 +269,7 @@ impl<'a> Parser<'a> {
             }
             let inner = self.next();
             self.value(stack, inner)?;
-            stack.set(table, number)?;
+            stack.set(table)?;
             match self.next() {
                 Token::ObjectEnd => break,
                 Token::Comma => token = self.next(),
@@ -289,7 +289,7 @@ impl<'a> Parser<'a> {
             let metatable = stack.push_table(0, 1)?;
             stack.push_text(ARRAY_MARK.as_bytes())?;
             stack.push_boolean(true)?;
-            stack.set(metatable, 1)?;
+            stack.set(metatable)?;
             stack.set_metatable(table);
         }
         Ok(table)
@@ -305,7 +305,7 @@ impl<'a> Parser<'a> {
         }
         for index in 1.. {
             self.value(stack, token)?;
-            stack.append(table, index)?;
+            stack.set_element(table, index)?;
             match self.next() {
                 Token::ArrayEnd => break,
                 Token::Comma => token = self.next(),

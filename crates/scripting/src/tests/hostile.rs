@@ -231,6 +231,20 @@ fn decoding_stops_at_the_limit_of_memory() {
     }
 }
 
+#[test]
+fn an_insert_that_would_rehash_beyond_the_limit_is_refused() {
+    for insert in ["table.insert(t, 1)", "table.insert(t, -1e6, 1)", "table.insert(t, 5, 1)"] {
+        let mut engine = engine();
+        engine.limit_growth(Some(3 << 20));
+        // The fields take 1.25 MiB, and one more doubles them.
+        let source = format!(
+            "local t = {{}} for i = 1, 2^15 do t[i + 0.5] = 1 end return {{pcall(function() {insert} end)}}"
+        );
+        let got = run_on(&mut engine, &mut Notes::default(), &source);
+        assert_eq!(got, "*2 $-1 $17 not enough memory", "{insert}");
+    }
+}
+
 /// `gmatch` leaves finalizers, which an allocation may run. An error from one would skip the code that restores the limit.
 #[test]
 fn the_limit_of_memory_holds_after_allocations_at_the_limit_of_nesting() {
