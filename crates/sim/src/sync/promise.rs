@@ -121,7 +121,7 @@ impl Promise {
             let hosts =
                 || record.members.iter().filter_map(|it| Some(self.births.get(&it.incarnation)?.0));
             let has_sealed = |host: HostId| {
-                let (disk, port) = (world.sim.disk(host), world.addr(host).port());
+                let (port, disk) = (world.addr(host).port(), world.sim.disk(host));
                 let text = disk.read_file(format!("redoubt-sync-{port}")).unwrap_or_default();
                 membership::decode(text)
                     .is_ok_and(|file: SyncFile| file.journal.seal > record.ballot)
