@@ -243,13 +243,17 @@ fn min_replicas_to_write_is_named_when_it_blocks() {
 const DURABLE_PAIR: &str = "appendonly yes\nappendfsync always\nsync-min-copies 2";
 
 fn has_sealed(world: &World) -> bool {
-    !world.lines(None, "sealing the sync record").is_empty()
+    world.lines(None, "Most").iter().any(|line| line.text.contains("sealing"))
 }
 
 fn serves_after_repair(mut world: World) {
+    let epoch = field(&world, 1, "sync_epoch");
     crate::chaos::repair_all(&mut world);
     world.expect(30_000, "both copies", |world| {
         (0..2).all(|node| field(world, node, "sync_state") == "ok")
+    });
+    world.expect(10_000, "a record with the new voters", |world| {
+        field(world, 1, "sync_epoch") != epoch
     });
     world.assert_clean();
 }
