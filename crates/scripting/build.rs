@@ -77,6 +77,13 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "resize_block(g, block, osize, nsize);",
     ),
     // `lua/numbers.c`.
+    ("lmathlib.c", "asin(luaL_checknumber(L, 1))", "within(-1, 1, asin, luaL_checknumber(L, 1))"),
+    ("lmathlib.c", "acos(luaL_checknumber(L, 1))", "within(-1, 1, acos, luaL_checknumber(L, 1))"),
+    (
+        "lmathlib.c",
+        "log10(luaL_checknumber(L, 1))",
+        "within(0, HUGE_VAL, log10, luaL_checknumber(L, 1))",
+    ),
     ("lvm.c", "lua_number2str(s, n);", "format_number(s, n);"),
     ("lobject.c", "char *endptr;", "char *endptr; if (parse_digits(s, result)) return 1;"),
 ];

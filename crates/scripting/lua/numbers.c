@@ -1,5 +1,6 @@
 /* Conversions between numbers and text that avoid printf and strtod for small natural numbers, with the same results. */
 
+#include <math.h>
 #include <stdio.h>
 
 /* "%.14g" writes up to 14 digits without an exponent. */
@@ -24,4 +25,9 @@ static int parse_digits(const char *text, lua_Number *number) {
   for (; count < PLAIN_DIGITS && text[count] >= '0' && text[count] <= '9'; count++) sum = sum * 10 + (text[count] - '0');
   *number = (lua_Number)sum;
   return count > 0 && text[count] == '\0';
+}
+
+/* Outside their domains some functions of a static glibc give "-nan", and those of the shared one, as in Redis, "nan". */
+static lua_Number within(lua_Number low, lua_Number high, double (*function)(double), lua_Number number) {
+  return number < low || number > high ? NAN : function(number);
 }

@@ -56,6 +56,12 @@ fn numbers_convert_as_with_printf_and_strtod() {
 }
 
 #[test]
+fn results_outside_a_domain_do_not_depend_on_the_linking() {
+    let source = "return table.concat({math.asin(2), math.acos(-2), math.log10(-1), math.log10(0), math.acos(1)}, ' ')";
+    assert_eq!(run(source), "$18 nan nan nan -inf 0");
+}
+
+#[test]
 fn reused_blocks_keep_their_contents_and_are_released() {
     let source = "
         local kept = {}
