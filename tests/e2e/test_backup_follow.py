@@ -480,6 +480,7 @@ def test_twenty_random_moments_through_failovers_kills_and_an_outage(world, shap
         record()
         fault()
         archive.wait_current()
-    assert is_whole(archive) and len(archive.list()["snapshots"]) > shards, archive.run("list")
+    wait_until(lambda: len(archive.list()["snapshots"]) > shards, "a periodic snapshot", RECOVERY)
+    assert is_whole(archive), archive.run("list")
     assert follower.stop(signal.SIGTERM) == 0 and "intact" in archive.run("verify")
     load.check(archive, targets, rng.sample(load.recorded, 20))
