@@ -114,6 +114,10 @@ impl Cluster {
             created_unix: self.now.unix.0,
         };
         self.conns.insert(conn, conn_state);
+        if self.is_copy {
+            // A peer may still try this address for the original. An open connection would hide the original's crash.
+            self.close_conn(conn);
+        }
     }
 
     /// The other side has closed a connection. If it was the link to a node, a new one is tried at once: a

@@ -140,17 +140,19 @@ fn nodes_that_all_moved_find_each_other_by_name() {
 
 #[test]
 fn a_copied_volume_never_serves() {
-    let mut world = start(1);
-    let copy = world.add(Program::Node, "");
-    world.restore(copy, world.backup(0));
-    world.start(copy);
-    world.expect(10_000, "a report", |world| {
-        assert_eq!((serving(world, 0), world.follows(3)), (vec![0], Some(0)));
-        has_logged(world, copy, "another live process")
-    });
-    world.kill(0);
-    world.expect(1000, "a failover", |world| serving(world, 0) == [3]);
-    assert!(world.command(copy, &["LLEN", &KEYS[0]]).is_error("CLUSTERDOWN"));
+    for seed in 1..=4 {
+        let mut world = start(seed);
+        let copy = world.add(Program::Node, "");
+        world.restore(copy, world.backup(0));
+        world.start(copy);
+        world.expect(10_000, "a report", |world| {
+            assert_eq!((serving(world, 0), world.follows(3)), (vec![0], Some(0)));
+            has_logged(world, copy, "another live process")
+        });
+        world.kill(0);
+        world.expect(1000, "a failover", |world| serving(world, 0) == [3]);
+        assert!(world.command(copy, &["LLEN", &KEYS[0]]).is_error("CLUSTERDOWN"));
+    }
 }
 
 #[test]
