@@ -16,7 +16,7 @@ mod runner;
 mod secure;
 mod standby;
 
-use self::moves::{Moves, Watcher};
+use self::moves::{Counted, Moves, Watcher};
 use self::parking::Parking;
 use self::requests::{Ahead, Round};
 use self::standby::Standby;
@@ -189,8 +189,8 @@ pub struct EventLoop {
     turn_began_us: u64,
     /// A clock that stands still while this worker is at work, us.
     idle_us: u64,
-    /// Time on and off the cores of the current thread, as last read.
-    thread_times: Option<(u64, u64)>,
+    /// Belongs to the thread that has the loop.
+    counted: Counted,
     /// The first worker's: how all are doing.
     watcher: Option<Box<Watcher>>,
     /// Number of serving workers that the connections were spread for.
@@ -237,7 +237,7 @@ impl EventLoop {
             is_carrying: false,
             turn_began_us: 0,
             idle_us: 0,
-            thread_times: None,
+            counted: Counted::default(),
             watcher,
             active_seen: workers,
             busy_seen_us: 0,

@@ -17,12 +17,38 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// A window in which all workers together were busy for less than this is not measured.
 const IDLE_US: u64 = 2000;
+/// A thread reads its times at most this often, us.
+const READ_EVERY_US: u64 = 5000;
 
 /// What one worker says of itself: nanoseconds since its start.
 #[derive(Default)]
 pub(super) struct Pulse {
     ran: AtomicU64,
     waited: AtomicU64,
+}
+
+/// How much of one thread's time is in its worker's [`Pulse`].
+///
+/// Contention for a stripe moves the loop from thread to thread many times in a window. Each of them has to add its time, or the
+/// worker looks idle just when merging would help most.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counted {
+    at_us: u64,
+    ran: u64,
+    waited: u64,
+}
+
+impl Counted {
+    /// Adds what the thread has used since its last call. `read` returns its totals.
+    fn add_to(&mut self, pulse: &Pulse, now_us: u64, read: impl FnOnce() -> (u64, u64)) {
+        if now_us < self.at_us + READ_EVERY_US {
+            return;
+        }
+        let (ran, waited) = read();
+        pulse.ran.fetch_add(ran.saturating_sub(self.ran), Ordering::Relaxed);
+        pulse.waited.fetch_add(waited.saturating_sub(self.waited), Ordering::Relaxed);
+        *self = Counted { at_us: now_us, ran, waited };
+    }
 }
 
 /// The first worker's view of all.
@@ -113,6 +139,13 @@ impl Moves {
         }
     }
 
+    /// Adds the calling thread's time to that of its worker.
+    pub(super) fn count_thread(&self, worker: usize, counted: &mut Counted, now_us: u64) {
+        if self.pulses.len() > 1 {
+            counted.add_to(&self.pulses[worker], now_us, sys::time_on_and_off_cores);
+        }
+    }
+
     /// Sets the number by hand; 0 ends that.
     pub(super) fn force(&self, workers: usize) {
         self.forced.store(workers, Ordering::Relaxed);
@@ -138,11 +171,7 @@ impl EventLoop {
             }
             return self.move_conns();
         }
-        let (ran, waited) = sys::time_on_and_off_cores();
-        let pulse = &moves.pulses[self.worker.index];
-        let before = self.thread_times.replace((ran, waited)).unwrap_or((ran, waited));
-        pulse.ran.fetch_add(ran.saturating_sub(before.0), Ordering::Relaxed);
-        pulse.waited.fetch_add(waited.saturating_sub(before.1), Ordering::Relaxed);
+        moves.count_thread(self.worker.index, &mut self.counted, self.worker.now.mono_us);
         if let Some(watcher) = &mut self.watcher {
             let active = watcher.look(&self.shared.node, &moves.pulses, &self.worker);
             moves.active.store(active, Ordering::Relaxed);
@@ -254,4 +283,21 @@ fn may_move(conn: &Conn) -> bool {
         && !conn.unsent
         && conn.input.is_empty();
     plain && idle
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_has_the_time_of_all_threads_that_had_its_loop() {
+        let (pulse, mut threads) = (Pulse::default(), [Counted::default(); 3]);
+        for turn in 1..=30 {
+            // Each thread runs for 7 ns and waits for 2 in each of its turns.
+            let own_turns = u64::div_ceil(turn, 3);
+            let totals = || (7 * own_turns, 2 * own_turns);
+            threads[turn as usize % 3].add_to(&pulse, turn * READ_EVERY_US, totals);
+        }
+        assert_eq!((pulse.ran.into_inner(), pulse.waited.into_inner()), (210, 60));
+    }
 }

@@ -7,6 +7,7 @@
 //! Invariant: while the loop lies in the slot, a standby thread is watching it or has been told to.
 
 use super::EventLoop;
+use super::moves::Counted;
 use super::runner::Job;
 use node::Message;
 use os::mio::Events;
@@ -56,22 +57,29 @@ impl Standby {
         sys::ask_for_slices_of(300);
         sys::ask_for_exact_timers();
         sys::large_signal_stack();
-        let mut events = Events::with_capacity(1024);
+        let (mut events, mut counted) = (Events::with_capacity(1024), Counted::default());
         while !runtime::has_ended() {
-            self.serve(first.take().unwrap_or_else(|| self.wait_for_loop()), &mut events);
+            let event_loop = first.take().unwrap_or_else(|| self.wait_for_loop());
+            self.serve(event_loop, &mut events, &mut counted);
         }
     }
 
     /// Returns when another thread has taken the loop over, or the instance has ended.
-    fn serve(self: &Arc<Self>, mut event_loop: Box<EventLoop>, events: &mut Events) {
-        let (node, index) = (event_loop.node(), event_loop.worker.index);
+    fn serve(
+        self: &Arc<Self>,
+        mut event_loop: Box<EventLoop>,
+        events: &mut Events,
+        counted: &mut Counted,
+    ) {
+        let (shared, index) = (Arc::clone(&event_loop.shared), event_loop.worker.index);
+        let node = &shared.node;
         crate::crash::this_is_worker(index);
-        // Those figures are per thread.
-        event_loop.thread_times = None;
+        event_loop.counted = *counted;
         loop {
             while let Some(mut job) = event_loop.next_job() {
+                *counted = event_loop.counted;
                 let serial = self.put_down(event_loop, job.is_waiter());
-                job.run(&node);
+                job.run(node);
                 let mut state = self.lock();
                 let is_ours = state.serial == serial;
                 let Some(kept) = state.slot.take_if(|_| is_ours) else {
@@ -79,7 +87,12 @@ impl Standby {
                     state.idle += 1;
                     drop(state);
                     // Any message wakes the loop.
-                    return node.tell_worker(index, Message::OpenGate);
+                    node.tell_worker(index, Message::OpenGate);
+                    return shared.handover.moves.count_thread(
+                        index,
+                        counted,
+                        node.host().mono_us(),
+                    );
                 };
                 state.is_urgent = false;
                 drop(state);
