@@ -54,6 +54,26 @@ def test_the_cache_shrinks_as_the_queue_grows(world, policy):
     wait_until(lambda: cache.command("SET", "page", 1) == b"OK", "writes are accepted again")
 
 
+def test_a_rewrite_that_carries_the_backlog_evicts_nothing(world):
+    master = world.server(PRODUCT, "appendonly yes", "auto-aof-rewrite-percentage 0", "repl-backlog-size 16mb")
+    world.server(PRODUCT, f"replicaof {master.ip} {master.port}").wait_link_up()
+    connection = master.raw()
+    for n in range(1200):
+        assert connection.command("SET", n, os.urandom(16000)) == b"OK"
+    counted = number(master, "memory", "used_memory") - number(master, "memory", "mem_not_counted_for_evict")
+    master.cmd("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", counted + 4 * MIB)
+    master.cmd("BGREWRITEAOF")
+
+    def is_rewritten():
+        assert connection.command("SET", "probe", 1) == b"OK"
+        state = master.info("persistence")
+        return int(state["aof_rewrite_in_progress"]) + int(state["aof_rewrite_scheduled"]) == 0
+
+    wait_until(is_rewritten, "the rewrite ends", every=0)
+    assert number(master, "stats", "evicted_keys") == 0
+    assert number(master, "replication", "repl_backlog_histlen") >= 15 * MIB
+
+
 def test_the_doctor_warns_of_evictable_queues(world):
     node = world.server(PRODUCT, *CACHE)
     connect(node, 1).command("SADD", "_kombu.binding.celery", "celery")

@@ -66,6 +66,8 @@ pub struct Persistence {
     cancelled: AtomicBool,
     pass: Mutex<Pass>,
     pass_buffered: AtomicU64,
+    /// Bytes that the pass's helpers have encoded and it has not taken yet.
+    pass_queued: AtomicU64,
     pass_lock_us: AtomicU64,
     /// FLUSHALL calls so far.
     flushes: AtomicU64,
@@ -314,8 +316,13 @@ impl Persistence {
         self.pass_buffered.store(bytes, Relaxed);
     }
 
+    /// The same for the bytes between its helpers and the pass.
+    pub fn note_pass_queued(&self, bytes: u64) {
+        self.pass_queued.store(bytes, Relaxed);
+    }
+
     pub(crate) fn pass_buffered(&self) -> u64 {
-        self.pass_buffered.load(Relaxed)
+        self.pass_buffered.load(Relaxed) + self.pass_queued.load(Relaxed)
     }
 
     /// Records for how long the pass held a stripe.
@@ -328,6 +335,7 @@ impl Persistence {
         let last_lock_us = self.pass_lock_us.swap(0, Relaxed);
         *lock(&self.pass) = Pass { last_cow_bytes, last_lock_us, ..Pass::default() };
         self.note_pass_buffered(0);
+        self.note_pass_queued(0);
     }
 }
 

@@ -79,6 +79,18 @@ impl<W: Write> RdbStream<W> {
         self.relieve()
     }
 
+    /// An AUX field whose value is these parts in a row. It is not compressed, so that a long one needs no copy.
+    pub fn aux_in_parts(&mut self, name: &[u8], parts: &[&[u8]]) -> io::Result<()> {
+        self.buf.push(OP_AUX);
+        push_string(&mut self.buf, name, self.options.compress);
+        push_length(&mut self.buf, parts.iter().map(|part| part.len() as u64).sum());
+        for piece in parts.iter().flat_map(|part| part.chunks(BUFFER / 4)) {
+            self.relieve()?;
+            self.buf.extend_from_slice(piece);
+        }
+        self.relieve()
+    }
+
     /// An AUX field with a number.
     pub fn aux_int(&mut self, name: &[u8], value: i64) -> io::Result<()> {
         self.buf.push(OP_AUX);

@@ -20,7 +20,7 @@ use persistence::aof::{History, Seal};
 use persistence::rdb::{
     EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_EXTENDED_STREAMS, VERSION_FIELD_TIMES,
 };
-use replication::{ConnId, HistoryMark, JobId, RdbFilter, SnapshotMark, Transport};
+use replication::{Chunk, ConnId, HistoryMark, JobId, RdbFilter, SnapshotMark, Transport};
 use sink::{Outlet, PassSink};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -507,7 +507,10 @@ fn write_aux<W: Write>(
         Some(HistoryMark { replid, offset, stream_db: db }) if aof_base => {
             let tail = stream_before(node, offset).unwrap_or_default();
             let history = History { id: *replid.as_bytes(), offset, db, verbatim: true };
-            stream.aux(tail::AUX, &tail::aux_value(&history, &tail))?;
+            let head = tail::aux_head(&history);
+            let mut parts = vec![&head[..]];
+            parts.extend(tail.iter().map(|chunk| &chunk[..]));
+            stream.aux_in_parts(tail::AUX, &parts)?;
         }
         Some(HistoryMark { replid, offset, stream_db }) => {
             stream.aux_int(b"repl-stream-db", stream_db.into())?;
@@ -521,18 +524,16 @@ fn write_aux<W: Write>(
 /// The most of the replication stream that a base file takes along.
 const STREAM_END_MAX: u64 = 16 << 20;
 
-/// What the backlog has before `offset`.
-fn stream_before(node: &Node, offset: u64) -> Option<Vec<u8>> {
+/// What the backlog has before `offset`. The chunks share the log's memory: keys would be evicted to make room for a copy.
+fn stream_before(node: &Node, offset: u64) -> Option<Vec<Chunk>> {
     let stats = node.log().stats();
     let most = stats.size.min(STREAM_END_MAX);
     let from = offset.saturating_sub(most).max(stats.first_byte_offset.checked_sub(1)?);
     let mut cursor = node.log().cursor_at(from)?;
     let mut left = usize::try_from(offset.checked_sub(from)?).ok()?;
-    let mut tail = Vec::with_capacity(left);
+    let mut tail = Vec::new();
     while left > 0 {
-        let mut chunks = Vec::new();
-        let bytes = node.log().read(&mut cursor, left, &mut chunks).ok().filter(|n| *n > 0)?;
-        chunks.iter().for_each(|chunk| tail.extend_from_slice(chunk));
+        let bytes = node.log().read(&mut cursor, left, &mut tail).ok().filter(|n| *n > 0)?;
         cursor.advance(bytes);
         left -= bytes;
     }

@@ -23,12 +23,11 @@ pub const AUX: &[u8] = b"redoubt-stream-end";
 /// What ends the newlines that stand for messages. Every message is longer, so nobody goes on from within it.
 const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
 
-/// The AUX field's value. It begins with a zero byte: redis-check-aof prints fields up to there.
-pub fn aux_value(history: &History, tail: &[u8]) -> Vec<u8> {
-    let mut value = vec![0];
-    history.push_to(&mut value);
-    value.extend_from_slice(tail);
-    value
+/// What precedes the stream's bytes in the AUX field. It begins with a zero byte: redis-check-aof prints fields up to there.
+pub fn aux_head(history: &History) -> Vec<u8> {
+    let mut head = vec![0];
+    history.push_to(&mut head);
+    head
 }
 
 /// Where a file ends in its replication history.
@@ -185,6 +184,10 @@ fn in_place_of_messages(bytes: usize) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn aux_value(history: &History, tail: &[u8]) -> Vec<u8> {
+        [&aux_head(history), tail].concat()
+    }
 
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
 

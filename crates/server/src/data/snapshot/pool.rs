@@ -36,7 +36,7 @@ pub struct Batch {
 impl Batch {
     fn bytes(&self) -> usize {
         let bytes = |handed: &Handed| match handed {
-            Handed::Records { draft, .. } => draft.bytes.len(),
+            Handed::Records { draft, .. } => draft.bytes.capacity(),
             _ => 0,
         };
         self.out.iter().map(bytes).sum()
@@ -51,6 +51,12 @@ struct State {
     at_work: usize,
     /// Nobody wants more.
     ended: bool,
+}
+
+impl State {
+    fn waiting_bytes(&self) -> usize {
+        self.waiting.iter().map(Batch::bytes).sum()
+    }
 }
 
 /// Those who help.
@@ -119,11 +125,12 @@ impl Pool<'_> {
 
     /// What is there already.
     pub fn take(&self) -> Option<Batch> {
-        let batch = self.lock().waiting.pop_front();
-        if batch.is_some() {
-            self.space.notify_one();
-        }
-        batch
+        let mut state = self.lock();
+        let batch = state.waiting.pop_front()?;
+        self.node.persistence().note_pass_queued(state.waiting_bytes() as u64);
+        drop(state);
+        self.space.notify_one();
+        Some(batch)
     }
 
     /// Waits a moment for more. False once nothing more comes.
@@ -161,7 +168,7 @@ impl Pool<'_> {
     /// Gives it to the snapshot's thread; waits while too much waits there. False if nobody wants it.
     fn pass_on(&self, batch: Batch) -> bool {
         let full = |state: &mut State| {
-            let bytes: usize = state.waiting.iter().map(Batch::bytes).sum();
+            let bytes = state.waiting_bytes();
             (state.waiting.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX) && !state.ended
         };
         let state = self.space.wait_while(self.lock(), full);
@@ -171,6 +178,7 @@ impl Pool<'_> {
             return false;
         }
         state.waiting.push_back(batch);
+        self.node.persistence().note_pass_queued(state.waiting_bytes() as u64);
         drop(state);
         self.news.notify_one();
         true
