@@ -77,7 +77,7 @@ fn measure(program: &Program, sizes: Sizes) -> Result<Vec<(Seen, Option<f64>)>> 
     let mut one = |&(event, name): &(Event, &str)| {
         println!("  {}: {name}", server.name);
         let request = move |rng: &mut Prng, out: &mut Vec<u8>| change(sizes, rng, out);
-        let seen = under_probe(program, &server, &mut client, event, request)?;
+        let seen = under_probe(program, &server, &mut client, event, 1, request)?;
         Ok((seen, longest_lock_us(&mut client)))
     };
     EVENTS.iter().map(&mut one).collect()

@@ -15,7 +15,7 @@ const VALUE_BYTES: u64 = 1024;
 /// Longest time that anything here may take.
 pub const PATIENCE: Duration = Duration::from_secs(600);
 
-/// What runs while a client asks 2000 times a second.
+/// What runs while each client asks 2000 times a second.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// Nothing: what the machine itself adds.
@@ -59,16 +59,16 @@ struct Figures {
 /// The measurement.
 pub fn run(setting: &Setting) -> Result<Report> {
     let mib = setting.size.unwrap_or(if setting.quick { 64 } else { 2048 });
-    let keys = mib * 1024 * 1024 / VALUE_BYTES;
+    let (keys, clients) = (mib * 1024 * 1024 / VALUE_BYTES, setting.clients);
     let mut report = Report::new(
         "durability",
         format!(
-            "{keys} keys of 1 KiB; one client asks 2000 times a second, half of it writes, each request timed from when it was \
+            "{keys} keys of 1 KiB; {clients} × 2000 requests a second, half of them writes, each request timed from when it was \
              due. Memory is the resident set and what a saving child copies."
         ),
     );
-    let mut redis = measure(&setting.redis, keys)?;
-    let mut ours = measure(&setting.ours, keys)?;
+    let mut redis = measure(&setting.redis, keys, clients)?;
+    let mut ours = measure(&setting.ours, keys, clients)?;
     for (at, (event, name)) in EVENTS.iter().enumerate() {
         add_event(&mut report, *event, name, &mut redis.events[at], &mut ours.events[at]);
     }
@@ -165,7 +165,7 @@ pub fn longest_lock_us(client: &mut Client) -> Option<f64> {
     client.info_field("persistence", "rdb_last_longest_lock_usec").ok()?.parse().ok()
 }
 
-fn measure(program: &Program, keys: u64) -> Result<Figures> {
+fn measure(program: &Program, keys: u64, clients: usize) -> Result<Figures> {
     let directives = [
         ("enable-debug-command", "yes"),
         ("repl-diskless-sync-delay", "0"),
@@ -188,7 +188,7 @@ fn measure(program: &Program, keys: u64) -> Result<Figures> {
                 encode(&["GET", &key], out);
             }
         };
-        events.push(under_probe(program, &server, &mut client, *event, request)?);
+        events.push(under_probe(program, &server, &mut client, *event, clients, request)?);
         lock_us = longest_lock_us(&mut client).map(|us| us.max(lock_us.unwrap_or(0.0)));
     }
     let dir = client.expect_ok(&["CONFIG", "GET", "dir"])?;
@@ -226,16 +226,17 @@ fn add_big_values(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Lets something happen while a client sends what `request` appends.
+/// Lets something happen while so many clients send what `request` appends.
 pub fn under_probe(
     program: &Program,
     server: &Server,
     client: &mut Client,
     event: Event,
+    clients: usize,
     request: impl Fn(&mut Prng, &mut Vec<u8>) + Clone + Send + 'static,
 ) -> Result<Seen> {
     let resident = server.memory("VmRSS")?;
-    let probe = Probe::start(server.port, 1, 2000.0, |number| {
+    let probe = Probe::start(server.port, clients, 2000.0 * clients as f64, |number| {
         let (mut rng, request) = (Prng::new(number as u64 + 1), request.clone());
         move |out: &mut Vec<u8>| request(&mut rng, out)
     })?;

@@ -58,6 +58,9 @@ pub struct Options {
     /// MiB of data (durability; 2048 when left out).
     #[arg(long)]
     size: Option<u64>,
+    /// Clients that each ask 2000 times a second (durability).
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    clients: u8,
     /// An error when a bound is missed.
     #[arg(long)]
     strict: bool,
@@ -74,6 +77,7 @@ struct Setting {
     rounds: Option<usize>,
     quick: bool,
     size: Option<u64>,
+    clients: usize,
     peers: peers::Options,
     pgo: bool,
 }
@@ -161,6 +165,7 @@ pub fn run(options: &Options) -> Result<()> {
         rounds: options.rounds,
         quick: options.quick,
         size: options.size,
+        clients: options.clients.into(),
         pgo: options.pgo,
         peers: options.peers.clone(),
     };

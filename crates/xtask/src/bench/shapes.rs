@@ -164,7 +164,7 @@ fn measure(program: &Program, shape: &Shape, keys: u64) -> Result<Vec<Longest>> 
     let request = move |rng: &mut Prng, out: &mut Vec<u8>| encode(&words(rng.below(keys)), out);
     let mut one = |&(event, _): &(Event, &str)| {
         client.expect_ok(&["SLOWLOG", "RESET"])?;
-        let mut seen = under_probe(program, &server, &mut client, event, request)?;
+        let mut seen = under_probe(program, &server, &mut client, event, 1, request)?;
         Ok(Longest {
             wait: seen.latencies.max(),
             write: slowest_us(&mut client, &words(0)[0])? as f64 / 1e3,
