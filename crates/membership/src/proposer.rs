@@ -205,6 +205,10 @@ impl Proposer {
 
     /// Takes a record that is known to be committed.
     pub fn learn(&mut self, committed: &Record) {
+        if self.has_lost_founding_to(committed) {
+            self.journal.proposed.clear();
+            (self.newest, self.phase) = (None, Phase::Idle);
+        }
         self.see(committed);
         if !committed.update(&mut self.journal.committed) {
             return;
@@ -216,6 +220,16 @@ impl Proposer {
         if self.attempt() <= Some(committed.ballot) {
             self.phase = Phase::Idle;
         }
+    }
+
+    /// Whether another node's record is the first to commit while this node is founding too. A founder reads nothing, so its
+    /// ballot may be the higher one without containing the other's writes. It has acknowledged nothing, and can give up.
+    fn has_lost_founding_to(&self, committed: &Record) -> bool {
+        let (known, proposed) = (self.committed(), &self.journal.proposed);
+        committed.is_on
+            && known.is_none_or(|known| !known.is_on && known.stamp() < committed.stamp())
+            && !proposed.is_empty()
+            && proposed.iter().all(|own| own.stamp() > committed.stamp())
     }
 
     fn next_ballot(&mut self) -> Ballot {
@@ -365,5 +379,27 @@ impl Proposer {
         self.see(&record);
         self.journal.proposed.push(record.clone());
         self.phase = Phase::Writing { record: Box::new(record), accepted: BTreeSet::new() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn founder(id: Id, group: Id) -> Proposer {
+        let mut founder = Proposer::new(Journal { node: id, ..Journal::default() }, id, Vec::new());
+        founder.found(100, false, Record { group, ..Record::default() });
+        founder
+    }
+
+    #[test]
+    fn of_two_founders_in_one_second_the_one_that_commits_wins() {
+        for (winner, loser, losers_group) in [(1, 2, 7), (1, 2, 8), (2, 1, 7), (2, 1, 8)] {
+            let committed = founder(winner, 7).newest().unwrap().clone();
+            let mut loser = founder(loser, losers_group);
+            loser.learn(&committed);
+            assert_eq!((loser.newest(), loser.request()), (Some(&committed), None));
+            assert!(loser.journal().proposed.is_empty());
+        }
     }
 }

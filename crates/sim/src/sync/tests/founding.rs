@@ -224,3 +224,29 @@ fn empty_nodes_replace_no_group_that_may_have_data() {
         world.assert_clean();
     }
 }
+
+#[test]
+fn a_master_that_is_replaced_while_it_switches_the_mode_on_joins_its_successor() {
+    const ORDER: [&str; 4] = ["CONFIG", "SET", "replication-mode", "sync"];
+    for seed in crate::tests::seeds(6) {
+        let options = Options { timeout_ms: 300, ..Options::new(Topology::Three, seed) };
+        let mut world = options.start_in(Mode::Async);
+        wait_for_start(&mut world, &Options { mode: Mode::Async, ..options.clone() }).unwrap();
+        world.send(0, &ORDER);
+        world.run_ms(2 * seed % 24);
+        world.stall(0);
+        world.run_ms(950);
+        world.resume(0);
+        world.run_ms(200);
+        let is_whole = |world: &mut World| {
+            for master in world.masters() {
+                if field(world, master, "replication_mode") != "sync" {
+                    world.send(master, &ORDER);
+                }
+            }
+            crate::sync::recovery::is_whole(world, &options)
+        };
+        crate::chaos::settle(&mut world, 20_000, 1000, is_whole).unwrap();
+        world.assert_clean();
+    }
+}
