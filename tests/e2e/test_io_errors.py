@@ -243,6 +243,9 @@ def test_a_replica_outlives_a_time_without_new_threads(world, failing):
     master.cmd("SET", "k", 1)
     with failing("thread", None, hold=hold):
         replica = world.server(PRODUCT)
+    # The last thread of a start may follow the first reply.
+    threads = Path(f"/proc/{replica.pid}/task")
+    wait_until(lambda: any(name.read_text() == "signals\n" for name in threads.glob("*/comm")), "it has started")
     hold.begin()
     replica.cmd("REPLICAOF", "127.0.0.1", master.port)
     replica.wait_log("starting the thread 'connect'")
