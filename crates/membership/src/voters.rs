@@ -122,7 +122,11 @@ impl Voters {
         }
         self.is_dirty |=
             report.committed.as_ref().is_some_and(|record| record.update(&mut voter.committed));
-        self.is_dirty |= report.request.as_ref().is_some_and(|request| voter.vote.handle(request));
+        // A late founding record may have the higher ballot, and would replace a group that has acknowledged writes. Its
+        // proposer learns of that group from the next poll.
+        let is_behind = report.group.is_none() && voter.committed().is_some_and(|it| it.is_on);
+        let request = report.request.as_ref().filter(|_| !is_behind);
+        self.is_dirty |= request.is_some_and(|request| voter.vote.handle(request));
         true
     }
 
@@ -151,6 +155,31 @@ impl Voters {
             if let Some(vote) = voter.saving.take().filter(|_| is_ok) {
                 voter.durable = vote;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Ballot, Request};
+
+    #[test]
+    fn a_voter_of_a_group_takes_no_late_founding_record() {
+        let record = |generation, is_on| Record {
+            ballot: Ballot { generation, ..Ballot::default() },
+            is_on,
+            ..Record::default()
+        };
+        for is_on in [true, false] {
+            let mut voters = Voters::default();
+            voters.open("group", || 1);
+            let committed = Some(record(100, is_on));
+            voters.handle_report("group", &Report { committed, ..Report::default() });
+            let request = Some(Request::Accept(Box::new(record(101, true))));
+            voters.handle_report("group", &Report { request, ..Report::default() });
+            let newest = voters.get("group").and_then(Voter::newest).unwrap();
+            assert_eq!(newest.ballot.generation, if is_on { 100 } else { 101 });
         }
     }
 }
