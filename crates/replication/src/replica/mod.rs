@@ -64,7 +64,8 @@ const ACK_PERIOD_MS: u64 = 1000;
 /// A failed full synchronization is tried again at once; from the second failure on after this time,
 /// doubled each time up to `RETRY_MS`. (Redis retries some ten times a second.)
 const SYNC_BACKOFF_MS: u64 = 100;
-/// The pauses after full syncs that this node's disk could not store. Each attempt costs the master a snapshot.
+/// The pauses after full syncs that this node's disk could not store. Each attempt costs the master a snapshot. An attempt
+/// that was started early repeats the pause, so the wait stays in proportion to how long the disk has been failing.
 const DISK_RETRY_MS: [u64; 5] = [0, 2000, 8000, 30_000, 60_000];
 /// A master that ends each link within this time (it refuses our ACK, say) is asked only once a second, after so many.
 const SHORT_LINK_MS: u64 = 100;
@@ -169,8 +170,8 @@ pub struct ReplicaLink {
     read_offset: u64,
     /// Full synchronizations that failed since the last success.
     failed_syncs: u32,
-    /// Those of them that the disk could not store.
-    disk_failures: usize,
+    /// If the disk could not store one: the index in [`DISK_RETRY_MS`], and when its pause was first due to end.
+    disk_backoff: Option<(usize, MonoMs)>,
     /// When the last link came up, and how many in a row have ended at once.
     up_since: MonoMs,
     short_links: u32,
@@ -242,7 +243,7 @@ impl ReplicaLink {
             master_loaded_at: None,
             read_offset: 0,
             failed_syncs: 0,
-            disk_failures: 0,
+            disk_backoff: None,
             up_since: MonoMs(0),
             short_links: 0,
             ack_wanted: false,
@@ -324,7 +325,7 @@ impl ReplicaLink {
             && !self.keeps_data
             && !self.refuses_stranger
         {
-            let awaits_disk = self.disk_failures > 0 && matches!(self.state, State::Connect { .. });
+            let awaits_disk = self.has_disk_failed() && matches!(self.state, State::Connect { .. });
             if self.fault_retry_ms(now).is_some() || awaits_disk {
                 self.connect(now, How::AfterFailure);
                 return ReplicaOfOutcome::Started;
@@ -790,7 +791,7 @@ impl ReplicaLink {
         self.replacing = false;
         self.named = Named::No;
         (self.empty_refused, self.refused) = (0, None);
-        (self.failed_syncs, self.disk_failures) = (0, 0);
+        (self.failed_syncs, self.disk_backoff) = (0, None);
         self.down_since = None;
         self.read_offset = self.log.offset();
         self.state = State::Connected { last_io: now, waiting: 0, next_ack: now + ACK_PERIOD_MS };

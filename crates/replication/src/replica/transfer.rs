@@ -201,15 +201,21 @@ impl ReplicaLink {
 
     /// Whether the disk has failed to store an RDB since the last sync.
     pub fn has_disk_failed(&self) -> bool {
-        self.disk_failures > 0
+        self.disk_backoff.is_some()
     }
 
     pub(super) fn disk_failed(&mut self, now: MonoMs) {
         if !matches!(self.state, State::Transfer(_) | State::Loading { .. }) {
             return;
         }
-        let wait = DISK_RETRY_MS[self.disk_failures.min(DISK_RETRY_MS.len() - 1)];
-        self.disk_failures += 1;
+        let begin = |step: usize| (step, now + DISK_RETRY_MS[step]);
+        let backoff = match self.disk_backoff {
+            None => begin(0),
+            Some((step, due)) if now >= due => begin((step + 1).min(DISK_RETRY_MS.len() - 1)),
+            Some(running) => running,
+        };
+        self.disk_backoff = Some(backoff);
+        let wait = DISK_RETRY_MS[backoff.0];
         self.leave_link();
         self.state = State::Connect { at: now + wait, how: How::AfterFailure };
         self.warning(format!(

@@ -65,3 +65,27 @@ fn only_a_lasting_recovery_resets_the_backoff() {
         r.load();
     }
 }
+
+#[test]
+fn only_time_lengthens_the_pause_after_a_disk_failure() {
+    let mut r = synced();
+    r.lose();
+    let fail = |r: &mut Replica| {
+        receive_rdb(r);
+        r.input(ReplicaInput::DiskFailed { link: r.link.link() });
+    };
+    let waits = |r: &mut Replica, ms: u64| {
+        assert!(ms == 0 || r.pass(ms - 1).is_empty());
+        assert!(matches!(r.pass(1)[..], [ReplicaOutput::Connect { .. }]), "after {ms} ms");
+    };
+    fail(&mut r);
+    waits(&mut r, 0);
+    for port in 6380..6385 {
+        fail(&mut r);
+        r.follow(port, Whom::Heir);
+    }
+    for ms in [2000, 8000, 30_000, 60_000, 60_000] {
+        fail(&mut r);
+        waits(&mut r, ms);
+    }
+}
