@@ -68,6 +68,8 @@ struct Published {
     report: Option<Report>,
     trouble: Option<Trouble>,
     is_bound: bool,
+    /// See [`SyncDriver::proposed_mode`].
+    proposed_mode: Option<ReplicationMode>,
     is_member: bool,
     appointment: Option<role::Appointment>,
     successors: Vec<Id>,
@@ -256,8 +258,10 @@ impl Node {
         let (gate, shown) = (self.in_sync(), lock(&self.sync.published).clone());
         let mode = if gate.is_on() { ReplicationMode::Sync } else { ReplicationMode::Async };
         out.add("replication_mode", mode.as_str());
-        if config.replication_mode != mode {
-            out.add("replication_mode_pending", config.replication_mode.as_str());
+        // A proposal cannot be withdrawn, so it is still pending after the setting has been changed back.
+        let mut coming = [config.replication_mode].into_iter().chain(shown.proposed_mode);
+        if let Some(pending) = coming.find(|next| *next != mode) {
+            out.add("replication_mode_pending", pending.as_str());
         } else if !gate.is_on() && shown.trouble.is_none() {
             return;
         }

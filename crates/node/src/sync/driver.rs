@@ -131,7 +131,7 @@ impl SyncDriver {
                 min_copies: record
                     .map(|record| record.min_copies)
                     .filter(|_| configured.1 != before.1),
-                is_overruled: false,
+                ..Adopted::default()
             },
             file,
             needs_record: configured.0,
@@ -213,8 +213,9 @@ impl SyncDriver {
         self.adopt_settings(node);
         self.tell_cluster(node);
         let facts = self.facts(node, now);
-        let history = facts.history.clone();
+        let (history, wants_sync) = (facts.history.clone(), facts.wants_sync);
         self.agent.step(now, facts);
+        self.note_proposal(wants_sync);
         if let Some(tenure) = self
             .agent
             .leader()
@@ -294,6 +295,10 @@ impl SyncDriver {
     fn apply_tenure(&mut self, node: &Node, now: MonoMs) -> Option<u64> {
         let (gate, service) = (node.in_sync(), self.agent.service());
         let before = std::mem::replace(&mut self.service, service);
+        if before.is_some() && service.is_none() {
+            // An order to switch the mode off ends with the tenure, unless the record takes it up.
+            self.adopted.is_on = None;
+        }
         if !gate.is_on() {
             return None;
         }

@@ -4,7 +4,7 @@
 use super::SyncDriver;
 use crate::{Node, lock, master_options};
 use config::{Config, MinCopies, ReplicationMode};
-use membership::Trouble;
+use membership::{Record, Trouble};
 
 /// The record's settings that were copied last.
 #[derive(Clone, Copy, Debug, Default)]
@@ -13,6 +13,9 @@ pub(super) struct Adopted {
     pub min_copies: Option<u32>,
     /// The node started in sync mode, and found that the group had switched it off.
     pub is_overruled: bool,
+    /// The mode that this node has proposed because its setting asked for it. If the setting differs when that commits, the
+    /// setting is the later order.
+    pub own_switch: Option<ReplicationMode>,
 }
 
 pub(super) fn overruled() -> Trouble {
@@ -23,6 +26,10 @@ pub(super) fn overruled() -> Trouble {
     )
 }
 
+fn mode_of(record: &Record) -> ReplicationMode {
+    if record.is_on { ReplicationMode::Sync } else { ReplicationMode::Async }
+}
+
 /// Whether a replica with these settings may lack its master's writes.
 pub(super) fn may_diverge(config: &Config) -> bool {
     !config.replica_read_only
@@ -30,6 +37,20 @@ pub(super) fn may_diverge(config: &Config) -> bool {
 }
 
 impl SyncDriver {
+    /// The mode that this node has proposed, unless it is the committed one.
+    pub(super) fn proposed_mode(&self) -> Option<ReplicationMode> {
+        let proposer = self.agent.proposer();
+        let is_on = proposer.committed().is_some_and(|record| record.is_on);
+        proposer.journal().proposed.iter().find(|record| record.is_on != is_on).map(mode_of)
+    }
+
+    /// Follows each step of the agent, with the setting that the step saw.
+    pub(super) fn note_proposal(&mut self, wants_sync: bool) {
+        self.adopted.own_switch = self.proposed_mode().filter(|mode| {
+            self.adopted.own_switch == Some(*mode) || (*mode == ReplicationMode::Sync) == wants_sync
+        });
+    }
+
     pub(super) fn adopt_settings(&mut self, node: &Node) {
         let Some(record) = self.agent.proposer().committed() else { return };
         let is_new_mode = self.adopted.is_on.replace(record.is_on) != Some(record.is_on)
@@ -46,9 +67,11 @@ impl SyncDriver {
         let _one_at_a_time = lock(&node.config_lock);
         let mut config = node.settings().config.clone();
         if is_new_mode {
-            let mode = if record.is_on { ReplicationMode::Sync } else { ReplicationMode::Async };
+            let mode = mode_of(record);
+            let keeps_setting = self.adopted.own_switch == Some(mode)
+                && record.ballot.owner == self.agent.proposer().me().incarnation;
             self.adopted.is_overruled = std::mem::take(&mut self.needs_record) && !record.is_on;
-            if std::mem::replace(&mut config.replication_mode, mode) != mode {
+            if !keeps_setting && std::mem::replace(&mut config.replication_mode, mode) != mode {
                 node.host.log(3, &format!("The group's record sets replication-mode {mode}, which overrides this node's configuration."));
             }
         }

@@ -57,7 +57,11 @@ pub fn run(world: &mut World, options: &Options) -> Result<(), String> {
     // A master that was replaced has taken the order with it, and one that was stalled may get an old one late.
     settle(world, RECOVERY_MS, 1000, |world| {
         order(world, "sync");
-        let is_on = |node| field(world, node, "replication_mode") == "sync";
+        let is_on = |node| {
+            field(world, node, "replication_mode") == "sync"
+                && (!world.is_master(node)
+                    || field(world, node, "replication_mode_pending").is_empty())
+        };
         if !world.nodes().into_iter().all(is_on) {
             return Err("a node is not in sync mode".into());
         }

@@ -29,6 +29,7 @@ impl SyncDriver {
                 .or(self.adopted.is_overruled.then(overruled))
                 .or((!self.has_joined && self.agent.is_bound()).then(not_joined)),
             is_bound: self.agent.is_bound(),
+            proposed_mode: self.proposed_mode(),
             is_member: self.agent.is_member(),
             appointment: tenure.map(|(record, ballot)| appointment(record.group, ballot)),
             successors: self.agent.successors(),

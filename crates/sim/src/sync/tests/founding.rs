@@ -250,3 +250,44 @@ fn a_master_that_is_replaced_while_it_switches_the_mode_on_joins_its_successor()
         world.assert_clean();
     }
 }
+
+#[test]
+fn the_last_order_sets_the_mode_when_an_earlier_one_commits_late() {
+    for (mode, last, first) in [(Mode::Sync, "sync", "async"), (Mode::Async, "async", "sync")] {
+        let options = Options { mode, ..Options::new(Topology::Two, 1) };
+        let mut world = options.start_in(mode);
+        wait_for_start(&mut world, &options).unwrap();
+        world.run_ms(3000);
+        let (sentinels, proposals) = (world.sentinels(), world.lines(Some(0), "Proposing").len());
+        sentinels.iter().for_each(|host| world.stall_disk(*host, 800));
+        world.must(0, &["CONFIG", "SET", "replication-mode", first]);
+        world.expect(5000, "the proposal", |world| {
+            world.lines(Some(0), "Proposing").len() > proposals
+        });
+        world.must(0, &["CONFIG", "SET", "replication-mode", last]);
+        world.run_ms(200);
+        assert_eq!(field(&world, 0, "replication_mode"), last);
+        assert_eq!(field(&world, 0, "replication_mode_pending"), first);
+        world.run_ms(8000);
+        for node in world.nodes() {
+            assert_eq!(field(&world, node, "replication_mode"), last, "{}", world.log_text());
+            assert_eq!(field(&world, node, "replication_mode_pending"), "");
+        }
+        world.assert_clean();
+    }
+}
+
+#[test]
+fn a_replaced_master_drops_its_order_to_switch_the_mode_off() {
+    let (mut world, _) = start(Topology::Two, "");
+    let others: Vec<HostId> = [1].into_iter().chain(world.sentinels()).collect();
+    world.partition(&[0], &others);
+    world.must(0, &["CONFIG", "SET", "replication-mode", "async"]);
+    assert_eq!(field(&world, 0, "replication_mode_pending"), "async");
+    serves(&mut world, 1);
+    world.heal_all();
+    world.expect(20_000, "two copies", |world| field(world, 1, "sync_copies") == "2");
+    assert_eq!(field(&world, 0, "replication_mode"), "sync");
+    assert_eq!(field(&world, 0, "replication_mode_pending"), "");
+    world.assert_clean();
+}
