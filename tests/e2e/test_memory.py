@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from harness import PRODUCT, RespError, same_data, wait_until
+from harness import PRODUCT, RespError, encode, same_data, wait_until
 from router_support import OverCluster
 from test_eviction import MIB, pipelined
 from test_replica_faults import doctor
@@ -72,6 +72,30 @@ def test_a_rewrite_that_carries_the_backlog_evicts_nothing(world):
     wait_until(is_rewritten, "the rewrite ends", every=0)
     assert number(master, "stats", "evicted_keys") == 0
     assert number(master, "replication", "repl_backlog_histlen") >= 15 * MIB
+
+
+@pytest.mark.parametrize("read", [("GET", "string"), ("LRANGE", "list", 0, -1)])
+@pytest.mark.parametrize("depth", [1, 2])
+def test_large_replies_do_not_empty_the_cache(world, read, depth):
+    node = world.server(PRODUCT, "maxmemory 64mb", "maxmemory-policy volatile-lru", "hz 500")
+    reader, other = node.raw(), node.raw()
+    if read[0] == "GET":
+        assert reader.command("SETRANGE", "string", 20 * MIB, "v") > 0
+    else:
+        for _ in range(20):
+            assert reader.command("RPUSH", "list", *[b"v" * 16000] * 64) > 0
+    fill(other, "page", 20_000, 1000, "EX", 3600)
+    for _ in range(20):
+        reader.send(encode(*read) * depth + encode("PING"))
+        for _ in range(20):
+            assert other.command("SET", "probe", 1) == b"OK"
+        size, tail = 0, b""
+        while tail != b"+PONG\r\n":
+            got = reader.socket.recv(MIB)
+            assert got, "the connection stays open"
+            size, tail = size + len(got), (tail + got)[-7:]
+        assert size > depth * 19 * MIB
+    assert number(node, "stats", "evicted_keys") == 0
 
 
 def test_the_doctor_warns_of_evictable_queues(world):

@@ -5,7 +5,8 @@
 //! before it holds any stripe; the cron does what is left over when no command comes. Memory in use
 //! is looked at every millisecond or every 64 KiB of requests, since that reads the counters of all
 //! threads. The log beyond the backlog does not count, so that slow replicas feed no eviction, and neither do
-//! client buffers beyond their share.
+//! client buffers beyond their share. What another worker allocates counts once its request has run and the reply is booked
+//! to its client, so a reply that is being built evicts nothing.
 //! Source: redis 7.0 `evict.c`.
 
 use crate::{Node, Settings, Worker, lock};
@@ -176,12 +177,14 @@ impl Node {
         let settings = self.settings.load();
         // No key goes for these. They are looked at first: one may be closed in between.
         let going: u64 = self.clients_that_go().iter().map(|(_, bytes)| bytes).sum();
-        let clients = match settings.config.maxmemory_policy {
+        let clients = || match settings.config.maxmemory_policy {
             MaxmemoryPolicy::Noeviction => 0,
             _ => self.client_memory_total().saturating_sub(settings.memory.share()),
         };
-        let not_data = self.not_counted_for_evict() + going + clients;
-        self.host.used_memory().saturating_sub(not_data)
+        // A large reply may be booked or freed between the readings.
+        let (clients_before, not_data) = (clients(), self.not_counted_for_evict() + going);
+        let used = self.host.settled_memory();
+        used.saturating_sub(not_data + clients_before.max(clients()))
     }
 
     /// Bytes in use above `maxmemory`, as far as they count.

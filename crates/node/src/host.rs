@@ -71,6 +71,10 @@ pub trait Host: Send + Sync {
     fn memory(&self) -> MemoryFacts;
     /// Bytes allocated and in use, without the other facts.
     fn used_memory(&self) -> u64;
+    /// The same without what other workers hold for the requests that they are still running.
+    fn settled_memory(&self) -> u64 {
+        self.used_memory()
+    }
     /// Returns unused memory to the system (MEMORY PURGE).
     fn purge_memory(&self);
     /// The text of the ACL file, or the operating system's reason.

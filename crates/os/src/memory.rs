@@ -13,6 +13,19 @@ pub fn allocated() -> u64 {
     structures::bytes_in_use() as u64
 }
 
+/// [`allocated`] without what other threads have added since they last called [`settle_thread`].
+pub fn settled() -> u64 {
+    if_simulated!(SIMULATED_BYTES);
+    structures::settled_bytes() as u64
+}
+
+/// See [`settled`].
+#[inline]
+pub fn settle_thread() {
+    if_simulated!();
+    structures::settle_thread();
+}
+
 /// Leaves what the calling thread allocates and releases out of [`allocated`].
 pub fn stop_counting_thread() {
     if_simulated!();

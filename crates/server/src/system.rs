@@ -133,6 +133,10 @@ impl Host for System {
         memory::allocated()
     }
 
+    fn settled_memory(&self) -> u64 {
+        memory::settled()
+    }
+
     fn purge_memory(&self) {
         memory::purge();
     }

@@ -236,6 +236,10 @@ impl Conn {
             return self.flush();
         }
         let sent = self.send(buffer);
+        if buffer.len() > COPIED_MAX {
+            // It is booked to no client, and would count as data.
+            *buffer = Vec::new();
+        }
         buffer.clear();
         sent
     }

@@ -318,6 +318,7 @@ impl EventLoop {
         self.after_round();
         self.flush_unsent();
         self.shared.node.help_expiry(self.count_turn());
+        os::memory::settle_thread();
         self.let_requests_gather(events);
     }
 

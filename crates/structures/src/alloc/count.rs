@@ -4,7 +4,7 @@
 //! `maxmemory` asks all the time. Sums wrap around: a thread may release more than it has taken.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 /// The first threads, among them all that live as long as the process, have a counter each.
 const OWN: usize = 128;
@@ -16,9 +16,20 @@ const NONE: usize = usize::MAX;
 const UNCOUNTED: usize = usize::MAX - 1;
 
 #[repr(align(128))]
-struct Counter(AtomicUsize);
+struct Counter {
+    bytes: AtomicUsize,
+    /// `bytes` at the thread's last [`settle_thread`], if it has called that.
+    settled: AtomicUsize,
+    settles: AtomicBool,
+}
 
-static COUNTERS: [Counter; OWN + SHARED] = [const { Counter(AtomicUsize::new(0)) }; OWN + SHARED];
+static COUNTERS: [Counter; OWN + SHARED] = [const {
+    Counter {
+        bytes: AtomicUsize::new(0),
+        settled: AtomicUsize::new(0),
+        settles: AtomicBool::new(false),
+    }
+}; OWN + SHARED];
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
@@ -29,7 +40,9 @@ thread_local! {
 #[inline]
 pub(super) fn add(bytes: usize) {
     match COUNTERS[..OWN].get(NUMBER.get()) {
-        Some(Counter(own)) => own.store(own.load(Relaxed).wrapping_add(bytes), Relaxed),
+        Some(Counter { bytes: own, .. }) => {
+            own.store(own.load(Relaxed).wrapping_add(bytes), Relaxed)
+        }
         None => add_first_or_shared(bytes),
     }
 }
@@ -40,7 +53,7 @@ fn add_first_or_shared(bytes: usize) {
         let number = THREADS.fetch_add(1, Relaxed);
         NUMBER.set(if number < OWN { number } else { OWN + number % SHARED });
     }
-    if let Some(Counter(shared)) = COUNTERS.get(NUMBER.get()) {
+    if let Some(Counter { bytes: shared, .. }) = COUNTERS.get(NUMBER.get()) {
         shared.fetch_add(bytes, Relaxed);
     }
 }
@@ -50,10 +63,35 @@ pub fn stop_counting_thread() {
     NUMBER.set(UNCOUNTED);
 }
 
+/// Makes what the calling thread has allocated so far count in every thread's [`settled_bytes`]. From the first call on, its
+/// later allocations wait for the next call.
+#[inline]
+pub fn settle_thread() {
+    if let Some(own) = COUNTERS[..OWN].get(NUMBER.get()) {
+        own.settled.store(own.bytes.load(Relaxed), Relaxed);
+        own.settles.store(true, Relaxed);
+    }
+}
+
 /// Bytes of all blocks that [`super::SmallSteps`] has handed out, by their size classes, as Redis's `used_memory`.
 pub fn bytes_in_use() -> usize {
-    let counters = COUNTERS.iter().take(THREADS.load(Relaxed));
-    let sum = counters.fold(0, |sum: usize, counter| sum.wrapping_add(counter.0.load(Relaxed)));
+    sum(|_, counter| counter.bytes.load(Relaxed))
+}
+
+/// [`bytes_in_use`] without what other threads have added since their last [`settle_thread`].
+pub fn settled_bytes() -> usize {
+    sum(|number, counter| {
+        let bytes = counter.bytes.load(Relaxed);
+        let settled = counter.settled.load(Relaxed);
+        let has_grown = bytes.wrapping_sub(settled).cast_signed() > 0;
+        let waits = has_grown && number != NUMBER.get() && counter.settles.load(Relaxed);
+        if waits { settled } else { bytes }
+    })
+}
+
+fn sum(bytes: impl Fn(usize, &Counter) -> usize) -> usize {
+    let counters = COUNTERS.iter().take(THREADS.load(Relaxed)).enumerate();
+    let sum = counters.fold(0usize, |sum, (number, it)| sum.wrapping_add(bytes(number, it)));
     // A release may be seen before the taking.
     sum.cast_signed().max(0).cast_unsigned()
 }

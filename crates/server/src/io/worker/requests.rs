@@ -528,6 +528,10 @@ fn refuse_to_answer(node: &Node, worker: &Worker, session: &Session, reply: &[u8
 /// Sends replies, or keeps them until what they depend on is on disk. False if the connection is
 /// broken, or has too much waiting.
 pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mut Reply) -> bool {
+    // Acknowledged writes count against `maxmemory`. A large reply must be booked to its client first.
+    if reply.len() < REPLY_FLUSH_BYTES {
+        os::memory::settle_thread();
+    }
     if worker.depends_on_file() {
         let mut needs = worker.take_dependence();
         if !node.may_send(&mut needs) {

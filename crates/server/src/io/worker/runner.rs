@@ -37,6 +37,14 @@ impl Job {
         self.is_waiter
     }
 
+    /// Books the replies to their client, for the time until another thread's loop takes them.
+    pub(super) fn book_replies(&mut self, node: &Node) {
+        let (info, bytes) = (&self.session.info, self.reply.buffer_mut().capacity() as u64);
+        let output = info.output_bytes.load(Relaxed) + bytes;
+        node.account_client(info, 0, output, self.input.len() as u64);
+        os::memory::settle_thread();
+    }
+
     /// Runs the first request, and the data commands that follow it for one time slice.
     pub(super) fn run(&mut self, node: &Node) {
         let Job { runner, session, input, start, reply, last, .. } = self;
@@ -157,6 +165,10 @@ impl EventLoop {
             return self.close(at);
         }
         conn.session.info.omem.store(conn.pending_output() as u64, Relaxed);
+        if has_moved {
+            // Replaces what `Job::book_replies` has booked.
+            conn.account_now(&self.shared.node);
+        }
         conn.hold_to_limit(&self.shared.node);
         if !conn.is_stopped() && !conn.input.is_empty() {
             conn.session.park(node::connection::ParkReason::NextTurn);

@@ -83,6 +83,7 @@ impl Standby {
                 let mut state = self.lock();
                 let is_ours = state.serial == serial;
                 let Some(kept) = state.slot.take_if(|_| is_ours) else {
+                    job.book_replies(node);
                     state.finished.push(job);
                     state.idle += 1;
                     drop(state);
