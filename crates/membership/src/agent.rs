@@ -213,6 +213,12 @@ impl Agent {
         self.record().is_some_and(|record| record.is_quorum(answers))
     }
 
+    /// Where the voters may be: as the record lists them, and as the reachable ones know each other.
+    pub fn voter_addresses(&self) -> impl Iterator<Item = &String> {
+        let listed = self.record().into_iter().flat_map(Record::seats).map(|seat| &seat.name);
+        listed.chain(self.polls.values().flat_map(|poll| &poll.peers))
+    }
+
     /// The node has become a replica.
     pub fn resign(&mut self) {
         self.proposer.resign();

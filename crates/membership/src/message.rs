@@ -144,6 +144,9 @@ pub struct Poll {
     pub unheard: Vec<String>,
     /// See [`Summary::survivor`].
     pub survivor: Option<String>,
+    /// The other sentinels' addresses, which may be newer than the record's.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<String>,
 }
 
 impl Poll {

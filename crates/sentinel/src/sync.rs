@@ -428,6 +428,9 @@ fn compose(c: &Core, m: &Master, node: &Node) -> Option<Poll> {
             .map(|node| name_of(c, node))
             .collect(),
         survivor: calls::survivor(c, m),
+        peers: (m.peers.values())
+            .map(|peer| format!("{}:{}", peer.addr.announced(c.hostnames()), peer.addr.port))
+            .collect(),
         ..c.voters.poll(&m.name, roster)?
     })
 }

@@ -1,8 +1,8 @@
 //! Whether a master serves, and what an operator is told if it does not.
 
 use super::Agent;
-use crate::{Member, Record, Trouble, VOTERS_MIN};
-use std::collections::BTreeSet;
+use crate::{Id, Member, Record, Trouble, VOTERS_MIN};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a master waits for the voters to remove a member before it refuses commands.
 const REMOVAL_MS: u64 = 1000;
@@ -155,12 +155,17 @@ impl Agent {
         if let Some(poll) = self.polls.values().find(|poll| poll.cannot_save) {
             remedy = format!("Repair the disk of the voter {}. {remedy}", poll.from);
         }
-        // Without voters the roster is empty. An uncommitted removal may have left a member out of `record`.
+        // Without voters the roster is empty.
         let is_gone = |member: &&Member| {
             self.is_absent(member) && !self.facts.acks.contains_key(&member.incarnation)
         };
-        let absent =
-            names(self.proposer.committed().unwrap_or(record).members.iter().filter(is_gone));
+        // A seal needs the members of every record that may have been committed, whether a proposal adds or removes them.
+        let records = (self.proposer.committed().into_iter())
+            .chain(&self.proposer.journal().proposed)
+            .chain([record]);
+        let gone = records.flat_map(|record| &record.members).filter(is_gone);
+        let gone: BTreeMap<Id, &Member> = gone.map(|member| (member.node, member)).collect();
+        let absent = names(gone.into_values());
         // A replica with a master knows too little, and the members that are present can move the record by themselves.
         if !absent.is_empty() && !self.facts.is_linked && self.loading(record).is_none() {
             remedy = self.or_accept_loss(&remedy, &absent);
@@ -185,7 +190,8 @@ impl Agent {
             };
             remedy += &format!(", or run CONFIG SET sync-min-copies {copies} on the master.");
             if !self.has_quorum() {
-                remedy += " Most voters must run too.";
+                remedy += " Most voters must run too. ";
+                remedy += &self.why_no_quorum(record).remedy;
             }
             let mut detail =
                 format!("Writes need {minimum} copies, and the group has {copies} in sync.");

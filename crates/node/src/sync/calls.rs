@@ -143,7 +143,7 @@ impl SyncDriver {
             return master.filter(|_| may_count).map(data_node).into_iter().collect();
         };
         let members = record.members.iter().filter_map(|member| Endpoint::parse(&member.name));
-        let voters = record.seats().filter_map(|seat| Endpoint::parse(&seat.name));
+        let voters = self.agent.voter_addresses().filter_map(|name| Endpoint::parse(name));
         let nodes = members.chain(peers).chain(master).map(data_node);
         voters.map(|at| Callee { at, is_sentinel: true }).chain(nodes).collect()
     }

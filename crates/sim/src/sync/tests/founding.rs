@@ -291,3 +291,60 @@ fn a_replaced_master_drops_its_order_to_switch_the_mode_off() {
     assert_eq!(field(&world, 0, "replication_mode_pending"), "");
     world.assert_clean();
 }
+
+#[test]
+fn a_moved_member_finds_a_moved_sentinel_through_another() {
+    let (mut world, _) = start(Topology::Two, "appendonly yes\nappendfsync always");
+    let sentinels = world.sentinels();
+    world.kill(1);
+    world.expect(5000, "one copy", |world| field(world, 0, "sync_state") == "degraded");
+    world.must(0, &["SET", KEY, "kept"]);
+    // The sentinels meet on the other node while the only member is down.
+    world.kill(0);
+    world.start(1);
+    world.kill(sentinels[0]);
+    world.set_address(sentinels[0], IpAddr::from([10, 0, 9, 2]));
+    world.start(sentinels[0]);
+    world.run_ms(5000);
+    world.kill(1);
+    world.kill(sentinels[2]);
+    world.set_address(0, IpAddr::from([10, 0, 9, 1]));
+    world.start(0);
+    serves(&mut world, 0);
+    assert_eq!(world.must(0, &["GET", KEY]).as_str(), Some("kept"));
+    world.assert_clean();
+}
+
+#[test]
+fn a_master_that_has_lost_a_member_and_most_voters_names_the_last_resort() {
+    // The member is in the record, or only in a proposal that no voter has stored.
+    for is_committed in [true, false] {
+        let minimum = if is_committed { "sync-min-copies 2" } else { "" };
+        let (mut world, _) = start(Topology::Two, minimum);
+        let sentinels = world.sentinels();
+        if !is_committed {
+            world.kill(1);
+            world.expect(5000, "one copy", |world| field(world, 0, "sync_state") == "degraded");
+            let proposals = world.lines(Some(0), "Proposing").len();
+            sentinels[1..].iter().for_each(|host| world.stall_disk(*host, 2500));
+            world.start(1);
+            world.expect(2400, "the proposal", |world| {
+                world.lines(Some(0), "Proposing").len() > proposals
+            });
+        }
+        for host in [1, sentinels[1], sentinels[2]] {
+            world.kill(host);
+            world.wipe(host);
+            world.start(host);
+        }
+        world.run_ms(10_000);
+        assert!(
+            field(&world, 0, "sync_remedy").contains("ACCEPT-LOSS"),
+            "{}",
+            world.replication(0)
+        );
+        world.must(sentinels[0], &["SENTINEL", "FAILOVER", group::NAME, "ACCEPT-LOSS"]);
+        world.expect(20_000, "two copies", |world| field(world, 0, "sync_state") == "ok");
+        world.assert_clean();
+    }
+}
