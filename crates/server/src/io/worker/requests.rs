@@ -303,6 +303,8 @@ impl EventLoop {
             return (bytes.len(), false);
         }
         worker.begin_turn();
+        // Otherwise a reply that this turn has freed would make room for the next one to count.
+        os::memory::settle_thread();
         let (was_gated, had_replies) = (conn.output.is_gated(), conn.output.has_gated_replies());
         conn.input_start = 0;
         conn.argv_bytes = 0;

@@ -59,6 +59,7 @@ impl Job {
         };
         let is_superseded = || node.role().may_have_successor() || is_demoted();
         decoder.start_over();
+        os::memory::settle_thread();
         while *start < input.len() {
             let (from, bytes) = (*start, &input[*start..]);
             // The event loop finds a protocol error again, and reports it.
