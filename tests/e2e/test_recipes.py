@@ -49,21 +49,23 @@ def undo_flushall(shell, script):
 def start_tour(world, page, heading):
     """Starts the page's `up`. Returns a second shell, and the steps for it."""
     start, tour = blocks(page, heading)
-    (world.dir / "target/release").mkdir(parents=True)
-    (world.dir / "target/release/redoubt").symlink_to(redoubt_binary())
+    (world.dir / "target/debug").mkdir(parents=True)
+    (world.dir / "target/debug/redoubt").symlink_to(redoubt_binary())
     # The tours use the default ports.
     shell = Shell(world, world.dir, has_redoubt=False)
-    shell.start(start.body.splitlines()[0].replace("cargo run --release --", "target/release/redoubt"))
+    shell.start(start.body.splitlines()[0].replace("cargo redoubt", "target/debug/redoubt"))
     wait_until(lambda: "ready:" in shell.log.read_text(), "the group is up", 6 * PATIENCE)
     shell.prelude, *steps = tour.body.splitlines()
     return shell, steps
 
 
 def test_the_readme_tour(world):
-    shell, (*steps, doctor) = start_tour(world, "README.md", "Redoubt")
+    shell, (*steps, status) = start_tour(world, "README.md", "Redoubt")
     printed = [shell.run(step).strip() for step in steps]
     assert all(printed) and (printed[0], printed[2]) == ("OK", "hello"), printed
-    wait_output(shell, doctor, "nothing is wrong")
+    killed = re.search(r"node-\d", printed[1])[0]
+    successor = re.compile(rf"^\W*(?!{killed})node-\d .*\bmaster\b", re.M)
+    wait_until(lambda: successor.search(shell.attempt(status).stdout), "the status shows the new master")
 
 
 def test_the_readme_leads_to_an_undone_flushall(world):

@@ -58,7 +58,13 @@ fn machine_lines(snapshot: &Snapshot) -> Vec<String> {
         format!("{program} start{dir} {master}   # the old master comes back as a replica"),
         format!("{program} down{dir}   # stop everything, keep the data"),
     ];
-    snapshot.password.then(|| login.to_owned()).into_iter().chain(lines).collect()
+    snapshot
+        .password
+        .then(|| login.to_owned())
+        .into_iter()
+        .chain(router_line(snapshot))
+        .chain(lines)
+        .collect()
 }
 
 /// The same for a cluster.

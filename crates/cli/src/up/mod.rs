@@ -39,8 +39,8 @@ use supervisor::Show;
 pub(crate) use hints::program;
 pub(crate) use options::parse as parse_options;
 pub(crate) use plan::random_id;
-pub(crate) use spawn::child_command;
 pub use spawn::{CHILD_SUBCOMMAND, child_main, own_program};
+pub(crate) use spawn::{child_command, spawn_machine};
 pub use steer::{down, kill, pause, resume, start, status};
 pub(crate) use supervisor::{last_lines, status_text};
 

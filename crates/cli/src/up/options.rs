@@ -34,7 +34,7 @@ pub struct UpOptions {
     #[serde(default)]
     pub cluster: bool,
     /// Start three machines of `redoubt node` instead, each with its data node, sentinel and router
-    #[arg(long, conflicts_with_all = ["cluster", "router", "sentinels", "quorum", "failover_timeout"])]
+    #[arg(long, conflicts_with_all = ["cluster", "sentinels", "quorum", "failover_timeout"])]
     #[serde(default)]
     pub node: bool,
     /// Use `replication-mode sync`, which loses no acknowledged write. The directory keeps the mode

@@ -85,11 +85,7 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
         if cluster {
             taken.extend(members.iter().map(|member| member.port + BUS_PORT));
         }
-        let (name, first) =
-            (Kind::Router.word(), options.router_port.unwrap_or(DEFAULT_ROUTER_PORT));
-        let port = free_port(first, None, name, &bind, &mut taken, &mut notes)?;
-        layout::create_private(&layout.member(name)).map_err(in_dir)?;
-        members.push(MemberRecord { name: name.into(), kind: Kind::Router, port, process: None });
+        members.push(prepare_router(&layout, options, &bind, &mut taken, &mut notes)?);
     }
     let found = find_master(old.as_ref(), &files);
     let master = found.as_ref().map_or(0, |found| found.index);
@@ -111,6 +107,21 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
     ];
     let router_flags = flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
     Ok(Plan { layout, state, master, cluster_replicas, password, router_flags, notes })
+}
+
+/// Chooses the router's port and creates its directory.
+fn prepare_router(
+    layout: &Layout,
+    options: &UpOptions,
+    bind: &[IpAddr],
+    taken: &mut BTreeSet<u16>,
+    notes: &mut Vec<String>,
+) -> Result<MemberRecord, String> {
+    let (name, first) = (Kind::Router.word(), options.router_port.unwrap_or(DEFAULT_ROUTER_PORT));
+    let port = free_port(first, None, name, bind, taken, notes)?;
+    layout::create_private(&layout.member(name))
+        .map_err(|error| format!("{}: {error}", layout.dir.display()))?;
+    Ok(MemberRecord { name: name.into(), kind: Kind::Router, port, process: None })
 }
 
 /// Path of a member's configuration file.

@@ -36,16 +36,7 @@ pub fn spawn(plan: &Plan, member: &MemberRecord) -> io::Result<Child> {
     let mut command = child_command(&plan::log_path(&plan.layout, member))?;
     let (variable, role) = match member.kind {
         Kind::Node if !plan.state.machines.is_empty() => {
-            // Variables would override the file that `up` has written.
-            let names = std::env::vars_os().map(|(name, _)| name);
-            for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"REDOUBT_")) {
-                command.env_remove(name);
-            }
-            return command
-                .arg(own_program())
-                .arg("node")
-                .arg(plan::conf_path(&plan.layout, member))
-                .spawn();
+            return spawn_machine(command, &own_program(), &plan::conf_path(&plan.layout, member));
         }
         Kind::Node => (PROGRAM_VARIABLES[0], "server"),
         Kind::Sentinel => (PROGRAM_VARIABLES[1], "sentinel"),
@@ -58,6 +49,15 @@ pub fn spawn(plan: &Plan, member: &MemberRecord) -> io::Result<Child> {
     command.arg(plan::conf_path(&plan.layout, member)).spawn()
 }
 
+/// Runs `redoubt node` on a file, without the variables that would override it.
+pub fn spawn_machine(mut command: Command, program: &Path, conf: &Path) -> io::Result<Child> {
+    let names = std::env::vars_os().map(|(name, _)| name);
+    for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"REDOUBT_")) {
+        command.env_remove(name);
+    }
+    command.arg(program).arg("node").arg(conf).spawn()
+}
+
 fn spawn_router(mut command: Command, plan: &Plan, port: u16) -> io::Result<Child> {
     command
         .arg(own_program())
@@ -68,8 +68,9 @@ fn spawn_router(mut command: Command, plan: &Plan, port: u16) -> io::Result<Chil
     }
     let (flag, kind) =
         if plan.state.cluster { ("--cluster", Kind::Node) } else { ("--sentinel", Kind::Sentinel) };
-    for seed in plan.state.members.iter().filter(|member| member.kind == kind) {
-        command.args([flag, &format!("127.0.0.1:{}", seed.port)]);
+    let seeds = plan.state.members.iter().filter(|member| member.kind == kind).map(|it| it.port);
+    for port in seeds.chain(plan.state.machines.iter().map(|it| it.sentinel_port)) {
+        command.args([flag, &format!("127.0.0.1:{port}")]);
     }
     command.env("REDOUBT_ROUTER_PASSWORD", plan.password.as_deref().unwrap_or_default()).spawn()
 }

@@ -146,7 +146,7 @@ pub struct State {
     /// The nodes are a cluster; there are no sentinels.
     #[serde(default)]
     pub cluster: bool,
-    /// With `--node`, one for each member. There are then no sentinels and no router.
+    /// With `--node`, one for each node. There are then no separate sentinels.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachinePorts>,
     /// Nodes, then sentinels, then the router.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{Plan, conf_path, free_port};
+use super::{Plan, conf_path, free_port, prepare_router};
 use crate::up::conf::ConfFile;
 use crate::up::layout::{self, Layout};
 use crate::up::options::{DEFAULT_BASE_PORT, DEFAULT_SENTINEL_PORT, UpOptions};
@@ -17,7 +17,7 @@ pub fn prepare(
     password: Option<String>,
 ) -> Result<Plan, String> {
     let old = old.unwrap_or_default();
-    if old.machines.len() != old.members.len() || options.router {
+    if old.machines.len() != old.members.len() {
         return Err(
             "a directory holds either machines of --node or separate servers: use another --dir"
                 .into(),
@@ -59,6 +59,9 @@ pub fn prepare(
         layout::create_private(&dir)
             .and_then(|()| layout::write_private(&path, &conf.text()))
             .map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    if options.router {
+        state.members.push(prepare_router(&layout, options, bind, &mut taken, &mut notes)?);
     }
     Ok(Plan {
         layout,
