@@ -35,8 +35,16 @@ def drill(directory, code, *words, **options):
     return out, err
 
 
+@pytest.mark.core
+def test_machines_lose_nothing_in_a_partition(world):
+    out, _ = drill(world.dir, 0, "--node", "--only", "partition", "--faults", 1)
+    assert "sync replication, 3 machines of `redoubt node`" in out and re.search(r"^PASSED: 0 of [1-9]", out, re.M)
+
+
 @FULL
-@pytest.mark.parametrize("shape", [[], ["--replicas", "1", "--config", "appendonly no"], ["--cluster"]], ids=" ".join)
+@pytest.mark.parametrize("shape", [
+    [], ["--replicas", "1", "--config", "appendonly no"], ["--cluster"], ["--node"], ["--node", "--replicas", "4"],
+], ids=" ".join)
 def test_sync_mode_loses_nothing(world, shape):
     report = json.loads(drill(world.dir, 0, "--faults", 4, "--down-after", 700, "--json", *shape)[0])
     assert (report["mode"], report["lost"], report["stale"], report["error"]) == ("sync", 0, 0, None)
@@ -47,12 +55,12 @@ def test_sync_mode_loses_nothing(world, shape):
 
 
 @FULL
-@pytest.mark.parametrize("shape", [[], ["--cluster"]], ids=" ".join)
+@pytest.mark.parametrize("shape", [[], ["--cluster"], ["--node"]], ids=" ".join)
 def test_clients_of_the_router_notice_nothing_in_sync_mode(world, shape):
     report = json.loads(drill(world.dir, 0, "--router", "--faults", 4, "--down-after", 700, "--json", *shape)[0])
     router = report["router"]
     assert (router["errors"], router["doubled"], router["lost_pops"]) == (0, 0, 0)
-    assert shape or router["missed_messages"] == 0
+    assert report["shape"] == "cluster" or router["missed_messages"] == 0
     assert all(one["router"]["jobs"] for one in report["rounds"])
 
 
@@ -63,8 +71,10 @@ def test_clients_of_the_router_notice_a_crash_in_async_mode(world):
 
 
 @FULL
-def test_a_partition_loses_writes_in_async_mode(world):
-    out, err = drill(world.dir, 1, "--mode", "async", "--only", "partition", "--faults", 1, "--down-after", 2000)
+@pytest.mark.parametrize("shape", [[], ["--node"]], ids=" ".join)
+def test_a_partition_loses_writes_in_async_mode(world, shape):
+    words = ["--mode", "async", "--only", "partition", "--faults", 1, "--down-after", 2000]
+    out, err = drill(world.dir, 1, *words, *shape)
     acknowledged, lost, stale = map(int, re.search(r"^master partitioned +1 +(\d+) +(\d+) +(\d+) ", out, re.M).groups())
     assert 0 < lost < acknowledged and stale > 0
     assert "\nFAILED: " in out and "1/1 master partitioned" in err
@@ -128,6 +138,9 @@ def test_no_server_outlives_it(world, how):
     (["--mode", "async", "--config", "appendfsync sometimes"], "appendfsync"),
     (["--config", "Dir elsewhere"], "controls `dir`"),
     (["--config", "hz 10\ndir elsewhere"], "one line"),
+    (["--node", "--replicas", "1"], "three machines"),
+    (["--node", "--server", "redis-server"], "--node needs Redoubt"),
+    (["--node", "--config", "data-port 1"], "controls `data-port`"),
     (["--faults", "0"], "--faults"),
 ])
 def test_a_mistake_is_named(world, words, cause):

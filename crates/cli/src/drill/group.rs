@@ -14,8 +14,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use topology::{Link, Login, Member};
 
 use super::health;
-use super::network::Network;
-use super::options::{Mode, Options};
+use super::network::{self, Endpoint, Network};
+use super::options::{Mode, Options, Shape};
 use super::process::Process;
 
 /// The group's name at the sentinels.
@@ -51,6 +51,11 @@ fn random_id() -> io::Result<String> {
     crate::up::random_id().ok_or_else(|| io::Error::other("cannot read /dev/urandom"))
 }
 
+/// Where the processes are asked for the master, separated by commas.
+fn contacts(processes: &[Process]) -> String {
+    processes.iter().map(|one| one.contact().public.to_string()).collect::<Vec<_>>().join(",")
+}
+
 impl<'a> Group<'a> {
     /// Starts everything in `dir` and waits until it is healthy.
     pub fn start(
@@ -64,18 +69,21 @@ impl<'a> Group<'a> {
 
         let nodes = options.shards() * (options.replicas() + 1);
         let machines: Vec<IpAddr> =
-            (1..=nodes.max(SENTINELS) as u8).map(|number| [127, 0, 77, number].into()).collect();
+            (1..=nodes.max(SENTINELS) as u8).map(network::machine).collect();
         let processes = |word: &str, count: usize| -> io::Result<Vec<Process>> {
             (0..count)
                 .map(|at| {
-                    Process::new(dir, format!("{word}-{}", at + 1), machines[at], options.cluster)
+                    Process::new(dir, format!("{word}-{}", at + 1), machines[at], options.shape())
                 })
                 .collect()
         };
         let mut group = Group {
             options,
             network: Arc::default(),
-            sentinels: processes("sentinel", if options.cluster { 0 } else { SENTINELS })?,
+            sentinels: processes(
+                "sentinel",
+                if options.shape() == Shape::Sentinel { SENTINELS } else { 0 },
+            )?,
             nodes: processes("node", nodes)?,
             router: None,
             machines,
@@ -83,13 +91,15 @@ impl<'a> Group<'a> {
             interrupted,
         };
         for at in 0..nodes {
-            group.nodes[at].configure(&group.password, &group.node_lines(at))?;
+            let lines = if options.node { group.machine_lines() } else { group.node_lines(at) };
+            group.nodes[at].configure(&group.password, &lines)?;
             group.start_node(at)?;
         }
-        if options.cluster {
-            group.form_cluster()?
-        } else {
-            group.start_sentinels()?
+        match options.shape() {
+            Shape::Sentinel => group.start_sentinels()?,
+            Shape::Cluster => group.form_cluster()?,
+            Shape::Node if options.mode() == Mode::Async => group.leave_sync_mode()?,
+            Shape::Node => {}
         }
         group.wait("forming the group", health::masters)?;
         if options.router {
@@ -98,11 +108,22 @@ impl<'a> Group<'a> {
         Ok(group)
     }
 
+    /// The processes that have a sentinel.
+    pub fn voters(&self) -> &[Process] {
+        if self.options.node { &self.nodes } else { &self.sentinels }
+    }
+
+    /// A new group of machines is always in sync mode.
+    fn leave_sync_mode(&mut self) -> io::Result<()> {
+        let master =
+            self.wait("forming the group", |group| health::master_of(group, 0, Mode::Sync))?;
+        self.tell(master, "CONFIG SET replication-mode async").map(drop)
+    }
+
     fn start_router(&mut self, dir: &Path) -> io::Result<()> {
-        let sources = if self.options.cluster { &self.nodes } else { &self.sentinels };
-        let sources: Vec<String> = sources.iter().map(|one| one.port.public.to_string()).collect();
-        let sources = sources.join(",");
-        let mut router = Process::new(dir, "router".into(), super::router::MACHINE, false)?;
+        let sources = contacts(if self.options.cluster { &self.nodes } else { self.voters() });
+        let mut router =
+            Process::new(dir, "router".into(), super::router::MACHINE, Shape::Sentinel)?;
         match self.options.cluster {
             true => router.spawn_router(&["--cluster", &sources], &self.password)?,
             false => {
@@ -111,6 +132,12 @@ impl<'a> Group<'a> {
         }
         let address = self.router.insert(router).port.private;
         self.wait("starting the router", |_| TcpStream::connect(address)).map(drop)
+    }
+
+    fn machine_lines(&self) -> String {
+        let Options { down_after, config, .. } = self.options;
+        let (peers, config) = (contacts(&self.nodes), config.join("\n"));
+        format!("peers {peers}\nname {NAME}\ndown-after-milliseconds {down_after}\n{config}")
     }
 
     fn node_lines(&self, at: usize) -> String {
@@ -147,8 +174,11 @@ impl<'a> Group<'a> {
 
     /// Starts a data node, and its proxies once it listens.
     pub fn start_node(&mut self, at: usize) -> io::Result<()> {
-        self.nodes[at].spawn(self.options.server.as_deref(), "server")?;
-        self.wait("starting a node", |group| TcpStream::connect(group.nodes[at].port.private))?;
+        let role = if self.options.node { "node" } else { "server" };
+        self.nodes[at].spawn(self.options.server.as_deref(), role)?;
+        self.wait("starting a node", |group| {
+            TcpStream::connect(group.nodes[at].contact().private)
+        })?;
         self.nodes[at].open(&self.network)
     }
 
@@ -221,8 +251,8 @@ impl<'a> Group<'a> {
     }
 
     /// A connection that bypasses the proxy.
-    pub fn link(&self, process: &Process) -> io::Result<Link> {
-        let address = process.port.private;
+    pub fn link(&self, process: &Process, port: &Endpoint) -> io::Result<Link> {
+        let address = port.private;
         Link::open(
             &Member::seed(address.into()),
             &connection(address.ip(), &self.password, QUERY_TIMEOUT),
@@ -232,7 +262,7 @@ impl<'a> Group<'a> {
 
     /// The same, for single commands.
     pub fn connect(&self, process: &Process) -> io::Result<Client> {
-        Ok(self.link(process)?.client)
+        Ok(self.link(process, &process.port)?.client)
     }
 
     /// Repeats `attempt` until it succeeds. A timeout is reported with the last error.

@@ -13,7 +13,7 @@ fn require(holds: bool, process: &Process, otherwise: &str) -> io::Result<()> {
 }
 
 fn report(group: &Group<'_>, process: &Process) -> io::Result<Report> {
-    Ok(Report::collect(&mut group.link(process)?, &[])?)
+    Ok(Report::collect(&mut group.link(process, &process.port)?, &[])?)
 }
 
 /// The data nodes' product and version.
@@ -34,7 +34,7 @@ pub fn masters(group: &Group<'_>) -> io::Result<Vec<usize>> {
     let masters: Vec<usize> = shards
         .map(|shard| master_of(group, shard, group.options.mode()))
         .collect::<Result<_, _>>()?;
-    for sentinel in &group.sentinels {
+    for sentinel in group.voters() {
         check_sentinel(group, sentinel, &group.nodes[masters[0]])?;
     }
     for node in group.nodes.iter().filter(|_| group.options.cluster) {
@@ -85,7 +85,8 @@ pub fn master_of(group: &Group<'_>, shard: usize, mode: Mode) -> io::Result<usiz
 }
 
 fn check_sentinel(group: &Group<'_>, sentinel: &Process, master: &Process) -> io::Result<()> {
-    let view = report(group, sentinel)?.view(NAME).cloned().unwrap_or_default();
+    let report = Report::collect(&mut group.link(sentinel, sentinel.contact())?, &[])?;
+    let view = report.view(NAME).cloned().unwrap_or_default();
     let agrees =
         view.master.get("flags") == "master" && view.master.address() == master.port.public.into();
     require(agrees, sentinel, &format!("does not see {} as a working master", master.name))?;
@@ -99,8 +100,8 @@ fn check_sentinel(group: &Group<'_>, sentinel: &Process, master: &Process) -> io
             && entry.get("master-link-status") != "err"
     };
     for (list, entries, all) in [
-        ("replicas", &view.replicas, &group.nodes),
-        ("sentinels", &view.sentinels, &group.sentinels),
+        ("replicas", &view.replicas, &group.nodes[..]),
+        ("sentinels", &view.sentinels, group.voters()),
     ] {
         let up = entries.iter().filter(is_up).count();
         require(up + 1 >= all.len(), sentinel, &format!("does not see all {list} as working"))?;

@@ -3,6 +3,7 @@
 //! A write adds a unique number to the shard's set and is never repeated. A read asks for the newest number of every
 //! client that was acknowledged before the read began; if a master lacks one, the read is stale. Like common client
 //! libraries, a client keeps its connection until an operation fails, and then looks the master up again.
+//! With `--node` it uses the client port of its own machine, and after each failure that of the next.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -44,10 +45,10 @@ impl Ledger {
 }
 
 /// Which of the values are in the set. Fails unless a master answers: a replica's reads may be stale in any mode.
-fn look_up(link: &mut Client, key: &str, values: &[u64], cluster: bool) -> io::Result<Vec<u64>> {
+fn look_up(link: &mut Client, key: &str, values: &[u64], is_routed: bool) -> io::Result<Vec<u64>> {
     let mut words = vec!["SMISMEMBER".to_owned(), key.to_owned()];
     words.extend(values.iter().map(u64::to_string));
-    let reply = if cluster {
+    let reply = if is_routed {
         link.call(&words)?
     } else {
         let mut requests = Vec::new();
@@ -82,8 +83,10 @@ pub struct Load {
 struct Shared {
     keys: Vec<String>,
     nodes: Vec<SocketAddr>,
-    /// Empty in a cluster.
+    /// Empty in a cluster and with `--node`.
     sentinels: Vec<SocketAddr>,
+    /// The client ports of `--node`.
+    routers: Vec<SocketAddr>,
     password: String,
     /// Between two writes of a client.
     period: Duration,
@@ -111,6 +114,12 @@ impl Load {
                 .collect(),
             nodes: addresses(&group.nodes),
             sentinels: addresses(&group.sentinels),
+            routers: group
+                .nodes
+                .iter()
+                .flat_map(|it| &it.embedded)
+                .map(|it| it.router.public)
+                .collect(),
             password: group.password.clone(),
             period: Duration::from_secs((shards * machines) as u64) / group.options.rate,
             stopping: AtomicBool::new(false),
@@ -210,7 +219,7 @@ impl Worker {
             let began = Instant::now();
             link = link.or_else(|| {
                 let master = self.find_master(informant);
-                informant += usize::from(master.is_none());
+                informant += usize::from(master.is_none() || !self.shared.routers.is_empty());
                 self.connect(master?)
             });
             link = link.and_then(|mut link| {
@@ -234,7 +243,10 @@ impl Worker {
 
     /// Asks one sentinel or cluster node. The result is always one of the drill's own nodes.
     fn find_master(&self, informant: usize) -> Option<SocketAddr> {
-        let Shared { nodes, sentinels, keys, .. } = &*self.shared;
+        let Shared { nodes, sentinels, routers, keys, .. } = &*self.shared;
+        if !routers.is_empty() {
+            return Some(routers[informant % routers.len()]);
+        }
         let named = if sentinels.is_empty() {
             let node = nodes[informant % nodes.len()];
             match self.connect(node)?.call(&["EXISTS", &keys[self.shard]]).ok()? {

@@ -1,5 +1,6 @@
 //! Partitions without root. Each machine is a loopback address, and every server announces a proxy's port instead of
 //! its own. Servers and clients connect from their machine's address, so a proxy knows both ends of a connection.
+//! `redoubt node` announces only a host, so it listens on a second address of its machine, with the proxies' port numbers.
 //!
 //! A partition is silent, like a pulled cable: data and closes wait, and arrive when it heals. A connection that was
 //! opened across it never delivers anything. A dead server's proxy does not listen, so connections are refused.
@@ -12,6 +13,23 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
+/// The first three bytes of the machines' addresses, and of their second ones.
+const PUBLIC: [u8; 3] = [127, 0, 77];
+const PRIVATE: [u8; 3] = [127, 0, 78];
+
+/// A machine's address.
+pub fn machine(number: u8) -> IpAddr {
+    [PUBLIC[0], PUBLIC[1], PUBLIC[2], number].into()
+}
+
+/// Moves an address from one subnet to the other, and leaves any other as it is.
+fn translate(ip: IpAddr, from: [u8; 3], [a, b, c]: [u8; 3]) -> IpAddr {
+    match ip {
+        IpAddr::V4(ip) if ip.octets().starts_with(&from) => [a, b, c, ip.octets()[3]].into(),
+        _ => ip,
+    }
+}
 
 /// Which machine is cut off.
 #[derive(Default)]
@@ -52,13 +70,29 @@ pub struct Endpoint {
 impl Endpoint {
     /// Reserves two ports of a machine.
     pub fn reserve(machine: IpAddr) -> io::Result<Endpoint> {
-        let reserve = || -> io::Result<(SocketAddr, OwnedFd)> {
-            let socket = bound_socket(machine)?;
-            rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
-            Ok((rustix::net::getsockname(&socket)?.try_into()?, socket))
-        };
-        let ((public, first), (private, second)) = (reserve()?, reserve()?);
+        let ((public, first), (private, second)) = (reserve(machine, 0)?, reserve(machine, 0)?);
         Ok(Endpoint { public, private, listener: None, _reserved: [first, second] })
+    }
+
+    /// Reserves one port number on both addresses of a machine.
+    pub fn reserve_twin(machine: IpAddr) -> io::Result<Endpoint> {
+        // Rejected ports stay bound, so that none is offered twice.
+        let mut rejected = Vec::new();
+        loop {
+            let (public, first) = reserve(machine, 0)?;
+            match reserve(translate(machine, PUBLIC, PRIVATE), public.port()) {
+                Ok((private, second)) => {
+                    return Ok(Endpoint {
+                        public,
+                        private,
+                        listener: None,
+                        _reserved: [first, second],
+                    });
+                }
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => rejected.push(first),
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Starts relaying.
@@ -90,19 +124,25 @@ impl Endpoint {
     }
 }
 
-fn bound_socket(machine: IpAddr) -> io::Result<OwnedFd> {
+fn reserve(machine: IpAddr, port: u16) -> io::Result<(SocketAddr, OwnedFd)> {
+    let socket = bound_socket(machine, port)?;
+    rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    Ok((rustix::net::getsockname(&socket)?.try_into()?, socket))
+}
+
+fn bound_socket(machine: IpAddr, port: u16) -> io::Result<OwnedFd> {
     let socket = rustix::net::socket_with(
         AddressFamily::INET,
         SocketType::STREAM,
         SocketFlags::CLOEXEC,
         None,
     )?;
-    rustix::net::bind(&socket, &SocketAddr::new(machine, 0))?;
+    rustix::net::bind(&socket, &SocketAddr::new(machine, port))?;
     Ok(socket)
 }
 
 fn connect(from: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
-    let socket = bound_socket(from)?;
+    let socket = bound_socket(from, 0)?;
     rustix::net::connect(&socket, &to)?;
     Ok(socket.into())
 }
@@ -113,7 +153,7 @@ fn relay(
     from: IpAddr,
     target: SocketAddr,
 ) -> io::Result<()> {
-    let path = [from, target.ip()];
+    let path = [from, target.ip()].map(|ip| translate(ip, PRIVATE, PUBLIC));
     if network.wait_for_path(path) {
         return Ok(());
     }

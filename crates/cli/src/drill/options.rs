@@ -10,12 +10,13 @@ use super::schedule::Kind;
 /// Directives that would let a node escape the proxies, the temporary directory or the drill's control.
 const RESERVED: &str = "port bind bind-source-addr tls-port unixsocket dir dbfilename appenddirname logfile pidfile \
     daemonize include replicaof slaveof requirepass masterauth replication-mode cluster-enabled cluster-port \
-    cluster-config-file";
+    cluster-config-file peers expect data-port sentinel-port name password password-file admin-user backup-to";
 
 const EXAMPLES: &str = "\
 Examples:
   redoubt drill                        12 faults in sync mode, in about a minute
   redoubt drill --mode async --seed 1  what asynchronous replication loses
+  redoubt drill --node                 three machines of `redoubt node`
   redoubt drill --cluster
   redoubt drill --router               what the faults do to clients of the router
   redoubt drill --server redis-server --sentinel redis-sentinel --seed 1";
@@ -28,12 +29,15 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(name = "redoubt drill", bin_name = "redoubt drill", after_help = EXAMPLES)]
 pub struct Options {
-    /// Replication mode [default: sync, or async with --server]
+    /// Replication mode [default: sync, or async with --server unless --node]
     #[arg(long)]
     mode: Option<Mode>,
     /// Drill a cluster of three shards instead of a Sentinel group
     #[arg(long, conflicts_with = "sentinel")]
     pub cluster: bool,
+    /// Drill machines of `redoubt node` instead. A fault hits a machine's data node, sentinel and router together
+    #[arg(long, conflicts_with_all = ["cluster", "sentinel"])]
+    pub node: bool,
     /// Also run a job queue and a subscriber behind a router, and count what they notice
     #[arg(long)]
     pub router: bool,
@@ -82,10 +86,32 @@ pub enum Mode {
     Async,
 }
 
+/// What is drilled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Shape {
+    Sentinel,
+    Cluster,
+    Node,
+}
+
 impl Options {
+    /// The shape that the flags select.
+    pub fn shape(&self) -> Shape {
+        match (self.cluster, self.node) {
+            (true, _) => Shape::Cluster,
+            (_, true) => Shape::Node,
+            _ => Shape::Sentinel,
+        }
+    }
+
     /// The mode, with its default.
     pub fn mode(&self) -> Mode {
-        self.mode.unwrap_or(if self.server.is_some() { Mode::Async } else { Mode::Sync })
+        self.mode.unwrap_or(if self.server.is_some() && !self.node {
+            Mode::Async
+        } else {
+            Mode::Sync
+        })
     }
 
     /// Replicas per shard, with the default.
@@ -106,10 +132,14 @@ impl Options {
             .chain(&self.sentinel)
             .find(|path| !super::process::is_redoubt(path))
         {
+            Some(path) if self.node => Err(format!("--node needs Redoubt, not {}", path.display())),
             Some(path) if self.mode() == Mode::Sync => Err(format!(
                 "sync mode needs Redoubt nodes and sentinels; use --mode async with {}",
                 path.display()
             )),
+            _ if self.node && self.replicas() < 2 => {
+                Err("--node needs at least three machines, so --replicas takes 2 to 4".into())
+            }
             _ => Ok(()),
         }
     }

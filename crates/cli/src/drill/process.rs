@@ -9,14 +9,21 @@ use std::{fs, io};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::network::{Endpoint, Network};
-use crate::up::{child_command, last_lines, own_program, status_text};
+use super::options::Shape;
+use crate::up::{child_command, last_lines, own_program, spawn_machine, status_text};
 
 /// Whether a program takes Redoubt's subcommands, judged by its name.
 pub fn is_redoubt(program: &Path) -> bool {
     program.file_name().is_some_and(|name| name.to_string_lossy().starts_with("redoubt"))
 }
 
-/// A data node, a sentinel or the router. Dropping it kills the process.
+/// The further ports of `redoubt node`.
+pub struct Embedded {
+    pub router: Endpoint,
+    pub sentinel: Endpoint,
+}
+
+/// A data node, a sentinel, the router or a `redoubt node`. Dropping it kills the process.
 pub struct Process {
     /// `node-1`, `sentinel-2`
     pub name: String,
@@ -24,38 +31,68 @@ pub struct Process {
     pub port: Endpoint,
     /// The cluster bus.
     pub bus: Option<Endpoint>,
+    pub embedded: Option<Embedded>,
     dir: PathBuf,
     child: Option<Child>,
 }
 
 impl Process {
     /// Creates its directory below `parent` and reserves its ports.
-    pub fn new(parent: &Path, name: String, machine: IpAddr, has_bus: bool) -> io::Result<Process> {
+    pub fn new(parent: &Path, name: String, machine: IpAddr, shape: Shape) -> io::Result<Process> {
         let dir = std::path::absolute(parent.join(&name))?;
         fs::create_dir(&dir)?;
-        let bus = has_bus.then(|| Endpoint::reserve(machine)).transpose()?;
-        Ok(Process { name, port: Endpoint::reserve(machine)?, bus, dir, child: None })
+        let bus = (shape == Shape::Cluster).then(|| Endpoint::reserve(machine)).transpose()?;
+        let twin = || Endpoint::reserve_twin(machine);
+        let (port, embedded) = match shape {
+            Shape::Node => (twin()?, Some(Embedded { router: twin()?, sentinel: twin()? })),
+            _ => (Endpoint::reserve(machine)?, None),
+        };
+        Ok(Process { name, port, bus, embedded, dir, child: None })
+    }
+
+    /// The port that answers first after a start: the embedded sentinel's, if there is one.
+    pub fn contact(&self) -> &Endpoint {
+        self.embedded.as_ref().map_or(&self.port, |embedded| &embedded.sentinel)
+    }
+
+    fn endpoints(&mut self) -> impl Iterator<Item = &mut Endpoint> {
+        let embedded = self.embedded.iter_mut().flat_map(|it| [&mut it.router, &mut it.sentinel]);
+        self.bus.iter_mut().chain([&mut self.port]).chain(embedded)
     }
 
     /// Writes the configuration file: its addresses and password, then `lines`.
     pub fn configure(&self, password: &str, lines: &str) -> io::Result<()> {
         let (ip, port) = (self.port.private.ip(), self.port.private.port());
+        let source = self.port.public.ip();
+        let ports = match &self.embedded {
+            None => format!("port {port}"),
+            Some(Embedded { router, sentinel }) => format!(
+                "announce {source}\nport {}\ndata-port {port}\nsentinel-port {}",
+                router.private.port(),
+                sentinel.private.port()
+            ),
+        };
         let text = format!(
-            "bind {ip}\nbind-source-addr {ip}\nport {port}\nrequirepass {password}\n{lines}\n"
+            "bind {ip}\nbind-source-addr {source}\n{ports}\nrequirepass {password}\n{lines}\n"
         );
         fs::write(self.dir.join("server.conf"), text)
     }
 
-    /// Starts `program`, or this binary, as a `server` or `sentinel`.
+    /// Starts `program`, or this binary, as a `server`, `sentinel` or `node`.
     pub fn spawn(&mut self, program: Option<&Path>, role: &str) -> io::Result<()> {
         let mut command = child_command(&self.dir.join("log"))?;
-        command.arg(match program {
+        let path = match program {
             // Links stay unresolved: Redis decides by its name what to be.
             Some(path) if path.components().count() > 1 => std::path::absolute(path)?,
             Some(name) => name.to_owned(),
             None => own_program(),
-        });
+        };
         let conf = self.dir.join("server.conf");
+        if role == "node" {
+            self.child = Some(spawn_machine(command, &path, &conf)?);
+            return Ok(());
+        }
+        command.arg(path);
         if program.is_none_or(is_redoubt) {
             command.arg(role).arg(conf);
         } else {
@@ -81,12 +118,12 @@ impl Process {
 
     /// Makes it reachable.
     pub fn open(&mut self, network: &Arc<Network>) -> io::Result<()> {
-        self.bus.iter_mut().chain([&mut self.port]).try_for_each(|endpoint| endpoint.open(network))
+        self.endpoints().try_for_each(|endpoint| endpoint.open(network))
     }
 
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
-        self.bus.iter_mut().chain([&mut self.port]).for_each(Endpoint::close);
+        self.endpoints().for_each(Endpoint::close);
         if let Some(mut child) = self.child.take() {
             // Both fail only if it is gone already.
             let _ = child.kill();

@@ -3,7 +3,7 @@
 use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
-use super::options::{Mode, Options};
+use super::options::{Mode, Options, Shape};
 use super::router;
 use super::schedule::Fault;
 
@@ -73,6 +73,7 @@ pub struct Report {
     /// Product and version.
     pub server: String,
     mode: Mode,
+    shape: Shape,
     cluster: bool,
     nodes: usize,
     pub seed: u64,
@@ -91,6 +92,7 @@ impl Report {
         Report {
             server: String::new(),
             mode: options.mode(),
+            shape: options.shape(),
             cluster: options.cluster,
             nodes: options.shards() * (options.replicas() + 1),
             seed,
@@ -152,7 +154,11 @@ impl Report {
         }
         let Report { server, nodes, seed, .. } = self;
         let mode = if self.mode == Mode::Sync { "sync" } else { "async" };
-        let shape = if self.cluster { "in 3 shards" } else { "and 3 sentinels" };
+        let shape = match self.shape {
+            Shape::Sentinel => "data nodes and 3 sentinels",
+            Shape::Cluster => "data nodes in 3 shards",
+            Shape::Node => "machines of `redoubt node`",
+        };
         let Counts { acknowledged, lost, refused, unknown, reads, stale, router } = self.total;
         let routed = router.map(|counts| format!("Behind the router: {}.\n", counts.summary()));
         let verdict = match (self.is_clean(), &self.error) {
@@ -161,7 +167,7 @@ impl Report {
             (true, None) => "PASSED",
         };
         format!(
-            "{server}, {mode} replication, {nodes} data nodes {shape}, seed {seed}\n\n{}\n\n\
+            "{server}, {mode} replication, {nodes} {shape}, seed {seed}\n\n{}\n\n\
              Not acknowledged: {refused} writes refused, {unknown} unanswered.\n{}\
              {verdict}: {lost} of {acknowledged} acknowledged writes lost, {stale} of {reads} reads stale.\n",
             table.trim_fmt(),

@@ -9,7 +9,7 @@ use os::mio::net::TcpStream;
 use os::mio::{Poll, Token};
 use runtime::log::Throttle;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use stdx::MonoMs;
 
 /// Time for a client to finish its TLS handshake, or to read its last replies.
@@ -21,6 +21,9 @@ const LINGER_MS: u64 = 1000;
 pub struct Shared {
     pub poll: Poll,
     pub credentials: Credentials,
+    /// Machines that share a host differ by their loopback addresses. A machine's router connects from its own, as its
+    /// data node and sentinel do.
+    pub loopback_source: Option<IpAddr>,
     pub scratch: Vec<u8>,
     pub log: Throttle,
 }
@@ -209,8 +212,9 @@ impl Client {
     }
 
     fn connect(&self, shared: &Shared, link: &Link) -> io::Result<Socket> {
+        let source = shared.loopback_source.filter(|_| link.node.ip().is_loopback());
         Socket::new(
-            TcpStream::connect_from(link.node, None)?,
+            TcpStream::connect_from(link.node, source)?,
             shared.credentials.channel_to(link.node)?,
             shared.poll.registry(),
             token(self.index, link.id),

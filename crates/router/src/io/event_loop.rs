@@ -113,6 +113,10 @@ impl EventLoop {
             shared: Shared {
                 poll,
                 credentials: credentials.clone(),
+                loopback_source: match options.bind[..] {
+                    [ip] if options.is_embedded && ip.is_loopback() => Some(ip),
+                    _ => None,
+                },
                 scratch: vec![0; READ_BYTES],
                 log: log::Throttle::default(),
             },
