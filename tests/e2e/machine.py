@@ -9,7 +9,7 @@ import pytest
 
 
 def tool(name):
-    """The path of an installed program. `cargo xtask test` installs them all when it has the right to."""
+    """The path of an installed program. `cargo xtask test --rest` installs them all when it has the right to."""
     return shutil.which(name) or pytest.skip(f"needs {name}, which is not installed")
 
 

@@ -2,44 +2,52 @@
 //!
 //! Nothing is retried. All parts run even when one fails, so that one run tells everything; the closing line counts what ran.
 //!
-//! A run has three stages, each of which pairs work that mostly waits with work that mostly computes:
+//! A run has two stages, each of which pairs work that mostly waits with work that mostly computes:
 //!
 //! | waits | computes |
 //! |---|---|
-//! | downloads | the build of the product |
-//! | end-to-end tests | at the lowest priority, what depends on no clock: lints and the other builds |
+//! | downloads, then the end-to-end tests | the product; then, at the lowest priority, lints and the other builds |
 //! | rolling upgrades, containers, packages | unit tests, simulator, differential test, storm |
 //!
 //! The full tier ends with the profile-guided build and its tests.
 
-use std::sync::Mutex;
+use std::process::ExitCode;
+use std::sync::{Mutex, mpsc};
 use std::time::Instant;
 
 use anyhow::{Result, bail};
 
 use crate::parts::{self, Part, Tier};
 use crate::run::Counts;
-use crate::{e2e, python, release, summary};
+use crate::{e2e, python, redis, release, summary};
 
 /// What the command line says.
 #[derive(clap::Args, Default)]
 pub struct Options {
+    /// Run the unit tests, the simulator and the end-to-end core. This is the default.
+    #[arg(long, group = "tier")]
+    core: bool,
+    /// Run the lints and the rest of the quick tier. Like the next two, it installs missing Debian packages if it may.
+    #[arg(long, group = "tier")]
+    rest: bool,
     /// Run everything, not only the quick tier.
-    #[arg(long)]
+    #[arg(long, group = "tier")]
     full: bool,
     /// Run only what --full adds to the quick tier.
-    #[arg(long, conflicts_with = "full")]
+    #[arg(long, group = "tier")]
     extra: bool,
-    /// Run only these parts.
+    /// Run only these parts; without one of the options above, those of the whole quick tier.
     #[arg(long, value_delimiter = ',', value_name = "PARTS")]
     only: Vec<Part>,
 }
 
 impl Options {
     fn tier(&self) -> Tier {
-        match (self.full, self.extra) {
-            (true, _) => Tier::Full,
-            (_, true) => Tier::Extra,
+        match self {
+            Options { full: true, .. } => Tier::Full,
+            Options { extra: true, .. } => Tier::Extra,
+            Options { rest: true, .. } => Tier::Rest,
+            _ if self.core || self.only.is_empty() => Tier::Core,
             _ => Tier::Quick,
         }
     }
@@ -82,7 +90,8 @@ impl Tally {
         self.step(name, || body().map(|_| (Counts::default(), true)))
     }
 
-    fn finish(self, started: Instant) -> Result<()> {
+    /// Prints the summary. Its last line has the counts.
+    fn finish(self, started: Instant) -> ExitCode {
         let steps = self.0.into_inner().unwrap();
         summary::print();
         for Step { name, counts, seconds } in &steps {
@@ -91,16 +100,12 @@ impl Tally {
         println!("{:>7} s  in all", started.elapsed().as_secs());
         let total = steps.iter().fold(Counts::default(), |sum, step| sum.plus(step.counts));
         println!("{}", total.line());
-        if total.failed > 0 {
-            let failed = steps.iter().filter(|step| step.counts.failed > 0);
-            bail!("failed: {}", failed.map(|step| &*step.name).collect::<Vec<_>>().join(", "));
-        }
-        Ok(())
+        if total.failed > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 }
 
 /// `cargo xtask check`: the quick tier without the parts that start the product.
-pub fn check() -> Result<()> {
+pub fn check() -> Result<ExitCode> {
     use Part::*;
     test(&Options {
         only: vec![Format, Tidy, Python, Javascript, Clippy, Unit, Sim],
@@ -109,7 +114,7 @@ pub fn check() -> Result<()> {
 }
 
 /// `cargo xtask test`.
-pub fn test(options: &Options) -> Result<()> {
+pub fn test(options: &Options) -> Result<ExitCode> {
     use Part::*;
     let (tier, tally, started) = (options.tier(), Tally::default(), Instant::now());
     if let Some(part) = options.only.iter().find(|part| !part.is_in(tier)) {
@@ -122,45 +127,65 @@ pub fn test(options: &Options) -> Result<()> {
         }
     };
 
-    let mut is_built = true;
+    let ((built, await_build), (installed, await_tools)) = (mpsc::channel(), mpsc::channel());
+    let (steps, mut is_built) = (&tally, false);
     side_by_side(
         || {
-            tally.prepare("tools", e2e::install_tools);
-            if any(&[E2e]) && python::is_available() {
-                tally.prepare("downloads", || e2e::pytest_with_peers(tier));
+            if tier == Tier::Rest || tier.is_long() {
+                steps.prepare("Debian packages", e2e::install_tools);
+            }
+            let _ = installed.send(());
+            steps.prepare("downloads", || download(options));
+            is_built = await_build.recv().is_ok();
+            if is_built {
+                run(&[E2e]);
             }
         },
-        || {
-            if any(&[E2e, Diff, Storm, Upgrade, Packages, Containers]) {
-                is_built = tally.prepare("build", parts::build_product);
+        move || {
+            let needs_product = any(&[E2e, Diff, Storm, Upgrade, Packages, Containers]);
+            if needs_product && !steps.prepare("build", parts::build_product) {
+                return;
             }
-        },
-    );
-    if !is_built {
-        return tally.finish(started);
-    }
-    side_by_side(
-        || run(&[E2e]),
-        || {
+            let _ = built.send(());
             // On Linux this affects only the calling thread and the programs that it starts.
             if any(&[E2e]) {
                 let _ = rustix::process::setpriority_process(None, 19);
             }
-            run(&[Format, Tidy, Python, Javascript, Clippy]);
+            run(&[Format, Tidy, Clippy]);
+            let _ = await_tools.recv();
+            run(&[Python, Javascript]);
             if any(&[Unit]) {
-                tally.prepare("build of the unit tests", parts::build_unit_tests);
+                steps.prepare("build of the unit tests", parts::build_unit_tests);
             }
             if any(&[Upgrade]) {
-                tally.prepare("build of the releases", release::binaries);
+                steps.prepare("build of the releases", release::binaries);
             }
         },
     );
-    side_by_side(|| run(&[Upgrade, Containers, Packages]), || run(&[Unit, Sim, Diff, Storm]));
-    run(&[Profiled]);
-    if tier == Tier::Quick {
-        println!("\nThis was the quick tier. `cargo xtask test --extra` runs the rest.");
+    if is_built {
+        side_by_side(|| run(&[Upgrade, Containers, Packages]), || run(&[Unit, Sim, Diff, Storm]));
+        run(&[Profiled]);
     }
-    tally.finish(started)
+    if !tier.is_long() && std::env::var("CI").is_ok_and(|value| value == "true" || value == "1") {
+        tally.prepare("expected skips", summary::check_skips);
+    }
+    if tier == Tier::Core {
+        println!(
+            "\nThis was the core. CI also runs `cargo xtask test --rest`, and `--full` runs everything."
+        );
+    }
+    Ok(tally.finish(started))
+}
+
+/// Fetches what the selected parts need into `target/`.
+fn download(options: &Options) -> Result<()> {
+    if options.selects(Part::Unit) {
+        redis::directory();
+    }
+    if options.selects(Part::E2e) && python::is_available() {
+        e2e::pytest_with_peers(options.tier())?;
+    }
+    Ok(())
 }
 
 /// Runs `here` on this thread and `beside` on a new one.
@@ -173,13 +198,13 @@ fn side_by_side(here: impl FnOnce(), beside: impl FnOnce() + Send) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Counts, Instant, Tally};
+    use super::{Counts, ExitCode, Instant, Tally};
 
     #[test]
     fn a_runner_that_dies_without_a_failed_test_fails_the_run() {
         let tally = Tally::default();
         tally.step("good", || Ok((Counts::one(true), true)));
         tally.step("crashed", || Ok((Counts::one(true), false)));
-        assert_eq!(tally.finish(Instant::now()).unwrap_err().to_string(), "failed: crashed");
+        assert_eq!(tally.finish(Instant::now()), ExitCode::FAILURE);
     }
 }

@@ -14,6 +14,10 @@ pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
     if !stamp.exists() {
         let _ = std::fs::remove_dir_all(prefix);
         let mut create = Command::new("micromamba");
+        // Its caches and its list of environments would go to the home directory.
+        let state = paths::target().join("tools/mamba");
+        create.env("MAMBA_ROOT_PREFIX", &state).env("CONDA_PKGS_DIRS", state.join("pkgs"));
+        create.env("XDG_CACHE_HOME", &state).env("MAMBA_REGISTER_ENVS", "false");
         create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
         run::must(create.arg(prefix).arg(format!("{package}={version}")))?;
         std::fs::write(stamp, "")?;
@@ -28,7 +32,7 @@ const OLDER_KUBERNETES: [&str; 2] = ["1.30.3", "1.33.4"];
 /// Installs what the tests of the Helm chart and of backups need in this tier. Returns directories for `PATH`.
 pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
     let mut packages = vec![("kubernetes-helm", "4.2.0")];
-    if tier != Tier::Quick {
+    if tier.is_long() {
         packages.extend([
             ("kubernetes-server", "1.34.3"),
             ("etcd", "3.4.16"),

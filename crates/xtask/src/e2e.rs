@@ -15,9 +15,9 @@ mod suite;
 
 pub use self::libs::node_packages;
 
-use crate::parts::Tier;
+use crate::parts::{self, Tier};
 use crate::run::{self, Counts};
-use crate::{conda, newer, paths, python, summary};
+use crate::{conda, newer, paths, python, redis, summary};
 
 /// What the command line says.
 #[derive(clap::Args)]
@@ -49,6 +49,9 @@ impl Options {
 /// `cargo xtask e2e`: the tests of both tiers, or those whose name fits.
 pub fn run(options: &Options) -> Result<(Counts, bool)> {
     install_tools()?;
+    if options.against == "redoubt" {
+        parts::build_product()?;
+    }
     let mut command = pytest_with_peers(Tier::Full)?;
     match options.filter.as_deref() {
         Some("libs-full") => command.args(["-k", "test_lib_"]).env("E2E_LIBS_FULL", "1"),
@@ -62,6 +65,8 @@ pub fn run(options: &Options) -> Result<(Counts, bool)> {
 /// The tests of a tier, except the rolling upgrades and those of the packages.
 pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
     let markers = match tier {
+        Tier::Core => "core and not full",
+        Tier::Rest => "not core and not full",
         Tier::Quick => "not full",
         Tier::Extra => "full and not upgrade and not packages",
         Tier::Full => "not upgrade and not packages",
@@ -94,7 +99,7 @@ pub fn run_packages(dist: &Path, installed: Option<&Path>) -> Result<(Counts, bo
 
 /// How many tests run at once. Most wait more than they compute, those of the full tier above all.
 fn workers(tier: Tier) -> &'static str {
-    if tier == Tier::Quick { "3" } else { "6" }
+    if tier.is_long() { "6" } else { "3" }
 }
 
 fn pytest() -> Result<Command> {
@@ -110,12 +115,14 @@ fn pytest() -> Result<Command> {
 /// Installs the servers, client libraries and test-suites that a tier needs. Returns a pytest command that finds them.
 pub fn pytest_with_peers(tier: Tier) -> Result<Command> {
     let mut command = pytest()?;
-    if newer::missing().is_none() {
+    if tier == Tier::Core {
+        redis::provide(&mut command)?;
+    } else if newer::missing().is_none() {
         command.env("E2E_NEWER", newer::install()?);
         let path = conda::test_tools(tier)?.into_iter().chain(search_path());
         command.env("PATH", std::env::join_paths(path)?);
     }
-    if tier != Tier::Quick {
+    if tier.is_long() {
         libs::environment(&mut command, &python_environment()?)?;
         command.env("E2E_REDIS_SUITE", suite::sources()?);
     }
@@ -247,7 +254,7 @@ pub fn have(tool: &str) -> bool {
 }
 
 /// `PATH`, and Debian's administrator tools, which are not on every user's.
-fn search_path() -> Vec<PathBuf> {
+pub fn search_path() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).collect()
 }

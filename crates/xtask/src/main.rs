@@ -17,6 +17,7 @@ mod parts;
 mod paths;
 mod python;
 mod recipe;
+mod redis;
 mod release;
 mod run;
 mod server;
@@ -41,7 +42,7 @@ struct Arguments {
 enum Task {
     /// Lints, unit tests and the simulator: the quick tier without the parts that start the product.
     Check,
-    /// The quick tier, which CI runs; with --full, everything.
+    /// Unit tests, the simulator and the end-to-end core, without root; with --full, everything.
     Test(check::Options),
     /// What no compiler checks about the files themselves.
     Tidy,
@@ -84,11 +85,11 @@ fn closing_docker(outcome: docker::Outcome) -> anyhow::Result<()> {
     }
 }
 
-fn run_task() -> anyhow::Result<()> {
+fn run_task() -> anyhow::Result<ExitCode> {
     recipe::wrap_rustc()?;
-    match Arguments::parse().task {
-        Task::Check => check::check(),
-        Task::Test(options) => check::test(&options),
+    let outcome = match Arguments::parse().task {
+        Task::Check => return check::check(),
+        Task::Test(options) => return check::test(&options),
         Task::Tidy => tidy::run(),
         Task::Sim(options) => sim::run(&options),
         Task::Build(options) => recipe::build(&options).map(drop),
@@ -103,12 +104,13 @@ fn run_task() -> anyhow::Result<()> {
             docker::run_dockerfile().and_then(closing_docker)
         }
         Task::E2e(options) => e2e::run(&options).and_then(closing),
-    }
+    };
+    outcome.map(|()| ExitCode::SUCCESS)
 }
 
 fn main() -> ExitCode {
     match run_task() {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE

@@ -1,6 +1,7 @@
 //! The parts of `cargo xtask test`, and what each of them runs in each tier.
 //!
 //! A test is in the quick tier unless it is marked: `@pytest.mark.full` in Python, `#[ignore = "full tier"]` in Rust.
+//! The quick tier is the core and the rest; `tests/e2e/core.txt` and `@pytest.mark.core` divide its end-to-end tests.
 
 use std::process::Command;
 
@@ -9,8 +10,8 @@ use clap::ValueEnum;
 
 use crate::run::{self, Counts, cargo};
 use crate::{
-    diff, dist, docker, e2e, javascript, newer, paths, python, recipe, release, storm, summary,
-    tidy,
+    diff, dist, docker, e2e, javascript, newer, paths, python, recipe, redis, release, storm,
+    summary, tidy,
 };
 
 /// Newer servers for the differential test, and a filter on its grammar.
@@ -23,12 +24,23 @@ const ADDITION_YARDSTICKS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 /// How much runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
-    /// What CI runs.
+    /// What anybody can run: it needs no root, and changes nothing on the system.
+    Core,
+    /// What `Quick` adds to `Core`.
+    Rest,
+    /// What CI runs, in those two steps.
     Quick,
     /// What `Full` adds to `Quick`.
     Extra,
     /// Everything.
     Full,
+}
+
+impl Tier {
+    /// Whether it has the tests that are marked for the full tier.
+    pub fn is_long(self) -> bool {
+        matches!(self, Tier::Extra | Tier::Full)
+    }
 }
 
 /// What `--only` can name.
@@ -74,9 +86,13 @@ impl Part {
     pub fn is_in(self, tier: Tier) -> bool {
         use Part::*;
         match self {
-            Format | Tidy | Python | Javascript | Clippy => tier != Tier::Extra,
-            Unit | Sim | E2e | Diff => true,
-            Storm | Upgrade | Packages | Containers | Profiled => tier != Tier::Quick,
+            Format | Tidy | Python | Javascript | Clippy => {
+                !matches!(tier, Tier::Core | Tier::Extra)
+            }
+            Unit | Sim => tier != Tier::Rest,
+            E2e => true,
+            Diff => tier != Tier::Core,
+            Storm | Upgrade | Packages | Containers | Profiled => tier.is_long(),
         }
     }
 
@@ -174,29 +190,28 @@ pub fn build_product() -> Result<()> {
 
 /// Compiles what [`Part::Unit`] runs.
 pub fn build_unit_tests() -> Result<()> {
-    run::must(workspace(&["test"]).args(["--no-run", "--quiet"]))
+    run::must(workspace(&["test"]).args(["--tests", "--no-run", "--quiet"]))
 }
 
 fn unit_tests(tier: Tier) -> Result<(Counts, bool)> {
     let mut command;
     if run::succeeds(cargo().args(["nextest", "--version"])) {
-        command = workspace(&["nextest", "run", "--no-fail-fast", "--retries", "0"]);
+        command = workspace(&["nextest", "run", "--tests", "--no-fail-fast", "--retries", "0"]);
         command.args(["--status-level", "pass", "--hide-progress-bar"]);
     } else {
         command = workspace(&["test", "--tests", "--no-fail-fast", "--quiet"]);
     }
     match tier {
-        Tier::Quick => &mut command,
+        Tier::Core | Tier::Rest | Tier::Quick => &mut command,
         Tier::Extra => command.args(["--", "--ignored"]),
         Tier::Full => command.args(["--", "--include-ignored"]),
     };
-    match ["redis-server", "redis-sentinel", "redis-cli"].into_iter().find(|tool| !e2e::have(tool))
-    {
-        Some(tool) => summary::skip(
+    match redis::directory() {
+        None => summary::skip(
             "the unit tests of cli, cluster and persistence that start real Redis",
-            &format!("{tool} is not installed"),
+            "needs Redis, or apt-get or micromamba to fetch it",
         ),
-        None => _ = command.env("REDOUBT_REQUIRE_REDIS", "1"),
+        Some(_) => redis::provide(command.env("REDOUBT_REQUIRE_REDIS", "1"))?,
     }
     let (counts, succeeded) = run::counted(&mut command)?;
     if counts == Counts::default() {
@@ -209,7 +224,7 @@ fn simulate(tier: Tier) -> Result<(Counts, bool)> {
     run::must(workspace(&["build"]).args(["--quiet", "--bin", "sim"]))?;
     // A number of seeds, not of seconds: what is checked must not depend on the machine's speed.
     let runs = match tier {
-        Tier::Quick => {
+        Tier::Core | Tier::Quick => {
             ["--seeds 20", "--data --seeds 4", "--cluster --seeds 4", "--moves --seeds 2"]
         }
         _ => ["--seeds 80", "--data --seeds 15", "--cluster --seeds 15", "--moves --seeds 8"],
@@ -220,7 +235,7 @@ fn simulate(tier: Tier) -> Result<(Counts, bool)> {
 
 fn compare(tier: Tier) -> Result<(Counts, bool)> {
     let (seeds, commands, newer_servers) = match tier {
-        Tier::Quick => (1, 25_000, &[][..]),
+        Tier::Rest | Tier::Quick => (1, 25_000, &[][..]),
         _ => (5, 100_000, NEWER_YARDSTICKS),
     };
     let seeded = |server, seed, only| diff::Options::seeded(server, seed, commands, only);
@@ -236,4 +251,18 @@ fn compare(tier: Tier) -> Result<(Counts, bool)> {
         );
     }
     count(runs.iter().map(diff::run))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_core_and_the_rest_run_each_part_of_the_quick_tier_once() {
+        for part in Part::value_variants().iter().filter(|part| **part != Part::E2e) {
+            let [core, rest, quick] =
+                [Tier::Core, Tier::Rest, Tier::Quick].map(|tier| u8::from(part.is_in(tier)));
+            assert_eq!(core + rest, quick, "{part:?}");
+        }
+    }
 }

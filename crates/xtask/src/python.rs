@@ -26,7 +26,8 @@ pub fn environment(name: &str, pins: &str) -> Result<PathBuf> {
     run::must(
         Command::new(&python)
             .args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"])
-            .arg(&pins),
+            .arg(&pins)
+            .env("PIP_NO_CACHE_DIR", "1"),
     )?;
     std::fs::write(stamp, wanted)?;
     Ok(python)

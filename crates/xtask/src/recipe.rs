@@ -69,7 +69,6 @@ fn compile(home: &Path, for_crates: &[&str], for_binary: &[&str]) -> Result<Path
                 .args(words)
                 .args(["--release", "--locked"])
                 .env("CARGO_TARGET_DIR", home)
-                .env("CARGO_PROFILE_RELEASE_DEBUG", "0")
                 .env("RUSTC_WORKSPACE_WRAPPER", &wrapper)
                 .env(CRATE_FLAGS, for_crates.join(SEPARATOR))
                 .env(BINARY_FLAGS, for_binary.join(SEPARATOR)),

@@ -2,6 +2,13 @@
 
 use std::sync::Mutex;
 
+use anyhow::{Result, ensure};
+
+use crate::paths;
+
+/// The skips that CI accepts.
+const EXPECTED_SKIPS: &str = "tests/expected-skips.tsv";
+
 /// How many of the slowest tests are listed.
 pub const SLOWEST: usize = 20;
 
@@ -36,6 +43,21 @@ fn duration(line: &str) -> Option<(f64, &str)> {
     Some((seconds.trim().parse().ok()?, test.trim()))
 }
 
+/// Fails if something was skipped that CI should have run.
+pub fn check_skips() -> Result<()> {
+    let expected = std::fs::read_to_string(paths::root().join(EXPECTED_SKIPS))?;
+    let mut skipped = SKIPPED.lock().unwrap().clone();
+    skipped.retain(|line| !is_expected(line, &expected));
+    ensure!(skipped.is_empty(), "{EXPECTED_SKIPS} does not list:\n  {}", skipped.join("\n  "));
+    Ok(())
+}
+
+fn is_expected(skipped: &str, table: &str) -> bool {
+    let rows = table.lines().filter(|row| !row.starts_with('#'));
+    rows.filter_map(|row| row.split_once('\t'))
+        .any(|(test, reason)| skipped.contains(test) && skipped.contains(reason))
+}
+
 /// Prints what has been recorded.
 pub fn print() {
     let mut durations = DURATIONS.lock().unwrap();
@@ -54,7 +76,15 @@ pub fn print() {
 
 #[cfg(test)]
 mod tests {
-    use super::duration;
+    use super::{duration, is_expected};
+
+    #[test]
+    fn a_skip_is_expected_only_for_its_test_and_reason() {
+        let table = "# test\treason\n\ntest_a.py\tneeds cgroups\n";
+        assert!(is_expected("SKIPPED: test_a.py::test_x: needs cgroups", table));
+        assert!(!is_expected("SKIPPED: test_b.py::test_x: needs cgroups", table));
+        assert!(!is_expected("SKIPPED: test_a.py::test_x: needs root", table));
+    }
 
     #[test]
     fn durations_are_read_and_failures_are_not_swallowed() {

@@ -2,6 +2,7 @@
 //!
 //! A broken rule is an error; what is merely long is listed, as a question to whoever reads it.
 
+mod features;
 mod links;
 
 use std::path::{Path, PathBuf};
@@ -44,6 +45,7 @@ pub fn run() -> Result<()> {
         complaints.extend(loose_ends(&name, &text));
     }
     complaints.extend(broken_references(&root)?);
+    complaints.extend(features::check()?);
     long.sort();
     for (lines, name) in long.iter().rev() {
         println!("  {lines:>5} lines: {name}");
