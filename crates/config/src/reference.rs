@@ -8,20 +8,19 @@ use crate::directives::{DIRECTIVES, Directive, Kind, Mutability};
 pub fn reference_page() -> String {
     let mut out = String::from(
         "# Directives\n\n\
-         Every directive of a data server, by topic. A file holds `name value` lines; on the command \
-         line they are `--name value`; CONFIG SET changes those marked *runtime*, and with \
-         [`group-settings`](group-settings.md) those marked *shared* on every node. Directives marked \
-         **no effect** are accepted, shown and rewritten so that existing files and clients work, but \
-         nothing acts on them yet.\n",
+         A file holds `name value` lines; on the command line they are `--name value`. CONFIG SET \
+         changes any directive that is not marked *at start*, though *protected* ones need \
+         `enable-protected-configs`. With [`group-settings`](group-settings.md), it changes \
+         *shared* ones on every node. CONFIG GET shows *hidden* ones only by their exact name.\n\n\
+         Unless a range is given, a number is from 0 to 2147483647, and a size from 0 up.\n",
     );
     let mut group = "";
-    for row in DIRECTIVES {
+    for row in DIRECTIVES.iter().filter(|row| !row.is_without_effect()) {
         if row.group != group {
             group = row.group;
             let _ = write!(
                 out,
-                "\n## {group}\n\n| name | value | default | changes | meaning |\n\
-                 |---|---|---|---|---|\n"
+                "\n## {group}\n\n| name | value | default | meaning |\n|---|---|---|---|\n"
             );
         }
         out.push_str(&table_row(row));
@@ -33,18 +32,22 @@ pub fn reference_page() -> String {
     out
 }
 
-/// The names of all directives that nothing acts on.
+/// The directives that nothing acts on. Hidden ones, mostly other servers' tuning, are only named.
 fn without_effect() -> String {
-    let names: Vec<String> = DIRECTIVES
-        .iter()
-        .filter(|row| row.is_without_effect())
-        .map(|row| format!("`{}`", row.name))
-        .collect();
-    format!(
+    let (hidden, listed): (Vec<_>, Vec<_>) =
+        DIRECTIVES.iter().filter(|row| row.is_without_effect()).partition(|row| row.is_hidden());
+    let mut out = String::from(
         "\n## Accepted without effect\n\n\
-         A server whose file changes one of these from its default says so in one line of its log:\n\n{}.\n",
-        names.join(", ")
-    )
+         These are accepted, shown and rewritten so that existing files and clients work. The log \
+         names those that a file changes. `crates/config/src/directives.rs` has their values.\n\n\
+         | name | meaning |\n|---|---|\n",
+    );
+    for row in listed {
+        let _ = writeln!(out, "| {} | {} |", names(row), row.doc);
+    }
+    let hidden: Vec<_> = hidden.into_iter().map(names).collect();
+    let _ = writeln!(out, "\nThese are also *hidden*: {}.", hidden.join(", "));
+    out
 }
 
 const REFUSED: &str = "\
@@ -54,35 +57,32 @@ const REFUSED: &str = "\
 | `rename-command NAME NEW` | renames the command; an empty name disables it |\n\
 | `user NAME RULE ...` | a user of the access control list |\n\
 | `sentinel ...` | for sentinels only; see below |\n\
-| `loadmodule FILE`, `module.setting VALUE` | refused: modules are machine code for redis-server. Take the line out; \
-a client that needs the module's commands needs a redis-server |\n\
+| `loadmodule FILE`, `module.setting VALUE` | refused: modules are not supported |\n\
 \nAny other line is refused with Redis's error text and a spelling suggestion. \
 `redoubt check-config FILE` reports every error with its line number; its exit status is 0 if there is none, \
 1 if there are some, 2 if the file can't be read.\n";
 
-fn table_row(row: &Directive) -> String {
-    let name = match row.alias {
+fn names(row: &Directive) -> String {
+    match row.alias {
         Some(alias) => format!("`{}` (also `{alias}`)", row.name),
         None => format!("`{}`", row.name),
-    };
+    }
+}
+
+fn table_row(row: &Directive) -> String {
     let default = match row.default {
         "" => "–".to_string(),
         text => format!("`{text}`"),
     };
     let changes = match row.mutability {
-        Mutability::Runtime if row.is_shared() => "runtime, shared",
-        Mutability::Runtime => "runtime",
-        Mutability::AtStart => "at start",
-        Mutability::Protected => "runtime, protected",
+        Mutability::Runtime if row.is_shared() => " *Shared.*",
+        Mutability::Runtime => "",
+        Mutability::AtStart => " *At start.*",
+        Mutability::Protected => " *Protected.*",
     };
-    let mut meaning = row.doc.to_string();
-    if row.is_without_effect() {
-        meaning.push_str(" **no effect**");
-    }
-    if row.is_hidden() {
-        meaning.push_str(" (hidden from CONFIG GET patterns)");
-    }
-    format!("| {name} | {} | {default} | {changes} | {meaning} |\n", value_text(row))
+    let hidden = if row.is_hidden() { " *Hidden.*" } else { "" };
+    let (name, value) = (names(row), value_text(row));
+    format!("| {name} | {value} | {default} | {}{changes}{hidden} |\n", row.doc)
 }
 
 /// How a value is written, for people.
@@ -94,8 +94,10 @@ fn value_text(row: &Directive) -> String {
     };
     match row.kind {
         Kind::Bool => "yes, no".into(),
-        Kind::Int(min, max) => format!("number {min} {}", upto(max)),
+        Kind::Int(0, max) if max == i32::MAX as u64 => "number".into(),
+        Kind::Int(min, max) => format!("{min} {}", upto(max)),
         Kind::Capped(min, max) => format!("number, capped to {min} to {max}"),
+        Kind::Memory(0, max) if max >= i64::MAX as u64 => "size".into(),
         Kind::Memory(min, max) => format!("size {min} {}", upto(max)),
         Kind::MemoryRaised(floor, _) => format!("size, raised to {floor}"),
         Kind::MemoryOrPercent => "size, or n% of `maxmemory`".into(),
@@ -112,19 +114,19 @@ fn value_text(row: &Directive) -> String {
 /// The lines are examples that a test reads with the sentinel's own parser.
 const SENTINEL: &str = "\
 \n## Sentinel directives\n\n\
-Each with an example; `mymaster` is the name of the group that it is about. SENTINEL SET and SENTINEL CONFIG SET change most of them at run \
+`mymaster` stands for the group's name. SENTINEL SET and SENTINEL CONFIG SET change most of them at run \
 time.\n\n\
 | line | default | meaning |\n|---|---|---|\n\
-| `sentinel monitor mymaster 10.0.0.1 6379 2` | | Watch this group: its name, the address of its first master, and how many sentinels must agree that the master is down (the quorum). To replace it, a majority of all sentinels must elect a leader in any case. |\n\
+| `sentinel monitor mymaster 10.0.0.1 6379 2` | | The group's first master, and the quorum of sentinels that must see a master down. An election also needs a majority. |\n\
 | `sentinel down-after-milliseconds mymaster 30000` | `30000` | Silence in ms after which a node or sentinel is down. |\n\
-| `sentinel crash-grace mymaster 200` | `200` | Time in ms for which new connections must be refused, after the old one was closed, to detect a master's crash; 0 = use only `down-after-milliseconds`, as in Redis. |\n\
+| `sentinel crash-grace mymaster 200` | `200` | Milliseconds for which new connections must be refused, after the old one was closed, to detect a master's crash; 0 = use only `down-after-milliseconds`, as in Redis. |\n\
 | `sentinel failover-timeout mymaster 180000` | `180000` | Time limit in ms of a failover. |\n\
 | `sentinel parallel-syncs mymaster 1` | `1` | How many replicas may copy the new master's data at the same time. |\n\
-| `sentinel master-reboot-down-after-period mymaster 0` | `0` | Time in ms after which a master that is still loading is down; 0 = never. |\n\
-| `sentinel error-grace mymaster 0` | `0` | Time in ms for which a master may answer PING with errors (its disk fails, a script runs); 0 = errors count as silence, as in Redis. |\n\
-| `sentinel forget-after mymaster 0` | `0` | Time in ms after which a replica or sentinel that is down is forgotten; 0 = never. |\n\
-| `sentinel auth-user mymaster sentinel-user` | | User for logging in at the group's nodes. |\n\
-| `sentinel auth-pass mymaster secret` | | Password for logging in at the group's nodes. |\n\
+| `sentinel master-reboot-down-after-period mymaster 0` | `0` | Milliseconds after which a master that is still loading is down; 0 = never. |\n\
+| `sentinel error-grace mymaster 0` | `0` | Milliseconds for which a master may answer PING with errors (its disk fails, a script runs); 0 = errors count as silence, as in Redis. |\n\
+| `sentinel forget-after mymaster 0` | `0` | Milliseconds after which a replica or sentinel that is down is forgotten; 0 = never. |\n\
+| `sentinel auth-user mymaster sentinel-user` | | User for the group's nodes. |\n\
+| `sentinel auth-pass mymaster secret` | | Password for the group's nodes. |\n\
 | `sentinel rename-command mymaster CONFIG GUESSED` | | The name that the group's nodes have given to a command. |\n\
 | `sentinel notification-script mymaster /etc/notify.sh` | | Program run for each warning event, with its type and text. |\n\
 | `sentinel client-reconfig-script mymaster /etc/reconfig.sh` | | Program run after a failover, with group, role, state, old address, new address. |\n\
@@ -134,8 +136,8 @@ time.\n\n\
 | `sentinel announce-ip 10.0.0.9` | | Address that this sentinel announces; default is the one that it uses. |\n\
 | `sentinel announce-port 26379` | | Port that this sentinel announces. |\n\
 | `sentinel announce-view outside address 127.0.0.1:36379` | | As the directive `announce-view`, set at run time; see [addresses.md](addresses.md). |\n\
-| `sentinel sentinel-user peer` | | User for logging in at the other sentinels. |\n\
-| `sentinel sentinel-pass secret` | | Password for logging in at the other sentinels; default is `requirepass`. |\n\
+| `sentinel sentinel-user peer` | | User for the other sentinels. |\n\
+| `sentinel sentinel-pass secret` | | Password for the other sentinels; default is `requirepass`. |\n\
 | `sentinel known-view mymaster 10.0.0.1 6379 outside=127.0.0.1:36379` | | View addresses of a Redis node, which can't announce them itself. |\n\
 \nThe sentinel itself writes `myid`, `current-epoch`, `config-epoch`, `leader-epoch`, `known-replica` and `known-sentinel`. Do not edit these lines.\n";
 

@@ -634,7 +634,7 @@ fn without_effect() {
 fn reference_page_has_every_directive() {
     let page = reference_page();
     for row in DIRECTIVES {
-        assert!(page.contains(&format!("| `{}`", row.name)), "{}", row.name);
+        assert!(page.contains(&format!("`{}`", row.name)), "{}", row.name);
         assert!(row.doc.ends_with(['.', ')']), "{}", row.name);
     }
 }

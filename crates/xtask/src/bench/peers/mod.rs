@@ -139,7 +139,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
     }
     let report = table.into_report(&describe(&bench, setting.pgo)?);
     if options.update_docs {
-        update_docs(&report.table())?;
+        update_docs(table::without_targets(&report.table()))?;
     }
     Ok(report)
 }

@@ -56,11 +56,20 @@ fn spread(ratios: &[f64], is_worse: bool) -> String {
 /// A target for the release build, and one for the profile-guided build.
 type Target = [f64; 2];
 
+/// Begins the report's last table.
+const TARGETS: &str = "\n| Measure | Target |\n|---|---|\n";
+
+/// The part of a report that goes into the manual.
+pub fn without_targets(report: &str) -> &str {
+    report.split_once(TARGETS).map_or(report, |(results, _)| results)
+}
+
 /// The results so far.
 pub struct Table {
     is_profiled: bool,
     names: Vec<String>,
     report: Report,
+    summary: String,
     targets: String,
     commands: String,
     scenarios: String,
@@ -68,11 +77,12 @@ pub struct Table {
 
 impl Table {
     pub fn new(names: Vec<String>, is_profiled: bool) -> Table {
-        let (targets, commands, scenarios) = Default::default();
+        let (summary, targets, commands, scenarios) = Default::default();
         Table {
             is_profiled,
             names,
             report: Report::new("peers", "Ratios to the better peer."),
+            summary,
             targets,
             commands,
             scenarios,
@@ -105,7 +115,8 @@ impl Table {
     fn judge(&mut self, what: &str, ratio: f64, shown: &str, bound: Bound) {
         self.report.add(Row::new(what, "x", None, ratio).within(bound));
         let verdict = if bound.holds(ratio) { "met" } else { "**missed**" };
-        self.targets += &format!("| {what} | {shown} | {}, {verdict} |\n", bound.text());
+        self.summary += &format!("| {what} | {shown} |\n");
+        self.targets += &format!("| {what} | {}, {verdict} |\n", bound.text());
     }
 
     /// Each row has the CPU, p99 and rate of one command.
@@ -131,12 +142,12 @@ impl Table {
     }
 
     pub fn into_report(self, about: &str) -> Report {
-        let Table { names, report, targets, commands, scenarios, .. } = self;
+        let Table { names, report, summary, targets, commands, scenarios, .. } = self;
         let names = names.join(" / ");
         report.with_markdown(format!(
-            "{about}\n\n| Summary | Ratio | Target |\n|---|---|---|\n{targets}\n\
+            "{about}\n\n| Summary | Ratio |\n|---|---|\n{summary}\n\
              Cells with several figures list {names}.\n\n\
-             | Scenario | Figures | Ratio |\n|---|---|---|\n{scenarios}{commands}"
+             | Scenario | Figures | Ratio |\n|---|---|---|\n{scenarios}{commands}{TARGETS}{targets}"
         ))
     }
 }
@@ -144,6 +155,16 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_manual_gets_a_worse_result_but_not_its_target() {
+        let mut table = Table::new(Vec::new(), true);
+        table.add_target("CPU", &[1.2], [0.5; 2]);
+        let report = table.into_report("").table();
+        let manual = without_targets(&report);
+        assert!(report.contains("missed") && !manual.contains("missed"));
+        assert!(manual.contains("| CPU | **1.20** |\n"));
+    }
 
     #[test]
     fn every_round_is_compared_with_the_peer_whose_median_is_lower() {
