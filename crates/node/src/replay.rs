@@ -17,6 +17,7 @@ mod command;
 mod messages;
 mod numbering;
 mod record;
+mod shares;
 mod stream;
 mod table;
 #[cfg(test)]

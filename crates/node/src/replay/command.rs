@@ -167,11 +167,16 @@ impl Call<'_> {
         self.while_serving(Needs::Log, |call, table| {
             let (node, id) = (call.node, new_id(call.node));
             let limit = call.worker.settings.config.replay_max_sessions as usize;
-            if table.sessions.len() >= limit || table.sessions.contains_key(&id) {
+            let (keep_ms, user) = (keep_ms.min(KEEP_MS_MAX), call.session.user.name());
+            let is_full = table.sessions.len() >= limit;
+            let yielded = is_full.then(|| table.session_to_yield(user, id)).flatten();
+            if (is_full && yielded.is_none()) || table.sessions.contains_key(&id) {
                 table.counts.refused_sessions += 1;
                 return Err(CommandError::new("ERR The node has reached replay-max-sessions."));
             }
-            let (keep_ms, user) = (keep_ms.min(KEEP_MS_MAX), call.session.user.name());
+            if let Some(id) = yielded {
+                node.replay.log(node, table, &Record::Close { id });
+            }
             node.replay.log(node, table, &Record::Open { id, keep_ms, user });
             call.attach(table, id, 0);
             call.reply.integer(id as i64);

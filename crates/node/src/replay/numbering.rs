@@ -223,7 +223,11 @@ impl Replay {
         });
         table.running.push(Running { session: slip.session, number: slip.number, rounds: 0 });
         let limit = worker.settings.config.replay_max_bytes as usize;
-        let shared = (limit / 4).saturating_sub(own).min(limit.saturating_sub(table.reply_bytes));
+        let mut shared = (limit / 4).saturating_sub(own);
+        if table.reply_bytes + shared > limit {
+            let user = &table.sessions[&slip.session].user;
+            shared = shared.min(table.shares.free_bytes(user, table.reply_bytes, limit));
+        }
         let room = shared.max(ALLOWANCE_BYTES.saturating_sub(own));
         Ok(Permit { slip, room, dirty: worker.stats.dirty.load(Relaxed) })
     }

@@ -2,11 +2,15 @@
 
 use super::messages::{Listener, Ring};
 use super::record::{Record, Strings, push_string};
+use super::shares::Shares;
 use std::collections::BTreeMap;
 use stdx::MonoMs;
 
 /// Capacity that an empty list of replies keeps.
 const IDLE_BYTES: usize = 1 << 10;
+
+/// How many sessions are compared to find one to close.
+const CANDIDATES: usize = 64;
 
 /// The replies to consecutive commands.
 #[derive(Debug, Default)]
@@ -112,6 +116,7 @@ pub(super) struct Counts {
 pub(super) struct Table {
     pub sessions: BTreeMap<u64, Entry>,
     pub reply_bytes: usize,
+    pub shares: Shares,
     pub ring: Ring,
     /// It has all sessions of this history. The remaining fields are not replicated.
     pub is_complete: bool,
@@ -127,12 +132,21 @@ pub(super) struct Table {
 impl Table {
     pub fn clear(&mut self) {
         self.sessions.clear();
+        self.shares = Shares::default();
         (self.reply_bytes, self.ring) = (0, Ring::default());
         (self.is_complete, self.owes_image) = (false, false);
     }
 
     pub fn is_running(&self, session: u64) -> bool {
         self.running.iter().any(|running| running.session == session)
+    }
+
+    /// The session to close so that `user` can have one, preferably a long unused one. The search begins at a `random` ID.
+    pub fn session_to_yield(&self, user: &[u8], random: u64) -> Option<u64> {
+        let surplus = self.shares.surplus_for(user)?;
+        let ids = surplus.range(random..).chain(surplus.range(..random)).copied();
+        let candidates = ids.filter(|id| !self.is_running(*id)).take(CANDIDATES);
+        candidates.min_by_key(|id| self.sessions[id].idle_since.map_or(u64::MAX, |at| at.0))
     }
 
     /// A record that this version cannot read may have changed any session, so it drops them all.
@@ -161,7 +175,7 @@ impl Table {
         match record {
             Record::Open { id, keep_ms, user } => {
                 let entry = || Entry { user: user.into(), keep_ms, ..Entry::default() };
-                self.sessions.entry(id).or_insert_with(entry);
+                self.shares.open(&self.sessions.entry(id).or_insert_with(entry).user, id);
             }
             Record::Replies { id, answered, first, replies } => {
                 self.edit_replies(id, |stored| {
@@ -179,7 +193,10 @@ impl Table {
                 self.sessions.entry(id).and_modify(|entry| entry.busy = number);
             }
             Record::Close { id } => {
-                self.reply_bytes -= self.sessions.remove(&id).map_or(0, |old| old.replies.bytes());
+                if let Some(old) = self.sessions.remove(&id) {
+                    self.reply_bytes -= old.replies.bytes();
+                    self.shares.close(&old.user, id, old.replies.bytes());
+                }
             }
             Record::Ring { id, position, messages } => {
                 self.ring = Ring::new(id, position);
@@ -191,10 +208,11 @@ impl Table {
     }
 
     pub fn edit_replies(&mut self, id: u64, edit: impl FnOnce(&mut Replies)) {
-        if let Some(Entry { replies, .. }) = self.sessions.get_mut(&id) {
-            self.reply_bytes -= replies.bytes();
+        if let Some(Entry { replies, user, .. }) = self.sessions.get_mut(&id) {
+            let before = replies.bytes();
             edit(replies);
-            self.reply_bytes += replies.bytes();
+            self.reply_bytes = self.reply_bytes + replies.bytes() - before;
+            self.shares.resize(user, before, replies.bytes());
         }
     }
 

@@ -4,6 +4,7 @@ use super::record::{Record, Strings};
 use super::table::Table;
 use super::{Replay, append, if_writable};
 use crate::Node;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
 
@@ -55,10 +56,16 @@ impl Replay {
         });
     }
 
+    /// Closes the unused sessions whose time is up, or whose user was deleted.
     fn expire(&self, node: &Node, table: &mut Table, now: MonoMs) {
+        let is_deleted =
+            |user: &&[u8]| node.access.find(user).is_none() && !node.access.is_member(user);
+        let deleted: BTreeSet<&[u8]> =
+            table.shares.iter().map(|(user, _)| user).filter(is_deleted).collect();
         let expired = table.sessions.iter().filter(|(id, entry)| {
-            entry.idle_since.is_some_and(|since| now.since(since) >= entry.keep_ms)
-                && !table.is_running(**id)
+            let is_due =
+                |since| now.since(since) >= entry.keep_ms || deleted.contains(&*entry.user);
+            entry.idle_since.is_some_and(is_due) && !table.is_running(**id)
         });
         for id in expired.map(|(id, _)| *id).take(EXPIRED_MAX).collect::<Vec<_>>() {
             self.log(node, table, &Record::Close { id });
