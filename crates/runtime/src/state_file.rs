@@ -75,6 +75,17 @@ fn write_synced(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
 
 fn in_place(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     let mut file = os::fs::OpenOptions::new().write(true).open(path)?;
+    // Only its owner can change the mode. Refusing the write would cost a sentinel its vote.
+    let excess = file.metadata()?.permissions().mode() & 0o077 & !mode;
+    if excess != 0
+        && file.set_permissions(os::fs::Permissions::from_mode(mode)).is_err()
+        && excess & 0o004 != 0
+    {
+        let path = path.display();
+        crate::log::warning(&format!(
+            "{path} holds passwords, and every local user can read it. Run chmod o-r on it."
+        ));
+    }
     let old = os::fs::read(path).unwrap_or_default();
     let copy = std::env::temp_dir().join(format!(
         "redoubt-{}-{}",

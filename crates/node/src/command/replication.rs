@@ -236,6 +236,9 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     cx.node.admit_sync(cx.keys, args).map_err(CommandError::new)?;
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);
+    if cx.session.greeted_with.is_some() {
+        cx.node.repl.master().share_settings_with(ConnId(info.id), peer_ip(&info.addr, info.unix));
+    }
     let input = MasterInput::Sync {
         conn: ConnId(info.id),
         peer_ip: peer_ip(&info.addr, info.unix),

@@ -29,6 +29,8 @@ pub struct RdbFilter {
     /// Not asked for but known: the peer reads no version that has hashes whose fields have times,
     /// since it did not announce [`RDB_CAPA`]. If there are such, it can't be served.
     pub no_field_times: bool,
+    /// Add the group's settings, which hold password hashes. Only a peer that shares them keeps its RDB private.
+    pub with_settings: bool,
 }
 
 impl RdbFilter {

@@ -14,6 +14,11 @@ use crate::master::MasterOutput;
 const HOST_LEN_MAX: usize = 256;
 
 impl MasterSide {
+    /// Sets [`RdbFilter::with_settings`] for a peer that is about to ask for a sync.
+    pub fn share_settings_with(&mut self, id: ConnId, peer_ip: &str) {
+        self.find_or_add(id, peer_ip).filter.with_settings = true;
+    }
+
     pub(super) fn replconf(
         &mut self,
         now: MonoMs,
@@ -180,7 +185,7 @@ fn parse_filter(value: &[u8]) -> Result<RdbFilter, Vec<u8>> {
     let words =
         resp::split_args(value).map_err(|_| b"ERR Missing rdb-filter-only values".to_vec())?;
     let mut filter =
-        RdbFilter { exclude_data: true, exclude_functions: true, no_field_times: false };
+        RdbFilter { exclude_data: true, exclude_functions: true, ..RdbFilter::default() };
     for word in &words {
         if word.eq_ignore_ascii_case(b"functions") {
             filter.exclude_functions = false;

@@ -436,7 +436,8 @@ fn write_rdb_from<W: Outlet>(
         let mut take_mark = || at_cut().or_else(|| Some(node.log().mark_snapshot(for_replicas)));
         (mark, sessions) = match for_replicas && slots.is_none() && !filter.exclude_data {
             true => {
-                group_settings = node.group_settings().for_snapshot();
+                group_settings =
+                    node.group_settings().for_snapshot().filter(|_| filter.with_settings);
                 node.replay().copy_at(take_mark)
             }
             false => (take_mark(), None),

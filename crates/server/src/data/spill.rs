@@ -26,7 +26,13 @@ fn checksum(db: u64, bytes: &[u8]) -> u64 {
 
 fn create(name: &str) -> io::Result<File> {
     let path = format!("temp-{name}-{}.spill", os::process::id());
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&path)?;
     os::fs::remove_file(&path)?;
     Ok(file)
 }

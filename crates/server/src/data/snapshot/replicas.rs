@@ -314,7 +314,9 @@ fn by_file(
 ) -> io::Result<u64> {
     let node = &*shared.node;
     let temp = PathBuf::from(format!("temp-repl-{}.rdb", os::process::id()));
-    let made = File::create(&temp).and_then(|file| {
+    // It may hold password hashes.
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp);
+    let made = file.and_then(|file| {
         let how = RdbOf { for_replicas: true, filter, ..RdbOf::default() };
         write_rdb(node, file, &how, give_up, started)?;
         let conns = node.repl().master().close_job(job);
