@@ -78,7 +78,9 @@ pub struct Access {
     users: Mutex<Users>,
     default: Arc<UserCell>,
     /// See [`Node::set_member_logins`]. It is locked after `users`.
-    members: Mutex<Users>,
+    members: Mutex<members::Members>,
+    /// See [`Access::become_machine`].
+    is_machine: AtomicBool,
     /// See [`Node::settle_password`].
     password_wins: AtomicBool,
     /// ACL LOG.
@@ -94,6 +96,7 @@ impl Access {
             users: Mutex::new(users),
             default,
             members: Mutex::default(),
+            is_machine: config.masteruser.as_bytes().starts_with(members::PREFIX).into(),
             password_wins: AtomicBool::new(false),
             log: Mutex::default(),
         };
@@ -278,14 +281,14 @@ impl Node {
     /// Source: redis 7.0 `server.c:authRequired`.
     #[inline]
     pub fn must_authenticate(&self, session: &Session) -> bool {
-        !session.authenticated && !self.access.is_open()
+        !session.authenticated && (!self.access.is_open() || self.is_guarded(&session.info))
     }
 
     /// Gives a connection to the user `default`, let in if that needs no password.
     pub(crate) fn set_default_user(&self, session: &mut Session) {
         let _users = lock(&self.access.users);
         session.set_user(self.access.default_user());
-        session.authenticated = self.access.is_open();
+        session.authenticated = self.access.is_open() && !self.is_guarded(&session.info);
         session.early_password = Some(Box::default());
     }
 
@@ -407,9 +410,13 @@ impl Node {
             // Under this lock a user that is found is not being deleted: who looks for their
             // connections afterwards finds this one too.
             let users = lock(&self.access.users);
-            if let Some(cell) = lock(&self.access.members).get(user).or(users.get(user))
-                && cell.rules.load().admits(password)
-            {
+            let members = lock(&self.access.members);
+            let cells =
+                members.get(user).map(Vec::as_slice).or(users.get(user).map(std::slice::from_ref));
+            if let Some(cell) = cells.into_iter().flatten().find(|it| it.rules().admits(password)) {
+                if cell.rules().needs_no_password() && self.is_guarded(&session.info) {
+                    return Err(members::GUARDED);
+                }
                 session.set_user(Arc::clone(cell));
                 session.authenticated = true;
                 return Ok(());

@@ -76,7 +76,10 @@ impl Node {
         let is_group = self.group_settings.is_on();
         let is_unsaved = |row: &&Directive| {
             let is_groups = is_group && (row.is_shared() || row.name == "requirepass");
+            let is_machines =
+                self.access.is_machine() && matches!(row.name, "masteruser" | "masterauth");
             !is_groups
+                && !is_machines
                 && !row.is_without_effect()
                 && !SAVED_ELSEWHERE.contains(&row.name)
                 && row.show_portable(config) != row.show_portable(&saved)

@@ -30,7 +30,7 @@ use arc_swap::ArcSwapOption;
 use config::{Config, Directive, SetRules};
 use resp::info::Fields;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 /// The RDB field that carries the image in a full sync.
@@ -45,6 +45,7 @@ pub struct GroupSettings {
     image: ArcSwapOption<Image>,
     /// After a stall, a replica may have missed a change until then. Monotonic milliseconds.
     doubts_until: AtomicU64,
+    is_moving_in: AtomicBool,
     listeners: Mutex<Vec<Listener>>,
 }
 
@@ -54,6 +55,7 @@ impl GroupSettings {
             configured: (config.group_settings && has_data).then(|| Box::new(config.clone())),
             image: ArcSwapOption::empty(),
             doubts_until: AtomicU64::new(0),
+            is_moving_in: AtomicBool::new(false),
             listeners: Mutex::default(),
         }
     }
@@ -62,6 +64,11 @@ impl GroupSettings {
     #[inline]
     pub fn is_on(&self) -> bool {
         self.configured.is_some()
+    }
+
+    /// While a group moves to `redoubt node`, its users cannot change: its other servers would keep the old ones.
+    pub fn set_moving_in(&self, is_moving_in: bool) {
+        self.is_moving_in.store(is_moving_in, Relaxed);
     }
 
     /// The image in force; `None` while the feature is off.

@@ -97,6 +97,8 @@ pub(crate) struct Core {
     pub view_rules: (String, Option<ReadViews>),
     /// The value of `loglevel`. The driver keeps to it; here it is only shown and set.
     pub log_level: &'static str,
+    /// SENTINEL CONFIG GET shows `sentinel-pass` as empty.
+    pub hides_password: bool,
     /// The view of the client whose command is being answered.
     pub asker_view: Option<String>,
 }
@@ -149,6 +151,7 @@ impl Core {
             views: None,
             view_rules: (String::new(), None),
             log_level: "notice",
+            hides_password: false,
             asker_view: None,
         }
     }

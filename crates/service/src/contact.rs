@@ -85,7 +85,6 @@ fn ask_sentinel(client: &mut Client, name: &str) -> Result<Answer, Failure> {
 pub(crate) struct Caller {
     pub connection: topology::Options,
     pub name: String,
-    pub own_login: Login,
     /// The logins with the group's password.
     pub passwords: Vec<Login>,
     pub board: Arc<Mutex<Board>>,
@@ -146,8 +145,11 @@ impl Caller {
         let (client, _) = match link {
             Some(link) => link,
             None => {
-                let mut logins =
-                    Vec::from_iter(card.roster.is_some().then(|| self.own_login.clone()));
+                let mut logins = if card.roster.is_some() {
+                    lock(&self.board).own_logins.clone()
+                } else {
+                    Vec::new()
+                };
                 if lock(&self.board).gets_password.contains(at) {
                     logins.extend(self.passwords.iter().cloned());
                 }

@@ -3,11 +3,11 @@
 use crate::contact::{self, Caller};
 use crate::file::{self, Local, Saved};
 use crate::formation::{Answer, Formation, Input, Settings};
-use crate::message::{Card, Health, LOGIN_IN_DOUBT, Request, User};
+use crate::message::{Card, Health, LOGIN_IN_DOUBT, NO_PASSWORD, Request, User};
 use crate::roles::{self, Roles};
 use crate::roster::{self, Machine};
 use crate::upkeep::{self, Upkeep};
-use crate::{EXIT_BAD_INPUT, Options, hash, http, lock, logins};
+use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
@@ -40,6 +40,8 @@ pub struct Board {
     users: Arc<Vec<User>>,
     /// See [`Formation::contacts`].
     pub gets_password: Vec<Address>,
+    /// See [`Saved::logins`].
+    pub own_logins: Vec<Login>,
     /// How a tool logs in, once the roles run.
     pub login: Option<Option<Login>>,
 }
@@ -171,7 +173,6 @@ impl Driver {
             id: saved.id,
             run: random_seed(),
             started: crate::unix_ms(),
-            login_hash: hash(saved.secret.as_bytes()),
             host: options.host().or(earlier_host.filter(is_still_own)).unwrap_or_default(),
             port: options.port,
             data_port: options.data_port,
@@ -192,7 +193,6 @@ impl Driver {
         let caller = Caller {
             connection: options.connection(tls),
             name: options.name.clone(),
-            own_login: saved.login(),
             passwords,
             board: Arc::clone(board),
             events: events.clone(),
@@ -263,6 +263,9 @@ impl Driver {
         let roles = lock(&self.roles).clone();
         let has_guests = self.formation.saved().roster.as_ref().is_some_and(|it| it.has_guests);
         let health = upkeep::health(&roles, &self.options.name, has_guests);
+        if self.durable.as_ref() == Some(self.formation.saved()) && !roles.is_stopping {
+            self.formation.renew(|| random_hex(64));
+        }
         self.formation.step(now, health.clone());
         if self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS) {
             self.save_error = self.save().err().map(|why| (why, now));
@@ -275,7 +278,7 @@ impl Driver {
         }
         let (users, is_doubted) = (self.current_users(), self.doubts_logins());
         let roles = lock(&self.roles).clone();
-        self.upkeep.set_logins(&roles, self.formation.saved().roster.as_ref(), users, is_doubted);
+        self.upkeep.set_logins(&roles, self.formation.saved(), users, is_doubted);
         self.upkeep.step(&roles, &self.formation, &health);
         self.publish();
         self.log_changes(now, &health);
@@ -337,6 +340,7 @@ impl Driver {
             let data =
                 roles::start_data(&options, &saved, self.upkeep.first_guess(&self.formation))?;
             let (node, events) = (data.role().node(), self.events.clone());
+            node.access().become_machine();
             node.set_member_logins(&logins::of_members(saved.roster.as_ref()));
             node.set_voters(true, 0);
             node.group_settings()
@@ -395,6 +399,9 @@ impl Driver {
     fn publish(&mut self) {
         let (mut card, saved) = (self.formation.card(), self.formation.saved());
         card.doubts_logins = self.doubts_logins();
+        card.problems.extend(
+            logins::ignores_password(&self.options, &self.users.1).then(|| NO_PASSWORD.into()),
+        );
         let is_running = lock(&self.roles).router.is_some();
         let mut board = lock(&self.board);
         if let Some(durable) = self.durable.as_ref().filter(|durable| *durable != saved) {
@@ -408,6 +415,7 @@ impl Driver {
             card: Arc::new(card),
             users: Arc::clone(&self.users.1),
             gets_password: trusted.map(|(at, _)| at.clone()).collect(),
+            own_logins: saved.logins(),
             login: is_running.then(|| roles::peer_login(&self.options, saved)),
         };
         drop(board);
@@ -441,7 +449,7 @@ impl Driver {
         let unsaved =
             self.save_error.iter().map(|(why, _)| format!("Cannot save {}: {why}.", file::NAME));
         let problems: Vec<String> =
-            self.formation.problems().iter().cloned().chain(unsaved).collect();
+            lock(&self.board).card.problems.iter().cloned().chain(unsaved).collect();
         self.problems.retain(|text, _| problems.contains(text));
         for text in problems {
             let due = self.problems.entry(text.clone()).or_insert(now + PROBLEM_MS);

@@ -26,6 +26,8 @@ pub struct Saved {
     pub id: Id,
     /// The password of its own login.
     pub secret: String,
+    /// How far it is in replacing that.
+    pub renewal: Renewal,
     /// The founder that it has accepted, and where that takes messages.
     pub promise: Option<(Id, String, u16)>,
     /// `None` until it is a member.
@@ -38,6 +40,38 @@ pub struct Saved {
     pub has_served: bool,
     /// How a tool on this machine connects.
     pub local: Local,
+}
+
+/// The replacement of a machine's secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Renewal {
+    /// The last [`Roster::renewal_round`] that it has completed.
+    pub round: u64,
+    /// The step under way.
+    pub phase: Phase,
+    /// Its earlier secrets, newest first. Only a machine that was away still accepts one.
+    pub former: Vec<String>,
+}
+
+/// A step of a [`Renewal`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// One secret is valid.
+    #[default]
+    Idle,
+    /// The other machines are learning the hash of the next secret.
+    Offering {
+        /// The round that it is for.
+        round: u64,
+        /// That secret.
+        next: String,
+    },
+    /// The new secret is in use, and the newest former one is still valid.
+    Retiring {
+        /// The round that it is for.
+        round: u64,
+    },
 }
 
 /// How to reach a machine's sentinel from the machine itself.
@@ -83,6 +117,12 @@ impl Saved {
 
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         state_file::replace_secret_atomically(&dir.join(NAME), membership::encode(self).as_bytes())
+    }
+
+    /// The machine's own login, and then its former ones.
+    pub(crate) fn logins(&self) -> Vec<topology::Login> {
+        let secrets = [&self.secret].into_iter().chain(&self.renewal.former);
+        secrets.map(|it| topology::Login { password: it.clone().into(), ..self.login() }).collect()
     }
 
     /// The machine's own login.

@@ -10,6 +10,7 @@
 
 mod founding;
 mod joining;
+mod renewal;
 #[cfg(test)]
 mod tests;
 
@@ -105,6 +106,8 @@ pub struct Formation {
     has_announced: bool,
     /// Another member's roster has listed this machine.
     is_known: bool,
+    /// Since when this process has used its present secret.
+    switched_at: MonoMs,
     problems: Vec<String>,
     /// A reason to give up, and since when it has held.
     doubt: Option<(String, MonoMs)>,
@@ -125,6 +128,7 @@ impl Formation {
             saved,
             health: Health::default(),
             started: now,
+            switched_at: now,
             now,
             version: 1,
             contacts: BTreeMap::new(),
@@ -136,6 +140,7 @@ impl Formation {
             doubt: None,
             refusal: None,
         };
+        formation.show_secrets();
         formation.update_contacts();
         formation
     }
@@ -178,11 +183,6 @@ impl Formation {
     /// Whether the data node and the vote may be used.
     pub fn may_serve(&self) -> bool {
         self.has_announced && self.refusal.is_none()
-    }
-
-    /// What the machine is waiting for, or cannot do.
-    pub fn problems(&self) -> &[String] {
-        &self.problems
     }
 
     /// Why it must exit.

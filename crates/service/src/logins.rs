@@ -46,10 +46,16 @@ pub fn configured(options: &Options) -> Vec<User> {
     }]
 }
 
+/// Whether this machine has a password, but the group gives all rights without one.
+pub fn ignores_password(options: &Options, users: &[User]) -> bool {
+    options.password.is_some()
+        && users.iter().any(|it| it.name == "default" && it.is_open && it.is_admin)
+}
+
 /// The machines' names and hashes.
-pub fn of_members(roster: Option<&Roster>) -> BTreeMap<String, String> {
+pub fn of_members(roster: Option<&Roster>) -> BTreeMap<String, Vec<String>> {
     let machines = roster.into_iter().flat_map(|roster| roster.machines.values());
-    machines.map(|it| (roster::login_name(it.id), it.login_hash.clone())).collect()
+    machines.map(|it| (roster::login_name(it.id), it.hashes().cloned().collect())).collect()
 }
 
 /// The `user` lines of the sentinel. `is_doubted`: see [`crate::message::Card::doubts_logins`].
@@ -65,7 +71,11 @@ pub fn lines(
     };
     let status = format!("{LOOKUPS} +sentinel|group");
     let admin = if is_doubted { &status } else { ALL };
-    let rights = |user: &User| if user.is_admin { admin } else { LOOKUPS };
+    // Whoever may change the roster can give itself a member's login, and pass the data port's protected mode with that.
+    let is_local = !options.bind.is_empty() && options.bind.iter().all(|ip| ip.is_loopback());
+    let is_guarded = options.config.protected_mode && !is_local && ignores_password(options, users);
+    let rights =
+        |user: &User| if user.is_admin && !(user.is_open && is_guarded) { admin } else { LOOKUPS };
     let is_plain = |name: &str| {
         !name.is_empty()
             && !name.starts_with("__")
@@ -86,6 +96,7 @@ pub fn lines(
         text.insert("default".into(), line("default", &user, &format!("{LOOKUPS} {votes}")));
     }
     let members = of_members(roster).into_iter();
-    let members = members.map(|(name, hash)| format!("user {name} on #{hash} {ALL}\n"));
+    let members =
+        members.map(|(name, hashes)| line(&name, &User { hashes, ..User::default() }, ALL));
     text.into_values().chain(members).collect()
 }

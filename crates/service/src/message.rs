@@ -14,6 +14,10 @@ pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password m
 pub const MOST_ARE_DOWN: &str = "most machines do not answer. Start them with their directories. If those are lost, make sure that the \
      machines stay down, and run `redoubt group accept-loss` with --dir on one that runs.";
 
+/// What a machine with a password says in a group without one.
+pub const NO_PASSWORD: &str = "The group has no password, and its users outrank REDOUBT_PASSWORD. To set one, run \
+     `redoubt group password` with --dir on a machine.";
+
 /// What to do about a machine that does not answer, while most do.
 pub fn absence_remedy(id: Id) -> String {
     format!(

@@ -31,6 +31,10 @@ pub struct Machine {
     pub started: u64,
     /// The SHA-256 of its secret.
     pub login_hash: String,
+    /// That of its next or previous secret, which is valid too during a renewal.
+    pub second_hash: Option<String>,
+    /// The last [`Roster::renewal_round`] that it has completed. `None` if it runs 0.2.0.
+    pub renewed: Option<u64>,
     /// Empty until it knows its address.
     pub host: String,
     /// The router's port.
@@ -54,10 +58,15 @@ impl Machine {
         (self.host.clone(), self.data_port)
     }
 
+    /// The hashes of its valid secrets.
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = &String> {
+        [&self.login_hash].into_iter().chain(&self.second_hash)
+    }
+
     /// Its texts end up in commands and configuration lines.
     pub(crate) fn is_valid(&self) -> bool {
         (self.host.is_empty() || is_host(&self.host))
-            && is_hash(&self.login_hash)
+            && self.hashes().all(|hash| is_hash(hash))
             && self.serial < u64::MAX / 2
     }
 }
@@ -153,6 +162,21 @@ impl Roster {
         self.machines.values().filter(|machine| !self.is_replaced(machine))
     }
 
+    /// Grows whenever the machines must renew their secrets: when a rotation begins, and again when its old passwords expire.
+    pub fn renewal_round(&self) -> u64 {
+        self.rotation.as_ref().map_or(0, |it| it.serial.saturating_mul(2) | u64::from(it.is_done))
+    }
+
+    /// Whether this machine still has a secret from before the last rotation.
+    pub fn owes_renewal(&self, machine: &Machine) -> bool {
+        machine.renewed.unwrap_or(0) < self.renewal_round()
+    }
+
+    /// False while a machine has 0.2.0, whose data node keeps the first hash that it learns for each member.
+    pub fn can_renew(&self) -> bool {
+        self.active().all(|machine| machine.renewed.is_some())
+    }
+
     /// The master of a group that is not established yet.
     pub(crate) fn first_master(&self) -> Option<&Machine> {
         self.active().min_by_key(|machine| (machine.id != self.group, machine.id))
@@ -170,7 +194,9 @@ impl Roster {
     pub fn merge(&mut self, other: &Roster) {
         self.group = self.group.min(other.group);
         for machine in other.machines.values() {
-            let rank = |it: &Machine| (it.serial, std::cmp::Reverse((it.started, it.run)));
+            // A machine with 0.2.0 passes entries on without the fields that it does not know.
+            let rank =
+                |it: &Machine| (it.serial, std::cmp::Reverse((it.started, it.run)), it.renewed);
             if self.machines.get(&machine.id).is_none_or(|own| rank(own) < rank(machine)) {
                 self.machines.insert(machine.id, machine.clone());
             }

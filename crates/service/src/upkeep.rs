@@ -1,10 +1,11 @@
 //! Reads the state of the data node and the sentinel, and keeps them in step with the roster.
 
 use crate::driver::Event;
+use crate::file::Saved;
 use crate::formation::{Formation, Input};
 use crate::message::{Health, RECORD_SETTINGS, User};
 use crate::roles::{self, Roles};
-use crate::roster::Roster;
+use crate::roster::{Roster, login_name};
 use crate::{Options, logins};
 use node::Node;
 use os::mpsc::Sender;
@@ -23,7 +24,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 type At = (String, u16);
 /// See [`logins::of_members`].
-type Logins = BTreeMap<String, String>;
+type Logins = BTreeMap<String, Vec<String>>;
 
 /// What the roles report now.
 pub fn health(roles: &Roles, name: &str, has_guests: bool) -> Health {
@@ -145,21 +146,33 @@ impl Upkeep {
     pub fn set_logins(
         &mut self,
         roles: &Roles,
-        roster: Option<&Roster>,
+        saved: &Saved,
         users: Arc<Vec<User>>,
         is_doubted: bool,
     ) {
+        let roster = saved.roster.as_ref();
+        let has_guests = roster.is_some_and(|roster| roster.has_guests);
         let members = logins::of_members(roster);
         if let Some(data) = roles.data.as_ref().filter(|_| members != self.members) {
             data.role().node().set_member_logins(&members);
             self.members.clone_from(&members);
         }
-        let sources =
-            (users, members, [roster.is_some_and(|roster| roster.has_guests), is_doubted]);
+        if let Some(node) = roles.data.as_ref().map(|data| data.role().node()) {
+            node.group_settings().set_moving_in(has_guests);
+            if !has_guests {
+                node.set_own_login(login_name(saved.id).as_bytes(), saved.secret.as_bytes());
+            }
+        }
+        if let Some(router) = &roles.router {
+            router.role().set_login(saved.login());
+        }
+        let sources = (users, members, [has_guests, is_doubted]);
         let is_new = self.sentinel_users.as_ref() != Some(&sources);
         if let Some(sentinel) = roles.sentinel.as_ref().filter(|_| is_new) {
             let text = logins::lines(&self.options, &sources.0, roster, is_doubted);
-            if let Err(why) = sentinel.role().machine().node().load_users(text.as_bytes()) {
+            let node = sentinel.role().machine().node();
+            node.set_member_logins(&sources.1);
+            if let Err(why) = node.load_users(text.as_bytes()) {
                 log::warning(&format!("Cannot update the users of the Sentinel port: {why}"));
             }
             self.sentinel_users = Some(sources);
@@ -310,8 +323,6 @@ impl Upkeep {
         if is_early || self.is_ordering.load(SeqCst) {
             return;
         }
-        let [user, password] = roles::login_words(Some(saved.login()));
-        let has_own_login = node.settings().config.masterauth.as_bytes() == password.as_bytes();
         let rotation =
             roster.rotation.as_ref().filter(|it| !it.is_done && it.until <= crate::unix_ms());
         let (command, done) = if is_misled {
@@ -321,8 +332,6 @@ impl Upkeep {
             (words(["replicaof", &host, &port]), None)
         } else if let Some(command) = self.requested.take() {
             (command, None)
-        } else if !roster.has_guests && !has_own_login {
-            (words(["config", "set", "masteruser", &user, "masterauth", &password]), None)
         } else if !health.is_serving() || roster.has_guests {
             return;
         } else if let Some(rotation) = rotation {

@@ -16,8 +16,8 @@ use stdx::MonoMs;
 
 use crate::report::cluster_nodes;
 use crate::{
-    Address, Answer, Claim, Discovery, Failure, Input, Instance, Kind, Link, Liveness, Member,
-    Notice, Options, Output, Record, Source, Target, Topology, Trust, items, text,
+    Address, Answer, Claim, Discovery, Failure, Input, Instance, Kind, Link, Liveness, Login,
+    Member, Notice, Options, Output, Record, Source, Target, Topology, Trust, items, text,
 };
 
 const POLL: Duration = Duration::from_millis(250);
@@ -33,6 +33,8 @@ const EVENTS: [&str; 5] = ["SUBSCRIBE", "+switch-master", "+promoted-slave", "+o
 pub struct Watcher {
     target: Target,
     options: Options,
+    /// It takes the place of the one in `options`.
+    login: Mutex<Option<Login>>,
     machine: Mutex<Discovery>,
     notify: Box<dyn Fn(Notice) + Send + Sync>,
     /// The threads that poll cluster nodes.
@@ -63,6 +65,7 @@ impl Watcher {
         let watcher = Arc::new(Watcher {
             machine: Mutex::new(Discovery::new(target.clone(), seeds)),
             target,
+            login: Mutex::new(options.login.clone()),
             options,
             notify: Box::new(notify),
             pollers: Mutex::default(),
@@ -93,7 +96,12 @@ impl Watcher {
         lock(&self.machine).topology().clone()
     }
 
-    /// How it connects.
+    /// Replaces the login. Connections to sentinels are opened again with it.
+    pub fn set_login(&self, login: Login) {
+        *lock(&self.login) = Some(login);
+    }
+
+    /// How it connects, with its first login.
     pub fn options(&self) -> &Options {
         &self.options
     }
@@ -139,14 +147,15 @@ impl Watcher {
     }
 
     fn watch(self: &Arc<Self>, source: SocketAddr, trust: Trust) {
+        let options = Options { login: lock(&self.login).clone(), ..self.options.clone() };
         let open = |kind, probe: &[&str]| {
             let member = Member { address: source.into(), kind: Some(kind), trust };
-            Link::open_with(&member, &self.options, probe, |_| kind)
+            Link::open_with(&member, &options, probe, |_| kind)
         };
         let result = match &self.target {
             Target::Group(name) => {
                 let open = || open(Kind::Sentinel, &["SENTINEL", "MASTER", name]);
-                open().and_then(|link| self.follow_sentinel(link, open()?.client, name))
+                open().and_then(|link| self.follow_sentinel(link, open()?.client, name, &options))
             }
             Target::Cluster => {
                 lock(&self.pollers).insert(source, thread::current());
@@ -165,6 +174,7 @@ impl Watcher {
         mut link: Link,
         mut events: Client,
         name: &str,
+        opened_with: &Options,
     ) -> Result<(), Failure> {
         events.send(&EVENTS)?;
         events.set_timeout(POLL);
@@ -189,7 +199,7 @@ impl Watcher {
                 claims: [claim].into_iter().chain(replicas.iter().map(Claim::from)).collect(),
                 sources: peers.iter().map(source).collect(),
             };
-            if !self.report(link.peer, answer.clone()) {
+            if !self.report(link.peer, answer.clone()) || *lock(&self.login) != opened_with.login {
                 return Ok(());
             }
             match events.receive() {

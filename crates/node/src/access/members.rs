@@ -3,9 +3,24 @@
 //! A member's login is no ACL user. No command lists, changes or replicates it, so a change of users never cuts the group.
 
 use super::{Access, UserCell};
-use crate::{Node, lock};
+use crate::{ClientInfo, Node, Session, lock};
 use acl::User;
+use commands::CommandError;
+use config::{Config, Directive};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The start of every member's login name.
+pub(super) const PREFIX: &[u8] = b"__member-";
+
+/// The logins by name. Each secret has its own cell, so that its connections can end with it.
+pub(super) type Members = BTreeMap<Vec<u8>, Vec<Arc<UserCell>>>;
+
+pub(super) const GUARDED: CommandError = CommandError::new(
+    "DENIED The group has no password, and this machine is in protected mode. Run `redoubt group password --dir` on a machine.",
+);
 
 impl UserCell {
     /// Whether this user can grant itself every right.
@@ -15,6 +30,21 @@ impl UserCell {
 }
 
 impl Access {
+    /// Marks this node as a part of `redoubt node`.
+    pub fn become_machine(&self) {
+        self.is_machine.store(true, Relaxed);
+    }
+
+    /// Whether it is one.
+    pub fn is_machine(&self) -> bool {
+        self.is_machine.load(Relaxed)
+    }
+
+    /// Whether no client may read this directive.
+    pub(crate) fn hides(&self, name: &[u8]) -> bool {
+        self.is_machine() && Directive::find(name).is_some_and(|row| row.name == "masterauth")
+    }
+
     /// Whether this is the name of a member's login.
     pub(crate) fn is_member(&self, name: &[u8]) -> bool {
         lock(&self.members).contains_key(name)
@@ -22,29 +52,135 @@ impl Access {
 }
 
 impl Node {
-    /// Replaces the members' logins, each a name with the SHA-256 of its password. Those that are left out lose their connections.
-    pub fn set_member_logins(&self, logins: &BTreeMap<String, String>) {
+    /// Replaces the members' logins, each a name with the SHA-256 of its secrets. A secret that is left out loses its connections.
+    pub fn set_member_logins(&self, logins: &BTreeMap<String, Vec<String>>) {
         let _users = lock(&self.access.users);
         let mut members = lock(&self.access.members);
-        members.retain(|name, cell| {
-            let stays = str::from_utf8(name).is_ok_and(|name| logins.contains_key(name));
-            if !stays {
-                self.end_user(cell, 0);
-            }
-            stays
-        });
-        for (name, hash) in logins {
-            let mut user = User::everybody(self.catalog());
-            if user.apply(format!("#{hash}").as_bytes(), self.catalog()).is_ok() {
-                let name = name.as_bytes();
-                members.entry(name.to_vec()).or_insert_with(|| UserCell::new(name, user));
+        let mut old = std::mem::take(&mut *members);
+        for (name, hashes) in logins {
+            let known = old.entry(name.clone().into_bytes()).or_default();
+            let cells = hashes.iter().filter_map(|hash| {
+                let at = known.iter().position(|cell| cell.rules().passwords().contains(hash));
+                at.map(|at| known.remove(at)).or_else(|| self.new_member(name, hash))
+            });
+            members.insert(name.clone().into_bytes(), cells.collect());
+        }
+        for (name, retired) in old.iter().filter(|(_, retired)| !retired.is_empty()) {
+            retired.iter().for_each(|cell| cell.set(User::new(false)));
+            let valid = members.get(name).map(Vec::as_slice).unwrap_or_default();
+            for client in self.connections_of(name) {
+                let login = lock(&client.names).login.clone();
+                if !login.is_some_and(|login| valid.iter().any(|cell| Arc::ptr_eq(cell, &login))) {
+                    self.kill_client(&client);
+                }
             }
         }
+    }
+
+    fn new_member(&self, name: &str, hash: &str) -> Option<Arc<UserCell>> {
+        let mut user = User::everybody(self.catalog());
+        user.apply(format!("#{hash}").as_bytes(), self.catalog()).ok()?;
+        Some(UserCell::new(name.as_bytes(), user))
+    }
+
+    /// Makes this the login of replication, unless it is already.
+    pub fn set_own_login(&self, user: &[u8], secret: &[u8]) {
+        let has_it =
+            |it: &Config| it.masteruser.as_bytes() == user && it.masterauth.as_bytes() == secret;
+        if !has_it(&self.settings().config) {
+            let _one_at_a_time = lock(&self.config_lock);
+            let mut config = self.settings().config.clone();
+            (config.masteruser, config.masterauth) = (user.to_vec().into(), secret.to_vec().into());
+            self.put_config(config, &["masteruser", "masterauth"]);
+        }
+    }
+
+    /// Refuses an ACL SETUSER or ACL DELUSER of this user that would not reach the group.
+    pub(crate) fn check_user_change(&self, name: &[u8]) -> Result<(), CommandError> {
+        if self.access.is_machine() && self.sentinel().is_some() {
+            return Err(CommandError::new(
+                "ERR Nothing was changed: the Sentinel port only has a copy of the group's users. Send the command to the client port.",
+            ));
+        }
+        if self.access.is_member(name) && self.access.find(name).is_none() {
+            return Err(CommandError::new(
+                "ERR Nothing was changed: that is a machine's login. `redoubt group remove` revokes it.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Protected mode on a machine. It cannot turn remote connections away, since other machines make them too. So it serves those
+    /// only after a login with a password.
+    pub(super) fn is_guarded(&self, client: &ClientInfo) -> bool {
+        let is_remote = |addr: SocketAddr| !addr.ip().to_canonical().is_loopback();
+        self.access.is_machine()
+            && self.settings().config.protected_mode
+            && self.access.default.rules().needs_no_password()
+            && !client.unix
+            && client.addr.parse().ok().is_none_or(is_remote)
+    }
+
+    /// The session of a connection that was just accepted.
+    pub fn new_session(&self, client: Arc<ClientInfo>) -> Session {
+        let mut session = Session::new(client, &self.access);
+        session.authenticated &= !self.is_guarded(&session.info);
+        session
     }
 
     /// Replaces all users with those of a text in the format of an `aclfile`.
     pub fn load_users(&self, text: &[u8]) -> Result<(), String> {
         self.put_users(acl::parse_file(text, "users", false, self.catalog())?, |_| false, 0);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::ClientInfo;
+    use crate::testkit::Kit;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    fn accept(kit: &Kit, secrets: &[&str]) {
+        let hashes = secrets.iter().map(|secret| acl::hash(secret.as_bytes())).collect();
+        kit.node.access.become_machine();
+        kit.node.set_member_logins(&[("__member-1".into(), hashes)].into());
+    }
+
+    #[test]
+    fn a_retired_secret_ends_its_own_connections_and_no_others() {
+        let mut kit = Kit::default();
+        accept(&kit, &["old", "new"]);
+        let (mut old, mut new) = (kit.connect(), kit.connect());
+        assert_eq!(kit.line_of(&mut old, "auth __member-1 old"), "+OK");
+        assert_eq!(kit.line_of(&mut new, "auth __member-1 new"), "+OK");
+        accept(&kit, &["new", "old"]);
+        assert!(!old.info.killed.load(Relaxed));
+        accept(&kit, &["new"]);
+        assert_eq!([&old, &new].map(|it| it.info.killed.load(Relaxed)), [true, false]);
+        assert!(kit.line("auth __member-1 old").starts_with("-WRONGPASS"));
+        assert_eq!(kit.line_of(&mut new, "ping"), "+PONG");
+    }
+
+    #[test]
+    fn protected_mode_lets_only_passwords_into_a_machine() {
+        let mut kit = Kit::new(|config| config.protected_mode = true);
+        accept(&kit, &["secret"]);
+        let client =
+            ClientInfo::new(99, 0, "192.0.2.1:9".into(), "192.0.2.2:1".into(), 9, false, 0);
+        let mut remote = kit.node.new_session(client.into());
+        for (line, reply) in [
+            ("ping", "-NOAUTH"),
+            ("auth default x", "-DENIED"),
+            ("hello 3 auth default x", "-DENIED"),
+            ("auth __member-1 secret", "+OK"),
+            ("ping", "+PONG"),
+            ("reset", "+RESET"),
+            ("ping", "-NOAUTH"),
+        ] {
+            assert!(kit.line_of(&mut remote, line).starts_with(reply), "{line}");
+        }
+        assert_eq!(kit.line("acl setuser default >pw"), "+OK");
+        assert_eq!(kit.line_of(&mut remote, "auth pw"), "+OK");
     }
 }

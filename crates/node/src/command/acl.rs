@@ -56,6 +56,7 @@ fn setuser(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if acl::has_spaces(name) {
         return Err(CommandError::new("ERR Usernames can't contain spaces or null characters"));
     }
+    cx.node.check_user_change(name)?;
     let words = args.tail(3);
     let rules = merge_selectors(words.iter()).map_err(|at| {
         CommandError::quoting(&[
@@ -93,6 +94,7 @@ const DELUSER: Command<NodeFn> = Command::new(
         if names.contains(&b"default".as_slice()) {
             return Err(CommandError::new("ERR The 'default' user cannot be removed"));
         }
+        names.iter().try_for_each(|name| cx.node.check_user_change(name))?;
         if cx.node.group_settings.is_on() {
             return group_settings::delete_users(cx, args);
         }

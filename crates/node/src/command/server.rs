@@ -193,7 +193,7 @@ const CONFIG_GET: Command<NodeFn> = Command::new(
         cx.reply.map(found.len());
         for (name, value) in &found {
             cx.reply.bulk(name);
-            cx.reply.bulk(value);
+            cx.reply.bulk(if cx.node.access.hides(name) { &[] } else { value });
         }
         Ok(After::Done)
     },

@@ -148,6 +148,13 @@ fn begin(cx: &NodeCtx<'_, '_>) -> Result<Image> {
 /// Saves, applies and logs an edited image. All stripes are held.
 fn commit(cx: &mut NodeCtx<'_, '_>, mut image: Image) -> Result {
     let node = cx.node;
+    if node.group_settings.is_moving_in.load(Relaxed)
+        && node.group_settings.image().is_some_and(|old| old.users != image.users)
+    {
+        return Err(CommandError::new(
+            "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.",
+        ));
+    }
     let stamp = node.next_stamp(image.stamp);
     // Some applications set the same value at each start. An earlier tenure's stamp must still be replaced, or a change
     // that its master made alone would outrank this acknowledged one.

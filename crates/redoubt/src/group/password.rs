@@ -1,13 +1,14 @@
 //! `redoubt group password`: adds the new password at once, and has the master remove the old ones after the overlap.
+//! The machines renew their secrets when they hear of it.
 
 use super::secret;
-use super::view::Group;
+use super::view::{Group, title};
 use rustix::termios::{self, LocalModes, OptionalActions};
 use service::message::Request;
-use service::roster::Rotation;
+use service::roster::{self, Machine, Roster, Rotation};
 use std::io::stdin;
 use std::time::Duration;
-use topology::{items, printable, text};
+use topology::{Login, items, printable, text};
 
 pub fn parse_overlap(given: &str) -> Result<Duration, &'static str> {
     let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400), ("", 1)];
@@ -82,6 +83,10 @@ pub fn change(group: &mut Group, user: &str, overlap: Duration) -> Result<String
     let rule = format!("#{new}");
     words.push(&rule);
     call(&words)?;
+    // A group without a password has needed no login so far.
+    if user == "default" {
+        group.access.login.get_or_insert_with(|| Login::password(""));
+    }
     if let Some(login) =
         group.access.login.as_mut().filter(|it| it.user.as_deref().unwrap_or("default") == user)
     {
@@ -98,20 +103,59 @@ pub fn change(group: &mut Group, user: &str, overlap: Duration) -> Result<String
     };
     group
         .wait("every machine has saved the change", |group| {
-            let has_it =
-                |roster: &service::roster::Roster| roster.rotation.as_ref() >= Some(&rotation);
+            let has_it = |roster: &Roster| roster.rotation.as_ref() >= Some(&rotation);
             let is_saved = group.serving().is_some()
                 && group.live().all(|(_, card)| card.roster.as_ref().is_some_and(has_it));
             _ = is_saved || group.tell_all(&Request::Rotate(rotation.clone())).is_ok();
             is_saved.then_some(())
         })
         .map_err(both_valid)?;
+    // The password has changed whatever comes of this, and the notes name each secret that is left.
+    _ = group.wait("the machines have new secrets", |group| has_renewed(group).then_some(()));
+    let mut notes = renewal_notes(group);
+    if notes.is_empty() {
+        notes.push("Every machine has a new secret.".into());
+    }
+    let notes = notes.join("\n");
     let expiry = if is_done {
         "No other is.".into()
     } else {
         format!("The old one stays valid for {} s.", overlap.as_secs())
     };
     Ok(format!(
-        "The new password is valid. {expiry}\nGive it to the clients, and to REDOUBT_PASSWORD: an empty machine needs it to join."
+        "The new password is valid. {expiry}\nGive it to the clients, and to REDOUBT_PASSWORD: an empty machine needs it to join.\n{notes}"
     ))
+}
+
+/// Whether a machine that answers still accepts this one's old secret.
+fn has_old_secret(group: &Group, machine: &Machine) -> bool {
+    let rosters = group.live().filter_map(|(_, card)| card.roster.as_ref());
+    let entries = rosters.filter_map(|roster| roster.machines.get(&machine.id));
+    entries.chain([machine]).any(|entry| group.roster.owes_renewal(entry))
+}
+
+/// Whether every machine has renewed its secret that can do so now.
+fn has_renewed(group: &Group) -> bool {
+    !group.roster.can_renew() || group.live().all(|(_, card)| !has_old_secret(group, &card.me))
+}
+
+/// Sentences about the secrets from before the last change of a password that are still valid.
+pub fn renewal_notes(group: &Group) -> Vec<String> {
+    let mut late = group.roster.machines.values().filter(|it| has_old_secret(group, it)).peekable();
+    if late.peek().is_some() && !group.roster.can_renew() {
+        let older = group.roster.active().filter(|it| it.renewed.is_none());
+        let older = older.map(title).collect::<Vec<_>>().join(", ");
+        return vec![format!(
+            "The machines keep their old secrets until these are upgraded or removed: {older}."
+        )];
+    }
+    let note = |machine: &Machine| match group.card(machine.id) {
+        Some(_) => format!("{} has not finished renewing its secret.", title(machine)),
+        None => format!(
+            "{} keeps its old secret until it returns, or until `redoubt group remove {}`.",
+            title(machine),
+            roster::show(machine.id)
+        ),
+    };
+    late.map(note).collect()
 }

@@ -2,7 +2,7 @@
 
 use super::view::{Group, explain, title};
 use serde_json::json;
-use service::message::absence_remedy;
+use service::message::{NO_PASSWORD, absence_remedy};
 use service::roster::{self, MACHINES_MIN, Machine};
 use std::process::ExitCode;
 use topology::printable;
@@ -54,6 +54,10 @@ fn notes(group: &Group, copies: usize) -> Vec<String> {
         roster.machines.values().filter(|it| roster.is_replaced(it)).map(|it| roster::show(it.id))
     {
         notes.push(format!("Machine {id} was replaced, and may still return. `redoubt group remove {id}` revokes its login."));
+    }
+    notes.extend(super::password::renewal_notes(group));
+    if group.live().any(|(_, card)| card.problems.iter().any(|text| text == NO_PASSWORD)) {
+        notes.push(NO_PASSWORD.into());
     }
     let problems =
         group.live().flat_map(|(_, card)| card.problems.iter().map(move |text| (&card.me, text)));

@@ -31,18 +31,27 @@ pub struct Access {
     pub login: Option<Login>,
     /// The login with the group's password, which `login` is unless a directory has provided its own.
     password: Option<Login>,
+    /// That directory.
+    dir: Option<PathBuf>,
 }
 
 impl Access {
     /// For a server that is no member, and so gets no member's secret.
     pub fn for_newcomer(&self) -> Access {
         let (options, password) = (self.options.clone(), self.password.clone());
-        Access { options, login: password.clone(), password }
+        Access { options, login: password.clone(), password, dir: None }
+    }
+
+    /// A machine may renew its secret while a command runs.
+    fn current_login(&self) -> Option<Login> {
+        let saved = self.dir.as_ref().and_then(|dir| Saved::read(dir).ok().flatten());
+        saved.map(|saved| saved.login()).or(self.login.clone())
     }
 
     /// A connection to a Sentinel port.
     pub fn open(&self, at: &Address) -> Result<Client, Failure> {
-        let logins: Vec<Login> = self.login.iter().flat_map(contact::logins_for).collect();
+        let logins: Vec<Login> =
+            self.current_login().iter().flat_map(contact::logins_for).collect();
         Ok(contact::open(&self.options, at, &logins)?.0)
     }
 
@@ -54,7 +63,7 @@ impl Access {
     /// A connection to a data node.
     pub fn open_data(&self, at: &Address) -> Result<Client, Failure> {
         let options = Options { timeout: Duration::from_secs(10), ..self.options.clone() };
-        Ok(contact::open(&options, at, self.login.as_slice())?.0)
+        Ok(contact::open(&options, at, self.current_login().as_slice())?.0)
     }
 }
 
@@ -91,7 +100,7 @@ fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     };
     let user = target.user.clone().or(variable("REDOUBT_ADMIN_USER"));
     let password = password.map(|password| Login { user, password: password.into() });
-    let mut login = password.clone();
+    let (mut login, mut dir) = (password.clone(), None);
     let mut hosts = target.host.clone();
     let mut seeds = Vec::new();
     if let Some(saved) = saved {
@@ -100,6 +109,7 @@ fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
         if let Some(roster) = &saved.roster {
             seeds.extend(roster.active().filter(|it| it.id != saved.id).map(Machine::address));
             login = Some(saved.login());
+            dir = Some(target.dir.clone().unwrap_or_else(default_dir));
         }
         tls_args = saved.local.tls_args;
     } else if hosts.is_empty() {
@@ -119,6 +129,7 @@ fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
             options: Options { tls, timeout: Duration::from_secs(2), ..Options::default() },
             login,
             password,
+            dir,
         },
     ))
 }

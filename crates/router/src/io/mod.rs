@@ -21,6 +21,7 @@ pub struct Router {
     options: Arc<Options>,
     credentials: Credentials,
     mailbox: Mailbox,
+    discovery: Arc<topology::Watcher>,
     endpoint: Arc<http::Endpoint>,
 }
 
@@ -43,7 +44,7 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
             layout::start(options.pin_database_0, Arc::clone(discovery), publish)?;
         }
         log::notice("Ready to accept connections");
-        let is_embedded = options.is_embedded;
+        let (is_embedded, discovery) = (options.is_embedded, Arc::clone(discovery));
         runtime::spawn("router", move || {
             if is_embedded {
                 os::memory::stop_counting_thread();
@@ -54,11 +55,16 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
             runtime::end(result.is_err().into());
         })?;
         Instance::current().set_ready();
-        Ok(Router { options, credentials, mailbox, endpoint })
+        Ok(Router { options, credentials, mailbox, discovery, endpoint })
     })
 }
 
 impl Router {
+    /// Replaces the login with which it asks the sentinels.
+    pub fn set_login(&self, login: topology::Login) {
+        self.discovery.set_login(login);
+    }
+
     /// Its probes and metrics.
     pub fn endpoint(&self) -> Arc<dyn web::endpoint::Source> {
         self.endpoint.clone()

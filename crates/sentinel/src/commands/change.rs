@@ -234,7 +234,7 @@ impl Sentinel {
             text(&globals.announce_ip),
             globals.announce_port.to_string(),
             text(&globals.sentinel_user),
-            text(&globals.sentinel_pass),
+            if self.c.hides_password { String::new() } else { text(&globals.sentinel_pass) },
             self.c.log_level.to_string(),
             self.c.view_rules.0.clone(),
         ];
@@ -338,6 +338,11 @@ impl Sentinel {
     /// The `loglevel` that SENTINEL CONFIG has set, or [`Sentinel::set_log_level`].
     pub fn log_level(&self) -> &'static str {
         self.c.log_level
+    }
+
+    /// Keeps clients from reading `sentinel-pass`, because it is a generated secret.
+    pub fn hide_password(&mut self) {
+        self.c.hides_password = true;
     }
 
     /// Tells the value of `loglevel` at start.

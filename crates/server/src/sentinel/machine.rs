@@ -101,8 +101,10 @@ impl SharedMachine {
         &self.node
     }
 
-    /// Sets who answers SENTINEL GROUP.
+    /// Makes this a machine's sentinel, and sets who answers SENTINEL GROUP.
     pub(super) fn answer_group_with(&self, handler: GroupHandler) {
+        self.node.access().become_machine();
+        self.lock().machine.hide_password();
         let _ = self.group.set(handler);
     }
 

@@ -48,6 +48,9 @@ impl Formation {
     }
 
     pub(super) fn become_member(&mut self, roster: Roster) {
+        // Its secret has not been used yet.
+        self.saved.renewal.round = roster.renewal_round();
+        self.show_secrets();
         self.saved.is_sync |= roster.inherited.is_none();
         (self.saved.roster, self.saved.promise) = (Some(roster), None);
         self.has_announced = true;

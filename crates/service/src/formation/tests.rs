@@ -71,11 +71,22 @@ impl Net {
             let (asker, input) = self.late.remove(self.prng.below(self.late.len() as u64) as usize);
             self.machines[asker].handle_input(now, input);
         }
+        self.machines[index].renew(|| self.prng.next_u64().to_string());
         self.machines[index].step(now, Health::default());
     }
 
     fn run(&mut self, ms: u64) {
         (0..ms / 5).for_each(|_| self.step());
+    }
+
+    fn rotate(&mut self, index: usize, serial: u64) {
+        let rotation = roster::Rotation { serial, is_done: true, ..Default::default() };
+        self.machines[index].handle_input(self.now, Input::Request(Request::Rotate(rotation)));
+    }
+
+    fn accepts(&self, callee: usize, caller: usize, secret: &[u8]) -> bool {
+        let roster = self.machines[callee].saved.roster.as_ref().unwrap();
+        roster.machines[&self.machines[caller].me.id].hashes().any(|it| *it == crate::hash(secret))
     }
 
     fn groups(&self) -> Vec<Option<Id>> {
@@ -188,4 +199,59 @@ fn two_groups_that_meet_stay_apart_and_take_nobody_who_lists_both() {
     assert!(net.machines[0].problems.iter().any(|text| text.contains("another group")));
     assert!(net.machines[6].refusal().unwrap().contains("two groups"));
     assert!((0..6).all(|index| net.active(index).len() == 3));
+}
+
+#[test]
+fn no_machine_is_refused_while_restarts_interrupt_a_renewal() {
+    let pairs = || (0..9).map(|pair| (pair / 3, pair % 3));
+    for seed in 0..5 {
+        let mut net = Net::new(seed, &[THREE; 3]);
+        net.run(1000);
+        net.rotate(0, 1);
+        for step in 0..800 {
+            net.step();
+            for (callee, caller) in pairs() {
+                let secret = net.machines[caller].saved.secret.as_bytes();
+                assert!(net.accepts(callee, caller, secret), "seed {seed}");
+            }
+            if step < 200 && net.prng.chance(3) {
+                let index = net.prng.below(3) as usize;
+                net.start(index, THREE, Some(net.machines[index].saved.clone()));
+            }
+        }
+        assert!(
+            pairs().all(|(callee, caller)| !net.accepts(callee, caller, b"secret")),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_machine_that_missed_renewals_can_call_and_be_called() {
+    let mut net = Net::new(5, &[THREE; 3]);
+    net.run(1000);
+    net.machines[2].refusal = Some("down".into());
+    for serial in 1..3 {
+        net.rotate(0, serial);
+        net.run(5000);
+    }
+    assert!(!net.accepts(0, 1, b"secret") && net.accepts(0, 2, b"secret"));
+    assert!(net.machines[0].saved.logins().iter().any(|it| net.accepts(2, 0, &it.password)));
+    net.start(2, THREE, Some(net.machines[2].saved.clone()));
+    net.run(3000);
+    assert!(!net.accepts(0, 2, b"secret") && !net.accepts(2, 0, b"secret"));
+}
+
+#[test]
+fn a_renewal_waits_for_an_older_release() {
+    let mut net = Net::new(6, &[THREE; 3]);
+    net.run(1000);
+    net.machines[2].me.renewed = None;
+    net.run(500);
+    net.rotate(0, 1);
+    net.run(3000);
+    assert!(net.machines.iter().all(|it| it.saved.secret == "secret"));
+    net.start(2, THREE, Some(net.machines[2].saved.clone()));
+    net.run(3000);
+    assert!((0..3).all(|caller| !net.accepts(0, caller, b"secret")));
 }

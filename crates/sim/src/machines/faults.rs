@@ -6,6 +6,7 @@ use crate::chaos::pick;
 use crate::{HostId, Program, SENTINEL_PORT};
 use resp::Value;
 use service::message::Request;
+use service::roster::Rotation;
 use std::net::Ipv4Addr;
 
 /// Voters listen for two seconds before the first record, whose only member may be the founder.
@@ -267,6 +268,11 @@ impl Scene {
                     old,
                     self.world.now_us(),
                 ));
+                // The next fault may hit the machines while they renew their secrets.
+                let serial = self.password.len() as u64;
+                let rotation = Rotation { serial, is_done: true, ..Rotation::default() };
+                let request = membership::encode(&Request::Rotate(rotation));
+                self.call(host, SENTINEL_PORT, APP, &["SENTINEL", "GROUP", &request]);
                 Ok(())
             }
         }

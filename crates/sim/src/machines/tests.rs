@@ -131,3 +131,26 @@ fn a_removed_machine_loses_its_vote_at_once() {
     let other = *scene.hosts.iter().find(|host| **host != master).unwrap();
     assert_eq!(write(&mut scene, other), resp::Value::Int(1), "{}", scene.world.log_text());
 }
+
+#[test]
+fn secrets_are_renewed_without_a_failover_and_through_faults() {
+    use faults::Fault;
+    let has_renewed = |world: &World, host| {
+        let roster = card(world, host).and_then(|card| card.roster.clone());
+        roster
+            .is_some_and(|it| it.rotation.is_some() && !it.active().any(|one| it.owes_renewal(one)))
+    };
+    let mut scene = whole(7, 3);
+    let master = scene.master();
+    for (fault, count) in [None, Some(Fault::Crash), Some(Fault::Partition)].into_iter().zip(1..) {
+        require(&mut scene, |scene| scene.inject(Fault::ChangePassword));
+        scene.world.run_ms(5 * count as u64);
+        require(&mut scene, |scene| fault.map_or(Ok(()), |fault| scene.inject(fault)));
+        scene.world.expect(RECOVERY_MS, "new secrets", |world| {
+            (0..3).all(|host| has_renewed(world, host))
+        });
+        require(&mut scene, Scene::wait_until_whole);
+        assert!(fault.is_some() || scene.master() == master);
+        assert_eq!(write(&mut scene, 0), resp::Value::Int(count));
+    }
+}

@@ -124,7 +124,7 @@ impl EventLoop {
         ));
         node.clients().add(&info);
         node.stats().count_accepted();
-        let session = Session::new(info, node.access());
+        let session = node.new_session(info);
         let mut conn = Conn::new(stream, session);
         if refuse_later {
             node.stats().count_rejected();
@@ -164,7 +164,8 @@ fn refusal(
     }
     let stranger = peer.is_some_and(|peer| !addr::plain_ip(peer.ip()).is_loopback());
     let without_password = || node.access().default_user().rules().needs_no_password();
-    if config.protected_mode && stranger && without_password() {
+    // A machine asks for a password instead.
+    if config.protected_mode && stranger && without_password() && !node.access().is_machine() {
         if shared.in_container {
             return Some(DENIED_IN_CONTAINER);
         }
