@@ -56,6 +56,7 @@ pub fn run(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     }
     let owners = owners(&group);
     let mut import = Import { call, tool, name: from, options, owners, group: &mut group };
+    import.warn_of_losses()?;
     let interrupt = Interrupt::watch();
     if call.cluster.databases.is_empty() {
         return import.database(0, None, &interrupt);
@@ -97,6 +98,23 @@ impl Import<'_> {
     fn refused(&self, text: &[u8]) -> Stop {
         let text = String::from_utf8_lossy(text);
         stop(format!("Source {} replied with error:\n{}", self.name, text.trim_end()))
+    }
+
+    /// Says what the application will not find where it was.
+    fn warn_of_losses(&mut self) -> Result<(), Stop> {
+        const REMEDY: &str =
+            "`redoubt backup restore FILE.rdb --to HOST:PORT` keeps databases and functions.";
+        for (db, prefix) in &self.call.cluster.databases {
+            if *db != 0 && !prefix.starts_with(b"{redoubt-db") {
+                eprintln!("Warning: database {db} is merged into database 0. {REMEDY}");
+            }
+        }
+        // A dump without libraries has only its version and checksum.
+        if matches!(self.tool.ask(&[b"FUNCTION", b"DUMP"])?, Answer::Bulk(dump) if dump.len() > 10)
+        {
+            eprintln!("Warning: the source's functions are not imported. {REMEDY}");
+        }
+        Ok(())
     }
 
     fn owner(&self, key: &[u8]) -> usize {
