@@ -111,10 +111,10 @@ def test_the_target_may_be_a_cluster(world):
     source, archive = archived(world, *(f"SET key{n} {n}" for n in range(50)), "SELECT 1", "SET other 1")
     nodes = members(world, *[PRODUCT] * 3)
     build(nodes, [])
-    assert "keys in database 1" in archive.restore(nodes[0], status=1)
-    assert not contents(nodes)
     archive.restore(nodes[0], "--db", 0)
     assert contents(nodes) == contents([source])
+    archive.restore(nodes[0])
+    assert contents(nodes) == contents([source]) | {(0, b"{redoubt-db1}other"): (b"1", -1)}
 
 
 def test_nothing_is_written_without_consent_or_room(world):

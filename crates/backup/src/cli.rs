@@ -2,27 +2,32 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{ArgGroup, Args, Parser, Subcommand};
+use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
-use topology::Address;
 use topology::args::ConnectArgs;
+use topology::{Address, Login};
 
 use crate::archive::{Archive, Key};
-use crate::follow::{FollowOptions, Follower, Phase};
-use crate::restore::{Filter, Moment, Restore};
+use crate::follow::{FollowOptions, Follower, Phase, writer};
+use crate::restore::local::Files;
+use crate::restore::{End, Filter, Mode, Moment, Restore, Source, confirm};
 use crate::servers::Servers;
 use crate::store::{Location, Store};
 use crate::{report, time};
 
 /// A follower that has found no master for so long after its start has a wrong address or login.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Reads the present login of a `redoubt node` from its directory.
+pub type MachineLogin = fn(&Path) -> Option<Login>;
 
 /// Back a group or cluster up continuously, and restore any moment of it.
 #[derive(Parser)]
@@ -53,13 +58,24 @@ enum Command {
     },
     /// Read and replay a whole archive
     Verify(ArchiveArgs),
-    /// Write the data of one moment into a running group or cluster, or to an RDB file
+    /// Write one moment of an archive, an RDB or an AOF into a running group or cluster, or to an RDB file
     Restore(RestoreArgs),
+    /// Delete the series of an earlier group
+    Delete {
+        #[command(flatten)]
+        archive: ArchiveArgs,
+        /// Its number, as `list` shows it
+        #[arg(long, value_name = "N")]
+        series: u32,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
 }
 
 #[derive(Args)]
 struct ArchiveArgs {
-    /// A directory or s3://BUCKET/PREFIX
+    /// A directory or s3://BUCKET/PREFIX; for a restore also an RDB file or an AOF directory
     archive: Location,
     /// The key of an encrypted archive
     #[arg(long, value_name = "FILE")]
@@ -98,6 +114,11 @@ struct GroupArgs {
     /// The group's name, if the sentinels monitor several
     #[arg(long, value_name = "NAME")]
     master: Option<String>,
+    /// A file with the password, which is read again for each connection
+    #[arg(long, value_name = "FILE", conflicts_with = "password")]
+    pass_file: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    machine_dir: Option<PathBuf>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -107,7 +128,7 @@ struct GroupArgs {
 #[command(
     after_help = "A restore is not atomic: clients see keys arrive one by one. Jobs that have finished since the moment\n\
     may return. Keys that have expired since are left out. In a cluster each shard is cut by its own master's\n\
-    clock. Users and settings are never restored. An interrupted restore can be run again."
+    clock. An interrupted restore can be run again."
 )]
 struct RestoreArgs {
     #[command(flatten)]
@@ -121,13 +142,32 @@ struct RestoreArgs {
     /// The moment: ISO 8601, a local time, "10m ago" or @UNIX-SECONDS [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     until: Option<i64>,
-    /// The moment before the last FLUSHALL or FLUSHDB, or before the Nth last
-    #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "1")]
+    /// The moment before the last FLUSHALL or FLUSHDB (of --db), or before the one that `list` numbers N
+    #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true)]
     #[arg(conflicts_with = "until", value_parser = clap::value_parser!(u32).range(1..))]
-    before_flush: Option<u32>,
+    before_flush: Option<Option<u32>>,
+    /// Whose data to restore, if several groups have written the archive
+    #[arg(long, value_name = "N")]
+    series: Option<u32>,
     /// Make the target equal to the moment: also overwrite and delete keys [default: only add missing keys]
     #[arg(long)]
     replace: bool,
+    /// Put the elements of lists back beside those that were pushed since, once
+    #[arg(long, value_name = "END", num_args = 0..=1, require_equals = true, default_missing_value = "auto")]
+    #[arg(conflicts_with_all = ["output", "replace"])]
+    merge: Option<End>,
+    /// Also restore the group's users and shared directives
+    #[arg(long, conflicts_with = "output")]
+    with_settings: bool,
+    /// Restore even if the data seems not to fit
+    #[arg(long, conflicts_with = "output")]
+    skip_memory_check: bool,
+    /// The target's routers will pin database 0 [default: as its keys or running routers show]
+    #[arg(long, conflicts_with = "output")]
+    pin_database_0: bool,
+    /// Write the file as a cluster stores the router's databases: in database 0, with prefixes
+    #[arg(long, conflicts_with = "to")]
+    stored_names: bool,
     /// Only this database
     #[arg(long, value_name = "N")]
     db: Option<usize>,
@@ -155,17 +195,42 @@ impl ArchiveArgs {
 }
 
 impl GroupArgs {
-    fn servers(self, seeds: Vec<Address>) -> Result<Servers> {
-        Ok(Servers::new(seeds, self.master, self.connect.load().map_err(|why| anyhow!(why))?))
+    /// Each connection reads the files again. While one is unreadable, as in the middle of a renewal, the last contents count.
+    fn servers(self, seeds: Vec<Address>, machine_login: MachineLogin) -> Result<Servers> {
+        let GroupArgs { master, pass_file, machine_dir, connect } = self;
+        let load = move || {
+            let password = pass_file.as_deref().map(read_password).transpose()?;
+            let mut options =
+                connect.clone().with_password(password).load().map_err(|why| anyhow!(why))?;
+            options.login = machine_dir.as_deref().and_then(machine_login).or(options.login);
+            anyhow::Ok(options)
+        };
+        let last = Mutex::new(load()?);
+        let access = move || match load() {
+            Ok(options) => {
+                last.lock().clone_from(&options);
+                options
+            }
+            Err(_) => last.lock().clone(),
+        };
+        Ok(Servers::new(seeds, master, Arc::new(access)))
     }
 }
 
+fn read_password(path: &Path) -> Result<OsString> {
+    let mut bytes =
+        std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    while bytes.pop_if(|byte| b"\r\n".contains(byte)).is_some() {}
+    ensure!(!bytes.is_empty(), "{} is empty", path.display());
+    Ok(OsString::from_vec(bytes))
+}
+
 /// Runs `redoubt backup` with the arguments that follow that word.
-pub fn main(args: Vec<OsString>) -> ExitCode {
+pub fn main(args: Vec<OsString>, machine_login: MachineLogin) -> ExitCode {
     let Cli { command } = topology::args::parse(args);
     structures::hash::set_seed(u64::from_le_bytes(crate::random_bytes()));
     let result = match command {
-        Command::Follow(args) => follow(args),
+        Command::Follow(args) => follow(args, machine_login),
         Command::List { archive, json: false } => {
             archive.open().and_then(|archive| report::list(&archive))
         }
@@ -173,7 +238,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             archive.open().and_then(|archive| report::list_json(&archive))
         }
         Command::Verify(archive) => archive.open().and_then(|archive| report::verify(&archive)),
-        Command::Restore(args) => restore(args),
+        Command::Restore(args) => restore(args, machine_login),
+        Command::Delete { archive, series, yes } => {
+            archive.open().and_then(|archive| delete(&archive, series, yes))
+        }
     };
     result.map_or_else(
         |error| {
@@ -184,7 +252,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     )
 }
 
-fn follow(args: FollowArgs) -> Result<()> {
+fn follow(args: FollowArgs, machine_login: MachineLogin) -> Result<()> {
     let defaults = FollowOptions::new(args.to);
     let options = FollowOptions {
         key: args.key_file.as_deref().map(Key::read).transpose()?,
@@ -201,8 +269,10 @@ fn follow(args: FollowArgs) -> Result<()> {
         signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
     }
     let log = |line: &str| report::say!("{} {line}", time::show(time::now()));
-    let (follower, started) =
-        (Follower::start(args.group.servers(args.seeds)?, options, log)?, Instant::now());
+    let (follower, started) = (
+        Follower::start(args.group.servers(args.seeds, machine_login)?, options, log)?,
+        Instant::now(),
+    );
     while !is_signalled.load(Relaxed) {
         let status = follower.status();
         if status.phase == Phase::Ended {
@@ -216,29 +286,68 @@ fn follow(args: FollowArgs) -> Result<()> {
     follower.stop()
 }
 
-fn restore(args: RestoreArgs) -> Result<()> {
-    let before_flush = args.before_flush.map(|number| Moment::BeforeFlush(number as usize));
+fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
+    let before_flush =
+        args.before_flush.map(|number| Moment::BeforeFlush(number.map(|n| n as usize)));
+    let files = match &args.archive.archive {
+        Location::Directory(path) => Files::find(path)?,
+        Location::S3 { .. } => None,
+    };
+    let source = match files {
+        Some(_) if args.series.is_some() => bail!("only an archive has series"),
+        Some(files) => Source::Files(files),
+        None => Source::Archive(args.archive.open()?, args.series),
+    };
     let restore = Restore {
-        archive: args.archive.open()?,
+        source,
         moment: args.until.map(Moment::At).or(before_flush).unwrap_or(Moment::Newest),
         filter: Filter {
             db: args.db.map(|db| (db, args.into_db.unwrap_or(db))),
             pattern: args.pattern.map(OsString::into_vec),
         },
-        replaces: args.replace,
+        mode: if args.replace { Mode::Replace } else { args.merge.map_or(Mode::Skip, Mode::Merge) },
+        with_settings: args.with_settings,
+        checks_memory: !args.skip_memory_check,
+        pins_database_0: args.pin_database_0,
         is_confirmed: args.yes,
         skipped: args.skipped,
     };
     match args.output {
-        Some(path) => restore.into_file(&path),
-        None => restore.into_servers(args.group.servers(args.to)?),
+        Some(path) => restore.into_file(&path, args.stored_names),
+        None => restore.into_servers(args.group.servers(args.to, machine_login)?),
     }
 }
 
-/// Checks what `follow` would be given as `--to`, `--keep` and `--key-file`, without reaching the archive.
-pub fn check_follow(to: &str, keep: Option<&str>, key_file: Option<&str>) -> Result<(), String> {
-    to.parse::<Location>().map_err(|why| why.to_string())?;
-    keep.map(time::parse_duration).transpose().map_err(|why| why.to_string())?;
-    let key = key_file.map(|path| Key::read(path.as_ref())).transpose();
+fn delete(archive: &Archive, number: u32, is_confirmed: bool) -> Result<()> {
+    let index = archive.index()?;
+    ensure!(
+        number != index.number(),
+        "series {number} is the archive's present one; only earlier ones can be deleted"
+    );
+    let series = Moment::Newest.series(&index, Some(number), None)?;
+    report::say!("Delete:  series {}", report::show_series(&series));
+    if !is_confirmed {
+        confirm()?;
+    }
+    writer::delete_series(archive, &series)?;
+    report::say!("Deleted series {number}.");
+    Ok(())
+}
+
+/// Checks the options that `follow` would be given, without reaching the archive.
+pub fn check_follow(options: &[String]) -> Result<(), String> {
+    let words = ["follow", "seed:1"].into_iter().chain(options.iter().map(String::as_str));
+    // The parser's own text would repeat the value, which may be a URL with a password.
+    let parsed = Cli::try_parse_from(words).map_err(|error| {
+        let option = error
+            .get(clap::error::ContextKind::InvalidArg)
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let why =
+            std::error::Error::source(&error).map_or(error.kind().to_string(), ToString::to_string);
+        format!("{}: {why}", option.replacen("--", "backup-", 1))
+    })?;
+    let Command::Follow(args) = parsed.command else { unreachable!("the first word is `follow`") };
+    let key = args.key_file.as_deref().map(Key::read).transpose();
     key.map(drop).map_err(|why| format!("{why:#}"))
 }

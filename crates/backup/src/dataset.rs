@@ -1,19 +1,21 @@
 //! One shard's data, rebuilt in memory from a snapshot and the log after it by the server's own command functions.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::LazyLock;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use commands::{Command, Ctx, DataFn, Env};
 use indicatif::ProgressBar;
 use keyspace::{DbStripe, ExpireRule, KeyOptions, Keys, Keyspace, MemoryPolicy, StripeBy};
-use persistence::rdb::{Event, Loaded, RdbReader, ReadOptions};
+use persistence::rdb::{DecodeOptions, Event, Loaded, RdbReader, ReadOptions};
 use resp::{Args, Decoded, Decoder, Reply};
 use stdx::{Prng, UnixMs, key_hash_slot, parse_u64};
-use structures::Entry;
+use structures::hash::hash_bytes;
+use structures::{Entry, Limits};
 
 use crate::archive::{Archive, Chain, Index, Name, Record, Snapshot};
+use crate::settings;
 
 /// The stream does not say how many databases its master has.
 const DATABASES: usize = 16_384;
@@ -23,9 +25,32 @@ pub const STREAM_LIMITS: resp::Limits = resp::Limits { bulk_max: u64::MAX, authe
 /// Function libraries by name.
 pub type Libraries = BTreeMap<String, Vec<u8>>;
 
+/// How a [`Dataset`] is built.
+#[derive(Clone, Copy, Default)]
+pub struct Build {
+    /// The encodings. Lists are compressed whatever this says.
+    pub limits: Limits,
+    pub counts_pushes: bool,
+}
+
+/// What a [`Dataset`] holds besides keys.
+#[derive(Default)]
+pub struct Extras {
+    pub libraries: Libraries,
+    /// The last image of the group's settings.
+    pub settings: Option<Vec<u8>>,
+    /// By database and hash of the key: how many more RPUSH than LPUSH the log has.
+    pub pushes: HashMap<(usize, u64), i64>,
+    /// When the RDB was written, rounded down to a second.
+    pub saved_at: Option<i64>,
+}
+
 pub struct Dataset {
     space: Keyspace,
-    libraries: Libraries,
+    pub extras: Extras,
+    counts_pushes: bool,
+    /// The time up to which [`Dataset::replay`] has come.
+    pub reached: i64,
     /// The snapshot's `repl-stream-db`.
     stream_db: usize,
     env: Env,
@@ -59,10 +84,10 @@ fn database(number: Option<u64>) -> Result<usize> {
 }
 
 impl Dataset {
-    pub fn new() -> Dataset {
+    pub fn new(Build { limits, counts_pushes }: Build) -> Dataset {
         let env = Env {
             now: UnixMs(0),
-            limits: structures::Limits::default(),
+            limits: Limits { list_compress_depth: limits.list_compress_depth.max(1), ..limits },
             bulk_max: 4 << 30,
             may_block: false,
             in_script: false,
@@ -78,7 +103,9 @@ impl Dataset {
         };
         Dataset {
             space: Keyspace::new(DATABASES, 1, StripeBy::Hash),
-            libraries: Libraries::new(),
+            extras: Extras::default(),
+            counts_pushes,
+            reached: 0,
             stream_db: 0,
             env,
             decoder: Decoder::new(),
@@ -87,19 +114,32 @@ impl Dataset {
         }
     }
 
-    /// Loads a snapshot, and replays the records after it until one `is_beyond` the wanted moment.
     /// `progress` counts the bytes.
-    pub fn rebuild(
+    pub fn of_snapshot(
+        archive: &Archive,
+        index: &Index,
+        snapshot: &Snapshot,
+        build: Build,
+        progress: &ProgressBar,
+    ) -> Result<Dataset> {
+        let mut dataset = Dataset { reached: snapshot.time, ..Dataset::new(build) };
+        archive
+            .read_snapshot(index, snapshot.id, |rdb| {
+                dataset.load(progress.wrap_read(rdb)).map(drop)
+            })
+            .with_context(|| format!("cannot read {}", Name::Snapshot(snapshot.id)))?;
+        Ok(dataset)
+    }
+
+    /// Replays the records after its snapshot until one `is_beyond` the wanted moment.
+    pub fn replay(
+        &mut self,
         archive: &Archive,
         index: &Index,
         (chain, snapshot): (&Chain, &Snapshot),
         is_beyond: impl Fn(&Record<'_>) -> bool,
         progress: &ProgressBar,
-    ) -> Result<Dataset> {
-        let mut dataset = Dataset::new();
-        let rdb = archive.snapshot(index, snapshot.id);
-        rdb.and_then(|rdb| dataset.load(progress.wrap_read(rdb)))
-            .with_context(|| format!("cannot read {}", Name::Snapshot(snapshot.id)))?;
+    ) -> Result<()> {
         for (number, segment) in archive.segments(index, chain, snapshot.first_segment) {
             let is_complete = segment.and_then(|segment| {
                 progress.inc(segment.len() as u64);
@@ -113,12 +153,14 @@ impl Dataset {
                     if is_beyond(&record) {
                         return Ok(true);
                     }
-                    dataset.apply(&record).with_context(|| {
+                    self.reached = record.time - 1;
+                    self.apply(&record).with_context(|| {
                         format!(
                             "the write of {} cannot be replayed",
                             crate::time::show(record.time)
                         )
                     })?;
+                    self.reached = record.time.max(snapshot.time);
                 }
                 Ok(false)
             });
@@ -126,16 +168,25 @@ impl Dataset {
                 break;
             }
         }
-        Ok(dataset)
+        Ok(())
     }
 
-    /// Of the AUX fields only one counts, so users, settings and sessions are never restored.
-    fn load(&mut self, rdb: impl Read) -> Result<()> {
-        let (mut reader, mut db) = (RdbReader::new(rdb, ReadOptions::default()), 0);
+    /// Returns the reader, at the end of the RDB.
+    pub fn load<R: Read>(&mut self, rdb: R) -> Result<RdbReader<R>> {
+        let options =
+            ReadOptions { decode: DecodeOptions { limits: self.env.limits }, checksum: true };
+        let (mut reader, mut db) = (RdbReader::new(rdb, options), 0);
         loop {
             match reader.next_event().map_err(|error| anyhow!("{error}"))? {
                 Event::Aux { name: b"repl-stream-db", value } => {
                     self.stream_db = database(parse_u64(value).or(Some(0)))?;
+                }
+                Event::Aux { name: b"ctime", value } => {
+                    self.extras.saved_at =
+                        stdx::parse_i64(value).map(|secs| secs.saturating_mul(1000))
+                }
+                Event::Aux { name: settings::NAME, value: [0, image @ ..] } => {
+                    self.extras.settings = Some(image.into())
                 }
                 Event::SelectDb(number) => db = database(Some(number))?,
                 Event::Function(source) => self.add_library(source)?,
@@ -150,9 +201,7 @@ impl Dataset {
                 _ => {}
             }
         }
-        // The object's own checksum comes last.
-        io::copy(&mut reader.into_parts().0, &mut io::sink()).context("it is damaged")?;
-        Ok(())
+        Ok(reader)
     }
 
     /// Runs a record's commands. They succeeded on the master, so any error means that the result would be wrong.
@@ -179,6 +228,12 @@ impl Dataset {
     fn run(&mut self, db: usize, args: &Args<'_>) -> Result<()> {
         let Some(command) = data_command(args) else { return self.run_server_command(args) };
         ensure!(command.spec.arity_fits(args.len()), "wrong number of arguments");
+        if self.counts_pushes
+            && let name @ ("lpush" | "rpush") = command.spec.name
+        {
+            *self.extras.pushes.entry((db, hash_bytes(args.at(1)))).or_default() +=
+                if name == "rpush" { 1 } else { -1 };
+        }
         let mut keys = keys(&self.space, db, self.env.now);
         self.reply.buffer_mut().clear();
         let mut ctx =
@@ -189,15 +244,17 @@ impl Dataset {
     fn run_server_command(&mut self, args: &Args<'_>) -> Result<()> {
         let is = |name, sub| args.is(0, name) && args.is(1, sub);
         let third = args.get(2).unwrap_or_default();
-        if is("function", "load") {
+        if let Some(image) = settings::from_record(args) {
+            self.extras.settings = Some(image.into());
+        } else if is("function", "load") {
             self.add_library(args.at(args.len() - 1))?;
         } else if is("function", "delete") {
-            self.libraries.remove(&*String::from_utf8_lossy(third));
+            self.extras.libraries.remove(&*String::from_utf8_lossy(third));
         } else if is("function", "flush") {
-            self.libraries.clear();
+            self.extras.libraries.clear();
         } else if is("function", "restore") {
             if args.is(3, "flush") {
-                self.libraries.clear();
+                self.extras.libraries.clear();
             }
             for source in persistence::dump::function_restore_payload(third)? {
                 self.add_library(&source)?;
@@ -216,7 +273,7 @@ impl Dataset {
     fn add_library(&mut self, source: &[u8]) -> Result<()> {
         let header = scripting::header::library(source);
         let (name, _) = header.map_err(|why| anyhow!("{}", why.escape_ascii()))?;
-        self.libraries.insert(name, source.to_vec());
+        self.extras.libraries.insert(name, source.to_vec());
         Ok(())
     }
 
@@ -236,10 +293,10 @@ impl Dataset {
         }
     }
 
-    /// The databases that have keys, and the libraries.
-    pub fn into_parts(self) -> (BTreeMap<usize, DbStripe>, Libraries) {
+    /// The databases that have keys, and the rest.
+    pub fn into_parts(self) -> (BTreeMap<usize, DbStripe>, Extras) {
         let tables = self.space.into_tables().into_iter().enumerate();
-        (tables.filter(|(_, table)| !table.is_empty()).collect(), self.libraries)
+        (tables.filter(|(_, table)| !table.is_empty()).collect(), self.extras)
     }
 }
 

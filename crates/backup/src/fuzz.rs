@@ -9,12 +9,15 @@ use crate::follow::{recorder::Recorder, stream::Splitter};
 pub fn parsers(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     _ = (crate::time::parse(&text), text.parse::<crate::Location>(), Name::parse(&text));
+    let image = [b"redoubt-settings 1 stamp 1 2 3 offset 4 ", data, b" end"].concat();
+    _ = [data, &image].map(crate::settings::Settings::parse);
+    _ = crate::restore::local::time_of(data);
     for key in [None, Key::new(&[0; 32]).ok()] {
         if let Ok((_, contents)) = object::unpack(data, key.as_ref(), "name") {
             _ = contents.take(1 << 20).read_to_end(&mut Vec::new());
         }
     }
-    if let Ok(index) = Index::parse(data) {
+    for index in Index::parse(data).iter().flat_map(Index::each_series) {
         _ = (index.spans(), index.newest());
         index.flushes().iter().for_each(|event| _ = index.point_before(event));
     }

@@ -17,13 +17,14 @@ pub mod fuzz;
 mod report;
 mod restore;
 mod servers;
+mod settings;
 mod store;
 mod time;
 
 pub use archive::Key;
-pub use cli::{check_follow, main};
+pub use cli::{MachineLogin, check_follow, main};
 pub use follow::{FollowOptions, Follower, Phase, Status};
-pub use servers::Servers;
+pub use servers::{Access, Servers};
 pub use store::Location;
 
 /// An error that trying again cannot cure.

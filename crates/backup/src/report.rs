@@ -1,11 +1,14 @@
 //! `redoubt backup list` and `verify`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
 use serde_json::json;
 
 use crate::archive::{Archive, Index, Name, Record};
-use crate::dataset::Dataset;
+use crate::dataset::{Build, Dataset};
+use crate::store::Unavailable;
 use crate::time::{self, show, show_length};
 
 const FLUSHES_SHOWN: usize = 10;
@@ -19,11 +22,21 @@ macro_rules! say {
 }
 pub(crate) use say;
 
+/// One line about an index of [`Index::each_series`].
+pub fn show_series(series: &Index) -> String {
+    let (spans, head) = (series.spans(), format!("{}, {}", series.number(), series.source));
+    let Some((first, last)) = spans.first().zip(spans.last()) else {
+        return format!("{head}: no point yet");
+    };
+    format!("{head}: {} to {}", show(first.from), show(last.to))
+}
+
 pub fn list(archive: &Archive) -> Result<()> {
     let index = archive.index()?;
-    let bytes = archive.store.list("")?.iter().map(|object| object.bytes).sum();
-    let snapshots: usize = index.chains.iter().map(|chain| chain.snapshots.len()).sum();
-    let kind = if index.is_cluster { "cluster" } else { "group" };
+    let objects = archive.store.list("")?;
+    let bytes = objects.iter().map(|object| object.bytes).sum();
+    let snapshots: usize = index.all_chains().map(|chain| chain.snapshots.len()).sum();
+    let kind = if index.source.is_cluster { "cluster" } else { "group" };
     say!(
         "Archive:  {}, of a {kind}: {snapshots} snapshots, {}",
         archive.store.location,
@@ -34,9 +47,37 @@ pub fn list(archive: &Archive) -> Result<()> {
     let (host, age) =
         (topology::printable(&writer.host), show_length(now.saturating_sub(writer.time)));
     say!("Follower: {state}; process {} on {host} wrote {age} ago", writer.pid);
+    let present: BTreeSet<&str> = objects.iter().map(|object| &*object.name).collect();
+    // Retention may have deleted objects since the index was read.
+    let kept: BTreeSet<String> = archive
+        .index()?
+        .each_series()
+        .iter()
+        .flat_map(Index::objects)
+        .map(|it| it.to_string())
+        .collect();
+    for series in index.each_series() {
+        if !index.earlier.is_empty() {
+            say!("\nSeries:   {}", show_series(&series));
+        }
+        list_points(&series, now);
+        let names = series.objects().map(|name| name.to_string());
+        let missing: Vec<_> =
+            names.filter(|name| !present.contains(&**name) && kept.contains(name)).collect();
+        if let Some(first) = missing.first() {
+            say!(
+                "missing   {} objects, such as {first}; `redoubt backup verify` shows the points that need them",
+                missing.len()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn list_points(index: &Index, now: i64) {
     let Some(newest) = index.newest() else {
         say!("There is no restorable point yet.");
-        return Ok(());
+        return;
     };
     say!("Newest:   {} ({} ago)\n", show(newest), show_length(now - newest));
     let row = |kind, from, to| {
@@ -56,37 +97,40 @@ pub fn list(archive: &Archive) -> Result<()> {
     for cut in index.chains.iter().flat_map(|chain| &chain.cuts) {
         say!("failover  {}  discarded the last writes before this", show(cut.time));
     }
+}
+
+/// Times are Unix milliseconds. The top level is about the series that is being written.
+pub fn list_json(archive: &Archive) -> Result<()> {
+    let index = archive.index()?;
+    let (writer, mut all) = (&index.writer, series_json(&index));
+    all["follower"] = json!({"running": writer.is_running(time::now()), "host": writer.host, "pid": writer.pid, "time": writer.time});
+    all["series"] = index.each_series().iter().map(series_json).collect();
+    say!("{all:#}");
     Ok(())
 }
 
-/// Times are Unix milliseconds.
-pub fn list_json(archive: &Archive) -> Result<()> {
-    let index = archive.index()?;
+fn series_json(index: &Index) -> serde_json::Value {
     let snapshots = index.chains.iter().flat_map(|chain| &chain.snapshots).map(|snapshot| {
         json!({"name": Name::Snapshot(snapshot.id).to_string(), "time": snapshot.time, "rdb_bytes": snapshot.rdb_bytes})
     });
     let flushes = index.flushes();
     let flushes = flushes.iter().map(|event| json!({"time": event.time, "command": event.name()}));
-    let writer = &index.writer;
-    say!(
-        "{:#}",
-        json!({
-            "cluster": index.is_cluster,
-            "follower": {"running": writer.is_running(time::now()), "host": writer.host, "pid": writer.pid, "time": writer.time},
-            "newest": index.newest(),
-            "spans": index.spans(),
-            "flushes": flushes.collect::<Vec<_>>(),
-            "snapshots": snapshots.collect::<Vec<_>>(),
-        })
-    );
-    Ok(())
+    json!({
+        "number": index.number(),
+        "group": index.source.group,
+        "cluster": index.source.is_cluster,
+        "newest": index.newest(),
+        "spans": index.spans(),
+        "flushes": flushes.collect::<Vec<_>>(),
+        "snapshots": snapshots.collect::<Vec<_>>(),
+    })
 }
 
 /// Loads each snapshot and replays the log up to the next one, which reads every object that a restore could need.
 pub fn verify(archive: &Archive) -> Result<()> {
     let index = archive.index()?;
     let mut failures = 0;
-    for chain in &index.chains {
+    for chain in index.all_chains() {
         for (at, snapshot) in chain.snapshots.iter().enumerate() {
             let next = chain.snapshots.get(at + 1);
             // A restore to just before the next snapshot's time may read a little beyond its offset.
@@ -95,17 +139,23 @@ pub fn verify(archive: &Archive) -> Result<()> {
             };
             let progress =
                 crate::restore::progress("{spinner} Reading the archive: {bytes}, {bytes_per_sec}");
-            let result = Dataset::rebuild(archive, &index, (chain, snapshot), is_beyond, &progress);
+            let result =
+                Dataset::of_snapshot(archive, &index, snapshot, Build::default(), &progress)
+                    .and_then(|mut dataset| {
+                        dataset.replay(archive, &index, (chain, snapshot), is_beyond, &progress)
+                    });
             drop(progress);
             let span = format!(
                 "{} to {}",
                 show(snapshot.time),
                 show(next.map_or(chain.end(), |next| next.time))
             );
-            let is_kept =
-                |index: Index| index.objects().any(|name| name == Name::Snapshot(snapshot.id));
+            let is_kept = |index: Index| {
+                index.all_chains().flat_map(|it| &it.snapshots).any(|it| it.id == snapshot.id)
+            };
             match result {
-                Ok(_) => say!("ok       {span}"),
+                Ok(()) => say!("ok       {span}"),
+                Err(error) if error.is::<Unavailable>() => return Err(error),
                 Err(_) if !is_kept(archive.index()?) => say!("expired  {span}"),
                 Err(error) => {
                     failures += 1;
@@ -118,7 +168,7 @@ pub fn verify(archive: &Archive) -> Result<()> {
         failures == 0,
         "the archive is damaged; points after the next intact snapshot can still be restored"
     );
-    let newest = index.newest().map(show);
+    let newest = index.each_series().iter().filter_map(Index::newest).max().map(show);
     ensure!(newest.is_some(), "the archive has no restorable point yet");
     say!("The archive is intact. Its newest point is {}.", newest.unwrap_or_default());
     Ok(())

@@ -1,19 +1,22 @@
 //! The group or cluster that is backed up or restored into, as `topology` finds it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use topology::{Address, Failure, Found, Master, Member, Options, Report, Trust, survey};
 
-/// The kind of name that an address is. Unlike an ID, it may pass to another group.
-const ADDRESS: &str = "address ";
+use crate::archive::{ADDRESS, Identity};
+
+/// Gives the login and certificates as they are now.
+pub type Access = Arc<dyn Fn() -> Options + Send + Sync>;
 
 /// How to reach a group or cluster. It remembers the members that it has seen, for when the seeds are down.
 #[derive(Clone)]
 pub struct Servers {
     seeds: Vec<Member>,
     group: Option<String>,
-    pub(crate) options: Options,
+    access: Access,
     members: Vec<Member>,
     ids: BTreeSet<String>,
 }
@@ -21,15 +24,15 @@ pub struct Servers {
 /// The masters at one moment.
 pub struct Layout {
     pub masters: Vec<Master>,
-    pub is_cluster: bool,
-    /// IDs and addresses by which the group can be recognized later.
-    pub names: BTreeSet<String>,
+    pub identity: Identity,
+    /// The group has no ID yet, but its sentinels are about to give it one.
+    pub awaits_id: bool,
 }
 
 impl Layout {
-    /// Whether an ID is among the names that were recorded earlier.
-    pub fn shares_id(&self, names: &BTreeSet<String>) -> bool {
-        self.names.intersection(names).any(|name| !name.starts_with(ADDRESS))
+    /// Whether IDs alone decide if this is the source that was recorded. Otherwise a restart may have changed them all.
+    pub fn is_comparable(&self, recorded: &Identity) -> bool {
+        self.awaits_id || self.identity.is_durable() || recorded.is_durable()
     }
 }
 
@@ -74,9 +77,14 @@ fn live_shards(found: &[Found<()>]) -> Vec<Master> {
 
 impl Servers {
     /// The seeds are any sentinels or nodes. `group` is needed if the sentinels monitor several.
-    pub fn new(seeds: Vec<Address>, group: Option<String>, options: Options) -> Servers {
+    pub fn new(seeds: Vec<Address>, group: Option<String>, access: Access) -> Servers {
         let seeds = seeds.into_iter().map(Member::seed).collect();
-        Servers { seeds, group, options, members: Vec::new(), ids: BTreeSet::new() }
+        Servers { seeds, group, access, members: Vec::new(), ids: BTreeSet::new() }
+    }
+
+    /// For the next connection.
+    pub(crate) fn options(&self) -> Options {
+        (self.access)()
     }
 
     /// The master of every slot.
@@ -90,9 +98,9 @@ impl Servers {
     }
 
     fn find(&mut self, takes_any_shard: bool) -> Result<Layout> {
-        let first = survey(&self.seeds, &self.options, |_, _| Ok(()));
+        let first = survey(&self.seeds, &self.options(), |_, _| Ok(()));
         self.choose(&first, takes_any_shard).or_else(|error| {
-            let mut second = survey(&self.members, &self.options, |_, _| Ok(()));
+            let mut second = survey(&self.members, &self.options(), |_, _| Ok(()));
             // A remembered address may have passed to a stranger.
             second.retain(|one| {
                 let is_known = |report| ids(report).any(|id| self.ids.contains(id));
@@ -126,6 +134,19 @@ impl Servers {
         }
         let trusted = found.iter().filter(|one| one.member.trust == Trust::Full);
         self.members = trusted.map(|one| one.member.clone()).collect();
-        Ok(Layout { masters, is_cluster, names })
+        let info = masters.first().filter(|_| !is_cluster).map(|master| &master.report.info);
+        let group =
+            info.map(|info| info.get("redoubt_group_id").to_owned()).filter(|id| !id.is_empty());
+        let gives_ids =
+            |report: &Report| report.views.iter().any(|view| view.master.has("node-id"));
+        let is_watched = reports(found).any(|(_, report)| gives_ids(report));
+        let awaits_id = group.is_none()
+            && info.is_some_and(|info| {
+                info.has("sync_state")
+                    || (is_watched
+                        && info.has("redoubt_node_id")
+                        && info.replicas().next().is_some())
+            });
+        Ok(Layout { masters, identity: Identity { is_cluster, names, group }, awaits_id })
     }
 }

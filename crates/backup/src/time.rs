@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp, civil};
 
-const FORMS: &str = "expected 2026-05-01T14:30:00Z, a local time such as \"2026-05-01 14:30\" or 14:30, \"10m ago\", or @UNIX-SECONDS";
+const FORMS: &str = "expected 2026-05-01T14:30:00Z, a local time such as \"2026-05-01 14:30\" or 14:30, the time of a log line, \"10m ago\", or @UNIX-SECONDS";
 
 pub fn now() -> i64 {
     Timestamp::now().as_millisecond()
@@ -48,8 +48,21 @@ pub fn parse(text: &str) -> Result<i64, String> {
     parse_at(text, Timestamp::now(), zone)
 }
 
+/// The local time at the start of a server's log line, such as `812:M 01 May 2026 14:30:55.208 * Ready`.
+fn of_log_line(text: &str) -> Option<civil::DateTime> {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let words = &words[usize::from(words.first()?.contains(':'))..];
+    // Anything but the mark of a log level could be a zone.
+    let ([day, month, year, time] | [day, month, year, time, "." | "-" | "*" | "#", ..]) = words
+    else {
+        return None;
+    };
+    civil::DateTime::strptime("%d %b %Y %H:%M:%S%.f", format!("{day} {month} {year} {time}")).ok()
+}
+
 pub fn parse_at(text: &str, now: Timestamp, zone: Option<TimeZone>) -> Result<i64, String> {
-    let text = text.trim();
+    let logged = of_log_line(text).map(|local| local.to_string());
+    let text = logged.as_deref().unwrap_or(text.trim());
     if let Some(length) = text.strip_suffix("ago") {
         return Ok(now.as_millisecond() - parse_duration(length.trim_end())?.as_millis() as i64);
     }
@@ -98,6 +111,8 @@ mod tests {
             ("2026-10-25T02:30+01:00", "2026-10-25T01:30:00Z"),
             ("2026-04-30 10:00", "2026-04-30T08:00:00Z"),
             ("13:30:05", "2026-05-01T11:30:05Z"),
+            ("01 May 2026 13:30:55.208", "2026-05-01T11:30:55.208Z"),
+            ("812:M 01 May 2026 13:30:55 * Ready", "2026-05-01T11:30:55Z"),
             ("10m ago", "2026-05-01T11:50:00Z"),
             ("1d 2h ago", "2026-04-30T10:00:00Z"),
             ("@1700000000.5", "2023-11-14T22:13:20.5Z"),
@@ -118,6 +133,7 @@ mod tests {
             "-5m ago",
             "04/05/2026 10:00",
             "13:30+05:00",
+            "01 May 2026 13:30:55 UTC",
             "@nan",
             "2026-04-30T10:00[Asia/Tokyo]",
             "",

@@ -4,6 +4,13 @@ use crate::Node;
 use resp::info::Fields;
 use stdx::UnixMs;
 
+impl Node {
+    /// Makes INFO report a configured backup before any follower has. A full sync undoes that, so call it periodically.
+    pub fn expect_backup(&self) {
+        self.log.expect_backup();
+    }
+}
+
 /// Call it before a write is appended. `now` may be a reading from the start of the command.
 #[inline]
 pub(crate) fn mark_time(node: &Node, now: UnixMs) {

@@ -2,6 +2,7 @@
 
 use crate::container::privileges;
 use runtime::{Handle, log};
+use service::file::Saved;
 use service::{EXIT_BAD_INPUT, Options, Service};
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader};
@@ -35,13 +36,9 @@ pub fn options(args: Vec<OsString>) -> Result<Options, String> {
         }
     }
     let options = Options::parse(&args, &variables, &read)?;
-    if let Some(archive) = &options.backup_to {
-        backup::check_follow(
-            archive,
-            options.backup_keep.as_deref(),
-            options.backup_key_file.as_deref(),
-        )
-        .map_err(|why| format!("The backup's options are wrong: {why}"))?;
+    if options.backup_to.is_some() {
+        backup::check_follow(&options.backup_args)
+            .map_err(|why| format!("The backup's options are wrong: {why}"))?;
     }
     Ok(options)
 }
@@ -79,12 +76,32 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     result.map_or_else(|why| fail(why, 1), ExitCode::from)
 }
 
+/// Runs `redoubt backup`. The follower of a machine reads its login from the directory, where the machine renews it.
+pub fn backup_main(args: Vec<OsString>) -> ExitCode {
+    backup::main(args, |dir| {
+        let saved = Saved::parse(&std::fs::read(dir.join(service::file::NAME)).ok()?).ok()?;
+        // The servers of a group that is moving in know only the login with which the follower was started.
+        (!saved.roster.as_ref()?.has_guests).then(|| saved.login())
+    })
+}
+
+/// The follower's default buffer: a sixth of the memory that `maxmemory` leaves, since the server's own buffers need it too.
+fn backup_buffer_mib(limit: u64, maxmemory: u64) -> u64 {
+    let spare = match (limit, maxmemory) {
+        (0, _) => u64::MAX,
+        (_, 0) => limit / 4,
+        _ => limit.saturating_sub(maxmemory),
+    };
+    ((spare / 6) >> 20).clamp(4, 256)
+}
+
 /// Keeps `redoubt backup follow` running until `stopped` closes. It is a process of its own, so that its buffers do not count
 /// toward `maxmemory`. Every machine runs one, and the archive lets one of them write.
 fn keep_backup(options: &Options, service: &Handle<Service>, stopped: &Receiver<()>) {
     service.instance().enter();
     let (mut child, mut due, mut pause) = (None::<Child>, Instant::now(), RESTART[0]);
     while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+        service.role().node().iter().for_each(|node| node.expect_backup());
         if let Some(mut ended) = child.take_if(|child| !matches!(child.try_wait(), Ok(None))) {
             let status =
                 ended.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
@@ -129,13 +146,13 @@ fn start_backup(options: &Options, service: &Handle<Service>) -> io::Result<Opti
         &options.name,
     ]);
     let user = login.as_ref().and_then(|login| login.user.clone());
-    for (flag, value) in [
-        ("--to", &options.backup_to),
-        ("--keep", &options.backup_keep),
-        ("--key-file", &options.backup_key_file),
-        ("--user", &user),
-    ] {
-        command.args(value.iter().map(|value| format!("{flag}={value}")));
+    command.args(user.map(|user| format!("--user={user}"))).args(&options.backup_args);
+    command.arg("--machine-dir").arg(options.dir());
+    if let Some(node) = service.role().node()
+        && !options.backup_args.iter().any(|arg| arg.starts_with("--buffer="))
+    {
+        let budget = node.settings().memory;
+        command.arg(format!("--buffer={}", backup_buffer_mib(budget.hard, budget.data)));
     }
     command.args(local.tls_args).env_remove("REDOUBT_PASSWORD").env_remove("NOTIFY_SOCKET");
     command.envs(login.map(|login| ("REDISCLI_AUTH", OsString::from_vec(login.password))));
@@ -151,4 +168,16 @@ fn start_backup(options: &Options, service: &Handle<Service>) -> io::Result<Opti
     };
     runtime::spawn("backup-log", relay).map_err(io::Error::other)?;
     Ok(Some(child))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_followers_buffer_fits_beside_the_data() {
+        let buffer = |(limit, data): (u64, u64)| super::backup_buffer_mib(limit << 20, data << 20);
+        assert_eq!(
+            [(512, 384), (512, 0), (64, 60), (16_384, 12_288), (0, 0)].map(buffer),
+            [21, 21, 4, 256, 256]
+        );
+    }
 }

@@ -63,7 +63,11 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
             tool("benchmark", "a load generator, like redis-benchmark"),
             tool("doctor", "diagnose a running group through its sentinels or nodes"),
             tool("console", "serve a web console for a running group or cluster"),
-            own("backup", "back up continuously, and restore any moment", backup::main),
+            own(
+                "backup",
+                "back up continuously, and restore any moment",
+                crate::machine::backup_main,
+            ),
             own("check-config", "report every error in a configuration", check_config::main),
             own("check-aof", "check or repair an AOF", |args| check::aof::main(&args))
                 .usage(|| check::aof::HELP.into()),

@@ -51,6 +51,10 @@ Each option is also a variable (REDOUBT_DATA_PORT) or a line of FILE (data-port 
   --backup-to ARCHIVE           Back up continuously, to a shared directory or s3://BUCKET/PREFIX
   --backup-keep DURATION        How long points stay restorable [default: 7d]
   --backup-key-file FILE        Encrypt the archive
+  --backup-snapshot-every DURATION
+                                The time between snapshots [default: 6h]
+  --backup-interval DURATION    The time between writes to the archive [default: 3s]
+  --backup-buffer MIB           Memory for the log while the archive cannot be written [default: what fits, up to 256]
 
 `redoubt group` shows and steers the group. `redoubt up --node` runs one on this machine.
 ";
@@ -60,7 +64,7 @@ const NO_PEERS: &str = "--peers is missing. A group needs three machines, each s
     To try it on one machine, run `redoubt up --node`. For a single server, run `redoubt server`.";
 
 /// The options that are no directives of the data node, or mean something else here.
-const OWN: [&str; 16] = [
+const OWN: [&str; 19] = [
     "peers",
     "expect",
     "password",
@@ -77,6 +81,9 @@ const OWN: [&str; 16] = [
     "backup-to",
     "backup-keep",
     "backup-key-file",
+    "backup-snapshot-every",
+    "backup-interval",
+    "backup-buffer",
 ];
 
 /// Directives that this mode sets itself, with what to use instead.
@@ -94,6 +101,9 @@ const MANAGED: [(&str, &str); 8] = [
 /// The data node's defaults in this mode.
 const DEFAULTS: &str = "appendonly yes\nsave \"\"\nmaxmemory 75%\nlist-compress-depth 1\nrepl-diskless-sync-delay 0\n\
     repl-backlog-size 16mb\nshutdown-on-sigterm force\nshutdown-on-sigint force\ntls-auth-clients no\n";
+
+/// With `backup-to`, the backlog must last until another machine's follower has replaced one that died.
+const BACKUP_DEFAULTS: &str = "repl-backlog-size 64mb\n";
 
 /// Directives that name files. A relative path begins in the working directory, as in other programs.
 const PATHS: [&str; 8] = [
@@ -128,8 +138,8 @@ pub struct Options {
     pub down_after_ms: Option<u64>,
     pub error_grace_ms: u64,
     pub backup_to: Option<String>,
-    pub backup_keep: Option<String>,
-    pub backup_key_file: Option<String>,
+    /// Each `backup-NAME` as the argument `--NAME=VALUE` of `redoubt backup follow`.
+    pub backup_args: Vec<String>,
     /// The addresses of `bind`; none for all.
     pub bind: Vec<IpAddr>,
     /// The directives, with this mode's defaults and absolute paths.
@@ -163,6 +173,9 @@ impl Options {
         }
         let (loaded, directives) = load_directives(&sources)?;
         let text = |name| sources.get(name).map(String::from);
+        let backup_arg = |name: &str| {
+            Some(format!("--{}={}", name.strip_prefix("backup-")?, sources.get(name)?))
+        };
         let requirepass = loaded
             .config
             .requirepass
@@ -185,8 +198,7 @@ impl Options {
                 .number("error-grace", 1..=u64::from(u32::MAX))?
                 .unwrap_or(30_000),
             backup_to: text("backup-to"),
-            backup_keep: text("backup-keep"),
-            backup_key_file: text("backup-key-file"),
+            backup_args: OWN.into_iter().filter_map(backup_arg).collect(),
             bind: bind_addresses(&loaded.config.bind)?,
             config: loaded.config,
             directives,
@@ -229,9 +241,8 @@ impl Options {
                 "announce takes a host name or an IP address, without a port.",
             ),
             (
-                self.backup_to.is_none()
-                    && self.backup_keep.as_ref().or(self.backup_key_file.as_ref()).is_some(),
-                "backup-keep and backup-key-file need backup-to.",
+                self.backup_to.is_none() && !self.backup_args.is_empty(),
+                "The other backup options need backup-to.",
             ),
         ];
         complaints
@@ -402,7 +413,9 @@ fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
             topology::printable(&name)
         ));
     }
-    let mut text = [DEFAULTS.as_bytes(), &sources.directives, b"\n"].concat();
+    let for_backup = sources.get("backup-to").map_or("", |_| BACKUP_DEFAULTS);
+    let mut text =
+        [DEFAULTS.as_bytes(), for_backup.as_bytes(), &sources.directives, b"\n"].concat();
     for row in PATHS.iter().filter_map(|name| config::Directive::find(name.as_bytes())) {
         let path = config::Text::from(row.show(config));
         if !path.is_empty() || row.name == "dir" {

@@ -94,6 +94,12 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
+    /// Takes the data nodes' password from elsewhere, if there is one.
+    #[must_use]
+    pub fn with_password(self, password: Option<OsString>) -> ConnectArgs {
+        ConnectArgs { password: password.or(self.password), ..self }
+    }
+
     /// Reads the environment and the certificates.
     pub fn load(self) -> Result<Options, String> {
         let password = self.password.or_else(password_from_env);

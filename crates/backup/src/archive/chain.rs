@@ -25,6 +25,9 @@ pub struct Snapshot {
     pub first_segment: u64,
     /// The size of its RDB.
     pub rdb_bytes: u64,
+    /// How long writers have run since it was stored, by their monotonic clocks.
+    #[serde(default)]
+    pub age_ms: u64,
 }
 
 /// A failover discarded the records after `offset` in the segments before `segment`.
@@ -43,6 +46,21 @@ pub struct Flush {
     pub is_all: bool,
     /// The database of a FLUSHDB, if it is known.
     pub db: Option<u32>,
+}
+
+impl Flush {
+    pub fn name(&self) -> String {
+        match self {
+            Flush { is_all: true, .. } => "FLUSHALL".into(),
+            Flush { db: Some(db), .. } => format!("FLUSHDB in database {db}"),
+            Flush { db: None, .. } => "FLUSHDB".into(),
+        }
+    }
+
+    /// Whether it may have emptied this database, or any for `None`.
+    pub fn concerns(&self, db: Option<usize>) -> bool {
+        self.db.zip(db).is_none_or(|(own, db)| own as usize == db)
+    }
 }
 
 /// Slots, as sorted inclusive ranges.
@@ -119,6 +137,9 @@ pub struct Chain {
     pub setbacks: Vec<(u64, i64)>,
     /// Empty outside a cluster.
     pub claims: Vec<Claim>,
+    /// How long writers have run since one last followed it, by their monotonic clocks.
+    #[serde(default)]
+    pub idle_ms: u64,
 }
 
 impl Chain {
@@ -258,10 +279,12 @@ impl Chain {
         Some([&before.slots, &after.slots])
     }
 
-    /// Forgets the snapshots before the last one that precedes `cutoff`, and what only they needed.
-    pub(super) fn retain_since(&mut self, cutoff: i64) {
+    /// Forgets the snapshots before the last one that precedes `cutoff` and is `keep_ms` old, and what only they needed.
+    pub(super) fn retain_since(&mut self, cutoff: i64, keep_ms: u64) {
         // A failover could still discard a snapshot that the log has not reached.
-        let is_base = |snapshot: &Snapshot| snapshot.time <= cutoff.min(self.end());
+        let is_base = |snapshot: &Snapshot| {
+            snapshot.time <= cutoff.min(self.end()) && snapshot.age_ms >= keep_ms
+        };
         let base = self.snapshots.iter().rposition(is_base).unwrap_or(0);
         self.snapshots.drain(..base);
         let (start, first, offset) = (self.start(), self.first_segment(), self.snapshots[0].offset);

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::chain::Chain;
+use super::series::{Identity, Series};
 
 /// Names a snapshot, and the chain that begins with it: the writer's term, and a number that rises within that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,20 +89,25 @@ pub struct Index {
     pub id: String,
     pub generation: u64,
     pub writer: Writer,
-    pub is_cluster: bool,
-    /// IDs and addresses by which the group is recognized.
-    pub names: BTreeSet<String>,
+    /// The number of the series that is being written; see [`Index::number`].
+    #[serde(default)]
+    pub series: u32,
+    /// Whose data that series holds.
+    #[serde(flatten)]
+    pub source: Identity,
     /// In the order in which they began.
     pub chains: Vec<Chain>,
+    /// The series of other groups. No writer changes them.
+    #[serde(default)]
+    pub earlier: Vec<Series>,
 }
 
 impl Index {
     pub fn parse(json: &[u8]) -> Result<Index> {
         let index: Index = serde_json::from_slice(json)?;
-        ensure!(
-            index.chains.iter().all(|chain| chain.is_valid(index.is_cluster)),
-            "a chain is invalid"
-        );
+        let is_valid =
+            |one: &Index| one.chains.iter().all(|chain| chain.is_valid(one.source.is_cluster));
+        ensure!(index.each_series().iter().all(is_valid), "a chain is invalid");
         Ok(index)
     }
 
@@ -113,7 +119,7 @@ impl Index {
         self.chains.iter_mut().find(|chain| chain.id == id)
     }
 
-    /// The names of all snapshots and segments.
+    /// The names of all snapshots and segments of the present series.
     pub fn objects(&self) -> impl Iterator<Item = Name> {
         self.chains.iter().flat_map(|chain| {
             let snapshots = chain.snapshots.iter().map(|snapshot| Name::Snapshot(snapshot.id));
@@ -121,15 +127,26 @@ impl Index {
         })
     }
 
-    /// Forgets what no point from `cutoff` on needs, except the chains that are `in_use`. The newest restorable point
-    /// is kept however old it is. Returns whether objects became unnecessary.
-    pub fn retain_since(&mut self, cutoff: i64, in_use: &BTreeSet<Id>) -> bool {
+    /// A writer has run for so long, following the chains that are `in_use`.
+    pub fn age(&mut self, ms: u64, in_use: &BTreeSet<Id>) {
+        for chain in &mut self.chains {
+            chain.idle_ms =
+                if in_use.contains(&chain.id) { 0 } else { chain.idle_ms.saturating_add(ms) };
+            chain.snapshots.iter_mut().for_each(|it| it.age_ms = it.age_ms.saturating_add(ms));
+        }
+    }
+
+    /// Forgets what no point of the last `keep_ms` needs, both by the wall clock and by [`Index::age`], so that a wrong clock
+    /// deletes nothing. The newest point and the chains `in_use` stay. Returns whether objects became unnecessary.
+    pub fn expire(&mut self, now: i64, keep_ms: u64, in_use: &BTreeSet<Id>) -> bool {
         let Some(newest) = self.newest() else { return false };
-        let cutoff = cutoff.min(newest);
+        let cutoff = now.saturating_sub_unsigned(keep_ms).min(newest);
         let count = |index: &Index| index.chains.iter().map(|c| c.snapshots.len()).sum::<usize>();
         let before = count(self);
-        self.chains.retain(|chain| chain.end() >= cutoff || in_use.contains(&chain.id));
-        self.chains.iter_mut().for_each(|chain| chain.retain_since(cutoff));
+        self.chains.retain(|chain| {
+            chain.end() >= cutoff || chain.idle_ms < keep_ms || in_use.contains(&chain.id)
+        });
+        self.chains.iter_mut().for_each(|chain| chain.retain_since(cutoff, keep_ms));
         count(self) < before
     }
 }

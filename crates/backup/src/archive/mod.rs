@@ -5,6 +5,7 @@ mod cipher;
 mod index;
 pub mod object;
 mod record;
+mod series;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -18,7 +19,8 @@ pub use chain::{Chain, Flush, Position, Ranges, Slots, Snapshot};
 pub use cipher::Key;
 pub use index::{Id, Index, Name, Writer};
 pub use record::Record;
-pub use timeline::{Part, Point};
+pub use series::{ADDRESS, Identity};
+pub use timeline::{FlushEvent, Part, Point};
 
 use crate::refusal;
 use crate::store::Store;
@@ -81,17 +83,34 @@ impl Archive {
     /// A whole object for the archive with this ID.
     pub fn pack(&self, id: &str, name: Name, contents: &[u8]) -> Result<(String, Bytes)> {
         let name = name.to_string();
-        let bytes = object::pack(contents, self.key.as_ref(), id, &name)?;
+        let bytes = object::pack(contents, self.key.as_ref(), object::FORMAT, id, &name)?;
         Ok((name, bytes))
     }
 
-    /// The RDB of a snapshot.
-    pub fn snapshot(&self, index: &Index, id: Id) -> Result<impl Read + use<>> {
+    /// Stores an index, unless its generation exists.
+    pub fn create_index(&self, index: &Index) -> Result<bool> {
+        let format =
+            if index.earlier.is_empty() { object::FORMAT } else { object::FORMAT_WITH_SERIES };
+        let (name, json) = (Name::Index(index.generation).to_string(), serde_json::to_vec(index)?);
+        self.store.create(&name, object::pack(&json, self.key.as_ref(), format, &index.id, &name)?)
+    }
+
+    /// Passes the RDB of a snapshot to `load`, and then checks the object's checksum.
+    pub fn read_snapshot(
+        &self,
+        index: &Index,
+        id: Id,
+        load: impl FnOnce(&mut dyn Read) -> Result<()>,
+    ) -> Result<()> {
         let name = Name::Snapshot(id).to_string();
-        let download = self.store.download(&name)?.context("it is missing")?;
-        let (id, rdb) = object::unpack(download, self.key.as_ref(), &name)?;
-        ensure!(id == index.id, "it belongs to another archive");
-        Ok(rdb)
+        let mut download = self.store.download(&name)?.context("it is missing")?;
+        let result =
+            object::unpack(&mut download, self.key.as_ref(), &name).and_then(|(id, mut rdb)| {
+                ensure!(id == index.id, "it belongs to another archive");
+                load(&mut rdb)?;
+                std::io::copy(&mut rdb, &mut std::io::sink()).map(drop).context("it is damaged")
+            });
+        download.failure.map_or(result, |failure| Err(failure.into()))
     }
 
     /// The numbers and contents of a chain's segments, from one on.

@@ -11,7 +11,9 @@ use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
 use super::cipher::{Decryptor, Encryptor, Key, MAGIC};
 
-const FORMAT: &str = "1";
+pub const FORMAT: &str = "1";
+/// That of an index with earlier series. Release 0.2.0 must refuse it, since it would delete their objects.
+pub const FORMAT_WITH_SERIES: &str = "2";
 const PROGRAM: &str = "redoubt-backup";
 const SKIPPABLE_FRAME: [u8; 4] = 0x184D_2A5B_u32.to_le_bytes();
 const LZ4_FRAME: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
@@ -21,9 +23,15 @@ const LABEL_BYTES_MAX: u32 = 1024;
 pub struct Packer<W: Write>(FrameEncoder<Encryptor<W>>);
 
 impl<W: Write> Packer<W> {
-    pub fn new(output: W, key: Option<&Key>, archive: &str, name: &str) -> io::Result<Packer<W>> {
+    pub fn new(
+        output: W,
+        key: Option<&Key>,
+        format: &str,
+        archive: &str,
+        name: &str,
+    ) -> io::Result<Packer<W>> {
         let mut output = Encryptor::new(output, key)?;
-        let label = format!("{PROGRAM} {FORMAT} {archive} {name}");
+        let label = format!("{PROGRAM} {format} {archive} {name}");
         let length = (label.len() as u32).to_le_bytes();
         output.write_all(&[&SKIPPABLE_FRAME, &length, label.as_bytes()].concat())?;
         let frame = FrameInfo::new().block_size(BlockSize::Max256KB).content_checksum(true);
@@ -40,10 +48,16 @@ impl<W: Write> Packer<W> {
 }
 
 /// A whole object.
-pub fn pack(contents: &[u8], key: Option<&Key>, archive: &str, name: &str) -> io::Result<Bytes> {
-    let mut packer = Packer::new(Vec::new(), key, archive, name)?;
+pub fn pack(
+    contents: &[u8],
+    key: Option<&Key>,
+    format: &str,
+    archive: &str,
+    name: &str,
+) -> io::Result<Bytes> {
+    let mut packer = Packer::new(Vec::new(), key, format, archive, name)?;
     packer.write(contents)?;
-    Ok(packer.finish()?.into())
+    Ok(packer.finish()?.into_boxed_slice().into())
 }
 
 /// Returns the archive ID in an object's label, and its contents. The checksum is compared when they are read to the end.
@@ -71,12 +85,14 @@ pub fn unpack<'a, R: Read + 'a>(
     input.read_exact(&mut label).context("it is truncated")?;
     let label = String::from_utf8_lossy(&label).replace(char::is_control, "?");
     let archive = match label.split(' ').collect::<Vec<_>>()[..] {
-        [PROGRAM, FORMAT, archive, own_name] => {
+        [PROGRAM, FORMAT | FORMAT_WITH_SERIES, archive, own_name] => {
             ensure!(own_name == name, "its label names it {own_name}");
             archive.to_owned()
         }
         [PROGRAM, format, ..] if format != FORMAT => {
-            bail!("it has format {format}, and this version of Redoubt reads format {FORMAT}")
+            bail!(
+                "it has format {format}, and this version of Redoubt reads up to format {FORMAT_WITH_SERIES}"
+            )
         }
         _ => bail!("it has no backup label"),
     };
@@ -108,7 +124,7 @@ mod tests {
     fn any_changed_or_missing_byte_gives_an_error_or_the_same_contents() {
         let (key, contents) = (Key::new(&[7; 32]).unwrap(), noise(100));
         for key in [None, Some(&key)] {
-            let packed = pack(&contents, key, "id", "name").unwrap();
+            let packed = pack(&contents, key, FORMAT, "id", "name").unwrap();
             assert_eq!(read(&packed, key).unwrap(), contents);
             for at in 0..packed.len() {
                 assert!(read(&packed[..at], key).is_err(), "cut at {at}");
@@ -126,7 +142,7 @@ mod tests {
         let key = Key::new(&[7; 32]).unwrap();
         for length in (65_470..65_520).chain([0, 200_000]) {
             let contents = noise(length);
-            let packed = pack(&contents, Some(&key), "id", "name").unwrap();
+            let packed = pack(&contents, Some(&key), FORMAT, "id", "name").unwrap();
             assert_eq!(read(&packed, Some(&key)).unwrap(), contents);
         }
     }
@@ -135,13 +151,16 @@ mod tests {
     fn errors_say_what_is_wrong() {
         let [key, other] = [7, 8].map(|byte| Key::new(&[byte; 32]).unwrap());
         let error = |bytes: &[u8], key| read(bytes, key).unwrap_err().to_string();
-        let secret = pack(b"x", Some(&key), "id", "name").unwrap();
+        let secret = pack(b"x", Some(&key), FORMAT, "id", "name").unwrap();
         assert!(error(&secret, None).contains("give --key-file"));
         assert!(error(&secret, Some(&other)).contains("another key"));
-        let mut plain = pack(b"x", None, "id", "name").unwrap().to_vec();
+        let mut plain = pack(b"x", None, FORMAT, "id", "name").unwrap().to_vec();
         assert!(error(&plain, Some(&key)).contains("not encrypted"));
-        assert!(error(&pack(b"x", None, "id", "other").unwrap(), None).contains("names it other"));
-        plain[8 + PROGRAM.len() + 1] = b'2';
-        assert!(error(&plain, None).contains("format 2"));
+        assert!(
+            error(&pack(b"x", None, FORMAT, "id", "other").unwrap(), None)
+                .contains("names it other")
+        );
+        plain[8 + PROGRAM.len() + 1] = b'3';
+        assert!(error(&plain, None).contains("format 3"));
     }
 }

@@ -24,7 +24,8 @@ fn shard(serial: u64, claims: &[(i64, (u16, u16), Option<u16>)]) -> Chain {
 }
 
 fn index(chains: Vec<Chain>) -> Index {
-    Index { is_cluster: !chains[0].claims.is_empty(), chains, ..Index::default() }
+    let source = Identity { is_cluster: !chains[0].claims.is_empty(), ..Identity::default() };
+    Index { source, chains, ..Index::default() }
 }
 
 fn spans(index: &Index) -> Vec<(i64, i64, bool)> {
@@ -164,7 +165,7 @@ fn retention_keeps_every_point_after_the_cutoff_and_the_newest_one() {
         };
         let (before, cutoff) = (index(chains), prng.below(time as u64 + 30) as i64);
         let mut after = before.clone();
-        let has_shrunk = after.retain_since(cutoff, &BTreeSet::new());
+        let has_shrunk = after.expire(cutoff, 0, &BTreeSet::new());
         assert_eq!(has_shrunk, after.objects().count() < before.objects().count());
         assert!((cutoff.min(time)..=time).all(|time| needs(&after, time) == needs(&before, time)));
         let old =
@@ -183,4 +184,37 @@ fn damaged_indexes_are_refused_or_harmless() {
             crate::fuzz::parsers(&[&json[..at], insert.as_bytes(), &json[at..]].concat());
         }
     }
+}
+
+#[test]
+fn a_wrong_clock_deletes_nothing() {
+    const YEAR: i64 = 365 * 86_400_000;
+    let mut index = index(vec![chain(0, 100, 200), chain(1, 300, 2 * YEAR)]);
+    index.chains[1].snapshots.push(Snapshot { id: Id(1, 2), time: YEAR, ..Snapshot::default() });
+    let in_use = [Id(1, 1)].into();
+    index.age(999, &in_use);
+    assert!(!index.expire(2 * YEAR, 1000, &in_use));
+    index.age(1, &in_use);
+    assert!(index.expire(2 * YEAR, 1000, &in_use));
+    assert_eq!(spans(&index), [(YEAR, 2 * YEAR, true)]);
+}
+
+#[test]
+fn each_group_keeps_its_series() {
+    let group = |id: &str| Identity {
+        is_cluster: false,
+        names: ["copied replid".into()].into(),
+        group: Some(id.into()),
+    };
+    let mut index = Index { source: group("old"), ..index(vec![chain(0, 100, 200)]) };
+    index.switch_series(&group("never wrote"));
+    index.switch_series(&group("new"));
+    index.chains.push(chain(1, 9000, 9999));
+    index.age(9999, &BTreeSet::new());
+    index.expire(9999, 1, &BTreeSet::new());
+    index.switch_series(&group("old"));
+    assert_eq!(index.number(), 1);
+    let all = Index::parse(&serde_json::to_vec(&index).unwrap()).unwrap().each_series();
+    let ends: Vec<_> = all.iter().map(|one| (one.number(), one.newest())).collect();
+    assert_eq!(ends, [(1, Some(200)), (2, Some(9999))]);
 }

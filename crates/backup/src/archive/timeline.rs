@@ -48,11 +48,7 @@ pub struct FlushEvent {
 
 impl FlushEvent {
     pub fn name(&self) -> String {
-        match self.shards[0].1 {
-            Flush { is_all: true, .. } => "FLUSHALL".into(),
-            Flush { db: Some(db), .. } => format!("FLUSHDB in database {db}"),
-            Flush { db: None, .. } => "FLUSHDB".into(),
-        }
+        self.shards[0].1.name()
     }
 }
 
@@ -92,7 +88,7 @@ impl Index {
         chains.sort_by_key(|chain| Reverse((chain.until, chain.id)));
         chains.first()?;
         let (mut table, mut is_exact) = (Vec::new(), true);
-        if self.is_cluster {
+        if self.source.is_cluster {
             let claims = chains.iter().map(|chain| chain.slots_around(time));
             let claims: Vec<_> = claims.collect::<Option<_>>()?;
             let ranges = claims.iter().flatten().flat_map(|s| [&s.owned, &s.open, &s.assigned]);
@@ -153,7 +149,7 @@ impl Index {
         for (chain, flush) in all {
             match events.last_mut() {
                 Some(event)
-                    if self.is_cluster
+                    if self.source.is_cluster
                         && event.time - flush.time <= SAME_FLUSH_MS
                         && event.shards.iter().all(|(other, _)| *other != chain) =>
                 {
@@ -172,7 +168,7 @@ impl Index {
         let chain = self.chain(*id)?;
         // A snapshot's time is read a moment after it begins, so a flush that follows it may say less.
         let time = event.time.max(chain.start());
-        if !self.is_cluster {
+        if !self.source.is_cluster {
             let parts = vec![Part { chain, before_offset: Some(flush.offset) }];
             return Some(Point { time, parts, holders: vec![(0, vec![0])], is_exact: true });
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::{Chain, Id, Index, Name};
 
-/// A segment is closed at this size, or at the next commit.
+/// A segment is closed at this size or an eighth of the buffer, or at the next commit.
 const SEGMENT_BYTES: usize = 8 << 20;
 
 pub struct Draft {
@@ -17,10 +17,13 @@ pub struct Draft {
     /// Snapshots that are being written.
     pub uploading: BTreeSet<Id>,
     pub next_id: Id,
+    /// Snapshots that the store has lost, or a segment after which it has.
+    pub broken: BTreeSet<Id>,
+    segment_bytes: usize,
 }
 
 impl Draft {
-    pub fn new(index: Index) -> Draft {
+    pub fn new(index: Index, buffer_bytes: usize) -> Draft {
         let next_id = Id(index.writer.term, 0);
         Draft {
             index,
@@ -28,6 +31,8 @@ impl Draft {
             closed: Vec::new(),
             uploading: BTreeSet::new(),
             next_id,
+            broken: BTreeSet::new(),
+            segment_bytes: SEGMENT_BYTES.min(buffer_bytes / 8),
         }
     }
 
@@ -58,7 +63,7 @@ impl Draft {
         let chain = self.index.chain_mut(id).expect("retention spares an acquired chain");
         let records = self.open.get_mut(&id).expect("the caller has acquired it");
         let result = change(chain, records);
-        if records.len() >= SEGMENT_BYTES {
+        if records.len() >= self.segment_bytes {
             self.close(id);
         }
         result
@@ -67,8 +72,34 @@ impl Draft {
     fn close(&mut self, id: Id) {
         let records = self.open.get_mut(&id).filter(|records| !records.is_empty());
         if let Some((chain, records)) = self.index.chain_mut(id).zip(records) {
+            records.shrink_to_fit();
             self.closed.push((chain.add_segment(self.next_id.0), std::mem::take(records)));
         }
+    }
+
+    /// Whether more than time has passed since this index was committed.
+    pub fn has_news(&self, committed: &Index) -> bool {
+        let outline = |chain: &Chain| {
+            (
+                chain.snapshots.last().map(|it| it.id),
+                chain.next_segment,
+                chain.claims.len(),
+                chain.cuts.len(),
+            )
+        };
+        self.open.values().any(|records| !records.is_empty())
+            || self.index.source != committed.source
+            || self.index.chains.iter().map(outline).ne(committed.chains.iter().map(outline))
+    }
+
+    /// The newest point of a committed index, unless it needs an object that is missing.
+    pub fn restorable(&self, committed: &Index) -> Option<i64> {
+        let point = committed.point(committed.newest()?)?;
+        let mut bases = point
+            .parts
+            .iter()
+            .filter_map(|part| part.chain.snapshots.iter().rfind(|it| it.time <= point.time));
+        bases.all(|base| !self.broken.contains(&base.id)).then_some(point.time)
     }
 
     /// Bytes of closed segments.

@@ -27,6 +27,8 @@ const START_PERIOD: Duration = Duration::from_millis(10);
 const START: Duration = Duration::from_secs(5);
 /// How long the stream of a master that has stopped answering is still read.
 const DRAIN: Duration = Duration::from_secs(2);
+/// How long the stream is left unread for the writer to empty a full buffer.
+const BACKPRESSURE: Duration = Duration::from_secs(2);
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
 /// A snapshot is also due when the log since the last one has this size, and twice that snapshot's. That bounds a replay.
 const LOG_BYTES_MIN: u64 = 1 << 30;
@@ -60,9 +62,15 @@ struct Link<'a> {
 
 /// Runs until the link fails or `cancel` is set.
 pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<()> {
-    let mut source = Source::open(master, &term.servers.options)?;
+    let mut source = Source::open(master, &term.servers.options())?;
     source.report(term.newest())?;
     let before = source.facts()?.info;
+    if before.has("group_settings")
+        && term.archive.key.is_none()
+        && let Err(error) = term.archive.store.make_private()
+    {
+        term.fail(&format!("Other users may be able to read password hashes in the archive; use --key-file: {error:#}"));
+    }
     let resumed = find_chain(term, master, &before)?;
     let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
     let from = from.as_ref().map(|position| (&*position.replid, position.offset));
@@ -154,7 +162,8 @@ fn begin_chain<'a>(
     let reserved = Reserved::new(term);
     let (rdb_bytes, rest) = reserved.store(stream, cancel)?;
     let (id, time) = (reserved.id, facts.sample.time);
-    let snapshot = Snapshot { id, offset: position.offset, time, first_segment: 0, rdb_bytes };
+    let snapshot =
+        Snapshot { id, offset: position.offset, time, first_segment: 0, rdb_bytes, age_ms: 0 };
     let mut chain =
         Chain { id, position, until: time - 1, snapshots: vec![snapshot], ..Chain::default() };
     facts.slots.iter().for_each(|slots| chain.note_slots(time, slots));
@@ -174,18 +183,14 @@ impl<'a> Link<'a> {
         'a: 'scope,
     {
         let mut buffer = vec![0; 256 << 10];
-        let (mut sample_at, mut snapshot_at, mut reported) = (Instant::now(), Instant::now(), None);
+        let (mut sample_at, mut snapshot_at, mut reported) =
+            (Instant::now(), Instant::now(), Some(-1));
         let mut snapshot: Option<std::thread::ScopedJoinHandle<'_, Result<()>>> = None;
         let mut starting_since = Some(Instant::now());
         while !cancel.load(Relaxed) {
             if Instant::now() >= sample_at {
                 self.sample(&mut reported).inspect_err(|_| self.drain(&mut buffer))?;
                 sample_at = Instant::now() + SAMPLE_PERIOD;
-                // Closing the link, rather than not reading it, spares the master's memory.
-                ensure!(
-                    self.term.has_room(),
-                    "the buffer is full, because the archive cannot be written fast enough"
-                );
                 if let Some(done) = snapshot.take_if(|thread| thread.is_finished())
                     && let Ok(Err(error)) = done.join()
                 {
@@ -201,6 +206,7 @@ impl<'a> Link<'a> {
                         Some(scope.spawn(move || snapshot::refresh(term, &master, id, cancel)));
                 }
             }
+            self.wait_for_room()?;
             let bytes = receive(&mut self.stream, &mut buffer)?;
             if starting_since
                 .take_if(|since| !bytes.is_empty() || since.elapsed() > START)
@@ -211,6 +217,19 @@ impl<'a> Link<'a> {
                 acknowledge(&mut self.stream)?;
             }
             self.feed(bytes)?;
+        }
+        Ok(())
+    }
+
+    /// In the end, closing the link rather than not reading it spares the master's memory.
+    fn wait_for_room(&self) -> Result<()> {
+        let began = Instant::now();
+        while !self.term.has_room() {
+            ensure!(
+                began.elapsed() < BACKPRESSURE,
+                "the buffer is full, because the archive cannot be written fast enough"
+            );
+            std::thread::sleep(START_PERIOD);
         }
         Ok(())
     }
@@ -263,9 +282,11 @@ impl<'a> Link<'a> {
 
     fn is_snapshot_due(&self) -> bool {
         let period = self.term.snapshot_every().as_millis() as i64;
+        let broken = self.term.draft.lock().broken.clone();
         self.chain.with(|chain, _| {
             chain.snapshots.last().is_some_and(|last| {
                 chain.until - last.time >= period
+                    || broken.contains(&last.id)
                     || chain.log_bytes >= LOG_BYTES_MIN.max(2 * last.rdb_bytes)
             })
         })

@@ -68,10 +68,10 @@ pub fn supervise(term: &Term, layout: Layout) {
                 std::thread::sleep(TICK);
                 continue;
             };
-            if layout.is_cluster != term.draft.lock().index.is_cluster {
-                term.fail(
-                    "The seeds now lead to another kind of deployment than the archive holds.",
-                );
+            let recorded = term.draft.lock().index.source.clone();
+            if layout.is_comparable(&recorded) && !layout.identity.is_same(&recorded) {
+                term.fail(&format!("The seeds now lead to another {}.", layout.identity));
+                term.resign();
                 continue;
             }
             has_authority = layout.masters.iter().any(|master| !master.name.is_empty());
@@ -81,7 +81,7 @@ pub fn supervise(term: &Term, layout: Layout) {
             let deposed = links.iter().filter(|(id, _)| !is_wanted(id));
             deposed.for_each(|(_, link)| link.cancel.store(true, Relaxed));
             look_at = Instant::now() + if is_incomplete(&layout) { SEARCH } else { CALM };
-            term.draft.lock().index.names = layout.names;
+            term.draft.lock().index.source.update(&layout.identity);
             for master in layout.masters {
                 let id = identity(&master);
                 if links.contains_key(&id) {

@@ -11,13 +11,16 @@ mod masters;
 pub(crate) mod recorder;
 mod snapshot;
 mod source;
+mod standby;
 pub(crate) mod stream;
 mod term;
 #[cfg(test)]
 mod tests;
-mod writer;
+mod upkeep;
+mod witness;
+pub(crate) mod writer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::JoinHandle;
@@ -27,14 +30,12 @@ use anyhow::{Result, anyhow};
 use parking_lot::Mutex;
 use stdx::UnixMs;
 
-use crate::archive::{Archive, Index, Key, Writer};
-use crate::servers::{Layout, Servers};
-use crate::store::{Location, Store, refuse_if_misconfigured};
-use crate::{Refusal, refusal};
+use crate::archive::{Archive, Key};
+use crate::servers::Servers;
+use crate::store::{Location, Store};
+use standby::Standby;
 use term::Term;
 
-/// How often a standby looks at the archive, and a follower that cannot start tries again.
-const STANDBY_PERIOD: Duration = Duration::from_secs(1);
 /// The same problem is logged again after this time.
 const REPEAT: Duration = Duration::from_secs(60);
 
@@ -68,12 +69,18 @@ impl FollowOptions {
         }
     }
 
-    fn cutoff(&self) -> i64 {
-        crate::time::now() - self.keep.as_millis() as i64
+    fn keep_ms(&self) -> u64 {
+        self.keep.as_millis() as u64
     }
 
-    fn lease(&self) -> Duration {
-        2 * self.interval + Duration::from_secs(2)
+    /// The time between two commits while nothing is written.
+    fn idle_interval(&self) -> Duration {
+        (3 * self.interval).min(Duration::from_secs(30)).max(self.interval)
+    }
+
+    /// The lease of a writer whose next commit is due after `pause`.
+    fn lease_ms(&self, pause: Duration) -> u64 {
+        (pause + self.interval).as_millis() as u64 + 2000
     }
 }
 
@@ -134,8 +141,8 @@ impl Shared {
         }
     }
 
-    fn committed(&self, index: &Index) {
-        let (newest, mut status) = (index.newest().map(UnixMs), self.status.lock());
+    fn committed(&self, newest: Option<i64>) {
+        let (newest, mut status) = (newest.map(UnixMs), self.status.lock());
         if std::mem::replace(&mut status.newest, newest) < newest {
             status.problem = None;
         }
@@ -166,18 +173,11 @@ impl Follower {
             Archive { store: Store::open(&options.location, true)?, key: options.key.clone() };
         let (is_stopped, status, logged) = Default::default();
         let shared = Arc::new(Shared { options, log: Box::new(log), is_stopped, status, logged });
-        let mut standby = Standby {
-            shared: Arc::clone(&shared),
-            archive,
-            servers,
-            seen: None,
-            has_seen_writer: false,
-        };
+        let own = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("backup".into()).spawn(move || {
-            let result = standby.run();
-            standby.shared.status.lock().problem =
-                result.as_ref().err().map(|error| format!("{error:#}"));
-            standby.shared.enter(Phase::Ended);
+            let result = Standby::new(Arc::clone(&own), archive, servers).run();
+            own.status.lock().problem = result.as_ref().err().map(|error| format!("{error:#}"));
+            own.enter(Phase::Ended);
             result
         })?;
         Ok(Follower { shared, thread: Some(thread) })
@@ -200,130 +200,5 @@ impl Follower {
 impl Drop for Follower {
     fn drop(&mut self) {
         self.shared.is_stopped.store(true, Relaxed);
-    }
-}
-
-struct Standby {
-    shared: Arc<Shared>,
-    archive: Archive,
-    servers: Servers,
-    /// The newest generation, and since when it has been.
-    seen: Option<(u64, Instant)>,
-    has_seen_writer: bool,
-}
-
-impl Standby {
-    fn run(&mut self) -> Result<()> {
-        while !self.shared.is_stopped() {
-            match self.try_to_take_over() {
-                Ok(Some((index, layout))) => {
-                    self.shared.enter(Phase::Writing);
-                    self.shared
-                        .log(&format!("Writing the archive {}.", self.archive.store.location));
-                    self.seen = Some((index.generation, Instant::now()));
-                    let (shared, archive) = (Arc::clone(&self.shared), self.archive.clone());
-                    Term::new(shared, archive, self.servers.clone(), index).run(layout)?;
-                    continue;
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    let is_starting = self.shared.status.lock().phase == Phase::Starting;
-                    let location = &self.archive.store.location;
-                    let error =
-                        if is_starting { refuse_if_misconfigured(location, error) } else { error };
-                    if error.is::<Refusal>() {
-                        return Err(error);
-                    }
-                    self.shared.fail(&format!("{error:#}"));
-                    // The writer may be waiting for the store too.
-                    self.seen = self.seen.map(|(generation, _)| (generation, Instant::now()));
-                }
-            }
-            let until = Instant::now() + STANDBY_PERIOD.min(self.shared.options.interval);
-            while Instant::now() < until && !self.shared.is_stopped() {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-        }
-        Ok(())
-    }
-
-    fn find_masters(&mut self) -> Result<Layout> {
-        let layout =
-            self.servers.sources().map_err(|error| error.context("Cannot find the master"))?;
-        self.shared.status.lock().has_found_masters = true;
-        Ok(layout)
-    }
-
-    /// Whether the writer of this index has stopped or let its lease run out.
-    fn is_vacant(&mut self, index: &Index) -> bool {
-        let Some((_, since)) = self.seen.filter(|seen| seen.0 == index.generation) else {
-            let is_first = self.seen.replace((index.generation, Instant::now())).is_none();
-            self.has_seen_writer |= !is_first;
-            return index.writer.lease_ms == 0 || (is_first && writer::is_gone(&index.writer));
-        };
-        since.elapsed() >= Duration::from_millis(index.writer.lease_ms)
-    }
-
-    /// A group that was rebuilt has new IDs at the old addresses, and continues its archive. But the same addresses on
-    /// another machine, whose follower is running, are another group.
-    fn check_identity(&self, index: &Index, layout: &Layout) -> Result<()> {
-        let is_rebuilt = !self.has_seen_writer && !layout.names.is_disjoint(&index.names);
-        if index.is_cluster == layout.is_cluster && (layout.shares_id(&index.names) || is_rebuilt) {
-            return Ok(());
-        }
-        let location = &self.archive.store.location;
-        Err(refusal(format!("{location} is the archive of another group; choose another location")))
-    }
-
-    fn try_to_take_over(&mut self) -> Result<Option<(Index, Layout)>> {
-        let is_starting = self.shared.status.lock().phase == Phase::Starting;
-        let early = is_starting.then(|| self.find_masters()).transpose()?;
-        let found =
-            self.archive.find_index().map_err(|error| error.context("Cannot read the archive"))?;
-        if let Some(index) = &found {
-            self.shared.committed(index);
-            let is_vacant = self.is_vacant(index);
-            if let Some(layout) = &early {
-                self.check_identity(index, layout)?;
-            }
-            if !is_vacant {
-                if (self.has_seen_writer || !is_starting) && self.shared.enter(Phase::Standby) {
-                    let Writer { host, pid, .. } = &index.writer;
-                    let host = topology::printable(host);
-                    self.shared
-                        .log(&format!("Standing by: process {pid} on {host} writes the archive."));
-                }
-                return Ok(None);
-            }
-        } else if let Some(name) = self.archive.store.first_name()? {
-            if !self.archive.generations()?.is_empty() {
-                return Ok(None);
-            }
-            let (location, name) = (&self.archive.store.location, topology::printable(&name));
-            return Err(refusal(format!(
-                "{location} is neither empty nor an archive: it has {name}, but no index"
-            )));
-        }
-        let layout = early.map_or_else(|| self.find_masters(), Ok)?;
-        let new =
-            || Index { id: crate::random_id(), is_cluster: layout.is_cluster, ..Index::default() };
-        let mut index = found.unwrap_or_else(new);
-        index.names.clone_from(&layout.names);
-        index.writer = Writer {
-            token: crate::random_id(),
-            term: index.generation + 1,
-            host: writer::host_name(),
-            pid: std::process::id(),
-            time: 0,
-            lease_ms: self.shared.options.lease().as_millis() as u64,
-        };
-        // A full store may have room for this one small write, after which objects can be deleted.
-        index.retain_since(self.shared.options.cutoff(), &BTreeSet::new());
-        let is_won = writer::commit(&self.archive, &mut index);
-        if !is_won.map_err(|error| error.context("Cannot write the archive"))? {
-            return Ok(None);
-        }
-        writer::check_conditional_writes(&self.archive, &index)?;
-        Ok(Some((index, layout)))
     }
 }

@@ -61,7 +61,7 @@ impl Recorder {
             chain.until = time;
             chain.log_bytes += unit.commands.len() as u64;
             if let Some(is_all) = unit.flushes_all {
-                let db = db.filter(|_| !is_all && unit.selects.is_none());
+                let db = unit.flushed_db(db);
                 chain.note_flush(Flush { time, offset, is_all, db });
             }
         }

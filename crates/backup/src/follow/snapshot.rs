@@ -10,7 +10,7 @@ use topology::Master;
 
 use super::Term;
 use super::source::{Source, Synced, receive};
-use crate::archive::object::Packer;
+use crate::archive::object::{FORMAT, Packer};
 use crate::archive::{Id, Name, Snapshot};
 
 /// A snapshot's name, which no sweep touches while this lives.
@@ -33,8 +33,9 @@ impl<'a> Reserved<'a> {
     /// Stores the RDB that follows `+FULLRESYNC`. Returns its size, and the bytes of the stream that came with its end.
     pub fn store(&self, stream: &mut Stream, cancel: &AtomicBool) -> Result<(u64, Vec<u8>)> {
         let (archive, name) = (&self.term.archive, Name::Snapshot(self.id).to_string());
-        let upload = archive.store.upload(&name);
-        let mut packer = Packer::new(upload, archive.key.as_ref(), &self.term.archive_id, &name)?;
+        let upload = archive.store.upload(&name, self.term.buffer_bytes() / 4);
+        let mut packer =
+            Packer::new(upload, archive.key.as_ref(), FORMAT, &self.term.archive_id, &name)?;
         let (mut decoder, mut buffer) = (TransferDecoder::new(), vec![0; 256 << 10]);
         loop {
             ensure!(!cancel.load(Relaxed), "cancelled");
@@ -62,7 +63,7 @@ pub fn refresh(term: &Term, master: &Master, chain: Id, cancel: &Arc<AtomicBool>
         .draft
         .lock()
         .extend(chain, |chain, _| (chain.next_segment, chain.position.clone(), chain.log_bytes));
-    let mut source = Source::open(master, &term.servers.options)?;
+    let mut source = Source::open(master, &term.servers.options())?;
     let info = source.facts()?.info;
     let (mut stream, Synced::Full { replid, offset }) = source.psync(&info, None, true, cancel)?
     else {
@@ -75,7 +76,14 @@ pub fn refresh(term: &Term, master: &Master, chain: Id, cancel: &Arc<AtomicBool>
     let reserved = Reserved::new(term);
     let (rdb_bytes, _) = reserved.store(&mut stream, cancel)?;
     term.draft.lock().extend(chain, |chain, _| {
-        chain.snapshots.push(Snapshot { id: reserved.id, offset, time, first_segment, rdb_bytes });
+        chain.snapshots.push(Snapshot {
+            id: reserved.id,
+            offset,
+            time,
+            first_segment,
+            rdb_bytes,
+            age_ms: 0,
+        });
         chain.log_bytes -= log_bytes;
     });
     Ok(())

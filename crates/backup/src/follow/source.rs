@@ -155,6 +155,10 @@ impl Source {
             "capa",
             replication::RDB_CAPA,
         ])?;
+        if info.has("group_settings") {
+            // The snapshot then has them.
+            link.optional(&["REPLCONF", "group-settings", "1"])?;
+        }
         if info.has("valkey_version") {
             link.optional(&["REPLCONF", "version", info.get("valkey_version")])?;
         }

@@ -5,9 +5,10 @@ use replication::Mark;
 use resp::{Args, Decoded, Decoder};
 
 use crate::dataset::{STREAM_LIMITS, can_replay};
+use crate::settings;
 
-/// Commands that change no data. Whatever else the servers carry in them, such as sessions or users, stays out of the
-/// archive.
+/// Commands that change no data. Whatever else the servers carry in them, such as sessions, stays out of the archive,
+/// except for the group's settings.
 const NO_WRITES: [&str; 5] = ["ping", "replconf", "publish", "spublish", "script"];
 const BUFFER_KEPT: usize = 1 << 20;
 
@@ -23,6 +24,8 @@ pub struct Unit {
     pub mark: Option<Mark>,
     /// It has a FLUSHALL (true) or a FLUSHDB (false).
     pub flushes_all: Option<bool>,
+    /// For each of its FLUSHDB, the database that it had selected by then.
+    pub flushed: Vec<Option<u32>>,
     /// The name of a command that no restore could replay.
     pub unsupported: Option<String>,
 }
@@ -36,7 +39,20 @@ pub struct Splitter {
 }
 
 impl Unit {
+    /// The only database that it flushes, if that is known. It begins in `db`.
+    pub fn flushed_db(&self, db: Option<u32>) -> Option<u32> {
+        let first = self.flushed.first()?.or(db);
+        first.filter(|_| {
+            self.flushes_all == Some(false) && self.flushed.iter().all(|it| it.or(db) == first)
+        })
+    }
+
     fn add(&mut self, args: &Args<'_>, bytes: &[u8]) -> Result<()> {
+        if let Some(words) = settings::to_record(args) {
+            resp::encode_command(&mut self.commands, &words);
+            self.has_write = true;
+            return Ok(());
+        }
         if NO_WRITES.iter().any(|name| args.is(0, name)) {
             self.mark = args.get(1).filter(|_| args.is(0, "ping")).and_then(Mark::parse);
             return Ok(());
@@ -49,6 +65,7 @@ impl Unit {
         }
         self.has_write = true;
         if args.is(0, "flushall") || args.is(0, "flushdb") {
+            self.flushed.push(self.selects);
             self.flushes_all = self.flushes_all.max(Some(args.is(0, "flushall")));
         } else if !can_replay(args) {
             self.unsupported =
@@ -59,6 +76,10 @@ impl Unit {
 }
 
 impl Splitter {
+    pub fn is_in_transaction(&self) -> bool {
+        self.in_transaction
+    }
+
     /// Takes the next bytes, and passes on each unit that they complete.
     pub fn feed(&mut self, bytes: &[u8], mut take: impl FnMut(&Unit)) -> Result<()> {
         self.buffer.extend_from_slice(bytes);

@@ -2,9 +2,10 @@
 
 use super::recorder::{Clock, Recorder, Sample};
 use super::stream::Splitter;
-use super::writer::{Sweep, commit};
+use super::upkeep::Sweep;
+use super::writer::commit;
 use super::*;
-use crate::archive::{Chain, Id, Name, Record, Snapshot};
+use crate::archive::{Chain, Id, Index, Name, Record, Snapshot, Writer};
 
 /// Commands separated by semicolons.
 fn resp(script: &str) -> Vec<u8> {

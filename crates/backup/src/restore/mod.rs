@@ -1,12 +1,18 @@
 //! `redoubt backup restore`: rebuild a moment, show the plan, ask, and write.
 //!
-//! The archive is read completely, and the target is checked, before the first write.
+//! The source is read completely, and the target is checked, before the first write.
 
+mod archived;
 mod file;
+pub(crate) mod local;
+mod merge;
 mod moment;
+mod naming;
 mod pipeline;
 mod plan;
+mod staged;
 pub(crate) mod state;
+mod target;
 mod write;
 
 use std::io::{BufWriter, Write};
@@ -16,31 +22,51 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
+pub use merge::End;
 pub use moment::Moment;
 pub use state::Filter;
 
 use crate::archive::Archive;
+use crate::dataset::Build;
 use crate::report::say;
 use crate::servers::Servers;
-use crate::time;
+use crate::settings::Settings;
+use naming::Naming;
 use pipeline::{Interruption, Pipeline};
-use plan::{Plan, show_key};
+use plan::{Plan, Room, show_key};
 use state::State;
+use target::Target;
 use write::Outcome;
 
 /// How long the target may be without a master.
 const FAILOVER: Duration = Duration::from_secs(60);
 /// Passes that may be interrupted after they have written something.
 const RESTARTS_MAX: usize = 10;
-/// A follower that works is less far behind.
-const STALE_MS: i64 = 10_000;
 const SKIPPED_SHOWN: usize = 10;
 
+pub enum Source {
+    /// With the series that the user has chosen.
+    Archive(Archive, Option<u32>),
+    Files(local::Files),
+}
+
+/// What becomes of keys that the target has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    Skip,
+    Replace,
+    /// Lists are merged, and other keys skipped.
+    Merge(End),
+}
+
 pub struct Restore {
-    pub archive: Archive,
+    pub source: Source,
     pub moment: Moment,
     pub filter: Filter,
-    pub replaces: bool,
+    pub mode: Mode,
+    pub with_settings: bool,
+    pub checks_memory: bool,
+    pub pins_database_0: bool,
     pub is_confirmed: bool,
     /// Where to list the keys that were skipped.
     pub skipped: Option<PathBuf>,
@@ -57,45 +83,76 @@ fn key_progress() -> ProgressBar {
 }
 
 impl Restore {
-    fn rebuild(&self) -> Result<State> {
-        let index = self.moment.index(&self.archive)?;
-        let (point, name) = self.moment.point(&index)?;
-        say!("Point:   {name} ({} ago)", time::show_length(time::now() - point.time));
-        if let (Moment::BeforeFlush(_), Some(newest)) = (self.moment, index.newest())
-            && time::now() - newest > STALE_MS
-        {
+    fn rebuild(&self, naming: Naming, limits: structures::Limits) -> Result<State> {
+        let build = Build { limits, counts_pushes: self.mode == Mode::Merge(End::Auto) };
+        let db = self.filter.db.map(|(from, _)| from);
+        let rebuilt = match &self.source {
+            Source::Archive(archive, series) => {
+                archived::rebuild(archive, *series, self.moment, db, build)
+            }
+            Source::Files(files) => files.rebuild(self.moment, db, build),
+        };
+        let state =
+            State::new(rebuilt.context("nothing was written")?, self.filter.clone(), naming);
+        if state.items().next().is_none() {
+            let sizes: Vec<_> = state
+                .sizes
+                .iter()
+                .map(|(place, keys)| format!("{keys} keys in database {}", place.number()))
+                .collect();
+            let held = if sizes.is_empty() {
+                "no keys; --until or --before-flush chooses an earlier one".into()
+            } else {
+                sizes.join(", ")
+            };
+            say!("Warning: the selection is empty. At this point the source has {held}.");
+        }
+        if let Some(flushed) = state.flushed_db.filter(|flushed| {
+            db.is_none() && state.sizes.keys().any(|it| it.db != *flushed as usize)
+        }) {
             say!(
-                "Warning: the archive ends at {}, so it lacks any later flush.",
-                time::show(newest)
+                "Warning: other databases are restored too; --db {flushed} restores only the flushed one."
             );
         }
-        if !point.is_exact {
-            say!(
-                "Warning: this time is inexact: the follower was catching up, or slots were moving."
-            );
-        }
-        let progress = progress("{spinner} Reading the archive: {bytes}, {bytes_per_sec}");
-        State::rebuild(&self.archive, &index, &point, self.filter.clone(), &progress)
-            .context("nothing was written")
+        Ok(state)
     }
 
-    pub fn into_file(self, path: &Path) -> Result<()> {
+    /// With `stored_names`, the file is one for a cluster's node.
+    pub fn into_file(self, path: &Path, stored_names: bool) -> Result<()> {
         let shown = path.display();
         ensure!(
-            self.replaces || self.is_confirmed || !path.exists(),
+            self.mode == Mode::Replace || self.is_confirmed || !path.exists(),
             "{shown} exists; --replace overwrites it"
         );
         ensure!(
             file::directory_of(path).is_dir() && !path.is_dir(),
             "cannot create the file {shown}"
         );
-        let state = self.rebuild()?;
+        let state = self.rebuild(
+            Naming { is_cluster: stored_names, ..Naming::default() },
+            Default::default(),
+        )?;
         let keys = file::write(&state, path, &key_progress())
             .with_context(|| format!("cannot write {shown}"))?;
         say!("Wrote {keys} keys to {shown}.");
         // The process ends, which frees millions of keys faster.
         std::mem::forget(state);
         Ok(())
+    }
+
+    fn settings(&self, state: &State) -> Result<Option<Settings>> {
+        if self.with_settings && state.extras.settings.is_none() {
+            say!(
+                "Warning: the source has no users or settings. It gets them once a group with group-settings has changed any."
+            );
+        }
+        state
+            .extras
+            .settings
+            .as_deref()
+            .filter(|_| self.with_settings)
+            .map(Settings::parse)
+            .transpose()
     }
 
     pub fn into_servers(self, mut servers: Servers) -> Result<()> {
@@ -105,33 +162,60 @@ impl Restore {
             std::fs::File::create(path).with_context(|| format!("cannot create {}", path.display()))
         });
         let skipped = skipped.transpose()?;
-        let state = self.rebuild()?;
+        let options = servers.options();
+        let mut target = persist(&mut servers, |pipeline| Target::ask(pipeline, &options))?;
+        if self.pins_database_0 {
+            ensure!(target.naming.is_cluster, "--pin-database-0 needs a cluster as the target");
+            target.naming.zero = Some(keyspace::Database::Pinned(0));
+        }
+        let state = self.rebuild(target.naming, target.limits)?;
+        let settings = self.settings(&state)?;
+        let number = |name: &[u8]| stdx::parse_u64(settings.as_ref()?.directives.get(name)?);
+        if let Some(depth) = number(b"list-compress-depth") {
+            target.limits.list_compress_depth = depth as u32;
+        }
+        let room = if self.checks_memory {
+            number(b"maxmemory").map_or(Room::Configured, Room::Restored)
+        } else {
+            Room::Unchecked
+        };
         let plan = persist(&mut servers, |pipeline| {
-            let plan = Plan::make(pipeline, &state, self.replaces)?;
+            let plan = Plan::make(pipeline, &state, &target, self.mode, room)?;
             let masters: Vec<_> =
                 pipeline.lanes.iter().map(|lane| lane.master.address.to_string()).collect();
             say!("Target:  {}", masters.join(", "));
             Ok(plan)
         });
         let plan = plan.context("nothing was written")?;
-        describe(&plan, &state);
+        describe(&plan, &state, settings.as_ref());
         if !self.is_confirmed {
             confirm()?;
         }
         let (mut outcome, progress) = (Outcome::default(), key_progress());
-        progress.set_length(plan.missing + if plan.replaces { plan.present() } else { 0 });
-        let mut restarts = 0;
+        progress.set_length(plan.missing + if plan.replaces() { plan.present() } else { 0 });
+        let (mut restarts, run_id) = (0, u64::from_le_bytes(crate::random_bytes()));
+        let user = options.login.and_then(|login| login.user).unwrap_or("default".into());
         persist(&mut servers, |pipeline| {
             restarts += usize::from(outcome.written > 0);
             ensure!(restarts <= RESTARTS_MAX, "the target has failed {RESTARTS_MAX} times");
-            write::apply(pipeline, &state, &plan, &mut outcome, &progress)
+            settings.iter().try_for_each(|it| write::directives(pipeline, it))?;
+            write::apply(pipeline, &state, &plan, run_id, &mut outcome, &progress)?;
+            settings
+                .iter()
+                .try_for_each(|it| write::users(pipeline, it, user.as_bytes(), plan.replaces()))
         })
         .context("the restore is incomplete, and can be run again")?;
         drop(progress);
-        if plan.replaces {
+        if plan.replaces() {
             say!("Restored {} keys and deleted {}.", outcome.written, outcome.deleted);
         } else {
             say!("Restored {} keys.", outcome.written);
+            if let Mode::Merge(_) = plan.mode {
+                say!(
+                    "Merged {} list elements. Any others are still queued, or were merged by an earlier run.",
+                    outcome.merged
+                );
+            }
             if restarts > 0 {
                 say!("Keys that were restored before the failover count as skipped.");
             }
@@ -150,7 +234,7 @@ fn persist<T>(
     let mut failing_since = None;
     loop {
         let layout = servers.owners().map_err(|error| Interruption(format!("{error:#}")).into());
-        let pipeline = layout.and_then(|layout| Pipeline::open(layout.masters, &servers.options));
+        let pipeline = layout.and_then(|layout| Pipeline::open(layout.masters, &servers.options()));
         let began = Instant::now();
         let error = match pipeline.and_then(|mut pipeline| step(&mut pipeline)) {
             Err(error) if error.is::<Interruption>() => error,
@@ -167,30 +251,46 @@ fn persist<T>(
     }
 }
 
-fn describe(plan: &Plan, state: &State) {
+fn describe(plan: &Plan, state: &State, settings: Option<&Settings>) {
     say!("Add:     {} keys that the target lacks", plan.missing);
-    if plan.replaces {
+    if plan.replaces() {
         say!("Replace: {} keys that it has", plan.present());
         say!("Delete:  {} keys that did not exist then, or have expired since", plan.extra);
     } else {
-        say!("Skip:    {} keys that it has; they keep their present values", plan.present());
+        say!(
+            "Skip:    {} keys that it has; they keep their present values",
+            plan.present() - plan.merged
+        );
+    }
+    if plan.merged > 0 {
+        say!("Merge:   {} lists that it has", plan.merged);
+    }
+    if let routed @ [_, ..] = &state.routed()[..] {
+        say!("Router:  clients reach the databases {routed:?} through `redoubt router`");
+    }
+    if let Some(Settings { users, directives }) = settings {
+        say!(
+            "Set:     {} directives, and {} users with the passwords that they had then",
+            directives.len(),
+            users.len()
+        );
     }
     if plan.expired > 0 {
         say!("Omit:    {} keys that have expired since", plan.expired);
     }
-    if !state.libraries.is_empty() {
-        say!("Load:    {} function libraries", state.libraries.len());
+    if !state.extras.libraries.is_empty() {
+        say!("Load:    {} function libraries", state.extras.libraries.len());
     }
     say!("The restore is not atomic, and jobs that have finished since may return.");
 }
 
-fn confirm() -> Result<()> {
+pub fn confirm() -> Result<()> {
     eprint!("Continue? [y/N] ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ if answer.is_empty() => bail!("nothing was written; --yes restores without asking"),
+        _ if answer.is_empty() => bail!("nothing was written; --yes goes ahead without asking"),
         _ => bail!("nothing was written"),
     }
 }
@@ -201,19 +301,22 @@ fn report_skipped(
     outcome: &Outcome,
     file: Option<std::fs::File>,
 ) -> Result<()> {
-    let count = plan.present() + outcome.appeared.len() as u64;
+    let count = plan.present() - plan.merged + outcome.appeared.len() as u64;
     if count == 0 {
         return Ok(());
     }
     let all = || {
-        let present = state.databases().into_iter().flat_map(|db| {
-            let entries = state.entries(db).filter(|entry| plan.is_present(entry));
-            entries.map(move |entry| (db, entry.key()))
-        });
-        present.chain(outcome.appeared.iter().map(|(db, key)| (*db, &key[..])))
+        let present = state
+            .items()
+            .filter(|item| plan.is_present(item.entry) && plan.merges(state, item).is_none());
+        let appeared = outcome.appeared.iter().map(|(db, key)| (*db, key.into()));
+        present.map(|item| (item.db, item.key)).chain(appeared).map(|(db, stored)| {
+            let (place, key) = naming::Place::of(state.target.is_cluster, db, &stored);
+            (place.number(), key.to_vec())
+        })
     };
     say!("Skipped {count} keys that the target has:");
-    all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(key)));
+    all().take(SKIPPED_SHOWN).for_each(|(db, key)| say!("  db {db} {}", show_key(&key)));
     match file.map(BufWriter::new) {
         Some(mut file) => {
             all().try_for_each(|(db, key)| writeln!(file, "{db} \"{}\"", key.escape_ascii()))?;

@@ -4,26 +4,28 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::archive::{Archive, Index, Point};
+use crate::archive::{Archive, FlushEvent, Index, Point};
+use crate::report::show_series;
 use crate::time::{self, show};
 
 #[derive(Clone, Copy)]
 pub enum Moment {
     Newest,
     At(i64),
-    /// Before the last flush (1), the one before that (2), and so on.
-    BeforeFlush(usize),
+    /// Before the last flush (1), the one before that (2), and so on. Without a number, the last of the wanted database.
+    BeforeFlush(Option<usize>),
 }
 
 impl Moment {
     /// The index, after a running follower has committed what happened until now. Otherwise a restore straight after
     /// an accident would find an earlier flush, or none.
-    pub fn index(self, archive: &Archive) -> Result<Index> {
+    pub fn index(self, archive: &Archive, series: Option<u32>) -> Result<Index> {
         let (began, mut index) = (Instant::now(), archive.index()?);
         let wanted = if let Moment::At(time) = self { time.min(time::now()) } else { time::now() };
         let (first, lease) = (index.generation, index.writer.lease_ms.min(60_000));
         // The next commit may have begun already, and the follower may be a sample behind in the one after it.
         while index.newest() < Some(wanted)
+            && series.is_none_or(|number| number == index.number())
             && index.writer.is_running(time::now())
             && index.generation < first + 5
             && began.elapsed() < Duration::from_millis(lease)
@@ -34,13 +36,42 @@ impl Moment {
         Ok(index)
     }
 
-    /// The point, and how to call it.
-    pub fn point(self, index: &Index) -> Result<(Point<'_>, String)> {
+    /// The series with this number, or else the only one that has the moment.
+    pub fn series(self, index: &Index, number: Option<u32>, db: Option<usize>) -> Result<Index> {
+        let mut all = index.each_series();
+        let listed: String = all.iter().map(|one| format!("\n  {}", show_series(one))).collect();
+        if let Some(number) = number {
+            let found = all.into_iter().find(|one| one.number() == number);
+            return found
+                .with_context(|| format!("the archive has no series {number}, but:{listed}"));
+        }
+        if all.len() > 1 {
+            all.retain(|one| self.point(one, db).is_ok());
+        }
+        match all.len() {
+            0 => bail!("no series of the archive has that moment:{listed}"),
+            1 => Ok(all.remove(0)),
+            _ => bail!(
+                "the archive holds the data of several groups; choose one with --series N:{listed}"
+            ),
+        }
+    }
+
+    /// The flush that it names. In a cluster, a node's FLUSHDB empties all of the router's databases.
+    pub fn flush(self, index: &Index, db: Option<usize>) -> Option<FlushEvent> {
+        let Moment::BeforeFlush(number) = self else { return None };
+        let db = db.filter(|_| number.is_none() && !index.source.is_cluster);
+        let mut wanted = index.flushes().into_iter().filter(|event| event.shards[0].1.concerns(db));
+        wanted.nth(number.map_or(0, |number| number - 1))
+    }
+
+    /// The point, and how to call it. `db` is the only database that is wanted.
+    pub fn point(self, index: &Index, db: Option<usize>) -> Result<(Point<'_>, String)> {
         let newest = index.newest().context("the archive has no restorable point yet")?;
         let (time, note) = match self {
             Moment::Newest => (newest, ", the newest point"),
             Moment::At(time) => (time, ""),
-            Moment::BeforeFlush(number) => return before_flush(index, number, newest),
+            Moment::BeforeFlush(_) => return before_flush(index, self.flush(index, db), newest),
         };
         if let Some(point) = index.point(time) {
             return Ok((point, format!("{}{note}", show(time))));
@@ -63,15 +94,20 @@ impl Moment {
     }
 }
 
-fn before_flush(index: &Index, number: usize, newest: i64) -> Result<(Point<'_>, String)> {
-    let flushes = index.flushes();
-    let Some(event) = number.checked_sub(1).and_then(|at| flushes.get(at)) else {
-        match flushes.len() {
+fn before_flush(
+    index: &Index,
+    event: Option<FlushEvent>,
+    newest: i64,
+) -> Result<(Point<'_>, String)> {
+    let Some(event) = &event else {
+        match index.flushes().len() {
             0 => bail!(
                 "the archive has no FLUSHALL or FLUSHDB; its newest point is {}",
                 show(newest)
             ),
-            count => bail!("the archive has only {count} FLUSHALL or FLUSHDB"),
+            count => bail!(
+                "the archive has only {count} FLUSHALL or FLUSHDB, and not that one; `redoubt backup list` shows them"
+            ),
         }
     };
     let name = format!("the {} of {}", event.name(), show(event.time));

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use net::Client;
 use resp::Value;
 use stdx::key_hash_slot;
@@ -14,6 +14,8 @@ const BATCH_BYTES: usize = 64 << 10;
 /// Batches that a master may have unanswered, so that neither side waits for the other.
 const WINDOW: usize = 4;
 const REDIRECTS_MAX: usize = 8;
+/// After so many bytes of large values, the replicas get time to catch up.
+const PACE_BYTES: usize = 4 << 20;
 /// A large value can take long to load.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Refusals that a failover ends.
@@ -40,6 +42,18 @@ impl std::fmt::Display for Interruption {
 
 impl std::error::Error for Interruption {}
 
+/// An error reply.
+#[derive(Debug)]
+pub struct Refused(pub String);
+
+impl std::fmt::Display for Refused {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Refused {}
+
 #[derive(Default)]
 struct Batch {
     db: usize,
@@ -55,6 +69,9 @@ pub struct Lane {
     db: usize,
     filling: Batch,
     sent: VecDeque<Batch>,
+    /// The replicas that keep up, and the bytes sent since they last had everything.
+    replicas: i64,
+    unpaced: usize,
 }
 
 impl Lane {
@@ -80,11 +97,37 @@ impl Lane {
     /// The same, and an error reply fails.
     pub fn call(&mut self, words: &[&[u8]]) -> Result<Value> {
         let reply = self.try_call(words)?;
-        if let Value::Error(_) = reply {
-            let (address, name) = (&self.master.address, words[0].escape_ascii());
-            bail!("{address} refuses {name}: {}", printable(&text(&reply)));
+        check(reply)
+            .with_context(|| format!("{} refuses {}", self.master.address, words[0].escape_ascii()))
+    }
+
+    /// Sends `count` encoded commands, and fails if any of them does.
+    pub fn call_all(&mut self, commands: &[u8], count: usize) -> Result<()> {
+        self.client.send_raw(commands).map_err(|error| self.broken(error))?;
+        let replies = (0..count).map(|_| self.receive()).collect::<Result<Vec<_>>>()?;
+        replies.into_iter().try_for_each(|reply| check(reply).map(drop))
+    }
+
+    /// The reply of EXEC.
+    pub fn transact(&mut self, commands: &[&[&[u8]]]) -> Result<Value> {
+        self.call(&[b"MULTI"])?;
+        let queued = commands.iter().try_for_each(|words| self.call(words).map(drop));
+        match queued {
+            // After a refusal, EXEC discards the transaction.
+            Err(error) if error.is::<Refused>() => self.try_call(&[b"EXEC"]).and(Err(error)),
+            queued => queued.and_then(|()| self.call(&[b"EXEC"])),
         }
-        Ok(reply)
+    }
+
+    /// Keeps what was sent from filling the replicas' output buffers. A replica that is stuck is waited for only once.
+    pub fn pace(&mut self, sent_bytes: usize) -> Result<()> {
+        self.unpaced += sent_bytes;
+        if self.unpaced >= PACE_BYTES && self.replicas > 0 {
+            let reply =
+                self.try_call(&[b"WAIT", self.replicas.to_string().as_bytes(), b"10000"])?;
+            (self.replicas, self.unpaced) = (reply.as_i64().unwrap_or(0), 0);
+        }
+        Ok(())
     }
 
     pub fn select(&mut self, db: usize) -> Result<()> {
@@ -125,6 +168,13 @@ impl Pipeline {
             let slots = master.slots.iter().cloned().flatten();
             slots.for_each(|slot| owners[usize::from(slot)] = Some(lanes.len()));
             lanes.push(Lane {
+                replicas: master
+                    .report
+                    .info
+                    .replicas()
+                    .filter(|it| it.is_online && it.address.port != 0)
+                    .count() as i64,
+                unpaced: 0,
                 master,
                 client,
                 db: 0,
@@ -139,6 +189,13 @@ impl Pipeline {
         let slot = key_hash_slot(key);
         self.owners[usize::from(slot)]
             .ok_or_else(|| anyhow!("no master of the target has slot {slot}"))
+    }
+
+    /// The connection for a key, while nothing is under way.
+    pub fn lane_for(&mut self, db: usize, key: &[u8]) -> Result<&mut Lane> {
+        let at = self.lane_of(key)?;
+        self.lanes[at].select(db)?;
+        Ok(&mut self.lanes[at])
     }
 
     /// Queues `name key arguments…`. Replies to earlier commands may be passed on meanwhile.
@@ -238,6 +295,15 @@ impl Pipeline {
         }
         lane.client.send_raw(command).map_err(|error| lane.broken(error))?;
         lane.receive()
+    }
+}
+
+/// Fails for an error reply.
+pub fn check(reply: Value) -> Result<Value> {
+    match reply {
+        _ if reply.is_error("MOVED ") => bail!(Interruption("a slot has a new master".into())),
+        Value::Error(_) => bail!(Refused(printable(&text(&reply)))),
+        _ => Ok(reply),
     }
 }
 

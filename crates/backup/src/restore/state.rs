@@ -1,20 +1,20 @@
-//! The data of one moment: the rebuilt shards, seen as one keyspace and through the user's filter.
+//! The data of one moment: the rebuilt shards, seen as one keyspace, through the user's filter and under the target's names.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, anyhow};
-use indicatif::ProgressBar;
-use keyspace::DbStripe;
+use keyspace::{Database, DbStripe};
 use stdx::{glob_match, key_hash_slot};
 use structures::Entry;
+use structures::hash::hash_bytes;
 
-use crate::archive::{Archive, Index, Part, Point, Record, Snapshot};
-use crate::dataset::{Dataset, Libraries};
+use super::naming::{Companion, Naming, Place};
+use crate::dataset::{Dataset, Extras};
 
-/// Which keys a restore is about.
+/// Which keys a restore is about, as the application sees them.
 #[derive(Clone, Default)]
 pub struct Filter {
-    /// The archive's database, and the one that it becomes.
+    /// The source's database, and the one that it becomes.
     pub db: Option<(usize, usize)>,
     pub pattern: Option<Vec<u8>>,
 }
@@ -24,76 +24,98 @@ impl Filter {
         self.db.is_none() && self.pattern.is_none()
     }
 
-    pub fn matches(&self, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| glob_match(pattern, key, false))
+    /// A pattern that spells out the router's prefix is about stored names.
+    fn matches(&self, place: Place, key: &[u8]) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| match pattern.starts_with(b"{redoubt-") {
+            true => glob_match(pattern, &place.stored(key), false),
+            false => glob_match(pattern, key, false),
+        })
     }
+}
+
+/// What a source yields. Files tell neither their time nor their kind.
+pub struct Rebuilt {
+    pub time: Option<i64>,
+    pub is_cluster: Option<bool>,
+    pub shards: Vec<Dataset>,
+    /// See [`crate::archive::Point::holders`].
+    pub holders: Vec<(u16, Vec<usize>)>,
+    /// The moment is that before a FLUSHDB of this database.
+    pub flushed_db: Option<u32>,
+}
+
+/// A key to restore.
+pub struct Item<'a> {
+    /// Its real database and stored name in the target.
+    pub db: usize,
+    pub key: Cow<'a, [u8]>,
+    pub source: Place,
+    pub entry: &'a Entry,
 }
 
 pub struct State {
-    pub time: i64,
+    pub time: Option<i64>,
     pub filter: Filter,
-    /// By the numbers that the databases get in the target.
+    pub target: Naming,
+    pub flushed_db: Option<u32>,
+    /// Without libraries if there is a filter.
+    pub extras: Extras,
+    /// The number of keys in each place of the source, whatever the filter.
+    pub sizes: BTreeMap<Place, usize>,
+    is_cluster: bool,
     shards: Vec<BTreeMap<usize, DbStripe>>,
     holders: Vec<(u16, Vec<usize>)>,
-    /// Empty if there is a filter.
-    pub libraries: Libraries,
-}
-
-fn base<'a>(part: &Part<'a>, time: i64) -> Option<&'a Snapshot> {
-    part.chain.snapshots.iter().rfind(|snapshot| match part.before_offset {
-        Some(offset) => snapshot.offset < offset,
-        None => snapshot.time <= time,
-    })
+    /// For each place of the target, those of the source that go there. Of two that have a key, the first wins.
+    routes: BTreeMap<Place, Vec<Place>>,
 }
 
 impl State {
-    pub fn rebuild(
-        archive: &Archive,
-        index: &Index,
-        point: &Point<'_>,
-        filter: Filter,
-        progress: &ProgressBar,
-    ) -> Result<State> {
-        let rebuild = |part: &Part<'_>| {
-            let snapshot = base(part, point.time).context("no snapshot precedes that point")?;
-            let settled = part.chain.offset_before_setback(point.time);
-            let is_beyond = |record: &Record<'_>| match part.before_offset {
-                Some(offset) => record.offset >= offset,
-                None => record.time > point.time && record.offset > settled,
-            };
-            Dataset::rebuild(archive, index, (part.chain, snapshot), is_beyond, progress)
-        };
-        let mut state = State {
-            time: point.time,
+    pub fn new(rebuilt: Rebuilt, filter: Filter, mut target: Naming) -> State {
+        let (mut shards, mut extras) = (Vec::new(), Extras::default());
+        for (tables, own) in rebuilt.shards.into_iter().map(Dataset::into_parts) {
+            shards.push(tables);
+            extras.libraries.extend(own.libraries.into_iter().filter(|_| filter.is_everything()));
+            extras.pushes.extend(own.pushes);
+            extras.settings = extras.settings.or(own.settings);
+        }
+        let is_cluster =
+            rebuilt.is_cluster.unwrap_or(shards.iter().flatten().all(|(db, _)| *db == 0));
+        let mut sizes = BTreeMap::<Place, usize>::new();
+        for (&db, table) in shards.iter().flatten() {
+            if is_cluster {
+                table
+                    .table()
+                    .iter()
+                    .for_each(|it| *sizes.entry(Place::of(true, db, it.key()).0).or_default() += 1);
+            } else {
+                *sizes.entry(Place::real(db)).or_default() += table.len();
+            }
+        }
+        // With keys in both layouts of database 0, each stays where it was.
+        if sizes.keys().filter(|place| place.number() == 0).count() > 1
+            && filter.db.is_none_or(|(from, _)| from == 0)
+        {
+            target.zero = None;
+        }
+        let mut routes = BTreeMap::<Place, Vec<Place>>::new();
+        for &source in sizes.keys().rev() {
+            let (from, into) = filter.db.unwrap_or((source.number(), source.number()));
+            if from == source.number() {
+                routes.entry(target.place(source, into)).or_default().push(source);
+            }
+        }
+        let Rebuilt { time, holders, flushed_db, .. } = rebuilt;
+        State {
+            time,
             filter,
-            shards: Vec::new(),
-            holders: point.holders.clone(),
-            libraries: Libraries::new(),
-        };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        for parts in point.parts.chunks(cores) {
-            let datasets: Result<Vec<Dataset>> = std::thread::scope(|scope| {
-                let threads: Vec<_> =
-                    parts.iter().map(|part| scope.spawn(|| rebuild(part))).collect();
-                let join = |thread: std::thread::ScopedJoinHandle<'_, _>| thread.join();
-                threads
-                    .into_iter()
-                    .map(|thread| join(thread).map_err(|_| anyhow!("the replay has panicked"))?)
-                    .collect()
-            });
-            datasets?.into_iter().for_each(|dataset| state.add(dataset));
-        }
-        Ok(state)
-    }
-
-    fn add(&mut self, dataset: Dataset) {
-        let (mut tables, libraries) = dataset.into_parts();
-        if let Some((from, into)) = self.filter.db {
-            tables = tables.remove(&from).map(|table| (into, table)).into_iter().collect();
-        }
-        self.shards.push(tables);
-        if self.filter.is_everything() {
-            self.libraries.extend(libraries);
+            target,
+            flushed_db,
+            extras,
+            sizes,
+            is_cluster,
+            shards,
+            holders,
+            routes,
         }
     }
 
@@ -103,21 +125,73 @@ impl State {
     }
 
     fn in_shard(&self, shard: usize, db: usize, key: &[u8]) -> Option<&Entry> {
-        self.shards[shard].get(&db)?.get(structures::hash::hash_bytes(key), key)
+        self.shards[shard].get(&db)?.get(hash_bytes(key), key)
     }
 
-    /// A key, whether or not it has expired or matches the pattern.
-    pub fn get(&self, db: usize, key: &[u8]) -> Option<&Entry> {
-        self.holders(key).iter().find_map(|&shard| self.in_shard(shard, db, key))
+    fn in_source(&self, source: Place, key: &[u8]) -> Option<&Entry> {
+        let stored = source.stored(key);
+        let entry = self
+            .holders(&stored)
+            .iter()
+            .find_map(|&shard| self.in_shard(shard, source.db, &stored));
+        entry.filter(|_| Place::of(self.is_cluster, source.db, &stored).0 == source)
     }
 
-    /// The databases that may have keys.
-    pub fn databases(&self) -> std::collections::BTreeSet<usize> {
-        self.shards.iter().flat_map(BTreeMap::keys).copied().collect()
+    /// Whether the filter covers a key of the target.
+    pub fn covers(&self, db: usize, stored: &[u8]) -> bool {
+        let stored = Companion::parse(stored).map_or(stored, |(_, key)| key);
+        let (place, key) = Place::of(self.target.is_cluster, db, stored);
+        let source = self.routes.get(&place).map_or(place, |sources| sources[0]);
+        self.filter.db.is_none_or(|(_, into)| into == place.number())
+            && self.filter.matches(source, key)
     }
 
-    /// The keys of a database that existed at the moment and match the pattern.
-    pub fn entries(&self, db: usize) -> impl Iterator<Item = &Entry> {
+    /// What belongs under a key of the target, whether or not it has expired or matches the pattern.
+    pub fn get(&self, db: usize, stored: &[u8]) -> Option<&Entry> {
+        let (place, key) = Place::of(self.target.is_cluster, db, stored);
+        let entry = self.routes.get(&place)?.iter().find_map(|&source| self.in_source(source, key));
+        entry.filter(|_| Companion::parse(key).is_none())
+    }
+
+    /// The real databases of the target that may get keys.
+    pub fn databases(&self) -> BTreeSet<usize> {
+        self.routes.keys().map(|place| place.db).collect()
+    }
+
+    /// The numbers of the databases whose keys only a router will show under their own names.
+    pub fn routed(&self) -> Vec<usize> {
+        self.routes
+            .keys()
+            .filter(|place| place.range != Database::Spread)
+            .map(|place| place.number())
+            .collect()
+    }
+
+    /// The keys that existed at the moment and match the filter.
+    pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
+        self.databases().into_iter().flat_map(|db| self.items_in(db))
+    }
+
+    /// Those of them that go into one real database.
+    pub fn items_in(&self, db: usize) -> impl Iterator<Item = Item<'_>> {
+        let routes = self.routes.iter().filter(move |(place, _)| place.db == db);
+        let routes = routes
+            .flat_map(|(&place, all)| (0..all.len()).map(move |at| (place, all[at], &all[..at])));
+        routes.flat_map(move |(place, source, preferred)| {
+            self.entries(source.db).filter_map(move |entry| {
+                let (own, key) = Place::of(self.is_cluster, source.db, entry.key());
+                let is_wanted = own == source
+                    && is_alive(entry, self.time.unwrap_or(0))
+                    && self.filter.matches(source, key)
+                    && Companion::parse(key).is_none()
+                    && preferred.iter().all(|&other| self.in_source(other, key).is_none());
+                is_wanted.then(|| Item { db, key: place.stored(key), source, entry })
+            })
+        })
+    }
+
+    /// The entries of a real database of the source, each from the shard that counts.
+    fn entries(&self, db: usize) -> impl Iterator<Item = &Entry> {
         let tables = self.shards.iter().enumerate();
         let tables = tables.filter_map(move |(shard, tables)| Some((shard, tables.get(&db)?)));
         tables.flat_map(move |(shard, table)| {
@@ -126,8 +200,6 @@ impl State {
                 let lacks_key = |&other: &usize| self.in_shard(other, db, key).is_none();
                 let rank = holders.iter().position(|&holder| holder == shard);
                 rank.is_some_and(|rank| holders[..rank].iter().all(lacks_key))
-                    && is_alive(entry, self.time)
-                    && self.filter.matches(key)
             })
         })
     }

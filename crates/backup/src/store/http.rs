@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect};
@@ -69,6 +69,19 @@ impl HttpService for Transport {
                 if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
             HttpError::new(kind, error)
         })?;
+        if matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308) {
+            let header = |name| response.headers().get(name)?.to_str().ok();
+            let remedy = match (header("x-amz-bucket-region"), header("location")) {
+                (Some(region), _) => {
+                    format!("the bucket is in {region}, so set AWS_REGION={region}")
+                }
+                (None, Some(url)) => format!("check AWS_REGION and AWS_ENDPOINT_URL against {url}"),
+                (None, None) => "check AWS_REGION and AWS_ENDPOINT_URL".into(),
+            };
+            let why =
+                format!("the store answers with a redirect ({}): {remedy}", response.status());
+            return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other(why)));
+        }
         Ok(response.map(|body| {
             let frames = stream::unfold(body, |mut body| async move {
                 let frame = match timeout(TIMEOUT, body.frame()).await {
@@ -77,7 +90,8 @@ impl HttpService for Transport {
                 };
                 Some((frame, body))
             });
-            HttpResponseBody::new(StreamBody::new(frames))
+            // The client polls an empty body again after its end.
+            HttpResponseBody::new(StreamBody::new(frames.fuse()))
         }))
     }
 }

@@ -1,5 +1,7 @@
 //! Named objects in a directory or an S3 bucket, with blocking calls. An object appears whole or not at all.
 
+mod credentials;
+mod directory;
 mod http;
 mod location;
 mod transfer;
@@ -12,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
@@ -22,9 +24,12 @@ use tokio::sync::oneshot;
 pub use location::Location;
 
 use crate::refusal;
+use transfer::get;
 
 /// Requests that one call has under way at a time.
 const PARALLEL: usize = 8;
+/// After an object of this size, fewer are fetched ahead, to bound the memory.
+const LARGE_BYTES: usize = 512 << 10;
 /// S3 error codes that a person has to act on.
 const SETUP_ERRORS: [&str; 5] = [
     "NoSuchBucket",
@@ -41,9 +46,22 @@ pub struct Store {
     objects: Arc<dyn ObjectStore>,
     prefix: Path,
     runtime: Handle,
+    directory: Arc<directory::Directory>,
     /// The runtime's thread ends with the last clone.
     _running: Arc<oneshot::Sender<()>>,
 }
+
+/// A request has failed, which says nothing about the object.
+#[derive(Clone, Debug)]
+pub struct Unavailable(String);
+
+impl std::fmt::Display for Unavailable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Unavailable {}
 
 /// An object's name and size.
 pub struct Listed {
@@ -65,7 +83,7 @@ impl Store {
                 (Arc::new(files.with_fsync(true)), Path::default())
             }
             Location::S3 { bucket, prefix } => {
-                (Arc::new(s3(bucket).build().map_err(flatten)?), Path::parse(prefix)?)
+                (Arc::new(s3(bucket)?.build().map_err(flatten)?), Path::parse(prefix)?)
             }
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -75,7 +93,16 @@ impl Store {
             _ = runtime.block_on(ended);
         })?;
         let location = location.clone();
-        Ok(Store { location, objects, prefix, runtime: handle, _running: Arc::new(running) })
+        let store = Store {
+            location,
+            objects,
+            prefix,
+            runtime: handle,
+            directory: Arc::default(),
+            _running: Arc::new(running),
+        };
+        store.attach(store.inode());
+        Ok(store)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -89,9 +116,19 @@ impl Store {
 
     /// The objects under a directory; all of them for an empty name.
     pub fn list(&self, directory: &str) -> Result<Vec<Listed>> {
+        self.list_after(directory, None)
+    }
+
+    /// The same, but names up to `after` may be left out.
+    pub fn list_after(&self, directory: &str, after: Option<&str>) -> Result<Vec<Listed>> {
         let path = self.path(directory);
-        let found: Vec<_> =
-            self.run(async { self.objects.list(Some(&path)).try_collect().await })?;
+        let found: Vec<_> = self.run(async {
+            let listing = match after {
+                Some(name) => self.objects.list_with_offset(Some(&path), &self.path(name)),
+                None => self.objects.list(Some(&path)),
+            };
+            listing.try_collect().await
+        })?;
         let listed = found.iter().map(|object| {
             let name = object.location.as_ref().strip_prefix(self.prefix.as_ref());
             Listed { name: name.unwrap_or("").trim_start_matches('/').into(), bytes: object.size }
@@ -121,32 +158,41 @@ impl Store {
         &self,
         mut names: impl Iterator<Item = String>,
     ) -> impl Iterator<Item = (String, Result<Option<Bytes>>)> {
-        let mut ahead = VecDeque::new();
+        let (mut ahead, mut depth) = (VecDeque::new(), 2_usize);
         std::iter::from_fn(move || {
-            for name in names.by_ref().take(PARALLEL - ahead.len()) {
+            for name in names.by_ref().take(depth.saturating_sub(ahead.len())) {
                 let task = self.runtime.spawn(get(Arc::clone(&self.objects), self.path(&name)));
                 ahead.push_back((name, task));
             }
             let (name, task) = ahead.pop_front()?;
-            Some((name, self.run(async { task.await? })))
+            let object = self.run(async { task.await? });
+            let is_large = matches!(&object, Ok(Some(bytes)) if bytes.len() > LARGE_BYTES);
+            depth = if is_large { 2 } else { PARALLEL.min(depth + 1) };
+            Some((name, object))
         })
     }
 
     /// Creates an object, unless the name is taken. That may be by an earlier attempt of this very call.
     pub fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        self.check_attached()?;
         let path = self.path(name);
-        self.run(async {
+        let created = self.run(async {
             match self.objects.put_opts(&path, bytes.into(), PutMode::Create.into()).await {
                 Err(Error::AlreadyExists { .. }) => Ok(false),
                 other => other.map(|_| true),
             }
-        })
+        });
+        created.map_err(|error| match missing_feature(&error.to_string()) {
+    Some(feature) => refusal(format!("{} does not support {feature}, which keep two followers from damaging the archive: {error}", self.location)),
+    None => error,
+})
     }
 
     /// Writes objects. After an error, `objects` keeps those that remain to be written.
     pub fn put_all(&self, objects: &mut VecDeque<(String, Bytes)>) -> Result<()> {
+        self.check_attached()?;
         let puts = objects.clone().into_iter().map(|(name, bytes)| async move {
-            self.objects.put(&self.path(&name), bytes.into()).await
+            self.objects.put(&self.path(&name), bytes.into()).await.map(|_| self.restrict(&name))
         });
         self.run(async {
             let mut done = stream::iter(puts).buffered(PARALLEL);
@@ -159,6 +205,7 @@ impl Store {
 
     /// Deletes objects. One that is gone already is no error.
     pub fn delete_all(&self, names: &[String]) -> Result<()> {
+        self.check_attached()?;
         let deletes = names.iter().map(|name| async move {
             match self.objects.delete(&self.path(name)).await {
                 Err(Error::NotFound { .. }) => Ok(()),
@@ -167,46 +214,49 @@ impl Store {
         });
         self.run(stream::iter(deletes).buffer_unordered(PARALLEL).try_collect())
     }
-
-    /// In a directory, removes the temporary files that a killed process left for objects that are `unwanted`.
-    pub fn remove_unfinished(&self, directory: &str, unwanted: impl Fn(&str) -> bool) {
-        let Location::Directory(root) = &self.location else { return };
-        for file in std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten() {
-            if let Some((name, _)) = file.file_name().to_string_lossy().split_once('#')
-                && unwanted(&format!("{directory}/{name}"))
-            {
-                // The next sweep tries again.
-                _ = std::fs::remove_file(file.path());
-            }
-        }
-    }
 }
 
-async fn get(objects: Arc<dyn ObjectStore>, path: Path) -> object_store::Result<Option<Bytes>> {
-    match objects.get(&path).await {
-        Err(Error::NotFound { .. }) => Ok(None),
-        found => found?.bytes().await.map(Some),
+/// What the store lacks, going by the error of a conditional write.
+fn missing_feature(error: &str) -> Option<&'static str> {
+    use rustix::io::Errno;
+    let is = |errno: Errno| error.contains(&format!("(os error {})", errno.raw_os_error()));
+    // The client calls a failed link(2) a rename.
+    if error.contains("Unable to rename")
+        && [Errno::PERM, Errno::NOTSUP, Errno::NOSYS].into_iter().any(is)
+    {
+        return Some("hard links");
     }
+    let signs = ["501 Not Implemented", "NotImplemented", "If-None-Match"];
+    signs.iter().any(|sign| error.contains(sign)).then_some("conditional writes (If-None-Match)")
 }
 
-fn s3(bucket: &str) -> AmazonS3Builder {
+fn s3(bucket: &str) -> Result<AmazonS3Builder> {
     let retry = RetryConfig {
         max_retries: 6,
         retry_timeout: Duration::from_secs(30),
         ..Default::default()
     };
-    let builder = AmazonS3Builder::from_env();
+    let mut builder = AmazonS3Builder::from_env();
+    if let Some(container) = credentials::Container::from_settings(&builder)? {
+        builder = builder.with_credentials(Arc::new(container));
+    }
+    // A bucket with Object Lock refuses uploads without a checksum.
+    let is_unwanted = std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION")
+        .is_ok_and(|value| value.eq_ignore_ascii_case("when_required"));
+    if !is_unwanted && builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     // Whoever names an http:// endpoint has chosen it.
     let is_http = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
         .iter()
         .find_map(|key| builder.get_config_value(key))
         .is_some_and(|url| url.starts_with("http://"));
-    builder
+    Ok(builder
         .with_bucket_name(bucket)
         .with_allow_http(is_http)
         .with_retry(retry)
         .with_disable_bulk_delete(true)
-        .with_http_connector(http::Connector)
+        .with_http_connector(http::Connector))
 }
 
 /// One line for an error whose causes mostly repeat its text.
@@ -217,7 +267,7 @@ fn flatten(error: Error) -> anyhow::Error {
             text = format!("{text}: {cause}");
         }
     }
-    anyhow!(text.replace(char::is_control, " "))
+    Unavailable(text.replace(char::is_control, " ")).into()
 }
 
 /// Turns the error of a first request into a refusal if it shows a wrong bucket, login or directory.

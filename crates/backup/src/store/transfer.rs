@@ -1,36 +1,90 @@
 //! Objects too large for memory, as `Read` and `Write`.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::{Buf, Bytes};
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 use object_store::path::Path;
-use object_store::{Error, GetResultPayload, MultipartUpload, ObjectStoreExt};
+use object_store::{
+    Error, GetOptions, GetRange, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt,
+};
 use tokio::task::JoinHandle;
 
-use super::Store;
+use super::{Store, Unavailable};
 
 /// S3 allows 10,000 parts, and some stores want them equal, so a compressed snapshot may have 312 GiB.
 const PART_BYTES: usize = 32 << 20;
+/// S3's minimum.
+const PART_BYTES_MIN: usize = 5 << 20;
+/// Parts that are smaller to save memory are used only up to here.
+const SMALL_PARTS_UNTIL: u64 = 5 << 30;
 
 /// An object that is being read.
 pub struct Download {
     store: Store,
     source: Source,
+    /// Why a read has failed. The decoders in between would make it look like damage.
+    pub failure: Option<Unavailable>,
 }
 
 enum Source {
     File(std::fs::File),
-    Stream(BoxStream<'static, object_store::Result<Bytes>>, Bytes),
+    Stream(Body, Bytes),
+}
+
+/// The bytes of an object. The client resumes a broken transfer only in its first 30 s; this does so for as long as each
+/// request makes progress.
+struct Body {
+    objects: Arc<dyn ObjectStore>,
+    path: Path,
+    chunks: BoxStream<'static, object_store::Result<Bytes>>,
+    received: u64,
+    requested_from: u64,
+}
+
+impl Body {
+    async fn next(&mut self) -> object_store::Result<Option<Bytes>> {
+        loop {
+            match self.chunks.try_next().await {
+                Ok(chunk) => return Ok(chunk.inspect(|chunk| self.received += chunk.len() as u64)),
+                Err(error) if self.received == self.requested_from => return Err(error),
+                Err(_) => self.requested_from = self.received,
+            }
+            let rest = GetOptions {
+                range: Some(GetRange::Offset(self.received)),
+                ..GetOptions::default()
+            };
+            self.chunks = self.objects.get_opts(&self.path, rest).await?.into_stream();
+        }
+    }
+}
+
+/// A whole object; `None` if there is none.
+pub async fn get(objects: Arc<dyn ObjectStore>, path: Path) -> object_store::Result<Option<Bytes>> {
+    let found = match objects.get(&path).await {
+        Err(Error::NotFound { .. }) => return Ok(None),
+        found => found?,
+    };
+    let GetResultPayload::Stream(chunks) = found.payload else {
+        return found.bytes().await.map(Some);
+    };
+    let (mut body, mut whole) =
+        (Body { objects, path, chunks, received: 0, requested_from: 0 }, Vec::new());
+    while let Some(chunk) = body.next().await? {
+        whole.extend_from_slice(&chunk);
+    }
+    Ok(Some(whole.into()))
 }
 
 /// An object that is being written. It appears with [`Upload::finish`]; dropping it discards its parts.
 pub struct Upload {
     store: Store,
-    path: Path,
+    name: String,
     part: Vec<u8>,
+    part_bytes: usize,
     multipart: Option<Box<dyn MultipartUpload>>,
     /// The previous part, which is sent while the next one fills.
     sending: Option<JoinHandle<object_store::Result<()>>>,
@@ -48,26 +102,48 @@ impl Store {
         })?;
         let source = found.map(|found| match found.payload {
             GetResultPayload::File(file, _) => Source::File(file),
-            GetResultPayload::Stream(stream) => Source::Stream(stream, Bytes::new()),
+            GetResultPayload::Stream(chunks) => {
+                let (objects, path) = (Arc::clone(&self.objects), self.path(name));
+                Source::Stream(
+                    Body { objects, path, chunks, received: 0, requested_from: 0 },
+                    Bytes::new(),
+                )
+            }
         });
-        Ok(source.map(|source| Download { store: self.clone(), source }))
+        Ok(source.map(|source| Download { store: self.clone(), source, failure: None }))
     }
 
-    /// Begins to write an object.
-    pub fn upload(&self, name: &str) -> Upload {
-        let (store, path) = (self.clone(), self.path(name));
-        Upload { store, path, part: Vec::new(), multipart: None, sending: None, bytes: 0 }
+    /// Begins to write an object, in about so much memory.
+    pub fn upload(&self, name: &str, memory_bytes: usize) -> Upload {
+        let part_bytes = (memory_bytes / 2).clamp(PART_BYTES_MIN, PART_BYTES);
+        Upload {
+            store: self.clone(),
+            name: name.into(),
+            part: Vec::new(),
+            part_bytes,
+            multipart: None,
+            sending: None,
+            bytes: 0,
+        }
     }
 }
 
 impl Read for Download {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.receive(buffer).inspect_err(|error| {
+            self.failure = Some(Unavailable(format!("the download has failed: {error}")))
+        })
+    }
+}
+
+impl Download {
+    fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (stream, chunk) = match &mut self.source {
             Source::File(file) => return file.read(buffer),
             Source::Stream(stream, chunk) => (stream, chunk),
         };
         while chunk.is_empty() {
-            match self.store.run(stream.try_next()).map_err(io::Error::other)? {
+            match self.store.run(stream.next()).map_err(io::Error::other)? {
                 Some(next) => *chunk = next,
                 None => return Ok(0),
             }
@@ -78,10 +154,13 @@ impl Read for Download {
 
 impl Upload {
     fn send_part(&mut self) -> Result<()> {
+        self.store.check_attached()?;
         self.wait_for_part()?;
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
-            none => none.insert(self.store.run(self.store.objects.put_multipart(&self.path))?),
+            none => none.insert(
+                self.store.run(self.store.objects.put_multipart(&self.store.path(&self.name)))?,
+            ),
         };
         let _inside = self.store.runtime.enter();
         let sending = multipart.put_part(std::mem::take(&mut self.part).into());
@@ -95,9 +174,11 @@ impl Upload {
 
     /// Completes the object and returns its size.
     pub fn finish(mut self) -> Result<u64> {
+        self.store.check_attached()?;
         if self.multipart.is_none() {
             let whole = std::mem::take(&mut self.part);
-            self.store.run(self.store.objects.put(&self.path, whole.into()))?;
+            self.store.run(self.store.objects.put(&self.store.path(&self.name), whole.into()))?;
+            self.store.restrict(&self.name);
             return Ok(self.bytes);
         }
         if !self.part.is_empty() {
@@ -108,16 +189,19 @@ impl Upload {
             self.store.run(multipart.complete())?;
         }
         self.multipart = None;
+        self.store.restrict(&self.name);
         Ok(self.bytes)
     }
 }
 
 impl Write for Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(PART_BYTES - self.part.len());
+        let full = if self.bytes < SMALL_PARTS_UNTIL { self.part_bytes } else { PART_BYTES };
+        self.part.reserve_exact(full - self.part.len());
+        let count = bytes.len().min(full - self.part.len());
         self.part.extend_from_slice(&bytes[..count]);
         self.bytes += count as u64;
-        if self.part.len() == PART_BYTES {
+        if self.part.len() == full {
             self.send_part().map_err(io::Error::other)?;
         }
         Ok(count)

@@ -23,13 +23,13 @@ pub fn finding(group: &Group) -> Option<Finding> {
     let is_followed = node.field("backup_followers") != "0";
     let grade = if age < 0 && is_followed { Grade::Advice } else { Grade::Risk };
     let state = match age {
-        ..0 => "The backup has no restorable point yet.".to_owned(),
+        ..0 => "The backup has reported no restorable point.".to_owned(),
         _ => format!("The backup's newest restorable point is {age} s old."),
     };
     let remedy = match is_followed {
         true => "The follower's log says why.".to_owned(),
         false => format!(
-            "No follower is connected to the master at {}. Start `redoubt backup follow`, or end the backup with REPLCONF backup-point off.",
+            "No follower is connected to the master at {}. With backup-to, the log of each machine says why. Otherwise start `redoubt backup follow`, or end the backup with REPLCONF backup-point off.",
             node.addr
         ),
     };

@@ -100,6 +100,11 @@ impl Log {
         Some(self.marks.point.load(Relaxed)).filter(|point| *point != OFF).map(UnixMs)
     }
 
+    /// A backup is configured: until a follower reports, it counts as one without a restorable point.
+    pub fn expect_backup(&self) {
+        _ = self.marks.point.compare_exchange(OFF, 0, Relaxed, Relaxed);
+    }
+
     /// Whether a write at `now` needs [`Log::mark_time`] first.
     #[inline]
     pub fn wants_time_mark(&self, now: UnixMs) -> bool {

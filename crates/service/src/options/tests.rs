@@ -45,6 +45,7 @@ fn bad_input_names_its_source_and_no_secret() {
         ("--peer a", "", "", "Did you mean --peers?"),
         ("--peers a --expect 2", "", "", "--expect: expected a number from 3 to 7"),
         ("--peers a --data-port 6379", "", "", "must differ"),
+        ("--peers a --backup-buffer 9", "", "", "need backup-to"),
         ("--peers a --port 60000", "", "", "set sentinel-port too"),
         ("--peers a --replicaof b 1", "", "", "the group chooses its master"),
         ("--peers a --tls-cert-file c", "", "", "TLS needs all"),

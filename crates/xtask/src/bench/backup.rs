@@ -138,7 +138,7 @@ fn restoring(setting: &Setting, keys: u64, report: &mut Report) -> Result<()> {
         (began.elapsed().as_secs_f64(), source.memory("VmRSS")? as f64);
     source.kill();
     // A restore waits for the next commit of a follower whose lease still lasts.
-    wait_until("the lease's end", || Ok(age(&source.dir().join("archive"))? > 12.0))?;
+    wait_until("the lease's end", || Ok(age(&source.dir().join("archive"))? > 18.0))?;
 
     let target = Server::start(&setting.ours, &DIRECTIVES)?;
     let began = Instant::now();

@@ -1,0 +1,127 @@
+//! An archive as the source of a restore: rebuilds each shard of a moment from whatever is intact.
+
+use anyhow::{Result, anyhow};
+use indicatif::ProgressBar;
+
+use super::Moment;
+use super::state::Rebuilt;
+use crate::archive::{Archive, Index, Part, Record};
+use crate::dataset::{Build, Dataset};
+use crate::report::{say, show_series};
+use crate::store::Unavailable;
+use crate::time::{self, show};
+
+/// A follower that works is less far behind.
+const STALE_MS: i64 = 15_000;
+
+/// `db` is the only database that is wanted.
+pub fn rebuild(
+    archive: &Archive,
+    series: Option<u32>,
+    moment: Moment,
+    db: Option<usize>,
+    build: Build,
+) -> Result<Rebuilt> {
+    let whole = moment.index(archive, series)?;
+    let index = moment.series(&whole, series, db)?;
+    let (is_cluster, is_flush) =
+        (index.source.is_cluster, matches!(moment, Moment::BeforeFlush(_)));
+    if !whole.earlier.is_empty() {
+        say!("Series:  {}", show_series(&index));
+    }
+    if is_flush && is_cluster {
+        say!(
+            "Warning: a FLUSHDB through the router is not recorded as a flush; undo that with --until."
+        );
+    }
+    let (point, name) = moment.point(&index, db)?;
+    say!("Point:   {name} ({} ago)", time::show_length(time::now() - point.time));
+    if let Some(newest) =
+        index.newest().filter(|newest| is_flush && time::now() - newest > STALE_MS)
+    {
+        say!("Warning: the archive ends at {}, so it lacks any later flush.", show(newest));
+    }
+    if !point.is_exact {
+        say!("Warning: this time is inexact: the follower was catching up, or slots were moving.");
+    }
+    let progress = super::progress("{spinner} Reading the archive: {bytes}, {bytes_per_sec}");
+    let (reader, mut shards) =
+        (Reader { archive, index: &index, time: point.time, build, progress }, Vec::new());
+    for parts in point.parts.chunks(std::thread::available_parallelism().map_or(1, usize::from)) {
+        shards.extend(std::thread::scope(|scope| {
+            let threads: Vec<_> =
+                parts.iter().map(|part| scope.spawn(|| reader.shard(part))).collect();
+            let joined = threads
+                .into_iter()
+                .map(|thread| thread.join().map_err(|_| anyhow!("the replay has panicked"))?);
+            joined.collect::<Result<Vec<_>>>()
+        })?);
+    }
+    let flushed_db =
+        moment.flush(&index, db).filter(|_| !is_cluster).and_then(|event| event.shards[0].1.db);
+    Ok(Rebuilt {
+        time: Some(point.time),
+        is_cluster: Some(is_cluster),
+        shards,
+        holders: point.holders,
+        flushed_db,
+    })
+}
+
+struct Reader<'a> {
+    archive: &'a Archive,
+    index: &'a Index,
+    time: i64,
+    build: Build,
+    progress: ProgressBar,
+}
+
+impl Reader<'_> {
+    /// Begins with the last intact snapshot before the point. Any earlier one would need the same segments.
+    fn shard(&self, part: &Part<'_>) -> Result<Dataset> {
+        let (Reader { archive, index, time, build, progress }, chain) = (self, part.chain);
+        let settled = chain.offset_before_setback(*time);
+        let is_beyond = |record: &Record<'_>| match part.before_offset {
+            Some(offset) => record.offset >= offset,
+            None => record.time > *time && record.offset > settled,
+        };
+        let bases = chain.snapshots.iter().rev().filter(|snapshot| match part.before_offset {
+            Some(offset) => snapshot.offset < offset,
+            None => snapshot.time <= *time,
+        });
+        for snapshot in bases {
+            let mut dataset = match Dataset::of_snapshot(archive, index, snapshot, *build, progress)
+            {
+                Err(error) if !error.is::<Unavailable>() => {
+                    say!("Warning: {error:#}. Trying an earlier snapshot.");
+                    continue;
+                }
+                loaded => loaded?,
+            };
+            match dataset.replay(archive, index, (chain, snapshot), is_beyond, progress) {
+                Ok(()) => {}
+                Err(error) if error.is::<Unavailable>() => return Err(error),
+                Err(error) if dataset.reached == *time && part.before_offset.is_none() => {
+                    say!(
+                        "Warning: {error:#}. Writes of the point's last millisecond may be missing."
+                    );
+                }
+                Err(error) => {
+                    return Err(anyhow!(
+                        "{error:#}; the last good time is {}",
+                        show(dataset.reached)
+                    ));
+                }
+            }
+            return Ok(dataset);
+        }
+        let spans = index.spans().into_iter().filter(|span| span.from < chain.start());
+        Err(match spans.map(|span| span.to.min(chain.start() - 1)).max() {
+            Some(last) => anyhow!(
+                "no intact snapshot leads to that point; the last good time is {}",
+                show(last)
+            ),
+            None => anyhow!("no intact snapshot precedes that point"),
+        })
+    }
+}

@@ -1,0 +1,144 @@
+"""One archive through the loss of its writer, of a whole group, and an upgrade."""
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+
+import pytest
+
+from backup_support import RECOVERY, Archive, Follower, Load, address, contents
+from harness import PRODUCT, RELEASES, redoubt_binary, wait_until
+from manual import blocks
+from node_support import PASSWORD, found, wait_whole
+from sync_support import redoubt
+from test_backup_follow import BACKLOG, is_whole
+from test_router_databases import one_shard
+
+pytestmark = pytest.mark.redoubt_only
+
+
+def test_a_new_source_waits_its_turn_and_keeps_the_old_series(world):
+    old, new, archive, target = one_shard(world), one_shard(world), Archive(world), world.server(PRODUCT)
+    old.cmd("SET", "old", 1)
+    first = archive.follow(old)
+    second = Follower(archive, new, "--keep", "1s")
+    assert second.wait_exit() == 1 and "whose follower is running" in second.log()
+    first.stop()
+    last, (kept,) = archive.list()["newest"], archive.files("snapshots")
+    second = archive.follow(new, "--keep", "1s")
+    own = archive.location / archive.list()["snapshots"][0]["name"]
+    wait_until(lambda: not own.exists(), "retention has run", RECOVERY)
+
+    assert "--series N" in archive.restore(target, status=1)
+    assert "Restored 1 keys" in archive.restore(target, until=last)
+    assert "Skipped 1 keys" in archive.restore(target, "--series", 1)
+    assert "present one" in archive.run("delete", "--series", 2, "--yes", status=1)
+    archive.run("delete", "--series", 1, "--yes")
+    archive.wait_current()
+    assert not kept.exists() and [series["number"] for series in archive.list()["series"]] == [2]
+    assert second.log().count("Writing the archive") == 1 and "intact" in archive.run("verify")
+
+
+@pytest.mark.full
+def test_the_recipe_for_a_total_loss(world):
+    archive = Archive(world)
+    archive.location.mkdir(mode=0o755)
+    machines = found(world, "--backup-to", archive.location, "--backup-keep", "5s", "--backup-interval", "1s")
+    first = machines[0]
+    first.cmd("CONFIG", "SET", "timeout", 777)
+    first.cmd("ACL", "SETUSER", "shop", "on", ">its-secret", "~jobs", "+@list", "(~other +get)")
+    first.cmd("RPUSH", "jobs", *range(100))
+    archive.wait_current()
+    users, snapshots = first.cmd("ACL", "LIST"), archive.list()["snapshots"]
+    wait_until(lambda: archive.list()["snapshots"][0] not in snapshots, "only later snapshots are left", RECOVERY, 0.5)
+    for machine in machines:
+        machine.kill9()
+    assert not any((archive.location / name).stat().st_mode & 0o077 for name in ("snapshots", "log"))
+    for machine in machines:
+        machine.wipe()
+        machine.start()
+    wait_whole(machines)
+    archive.wait_current()
+
+    names = {
+        "s3://backups/orders": str(archive.location), "10.0.0.1:26379": first.address, "=secret": f"={PASSWORD}",
+        "redoubt backup": f"{shlex.quote(str(redoubt_binary()))} backup",
+    }
+    for block in blocks("docs/backups.md", "Recover from a total loss", **names):
+        subprocess.run(["sh", "-ec", block.body], input=b"y\n", env=archive.environment, check=True, timeout=RECOVERY)
+        archive.wait_current()
+    assert machines[1].at(machines[1].port, "LLEN", "jobs", login=["shop", "its-secret"]) == 100
+    assert first.cmd("ACL", "LIST") == users and first.at(first.port, "CONFIG", "GET", "timeout")[1] == "777"
+    assert "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "new.rdb")
+
+
+def test_users_are_those_of_the_moment(world):
+    source, target = (world.server(PRODUCT, "group-settings yes") for _ in range(2))
+    archive = Archive(world)
+    archive.follow(source)
+    for command in ("ACL SETUSER early on", "FLUSHALL", "ACL SETUSER late on"):
+        source.cmd(*command.split())
+    archive.wait_current()
+    for options, users in (
+        ([], ["default"]), (["--with-settings"], ["default", "early", "late"]),
+        (["--with-settings", "--before-flush", "--replace"], ["default", "early"]),
+    ):
+        archive.restore(target, *options)
+        assert target.cmd("ACL", "USERS") == users
+
+
+@pytest.mark.full
+def test_machines_report_a_backup_from_the_start_and_outlast_its_writer(world):
+    archive = Archive(world)
+    archive.location.mkdir()
+    (archive.location / "stray").touch()
+    machines = found(world, "--backup-to", archive.location, "--backup-interval", "1s")
+    first = machines[0]
+    assert "no restorable point" in redoubt("doctor", first.address, "-a", PASSWORD).stdout
+    (archive.location / "stray").unlink()
+    archive.wait_current()
+
+    first.group("password", REDOUBT_NEW_PASSWORD="another-secret")
+    # A machine that loses power closes no connection.
+    os.kill(writer := archive.list()["follower"]["pid"], signal.SIGSTOP)
+    try:
+        for _ in range(450):
+            first.cmd("SET", "filler", "x" * 100_000)
+        archive.wait_current()
+    finally:
+        os.kill(writer, signal.SIGKILL)
+    first.group("switchover")
+    archive.wait_current()
+    assert is_whole(archive), archive.run("list")
+
+
+@pytest.mark.full
+@pytest.mark.skipif(not RELEASES.get("e4ff18d"), reason="needs the binary of release 0.2.0")
+def test_followers_of_0_2_0_share_an_archive_until_it_has_two_series(world):
+    class Released(Follower):
+        def command(self):
+            return [RELEASES["e4ff18d"], "backup", *self.args]
+
+    def released(*words):
+        return subprocess.run([RELEASES["e4ff18d"], "backup", *words], capture_output=True, text=True)
+
+    lines = [BACKLOG, "group-settings yes"]
+    group = world.group([PRODUCT] * 2, [PRODUCT], quorum=1, down_after=10_000, data_lines=lines)
+    source, archive, target = group.data[0], Archive(world), world.server(PRODUCT)
+    load = Load(lambda: [source])
+    for turn, kind in enumerate([Released, Follower] * 2):
+        follower = kind(archive, group.sentinels[0])
+        archive.wait_current()
+        source.cmd("ACL", "SETUSER", f"user{turn}")
+        load.record()
+        archive.wait_current()
+        follower.stop()
+    assert is_whole(archive) and len(json.loads(released("list", archive.location, "--json").stdout)["snapshots"]) == 1
+    released("restore", archive.location, "--to", address(target), "--yes")
+    assert contents([target]) == contents([source])
+    archive.follow(one_shard(world)).stop()
+    follower = Released(archive, source)
+    assert follower.wait_exit() == 1 and "format 2" in follower.log()
+    load.check(archive, [target])
