@@ -384,6 +384,8 @@ def test_a_sentinel_group_moves_in_under_load(world, kind, mode):
     move(1)
     assert "moving in" in machines[1].group("password", code=1, REDOUBT_NEW_PASSWORD="early")
     machines[1].group("switchover")
+    for machine in machines[1:]:
+        assert "Nothing was changed" in machine.at(machine.port, "ACL", "SETUSER", "early")
     move(0)
     wait_until(lambda: not machines[0].status()["moving_in"], "the move is over", SETTLE, 0.2)
     machines[0].group("set", "replication-mode", "sync")

@@ -106,6 +106,28 @@ def test_no_client_reads_a_secret_and_a_new_password_renews_them(world):
 
 
 @pytest.mark.full
+def test_a_user_who_may_replicate_cannot_make_the_machines_log_in_elsewhere(world):
+    machines = found(world)
+    master = master_of(machines)
+    rights = "+psync +replconf +ping +replicaof +publish &*".split()
+    master.cmd("ACL", "SETUSER", "copy", "on", ">pw", *rights)
+    outside = world.server("redis", f"replicaof {master.ip} {master.data_port}", "masteruser copy", "masterauth pw")
+    master.cmd("SET", "k", "v")
+    outside.wait_link_up()
+    wait_until(lambda: outside.cmd("GET", "k") == "v", "it replicates")
+    assert f"port={outside.port}," not in master.cmd("INFO", "replication")
+    for words in [
+        ("REPLICAOF", outside.ip, outside.port),
+        ("REPLCONF", "capa", "eof", "listening-port", outside.port),
+        ("REPLCONF", "moved", "group", "a" * 40, outside.ip, outside.port),
+        ("REPLCONF", "calling", "{}"),
+        ("PUBLISH", "__sentinel__:hello", "x"),
+    ]:
+        assert master.at(master.data_port, *words, login=["copy", "pw"]).startswith("NOPERM"), words
+    assert "errorstat_WRONGPASS" not in outside.info("errorstats")
+
+
+@pytest.mark.full
 def test_an_absent_machine_is_let_in_after_two_renewals_and_then_renews(world):
     machines = found(world)
     *present, away = machines

@@ -71,6 +71,10 @@ impl GroupSettings {
         self.is_moving_in.store(is_moving_in, Relaxed);
     }
 
+    pub(crate) fn is_moving_in(&self) -> bool {
+        self.is_moving_in.load(Relaxed)
+    }
+
     /// The image in force; `None` while the feature is off.
     pub fn image(&self) -> Option<Arc<Image>> {
         self.image.load_full()

@@ -340,6 +340,8 @@ impl Driver {
             let data =
                 roles::start_data(&options, &saved, self.upkeep.first_guess(&self.formation))?;
             let (node, events) = (data.role().node(), self.events.clone());
+            node.group_settings()
+                .set_moving_in(saved.roster.as_ref().is_some_and(|it| it.has_guests));
             node.access().become_machine();
             node.set_member_logins(&logins::of_members(saved.roster.as_ref()));
             node.set_voters(true, 0);

@@ -110,6 +110,12 @@ impl Node {
         Ok(())
     }
 
+    /// Whether this user may tell a data node where another server is. Machines log in there with their secrets, so on them it takes
+    /// a user who has every right anyway.
+    pub(crate) fn may_name_servers(&self, user: &UserCell) -> bool {
+        !self.access.is_machine() || self.group_settings.is_moving_in() || user.is_admin()
+    }
+
     /// Protected mode on a machine. It cannot turn remote connections away, since other machines make them too. So it serves those
     /// only after a login with a password.
     pub(super) fn is_guarded(&self, client: &ClientInfo) -> bool {

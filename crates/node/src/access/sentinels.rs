@@ -52,7 +52,11 @@ impl ClientInfo {
 impl Node {
     /// Whether this user may do here what sentinels do.
     pub(crate) fn trusts_as_sentinel(&self, user: &UserCell) -> bool {
-        if self.sentinel().is_some() { user.may_ask_for_votes() } else { user.may_change_roles() }
+        if self.sentinel().is_some() {
+            user.may_ask_for_votes()
+        } else {
+            user.may_change_roles() && self.may_name_servers(user)
+        }
     }
 
     /// Keeps other users from publishing on the sentinels' channels, and from posing as a sentinel that can lead a

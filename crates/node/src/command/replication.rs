@@ -24,6 +24,10 @@ const FAULTED: CommandError = CommandError::new(
     "ERR This replica has stopped replicating and lacks writes; see replica_fault_reason in INFO.",
 );
 
+const NAMES_A_SERVER: CommandError = CommandError::new(
+    "NOPERM On `redoubt node`, only a user who may run ACL SETUSER can name another server",
+);
+
 /// REPLICAOF host port | NO ONE
 pub const REPLICAOF: Command<NodeFn> = Command::new(
     CommandSpec::new("replicaof", 3, Group::Server)
@@ -66,6 +70,9 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.session.info.replica.load(Ordering::Relaxed) {
         return Err(CommandError::new("ERR Command is not valid when client is a replica."));
     }
+    if !cx.node.may_name_servers(&cx.session.user) {
+        return Err(NAMES_A_SERVER);
+    }
     let port = stdx::parse_i64(args.at(2)).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(CommandError::new("ERR Invalid master port"))?;
     let host = String::from_utf8_lossy(args.at(1)).into_owned();
@@ -92,6 +99,17 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         .since("3.0.0")
         .doc("O(1)", "Sets up a replication link; for internal use."),
     |cx, args| {
+        let has = |option| (1..args.len()).step_by(2).any(|at| args.is(at, option));
+        if ["listening-port", "calling", "moved"].into_iter().any(has)
+            && !cx.node.may_name_servers(&cx.session.user)
+        {
+            // Such a replica is served, but no sentinel learns its port.
+            if args.len() == 3 && args.is(1, "listening-port") {
+                cx.reply.ok();
+                return Ok(After::Done);
+            }
+            return Err(NAMES_A_SERVER);
+        }
         if args.len() == 3 && args.is(1, "empty-master") {
             return told_empty(cx, args);
         }

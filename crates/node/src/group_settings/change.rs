@@ -148,7 +148,7 @@ fn begin(cx: &NodeCtx<'_, '_>) -> Result<Image> {
 /// Saves, applies and logs an edited image. All stripes are held.
 fn commit(cx: &mut NodeCtx<'_, '_>, mut image: Image) -> Result {
     let node = cx.node;
-    if node.group_settings.is_moving_in.load(Relaxed)
+    if node.group_settings.is_moving_in()
         && node.group_settings.image().is_some_and(|old| old.users != image.users)
     {
         return Err(CommandError::new(

@@ -10,7 +10,7 @@ impl Node {
     /// could also have demoted it. Returns the reply, unless that is the echo.
     pub(crate) fn take_message(&self, session: &Session, text: &[u8]) -> Option<String> {
         let message = Message::parse(text).filter(|_| self.sentinel().is_none())?;
-        let may_demote = session.info.is_sentinel();
+        let may_demote = session.info.is_sentinel() && self.may_name_servers(&session.user);
         if let (true, Message::Poll(poll)) = (may_demote, &message) {
             return self.answer_poll(session.id(), poll);
         }
