@@ -40,7 +40,9 @@ RUNS = Path(os.environ.get("E2E_RUNS", ROOT / "target" / "e2e-runs"))
 # Where servers like `redis-7.4` are installed (crates/xtask/src/newer.rs).
 NEWER = os.environ.get("E2E_NEWER")
 # The binaries of the releases. Each commit is a kind (crates/xtask/src/release.rs).
-RELEASES = {commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}") for commit in ("2eb4707", "65ccdb6")}
+RELEASES = {
+    commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}") for commit in ("2eb4707", "65ccdb6", "e4ff18d")
+}
 
 # For tests that compare histories: a keepalive PING would move the offset of the master alone.
 NO_KEEPALIVE = "repl-ping-replica-period 3600"

@@ -8,7 +8,7 @@ import threading
 
 import redis
 
-from harness import PATIENCE, Process, Raw, RespError, free_port, redoubt_binary, text, wait_until
+from harness import PATIENCE, RELEASES, Process, Raw, RespError, free_port, redoubt_binary, text, wait_until
 
 PASSWORD = "one-secret"
 # Founding, a full sync or a failover on a loaded machine.
@@ -33,7 +33,8 @@ class Machine(Process):
         ports = ["--port", self.port, "--data-port", self.data_port, "--sentinel-port", self.sentinel_port]
         bind = [] if self.host else ["--bind", self.ip]
         peers = ",".join(getattr(peer, "address", peer) for peer in self.peers)
-        words = [redoubt_binary(), "node", *self.file, "--peers", peers, "--dir", self.data, "--threads", 1]
+        binary = RELEASES[self.kind] if self.kind in RELEASES else redoubt_binary()
+        words = [binary, "node", *self.file, "--peers", peers, "--dir", self.data, "--threads", 1]
         # A loaded test machine can be silent for seconds.
         words += ["--down-after-milliseconds", 3000, *bind, *ports, *self.args]
         return list(map(str, words))

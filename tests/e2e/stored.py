@@ -14,6 +14,7 @@ import socket
 import redis
 
 from harness import ROOT, RespError, SentinelNode, Server, redoubt_binary, text, wait_until
+from node_support import plan
 
 FIXTURES = ROOT / "tests" / "fixtures"
 PLACEHOLDER = "/FIXTURE"
@@ -32,6 +33,21 @@ class Node(Server, SentinelNode):
 
     def command(self):
         return [redoubt_binary(), *self.args]
+
+
+def machines_at(world, first_port):
+    """Three machines of `redoubt node` on ten fixed ports. The last port is the first machine's console."""
+    machines = plan(world)
+    for number, machine in enumerate(machines):
+        machine.port, machine.data_port, machine.sentinel_port = range(first_port + number, first_port + 9, 3)
+        machine.data = world.dir / "data" / f"machine-{number}"
+    machines[0].args += ["--http-port", first_port + 9]
+    return machines
+
+
+def releases_with(name):
+    """The releases that have this fixture."""
+    return sorted(path.parent.name for path in FIXTURES.glob(f"*/{name}"))
 
 
 def replace_path(directory, old, new):
