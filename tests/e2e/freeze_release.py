@@ -11,11 +11,15 @@ import shutil
 import socket
 import sys
 
+from backup_support import Archive, moment
 from files import rewrite
 from harness import Raw, World, encode, library, wait_until
 from machine import unshare
 from network import sh
-from stored import FIXTURES, PLACEHOLDER, Node, cluster_state, contents, pairs, replace_path, sentinel_state
+from node_support import SETTLE, master_of
+from stored import (
+    FIXTURES, PLACEHOLDER, Node, cluster_state, contents, machines_at, pairs, replace_path, sentinel_state,
+)
 from sync_support import SYNC, replication, wait_in_sync as wait_members
 from test_cluster import build, key_slot, node_id, wait_whole
 from test_up import Up
@@ -338,6 +342,98 @@ def up_with_router(scene):
     return facts
 
 
+def change_settings(node):
+    node.cmd("ACL", "SETUSER", "app", "on", ">secret", "~app:*", "&news", "+@all", "-@admin", "(~jobs +lpush)")
+    settings = {"maxmemory": "100mb", "notify-keyspace-events": "Eg", "list-compress-depth": "1"}
+    node.cmd("CONFIG", "SET", *(word for setting in settings.items() for word in setting))
+    return {"settings": pairs(node.cmd("CONFIG", "GET", *settings)), "users": node.cmd("ACL", "LIST")}
+
+
+def group_settings(scene):
+    """The configuration files still have a user that the group has deleted."""
+    lines = ["group-settings yes", "user revoked on >secret ~* +@all", "repl-diskless-sync-delay 0"]
+    master = scene.with_file("master", *lines)
+    replica = scene.with_file("replica", *lines, f"replicaof 127.0.0.1 {master.port}")
+    master.cmd("ACL", "DELUSER", "revoked")
+    facts = change_settings(master)
+    fill(master)
+    wait_in_sync(master, replica)
+    facts["contents"] = contents(master)
+    for node in replica, master:
+        assert node.stop() == 0
+    return facts
+
+
+def machines(scene, is_killed):
+    """A group after a switchover. The last machine left early, and lacks a write and the deletion of a user."""
+    group = first, second, last = [machine.start() for machine in machines_at(scene.world, scene.first_port)]
+    master_of(group)
+    if is_killed:
+        for machine in group:
+            assert machine.at(machine.data_port, "CONFIG", "SET", "appendfsync", "always") == "OK"
+    fill(first)
+    first.cmd("ACL", "SETUSER", "revoked", "on", ">secret", "~*", "+@all")
+    first.group("switchover")
+    master = master_of(group)
+    history, new_master = first.data / "redoubt-console", f"{master.ip}:{master.data_port}"
+    wait_until(lambda: f'"new_master":"{new_master}"' in history.read_text(), "the switchover is saved", SETTLE)
+    assert last.stop() == 0
+    first.cmd("ACL", "DELUSER", "revoked")
+    facts = change_settings(first) | {"first_port": scene.first_port, "new_master": new_master}
+    fill(first, "later_")
+    facts["contents"] = contents(first)
+    for machine in first, second:
+        if is_killed:
+            machine.pause()
+        else:
+            assert machine.stop() == 0
+    return facts
+
+
+def archives(scene):
+    """A plain and an encrypted archive of one server, with every type in the snapshot and in the log, and a flush."""
+    node = scene.with_options("node", "--appendonly yes")
+    key = node.dir.parent / "key"
+    key.write_text("the key of the encrypted archive of this fixture\n")
+    plain = Archive(scene.world, key.parent / "plain")
+    encrypted = Archive(scene.world, key.parent / "encrypted", args=["--key-file", key])
+    fill(node)
+    followers = {archive: archive.follow(node) for archive in (plain, encrypted)}
+    facts = {"first": contents(node), "first_at": moment()}
+    fill(node, "later_")
+    facts["before_flush"] = contents(node)
+    node.cmd("FLUSHALL")
+    node.cmd("SET", "after the flush", 1)
+    facts["contents"] = contents(node)
+    for archive, follower in followers.items():
+        archive.wait_current()
+        follower.stop()
+    assert node.stop() == 0
+    return facts
+
+
+def up_with_machines(scene):
+    tool = Up(scene.world, PASSWORD)
+    tool.on_dir("up", "--detach", "--node", "--base-port", scene.first_port, "--sentinel-port", scene.first_port + 7)
+    machine = Node(scene.world, "machine", tool.status()["machines"][0]["port"], ".", [], {}, PASSWORD)
+    fill(machine)
+    facts = {"password": PASSWORD, "contents": contents(machine)}
+    tool.on_dir("down")
+    return facts
+
+
+def pinned_database(scene):
+    node = scene.with_options("node", f"--cluster-enabled yes --cluster-port {scene.next_port + 5}")
+    node.cmd("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+    wait_whole([node])
+    words = f"router --port {scene.next_port} --cluster 127.0.0.1:{node.port} --pin-database-0"
+    router = scene._node("router", words.split()).start()
+    fill(router)
+    facts = {"contents": contents(router)}
+    assert node.stop() == 0
+    return facts
+
+
 # A fixture's ports follow from its position: add new ones at the end.
 SCENES = {
     "rdb": lambda scene: rdb(scene, field_ttls=False),
@@ -356,11 +452,19 @@ SCENES = {
     "sync-group": sync_group,
     "sync-cluster": sync_cluster,
     "up-with-router": up_with_router,
+    "group-settings": group_settings,
+    "machines-stopped": lambda scene: machines(scene, is_killed=False),
+    "machines-killed": lambda scene: machines(scene, is_killed=True),
+    "archives": archives,
+    "up-with-machines": up_with_machines,
+    "pinned-database": pinned_database,
 }
+SINCE_0_2 = {"group-settings", "machines-stopped", "machines-killed", "archives", "up-with-machines", "pinned-database"}
 # What a release cannot write.
 LACKS = {
-    "2eb4707": {"rdb-14", "sync-group", "sync-cluster", "up-with-router"},
-    "65ccdb6": {"aof-with-failed-commands"},
+    "2eb4707": {"rdb-14", "sync-group", "sync-cluster", "up-with-router", *SINCE_0_2},
+    "65ccdb6": {"aof-with-failed-commands", *SINCE_0_2},
+    "e4ff18d": {"aof-with-failed-commands"},
 }
 
 

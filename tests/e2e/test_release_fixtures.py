@@ -11,7 +11,7 @@ import pytest
 
 from files import check_aof
 from harness import redoubt_binary, wait_until
-from stored import FIXTURES, Node, cluster_state, contents, pairs, sentinel_state, thaw
+from stored import FIXTURES, Node, cluster_state, contents, pairs, releases_with, sentinel_state, thaw
 from sync_support import replication, start_all, wait_fields, wait_in_sync
 from test_cluster import cluster_client, state
 from test_up import Up
@@ -213,16 +213,18 @@ def test_an_aof_with_commands_that_a_replica_failed_to_apply(world):
     assert contents(node.restart()) == facts["contents"]
 
 
-def test_rdb_14(world):
-    facts, node = thaw(world, FIXTURES / "65ccdb6" / "rdb-14")
+@pytest.mark.parametrize("release", releases_with("rdb-14"))
+def test_rdb_14(world, release):
+    facts, node = thaw(world, FIXTURES / release / "rdb-14")
     for _ in range(2):
         assert contents(node.restart()) == facts["contents"]
         assert pairs(node.cmd("XINFO", "STREAM", "once"))["idmp-duration"] == 9999
         node.cmd("SAVE")
 
 
-def test_a_sync_group_waits_for_its_last_member(world):
-    facts, old, new, *sentinels = thaw(world, FIXTURES / "65ccdb6" / "sync-group")
+@pytest.mark.parametrize("release", releases_with("sync-group"))
+def test_a_sync_group_waits_for_its_last_member(world, release):
+    facts, old, new, *sentinels = thaw(world, FIXTURES / release / "sync-group")
     start_all([old, *sentinels])
     wait_fields(old, sync_state="blocked", sync_reason="missing-member")
     for _ in range(2):
@@ -233,8 +235,9 @@ def test_a_sync_group_waits_for_its_last_member(world):
         assert contents(old) == contents(new) == facts["contents"]
 
 
-def test_a_sync_cluster_with_the_routers_databases(world):
-    _, *nodes, router = thaw(world, FIXTURES / "65ccdb6" / "sync-cluster")
+@pytest.mark.parametrize("release", releases_with("sync-cluster"))
+def test_a_sync_cluster_with_the_routers_databases(world, release):
+    _, *nodes, router = thaw(world, FIXTURES / release / "sync-cluster")
     start_all(nodes)
     assert nodes[3] in wait_in_sync(nodes, 3)
     assert {replication(node)["sync_possible_loss_epoch"] for node in nodes} == {"0"}
@@ -244,8 +247,9 @@ def test_a_sync_cluster_with_the_routers_databases(world):
     assert sorted(router.client(db=1).keys()) == [*"abc"]
 
 
-def test_up_directory_with_a_router(world):
-    [facts] = thaw(world, FIXTURES / "65ccdb6" / "up-with-router")
+@pytest.mark.parametrize("release", releases_with("up-with-router"))
+def test_up_directory_with_a_router(world, release):
+    [facts] = thaw(world, FIXTURES / release / "up-with-router")
     up = Up(world)
     up.on_dir("up", "--detach", "--router", "--router-port", facts["router"])
     up.until("the group is ready", lambda status: status["ready"])

@@ -9,17 +9,27 @@ import threading
 import pytest
 from redis.exceptions import RedisClusterException, RedisError
 
+from backup_support import Archive
 from harness import PATIENCE, PRODUCT, RELEASES, Writer, fill_with_everything, same_data, wait_until
+from node_support import Jobs, master_of, plan
+from stored import contents
 from sync_support import SYNC, Ledger, others, replication, wait_healthy, wait_in_sync
 from test_cluster import build, cluster_client, members, node_id, wait_whole
 from test_migration import lost_on
+from test_node import ACCEPTED, REFUSED, plain, wait_logins
 
 pytestmark = [
     pytest.mark.full,
     pytest.mark.upgrade,
     pytest.mark.redoubt_only,
-    pytest.mark.skipif(not all(RELEASES.values()), reason="needs the releases: cargo xtask test --full --only upgrade"),
 ]
+WITH_SYNC, WITH_MACHINES = list(RELEASES)[1:], list(RELEASES)[2:]
+
+
+@pytest.fixture(autouse=True)
+def _needs_binary(release):
+    if not RELEASES[release]:
+        pytest.skip("needs the releases: cargo xtask test --full --only upgrade")
 
 
 def stop(node):
@@ -134,8 +144,9 @@ def assert_no_loss_was_announced(nodes):
 
 @pytest.mark.parametrize("persistence", ["appendonly yes", "save ''"], ids=["aof", "memory"])
 @pytest.mark.parametrize("sentinels_first", [True, False], ids=["sentinels-first", "data-first"])
-def test_sync_group(world, persistence, sentinels_first):
-    group = world.group(["65ccdb6"] * 3, ["65ccdb6"] * 3, down_after=15_000, data_lines=[SYNC, persistence])
+@pytest.mark.parametrize("release", WITH_SYNC)
+def test_sync_group(world, release, persistence, sentinels_first):
+    group = world.group([release] * 3, [release] * 3, down_after=15_000, data_lines=[SYNC, persistence])
     first = wait_healthy(group)
     replicas, ledger = others(group.data, first), Ledger.on_group(group)
 
@@ -153,8 +164,9 @@ def test_sync_group(world, persistence, sentinels_first):
     assert_no_loss_was_announced(others(group.data, crashed))
 
 
-def test_sync_cluster(world):
-    nodes = members(world, *["65ccdb6"] * 6, lines=[SYNC, "appendonly yes", "cluster-node-timeout 15000"])
+@pytest.mark.parametrize("release", WITH_SYNC)
+def test_sync_cluster(world, release):
+    nodes = members(world, *[release] * 6, lines=[SYNC, "appendonly yes", "cluster-node-timeout 15000"])
     build(nodes[:3], nodes[3:])
     wait_in_sync(nodes, 3)
     ledger = Ledger.on_cluster(nodes)
@@ -173,3 +185,52 @@ def test_sync_cluster(world):
     wait_in_sync(nodes, 3)
     ledger.verify()
     assert_no_loss_was_announced(others(nodes, crashed))
+
+
+@pytest.mark.parametrize("release", WITH_SYNC)
+def test_sync_mode_is_switched_on_with_older_sentinels(world, release):
+    group = world.group([PRODUCT] * 2, [release] * 3, down_after=15_000)
+    group.data[0].cmd("CONFIG", "SET", "replication-mode", "sync")
+    assert wait_healthy(group) is group.data[0]
+
+
+@pytest.mark.parametrize("master_first", [True, False], ids=["master-first", "master-last"])
+@pytest.mark.parametrize("release", WITH_MACHINES)
+def test_machines(world, release, master_first):
+    """Each mix of versions changes a user. With `master_first` it also has a master of each version."""
+    archive = Archive(world)
+    machines = plan(world, "--backup-to", archive.location)
+    for machine in machines:
+        machine.kind = release
+        machine.start()
+    first = master_of(machines)
+    first.cmd("CONFIG", "SET", "maxmemory", "200mb")
+    first.cmd("ACL", "SETUSER", "shop", "on", ">secret-0", "~*", "+@all")
+    archive.wait_current()
+    jobs = Jobs(world, plain(machines))
+
+    for number, machine in enumerate(sorted(machines, key=lambda it: (it is first) != master_first), 1):
+        jobs.wait_progress()
+        stop(machine)
+        jobs.wait_progress()
+        start_upgraded(machine)
+        if master_of(machines) is not machine and master_first:
+            machine.group("switchover", "--to", machine.address)
+            assert master_of(machines) is machine
+        machine.cmd("ACL", "SETUSER", "shop", "resetpass", f">secret-{number}")
+        wait_logins(machines, ACCEPTED, "shop", f"secret-{number}")
+        wait_logins(machines, REFUSED, "shop", f"secret-{number - 1}")
+
+    jobs.wait_progress()
+    assert jobs.finish(first.client()) == list(range(jobs.pushed))
+    first.cmd("SET", "upgraded", 1)
+    data, target = contents(first), world.server(PRODUCT)
+    archive.wait_current()
+    archive.restore(target)
+    assert contents(target) == data
+    crashed = master_of(machines)
+    crashed.kill9()
+    for machine in others(machines, crashed):
+        assert contents(machine) == data
+        assert machine.cmd("CONFIG", "GET", "maxmemory")[1] == str(200 << 20)
+    assert_no_loss_was_announced(others(machines, crashed))
