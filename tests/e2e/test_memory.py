@@ -162,9 +162,27 @@ def test_scripts_of_eval_are_evicted_unless_used_or_loaded(world):
         pipelined(connection, [("EVAL", f"return #'{n:02000}'", 0) for n in range(start, start + 200)])
         assert connection.command("EVALSHA", used, 0) == b"used"
     assert connection.command("SCRIPT", "EXISTS", unused, used, loaded) == [0, 1, 1]
-    assert number(node, "memory", "number_of_cached_scripts") == 501
-    assert number(node, "stats", "evicted_scripts") == 6004 - 501
+    cached = number(node, "memory", "number_of_cached_scripts")
+    assert 1.5 * MIB < 2000 * cached < 2 * MIB
+    assert number(node, "stats", "evicted_scripts") == 6004 - cached
     assert number(node, "memory", "used_memory_vm_eval") < 6 * MIB
+
+
+@pytest.mark.parametrize("lines, count", [([], 10_000), (CACHE, 3000)])
+def test_small_scripts_of_eval_stay(world, lines, count):
+    node = world.server(PRODUCT, *lines)
+    pipelined(node.raw(), [("EVAL", f"return {n}", 0) for n in range(count)])
+    assert number(node, "memory", "number_of_cached_scripts") == count
+
+
+@pytest.mark.full
+def test_scripts_of_eval_are_bounded_without_a_memory_limit(world):
+    node = world.server(PRODUCT)
+    connection = node.raw()
+    for start in range(0, 100_000, 5000):
+        pipelined(connection, [("EVAL", f"return {n}", 0) for n in range(start, start + 5000)])
+    assert connection.command("EVAL", "return -1", 0) == -1
+    assert 0 < number(node, "stats", "evicted_scripts") < 50_000
 
 
 def test_loaded_scripts_displace_no_key(world):

@@ -1,4 +1,4 @@
-//! The cache of scripts. It keeps 500 that came by EVAL, as Redis does since 7.4. Those of SCRIPT LOAD stay, unless
+//! The cache of scripts. Those that came by EVAL are evicted by their bytes. Those of SCRIPT LOAD stay, unless
 //! the cache outgrows its share of `maxmemory`. Clients answer NOSCRIPT by sending the script again.
 //!
 //! Eviction gives each script a second chance, which approximates LRU without a write per call.
@@ -8,7 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-const EVALUATED_MAX: usize = 500;
+/// What EVAL's scripts may take, even without a memory limit.
+const EVALUATED_BYTES_MAX: u64 = 32 << 20;
+/// This many stay whatever their size, as in Redis 7.4, while the whole cache is within its share.
+const EVALUATED_MIN: usize = 500;
+/// Charged for the compiled form of each, which outweighs a short source.
+const COMPILED_BYTES: u64 = 256;
 
 /// How a script came into the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +29,8 @@ pub(super) struct Cache {
     /// Oldest first.
     evaluated: VecDeque<Arc<Script>>,
     loaded: VecDeque<Arc<Script>>,
+    /// The [`charge_of`] all in `evaluated`.
+    evaluated_bytes: u64,
     pub(super) bytes: u64,
     /// `evicted_scripts` of INFO.
     pub(super) evicted: u64,
@@ -33,6 +40,10 @@ pub(super) struct Cache {
 
 fn bytes_of(script: &Script) -> u64 {
     script.body.len() as u64 + 144
+}
+
+fn charge_of(script: &Script) -> u64 {
+    bytes_of(script) + COMPILED_BYTES
 }
 
 impl Cache {
@@ -46,16 +57,22 @@ impl Cache {
 
     /// Adds a script, or notes that a known one was loaded. Others are evicted to stay within `bytes_max`.
     pub(super) fn add(&mut self, script: &Arc<Script>, origin: Origin, bytes_max: u64) {
-        if self.by_sha.contains_key(&script.sha) {
+        if let Some(known) = self.by_sha.get(&script.sha) {
             if origin == Origin::Load
-                && let Some(at) = self.evaluated.iter().position(|other| other.sha == script.sha)
+                && let Some(at) = self.evaluated.iter().position(|other| Arc::ptr_eq(other, known))
             {
+                self.evaluated_bytes -= charge_of(script);
                 self.loaded.extend(self.evaluated.remove(at));
             }
             return;
         }
-        while origin == Origin::Eval && self.evaluated.len() >= EVALUATED_MAX {
-            self.evict();
+        if origin == Origin::Eval {
+            self.evaluated_bytes += charge_of(script);
+            while self.evaluated_bytes > bytes_max.min(EVALUATED_BYTES_MAX)
+                && self.evaluated.len() >= EVALUATED_MIN
+            {
+                self.evict();
+            }
         }
         while self.bytes + bytes_of(script) > bytes_max && !self.by_sha.is_empty() {
             self.evict();
@@ -68,7 +85,8 @@ impl Cache {
     }
 
     fn evict(&mut self) {
-        let queue = if self.evaluated.is_empty() { &mut self.loaded } else { &mut self.evaluated };
+        let is_evaluated = !self.evaluated.is_empty();
+        let queue = if is_evaluated { &mut self.evaluated } else { &mut self.loaded };
         for _ in 0..queue.len() {
             if !queue[0].is_used.swap(false, Relaxed) {
                 break;
@@ -76,6 +94,9 @@ impl Cache {
             queue.rotate_left(1);
         }
         let Some(script) = queue.pop_front() else { return };
+        if is_evaluated {
+            self.evaluated_bytes -= charge_of(&script);
+        }
         script.is_evicted.store(true, Relaxed);
         self.by_sha.remove(&script.sha);
         self.bytes -= bytes_of(&script);
