@@ -41,8 +41,7 @@ def scan(connection, *options, cursor=0):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_random_commands_answer_as_on_one_server(world, kind):
-    options = ["--split-transactions", *["--allow-unconfined-scripts"] * (kind != PRODUCT)]
-    cluster, rng = OverCluster(world, *options, kind=kind), random.Random(1)
+    cluster, rng = OverCluster(world, "--split-transactions", kind=kind), random.Random(1)
     sides = [world.server(PRODUCT if kind == PRODUCT else "redis").raw(), cluster.router.raw()]
 
     def name(word):

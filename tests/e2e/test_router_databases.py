@@ -163,7 +163,7 @@ def test_other_servers_refuse_what_they_cannot_confine(world):
     node.cmd("ACL", "SETUSER", "zero", "on", "nopass", "~*", "+@all", "-select", "+select|0")
     router = route(world, node)
     connection = select(router, 1)
-    replies = pipeline(connection, f"EVAL {CALL} 0 SET a 1", "MULTI", "SET a 1", f"EVAL {CALL} 0 PING", "EXEC")
+    replies = pipeline(connection, f"EVAL {CALL} 0 SET a 1", "MULTI", "SET a 1", "FCALL function 0", "EXEC")
     assert all("--allow-unconfined-scripts" in replies[at] for at in (0, 4)) and node.cmd("DBSIZE") == 0
     assert "Redoubt 0.2.0" in connection.command("SUBSCRIBE", "__keyevent@1__:set")
     assert pipeline(connection, "SET a 1", "DBSIZE", "RANDOMKEY", "FLUSHDB", "DBSIZE") == [b"OK", 1, b"a", b"OK", 0]

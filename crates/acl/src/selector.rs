@@ -267,6 +267,11 @@ impl Selector {
         Ok(())
     }
 
+    /// The key patterns; none if all keys are open.
+    pub fn key_patterns(&self) -> &[KeyPattern] {
+        &self.keys
+    }
+
     /// True if all channels are open.
     pub fn has_all_channels(&self) -> bool {
         self.all_channels

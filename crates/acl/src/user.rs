@@ -231,7 +231,8 @@ impl User {
         })
     }
 
-    fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
+    /// The root selector and the others.
+    pub fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 

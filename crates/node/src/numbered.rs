@@ -6,6 +6,7 @@
 //! Invariant: such a command runs only while its whole slot is on this node. So no key that it finds by itself is elsewhere.
 
 mod command;
+mod patterns;
 mod script;
 mod walk;
 mod watches;
@@ -119,7 +120,15 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Result<(), Denied> {
-        let database = client.numbered.pinned().filter(|_| !user.is_free());
+        if user.is_free() {
+            return Ok(());
+        }
+        if let Some(selected) = client.numbered.database()
+            && let Some(verdict) = patterns::judge(user, selected, command, args)
+        {
+            return verdict;
+        }
+        let database = client.numbered.pinned();
         let Some((database, plain)) =
             database.and_then(|it| Some((it, confined(it, command, args)?)))
         else {

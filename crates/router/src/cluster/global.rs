@@ -63,7 +63,11 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         }
         "dbsize" | "randomkey" | "flushdb" => return Ok(without_help(scope, name)),
         "script|kill" | "function|kill" => (to_live(scope, &words), Merge::Kill),
-        "script|exists" => (everywhere(), Merge::Min),
+        "script|exists" => {
+            // On other servers the router needs the source too.
+            let needs_help = is_pinned && !scope.allows_unconfined_scripts;
+            (everywhere().into_iter().map(|part| Part { needs_help, ..part }).collect(), Merge::Min)
+        }
         "pubsub|channels" | "pubsub|shardchannels" => (everywhere(), Merge::Union),
         "pubsub|numpat" | "pubsub|numsub" | "pubsub|shardnumsub" => (everywhere(), Merge::Sum),
         _ => (everywhere(), Merge::First),

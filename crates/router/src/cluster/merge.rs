@@ -2,11 +2,13 @@
 
 use super::scan::{Purpose, Scan};
 use super::transaction::{self, Placement};
-use super::{Plan, SYNTAX, Scope, UNCONFINED, global, info};
+use super::{Part, Plan, SYNTAX, Scope, UNCONFINED, global, info};
 use crate::frame::{self, map_strings};
 use commands::numbered::KeyNames;
 use keyspace::Database;
 use std::collections::BTreeSet;
+
+const UNUSED_KEY: &str = "permission-check-of-redoubt-router";
 
 pub enum Merge {
     /// The first reply stands for all.
@@ -16,6 +18,9 @@ pub enum Merge {
     Confined(&'static str),
     /// The node has only checked the permission.
     Select,
+    /// Another server has refused SELECT with this reply, and was asked for [`UNUSED_KEY`]. If it refuses that too, the
+    /// user's key patterns decide on its databases. They apply only to stored names there, so SELECT grants nothing.
+    SelectByPatterns(Vec<u8>),
     /// CLIENT TRACKINGINFO, without the stored forms of the prefixes.
     Prefixes,
     /// One shard that ends a script is enough.
@@ -80,6 +85,17 @@ impl Merge {
             {
                 return Merged::Reply(frame::OK.to_vec());
             }
+            Merge::Select if first.starts_with(b"NOPERM") && first.ends_with(b"command") => {
+                let slot = stdx::key_hash_slot(UNUSED_KEY.as_bytes());
+                let part =
+                    Part { is_correction: true, ..Part::new(Some(slot), ["GET", UNUSED_KEY]) };
+                let merge = Merge::SelectByPatterns(replies.swap_remove(0));
+                return Merged::Continue(Plan { merge, ..part.into() });
+            }
+            Merge::SelectByPatterns(_) if first.starts_with(b"NOPERM") => {
+                return Merged::Reply(frame::OK.to_vec());
+            }
+            Merge::SelectByPatterns(refusal) => return Merged::Reply(refusal.clone()),
             Merge::Kill => {
                 replies
                     .sort_by_key(|reply| (frame::is_error(reply), reply.starts_with(b"-NOTBUSY")));
@@ -122,9 +138,11 @@ impl Merge {
         let scan = |purpose, cursor| Some(Merged::Continue(Scan::own(scope, purpose, cursor)));
         let mut out = Vec::new();
         match self {
-            Merge::First | Merge::Select | Merge::Kill | Merge::Transaction(_) => {
-                out = replies.swap_remove(0)
-            }
+            Merge::First
+            | Merge::Select
+            | Merge::SelectByPatterns(_)
+            | Merge::Kill
+            | Merge::Transaction(_) => out = replies.swap_remove(0),
             Merge::Strip(names) => names.strip(database, &replies[0], &mut out),
             Merge::Confined(_) => KeyNames::Shallow.strip(database, &replies[0], &mut out),
             Merge::Prefixes => {

@@ -4,6 +4,7 @@
 //! `docs/internals/databases.md` describes what the nodes do for the router's databases.
 
 mod global;
+pub mod guard;
 mod info;
 mod merge;
 mod scan;
@@ -24,7 +25,7 @@ pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same sl
 const SYNTAX: &str = "ERR syntax error";
 /// The reply to a part that [needs its node's help](Part::needs_help) and does not get it.
 pub const UNCONFINED: &str = "ERR Only a node of Redoubt 0.2.0 or later can keep this command inside the selected database. \
-    For scripts that declare all their keys, the router has --allow-unconfined-scripts";
+    For functions that declare all their keys, the router has --allow-unconfined-scripts";
 
 /// Whether database 0 may be used in the way that this router keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,9 +54,9 @@ pub struct Part {
     pub bytes: Vec<u8>,
     /// How many frames answer it.
     pub replies: usize,
-    /// Only a node that knows the router's databases may get it.
+    /// Only a node that knows the router's databases may get it, unless a [`guard`] can stand in.
     pub needs_help: bool,
-    /// It lists what other servers count wrongly. For a node that knows the router's databases, the list is empty.
+    /// Only other servers are asked. For a node that knows the router's databases, the reply is an empty list.
     pub is_correction: bool,
 }
 

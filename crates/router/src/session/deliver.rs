@@ -42,7 +42,7 @@ impl Session {
         let reply = match completion.merge.apply(self.scope(cx), replies, traits.is_write, random) {
             Merged::Reply(reply) => reply,
             Merged::Continue(plan) => {
-                self.enqueue(traits, plan, None);
+                self.enqueue(traits, plan, completion.change);
                 return self.queue.seal();
             }
             Merged::Unknown => return self.disconnect("a node's replies do not fit its command"),

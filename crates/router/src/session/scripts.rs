@@ -49,6 +49,11 @@ impl Scripts {
         }
     }
 
+    /// The source with this hexadecimal hash.
+    pub(super) fn source(&self, hash: &[u8]) -> Option<&[u8]> {
+        Some(&self.entries.get(&parse_hash(hash)?)?.1)
+    }
+
     fn load_command(&self, hash: &Hash) -> Option<Vec<u8>> {
         Some(frame::command([&b"SCRIPT"[..], b"LOAD", &self.entries.get(hash)?.1]))
     }

@@ -5,7 +5,7 @@ use super::queue::{Finish, Request};
 use super::setup::Setup;
 use super::state::{Watch, Writes};
 use super::{Context, Pace, Session};
-use crate::cluster::{Layout, UNCONFINED};
+use crate::cluster::{Layout, UNCONFINED, guard};
 use crate::command::Kind;
 use crate::replay::{self, Attempt, Status};
 use crate::{cluster, frame};
@@ -77,9 +77,6 @@ impl Session {
         let request = &self.queue[number];
         match request.traits.kind {
             Kind::Subscribe(_) => self.events.take_refusal(),
-            _ if request.needs_help && !self.links[at].knows_databases => {
-                Some(frame::error_reply(UNCONFINED))
-            }
             _ if request.is_correction && self.links[at].knows_databases => Some(b"*0\r\n".into()),
             _ => None,
         }
@@ -202,7 +199,17 @@ impl Session {
         if link.knows_databases && link.database != database {
             link.name_database(Setup::Restore, database);
         }
-        let changed = traits.may_block.then(|| self.prepare_blocking(cx, number, at)).flatten();
+        let changed = if self.queue[number].needs_help && !link.knows_databases {
+            let scripts = cx.scripts.borrow();
+            let guarded =
+                guard::rewrite(database, self.queue.bytes(number), |hash| scripts.source(hash));
+            if guarded.is_none() {
+                return self.queue.settle(number, &frame::error_reply(UNCONFINED));
+            }
+            guarded
+        } else {
+            traits.may_block.then(|| self.prepare_blocking(cx, number, at)).flatten()
+        };
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
             link.send_setup(Setup::Ignore, &frame::command(["ASKING"]));
