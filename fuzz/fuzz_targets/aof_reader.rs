@@ -3,7 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use persistence::aof::{AofEvent, AofReader, History, Manifest, Seal};
+use persistence::aof::{AofEvent, AofReader, History, Manifest, Seal, history, link};
+use std::io::Cursor;
 
 fuzz_target!(|input: (u8, &[u8])| {
     let (kind, bytes) = input;
@@ -18,6 +19,10 @@ fuzz_target!(|input: (u8, &[u8])| {
         }
         return;
     }
+    let manifest = Manifest::parse(b"file a seq 1 type b\nfile b seq 2 type i\n").unwrap();
+    let (base, incr) = bytes.split_at(bytes.len() / 2);
+    let _ = link::check(&manifest, |info| Ok(Cursor::new(if info.seq == 1 { base } else { incr })), 1);
+    history::end_of(&mut Cursor::new(bytes)).unwrap();
     // A whole segment with its seal in front, so that the rest is read as a sealed file's.
     let mut file = Vec::new();
     if kind % 4 > 1 {

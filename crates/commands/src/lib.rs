@@ -16,6 +16,7 @@ mod tests;
 mod unsupported;
 
 pub mod args;
+pub mod checksum;
 pub mod digest;
 pub mod family;
 pub mod mem;

@@ -320,6 +320,9 @@ impl StreamApplier {
                 self.settings_error = node.take_logged_image(image, self.tenure).err();
                 return if self.settings_error.is_some() { Next::Close } else { Next::Continue };
             }
+            if let Some(round) = crate::digest_marker::round_in(&args) {
+                node.data_host().begin_digest(round);
+            }
             if !asks {
                 worker.applied.note(&args, place, &self.session);
             }

@@ -104,6 +104,8 @@ pub trait StorageHost {
     fn bgsave(&self, schedule: bool) -> Result<crate::Bgsave, String>;
     /// Starts a rewrite of the AOF; with `in_exec` it may only be scheduled.
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String>;
+    /// Begins a digest of the data as it is now, which may take a moment. Called by the master's link, without locks.
+    fn begin_digest(&self, round: u64);
     /// Wakes the AOF's thread. Called under locks.
     fn wake_file(&self);
     /// Writes the pending records to the AOF, unless another thread holds the writer lock.

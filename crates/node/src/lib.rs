@@ -19,6 +19,7 @@ mod client_memory;
 mod cluster;
 pub mod command;
 pub mod connection;
+mod digest_marker;
 mod drift;
 mod evict;
 mod exec;

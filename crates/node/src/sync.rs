@@ -85,6 +85,7 @@ struct Published {
     is_in_touch: bool,
     group_name: String,
     was_master: bool,
+    settled_loss: Option<file::Loss>,
 }
 
 /// The shared state. Its locks are leaves.

@@ -120,6 +120,9 @@ impl StorageHost for FakeHost {
         self.note(format!("bgsave schedule={schedule}"));
         Ok(crate::Bgsave::Started)
     }
+    fn begin_digest(&self, round: u64) {
+        self.note(format!("digest {round}"));
+    }
     fn bgrewriteaof(&self, _: bool) -> Result<&'static str, String> {
         self.note("bgrewriteaof".into());
         Ok("Background append only file rewriting started")

@@ -274,3 +274,9 @@ pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
     if_simulated!(sim::call(path.as_ref(), |disk| disk.remove(path.as_ref())));
     std::fs::remove_file(path)
 }
+
+/// Removes an empty directory. A simulated one stays.
+pub fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    if_simulated!(Ok(()));
+    std::fs::remove_dir(locate(path.as_ref()))
+}

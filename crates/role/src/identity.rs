@@ -70,13 +70,19 @@ pub struct Appointment {
     pub group: u64,
     /// The generation, epoch and owner of its ballot.
     pub ballot: [u64; 3],
+    /// The last epoch of that generation that began with a possible loss. It is 0 for none, and from older releases.
+    pub loss_epoch: u64,
 }
 
 impl Appointment {
     fn parse(word: &str) -> Option<Appointment> {
         let mut numbers = word.strip_prefix("sync=")?.split('.');
         let mut next = || numbers.next()?.parse().ok();
-        Some(Appointment { group: next()?, ballot: [next()?, next()?, next()?] })
+        Some(Appointment {
+            group: next()?,
+            ballot: [next()?, next()?, next()?],
+            loss_epoch: next().unwrap_or(0),
+        })
     }
 }
 
@@ -93,13 +99,16 @@ impl Introduction {
         Some(Introduction { node, group, is_replacement, restored, appointment })
     }
 
-    /// `node group|- 0|1 [replid offset] [sync=group.generation.epoch.owner]`
+    /// `node group|- 0|1 [replid offset] [sync=group.generation.epoch.owner[.loss_epoch]]`
     pub fn text(&self) -> String {
         let group = self.group.as_deref().unwrap_or("-");
         let mut text = format!("{} {group} {}", self.node, u8::from(self.is_replacement));
         text.extend(self.restored.iter().map(|(replid, offset)| format!(" {replid} {offset}")));
-        if let Some(Appointment { group, ballot: [generation, epoch, owner] }) = self.appointment {
+        if let Some(Appointment { group, ballot: [generation, epoch, owner], loss_epoch }) =
+            self.appointment
+        {
             text += &format!(" sync={group}.{generation}.{epoch}.{owner}");
+            text.extend((loss_epoch > 0).then(|| format!(".{loss_epoch}")));
         }
         text
     }

@@ -87,6 +87,12 @@ struct StripeSums {
 pub(crate) struct LastSums(Mutex<BTreeMap<usize, StripeSums>>);
 
 impl Node {
+    /// The number of keys a moment ago. It waits for no stripe.
+    pub fn recent_key_count(&self) -> u64 {
+        let stripes = lock(&self.stats.last_sums.0);
+        stripes.values().flat_map(|stripe| &stripe.dbs).map(|(_, db)| db.keys).sum()
+    }
+
     /// Records the figures of a held stripe. Call it periodically while the data changes.
     pub fn record_stripe(&self, index: usize, stripe: &StripeData, now: Now, rng: &mut Prng) {
         let mut sums = StripeSums::default();

@@ -2,6 +2,7 @@
 
 mod durable;
 mod facts;
+mod loss;
 mod publish;
 
 use super::calls::Calling;
@@ -11,7 +12,7 @@ use super::{Access, Event};
 use crate::role::Cause;
 use crate::{Message, Node, lock};
 use config::ReplicationMode;
-use membership::{Agent, Ballot, Exchange, Id, Proposer, Service, Voters};
+use membership::{Agent, Ballot, Exchange, Id, Proposer, Record, Service, Voters};
 use replication::Binding;
 use replication::commit::InSync;
 use role::{Appointment, Input, RoleMachine};
@@ -82,8 +83,8 @@ pub struct SyncDriver {
     due: Option<MonoMs>,
 }
 
-fn appointment(group: Id, ballot: Ballot) -> Appointment {
-    Appointment { group, ballot: [ballot.generation, ballot.epoch, ballot.owner] }
+fn appointment(&Record { group, loss_epoch, .. }: &Record, ballot: Ballot) -> Appointment {
+    Appointment { group, ballot: [ballot.generation, ballot.epoch, ballot.owner], loss_epoch }
 }
 
 /// It is not promoted, even if it has won: a master's first writes would follow its last save, and leave the file incomplete.
@@ -158,6 +159,11 @@ impl SyncDriver {
         driver
     }
 
+    /// The state file's contents.
+    pub fn file(&self) -> &SyncFile {
+        &self.file
+    }
+
     /// The data is loaded, from this file if any. Call it before the link to the master starts.
     pub fn loaded(&mut self, node: &Node, data: Option<DataFile>) {
         let (now, incarnation) = (node.now().mono(), node.repl.link().incarnation());
@@ -171,6 +177,7 @@ impl SyncDriver {
         self.agent = Agent::new(now, proposer, Prng::new(self.prng.next_u64()));
         (self.loaded, self.holds_until) = (data.map(|data| (incarnation, data)), now + HOLD_MS);
         lock(&node.sync.published).is_bound = self.agent.is_bound();
+        lock(&node.sync.published).settled_loss = self.file.settled_loss;
         self.bind_link(node, now);
     }
 
@@ -228,6 +235,7 @@ impl SyncDriver {
         self.tell_cluster(node);
         let opens_in = self.apply_tenure(node, now);
         self.tend_completeness(node);
+        self.settle_loss(node);
         self.bind_link(node, now);
 
         self.file.journal.clone_from(self.agent.proposer().journal());
@@ -375,7 +383,7 @@ impl SyncDriver {
 
     fn bind_link(&mut self, node: &Node, now: MonoMs) {
         let binding = self.agent.record().filter(|_| self.agent.is_bound()).map(|record| Binding {
-            floor: appointment(record.group, self.agent.proposer().floor()),
+            floor: appointment(record, self.agent.proposer().floor()),
             is_fenced: self.agent.is_fenced(),
             awaits_fsync: node.in_sync().awaits_fsync(),
         });

@@ -7,6 +7,9 @@ const FORMAT: u32 = 1;
 /// How many replication IDs are remembered.
 const HISTORIES_MAX: usize = 8;
 
+/// The generation and epoch that began with a possible loss.
+pub(super) type Loss = [u64; 2];
+
 /// Where an RDB or AOF ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataFile {
@@ -60,6 +63,9 @@ pub struct SyncFile {
     /// Its data may differ from its master's at the same offset.
     #[serde(default)]
     pub(super) has_diverged: bool,
+    /// The last loss after which this node has had the group's data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) settled_loss: Option<Loss>,
 }
 
 impl SyncFile {
@@ -75,6 +81,7 @@ impl SyncFile {
             group_name: String::new(),
             was_master: false,
             has_diverged: false,
+            settled_loss: None,
         }
     }
 
@@ -105,6 +112,31 @@ impl SyncFile {
             .filter(|complete| reaches(complete))
             .flat_map(|complete| complete.incarnations.clone())
             .collect()
+    }
+
+    /// The file in which the last process is known to have left every write that it acknowledged.
+    pub fn last_complete(&self) -> Option<&DataFile> {
+        let is_member = |id: &Id| self.journal.committed.iter().any(|it| it.has_incarnation(*id));
+        let is_last = |it: &&Complete| it.is_final || it.incarnations.iter().any(is_member);
+        self.complete.as_ref().filter(is_last).map(|complete| &complete.from)
+    }
+
+    /// Whether `other` is that file, or else is certain to end after the `configured` kind. An unknown end has an empty history.
+    pub fn prefers(&self, other: &DataFile, configured: &DataFile) -> bool {
+        let is_complete = |file: &DataFile| {
+            self.last_complete().is_some_and(|from| {
+                let may_reach = file.offset >= from.offset || file.history.is_empty();
+                file.is_aof == from.is_aof
+                    && may_reach
+                    && (file.is_aof || file.history == from.history)
+            })
+        };
+        let place = |file: &DataFile| Some((self.tenure_of(&file.history)?, file.offset));
+        let is_later = match other.history == configured.history {
+            true => other.offset > configured.offset,
+            false => place(other).zip(place(configured)).is_some_and(|(other, own)| other > own),
+        };
+        is_complete(other) || (is_later && !is_complete(configured))
     }
 
     pub(super) fn tenure_of(&self, history: &str) -> Option<Ballot> {
@@ -152,6 +184,33 @@ mod tests {
         assert!(is_complete(DataFile { is_torn: true, ..aof((7, 400)) }, false));
         assert!(!is_complete(DataFile { is_torn: true, ..aof((7, 400)) }, true));
         assert!(!is_complete(DataFile { is_edited: true, ..aof((7, 400)) }, false));
+    }
+
+    #[test]
+    fn the_other_kind_of_file_is_preferred_only_with_proof() {
+        let at = |is_aof, history: &str, offset| DataFile {
+            is_aof,
+            history: history.into(),
+            offset,
+            ..DataFile::default()
+        };
+        let mut file = SyncFile::new(1, String::new(), (true, 0));
+        file.note_history("a", Ballot { epoch: 1, ..Ballot::default() });
+        file.note_history("b", Ballot { epoch: 2, ..Ballot::default() });
+        let aof = at(true, "a", 100);
+        for (history, offset, is_later) in [
+            ("a", 101, true),
+            ("a", 100, false),
+            ("b", 50, true),
+            ("backup", 900, false),
+            ("", 0, false),
+        ] {
+            assert_eq!(file.prefers(&at(false, history, offset), &aof), is_later, "{history}");
+        }
+        file.complete = Some(Complete { incarnations: vec![7], from: aof.clone(), is_final: true });
+        assert!(file.prefers(&aof, &at(false, "", 0)));
+        assert!(!file.prefers(&at(false, "a", 114), &aof), "only keepalives follow");
+        assert!(file.prefers(&at(false, "a", 100), &at(true, "a", 99)), "the AOF was cut");
     }
 
     #[test]

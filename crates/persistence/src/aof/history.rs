@@ -12,6 +12,11 @@
 //!
 //! Redis 7 skips lines that begin with `#` (`aof.c:loadSingleAppendOnlyFile`), up to 127 bytes.
 
+use super::padding::{data_len, read_range};
+use std::io::{self, Read, Seek};
+
+/// Far more than the annotations that follow the last such line.
+const END_BYTES: u64 = 4096;
 /// How the line begins.
 pub const PREFIX: &[u8] = b"#REPL:";
 /// Length of a replication id.
@@ -44,6 +49,14 @@ pub fn stream_command(line: &[u8]) -> Option<Vec<u8>> {
 /// How many bytes of messages the stream has in the place of such a line.
 pub fn stream_messages(line: &[u8]) -> Option<u64> {
     stdx::parse_u64(line.strip_prefix(b"#-")?.strip_suffix(b"\r\n")?)
+}
+
+/// Where a part ends, without reading all of it. `None` if it does not say so, or a command follows.
+pub fn end_of(file: &mut (impl Read + Seek)) -> io::Result<Option<History>> {
+    let len = data_len(file)?;
+    let tail = read_range(file, len.saturating_sub(END_BYTES), len)?;
+    let lines = tail.split_inclusive(|byte| *byte == b'\n').rev();
+    Ok(lines.take_while(|line| line.starts_with(b"#")).find_map(History::parse))
 }
 
 impl History {

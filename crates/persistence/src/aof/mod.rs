@@ -3,9 +3,10 @@
 //!
 //! A part is a run of commands in multibulk form, with lines between them that begin with `#`:
 //! `#TS:<Unix seconds>` (Redis 7.0, `aof-timestamp-enabled`) and ours, see [`seal`],
-//! [`history`], [`padding`] and [`unsynced`]. The base part may be an RDB instead.
+//! [`history`], [`link`], [`padding`] and [`unsynced`]. The base part may be an RDB instead.
 
 pub mod history;
+pub mod link;
 pub mod manifest;
 pub mod padding;
 pub mod reader;
@@ -14,6 +15,7 @@ pub mod seal;
 pub mod unsynced;
 
 pub use history::{History, stream_command, stream_messages};
+pub use link::Link;
 pub use manifest::{FileInfo, Manifest, ManifestError, is_name_of_part};
 pub use reader::{AofError, AofErrorKind, AofEvent, AofReader};
 pub use rewrite::{commands_frame, draft_commands, draft_commands_of_parts, encode_commands};

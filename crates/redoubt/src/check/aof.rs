@@ -4,7 +4,7 @@
 //! Source: redis 7.0 `redis-check-aof.c` (what it prints, when it stops).
 
 use os::sys::reason;
-use persistence::aof::{AofError, AofErrorKind, AofEvent, AofReader, Manifest, padding};
+use persistence::aof::{AofError, AofErrorKind, AofEvent, AofReader, Manifest, link, padding};
 use persistence::rdb::begins_rdb;
 use resp::Args;
 use std::ffi::OsString;
@@ -152,6 +152,11 @@ fn multi_part(mode: Mode, path: &Path) -> Result<(), Stop> {
         let outcome = check(mode, &file, &name, index + 1 == total)?;
         say(&outcome, if is_base { "BASE AOF" } else { "INCR AOF" }, &name, mode);
     }
+    link::check(
+        &manifest,
+        |info| File::open(dir.join(std::ffi::OsStr::from_bytes(&info.name))),
+        0,
+    )?;
     println!("All AOF files and manifest are valid");
     Ok(())
 }

@@ -155,6 +155,15 @@ impl Log {
         });
     }
 
+    /// The file of [`Log::restore_as_master`] has failed to load, so the node starts without its history.
+    pub fn forget_restored(&self) {
+        self.change(|inner| {
+            (inner.ids, inner.active, inner.restored_db) =
+                (ReplIds::new(inner.ids.replid), false, None);
+            inner.reset(0);
+        });
+    }
+
     /// A replica starts from an RDB file that tells where its master's history had come, and the
     /// database that its stream had selected there.
     pub fn restore_as_replica(&self, replid: ReplId, offset: u64, stream_db: u32) {

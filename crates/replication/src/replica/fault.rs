@@ -20,6 +20,9 @@ const UNSUPPORTED_STEP: usize = 2;
 /// A link that worked for this long resets the backoff.
 const HEALTHY_MS: u64 = 3_600_000;
 
+/// The reason of the fault that a comparison of digests causes. It is stored across restarts.
+const DIFFERS: &str = "its data differs from that of most copies";
+
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     is_active: bool,
@@ -82,6 +85,20 @@ impl ReplicaLink {
         self.reincarnate();
         let reason = format!("cannot apply the command at offset {}: {reason}", self.log.offset());
         self.become_faulted(now, &reason, if unsupported { UNSUPPORTED_STEP } else { 0 });
+    }
+
+    /// The data of this incarnation was found to be wrong. If the replica still has it, it stops counting and syncs in full.
+    pub fn note_wrong_data(&mut self, now: MonoMs, incarnation: u64) {
+        if incarnation == self.incarnation && matches!(self.state, State::Connected { .. }) {
+            (self.lost_its_place, self.faults.step) = (true, 0);
+            self.reincarnate();
+            self.become_faulted(now, DIFFERS, 0);
+        }
+    }
+
+    /// Whether the present fault is that of [`ReplicaLink::note_wrong_data`].
+    pub fn has_wrong_data(&self) -> bool {
+        self.fault() == Some(DIFFERS)
     }
 
     pub(super) fn rdb_rejected(&mut self, now: MonoMs, reason: &str) {

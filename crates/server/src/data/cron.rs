@@ -107,6 +107,9 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         if memory_cron.run(node, ROUND) {
             active_in = round;
         }
+        if round.is_multiple_of(40) && !tools.set_aside.listed().is_empty() {
+            tools.set_aside.refresh();
+        }
         if round.is_multiple_of(20) {
             read_notes.send(node);
         }

@@ -11,6 +11,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(super) const NAME: &str = "redoubt-settings";
 const CONNECT: Duration = Duration::from_secs(2);
 /// In sync mode the master answers when the members have the change, which may take an election.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -20,7 +21,7 @@ const CHECK: Duration = Duration::from_millis(1);
 
 /// Reads the file, and returns its path. A damaged one stops the start, or revoked logins would work again.
 pub fn open(node: &Node, suffix: &str) -> Result<PathBuf, String> {
-    let path = os::folder().join(format!("redoubt-settings{suffix}"));
+    let path = os::folder().join(format!("{NAME}{suffix}"));
     if !node.group_settings().is_on() {
         if os::fs::exists(&path).unwrap_or(false) {
             let text = format!(
@@ -40,7 +41,7 @@ pub fn open(node: &Node, suffix: &str) -> Result<PathBuf, String> {
     Ok(path)
 }
 
-fn read(path: &Path) -> Result<Option<Image>, String> {
+pub(super) fn read(path: &Path) -> Result<Option<Image>, String> {
     match state_file::read_durably(path) {
         Ok(text) => Image::parse(&text).map(Some),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

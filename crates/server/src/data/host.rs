@@ -1,5 +1,6 @@
 //! What a data node asks of its server: files, snapshots, other servers, shutdown.
 
+use super::Supervisor;
 use super::aof::{self, AofControl, AofTask};
 use super::cache::ReadOnce;
 use super::config_file::ConfigFile;
@@ -7,6 +8,8 @@ use super::cron::Trash;
 use super::load::{self, Expired, LoadHow, LoadReport};
 use super::oom::OomScore;
 use super::role_file::RoleFile;
+use super::set_aside::SetAside;
+use super::snapshot::digest::Digests;
 use super::snapshot::{Aborted, Job};
 use crate::io::migrate::MigrateClients;
 use crate::io::worker::Shared;
@@ -59,6 +62,10 @@ pub struct Tools {
     role_file: OnceLock<RoleFile>,
     /// The file of `group-settings`.
     pub(super) settings_file: OnceLock<PathBuf>,
+    pub(super) set_aside: SetAside,
+    pub(super) digests: Digests,
+    /// Present under `redoubt node`.
+    pub(super) supervisor: Option<Supervisor>,
 }
 
 impl Tools {
@@ -69,6 +76,8 @@ impl Tools {
         trash: Sender<Trash>,
         link_waker: Arc<Waker>,
         system: Arc<System>,
+        set_aside: SetAside,
+        supervisor: Option<Supervisor>,
     ) -> Tools {
         Tools {
             file,
@@ -83,6 +92,9 @@ impl Tools {
             oom_score: OomScore::default(),
             role_file: OnceLock::new(),
             settings_file: OnceLock::new(),
+            set_aside,
+            digests: Digests::default(),
+            supervisor,
         }
     }
 
@@ -247,6 +259,10 @@ impl StorageHost for ProcessHost {
 
     fn bgrewriteaof(&self, in_exec: bool) -> Result<&'static str, String> {
         self.0.bgrewriteaof(in_exec)
+    }
+
+    fn begin_digest(&self, round: u64) {
+        self.0.digests.follow(&self.0.shared().node, round, |job| self.0.snapshot(job));
     }
 
     fn wake_file(&self) {

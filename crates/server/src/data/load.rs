@@ -151,6 +151,15 @@ pub fn validate(node: &Node, input: impl Read) -> Result<(), String> {
     })
 }
 
+/// What an RDB says before its data, as far as that can be read.
+pub fn read_head(node: &Node, input: impl Read) -> LoadReport {
+    let (mut reader, mut report) = (open(node, input), LoadReport::default());
+    while let Ok(Event::Aux { name, value }) = reader.next_event() {
+        note_aux(&mut report, name, value);
+    }
+    report
+}
+
 /// Checks a database number that the file names at `offset`.
 fn database(node: &Node, index: u64, offset: u64) -> Result<usize, String> {
     let databases = node.keyspace().databases();

@@ -6,6 +6,7 @@ mod cache;
 pub mod config_file;
 pub mod cores;
 mod cron;
+pub mod damage;
 mod delete;
 mod group_settings;
 mod handover;
@@ -16,9 +17,11 @@ pub mod memory;
 mod moved;
 mod oom;
 mod role_file;
+pub mod set_aside;
 mod shutdown;
 mod snapshot;
 mod spill;
+mod startup;
 mod sync;
 pub mod title;
 
@@ -29,20 +32,21 @@ use crate::io::worker::{self, EventLoop, Shared};
 use crate::log::{NOTICE, WARNING};
 use crate::system::System;
 use crate::{Options, Refusal};
-use aof::tail::Place;
 use config::Config;
 use config_file::ConfigFile;
 use cores::Work;
+use damage::Damage;
 use host::{ProcessHost, ReplicationDriver, Tools};
-use load::{Expired, LoadHow, LoadReport};
-use node::{DataFile, Node, NodeOptions, Worker, master_options, replica_options};
-use os::fs::File;
+use node::{Node, NodeOptions, Worker, master_options, replica_options};
 use os::mio::{Poll, Waker};
 use os::mpsc::channel;
 use os::sys;
 use os::time::{Duration, Instant};
 use replication::{Log, MasterSide, ReplId, ReplicaLink};
 use runtime::{Handle, Instance, Role, Signal};
+pub use snapshot::digest::Digest;
+use snapshot::digest::Digests;
+use startup::Found;
 use std::path::Path;
 use std::sync::Arc;
 use stdx::Prng;
@@ -70,6 +74,38 @@ impl Server {
     pub fn endpoint(&self) -> Arc<dyn Source> {
         Arc::clone(&self.endpoint)
     }
+
+    /// Has this master and its replicas compute digests at one position of the log.
+    pub fn begin_digest(&self, round: u64) {
+        self.tools.snapshot(Digests::lead(round));
+    }
+
+    /// This node's result of the latest round.
+    pub fn digest(&self) -> Option<Digest> {
+        self.tools.digests.latest()
+    }
+
+    /// Makes this replica set its data aside and sync in full, if it still has the data of that round's digest.
+    pub fn replace_data_of(&self, round: u64) {
+        if let Some(digest) = self.digest().filter(|digest| digest.round == round) {
+            let node = self.node();
+            node.repl().link().note_wrong_data(node.now().mono(), digest.incarnation);
+            node.repl().wake_driver();
+        }
+    }
+
+    /// What it has set aside.
+    pub fn set_aside(&self) -> Vec<std::path::PathBuf> {
+        self.tools.set_aside.listed()
+    }
+}
+
+/// What `redoubt node` decides for its data server.
+pub struct Supervisor {
+    /// Without an AOF, a shutdown saves even if there are no save points.
+    pub saves_at_shutdown: bool,
+    /// Is told of data files that do not load, and may wait. True once they are out of the way.
+    pub repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 }
 
 impl Role for Server {
@@ -85,10 +121,22 @@ impl Role for Server {
 
 /// Starts a data server, and returns when it listens. It becomes ready once it has loaded its data.
 pub fn start(instance: Instance, options: Options) -> Result<Handle<Server>, Refusal> {
-    instance.start(move || Ok(build(options)?))
+    instance.start(move || Ok(build(options, None)?))
 }
 
-fn build(Options { loaded, mut file }: Options) -> Result<Server, String> {
+/// The same under `redoubt node`.
+pub fn start_in_group(
+    instance: Instance,
+    options: Options,
+    supervisor: Supervisor,
+) -> Result<Handle<Server>, Refusal> {
+    instance.start(move || Ok(build(options, Some(supervisor))?))
+}
+
+fn build(
+    Options { loaded, mut file }: Options,
+    supervisor: Option<Supervisor>,
+) -> Result<Server, String> {
     let started = Instant::now();
     let system = Arc::new(System::new(file.shown()));
     note_directives(&loaded.config);
@@ -113,12 +161,15 @@ fn build(Options { loaded, mut file }: Options) -> Result<Server, String> {
     let mut prng = Prng::new(seed);
     let (snapshot_jobs, snapshot_queue) = channel();
     let (trash, trash_queue) = channel();
+    let set_aside = set_aside::SetAside::open(&file_suffix(&config, &file));
     let tools = Arc::new(Tools::new(
         file,
         snapshot_jobs,
         trash,
         Arc::clone(&link_waker),
         Arc::clone(&system),
+        set_aside,
+        supervisor,
     ));
     let log = Arc::new(Log::new(random_replid(), config.repl_backlog_size));
     // One runner more than workers: the link to the master runs commands, too.
@@ -250,56 +301,13 @@ impl Startup {
         let mut worker = Worker::new(&node, self.link_index, self.seed);
         worker.now = node.now();
         let files = aof::Files::new(config);
-        let mut manifest = files.read_manifest()?;
-        let mut data = None;
-        let restored = if config.appendonly {
-            if manifest.is_empty() {
-                leftovers::set_parts_aside(&files.dir, &files.filename, worker.now.unix().secs())?;
-            }
-            aof::load::upgrade(&files, &mut manifest)?;
-            let found = aof::load::load(&node, &mut worker, &files, &manifest)?;
-            match found {
-                aof::load::Found::Loaded(place) => {
-                    let end = place.as_ref().map(|place| {
-                        (
-                            String::from_utf8_lossy(&place.history.id).into_owned(),
-                            place.history.offset,
-                        )
-                    });
-                    let (history, offset) = end.unwrap_or_default();
-                    data = Some(DataFile {
-                        is_aof: true,
-                        history,
-                        offset,
-                        is_torn: place.as_ref().is_some_and(|place| place.is_torn),
-                        is_edited: place
-                            .as_ref()
-                            .map_or(node.keyspace().key_count() > 0, |place| place.is_extended),
-                        mark: None,
-                    });
-                    go_on_from_file(&node, config, place)
-                }
-                aof::load::Found::Nothing => {
-                    warn_of_unused_rdb(config);
-                    None
-                }
-            }
-        } else {
-            let restored = load_data(&node, config)?;
-            data = restored.as_ref().map(|end| DataFile {
-                is_aof: false,
-                history: end.replid.to_string(),
-                offset: end.offset,
-                ..DataFile::default()
-            });
-            data = data.or((node.keyspace().key_count() > 0).then(DataFile::default));
-            restored
-        };
+        let Found { manifest, chain, data, restored } =
+            startup::load(&node, &mut worker, config, &self.tools, self.sync.file())?;
         // Loading is no traffic; errors in it count.
         node.stats().reset_traffic();
         node.mark_started();
         // The commands of an append-only file are changes that the RDB may lack: save points count them, as in Redis.
-        if !config.appendonly {
+        if chain.is_none() {
             node.mark_clean();
         }
         let stream_db = restored.as_ref().map_or(0, |restored| restored.stream_db as usize);
@@ -309,7 +317,7 @@ impl Startup {
         let mut writer =
             aof::Writer::new(Arc::clone(&node), Arc::clone(&self.tools), files, manifest);
         if config.appendonly {
-            writer.open_at_start()?;
+            writer.open_at_start(chain)?;
         }
         runtime::spawn("aof", {
             let node = Arc::clone(&node);
@@ -341,39 +349,6 @@ impl Startup {
         node.persistence().end_loading();
         announce_ready(config);
         Ok(())
-    }
-}
-
-/// Where the AOF ends in a history. A master takes that history up here, with the AOF's tail as its backlog.
-fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option<Restored> {
-    let Place { history, tail, is_torn, .. } =
-        place.filter(|place| (place.history.db as usize) < node.keyspace().databases())?;
-    let replid = ReplId::parse(&history.id)?;
-    let restored = Restored { replid, offset: history.offset, stream_db: history.db, is_torn };
-    if !is_torn {
-        crate::log::notice(&format!(
-            "The AOF ends at offset {} of replication ID {replid} and provides {} bytes of backlog",
-            history.offset,
-            tail.len()
-        ));
-    }
-    if config.replicaof.is_none() {
-        restored.apply(node, false, &tail);
-    }
-    (!is_torn).then_some(restored)
-}
-
-/// As in Redis, the RDB is not looked at when the append-only file is on.
-fn warn_of_unused_rdb(config: &Config) {
-    let path = config.dbfilename.as_path();
-    if os::fs::metadata(path).is_ok_and(|m| m.is_file()) {
-        crate::log::write(
-            WARNING,
-            &format!(
-                "There is no append-only file yet, so the server starts empty although there is {}. To keep its data, stop this server (SHUTDOWN NOSAVE), start with `appendonly no`, and turn the append-only file on with CONFIG SET appendonly yes.",
-                path.display()
-            ),
-        );
     }
 }
 
@@ -454,91 +429,6 @@ fn worker_count(config: &Config) -> usize {
     let cores = os::thread::available_parallelism().map_or(1, usize::from);
     let cores = cores::for_serving(config).map_or(cores, |wanted| wanted.min(cores));
     config.worker_threads().unwrap_or(cores).clamp(1, 64)
-}
-
-/// Where a data set that was loaded had come in its history.
-struct Restored {
-    replid: ReplId,
-    offset: u64,
-    stream_db: u32,
-    is_torn: bool,
-}
-
-impl Restored {
-    /// Does with the history what the role machine decides. `backlog` is the end of the stream, as far as the file has it.
-    fn apply(&self, node: &Node, is_replica: bool, backlog: &[u8]) {
-        let Restored { replid, offset, stream_db, is_torn } = *self;
-        let has_only_foreign_keys = is_replica && node.has_only_foreign_keys();
-        let facts = role::HistoryFacts { is_replica, is_torn, has_only_foreign_keys };
-        match node.role().ask(|role| role.restore_history(facts)) {
-            role::Restore::Nothing => {}
-            role::Restore::AsMaster => {
-                node.log().restore_as_master(replid, offset, stream_db, backlog)
-            }
-            role::Restore::AsAncestor => node.log().restore_near(replid, offset),
-            role::Restore::AsReplica { keeps_data } => {
-                node.log().restore_as_replica(replid, offset, stream_db);
-                let mut link = node.repl().link();
-                link.note_restored();
-                if keeps_data {
-                    link.keep_data();
-                }
-            }
-        }
-    }
-}
-
-fn load_data(node: &Node, config: &Config) -> Result<Option<Restored>, String> {
-    let path = config.dbfilename.as_path();
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => {
-            return Err(format!(
-                "Fatal error loading the DB {}: {error}. Exiting.",
-                path.display()
-            ));
-        }
-    };
-    let started = Instant::now();
-    node.persistence()
-        .note_load_size(node.now().unix(), file.metadata().map_or(0, |meta| meta.len()));
-    // A master's history goes on from where the file ends, and the removals of expired keys are the
-    // first that happens in it.
-    let restore = |report: &LoadReport| {
-        if let Some(restored) = restored_of(node, report) {
-            restored.apply(node, false, &[]);
-        }
-    };
-    let is_master = config.replicaof.is_none();
-    let how = LoadHow {
-        expired: if is_master { Expired::DropAndTell } else { Expired::Keep },
-        replace: false,
-        done_before: 0,
-        header: is_master.then_some(&restore as &dyn Fn(&LoadReport)),
-        beside: None,
-    };
-    crate::log::write(NOTICE, "Loading RDB produced by an earlier run");
-    let report = load::load(node, cache::ReadOnce::buffered(file), how).map_err(|why| {
-        format!(
-            "Fatal error loading the DB, check server logs. Exiting. {}: {why}. Restore a good copy of the file, or move it away to start empty.",
-            path.display()
-        )
-    })?;
-    crate::log::write(
-        NOTICE,
-        &format!("DB loaded from disk: {:.3} seconds", started.elapsed().as_secs_f64()),
-    );
-    Ok(restored_of(node, &report))
-}
-
-/// The place in a history that a file tells.
-fn restored_of(node: &Node, report: &LoadReport) -> Option<Restored> {
-    let replid = ReplId::parse(report.repl_id.as_ref()?.as_bytes())?;
-    // Above that the offsets of the stream would leave what INFO and ACK can say.
-    let offset = report.repl_offset.filter(|&offset| offset <= i64::MAX as u64 / 2)?;
-    let stream_db = report.selected_db(node).ok()?;
-    Some(Restored { replid, offset, stream_db, is_torn: false })
 }
 
 fn announce_ready(config: &Config) {

@@ -58,7 +58,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
     runtime::process::notify_supervisor("STOPPING=1\n");
     let config = node.shared_settings().config.clone();
     let mono = || node.now().mono();
-    let saves = how.save.unwrap_or(!config.save.is_empty()) && !config.appendonly;
+    let saves = wants_save(tools, how) && !has_whole_aof(node);
     let facts = ShutdownFacts {
         cause: by,
         is_immediate: how.now,
@@ -101,9 +101,9 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
     }
     report_replicas(tools);
     let stopped = super::sync::Stopped::note(node);
-    let has_aof = node.aof().state() == node::AofState::On;
+    let has_aof = has_whole_aof(node);
     let follows = node.is_replica() && node.repl().is_link_up();
-    let has_other_copy = handed_over || node.settings().config.appendonly || follows;
+    let has_other_copy = handed_over || has_aof || follows;
     if !finish_files(tools, number, how, plan.save_until(has_other_copy)) {
         crate::log::write(
             WARNING,
@@ -199,7 +199,26 @@ fn finish_files(tools: &Tools, number: u64, how: ShutdownHow, until: Option<Mono
 
 /// Whether the data are to be saved: by the save points as they are by now, not when the shutdown began.
 fn wants_save(tools: &Tools, how: ShutdownHow) -> bool {
-    how.save.unwrap_or(!tools.shared().node.settings().config.save.is_empty())
+    how.save.unwrap_or_else(|| saves_by_default(tools))
+}
+
+/// Whether the AOF has all data: it has its base, and no write to it is failing.
+fn has_whole_aof(node: &Node) -> bool {
+    node.aof().state() == node::AofState::On && node.aof().error().is_none()
+}
+
+/// Whether a shutdown without SAVE or NOSAVE writes an RDB. Besides save points, that stands in for the AOF where the next start
+/// would load either file.
+pub(super) fn saves_by_default(tools: &Tools) -> bool {
+    let (node, supervisor) = (&tools.shared().node, tools.supervisor.as_ref());
+    let config = &node.shared_settings().config;
+    let is_declined =
+        || node.group_settings().image().is_some_and(|it| it.directives.contains_key("save"));
+    let stands_in = match config.appendonly {
+        true => !has_whole_aof(node) && (node.in_sync().is_on() || supervisor.is_some()),
+        false => supervisor.is_some_and(|it| it.saves_at_shutdown) && !is_declined(),
+    };
+    stands_in || !config.save.is_empty()
 }
 
 /// Saves if that is due. False: the server must stay up.

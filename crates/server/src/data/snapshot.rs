@@ -16,7 +16,7 @@ use node::{AofState, Export, Node};
 use os::memory::{Apart, allocate_apart};
 use os::mpsc::{Receiver, Sender};
 use os::time::Instant;
-use persistence::aof::{History, Seal};
+use persistence::aof::{History, Link, Seal, link};
 use persistence::rdb::{
     EncodeOptions, RdbStream, VERSION_DEFAULT, VERSION_EXTENDED_STREAMS, VERSION_FIELD_TIMES,
 };
@@ -31,8 +31,10 @@ use walk::{abandon, walk};
 
 mod aside;
 mod compress;
+pub mod digest;
 mod encoder;
 mod export;
+mod limited;
 mod pool;
 mod replicas;
 mod sink;
@@ -51,6 +53,10 @@ pub enum Job {
     /// The process ends: what ran before it was given up, and has left no files. With true the data set
     /// is saved.
     Last(bool, Sender<Result<(), String>>),
+    /// A digest of the data.
+    Digest(digest::Order),
+    /// An RDB at this path, if it fits into half of the free disk space.
+    Copy(PathBuf, Sender<io::Result<()>>),
     /// Some slots, for a node that copies them.
     Slots(Arc<Export>),
     /// For replicas.
@@ -103,6 +109,8 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
                     let _ = answer.send(Ok(()));
                 }
             }
+            Job::Digest(order) => tools.digests.compute(&shared.node, order),
+            Job::Copy(path, answer) => _ = answer.send(limited::save(&shared.node, &path)),
             Job::Slots(export) => {
                 export::run(&shared.node, &export);
                 shared.node.persistence().end_transfer();
@@ -251,14 +259,14 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
         }
         Some(node.log().cut_file())
     };
-    // It has no other answer.
-    let _ = control.ask(AofTask::Prepare);
+    let prepared = control.ask(AofTask::Prepare);
     let begun = Instant::now();
     let give_up = || !control.is_current(generation);
     let result = Files::new(&node.settings().config)
         .make_dir()
+        .and(prepared)
         .map_err(io::Error::other)
-        .and_then(|()| write_base(node, &temp, rdb, &give_up, &mut cut));
+        .and_then(|id| write_base(node, &temp, rdb, id, &give_up, &mut cut));
     // It may have failed before its cut.
     due.note_begun(node);
     let result = match result {
@@ -284,21 +292,22 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
 /// Called under all stripes, where a pass begins. Who cuts the log there returns the place.
 type AtCut<'a> = &'a mut dyn FnMut() -> Option<SnapshotMark>;
 
-/// Writes a base file and syncs it.
+/// Writes a base file that ends at the cut with this ID, and syncs it.
 pub fn write_base(
     node: &Node,
     path: &Path,
     rdb: bool,
+    cut: u64,
     give_up: &dyn Fn() -> bool,
     at_cut: AtCut<'_>,
 ) -> io::Result<()> {
     let in_steps = node.settings().config.aof_rewrite_incremental_fsync;
     let file = SyncedFile::create(node, path, in_steps, Wanted::SomeDay)?;
     let file = if rdb {
-        let how = RdbOf { aof_base: true, ..RdbOf::default() };
+        let how = RdbOf { aof_base: Some(Link::at(cut)), ..RdbOf::default() };
         write_rdb_from(node, file, &how, give_up, at_cut, &mut |_| {})?
     } else {
-        write_commands(node, file, give_up, at_cut)?
+        write_commands(node, file, Link::at(cut), give_up, at_cut)?
     };
     file.finish()
 }
@@ -307,6 +316,7 @@ pub fn write_base(
 fn write_commands(
     node: &Node,
     file: SyncedFile,
+    link: Link,
     give_up: &dyn Fn() -> bool,
     at_cut: AtCut<'_>,
 ) -> io::Result<SyncedFile> {
@@ -321,6 +331,7 @@ fn write_commands(
         if node.settings().config.aof_timestamp_enabled {
             sink.put(format!("#TS:{}\r\n", node.now().unix().secs()).as_bytes())?;
         }
+        sink.put(link.line().as_bytes())?;
         for source in &functions {
             sink.put_command(&[b"FUNCTION", b"LOAD", source])?;
         }
@@ -371,11 +382,9 @@ impl CommandSink {
 
     /// Ends the file with one checksum of all of it, as an RDB has.
     fn seal(mut self) -> io::Result<SyncedFile> {
-        if self.length > 0 {
-            let mut line = Vec::new();
-            Seal { length: self.length, checksum: self.crc.value() }.push_to(&mut line);
-            self.output.write_all(&line)?;
-        }
+        let mut line = Vec::new();
+        Seal { length: self.length, checksum: self.crc.value() }.push_to(&mut line);
+        self.output.write_all(&line)?;
         self.output.into_inner().map_err(io::IntoInnerError::into_error)
     }
 }
@@ -400,7 +409,7 @@ impl Outlet for SyncedFile {}
 struct RdbOf {
     for_replicas: bool,
     /// The base of an append-only file.
-    aof_base: bool,
+    aof_base: Option<Link>,
     filter: RdbFilter,
     /// The keys of these slots alone.
     slots: Option<SlotBits>,
@@ -495,17 +504,20 @@ fn write_aux<W: Write>(
     node: &Node,
     stream: &mut RdbStream<W>,
     history: Option<HistoryMark>,
-    aof_base: bool,
+    aof_base: Option<Link>,
 ) -> io::Result<()> {
     let now = node.now();
     stream.aux(b"redis-ver", node::command::REDIS_VERSION.as_bytes())?;
     stream.aux_int(b"redis-bits", 64)?;
     stream.aux_int(b"ctime", now.unix().secs())?;
     stream.aux_int(b"used-mem", node.host().used_memory() as i64)?;
+    if let Some(link) = aof_base {
+        stream.aux(link::AUX, link.line().trim_end().as_bytes())?;
+    }
     match history {
         None => {}
         // A base is loaded together with what was written after it, so its offset would be too low for Redis's fields.
-        Some(HistoryMark { replid, offset, stream_db: db }) if aof_base => {
+        Some(HistoryMark { replid, offset, stream_db: db }) if aof_base.is_some() => {
             let tail = stream_before(node, offset).unwrap_or_default();
             let history = History { id: *replid.as_bytes(), offset, db, verbatim: true };
             let head = tail::aux_head(&history);
@@ -519,7 +531,7 @@ fn write_aux<W: Write>(
             stream.aux_int(b"repl-offset", offset as i64)?;
         }
     }
-    stream.aux_int(b"aof-base", i64::from(aof_base))
+    stream.aux_int(b"aof-base", i64::from(aof_base.is_some()))
 }
 
 /// The most of the replication stream that a base file takes along.

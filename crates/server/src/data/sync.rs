@@ -3,6 +3,7 @@
 mod calls;
 mod end_mark;
 
+use crate::io::sealed;
 use crate::io::votes::VotesFile;
 use crate::io::worker::Shared;
 use end_mark::EndMark;
@@ -12,9 +13,10 @@ use os::mpsc::{Receiver, Sender, channel};
 use os::time::{Duration, Instant};
 use runtime::state_file;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(super) const NAME: &str = "redoubt-sync";
 /// How long a shutdown waits for the state file.
 const STOP: Duration = Duration::from_secs(1);
 /// How long a replica that shuts down waits for its removal from the in-sync set.
@@ -23,6 +25,10 @@ const LEAVE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(100);
 /// How often the end of the AOF is made durable.
 const MARK_PERIOD: Duration = Duration::from_secs(1);
+
+pub(super) fn read(path: &Path) -> Result<Option<SyncFile>, String> {
+    sealed::read(path, SyncFile::parse)
+}
 
 struct Files {
     state: PathBuf,
@@ -34,7 +40,7 @@ struct Files {
 impl Files {
     fn save(&mut self, store: SyncStore, text: &str) -> std::io::Result<()> {
         match store {
-            SyncStore::State => state_file::replace_atomically(&self.state, text.as_bytes()),
+            SyncStore::State => state_file::replace_atomically(&self.state, &sealed::seal(text)),
             SyncStore::Votes => self.votes.as_mut().ok_or(ErrorKind::Unsupported)?.save(text),
         }
     }
@@ -81,13 +87,8 @@ pub struct SyncThread {
 impl SyncThread {
     /// Reads the files. A damaged one stops the start, because the node might otherwise serve without its group.
     pub fn open(node: &Node, suffix: &str) -> Result<SyncThread, String> {
-        let state = os::folder().join(format!("redoubt-sync{suffix}"));
-        let saved = match state_file::read_durably(&state) {
-            Ok(text) => SyncFile::parse(&text).map(Some),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error.to_string()),
-        };
-        let saved = saved.map_err(|why| {
+        let state = os::folder().join(format!("{NAME}{suffix}"));
+        let saved = read(&state).map_err(|why| {
             format!(
                 "Cannot read {}: {why}. Delete it to rejoin the group as a new node.",
                 state.display()
@@ -104,6 +105,11 @@ impl SyncThread {
         let mark = Arc::clone(&end_mark);
         node.mark_aof_end_with(Box::new(move |owner, offset| mark.write(owner, offset)));
         Ok(SyncThread { driver, files: Files { state, votes, end_mark }, wakeups })
+    }
+
+    /// The state file's contents.
+    pub fn file(&self) -> &SyncFile {
+        self.driver.file()
     }
 
     /// Starts the threads.

@@ -7,7 +7,7 @@
 use crate::log::{NOTICE, WARNING};
 use os::fs::File;
 use os::sys;
-use persistence::aof::is_name_of_part;
+use persistence::aof::{Manifest, is_name_of_part};
 use std::path::Path;
 
 /// Removes those in a folder. For a start, before this process has written any.
@@ -23,13 +23,23 @@ pub fn remove(folder: &Path) {
     }
 }
 
-/// Renames the parts of an append-only file that has no manifest: a new one is about to take their names. A process that
-/// died before its first manifest leaves such parts, and so does a restore that forgot one file. `unix`: seconds.
-pub fn set_parts_aside(folder: &Path, filename: &[u8], unix: i64) -> Result<(), String> {
+/// Renames the parts of an append-only file that its manifest omits, if new ones are about to take their names. A process that
+/// died before its first manifest leaves such parts, and so do a restore that forgot it and a truncated one. `unix`: seconds.
+pub fn set_parts_aside(
+    folder: &Path,
+    filename: &[u8],
+    manifest: &Manifest,
+    unix: i64,
+) -> Result<(), String> {
+    if !manifest.incrs.is_empty() {
+        return Ok(());
+    }
     let entries: Vec<_> = os::fs::read_dir(folder).into_iter().flatten().flatten().collect();
     for entry in entries {
         let is_empty = entry.metadata().is_ok_and(|metadata| metadata.len() == 0);
-        if is_empty || !is_name_of_part(entry.file_name().as_encoded_bytes(), filename) {
+        let name = entry.file_name().into_encoded_bytes();
+        let is_listed = manifest.files().chain(&manifest.history).any(|info| info.name == name);
+        if is_empty || is_listed || !is_name_of_part(&name, filename) {
             continue;
         }
         // A start that fails is tried again within the second.
@@ -42,8 +52,9 @@ pub fn set_parts_aside(folder: &Path, filename: &[u8], unix: i64) -> Result<(), 
         os::fs::rename(&path, &aside).map_err(|error| {
             format!("{old} is in no manifest, and can't be renamed: {}", sys::reason(&error))
         })?;
+        let what = if manifest.is_empty() { "no" } else { "an incomplete" };
         let text = format!(
-            "The append-only file has no manifest, so {old} is not loaded. It is kept as {new}. To load it, stop this server and restore the AOF files and their manifest."
+            "The append-only file has {what} manifest, so {old} is not loaded. It is kept as {new}. To load it, stop this server and restore the AOF files and their manifest."
         );
         crate::log::write(WARNING, &text);
     }

@@ -3,6 +3,7 @@
 //! Two processes must never vote from one file, and containers on the same port may share a directory. So each process
 //! locks a file, and takes the next name if that one is in use. A process that never votes creates nothing.
 
+use super::sealed;
 use crate::log::WARNING;
 use membership::Voters;
 use os::fs::File;
@@ -10,6 +11,8 @@ use runtime::state_file;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+/// How the file's name starts.
+pub const NAME: &str = "redoubt-votes";
 /// How many processes may share a directory and a port.
 const SHARERS_MAX: usize = 16;
 
@@ -24,14 +27,18 @@ fn exists(path: &Path) -> bool {
     os::fs::exists(path).unwrap_or(false)
 }
 
+/// The votes in a file; none if it is missing.
+pub fn read(path: &Path) -> Result<Voters, String> {
+    sealed::read(path, Voters::parse).map(Option::unwrap_or_default)
+}
+
 impl VotesFile {
     /// Reads the votes of an earlier run, if there are any.
     pub fn open(suffix: &str) -> Result<(VotesFile, Voters), String> {
         let numbers =
             [String::new()].into_iter().chain((2..=SHARERS_MAX).map(|number| format!("_{number}")));
-        let names = numbers
-            .map(|number| os::folder().join(format!("redoubt-votes{number}{suffix}")))
-            .collect();
+        let names =
+            numbers.map(|number| os::folder().join(format!("{NAME}{number}{suffix}"))).collect();
         let mut file = VotesFile { names, locked: None, has_failed: false };
         let Some(path) = file
             .lock(true)
@@ -39,10 +46,7 @@ impl VotesFile {
         else {
             return Ok((file, Voters::default()));
         };
-        let voters = state_file::read_durably(&path)
-            .map_err(|error| error.to_string())
-            .and_then(|text| Voters::parse(&text));
-        let voters = voters.map_err(|why| {
+        let voters = read(&path).map_err(|why| {
             format!("Cannot read {}: {why}. Delete it to rejoin as a new voter.", path.display())
         })?;
         Ok((file, voters))
@@ -66,7 +70,8 @@ impl VotesFile {
     /// Replaces the file durably.
     pub fn save(&mut self, text: &str) -> io::Result<()> {
         let path = self.lock(false).and_then(|path| path.ok_or(ErrorKind::ResourceBusy.into()));
-        let result = path.and_then(|path| state_file::replace_atomically(&path, text.as_bytes()));
+        let result =
+            path.and_then(|path| state_file::replace_atomically(&path, &sealed::seal(text)));
         if let (false, Err(error)) =
             (std::mem::replace(&mut self.has_failed, result.is_err()), &result)
         {

@@ -162,6 +162,21 @@ pub fn read(source: &Source) -> Result<SentinelConf, String> {
     Ok(conf)
 }
 
+/// Checks the state in `dir` of a sentinel with this ID and this one group. The error quotes no line, which may hold a password.
+pub fn check_state(path: &Path, id: &str, name: &str) -> Result<(), String> {
+    let text = match os::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        text => text.map_err(|error| plain(&error))?,
+    };
+    let is_foreign = |line: &[u8]| match state::words_of(line).as_deref() {
+        Some([_, directive, own]) if directive == "myid" => own != id,
+        _ => state::monitored(line).is_some_and(|group| group != name),
+    };
+    let foreign = text.split(|byte| *byte == b'\n').position(is_foreign).map(|index| index + 1);
+    let invalid = SentinelConf::parse(&text).err().map(|error| error.line);
+    invalid.or(foreign).map_or(Ok(()), |line| Err(format!("line {line} is damaged")))
+}
+
 /// A name without an address is a line of the log, too, as with redis-sentinel.
 fn log_unresolved(complaint: &str) {
     if !complaint.contains("Can't resolve instance hostname") {

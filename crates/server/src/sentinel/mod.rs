@@ -16,9 +16,10 @@ mod secret;
 mod state;
 
 use crate::data::cores::{self, Work};
+use crate::data::damage::Damage;
 use crate::data::{random_hex, random_replid, random_seed, title};
 use crate::io::listen;
-use crate::io::votes::VotesFile;
+use crate::io::votes::{self, VotesFile};
 use crate::io::worker::{self, EventLoop, Shared};
 use crate::log::NOTICE;
 use crate::system::System;
@@ -35,6 +36,7 @@ use runtime::links::Links;
 use runtime::state_file::Writer;
 use runtime::{Handle, Instance, Role, Signal};
 pub use state::{digest_of, monitored, words_of};
+use std::path::Path;
 use std::sync::Arc;
 use web::endpoint::Source;
 
@@ -80,6 +82,12 @@ pub fn start_in_group(
     handler: GroupHandler,
 ) -> Result<Handle<Server>, Refusal> {
     instance.start(move || build(options, Some(handler)))
+}
+
+/// Checks the files of a sentinel that has `dir` to itself, has the ID `id`, and monitors only the group `name`.
+pub fn find_damage(dir: &Path, id: &str, name: &str) -> Vec<Damage> {
+    let state = Damage::of(dir.join(state::STATE_FILE), |path| conf::check_state(path, id, name));
+    state.into_iter().chain(Damage::of(dir.join(votes::NAME), votes::read)).collect()
 }
 
 fn build(

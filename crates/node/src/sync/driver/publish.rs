@@ -31,7 +31,7 @@ impl SyncDriver {
             is_bound: self.agent.is_bound(),
             proposed_mode: self.proposed_mode(),
             is_member: self.agent.is_member(),
-            appointment: tenure.map(|(record, ballot)| appointment(record.group, ballot)),
+            appointment: tenure.map(|(record, ballot)| appointment(record, ballot)),
             successors: self.agent.successors(),
             copies: self.agent.copies(),
             has_stopped: self.has_stopped && self.has_tried_to_save(),
@@ -46,6 +46,7 @@ impl SyncDriver {
                     && self.agent.hears_most_voters(|_| true)),
             group_name: self.file.group_name.clone(),
             was_master: self.file.was_master,
+            settled_loss: self.file.settled_loss,
         };
         let before =
             std::mem::replace(&mut *lock(&node.sync.published), shown).report.unwrap_or_default();

@@ -16,6 +16,7 @@ use node::Node;
 use os::fs::File;
 use os::sys;
 use os::time::{Duration, Instant};
+use persistence::aof::Link;
 use replication::{FileBatch, FileCut, FilePiece, HistoryMark};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -90,6 +91,16 @@ impl Appender {
         self.doubt_ends = true;
         self.stamped = 0;
         self.told = None;
+    }
+
+    /// The line of a file that follows the present one from `cut` on.
+    pub fn next_link(&self, cut: u64) -> Link {
+        self.part.as_ref().map_or(Link::at(cut), |part| part.next_link(cut))
+    }
+
+    /// Whether the present file begins at this cut.
+    pub fn begins_at(&self, cut: u64) -> bool {
+        self.next_link(cut).previous == cut
     }
 
     /// Takes the space off that was made for further batches.

@@ -35,8 +35,8 @@ pub enum AofTask {
     Stop(Sender<()>),
     /// The node's role has changed, and perhaps its history with it: the file says so at once.
     Tell,
-    /// A rewrite is about to begin: everything that its cut needs is made.
-    Prepare(Sender<Result<(), String>>),
+    /// A rewrite is about to begin: everything that its cut needs is made. The answer is the cut's ID.
+    Prepare(Sender<Result<u64, String>>),
     /// A base file was written, or could not be.
     Rewritten {
         /// The pass that it is from.
@@ -131,10 +131,10 @@ impl AofControl {
     }
 
     /// Gives it a task with an answer, and waits for that.
-    pub fn ask(
+    pub fn ask<T>(
         &self,
-        task: impl FnOnce(Sender<Result<(), String>>) -> AofTask,
-    ) -> Result<(), String> {
+        task: impl FnOnce(Sender<Result<T, String>>) -> AofTask,
+    ) -> Result<T, String> {
         let (answer, done) = channel();
         self.task(task(answer));
         done.recv().unwrap_or_else(|_| Err("the AOF thread has exited".into()))

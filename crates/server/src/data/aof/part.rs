@@ -7,7 +7,7 @@ use super::direct::{self, BLOCK, Direct};
 use crate::log::WARNING;
 use os::fs::{File, OpenOptions};
 use os::sys;
-use persistence::aof::{History, Seal, padding, seal, unsynced};
+use persistence::aof::{History, Link, Seal, padding, seal, unsynced};
 use replication::{FilePiece, HistoryMark};
 use std::io::{ErrorKind, IoSlice, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -43,6 +43,8 @@ pub struct Part {
     synced: u64,
     /// In which block of [`unsynced::EVERY`] bytes it has said so last.
     said_in: Option<u64>,
+    /// Its first line, which is written with the first batch.
+    link: Option<Link>,
 }
 
 /// What is written at once, under one checksum.
@@ -119,7 +121,24 @@ impl Part {
             is_blank: len == 0,
             synced: len,
             said_in: None,
+            link: None,
         })
+    }
+
+    /// Sets the line that the file begins with, or is to begin with.
+    pub fn linked(self, link: Option<Link>) -> Part {
+        Part { link, ..self }
+    }
+
+    /// The line of a file that follows this one from `cut` on.
+    pub fn next_link(&self, cut: u64) -> Link {
+        Link { cut, previous: self.link.map_or(0, |link| link.cut), previous_len: self.len }
+    }
+
+    /// What precedes the first sealed bytes since the file was opened.
+    fn opening(&self) -> Vec<u8> {
+        let link = self.link.filter(|_| self.len == 0).map(Link::line).unwrap_or_default();
+        [link.as_bytes(), seal::BEGIN].concat()
     }
 
     /// Bytes of whole batches, without the space behind them.
@@ -190,7 +209,7 @@ impl Part {
     fn lines_around(&mut self, batch: &Batch, stamp: &[u8], when: Synced) -> (Vec<u8>, Vec<u8>) {
         let mut head = Vec::with_capacity(64);
         if !self.sealed {
-            head.extend_from_slice(seal::BEGIN);
+            head.extend(self.opening());
         }
         let unsummed = head.len();
         if when == Synced::Soon && !self.sealed {
@@ -284,8 +303,9 @@ impl Part {
     fn begin_seals(&mut self) -> std::io::Result<()> {
         while !self.sealed || padding::needs_filler(self.len) {
             self.cut()?;
-            self.file.write_all(seal::BEGIN)?;
-            self.len += seal::BEGIN.len() as u64;
+            let opening = self.opening();
+            self.file.write_all(&opening)?;
+            self.len += opening.len() as u64;
             (self.end, self.sealed) = (self.len, true);
         }
         Ok(())

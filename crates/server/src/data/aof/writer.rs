@@ -10,15 +10,16 @@ use super::appender::{Appender, may_not_sync};
 use super::files::file_name;
 use super::part::Part;
 use super::{AofControl, AofTask, Files, NewBase};
-use crate::data::delete;
 use crate::data::host::Tools;
+use crate::data::{delete, random_seed};
 use crate::log::{NOTICE, WARNING};
 use config::AppendFsync;
 use node::{AofState, Node};
 use os::fs::File;
 use os::sys;
 use os::time::{Duration, Instant};
-use persistence::aof::{FileInfo, Manifest};
+use persistence::aof::link::Chain;
+use persistence::aof::{FileInfo, Link, Manifest};
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -51,6 +52,8 @@ pub struct Writer {
     new_base: Option<NewBase>,
     /// The last cut came to nothing: its rewrite fails.
     cut_failed: Option<String>,
+    /// The ID of the latest rewrite's cut; see [`Link`].
+    cut: u64,
 }
 
 /// A new incremental file, and a manifest with it that is on disk and not in force yet.
@@ -117,6 +120,7 @@ impl Writer {
             ahead: None,
             new_base: None,
             cut_failed: None,
+            cut: 0,
         }
     }
 
@@ -126,13 +130,16 @@ impl Writer {
         InHand { appender, node: &self.node, open_to: self.node.commit().committed() }
     }
 
-    /// Goes on with the last incremental file, or begins one. Before anything else runs.
-    pub fn open_at_start(&mut self) -> Result<(), String> {
+    /// Goes on with the last incremental file, or begins one. Before anything else runs. `loaded` is `None` if the data did not
+    /// come from the AOF, which then gets a new base.
+    pub fn open_at_start(&mut self, loaded: Option<Chain>) -> Result<(), String> {
         self.files.make_dir()?;
         let fail = |what: &str, error: &std::io::Error| {
             format!("Can't {what} the append-only file: {}", sys::reason(error))
         };
-        if self.manifest.is_empty() {
+        let link = loaded.as_ref().map_or(Some(Link::at(random_seed())), |chain| chain.last);
+        self.cut = link.map_or(0, |link| link.cut);
+        if loaded.is_none() {
             let rdb = self.node.settings().config.aof_use_rdb_preamble;
             let base = self.manifest.replace_base(&self.files.filename, rdb, 0);
             let name = String::from_utf8_lossy(&base.name).into_owned();
@@ -141,6 +148,7 @@ impl Writer {
                 &self.node,
                 &self.files.temp_base(),
                 rdb,
+                self.cut,
                 &|| false,
                 &mut || None,
             )
@@ -153,7 +161,7 @@ impl Writer {
                 let part = Part::open(&path, false).map_err(|error| fail("open", &error))?;
                 // A process that was killed may have named it a moment before.
                 self.files.sync_dir().map_err(|error| fail("sync the directory of", &error))?;
-                self.appender().set_part(Some(part));
+                self.appender().set_part(Some(part.linked(link)));
             }
             None => {
                 let info = self.manifest.next_incr(&self.files.filename);
@@ -164,7 +172,7 @@ impl Writer {
                 );
                 let path = self.files.part(&info.name);
                 let part = Part::open(&path, true).map_err(|error| fail("create", &error))?;
-                self.appender().set_part(Some(part));
+                self.appender().set_part(Some(part.linked(link)));
                 self.manifest.push_incr(info);
                 self.files
                     .write_manifest(&self.manifest)
@@ -180,6 +188,7 @@ impl Writer {
         self.node.log().open_file();
         self.node.set_aof_state(AofState::On);
         self.node.set_file_gate();
+        self.node.aof().schedule_rewrite(loaded.is_some_and(|chain| chain.replaced.is_some()));
         note_busy(&self.node, false);
         Ok(())
     }
@@ -255,13 +264,16 @@ impl Writer {
             AofTask::Tell => self.appender().tell_history(),
             AofTask::Prepare(answer) => {
                 self.ahead = None;
-                if self.node.aof().state() == AofState::On && !self.appender().has_part_to_spare() {
+                if self.node.aof().state() == AofState::On && !self.reuses_part() {
                     self.turn();
                     // What fails here is tried again at the cut, and reported there.
                     let synced = self.sync();
                     self.ahead = synced.and_then(|()| self.next_part()).ok();
                 }
-                let _ = answer.send(Ok(()));
+                if !self.reuses_part() {
+                    self.cut = random_seed();
+                }
+                let _ = answer.send(Ok(self.cut));
             }
             AofTask::Rewritten { result: Ok(base), .. } => self.new_base = Some(base),
             AofTask::Rewritten { generation, .. } if !self.tools.aof.is_current(generation) => {
@@ -343,6 +355,12 @@ impl Writer {
 
     // ---- rewriting and switching ---------------------------------------------------------
 
+    /// Whether the rewrite needs no new incremental file, because that of the last attempt is still blank.
+    fn reuses_part(&self) -> bool {
+        let appender = self.appender();
+        appender.has_part_to_spare() && appender.begins_at(self.cut)
+    }
+
     /// A new incremental file: here a rewrite's pass began.
     fn switch(&mut self) -> std::io::Result<()> {
         self.sync()?;
@@ -350,7 +368,7 @@ impl Writer {
         let state = self.node.aof().state();
         let waits = state == AofState::WaitRewrite;
         let goes_on = match state {
-            AofState::On => self.appender().has_part_to_spare(),
+            AofState::On => self.reuses_part(),
             // It has ended since the cut, whose rewrite is called off: it gets what came until then.
             AofState::Off | AofState::WaitRewrite => self.appender().is_at_cut_of_whole_file(),
         };
@@ -382,7 +400,8 @@ impl Writer {
         let mut appender = self.appender();
         appender.cut_done();
         if let Some(part) = part {
-            appender.set_part(part);
+            let link = if waits { Link::at(self.cut) } else { appender.next_link(self.cut) };
+            appender.set_part(part.map(|part| part.linked(Some(link))));
         }
         drop(appender);
         // The new manifest is on disk before its part is synced for the first time.
@@ -468,6 +487,9 @@ impl Writer {
         let state = self.node.aof().state();
         if !self.tools.aof.is_current(base.generation) {
             return Err(std::io::Error::other("it was canceled"));
+        }
+        if state != AofState::Off && !self.appender().begins_at(self.cut) {
+            return Err(std::io::Error::other("no incremental file begins where the base ends"));
         }
         let mut manifest = self.manifest.clone();
         let mut keep = usize::from(state != AofState::Off);

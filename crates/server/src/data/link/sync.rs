@@ -12,11 +12,12 @@
 //! Source: redis 7.0 `replication.c:readSyncBulkPayload`, `useDisklessLoad`.
 
 use super::pipe::{Feed, Pipe, pipe};
-use super::validate::{Validation, may_have_data};
+use super::validate::{Validation, may_have_data, why_set_aside};
 use super::{Helped, LinkDriver};
 use crate::data::cache::ReadOnce;
 use crate::data::delete;
 use crate::data::load::{self, LoadHow, LoadReport};
+use crate::data::set_aside::Cause;
 use crate::log::{NOTICE, WARNING};
 use config::ReplDisklessLoad;
 use keyspace::DbStripe;
@@ -112,10 +113,11 @@ impl LinkDriver {
         same_history: bool,
     ) {
         let kept = node.repl().link().keeps_data();
+        let cause = why_set_aside(node).filter(|cause| *cause == Cause::Differing || !same_history);
         let has_disk_failed = node.repl().link().has_disk_failed();
         let beside = match node.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.
-            _ if kept => None,
+            _ if kept || cause.is_some() => None,
             ReplDisklessLoad::Swapdb if node.has_memory_for_second_copy() => Some(true),
             ReplDisklessLoad::OnEmptyDb if node.keyspace().key_count() == 0 => Some(false),
             _ if has_disk_failed && !may_have_data(node) => Some(false),
@@ -127,7 +129,7 @@ impl LinkDriver {
             None => say(&format!("receiving streamed RDB from master with EOF {to}")),
         }
         match beside {
-            None => self.begin_file(node, link),
+            None => self.begin_file(node, link, cause),
             Some(beside) => {
                 self.note_load_begins(node, length.unwrap_or(0), beside && same_history);
                 if !beside {
@@ -150,7 +152,7 @@ impl LinkDriver {
         }
     }
 
-    fn begin_file(&mut self, node: &Node, link: LinkId) {
+    fn begin_file(&mut self, node: &Node, link: LinkId, cause: Option<Cause>) {
         let path =
             PathBuf::from(format!("temp-{}.{}.rdb", node.now().unix().secs(), os::process::id()));
         *self.tools.received.lock().unwrap_or_else(PoisonError::into_inner) = Some(path.clone());
@@ -164,7 +166,7 @@ impl LinkDriver {
             .open(&path)
         {
             Ok(file) => {
-                let validation = self.begin_validation(link);
+                let validation = self.begin_validation(link, cause);
                 self.incoming = Some(Incoming::File { link, file, path, validation });
             }
             Err(error) => {

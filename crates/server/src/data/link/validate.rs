@@ -2,13 +2,18 @@
 //!
 //! The loading thread decodes the RDB and discards each value while the link thread writes the same bytes to the file.
 //! That needs memory for one value at a time, overlaps with the transfer, and ends a useless transfer early.
+//! Afterwards the same thread sets the replica's data aside, if it may be the better one.
 
 use super::pipe::{Feed, pipe};
 use super::sync::Incoming;
 use super::{Helped, LinkDriver};
+use crate::data::host::Tools;
 use crate::data::load;
+use crate::data::set_aside::Cause;
+use crate::data::snapshot::Job;
 use node::Node;
 use replication::LinkId;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 /// Progress of the validation of an RDB that is received into a file.
@@ -29,14 +34,51 @@ pub fn may_have_data(node: &Node) -> bool {
     node.scripts().is_busy() || node.scripts().has_functions() || node.keyspace().key_count() > 0
 }
 
+/// Why the data must be set aside before a full sync replaces it.
+pub fn why_set_aside(node: &Node) -> Option<Cause> {
+    let config = &node.shared_settings().config;
+    let stays_off_disk = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
+    let differs = node.repl().link().has_wrong_data();
+    let cause = node.unsettled_loss().map(Cause::Loss).or(differs.then_some(Cause::Differing));
+    cause.filter(|_| !stays_off_disk && may_have_data(node))
+}
+
+/// Only a lack of space lets the sync go on without the copy: waiting would not cure that, and the group needs this node.
+fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
+    let kept = tools.set_aside.keep_data(cause, |path| {
+        let (answer, done) = os::mpsc::channel();
+        tools.snapshot(Job::Copy(path.to_owned(), answer));
+        done.recv().unwrap_or_else(|_| Err(io::Error::other("the snapshot thread has exited")))
+    });
+    let what = match cause {
+        Cause::Loss(_) => "This node's data may have writes that the new master lacks",
+        Cause::Differing => "This node's data differs from that of most copies",
+    };
+    crate::log::warning(&match kept {
+        Ok(path) => format!(
+            "{what}. It is set aside as {}, which `redoubt backup restore` reads.",
+            path.display()
+        ),
+        Err(error) if error.kind() == ErrorKind::StorageFull => {
+            format!("{what}. It is replaced without being set aside: {}.", os::sys::reason(&error))
+        }
+        Err(error) => {
+            return Err(format!(
+                "this node's data cannot be set aside first: {}",
+                os::sys::reason(&error)
+            ));
+        }
+    });
+    Ok(())
+}
+
 impl LinkDriver {
-    pub(super) fn begin_validation(&mut self, link: LinkId) -> Validation {
-        let (feed, pipe) = pipe(Arc::clone(&self.waker));
+    pub(super) fn begin_validation(&mut self, link: LinkId, cause: Option<Cause>) -> Validation {
+        let ((feed, pipe), tools) = (pipe(Arc::clone(&self.waker)), Arc::clone(&self.tools));
         self.run_on_loader(move |node| {
-            Helped::Validated(
-                link,
-                if may_have_data(node) { load::validate(node, pipe) } else { Ok(()) },
-            )
+            let valid = if may_have_data(node) { load::validate(node, pipe) } else { Ok(()) };
+            let keep = |()| cause.map_or(Ok(()), |cause| set_aside(&tools, cause));
+            Helped::Validated(link, valid.and_then(keep))
         });
         Validation::Reading(feed)
     }

@@ -49,7 +49,7 @@ pub fn run(node: &Node, export: &Export) {
     }
     let filter = RdbFilter { exclude_functions: true, ..RdbFilter::default() };
     let slots = Some(Arc::new(*export.slots.bytes()));
-    let how = RdbOf { for_replicas: true, aof_base: false, filter, slots };
+    let how = RdbOf { for_replicas: true, aof_base: None, filter, slots };
     let sink = Sink { node, export };
     // As much of the log as for a replica.
     let limit = match node.settings().config.client_output_buffer_limit.replica.hard_bytes {

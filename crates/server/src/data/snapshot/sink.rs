@@ -48,6 +48,10 @@ pub trait PassSink {
     fn entries(&mut self, db: u64, bytes: &[u8]) -> io::Result<()>;
     /// Where they go.
     fn outlet(&mut self) -> &mut dyn Outlet;
+    /// Whether the pass may use further cores.
+    fn is_urgent(&self) -> bool {
+        true
+    }
 }
 
 impl<W: Outlet> PassSink for RdbStream<W> {

@@ -62,7 +62,8 @@ pub fn walk(
         false => Ok(()),
     };
     // A save that is slowed down on purpose is not helped.
-    let helpers = if node.settings().config.rdb_key_save_delay > 0 { 0 } else { spare_cores() };
+    let is_helped = sink.is_urgent() && node.settings().config.rdb_key_save_delay <= 0;
+    let helpers = if is_helped { spare_cores() } else { 0 };
     let now = Instant::now();
     let mut walk = Walk {
         node,
