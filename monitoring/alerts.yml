@@ -143,6 +143,12 @@ groups:
         annotations:
           summary: "A restart of {{ $labels.instance }} would undo changes to its users or settings."
 
+      - alert: RedoubtCopiesDiffer
+        expr: redoubt_group_differing_copies > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The copies in the group of {{ $labels.instance }} differed. Run redoubt group verify."
+
       - alert: RedoubtMemoryNearLimit
         expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m

@@ -41,6 +41,7 @@ FAULTS = {
     "UsersDiffer": {f'redoubt_users_digest{{shard="s",instance="{n}"}}': (5, 5 + n) for n in (0, 1)},
     "SettingsDiffer": {f'redoubt_settings_digest{{shard="s",instance="{n}"}}': (5, 5 + n) for n in (0, 1)},
     "ChangesUnsaved": {"redoubt_users_unsaved": (0, 0), "redoubt_settings_unsaved": (0, 2)},
+    "CopiesDiffer": {"redoubt_group_differing_copies": (0, 1)},
     "MemoryNearLimit": {
         "redis_memory_used_bytes": (95, 95),
         "redis_memory_max_bytes": (0, 100),

@@ -1,8 +1,10 @@
 //! `redoubt group`: shows and steers a group of `redoubt node`. It talks to the Sentinel ports, which answer while the group is blocked.
 
 mod change;
+mod loss;
 mod password;
 mod status;
+mod verify;
 mod view;
 
 use clap::{Args, Parser, Subcommand};
@@ -39,6 +41,12 @@ enum Command {
         /// Print JSON
         #[arg(long)]
         json: bool,
+    },
+    /// Compare the data of all copies, beside the load. Exits with 0 only if every machine has the same
+    Verify {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
     },
     /// Introduce the group to a running, empty machine, and wait until it counts as a copy
     Add {
@@ -150,6 +158,7 @@ fn secret(name: &str) -> Result<Option<String>, String> {
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let Cli { command, mut target } = topology::args::parse(args);
     if let Command::Status { seed, .. }
+    | Command::Verify { seed }
     | Command::Switchover { seed, .. }
     | Command::AcceptLoss { seed, .. } = &command
     {
@@ -159,10 +168,11 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         let text = match command {
             Command::Status { json, .. } => return Ok(status::show(&group, json)),
             _ if group.doubts_login() => Err(service::message::LOGIN_IN_DOUBT.into()),
+            Command::Verify { .. } => return verify::run(&mut group),
             Command::Add { machine } => change::add(&mut group, &machine),
             Command::Remove { machine } => change::remove(&mut group, &machine),
             Command::Switchover { to, .. } => change::switchover(&mut group, to.as_deref()),
-            Command::AcceptLoss { yes, .. } => change::accept_loss(&mut group, yes),
+            Command::AcceptLoss { yes, .. } => loss::accept(&mut group, yes),
             Command::Password { overlap, of } => password::change(&mut group, &of, overlap),
             Command::Set { name, value } => change::set(&mut group, name, value),
         };

@@ -4,14 +4,17 @@ use crate::contact::{self, Caller};
 use crate::file::{self, Local, Saved};
 use crate::formation::{Answer, Formation, Input, Settings};
 use crate::message::{Card, Health, LOGIN_IN_DOUBT, NO_PASSWORD, Request, User};
+use crate::repair::Repair;
 use crate::roles::{self, Roles};
 use crate::roster::{self, Machine};
 use crate::upkeep::{self, Upkeep};
+use crate::verify::{Action, Verifier};
 use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
 use runtime::{Handle, Instance, Role, Signal, log};
+use server::data::damage::Damage;
 use server::data::{random_hex, random_seed};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -30,6 +33,8 @@ const RETRY_MS: u64 = 500;
 pub enum Event {
     Input(Input),
     UsersChanged,
+    /// The data node cannot load these files, and waits until it is told that they are gone.
+    Damaged(Damage, Sender<()>),
     Stop(Signal),
 }
 
@@ -140,6 +145,8 @@ struct Driver {
     options: Arc<Options>,
     formation: Formation,
     upkeep: Upkeep,
+    verifier: Verifier,
+    repair: Option<Repair>,
     caller: Arc<Caller>,
     roles: Arc<Mutex<Roles>>,
     board: Arc<Mutex<Board>>,
@@ -204,6 +211,11 @@ impl Driver {
         ));
         Driver {
             options: Arc::clone(options),
+            verifier: Verifier::new(now(), options.verify_interval_secs * 1000, me.run),
+            repair: saved
+                .roster
+                .as_ref()
+                .and_then(|_| Repair::of_state_files(now(), options, saved.id)),
             formation: Formation::new(now(), settings, saved, me),
             upkeep: Upkeep::new(Arc::clone(options), options.connection(tls), events.clone()),
             caller: Arc::new(caller),
@@ -236,6 +248,10 @@ impl Driver {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Input(Input::Request(Request::Set(name, value))) => self.upkeep.set(name, value),
+            Event::Input(Input::Request(Request::Verify(ticket))) => self.verifier.request(ticket),
+            Event::Damaged(damage, done) => {
+                self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
+            }
             Event::Input(mut input) => {
                 if let Input::Answered { answer: Answer::Machine(card), .. } = &mut input {
                     self.take_users(card);
@@ -243,7 +259,7 @@ impl Driver {
                 self.formation.handle_input(now(), input);
             }
             Event::UsersChanged => self.has_new_users = true,
-            Event::Stop(signal) => self.stop(signal, 0),
+            Event::Stop(signal) => self.stop(signal, None),
         }
     }
 
@@ -267,6 +283,7 @@ impl Driver {
             self.formation.renew(|| random_hex(64));
         }
         self.formation.step(now, health.clone());
+        roles.data.iter().for_each(|data| self.verify(data.role()));
         if self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS) {
             self.save_error = self.save().err().map(|why| (why, now));
         }
@@ -274,7 +291,12 @@ impl Driver {
             self.give_up(&why, EXIT_BAD_INPUT);
         }
         if !lock(&self.roles).is_stopping {
-            self.start_roles(roles)?;
+            if let Some(repair) = self.repair.take_if(|_| self.formation.may_serve()) {
+                self.repair = repair.step(now, self.formation.hears_master())?;
+            }
+            if self.repair.is_none() {
+                self.start_roles(roles)?;
+            }
         }
         let (users, is_doubted) = (self.current_users(), self.doubts_logins());
         let roles = lock(&self.roles).clone();
@@ -283,6 +305,19 @@ impl Driver {
         self.publish();
         self.log_changes(now, &health);
         self.watch_contacts()
+    }
+
+    fn verify(&mut self, data: &server::data::Server) {
+        match self.verifier.step(&self.formation.copies(crate::unix_ms())) {
+            Some(Action::Begin(round)) => data.begin_digest(round),
+            Some(Action::Resync(round)) => data.replace_data_of(round),
+            Some(Action::Publish(result)) => {
+                let level = if result.differing.is_empty() { log::NOTICE } else { log::WARNING };
+                log::write(level, &result.summary());
+                self.formation.note_verification(&result);
+            }
+            None => {}
+        }
     }
 
     fn save(&mut self) -> Result<(), String> {
@@ -337,8 +372,12 @@ impl Driver {
         }
         let (options, saved) = (Arc::clone(&self.options), self.formation.saved().clone());
         if is_member && roles.data.is_none() {
-            let data =
-                roles::start_data(&options, &saved, self.upkeep.first_guess(&self.formation))?;
+            let (master, events) = (self.upkeep.first_guess(&self.formation), self.events.clone());
+            let repair = move |damage| {
+                let (done, is_done) = channel();
+                events.send(Event::Damaged(damage, done)).is_ok() && is_done.recv().is_ok()
+            };
+            let data = roles::start_data(&options, &saved, master, Box::new(repair))?;
             let (node, events) = (data.role().node(), self.events.clone());
             node.group_settings()
                 .set_moving_in(saved.roster.as_ref().is_some_and(|it| it.has_guests));
@@ -377,24 +416,23 @@ impl Driver {
     }
 
     fn give_up(&mut self, why: &str, exit_code: u8) {
-        if !lock(&self.roles).is_stopping {
-            log::warning(&format!("Fatal error: {why}"));
-            self.stop(Signal::Terminate, exit_code);
-        }
+        self.stop(Signal::Terminate, Some((why.to_owned(), exit_code)));
     }
 
-    fn stop(&mut self, signal: Signal, exit_code: u8) {
+    /// The reason of a `failure` becomes the last line of the log.
+    fn stop(&mut self, signal: Signal, failure: Option<(String, u8)>) {
         if std::mem::replace(&mut lock(&self.roles).is_stopping, true) {
             return;
         }
         log::notice("Shutting down this machine");
         let roles = Arc::clone(&self.roles);
-        if runtime::spawn("shutdown", move || {
-            runtime::end(Roles::stop(&roles, signal).max(exit_code))
-        })
-        .is_err()
-        {
-            runtime::end(Roles::stop(&self.roles, signal).max(exit_code));
+        let end = move || {
+            let exit_code = Roles::stop(&roles, signal);
+            failure.iter().for_each(|(why, _)| log::warning(&format!("Fatal error: {why}")));
+            runtime::end(failure.map_or(exit_code, |(_, own)| own.max(exit_code)));
+        };
+        if runtime::spawn("shutdown", end.clone()).is_err() {
+            end();
         }
     }
 

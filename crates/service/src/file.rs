@@ -5,7 +5,8 @@ use config::Config;
 use os::fs::{self, File};
 use runtime::state_file;
 use serde::{Deserialize, Serialize};
-use std::io::{self, ErrorKind};
+use server::io::sealed;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The file's name.
@@ -38,6 +39,8 @@ pub struct Saved {
     pub master: Option<(String, u16)>,
     /// Its data node has held the group's data or record, so it may start in the role of a master.
     pub has_served: bool,
+    /// The newest comparison of the copies.
+    pub verification: Option<crate::verify::Verification>,
     /// How a tool on this machine connects.
     pub local: Local,
 }
@@ -107,16 +110,15 @@ impl Saved {
     /// Reads the file in `dir`, if there is one.
     pub fn read(dir: &Path) -> Result<Option<Saved>, String> {
         let path = dir.join(NAME);
-        let saved = match state_file::read_durably(&path) {
-            Ok(text) => Saved::parse(&text).map(Some),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(os::sys::reason(&error)),
-        };
-        saved.map_err(|why| format!("Cannot read {}: {why}.", path.display()))
+        sealed::read(&path, Saved::parse)
+            .map_err(|why| format!("Cannot read {}: {why}.", path.display()))
     }
 
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
-        state_file::replace_secret_atomically(&dir.join(NAME), membership::encode(self).as_bytes())
+        state_file::replace_secret_atomically(
+            &dir.join(NAME),
+            &sealed::seal(&membership::encode(self)),
+        )
     }
 
     /// The machine's own login, and then its former ones.

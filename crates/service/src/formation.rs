@@ -8,6 +8,7 @@
 //! The driver asks each of [`Formation::contacts`], passes the answers in, calls [`Formation::step`], and shows
 //! [`Formation::card`] to nobody before [`Formation::saved`] is on disk.
 
+mod copies;
 mod founding;
 mod joining;
 mod renewal;
@@ -15,7 +16,7 @@ mod renewal;
 mod tests;
 
 use crate::file::Saved;
-use crate::message::{Card, Health, MOST_ARE_DOWN, Offer, Request, absence_remedy};
+use crate::message::{Card, Health, Holding, MOST_ARE_DOWN, Offer, Request, absence_remedy};
 use crate::roster::{self, Id, Inherited, MACHINES_MIN, Machine, Roster};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -98,6 +99,8 @@ pub struct Formation {
     contacts: BTreeMap<Address, Contact>,
     /// The last card of each member, and when it came.
     heard: BTreeMap<Id, (MonoMs, Card)>,
+    /// What each held then, which is kept when it falls silent.
+    held: BTreeMap<Id, (MonoMs, Holding)>,
     /// See [`Offer::view`].
     view: Vec<Id>,
     /// The version of the first card that shows the present promise.
@@ -133,6 +136,7 @@ impl Formation {
             version: 1,
             contacts: BTreeMap::new(),
             heard: BTreeMap::new(),
+            held: BTreeMap::new(),
             view: Vec::new(),
             promised_in: 1,
             has_announced: false,
@@ -169,6 +173,8 @@ impl Formation {
             roster: self.saved.roster.clone(),
             offer: if self.saved.roster.is_none() { offer() } else { Offer::default() },
             health: self.health.clone(),
+            verification: self.saved.verification.clone(),
+            last_held: self.last_held(),
             problems: self.problems.clone(),
             ..Card::default()
         }
@@ -245,7 +251,7 @@ impl Formation {
                     (contact.answer, contact.sent, contact.local) = (Some(answer), sent, local);
                 }
             }
-            Input::Request(Request::Status | Request::Set(..)) => {}
+            Input::Request(Request::Status | Request::Set(..) | Request::Verify(_)) => {}
             Input::Request(Request::Exchange(card)) => self.take_card(&card),
             Input::Request(Request::Remove(id)) => {
                 self.saved.roster.iter_mut().for_each(|roster| roster.remove(id))
@@ -292,6 +298,7 @@ impl Formation {
             }
         }
         self.saved.roster.iter_mut().for_each(|roster| roster.merge(theirs));
+        self.note_data(card);
         self.heard.insert(card.me.id, (self.now, card.clone()));
     }
 

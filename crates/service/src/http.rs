@@ -105,5 +105,15 @@ impl Source for Endpoint {
         );
         let help = "Whether this machine has the data and, in sync mode, a vote.";
         out.flag("redoubt_group_copy", help, &[], card.health.is_copy());
+        let verified = card.verification.clone().unwrap_or_default();
+        let help = "Machines whose data differed from the master's when they were last compared.";
+        out.gauge("redoubt_group_differing_copies", help, &[], verified.differing.len() as f64);
+        let help = "When all copies were last compared; 0 for never.";
+        out.gauge(
+            "redoubt_group_verified_timestamp_seconds",
+            help,
+            &[],
+            (verified.completed / 1000) as f64,
+        );
     }
 }

@@ -9,6 +9,7 @@
 //! | [`roster`], [`message`], [`file`] | What machines know, tell each other and store |
 //! | `formation` | Founding, joining and replacing, as a state machine without I/O |
 //! | `driver`, [`contact`] | Its thread, and those that ask the other machines |
+//! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
 //! | `roles`, `upkeep`, `logins`, `http` | Starting the roles, keeping them in step with the roster, and their endpoint |
 
 pub mod contact;
@@ -21,9 +22,11 @@ mod http;
 mod logins;
 pub mod message;
 pub mod options;
+mod repair;
 mod roles;
 pub mod roster;
 mod upkeep;
+pub mod verify;
 
 pub use acl::hash;
 pub use driver::{Service, start};

@@ -1,7 +1,9 @@
 //! The argument and the reply of SENTINEL GROUP, as JSON. Both carry whole states, so they may be lost or repeated.
 
 use crate::roster::{self, Id, Machine, Roster, Rotation};
+use crate::verify::{Finding, Verification};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The directives that the master keeps in the sync record.
 pub const RECORD_SETTINGS: [&str; 2] = ["replication-mode", "sync-min-copies"];
@@ -39,6 +41,8 @@ pub enum Request {
     Rotate(Rotation),
     /// Set one of [`RECORD_SETTINGS`] on the data node, which admits no client while it is blocked.
     Set(String, String),
+    /// Compare the copies, and put this ticket in the result.
+    Verify(u64),
 }
 
 /// What a machine says of itself. Its promise and its roster are on its disk.
@@ -55,6 +59,10 @@ pub struct Card {
     pub offer: Offer,
     /// The state of its roles.
     pub health: Health,
+    /// The newest comparison of the copies that it knows.
+    pub verification: Option<Verification>,
+    /// What the other machines held when it last heard them.
+    pub last_held: BTreeMap<Id, Holding>,
     /// What it is waiting for, in sentences.
     pub problems: Vec<String>,
     /// Orders its copy of the group's users among those of other machines.
@@ -115,9 +123,35 @@ pub struct Health {
     pub master: Option<(String, u16)>,
     /// While the group has guests: the run IDs of the servers that the sentinel hears.
     pub seen: Vec<String>,
+    /// The fewest copies with which writes are accepted.
+    pub min_copies: u64,
+    /// The number of keys. Releases that compute no digests do not tell it.
+    pub keys: Option<u64>,
+    /// The data node's latest digest, with its round.
+    pub digest: Option<(u64, Finding)>,
+    /// The paths of what it has set aside.
+    pub set_aside: Vec<String>,
+}
+
+/// How much data a machine has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Holding {
+    /// How old this is, in seconds.
+    pub age: u64,
+    /// See [`Health::keys`].
+    pub keys: Option<u64>,
+    /// The replication offset.
+    pub offset: u64,
 }
 
 impl Health {
+    /// `None` until the data is loaded.
+    pub fn holding(&self) -> Option<Holding> {
+        let is_loaded = !self.run_id.is_empty() && !self.is_loading;
+        is_loaded.then_some(Holding { age: 0, keys: self.keys, offset: self.offset })
+    }
+
     /// Whether the group could lose another machine thanks to this one.
     pub fn is_copy(&self) -> bool {
         let is_current = (self.is_master || self.is_linked) && !self.is_loading;
@@ -196,7 +230,7 @@ impl Request {
                 let prepared = config::Config::default().prepare_set(&words, Default::default());
                 prepared.map_err(|error| error.to_string().replacen("ERR ", "", 1))?;
             }
-            Request::Status | Request::Remove(_) | Request::Rotate(_) => {}
+            Request::Status | Request::Verify(_) | Request::Remove(_) | Request::Rotate(_) => {}
         }
         Ok(request)
     }

@@ -46,6 +46,7 @@ Each option is also a variable (REDOUBT_DATA_PORT) or a line of FILE (data-port 
   --open-sentinel yes|no        Let clients find the master without a login [default: no]
   --sentinel-password PASSWORD  A further password with which they may do so
   --admin-user NAME             The user that the password belongs to [default: default]
+  --verify-interval SECONDS     How often the copies are compared; 0 for never [default: 86400]
   --down-after-milliseconds MS  How long the master may be silent [default: 1000]
   --error-grace MS              How long it may be stuck in a command [default: 30000]
   --backup-to ARCHIVE           Back up continuously, to a shared directory or s3://BUCKET/PREFIX
@@ -64,7 +65,7 @@ const NO_PEERS: &str = "--peers is missing. A group needs three machines, each s
     To try it on one machine, run `redoubt up --node`. For a single server, run `redoubt server`.";
 
 /// The options that are no directives of the data node, or mean something else here.
-const OWN: [&str; 19] = [
+const OWN: [&str; 20] = [
     "peers",
     "expect",
     "password",
@@ -76,6 +77,7 @@ const OWN: [&str; 19] = [
     "open-sentinel",
     "sentinel-password",
     "admin-user",
+    "verify-interval",
     "down-after-milliseconds",
     "error-grace",
     "backup-to",
@@ -135,6 +137,9 @@ pub struct Options {
     pub is_sentinel_open: bool,
     pub sentinel_password: Option<String>,
     pub admin_user: String,
+    pub verify_interval_secs: u64,
+    /// `save` was given.
+    pub has_save: bool,
     pub down_after_ms: Option<u64>,
     pub error_grace_ms: u64,
     pub backup_to: Option<String>,
@@ -193,6 +198,10 @@ impl Options {
             is_sentinel_open: sources.is_yes("open-sentinel")?,
             sentinel_password: text("sentinel-password"),
             admin_user: text("admin-user").unwrap_or("default".into()),
+            verify_interval_secs: sources
+                .number("verify-interval", 0..=u64::from(u32::MAX))?
+                .unwrap_or(86_400),
+            has_save: loaded.given.contains_key("save"),
             down_after_ms: sources.number("down-after-milliseconds", 1..=u64::from(u32::MAX))?,
             error_grace_ms: sources
                 .number("error-grace", 1..=u64::from(u32::MAX))?
@@ -380,7 +389,7 @@ pub(crate) fn line<W: AsRef<[u8]>>(name: &str, values: impl IntoIterator<Item = 
     line
 }
 
-/// The directives with this mode's defaults, and their text.
+/// The directives with this mode's defaults, and their text. [`Loaded::given`] has only the user's lines.
 fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
     let given =
         config_file::load(&sources.directives, false).map_err(|error| sources.explain(&error))?;
@@ -440,5 +449,5 @@ fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
     let describe = |error: LoadError| error.to_string();
     let loaded = config_file::load(&text, false).map_err(describe)?;
     node::check_user_lines(&loaded.users, &loaded.config).map_err(describe)?;
-    Ok((loaded, text))
+    Ok((Loaded { given: given.given, ..loaded }, text))
 }

@@ -8,7 +8,9 @@ use clap::Parser;
 use config::{Directive, Loaded};
 use runtime::{Handle, Instance, Signal};
 use server::Refusal;
+use server::data::Supervisor;
 use server::data::config_file::{self, Composed, ConfigFile, Container};
+use server::data::damage::Damage;
 use server::sentinel::GroupHandler;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -140,6 +142,7 @@ pub fn start_data(
     options: &Options,
     saved: &Saved,
     master: Option<(String, u16)>,
+    repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 ) -> Result<Handle<server::data::Server>, String> {
     let mut text =
         [options.directives.clone(), listening_lines(options, options.data_port)].concat();
@@ -157,7 +160,9 @@ pub fn start_data(
     text.extend(format!("group-settings yes\ngroup-settings-peers {peers}\n").bytes());
     let mut server = server_options(text, false)?;
     add_password(options, &mut server.loaded);
-    server::data::start(instance(options, options.dir())?, server).map_err(explain)
+    let supervisor = Supervisor { saves_at_shutdown: !options.has_save, repair };
+    server::data::start_in_group(instance(options, options.dir())?, server, supervisor)
+        .map_err(explain)
 }
 
 /// Gives the password to its user by hash. As `requirepass` it could outlive a change.

@@ -6,6 +6,7 @@ use crate::formation::{Formation, Input};
 use crate::message::{Health, RECORD_SETTINGS, User};
 use crate::roles::{self, Roles};
 use crate::roster::{Roster, login_name};
+use crate::verify::Finding;
 use crate::{Options, logins};
 use node::Node;
 use os::mpsc::Sender;
@@ -29,7 +30,8 @@ type Logins = BTreeMap<String, Vec<String>>;
 /// What the roles report now.
 pub fn health(roles: &Roles, name: &str, has_guests: bool) -> Health {
     let mut health = Health::default();
-    if let Some(node) = roles.data.as_ref().map(|data| data.role().node()) {
+    if let Some(data) = roles.data.as_ref().map(|data| data.role()) {
+        let node = data.node();
         let status = node.status(|section| section == "Replication");
         let text = |field| status.get(field).map(ToString::to_string).unwrap_or_default();
         let number = |field| text(field).parse().unwrap_or(0);
@@ -48,6 +50,15 @@ pub fn health(roles: &Roles, name: &str, has_guests: bool) -> Health {
             is_member: number("sync_member") == 1,
             has_record: node.sync_group_name().is_some(),
             copies: number("sync_copies"),
+            min_copies: number("sync_min_copies"),
+            keys: Some(node.recent_key_count()),
+            digest: data.digest().map(|it| {
+                (
+                    it.round,
+                    it.sum.map_or(Finding::Busy, |(sum, keys)| Finding::Digest { sum, keys }),
+                )
+            }),
+            set_aside: data.set_aside().iter().map(|path| path.display().to_string()).collect(),
             settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
             offset: number("master_repl_offset"),
             trouble: membership::Trouble::new(

@@ -3,7 +3,6 @@
 use super::view::{Group, explain, parse_address, title};
 use service::message::{RECORD_SETTINGS, Request};
 use service::roster::{MACHINES_MAX, MACHINES_MIN};
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 use topology::{Failure, printable};
 
@@ -94,7 +93,7 @@ pub fn remove(group: &mut Group, text: &str) -> Outcome {
 }
 
 /// Sends SENTINEL FAILOVER to one machine after another, until one accepts it.
-fn order_failover(group: &Group, how: &str) -> Result<(), String> {
+pub fn order_failover(group: &Group, how: &str) -> Result<(), String> {
     let begun = Instant::now();
     loop {
         let mut refusal = "no machine answers".to_owned();
@@ -155,32 +154,6 @@ pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
         (first.is_some() && named.all(|other| other == first))
             .then(|| format!("{name} is the master now."))
     })
-}
-
-pub fn accept_loss(group: &mut Group, is_confirmed: bool) -> Outcome {
-    if let Some((_, master)) = group.serving() {
-        return Err(format!(
-            "The group is not blocked: {} serves as master. Nothing was changed.",
-            title(&master.me)
-        ));
-    }
-    if !is_confirmed && std::io::stdin().is_terminal() {
-        eprint!(
-            "Blocked, {}\nWrites that only the absent machines have will be lost. Type yes to go on: ",
-            group.why_blocked()
-        );
-        let mut answer = String::new();
-        if std::io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
-            return Err("Nothing was changed.".into());
-        }
-    }
-    order_failover(group, "ACCEPT-LOSS").map_err(|why| format!("Nothing was changed: {why}"))?;
-    let master =
-        group.wait("a machine serves as master", |group| Some(group.serving()?.1.me.clone()))?;
-    Ok(format!(
-        "{} is the master now, and may lack acknowledged writes. Empty machines take the absent ones' places.",
-        title(&master)
-    ))
 }
 
 pub fn set(group: &mut Group, name: String, value: String) -> Outcome {

@@ -59,6 +59,19 @@ fn notes(group: &Group, copies: usize) -> Vec<String> {
     if group.live().any(|(_, card)| card.problems.iter().any(|text| text == NO_PASSWORD)) {
         notes.push(NO_PASSWORD.into());
     }
+    let verified = group.live().filter_map(|(_, card)| card.verification.as_ref());
+    if let Some(result) = verified.max_by_key(|result| result.serial) {
+        notes.extend(
+            super::verify::advice(result).map(|advice| format!("{} {advice}", result.summary())),
+        );
+    }
+    for (_, card) in group.live().filter(|(_, card)| !card.health.set_aside.is_empty()) {
+        notes.push(format!(
+            "{} has set aside {}. `redoubt backup restore` reads such data. Delete what you do not need.",
+            title(&card.me),
+            printable(&card.health.set_aside.join(", "))
+        ));
+    }
     let problems =
         group.live().flat_map(|(_, card)| card.problems.iter().map(move |text| (&card.me, text)));
     let strangers = problems.filter(|(_, text)| text.contains("another group"));

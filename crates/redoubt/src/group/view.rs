@@ -297,7 +297,7 @@ impl Group {
     pub fn wait<T>(
         &mut self,
         what: &str,
-        check: impl Fn(&Group) -> Option<T>,
+        mut check: impl FnMut(&Group) -> Option<T>,
     ) -> Result<T, String> {
         let begun = Instant::now();
         loop {

@@ -154,3 +154,25 @@ fn secrets_are_renewed_without_a_failover_and_through_faults() {
         assert_eq!(write(&mut scene, 0), resp::Value::Int(count));
     }
 }
+
+#[test]
+fn a_master_that_returns_with_a_damaged_file_rejoins_and_all_copies_stay_equal() {
+    let mut scene = Scene::new(5, 3);
+    scene.arguments += " --verify-interval 1";
+    (0..3).for_each(|host| scene.configure(host));
+    scene.start_all();
+    scene.add_clients();
+    for name in ["appendonlydir/appendonly.aof.manifest", "redoubt-sentinel/redoubt-votes"] {
+        require(&mut scene, Scene::wait_until_whole);
+        let master = scene.master().unwrap();
+        scene.world.power_off(master);
+        scene.world.sim.disk(master).write_file(format!("{DIR}/{name}"), b"");
+        scene.world.start(master);
+    }
+    require(&mut scene, Scene::wait_until_whole);
+    scene.world.run_ms(3000);
+    require(&mut scene, Scene::audit);
+    let log = scene.world.log_text();
+    assert_eq!(log.matches("The damaged files are now in").count(), 2, "{log}");
+    assert!(log.contains("All 3 copies are equal") && !log.contains("differed"), "{log}");
+}

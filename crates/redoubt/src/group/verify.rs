@@ -1,0 +1,82 @@
+//! `redoubt group verify`
+
+use super::view::{Group, title};
+use service::message::Request;
+use service::roster::{self, Id};
+use service::verify::{Finding, Verification};
+use std::process::ExitCode;
+
+pub fn run(group: &mut Group) -> Result<ExitCode, String> {
+    let no_master =
+        || format!("Nothing was compared. The group is blocked, {}", group.why_blocked());
+    if group.guest_master().is_some()
+        || group.serving().ok_or_else(no_master)?.1.health.keys.is_none()
+    {
+        return Err(
+            "The master computes no digests. Switch over to a machine with Redoubt 0.3.0 or later."
+                .into(),
+        );
+    }
+    let (mut ticket, mut last) = (server::data::random_seed(), None);
+    let waited = group.wait("the copies are compared", |group| {
+        let (at, master) = group.serving()?;
+        let Some(result) = master.verification.as_ref().filter(|it| it.ticket == ticket) else {
+            // Repeated, because another round may be running, or the master may have changed.
+            let _ = group.access.ask(at, &Request::Verify(ticket));
+            return None;
+        };
+        (ticket, last) = (ticket.wrapping_add(1), Some(result.clone()));
+        let may_answer_next = |(id, finding): (&Id, &Finding)| {
+            matches!(finding, Finding::Busy | Finding::NoCopy)
+                && group.card(*id).is_some_and(|card| card.health.is_copy())
+        };
+        let is_final =
+            !result.outvoted().is_empty() || !result.findings.iter().any(may_answer_next);
+        is_final.then(|| result.clone())
+    });
+    let result =
+        waited.or_else(|why| last.ok_or(why + " A large data set needs a longer --timeout."))?;
+    let mut lines: Vec<String> =
+        result.findings.iter().map(|(id, it)| row(group, &result, *id, *it)).collect();
+    lines.sort();
+    lines.extend([String::new(), result.summary()]);
+    lines.extend(advice(&result).map(String::from));
+    let printed = crate::subcommands::print((lines.join("\n") + "\n").as_bytes());
+    Ok(if result.is_complete() && result.differing.is_empty() {
+        printed
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+fn row(group: &Group, result: &Verification, id: Id, finding: Finding) -> String {
+    let name = group.roster.machines.get(&id).map_or(roster::show(id), title);
+    let verdict = match result.agrees(id) {
+        _ if id == result.master => "master",
+        Some(true) => "equal",
+        Some(false) => "DIFFERS",
+        None => "not compared",
+    };
+    match finding {
+        Finding::Digest { sum, keys } => format!("{name}  {sum:016x}  {keys} keys  {verdict}"),
+        Finding::Busy => {
+            format!("{name}  not compared: it or the master was saving, syncing or paused")
+        }
+        Finding::NoCopy => format!("{name}  not compared: it does not count as a copy"),
+        Finding::Older => format!("{name}  not compared: it needs Redoubt 0.3.0 or later"),
+    }
+}
+
+/// What follows from a difference.
+pub fn advice(result: &Verification) -> Option<&'static str> {
+    let text = if !result.outvoted().is_empty() {
+        "Such a replica sets its data aside and syncs again, as soon as sync-min-copies holds without it. Afterwards run \
+         `redoubt group verify`."
+    } else if result.is_complete() {
+        "No majority agrees with the master, so nothing was changed. If most replicas agree with each other, switch over to one \
+         of them, and run `redoubt group verify`."
+    } else {
+        "Nothing was changed. Run `redoubt group verify` when every machine counts as a copy."
+    };
+    (!result.differing.is_empty()).then_some(text)
+}

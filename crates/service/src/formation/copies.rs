@@ -1,0 +1,58 @@
+//! What the other machines' cards say of the data.
+
+use super::Formation;
+use crate::message::{Card, Holding};
+use crate::roster::Id;
+use crate::verify::{Verification, View};
+use std::collections::BTreeMap;
+
+impl Formation {
+    /// Takes the card of a machine of this group.
+    pub(super) fn note_data(&mut self, card: &Card) {
+        self.held.extend(card.health.holding().map(|holding| (card.me.id, (self.now, holding))));
+        card.verification.iter().for_each(|result| self.note_verification(result));
+    }
+
+    pub fn note_verification(&mut self, result: &Verification) {
+        if result.is_after(self.saved.verification.as_ref()) {
+            self.saved.verification = Some(result.clone());
+            self.version += 1;
+        }
+    }
+
+    /// See [`Card::last_held`].
+    pub(super) fn last_held(&self) -> BTreeMap<Id, Holding> {
+        let listed = self.saved.roster.iter().flat_map(|roster| roster.machines.keys());
+        let aged = |id: &Id| {
+            let (at, holding) = self.held.get(id)?;
+            Some((*id, Holding { age: self.now.since(*at) / 1000, ..*holding }))
+        };
+        listed.filter_map(aged).collect()
+    }
+
+    /// Whether another machine is the master, and serves or waits only for more copies.
+    pub fn hears_master(&self) -> bool {
+        self.machines().iter().filter_map(|it| self.card_of(it.id)).any(
+            |Card { health, .. }| {
+                health.is_serving()
+                    || (health.is_master
+                        && health.is_member
+                        && health.trouble.reason == "too-few-copies")
+            },
+        )
+    }
+
+    pub(crate) fn copies(&self, unix_ms: u64) -> View<'_> {
+        let health = |id| {
+            if id == self.me.id { Some(&self.health) } else { Some(&self.card_of(id)?.health) }
+        };
+        let machines = self.machines().iter().map(|it| (it.id, health(it.id))).collect();
+        View {
+            now: self.now,
+            unix_ms,
+            me: self.me.id,
+            machines,
+            latest: self.saved.verification.as_ref(),
+        }
+    }
+}
