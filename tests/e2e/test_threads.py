@@ -1,10 +1,12 @@
 """What one thread gives Redis for nothing, and several have to see to."""
 
+import fcntl
 import os
 import re
 import select
 import socket
 import subprocess
+import termios
 import threading
 import time
 from pathlib import Path
@@ -249,17 +251,34 @@ def test_other_cores_help_to_encode_a_snapshot(world):
     wait_helper(node, "snapshot")
 
 
+def is_delivered(client):
+    """Whether the server's socket has acknowledged all that the client has sent."""
+    return not any(fcntl.ioctl(client.socket, termios.TIOCOUTQ, bytes(4)))
+
+
 @pytest.mark.redoubt_only
 @pytest.mark.full
 def test_a_client_has_its_turn_while_a_replica_could_take_more(world):
-    """The replica's socket takes megabytes at once. The client's commands are all there, and too long for one read."""
+    """The replica's socket takes megabytes at once. The client's commands are all there, and too long for one read.
+
+    The write is no script: while a script's thread is preempted, another serves the loop and rightly feeds the replica.
+    """
     node = world.server(PRODUCT, "threads 1")
     replica, client = clients(node, 2)
     replica.send(encode("PSYNC", "?", -1))
     wait_until(lambda: "state=online" in node.info("replication").get("slave0", ""), "the replica follows")
+    # It is online before its stream starts.
+    client.command("SET", "streaming", 1)
+    received = b""
+    while b"streaming" not in received:
+        received += replica.socket.recv(65_536) or pytest.fail("the replica was dropped")
+    write = encode("SET", "k", b"x" * 16_000_000)
+    client.send(write[:-3])
+    wait_until(lambda: int(node.info("stats")["total_net_input_bytes"]) > 16e6 and is_delivered(client), "all but its end is read")
     node.cmd("CONFIG", "RESETSTAT")
     node.pause()
-    client.send(encode("EVAL", "redis.call('set', 'k', string.rep('x', 16e6))", 0) + encode("EXISTS", "x" * 65_536) + encode("INFO", "stats"))
+    client.send(write[-3:] + encode("EXISTS", "x" * 65_536) + encode("INFO", "stats"))
+    wait_until(lambda: is_delivered(client), "the server's socket has all commands")
     node.resume()
     *_, stats = [client.read() for _ in range(3)]
     assert 0 < int(re.search(rb"total_net_repl_output_bytes:(\d+)", stats)[1]) < 2 << 20
