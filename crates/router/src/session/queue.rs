@@ -110,6 +110,7 @@ pub struct Queue {
     parts: Vec<Vec<u8>>,
     reply_bytes: usize,
     is_sealed: bool,
+    pub losses: super::resume::Losses,
 }
 
 impl Index<usize> for Queue {

@@ -4,7 +4,7 @@ use super::link::{Expected, Health};
 use super::queue::{Finish, Redirect, Traits};
 use super::send::RESUBSCRIBE_MS;
 use super::setup::Setup;
-use super::state::{Watch, Writes};
+use super::state::{Transaction, Watch, Writes};
 use super::{Context, Session};
 use crate::buffer::Buffer;
 use crate::cluster::transaction;
@@ -50,8 +50,13 @@ impl Session {
             if let Some(lease) = &mut link.lease {
                 lease.received += count;
             }
-            let is_long = || len >= STREAM_BYTES && !self.awaits_whole_reply(cx, at, len);
-            if is_streaming || ((is_whole || is_long()) && self.is_direct(at, input[0])) {
+            let is_short = !is_streaming && lacks_memory(len - count, len);
+            let is_long =
+                || len >= STREAM_BYTES && (is_short || !self.awaits_whole_reply(cx, at, len));
+            if is_streaming
+                || ((is_whole || is_long()) && self.is_direct(at, input[0]))
+                || (is_short && self.begins_to_stream_exec(cx, at, input[0]))
+            {
                 self.output.extend(&input[..len]);
                 self.links[at].is_streaming = !is_whole;
                 if is_whole {
@@ -78,6 +83,26 @@ impl Session {
         link.lease.is_some()
             && link.requests().next().is_some_and(|number| self.queue[number].traits.is_write)
             && len < STORED_BYTES.min(cx.settings.reply_bytes_max / 2)
+    }
+
+    /// Without the memory to hold EXEC's reply, passes it on too, unless the connection's state depends on its elements.
+    fn begins_to_stream_exec(&mut self, cx: &Context, at: usize, mark: u8) -> bool {
+        let (link, first) = (&mut self.links[at], self.queue.numbers().start);
+        let is_plain =
+            |open: &Transaction| open.queued.iter().all(|(it, _)| !it.kind.changes_state());
+        let begins = mark == b'*'
+            && !cx.settings.is_cluster
+            && matches!(link.expected.front(), Some(Expected::Request { number, .. }) if *number == first)
+            && self.queue[first].traits.kind == Kind::Exec
+            && !self.queue[first].traits.is_silent
+            && self.state.transaction.as_ref().is_some_and(is_plain);
+        if begins {
+            // Delivery ends the transaction with this stand-in, which the client does not get.
+            link.is_watching = false;
+            self.queue[first].traits.is_silent = true;
+            self.queue.extend_reply(first, b"*0\r\n");
+        }
+        begins
     }
 
     /// Whether a frame that starts with `mark` is the client's next reply, and needs no closer look.
@@ -300,4 +325,14 @@ impl Session {
         // At once, because the state decides how the next frame is read.
         self.deliver(cx);
     }
+}
+
+/// Whether a reply that has grown from `before` to `len` bytes should be held no longer. That is well before the memory guard would
+/// disconnect its client, because the reply may hold what a write has removed.
+#[inline]
+fn lacks_memory(before: usize, len: usize) -> bool {
+    const LOOK_BYTES: usize = 512 << 10;
+    const MARGIN_BYTES: usize = 16 << 20;
+    len / LOOK_BYTES > before / LOOK_BYTES
+        && os::memory::available().is_some_and(|free| free < (MARGIN_BYTES + 6 * len) as u64)
 }

@@ -3,6 +3,10 @@
 //! That master fences the lost link and returns the replies up to the last request with an effect. The requests after it have not
 //! run and never will, so they count as refused. Any other outcome is a doubt, which closes the client.
 
+mod crashes;
+
+pub use crashes::Losses;
+
 use super::lease::{Lease, Pool, Step};
 use super::link::{Expected, Health, Link};
 use super::setup::Setup;
@@ -44,6 +48,7 @@ impl Session {
                 Expected::Request { number, sent, .. } if sent.offset < written => {
                     first.get_or_insert(sent.number);
                     lost.push(number);
+                    self.queue.losses.note(number, link);
                 }
                 Expected::Request { number, .. } => self.interrupt(cx, number, Status::Refused),
                 Expected::Setup(_) => {}

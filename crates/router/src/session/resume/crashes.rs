@@ -1,0 +1,144 @@
+//! Keeps a request that crashes masters from crashing every successor.
+//!
+//! Once two masters have gone with the same request in flight, it is sent again only if its work is small by its nature. Any other
+//! gets an error. It has not run, or else it would not be up for replay. A link that breaks while its master lives is no crash.
+
+use crate::command::{self, Kind};
+use crate::frame;
+use crate::replay::Status;
+use crate::session::{Context, Link, Session};
+use resp::{Args, OwnedArgs};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+const CRASHES_MAX: usize = 2;
+/// The most arguments or elements of a small command, and commands of a small transaction.
+const ELEMENTS_MAX: usize = 1000;
+/// The most bytes of a small request, and of a string that it creates.
+const BYTES_MAX: usize = 1 << 20;
+/// A node's name for a connection starts with so much of its run ID.
+const RUN_ID_BYTES: usize = 12;
+
+const REASON: &str = "Two masters failed while this request was in flight, so the router did not send it again. It was not executed.";
+
+/// A node's address, and its run ID if it has told that.
+type Process = (SocketAddr, Vec<u8>);
+
+fn process(link: &Link) -> Process {
+    let name = link.offer.iter().flat_map(|offer| &offer.connection);
+    (link.node, name.take(RUN_ID_BYTES).copied().collect())
+}
+
+/// For each request that was in flight on a lost link, the processes that it was sent to.
+#[derive(Default)]
+pub struct Losses(BTreeMap<usize, BTreeSet<Process>>);
+
+impl Losses {
+    pub fn note(&mut self, number: usize, link: &Link) {
+        self.0.entry(number).or_default().insert(process(link));
+    }
+}
+
+impl Session {
+    /// Answers the next requests if they may have crashed two masters. Replays go one at a time, so each is first before it is sent.
+    #[inline]
+    pub(in crate::session) fn refuse_suspects(&mut self, cx: &Context) {
+        while !self.is_closed
+            && let Some((&number, _)) = self.queue.losses.0.first_key_value()
+        {
+            let first = self.queue.numbers().start;
+            if number < first {
+                self.queue.losses.0.pop_first();
+            } else if number == first && self.is_suspect(cx, number) {
+                self.refuse_suspect(cx, number);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn is_suspect(&mut self, cx: &Context, number: usize) -> bool {
+        let request = &self.queue[number];
+        if request.status() != Status::Unsent || self.queue.losses.0[&number].len() < CRASHES_MAX {
+            return false;
+        }
+        let next = match request.redirect.as_ref().map(|redirect| redirect.node) {
+            Some(node) => self.link_to(cx, node),
+            None => self.link_for(cx, request.slot),
+        };
+        let Some(next) = next.map(|at| &self.links[at]).filter(|link| link.is_ready()) else {
+            return false;
+        };
+        let lost = &self.queue.losses.0[&number];
+        lost.len() - usize::from(lost.contains(&process(next))) >= CRASHES_MAX
+            && !self.is_small(cx, number)
+    }
+
+    fn refuse_suspect(&mut self, cx: &Context, number: usize) {
+        // The rest of its pipeline was lost once, and is probably more of the same.
+        let crashed = self.queue.losses.0.remove(&number).unwrap_or_default();
+        self.queue.losses.0.values_mut().for_each(|lost| lost.extend(crashed.iter().cloned()));
+        let is_exec = self.queue[number].traits.kind == Kind::Exec;
+        if is_exec && !cx.settings.is_cluster {
+            // The link has restored the transaction that ends here.
+            self.links.iter_mut().for_each(|link| link.retire(cx));
+        }
+        let code = if is_exec { "EXECABORT Transaction discarded because of:" } else { "ERR" };
+        self.queue.settle(number, &frame::error_reply(format!("{code} {REASON}")));
+        self.warning = Some("refused a request that was in flight when two masters failed".into());
+        self.deliver(cx);
+    }
+
+    fn is_small(&self, cx: &Context, number: usize) -> bool {
+        let bytes = self.queue.bytes(number);
+        match self.state.transaction.as_ref().filter(|_| !cx.settings.is_cluster) {
+            _ if bytes.len() > BYTES_MAX => false,
+            Some(open) if self.queue[number].traits.kind == Kind::Exec => {
+                let queued = || open.queued.iter().map(|(_, args)| args);
+                queued().len() <= ELEMENTS_MAX
+                    && queued().map(OwnedArgs::mem_usage).sum::<usize>() <= BYTES_MAX
+                    && queued().all(|args| is_small(&args.as_args()))
+            }
+            // It is only queued.
+            Some(_) => true,
+            None => frame::frames(bytes).enumerate().all(|(index, command)| {
+                let words: Vec<_> = frame::elements(command).filter_map(frame::string).collect();
+                index < ELEMENTS_MAX && is_small(&OwnedArgs::from_parts(&words).as_args())
+            }),
+        }
+    }
+}
+
+/// Whether a command's arguments bound its work to a few elements, whatever the keys hold.
+fn is_small(args: &Args<'_>) -> bool {
+    let command = command::find(args);
+    let number = |at: usize| args.get(at).and_then(stdx::parse_i64);
+    let is_within = |at, most: usize| number(at).is_none_or(|n| n.unsigned_abs() <= most as u64);
+    let counts = || (1..args.len()).filter(|at| args.is(*at, "count")).map(|at| at + 1);
+    let has_small_count = || counts().all(|at| is_within(at, ELEMENTS_MAX));
+    match command.spec.name {
+        _ if command.kind.changes_state() || command.kind == Kind::Wait => true,
+        _ if args.len() > ELEMENTS_MAX => false,
+        "set" | "setex" | "psetex" | "mset" | "msetnx" | "msetex" | "del" | "rename" | "blpop"
+        | "brpop" | "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "geoadd" | "publish"
+        | "spublish" | "ping" | "echo" | "time" | "role" | "info" | "script|load"
+        | "script|exists" => true,
+        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" | "srandmember" | "hrandfield"
+        | "zrandmember" => is_within(2, ELEMENTS_MAX),
+        "lmpop" | "blmpop" | "zmpop" | "bzmpop" | "xautoclaim" | "scan" | "hscan" | "sscan"
+        | "zscan" => has_small_count(),
+        "xread" | "xreadgroup" | "xrange" | "xrevrange" => {
+            let streams = (1..args.len()).find(|at| args.is(*at, "streams"));
+            let only_waits = streams.is_some_and(|at| {
+                args.iter().skip((at + 1).midpoint(args.len())).all(|id| id == b"$")
+            });
+            only_waits || (has_small_count() && counts().any(|at| number(at) > Some(0)))
+        }
+        "setrange" => is_within(2, BYTES_MAX),
+        "setbit" => is_within(2, 8 * BYTES_MAX),
+        _ => command.spec.flags.contains(commands::Flags::FAST),
+    }
+}
+
+#[cfg(test)]
+mod tests;
