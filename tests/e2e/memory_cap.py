@@ -29,7 +29,7 @@ def _layout():
 class MemoryCap:
     """Starts the process, or starts it again, under a limit."""
 
-    def __init__(self, node, megabytes):
+    def __init__(self, node, megabytes, wait=True):
         parent, limit, swap, self.events = _layout()
         self.node, self.dir = node, parent / f"redoubt-test-{os.getpid()}-{node.port}"
         try:
@@ -46,7 +46,7 @@ class MemoryCap:
         words = node.command()
         node.command = lambda: ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.dir / "cgroup.procs"), *words]
         node.end()
-        node.start(wait=node.role != "router")
+        node.start(wait=wait and node.role != "router")
 
     def resize(self, megabytes):
         self.limit.write_text(str(megabytes << 20))

@@ -100,6 +100,12 @@ impl From<WrongType> for CommandError {
     }
 }
 
+impl From<resp::NoMemory> for CommandError {
+    fn from(_: resp::NoMemory) -> CommandError {
+        CommandError::new(resp::NoMemory::TEXT)
+    }
+}
+
 impl std::fmt::Display for CommandError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&String::from_utf8_lossy(&self.text))

@@ -10,6 +10,7 @@
 mod ctx;
 mod error;
 mod longdouble;
+mod size;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub mod testkit;
 
 pub use ctx::{Block, CommandResult, Ctx, Effect, Env};
 pub use error::CommandError;
+pub use family::common::scan_reply;
 pub use family::sort::{KeysInTurns, LongSort};
 pub use family::stream::no_group_to_read;
 pub use spec::{

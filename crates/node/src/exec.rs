@@ -21,6 +21,7 @@ use self::locks::Unavailable;
 pub(crate) use self::long_sort::HalfSorted;
 pub(crate) use self::route::NOT_LOCAL;
 use crate::connection::{HoldReason, State};
+use crate::memory::requests;
 use crate::numbered;
 use crate::prepare::Prepared;
 use crate::registry::{CommandRef, Run};
@@ -108,7 +109,7 @@ impl Node {
                 false => None,
             };
         let start_us = worker.now.mono_us;
-        let next = match self.reply_limit(&worker.settings, prepared.command) {
+        let next = match worker.settings.config.client_output_buffer_limit.normal.hard_bytes {
             0 => self.process(worker, session, prepared, args, reply),
             bytes => self.within_limit(bytes, session, reply, |session, reply| {
                 self.process(worker, session, prepared, args, reply)
@@ -451,7 +452,7 @@ impl Node {
         };
         if let Some(permit) = permit {
             let has_ended = matches!(next, Next::Continue | Next::Close);
-            let reply = has_ended.then(|| replay::whole(reply, mark));
+            let reply = has_ended.then(|| requests::storable(reply, mark));
             self.replay.conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
         }
         self.append_effects(worker, session, Some(args), from_master);
@@ -505,14 +506,17 @@ impl Node {
         in_exec: bool,
     ) -> Result<Outcome, CommandError> {
         worker.ran_write |= command.spec.flags.contains(Flags::WRITE);
-        if worker.settings.memory.is_container
-            && command.cost != cost::Cost::Constant
-            && !from_master
-            && !session.importing
-        {
-            self.check_growth(command.spec, args, keys)?;
+        let (start, is_bounded) = (reply.mark(), worker.settings.memory.is_container);
+        let is_replicated = from_master || session.importing;
+        if is_bounded && !is_replicated {
+            if in_exec {
+                reply.quota().for_log = worker.record.bytes_to_append();
+            } else {
+                self.memory.begin_request(&worker.settings.memory, reply);
+            }
+            requests::begin_command(command.spec, reply);
         }
-        let (result, outcome) = match command.run {
+        let (mut result, outcome) = match command.run {
             Run::Data(run) => {
                 // CLIENT NO-TOUCH does not take TOUCH its meaning.
                 // Source: redis 7.2 `db.c:lookupKey`.
@@ -520,13 +524,18 @@ impl Node {
                     !session.info.no_touch.load(Relaxed) || command.spec.name == "touch";
                 let env = &mut worker.env;
                 env.now = worker.now.unix();
-                env.from_master = from_master || session.importing;
+                env.from_master = is_replicated;
                 env.may_block = !in_exec && !from_master;
                 env.recorded = self.records(from_master);
                 env.reads_every_key = from_master
                     || session.user.is_free()
                     || !matches!(command.spec.name, "sort" | "sort_ro")
                     || self.may_read_every_key(session, command, args);
+                // Nobody reads this reply, so a pop must not need memory for it.
+                let omits_strings = is_bounded && is_replicated && !env.in_script;
+                if omits_strings {
+                    reply.set_limit(Some(reply.len()));
+                }
                 let rng = &mut worker.rng;
                 let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
                 let result = match numbered::confinement(&session.info, command, args) {
@@ -536,6 +545,9 @@ impl Node {
                         numbered::run_confined(self, admitted, database, command, &mut ctx, args)
                     }
                 };
+                if omits_strings {
+                    reply.set_limit(None);
+                }
                 match result {
                     Ok(Effect::Block(mut block)) => {
                         let done = std::mem::take(&mut block.done);
@@ -585,6 +597,9 @@ impl Node {
                 }
             }
         };
+        if reply.end_command(start).is_err() {
+            result = Err(requests::cut_error(command.spec));
+        }
         if from_master && let Err(error) = &result {
             worker.replay_errors.push((command.spec.name, error.text().to_owned()));
         }

@@ -75,6 +75,10 @@ pub trait Host: Send + Sync {
     fn settled_memory(&self) -> u64 {
         self.used_memory()
     }
+    /// Resident bytes that the kernel cannot reclaim, measured now.
+    fn resident_memory(&self) -> u64 {
+        self.used_memory()
+    }
     /// Returns unused memory to the system (MEMORY PURGE).
     fn purge_memory(&self);
     /// The text of the ACL file, or the operating system's reason.

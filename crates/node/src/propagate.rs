@@ -108,6 +108,11 @@ impl Record {
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.itself.is_none()
     }
+
+    /// What appending it will allocate, in the log and in the AOF's buffer.
+    pub(crate) fn bytes_to_append(&self) -> usize {
+        2 * self.bytes.len()
+    }
 }
 
 impl Node {

@@ -202,6 +202,17 @@ impl PubSub {
         self.count.load(Ordering::Acquire) > 0
     }
 
+    /// How many copies of a message are made at once. Only without a matching pattern do its receivers share one.
+    pub(crate) fn copies(&self, channel: &[u8]) -> usize {
+        let tables = lock(&self.tables);
+        let matching =
+            tables.patterns.iter().filter(|(pattern, _)| stdx::glob_match(pattern, channel, false));
+        match matching.map(|(_, listeners)| listeners.len()).sum() {
+            0 => 0,
+            by_pattern => by_pattern + tables.channels.get(channel).map_or(0, Listeners::len),
+        }
+    }
+
     /// Sends a message to all listeners of a channel, or of a shard channel; returns how many there
     /// were. The message for `own`, the connection that publishes, is returned through `own_out` so
     /// that it precedes its reply.

@@ -7,14 +7,16 @@
 //! Source: redis 7.0 `cluster.c:createDumpPayload`, `verifyDumpPayload`, `restoreCommand`;
 //! `functions.c:functionDumpCommand`, `functionRestoreCommand`.
 
+use resp::{NoMemory, Quota};
 use std::fmt;
 
 use structures::{Value, ValueRef};
 
 use crate::rdb::{
     DecodeOptions, Decoded, EncodeOptions, OP_FUNCTION_PRE_GA, OP_FUNCTION2, RdbError,
-    RdbErrorKind, Scratch, Source, TYPE_ARRAY, TYPE_PATH_HASH, VERSION_READ_MAX, VERSION_VALKEY,
-    VERSION_VALKEY_MAX, decode_value, encode_value, push_string, type_in, version_for,
+    RdbErrorKind, Scratch, Sink, Source, TYPE_ARRAY, TYPE_PATH_HASH, VERSION_READ_MAX,
+    VERSION_VALKEY, VERSION_VALKEY_MAX, decode_value, encode_value, push_string, put_typed_value,
+    type_in, version_for,
 };
 use structures::crc64::crc64;
 
@@ -28,6 +30,8 @@ pub enum RestoreError {
     VersionOrChecksum,
     /// Checksum and version are right, the value is not. `None`: a collection without elements.
     BadData(Option<RdbError>),
+    /// The value does not fit the quota.
+    NoMemory,
 }
 
 impl fmt::Display for RestoreError {
@@ -44,6 +48,7 @@ impl fmt::Display for RestoreError {
         f.write_str(match self {
             RestoreError::VersionOrChecksum => "ERR DUMP payload version or checksum are wrong",
             RestoreError::BadData(_) => "ERR Bad data format",
+            RestoreError::NoMemory => NoMemory::TEXT,
         })
     }
 }
@@ -54,7 +59,7 @@ impl RestoreError {
     /// What the reply does not tell, for the log.
     pub fn detail(&self) -> Option<String> {
         match self {
-            RestoreError::VersionOrChecksum => None,
+            RestoreError::VersionOrChecksum | RestoreError::NoMemory => None,
             RestoreError::BadData(None) => Some("Restoring an empty collection".to_owned()),
             RestoreError::BadData(Some(error)) => {
                 Some(format!("Payload integrity check failed: {error}"))
@@ -71,6 +76,62 @@ pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
     out
 }
 
+/// [`dump_payload`] within a quota.
+pub fn dump_within(
+    value: ValueRef<'_>,
+    options: &EncodeOptions,
+    quota: &mut Quota,
+) -> Result<Vec<u8>, NoMemory> {
+    if !quota.is_limited() {
+        return Ok(dump_payload(value, options));
+    }
+    let mut out = Metered { bytes: Vec::new(), granted: Ok(0), quota };
+    put_typed_value(&mut out, value, options)?;
+    out.granted?;
+    push_footer(&mut out.bytes, options.version.max(version_for(value)));
+    out.bytes.shrink_to_fit();
+    Ok(out.bytes)
+}
+
+/// A payload that asks before it grows.
+struct Metered<'a> {
+    bytes: Vec<u8>,
+    /// The length for which there is memory.
+    granted: Result<usize, NoMemory>,
+    quota: &'a mut Quota,
+}
+
+impl Metered<'_> {
+    fn grow(&mut self, more: usize) -> Result<(), NoMemory> {
+        let len = self.bytes.len();
+        if len + more > self.granted? {
+            // The whole length, because growing may copy the buffer.
+            let target = len + more.max(len / 2);
+            self.granted = self.quota.take(target).map(|()| target);
+        }
+        self.granted.map(drop)
+    }
+}
+
+impl Sink for Metered<'_> {
+    type Error = NoMemory;
+    const KEPT_MAX: usize = 256 << 10;
+
+    fn bytes(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    fn relieve(&mut self) -> Result<(), NoMemory> {
+        self.grow(0)
+    }
+
+    fn string(&mut self, text: &[u8], compress: bool) {
+        if self.grow(text.len()).is_ok() {
+            push_string(&mut self.bytes, text, compress);
+        }
+    }
+}
+
 /// Whether the payload that had this value names a later version than [`dump_payload`] would.
 pub fn is_newer_than_needed(payload: &[u8], value: ValueRef<'_>) -> bool {
     let needed = EncodeOptions::default().version.max(version_for(value));
@@ -80,15 +141,16 @@ pub fn is_newer_than_needed(payload: &[u8], value: ValueRef<'_>) -> bool {
 /// The value in a payload of `RESTORE`. Bytes between the value and the footer are ignored, as
 /// Redis does.
 pub fn restore_payload(payload: &[u8], options: &DecodeOptions) -> Result<Value, RestoreError> {
-    restore(payload, options, true)
+    restore_within(payload, options, true, &mut Quota::default())
 }
 
-/// The same, whatever the checksum says: for tests with damaged payloads.
-pub fn restore_unsummed(payload: &[u8], options: &DecodeOptions) -> Result<Value, RestoreError> {
-    restore(payload, options, false)
-}
-
-fn restore(payload: &[u8], options: &DecodeOptions, sum: bool) -> Result<Value, RestoreError> {
+/// [`restore_payload`] within a quota. The checksum is verified only with `sum`.
+pub fn restore_within(
+    payload: &[u8],
+    options: &DecodeOptions,
+    sum: bool,
+    quota: &mut Quota,
+) -> Result<Value, RestoreError> {
     let (body, version) = verify_footer(payload, sum).ok_or(RestoreError::VersionOrChecksum)?;
     let bad = |error| RestoreError::BadData(Some(error));
     let mut src = Source::from_bytes(body);
@@ -96,10 +158,14 @@ fn restore(payload: &[u8], options: &DecodeOptions, sum: bool) -> Result<Value, 
     let unknown = || bad(RdbError::malformed(1, "a value type", format!("byte {code:#04x}")));
     let code = type_in(version, code).ok_or_else(unknown)?;
     let mut scratch = Scratch::default();
-    match decode_value(&mut src, code, &mut scratch, options).map_err(bad)? {
-        Decoded::Loaded(value) => Ok(value.into_value()),
-        Decoded::Empty => Err(RestoreError::BadData(None)),
-    }
+    src.quota = quota.fork();
+    let value = match decode_value(&mut src, code, &mut scratch, options) {
+        Ok(Decoded::Loaded(value)) => Ok(value.into_value()),
+        Ok(Decoded::Empty) => Err(RestoreError::BadData(None)),
+        Err(error) => Err(bad(error)),
+    };
+    quota.join(src.quota);
+    if src.is_over_quota { Err(RestoreError::NoMemory) } else { value }
 }
 
 /// The payload of `FUNCTION DUMP`: the sources of all libraries.

@@ -9,11 +9,13 @@ mod decode;
 mod encode;
 pub mod info;
 mod inline;
+mod quota;
 mod reply;
 mod value;
 
 pub use decode::{Args, ArgsIter, Batch, Decoded, Decoder, Limits, OwnedArgs, ProtocolError};
 pub use encode::{encode_command, push_array_len, push_bulk};
 pub use inline::{UnbalancedQuotes, quote, split_args};
+pub use quota::{FreeMemory, NoMemory, Quota};
 pub use reply::{Protocol, Reply, ReplyMark};
 pub use value::{ReplyParser, Value};

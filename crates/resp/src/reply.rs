@@ -4,6 +4,8 @@
 //! version of the connection decides the bytes.
 //! Source: the RESP2 and RESP3 specifications.
 
+mod bounds;
+
 use crate::encode::{push_bulk, push_head};
 
 /// The protocol version of a connection.
@@ -25,8 +27,7 @@ pub struct ReplyMark(usize);
 pub struct Reply {
     buffer: Vec<u8>,
     protocol: Protocol,
-    /// See [`Reply::set_limit`].
-    limit: Option<usize>,
+    bounds: bounds::Bounds,
 }
 
 impl Reply {
@@ -37,7 +38,7 @@ impl Reply {
 
     /// Writes on into `buffer`.
     pub fn with_buffer(buffer: Vec<u8>, protocol: Protocol) -> Reply {
-        Reply { buffer, protocol, limit: None }
+        Reply { buffer, protocol, bounds: bounds::Bounds::default() }
     }
 
     /// The protocol version in force.
@@ -79,32 +80,6 @@ impl Reply {
     /// True if nothing was written.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
-    }
-
-    /// Beyond this length strings are left out: a short request can ask for the same long one many times. Who sets it
-    /// must not send what [`Reply::is_over_limit`].
-    pub fn set_limit(&mut self, limit: Option<usize>) {
-        self.limit = limit;
-    }
-
-    /// True if strings are left out from here on.
-    #[inline]
-    pub fn is_over_limit(&self) -> bool {
-        self.limit.is_some_and(|limit| self.buffer.len() > limit)
-    }
-
-    /// Preallocates for a string of `len` bytes. False if it has to be left out; the reply is over its limit then.
-    #[inline]
-    pub fn reserve_string(&mut self, len: usize) -> bool {
-        if self.limit.is_some_and(|limit| self.buffer.len() + len > limit) {
-            if !self.is_over_limit() {
-                self.limit = Some(self.buffer.len());
-                self.buffer.push(b'$');
-            }
-            return false;
-        }
-        self.buffer.reserve(len + 16);
-        true
     }
 
     /// The present end of the reply.
@@ -223,6 +198,9 @@ impl Reply {
     /// Text for people; `format` is three letters such as `txt`. A bulk string in RESP2.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
         debug_assert_eq!(format.len(), 3);
+        if !self.reserve_string(text.len()) {
+            return;
+        }
         if self.is_resp3() {
             push_head(&mut self.buffer, b'=', text.len() + 4);
             self.buffer.extend_from_slice(format.as_bytes());
@@ -301,7 +279,14 @@ impl Reply {
     fn head_at(&mut self, mark: ReplyMark, kind: u8, len: usize) {
         let mut head = Vec::with_capacity(24);
         push_head(&mut head, kind, len);
-        self.buffer.splice(mark.0..mark.0, head);
+        self.insert_at(mark, &head);
+    }
+
+    /// Puts encoded bytes before what was written since `mark`.
+    pub fn insert_at(&mut self, mark: ReplyMark, bytes: &[u8]) {
+        if !self.is_cut() {
+            self.buffer.splice(mark.0..mark.0, bytes.iter().copied());
+        }
     }
 }
 

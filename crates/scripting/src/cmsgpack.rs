@@ -114,6 +114,7 @@ fn pack_value(
     if out.len() > BYTES_MAX {
         return Err(raise::text(stack.lua, "resulting string too large"));
     }
+    crate::memory::check_text(stack.lua, out.len())?;
     match stack.get(value) {
         Item::Text(bytes) => text(out, bytes),
         Item::Boolean(value) => out.push(if value { 0xc3 } else { 0xc2 }),

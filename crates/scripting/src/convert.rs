@@ -168,7 +168,7 @@ impl Writer<'_> {
         if self.depth > 0 {
             // Tables may hold the same value many times, and themselves.
             current::step()?;
-            if self.reply.bytes().len() > MEMORY_MAX {
+            if self.reply.bytes().len() > MEMORY_MAX || self.reply.check().is_err() {
                 return Err(raise::bare("the result is too large"));
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! A run puts its way to the server into the thread that it runs on, and takes it away at its end.
 
+use crate::memory::MEMORY_MAX;
 use crate::stack::Stack;
 use mlua::{Lua, MultiValue};
 use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
@@ -27,6 +28,18 @@ pub(crate) trait Asked {
     fn tick(&mut self) -> bool;
     /// What a killed script says.
     fn kill_text(&self) -> &'static str;
+    /// The most bytes that the interpreter may use.
+    fn memory_limit(&self) -> usize {
+        MEMORY_MAX
+    }
+    /// Whether the process has the memory for a text that has grown to this size outside the interpreter.
+    fn has_memory_for_text(&mut self, _bytes: usize) -> bool {
+        true
+    }
+    /// Lowers that limit if memory has become short since the run began, and returns it then.
+    fn lower_memory_limit(&mut self, _lua: &Lua) -> Option<usize> {
+        None
+    }
 }
 
 struct Way<'a>(&'a mut (dyn Asked + 'a));
@@ -79,4 +92,20 @@ pub(crate) fn step() -> mlua::Result<()> {
 /// What a killed script says.
 pub(crate) fn kill_text() -> &'static str {
     with(|run| run.kill_text()).unwrap_or("Script killed")
+}
+
+/// See [`Asked::memory_limit`].
+pub(crate) fn memory_limit() -> usize {
+    with(|run| run.memory_limit()).unwrap_or(MEMORY_MAX)
+}
+
+/// Fits the interpreter's limit to the free memory. A script's code is running, so the limit is not lifted.
+pub(crate) fn fit_memory_limit(lua: &Lua) -> mlua::Result<()> {
+    let limit = with(|run| run.lower_memory_limit(lua)).flatten();
+    limit.map_or(Ok(()), |limit| lua.set_memory_limit(limit).map(drop))
+}
+
+/// See [`Asked::has_memory_for_text`].
+pub(crate) fn has_memory_for_text(bytes: usize) -> bool {
+    with(|run| run.has_memory_for_text(bytes)).unwrap_or(true)
 }

@@ -4,7 +4,7 @@ use crate::api::{self, About};
 use crate::args::{as_bytes, as_number, to_integer};
 use crate::convert;
 use crate::current::{self, Ask, Asked};
-use crate::memory::MEMORY_MAX;
+use crate::memory::{MEMORY_MAX, UNCHECKED_BYTES};
 use crate::raise::{self, Raise};
 use crate::random::Random;
 use crate::sandbox::{Sandbox, compile};
@@ -13,7 +13,7 @@ use mlua::state::{GcIncParams, GcMode};
 use mlua::{
     Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Value, VmState,
 };
-use resp::{OwnedArgs, Protocol, Reply};
+use resp::{NoMemory, OwnedArgs, Protocol, Quota, Reply};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// What a running script asks of the server.
@@ -137,7 +137,8 @@ impl Engine {
         if kind == Kind::Eval {
             sandbox.globals.raw_set("__redis__err__handler", plain_handler(&lua)?)?;
         }
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS), |_, _| {
+        lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS), |lua, _| {
+            current::fit_memory_limit(lua)?;
             current::go_on().map(|()| VmState::Continue)
         })?;
         lua.set_memory_limit(MEMORY_MAX)?;
@@ -201,17 +202,22 @@ impl Engine {
     ) -> Result<(), Failure> {
         let before = reply.mark();
         let (buffer, words) = std::mem::take(&mut self.room);
-        let scratch = Reply::with_buffer(buffer, Protocol::Resp2);
-        let mut run = Run { host, scratch, words, killed: false };
+        let scratch = reply.for_script(buffer);
+        let mut run =
+            Run { host, scratch, words, killed: false, limit: self.limit, granted_text: 0..0 };
         let result = stack::scope(&self.lua, |stack| {
             let (value, is_done) = self.start(stack, script, [keys, argv], &mut run)?;
+            reply.quota().join(std::mem::take(run.scratch.quota()));
             if !is_done {
                 return Ok(Err(self.failure(name, &stack.value(value)?, run.killed)));
             }
             let resp3 = run.scratch.is_resp3();
             current::enter(&mut run, || convert::to_reply(stack, value, resp3, reply))
         });
-        self.room = (std::mem::take(run.scratch.buffer_mut()), run.words);
+        // A reply that the interpreter had no memory for is still here.
+        let buffer = Some(run.scratch.into_bytes()).filter(|buffer| buffer.capacity() <= 1 << 20);
+        self.room = (buffer.unwrap_or_default(), run.words);
+        self.limit = run.limit;
         self.limit_growth(None);
         self.clean_up();
         match result {
@@ -353,12 +359,16 @@ struct Run<'h> {
     /// Words of the command that is being called.
     words: OwnedArgs,
     killed: bool,
+    /// The interpreter's memory limit.
+    limit: usize,
+    /// The sizes of a text that the last claim for one covers.
+    granted_text: std::ops::Range<usize>,
 }
 
 impl Asked for Run<'_> {
     fn call(&mut self, stack: &mut Stack<'_>, raises: bool) -> mlua::Result<()> {
         self.scratch.buffer_mut().clear();
-        let outcome = match read_command(stack, &mut self.words) {
+        let outcome = match read_command(stack, &mut self.words, self.scratch.quota()) {
             Err(text) => Err((text.as_bytes().to_vec(), false)),
             Ok(()) => match self.host.call(&self.words, &mut self.scratch) {
                 Ok(()) => {
@@ -374,7 +384,13 @@ impl Asked for Run<'_> {
             self.words = OwnedArgs::default();
         }
         if self.scratch.buffer_mut().capacity() > 1 << 20 {
-            *self.scratch.buffer_mut() = Vec::new();
+            self.scratch.buffer_mut().clear();
+            self.scratch.shrink();
+        }
+        if self.scratch.quota().has_claim()
+            && let Some(limit) = self.lower_memory_limit(stack.lua)
+        {
+            stack.set_limit(limit)?;
         }
         match outcome {
             Ok(()) => Ok(()),
@@ -384,7 +400,7 @@ impl Asked for Run<'_> {
     }
 
     fn may_run(&mut self, stack: &Stack<'_>) -> mlua::Result<bool> {
-        read_command(stack, &mut self.words).map_err(raise::table)?;
+        read_command(stack, &mut self.words, self.scratch.quota()).map_err(raise::table)?;
         let unknown = || raise::table("ERR Invalid command passed to redis.acl_check_cmd()");
         self.host.may_run(&self.words).ok_or_else(unknown)
     }
@@ -401,6 +417,27 @@ impl Asked for Run<'_> {
 
     fn kill_text(&self) -> &'static str {
         KILLED
+    }
+
+    fn memory_limit(&self) -> usize {
+        self.limit
+    }
+
+    fn has_memory_for_text(&mut self, bytes: usize) -> bool {
+        if !self.granted_text.contains(&bytes) {
+            // It grows on, and is copied.
+            if self.scratch.quota().take(2 * bytes).is_err() {
+                return false;
+            }
+            self.granted_text = bytes..bytes + bytes / 4;
+        }
+        true
+    }
+
+    fn lower_memory_limit(&mut self, lua: &Lua) -> Option<usize> {
+        let limit = self.scratch.quota().spare()? + lua.used_memory();
+        self.limit = self.limit.min(limit);
+        (self.limit == limit).then_some(limit)
     }
 }
 
@@ -457,16 +494,25 @@ const NO_TEXT: &str = "ERR Lua redis lib command arguments must be strings or in
 const WORDS_MAX: usize = 2 << 30;
 
 /// Makes a command of a call's arguments, which must be text or numbers and not too large together.
-fn read_command(stack: &Stack<'_>, out: &mut OwnedArgs) -> Result<(), &'static str> {
+fn read_command(
+    stack: &Stack<'_>,
+    out: &mut OwnedArgs,
+    quota: &mut Quota,
+) -> Result<(), &'static str> {
     if stack.args().len() == 0 {
         return Err(NO_ARGUMENT);
     }
     out.clear();
-    let mut room = WORDS_MAX;
+    let (mut room, mut granted) = (WORDS_MAX, UNCHECKED_BYTES);
     for slot in stack.args() {
         match stack.get(slot) {
             Item::Text(text) => {
                 room = room.checked_sub(text.len()).ok_or(NO_TEXT)?;
+                if WORDS_MAX - room > granted {
+                    // All of them, because a growing buffer is copied.
+                    granted = (WORDS_MAX - room).max(granted + granted / 2);
+                    quota.take(granted).map_err(|_| NoMemory::TEXT)?;
+                }
                 out.push(text);
             }
             Item::Number(number) => match whole(number) {

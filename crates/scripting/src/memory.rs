@@ -3,6 +3,7 @@
 //! While there is a limit, every string and table that Rust makes, and every field that it sets, is a protected call,
 //! which costs four times as much as the thing itself.
 
+use crate::current;
 use mlua::Lua;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -11,6 +12,21 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 pub(crate) const MEMORY_MAX: usize = 1 << 30;
 /// What is made of a text up to this size is far below the limit: a table for each byte takes some 100 MB.
 const SOURCE_MAX: usize = 1 << 20;
+
+/// Texts up to this size are built without a look at the limit.
+pub(crate) const UNCHECKED_BYTES: usize = 64 << 10;
+
+/// Fails if a text that is being built outside the interpreter would not fit into it.
+#[inline]
+pub(crate) fn check_text(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    if bytes > UNCHECKED_BYTES
+        && (lua.used_memory() + bytes > current::memory_limit()
+            || !current::has_memory_for_text(bytes))
+    {
+        return Err(crate::raise::bare("not enough memory"));
+    }
+    Ok(())
+}
 
 /// Makes values without the limit. A script that has too much then ends where it wants more.
 /// `make` must not run a script's code.
@@ -28,7 +44,7 @@ pub(crate) fn making<T>(
     source: usize,
     make: impl FnOnce() -> mlua::Result<T>,
 ) -> mlua::Result<T> {
-    if source <= SOURCE_MAX && lua.used_memory() < MEMORY_MAX / 4 {
+    if source <= SOURCE_MAX && lua.used_memory() < current::memory_limit() / 4 {
         unlimited(lua, make)
     } else {
         make()
@@ -49,10 +65,11 @@ impl Copies {
         const COLLECT_EACH: usize = 16 << 20;
         let before = self.0.fetch_add(text.len(), Relaxed);
         let kept = Kept(text, self.clone());
-        if self.0.load(Relaxed) / COLLECT_EACH > before / COLLECT_EACH {
+        let is_over = || self.0.load(Relaxed) > current::memory_limit();
+        if self.0.load(Relaxed) / COLLECT_EACH > before / COLLECT_EACH || is_over() {
             lua.gc_collect()?;
         }
-        if self.0.load(Relaxed) > MEMORY_MAX {
+        if is_over() {
             return Err(crate::raise::bare("not enough memory"));
         }
         Ok(kept)

@@ -175,6 +175,13 @@ impl<'l> Stack<'l> {
         Ok(*self.limit.insert(limit))
     }
 
+    /// Replaces the memory limit.
+    pub(crate) fn set_limit(&mut self, limit: usize) -> Result<()> {
+        self.lift_limit()?;
+        (self.limit, self.spare) = (Some(limit), 0);
+        Ok(())
+    }
+
     /// Exempts what is pushed until the next [`Stack::call`] from the memory limit. It is for the server's own values.
     pub(crate) fn ignore_limit(&mut self) -> Result<()> {
         self.lift_limit()?;

@@ -2,7 +2,7 @@
 
 use crate::args::{Argv, as_bytes, type_name};
 use crate::current;
-use crate::memory::{Copies, making};
+use crate::memory::{Copies, check_text, making};
 use crate::pattern::{Capture, Matcher, Stop};
 use crate::raise;
 use mlua::{BorrowedBytes, Function, Lua, LuaString, MultiValue, Table, Value};
@@ -169,6 +169,7 @@ fn gsub(lua: &Lua, args: MultiValue) -> mlua::Result<(LuaString, f64)> {
             if out.len() > BYTES_MAX {
                 return Err(raise::text(lua, "resulting string too large"));
             }
+            check_text(lua, out.len())?;
         }
         match found {
             Some(end) if end > at => at = end,
@@ -198,6 +199,7 @@ fn replace(
         Replacement::Text(template) => {
             let mut bytes = template.iter();
             while let Some(&byte) = bytes.next().filter(|_| out.len() <= BYTES_MAX) {
+                check_text(lua, out.len())?;
                 current::step()?;
                 if byte != b'%' {
                     out.push(byte);
@@ -243,6 +245,7 @@ fn repeat(lua: &Lua, args: MultiValue) -> mlua::Result<LuaString> {
     if text.len().checked_mul(times).is_none_or(|length| length > BYTES_MAX) {
         return Err(raise::text(lua, "resulting string too large"));
     }
+    check_text(lua, text.len() * times)?;
     lua.create_string(text.repeat(times))
 }
 

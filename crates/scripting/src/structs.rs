@@ -194,6 +194,7 @@ fn pack(lua: &Lua, args: MultiValue) -> mlua::Result<mlua::LuaString> {
         if out.len() > PACKED_MAX {
             return Err(raise::text(lua, "resulting string too large"));
         }
+        crate::memory::check_text(lua, out.len())?;
     }
     lua.create_string(out)
 }

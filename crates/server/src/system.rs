@@ -137,6 +137,10 @@ impl Host for System {
         memory::settled()
     }
 
+    fn resident_memory(&self) -> u64 {
+        memory::resident_anonymous()
+    }
+
     fn purge_memory(&self) {
         memory::purge();
     }

@@ -58,6 +58,7 @@ fn with_room<R>(
         Some(entry) => Some(text_of(entry)?.len()),
         None => None,
     };
+    ctx.reply.quota().take(len.saturating_sub(old_len.unwrap_or(0)))?;
     if old_len.is_none() {
         ctx.keys.set_string(key, b"", SetTtl::Clear);
     }

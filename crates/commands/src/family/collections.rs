@@ -117,6 +117,7 @@ pub fn draw_many(
     let start = reply.len();
     for _ in 0..draws {
         draw(reply);
+        reply.check()?;
         if reply.len() - start > DRAWN_BYTES_MAX {
             return Err(CommandError::OUT_OF_RANGE);
         }

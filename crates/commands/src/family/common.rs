@@ -3,6 +3,7 @@
 
 use crate::{Flags, KeyFlags};
 use resp::Reply;
+use std::borrow::Cow;
 use structures::{Elem, StrRef};
 
 /// A read.
@@ -80,13 +81,21 @@ pub fn bulk_str_range(reply: &mut Reply, text: StrRef<'_>, start: usize, end: us
     buffer.extend_from_slice(b"\r\n");
 }
 
-/// Writes the reply of a command of the SCAN family: the next cursor, and `len` elements that were
-/// written to `items` meanwhile.
-pub fn scan_reply(reply: &mut Reply, next: u64, len: usize, items: &Reply) {
-    reply.array(2);
-    reply.bulk(next.to_string().as_bytes());
-    reply.array(len);
-    reply.buffer_mut().extend_from_slice(items.bytes());
+/// Completes the reply of SCAN and its relatives, whose `len` items were written since `start`.
+pub fn scan_reply(reply: &mut Reply, start: resp::ReplyMark, next: u64, len: usize) {
+    let mut head = Reply::default();
+    head.array(2);
+    head.text(&next.to_string());
+    head.array(len);
+    reply.insert_at(start, head.bytes());
+}
+
+/// An element's text, copied only if it is stored as a number.
+pub fn elem_text(elem: Elem<'_>) -> Cow<'_, [u8]> {
+    match elem {
+        Elem::Bytes(text) => Cow::Borrowed(text),
+        Elem::Int(_) => Cow::Owned(elem.to_vec()),
+    }
 }
 
 /// Writes a number that is already formatted: a double in RESP3, a bulk string in RESP2.

@@ -35,6 +35,12 @@ fn hll_of(entry: &Entry) -> Result<(Cow<'_, [u8]>, HllEncoding), CommandError> {
         CommandError::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
     let bytes = match entry.value() {
         ValueRef::Str(StrRef::Bytes(bytes)) => Cow::Borrowed(bytes),
+        // Any other long string is refused without a copy.
+        ValueRef::Str(StrRef::Paged(pages))
+            if pages.pieces().next().is_none_or(|page| !page.starts_with(b"HYLL")) =>
+        {
+            return Err(NONE);
+        }
         ValueRef::Str(StrRef::Paged(pages)) => Cow::Owned(pages.to_vec()),
         ValueRef::Str(StrRef::Int(_)) => return Err(NONE),
         _ => return Err(CommandError::WRONG_TYPE),

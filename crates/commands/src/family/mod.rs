@@ -4,7 +4,7 @@ use crate::{Command, DataFn};
 
 pub mod bitmap;
 mod collections;
-mod common;
+pub(crate) mod common;
 pub mod generic;
 pub mod geo;
 pub mod hash;

@@ -11,14 +11,15 @@ use crate::args::int;
 use crate::family::collections::store;
 use crate::family::common::*;
 use crate::family::order::sort_part;
+use crate::size;
 use crate::{
     AclCategories, Begin, Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect,
     Find, Flags, Group, KeyFlags, KeyList, KeySpec, at,
 };
 use keyspace::EventClass;
-use long::{AtOnce, Elements, LONG, SLICE};
+use long::{AtOnce, Elements, LONG, SLICE, try_with_keys};
 use lookup::{Pattern, number_of};
-use resp::{Args, OwnedArgs, Reply};
+use resp::{Args, OwnedArgs, Quota, Reply};
 use std::cmp::Ordering;
 use structures::{List, Value, ValueRef};
 
@@ -228,14 +229,16 @@ fn sort(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, may_store: bool) -> CommandResul
     if is_set {
         request.fix_order();
     }
-    let wanted = wanted(elements.texts(), is_set, &request, &mut AtOnce(ctx.keys))?;
+    let wanted =
+        wanted(elements.texts(), is_set, &request, &mut AtOnce(ctx.keys), ctx.reply.quota())?;
     // Redis leaves elements with equal texts for weights in the order of its table.
     let by_chance = request.alpha
         && request.by.is_some()
         && !request.unsorted
         && !matches!(ctx.keys.view(key).map(|entry| entry.value()), Some(ValueRef::List(_)));
-    let effect = store_list(ctx, dest, &wanted, &request.get)?;
-    if by_chance && ctx.env.recorded && !wanted.is_empty() {
+    let logs_elements = by_chance && ctx.env.recorded && !wanted.is_empty();
+    let effect = store_list(ctx, dest, &wanted, &request.get, logs_elements)?;
+    if logs_elements {
         return Ok(as_pushes(ctx, dest));
     }
     Ok(effect)
@@ -247,6 +250,7 @@ fn wanted<'e>(
     is_set: bool,
     request: &Request<'_>,
     keys: &mut dyn KeysInTurns,
+    quota: &mut Quota,
 ) -> Result<Vec<&'e [u8]>, CommandError> {
     if request.unsorted && !is_set {
         // No others were read.
@@ -255,7 +259,7 @@ fn wanted<'e>(
     let window = request.window(elements.len());
     let mut sorted = match request.unsorted {
         true => elements,
-        false => in_order(elements, is_set, request, window, keys)?,
+        false => in_order(elements, is_set, request, window, keys, quota)?,
     };
     sorted.truncate(window.0 + window.1);
     sorted.drain(..window.0);
@@ -271,21 +275,30 @@ fn load(
 ) -> Result<(Elements, bool), CommandError> {
     let part = |len: usize| if request.unsorted { request.window(len) } else { (0, len) };
     let backwards = request.unsorted && request.desc;
+    let quota = ctx.reply.quota();
     match ctx.keys.value(key) {
         None => Ok((Elements::default(), false)),
-        Some(ValueRef::Set(set)) => Ok((set.iter().collect(), true)),
+        Some(ValueRef::Set(set)) => {
+            let mut members = Elements::for_lengths(set.iter().map(|it| it.len()), quota)?;
+            set.iter().for_each(|member| members.push(member));
+            Ok((members, true))
+        }
         Some(ValueRef::List(list)) => {
             let (first, count) = part(list.len());
-            let elements = match backwards {
-                true => list.range_rev(first, count).collect(),
-                false => list.range(first, count).collect(),
-            };
+            let first = if backwards { list.len() - first - count } else { first };
+            let range = || list.range(first, count);
+            let mut elements = Elements::for_lengths(range().map(|it| it.elem().len()), quota)?;
+            match backwards {
+                true => range().rev().for_each(|it| elements.push(it.elem())),
+                false => range().for_each(|it| elements.push(it.elem())),
+            }
             Ok((elements, false))
         }
         Some(ValueRef::Zset(zset)) => {
             let (first, count) = part(zset.len());
-            let members = zset.range_by_rank(first, count, backwards);
-            let members = members.map(|(member, _)| member).collect();
+            let range = || zset.range_by_rank(first, count, backwards).map(|(member, _)| member);
+            let mut members = Elements::for_lengths(range().map(|it| it.len()), quota)?;
+            range().for_each(|member| members.push(member));
             if zset.encoding() == "listpack"
                 && ctx.keys.keep(key)
                 && let Some(zset) = ctx.keys.zset_mut(key)?
@@ -306,13 +319,16 @@ fn in_order<'e>(
     request: &Request<'_>,
     (first, count): (usize, usize),
     keys: &mut dyn KeysInTurns,
+    quota: &mut Quota,
 ) -> Result<Vec<&'e [u8]>, CommandError> {
     let whole = request.store.is_some();
     if is_set && whole {
         // Elements that compare as equal are stored in the same order everywhere.
         elements.sort_unstable();
     }
-    let mut items = weighed(&elements, request, keys)?;
+    let mut items = weighed(&elements, request, keys, quota)?;
+    // A stable sort copies half of them.
+    quota.take(items.len() / 2 * size_of::<Item<'_>>())?;
     let order = |a: &Item<'_>, b: &Item<'_>| {
         let order = compare(a, b, whole);
         if request.desc { order.reverse() } else { order }
@@ -332,7 +348,9 @@ fn weighed<'e>(
     elements: &[&'e [u8]],
     request: &Request<'_>,
     keys: &mut dyn KeysInTurns,
+    quota: &mut Quota,
 ) -> Result<Vec<Item<'e>>, CommandError> {
+    quota.take(elements.len() * size_of::<Item<'_>>())?;
     let by = request.by.map(Pattern::new);
     let (mut wrong, mut items) = (false, Vec::with_capacity(elements.len()));
     for slice in elements.chunks(SLICE) {
@@ -352,8 +370,11 @@ fn weighed<'e>(
         };
         match &by {
             None => slice.iter().for_each(|element| weigh(None, element)),
-            Some(by) => keys.with_keys(&mut |keys| {
-                slice.iter().for_each(|element| weigh(Some(by.value(keys, element)), element));
+            Some(by) => try_with_keys(keys, |keys| {
+                for element in slice {
+                    weigh(Some(by.value(keys, element, quota)?), element);
+                }
+                Ok(())
             })?,
         }
     }
@@ -392,15 +413,17 @@ fn show(
         if patterns.is_empty() {
             slice.iter().for_each(|element| reply.bulk(element));
         } else {
-            keys.with_keys(&mut |keys| {
+            try_with_keys(keys, |keys| {
                 for (element, pattern) in
                     slice.iter().flat_map(|e| patterns.iter().map(move |p| (e, p)))
                 {
-                    match pattern.value(keys, element) {
+                    match pattern.value(keys, element, reply.quota())? {
                         Some(value) => reply.bulk(&value),
                         None => reply.null(),
                     }
+                    reply.check()?;
                 }
+                Ok(())
             })?;
         }
     }
@@ -412,18 +435,25 @@ fn store_list(
     dest: &[u8],
     elements: &[&[u8]],
     get: &[&[u8]],
+    logs_elements: bool,
 ) -> CommandResult {
     let patterns: Vec<Pattern<'_>> = get.iter().map(|get| Pattern::new(get)).collect();
     let mut list = Box::new(List::new());
-    let limits = &ctx.env.limits;
+    let (limits, quota) = (&ctx.env.limits, ctx.reply.quota());
     for element in elements {
         if patterns.is_empty() {
+            quota.take(element.len() + size::FRAME)?;
             list.push_back(element, limits);
         }
         for pattern in &patterns {
-            let value = pattern.value(ctx.keys, element).unwrap_or_default();
+            let value = pattern.value(ctx.keys, element, quota)?.unwrap_or_default();
+            quota.take(value.len())?;
             list.push_back(&value, limits);
         }
+    }
+    if logs_elements {
+        // In the effect, its record, the log and the AOF's buffer.
+        quota.take_with(|| list.iter().map(|it| 4 * size::in_reply(it.elem())).sum())?;
     }
     let len = list.len();
     ctx.keys.dirty((len as u64).saturating_sub(1));
@@ -434,9 +464,11 @@ fn store_list(
 fn as_pushes(ctx: &mut Ctx<'_, '_>, dest: &[u8]) -> Effect {
     let mut commands = vec![OwnedArgs::from_parts(&[b"DEL", dest])];
     if let Some(ValueRef::List(list)) = ctx.keys.view(dest).map(|entry| entry.value()) {
-        let elements: Elements = list.range(0, list.len()).collect();
-        for slice in elements.texts().chunks(SLICE) {
-            commands.push(OwnedArgs::from_parts(&[&[b"RPUSH", dest], slice].concat()));
+        let mut elements = list.iter();
+        while elements.len() > 0 {
+            let mut push = OwnedArgs::from_parts(&[b"RPUSH", dest]);
+            elements.by_ref().take(SLICE).for_each(|it| it.elem().with(|text| push.push(text)));
+            commands.push(push);
         }
     }
     Effect::Replace(commands)

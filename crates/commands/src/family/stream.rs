@@ -11,6 +11,7 @@ mod nack;
 mod pending;
 mod range;
 mod read;
+mod room;
 mod trim;
 
 use crate::family::common::bulk_elem;
@@ -45,6 +46,9 @@ pub const TABLE: &[&Command<DataFn>] = &[
 /// Writes an ID as a bulk string.
 fn put_id(reply: &mut Reply, id: StreamId) {
     let digits = |number: u64| u64::from(number.checked_ilog10().unwrap_or(0)) + 1;
+    if reply.check().is_err() {
+        return;
+    }
     let out = reply.buffer_mut();
     out.push(b'$');
     stdx::push_u64(out, digits(id.ms) + 1 + digits(id.seq));

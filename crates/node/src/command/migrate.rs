@@ -9,10 +9,10 @@ use commands::{
     KeyList, KeySpec, at,
 };
 use keyspace::EventClass;
-use persistence::dump::dump_payload;
+use persistence::dump::dump_within;
 use persistence::rdb::EncodeOptions;
 use replication::Targets;
-use resp::{Args, OwnedArgs, encode_command};
+use resp::{Args, NoMemory, OwnedArgs, encode_command};
 use std::sync::Arc;
 
 /// The commands of this group.
@@ -167,7 +167,7 @@ fn migrate(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result<After, CommandEr
     }
     let (mut keys, mut commands) = (Vec::new(), Vec::new());
     for key in order.keys.clone().map(|index| args.at(index)) {
-        if let Some((command, until)) = restore_command(cx, key, order.replace) {
+        if let Some((command, until)) = restore_command(cx, key, order.replace)? {
             commands.push(command);
             keys.push(Sent { key: key.into(), until, changed: Arc::default() });
         }
@@ -191,11 +191,15 @@ fn restore_command(
     cx: &mut NodeCtx<'_, '_>,
     key: &[u8],
     replace: bool,
-) -> Option<(Vec<u8>, Option<i64>)> {
+) -> Result<Option<Restore>, NoMemory> {
     let config = &cx.worker.settings.config;
     let options = EncodeOptions { compress: config.rdbcompression, ..EncodeOptions::default() };
     let name: &[u8] = if config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" };
-    let payload = dump_payload(cx.keys.value(key)?, &options);
+    let Some(value) = cx.keys.value(key) else { return Ok(None) };
+    let quota = cx.reply.quota();
+    quota.uses_reserve = true;
+    let payload = dump_within(value, &options, quota)?;
+    quota.take(payload.len())?;
     let until = cx.keys.expire_time(key).flatten();
     // Zero would mean a key that stays for ever.
     let ttl = until.map_or(0, |at| (at - cx.keys.options.now.0).max(1));
@@ -206,7 +210,7 @@ fn restore_command(
     }
     let mut bytes = Vec::with_capacity(payload.len() + key.len() + 64);
     encode_command(&mut bytes, &command);
-    Some((bytes, until))
+    Ok(Some((bytes, until)))
 }
 
 /// The answers are here: what the other server has taken goes.
@@ -252,7 +256,12 @@ fn send_changed_again(
         if !sent.changed.is_set() || delivery.answers[index] != Answer::Taken {
             continue;
         }
-        let command = match restore_command(cx, &sent.key, true) {
+        let Ok(restore) = restore_command(cx, &sent.key, true) else {
+            // The target has the older value, so the key stays here.
+            delivery.answers[index] = Answer::Refused(NoMemory::TEXT.as_bytes().into());
+            continue;
+        };
+        let command = match restore {
             Some((command, _)) => command,
             // There it ends by itself, too.
             None if sent.until.is_some_and(|at| at <= cx.keys.options.now.0) => continue,
@@ -290,6 +299,9 @@ fn remove_taken(cx: &mut NodeCtx<'_, '_>, keys: &[Sent], answers: &[Answer]) {
         cx.worker.record.push_args(Some(cx.keys.db), targets, &removal);
     }
 }
+
+/// An encoded RESTORE, and when its key expires.
+type Restore = (Vec<u8>, Option<i64>);
 
 #[cfg(test)]
 mod tests;

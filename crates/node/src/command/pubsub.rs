@@ -266,6 +266,10 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
     let (node, from_master) = (cx.node, cx.session.info.master.load(Relaxed));
+    // A shorter message takes about as much as each subscription has already.
+    if !shard && args.encoded_len() >= 512 {
+        cx.reply.quota().take_with(|| args.encoded_len() * node.pubsub.copies(channel))?;
+    }
     if cx.in_exec || cx.session.numbering.is_some() {
         node.before_push(cx.worker);
     }

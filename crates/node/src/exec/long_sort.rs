@@ -68,7 +68,9 @@ impl Node {
             options,
             own: (session.info.id, &mut session.after),
         };
+        self.memory.begin_request(&worker.settings.memory, reply);
         let result = half.sort.run(args, &mut turns, reply);
+        let result = reply.end_command(mark).map_err(CommandError::from).and(result);
         if let Err(error) = &result {
             reply.rewind(mark);
             self.stats.count_error(error.text());

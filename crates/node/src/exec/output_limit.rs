@@ -1,26 +1,12 @@
 //! `client-output-buffer-limit` while a reply is made, and for pushes in a mailbox. What waits to be sent is judged by the connection.
 
 use super::Next;
-use crate::registry::CommandRef;
-use crate::{ClientInfo, ClientKind, Node, Session, Settings};
+use crate::{ClientInfo, ClientKind, Node, Session};
 use resp::Reply;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Node {
-    /// The most bytes for a reply; 0 = any. In a container, the reply to a read must also fit the free memory. That of a
-    /// write is not dropped for it, because it may hold what the write has removed.
-    #[inline]
-    pub(super) fn reply_limit(&self, settings: &Settings, command: Option<CommandRef>) -> u64 {
-        let configured = settings.config.client_output_buffer_limit.normal.hard_bytes;
-        let reads = |command: CommandRef| command.spec.flags.contains(commands::Flags::READONLY);
-        match configured {
-            _ if !settings.memory.is_container || !command.is_some_and(reads) => configured,
-            0 => self.memory.reply_max(),
-            _ => self.memory.reply_max().min(configured),
-        }
-    }
-
     /// Runs a request to its end. If its reply passes the hard limit of normal clients, the rest is not made, and the
     /// connection ends. Source: redis 7.0 `networking.c:closeClientOnOutputBufferLimitReached`.
     pub(super) fn within_limit(

@@ -1,6 +1,7 @@
 //! The stripes of a script, and its second start.
 
 use super::{Again, Next, Unavailable};
+use crate::memory::requests;
 use crate::registry::{CommandEntry, CommandRef};
 use crate::script::{EvalBy, Found, ScriptStart};
 use crate::{Node, Session, Worker, lock};
@@ -116,7 +117,15 @@ impl Node {
         from_master: bool,
     ) -> Option<CommandError> {
         worker.env.in_script = true;
-        let outcome = self.run_one(worker, session, command, args, keys, reply, from_master, true);
+        // Admission has seen only the script's own arguments. These go to the keyspace, and to the record and the log.
+        let copies = if self.records(from_master) { 3 } else { 1 };
+        let quota = reply.quota();
+        quota.uses_reserve = true;
+        let outcome = match quota.take_with(|| copies * requests::written_bytes(command.spec, args))
+        {
+            Ok(()) => self.run_one(worker, session, command, args, keys, reply, from_master, true),
+            Err(error) => Err(error.into()),
+        };
         worker.env.in_script = false;
         let error = outcome.err()?;
         reply.buffer_mut().clear();

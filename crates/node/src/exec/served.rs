@@ -1,6 +1,7 @@
 //! The commands of those who have waited for elements of a key, once there may be some.
 
 use crate::block::{Blocked, Served, WaitFor};
+use crate::memory::requests;
 use crate::registry::{CommandRef, Run};
 use crate::replay;
 use crate::stats::bump;
@@ -40,6 +41,9 @@ impl Node {
                 return Served::Refused;
             }
         };
+        let start = reply.mark();
+        self.memory.begin_served(&worker.settings.memory, reply);
+        requests::begin_command(command.spec, reply);
         let env = &mut worker.env;
         env.now = worker.now.unix();
         env.from_master = false;
@@ -50,6 +54,7 @@ impl Node {
             let mut ctx = Ctx { keys: &mut *keys, reply: &mut *reply, rng, env };
             run(&mut ctx, &args)
         };
+        let result = reply.end_command(start).map_err(CommandError::from).and(result);
         // Whoever waited gets messages of what it changes behind its reply.
         let mut after = Vec::new();
         let own = Own { id: blocked.client, after: &mut after };
@@ -64,13 +69,19 @@ impl Node {
             Ok(effect) => self.settle(worker, own, keys, &args, &effect, false, false),
             Err(error) => {
                 self.settle(worker, own, keys, &args, &Effect::None, false, false);
-                reply.rewind(Reply::default().mark());
+                reply.rewind(start);
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());
             }
         }
         if let Some(permit) = permit {
-            self.replay.conclude(self, worker, None, permit, Some(reply.bytes()));
+            self.replay.conclude(
+                self,
+                worker,
+                None,
+                permit,
+                Some(requests::storable(reply, start)),
+            );
         }
         if *is_tracked {
             self.remember_reads(blocked.client, keys, command, &args);

@@ -1,6 +1,7 @@
 //! EXEC: all queued commands under all their stripes, as one record.
 
 use super::{Again, Next, Outcome, Unavailable, cost};
+use crate::memory::requests;
 use crate::registry::CommandRef;
 use crate::replay;
 use crate::session::Multi;
@@ -99,11 +100,23 @@ impl Node {
             }
         };
         let start = reply.mark();
+        let is_bounded = worker.settings.memory.is_container && !from_master && !session.importing;
+        // Admission has promised this to the writes, so no read before them may take it.
+        let promised =
+            |command: CommandRef, args: &Args<'_>| 2 * requests::written_bytes(command.spec, args);
+        if is_bounded {
+            self.memory.begin_request(&worker.settings.memory, reply);
+            reply.quota().for_queue =
+                multi.queue.iter().map(|(command, args)| promised(command, &args.as_args())).sum();
+        }
         reply.array(multi.queue.len());
         let gate_before = worker.needs.write;
         let (mut next, mut is_replica) = (Next::Continue, self.is_replica());
         for (command, args) in &multi.queue {
             let args = args.as_args();
+            if is_bounded {
+                reply.quota().for_queue -= promised(command, &args);
+            }
             let mark = reply.mark();
             let start_us = worker.now.mono_us;
             keys.db = session.db;
@@ -140,7 +153,7 @@ impl Node {
         }
         if let Some(permit) = permit {
             let (numbering, reply) =
-                (session.numbering.as_deref_mut(), replay::whole(reply, start));
+                (session.numbering.as_deref_mut(), requests::storable(reply, start));
             self.replay.conclude(self, worker, numbering, permit, Some(reply));
         }
         self.append_effects(worker, session, None, from_master);

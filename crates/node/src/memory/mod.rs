@@ -10,16 +10,19 @@
 
 mod backlog;
 mod defrag;
-mod growth;
+
 mod recency;
+#[cfg(test)]
+mod request_tests;
+pub(crate) mod requests;
 
 pub use defrag::DefragStats;
 pub use recency::ReadNotes;
 
 use crate::{Node, Settings, lock};
 use config::Config;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Requests and replies below this size are never refused for their size.
 const LARGE_BYTES: usize = 256 << 10;
@@ -120,6 +123,8 @@ pub(crate) struct Memory {
     /// The replicas' output limit is below the configured one.
     limits_replicas: AtomicBool,
     backlog: backlog::Fitted,
+    /// Present once there has been a container's limit.
+    gauge: OnceLock<&'static requests::Gauge>,
     pub(crate) defrag: DefragStats,
 }
 
@@ -132,6 +137,7 @@ impl Default for Memory {
             short_since_us: AtomicU64::new(0),
             limits_replicas: AtomicBool::new(false),
             backlog: backlog::Fitted::default(),
+            gauge: OnceLock::new(),
             defrag: DefragStats::default(),
         }
     }
@@ -148,16 +154,10 @@ impl Memory {
         self.free.load(Relaxed)
     }
 
-    /// How much a script may allocate. Its result is copied once more. Scripts that acknowledge jobs, and so free
-    /// memory, must run even when none is left.
-    pub(crate) fn script_growth_max(&self, budget: &MemoryBudget) -> usize {
-        (self.last_free() / 2).max(budget.reserve() as i64 / 2) as usize
-    }
-
-    /// The longest reply to a read. Its buffer is copied as it grows.
-    #[inline]
-    pub(crate) fn reply_max(&self) -> u64 {
-        (self.last_free() / 2).max(LARGE_BYTES as i64) as u64
+    /// How much a script may allocate, if its quota has `spare` bytes. Its result is copied once more. Scripts that acknowledge
+    /// jobs, and so free memory, must run even when none is left.
+    pub(crate) fn script_growth_max(&self, budget: &MemoryBudget, spare: usize) -> usize {
+        (self.last_free().min(spare as i64) / 2).max(budget.reserve() as i64 / 2) as usize
     }
 }
 
@@ -165,6 +165,11 @@ impl Node {
     /// Tells the node how much memory the process may have, at the start and when that changes.
     pub fn set_memory_limit(&self, limit: MemoryLimit) {
         if std::mem::replace(&mut *lock(&self.memory.limit), limit) != limit {
+            if limit.container.is_some() {
+                let gauge =
+                    self.memory.gauge.get_or_init(|| requests::Gauge::leak(Arc::clone(&self.host)));
+                gauge.set_budget(&MemoryBudget::new(&self.settings.load().config, limit));
+            }
             self.publish_settings();
             self.free_memory();
         }
@@ -188,6 +193,9 @@ impl Node {
 
     /// Takes a measurement of the resident memory that the kernel cannot reclaim.
     pub fn note_resident(&self, bytes: u64) {
+        if let Some(gauge) = self.memory.gauge.get() {
+            gauge.note_resident(bytes);
+        }
         self.memory.overhead.store(bytes.saturating_sub(self.host.used_memory()), Relaxed);
     }
 

@@ -10,13 +10,15 @@ use commands::args::{ScanKind, ScanOptions, cursor};
 use commands::numbered::{is_about_database, unwrap_cursor, wrap_cursor};
 use commands::{CommandError, CommandResult, Ctx, Effect};
 use keyspace::{Database, DbStripe, ExpireRule, KeyOptions, SLOTS};
-use resp::{Args, OwnedArgs, Reply};
+use resp::{Args, NoMemory, OwnedArgs, Reply, ReplyMark};
 use structures::Entry;
 
 const SLOT_BITS: u32 = SLOTS.ilog2();
 const MARK_BITS: u32 = 16;
 /// Keys in each UNLINK that stands for a FLUSHDB in the log.
 const UNLINK_KEYS: usize = 1000;
+/// What a copy of a name takes besides its bytes.
+const NAME_BYTES: usize = 16;
 
 /// The cursor of `SCAN @cursor`, by which a router asks for the spread database slot by slot.
 pub(super) fn spread_cursor(command: CommandRef, args: &Args<'_>) -> Option<u64> {
@@ -59,7 +61,7 @@ pub(crate) fn run(
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
         ("dbsize", Some(slot)) => walk.size(slot),
         ("dbsize", None) => walk.spread_size(),
-        ("randomkey", Some(slot)) => walk.random(slot),
+        ("randomkey", Some(slot)) => walk.random(slot)?,
         (_, Some(slot)) => walk.scan_pinned(slot, args)?,
         (_, None) => {
             let (start, routes) =
@@ -96,7 +98,7 @@ impl View {
 /// The reply to one SCAN.
 struct Page<'a> {
     options: ScanOptions<'a>,
-    items: Reply,
+    start: ReplyMark,
     seen: usize,
     found: usize,
 }
@@ -104,7 +106,7 @@ struct Page<'a> {
 impl<'a> Page<'a> {
     fn new(args: &Args<'a>, reply: &Reply) -> Result<Page<'a>, CommandError> {
         let options = ScanOptions::parse(args, 2, ScanKind::Keys)?;
-        Ok(Page { options, items: Reply::new(reply.protocol()), seen: 0, found: 0 })
+        Ok(Page { options, start: reply.mark(), seen: 0, found: 0 })
     }
 
     fn is_full(&self) -> bool {
@@ -112,10 +114,7 @@ impl<'a> Page<'a> {
     }
 
     fn write(self, next: u64, reply: &mut Reply) {
-        reply.array(2);
-        reply.text(&next.to_string());
-        reply.array(self.found);
-        reply.buffer_mut().extend_from_slice(self.items.bytes());
+        commands::scan_reply(reply, self.start, next, self.found);
     }
 }
 
@@ -131,23 +130,44 @@ impl Walk<'_, '_, '_> {
         self.ctx.keys.with_stripe(stripe, |data| look(data.db(0)))
     }
 
-    fn names(&mut self, slot: u16, wanted: impl Fn(&Entry) -> bool) -> Vec<Box<[u8]>> {
-        let mut names = Vec::new();
-        self.in_slot(slot, |db| {
+    /// The same with the reply.
+    fn with_reply(&mut self, slot: u16, look: impl FnOnce(&DbStripe, &mut Reply)) {
+        let stripe = self.ctx.keys.space().stripe_of_slot(slot);
+        self.ctx.keys.with_stripe(stripe, |data| look(data.db(0), self.ctx.reply));
+    }
+
+    fn names(
+        &mut self,
+        slot: u16,
+        wanted: impl Fn(&Entry) -> bool,
+    ) -> Result<Vec<Box<[u8]>>, NoMemory> {
+        let (mut names, mut fits) = (Vec::<Box<[u8]>>::new(), Ok(()));
+        self.with_reply(slot, |db, reply| {
             db.walk_slot(slot, &mut |entry| {
-                names.extend(wanted(entry).then(|| Box::from(entry.key())));
-                true
+                if wanted(entry) {
+                    let copied =
+                        if names.len() == names.capacity() { size_of_val(&names[..]) } else { 0 };
+                    fits = reply.quota().take(entry.key().len() + NAME_BYTES + copied);
+                    names.extend(fits.map(|()| Box::from(entry.key())));
+                }
+                fits.is_ok()
             });
         });
-        names
+        fits.map(|()| names)
     }
 
     fn keys(&mut self, slot: u16, pattern: &[u8]) {
-        let view = self.view;
-        let names =
-            self.names(slot, |it| view.shows(it) && stdx::glob_match(pattern, it.key(), false));
-        self.ctx.reply.array(names.len());
-        names.iter().for_each(|name| self.ctx.reply.bulk(name));
+        let (view, start, mut count) = (self.view, self.ctx.reply.mark(), 0);
+        self.with_reply(slot, |db, reply| {
+            db.walk_slot(slot, &mut |entry| {
+                if view.shows(entry) && stdx::glob_match(pattern, entry.key(), false) {
+                    reply.bulk(entry.key());
+                    count += 1;
+                }
+                true
+            });
+        });
+        self.ctx.reply.array_at(start, count);
     }
 
     fn size(&mut self, slot: u16) {
@@ -164,7 +184,7 @@ impl Walk<'_, '_, '_> {
         self.ctx.reply.count(count);
     }
 
-    fn random(&mut self, slot: u16) {
+    fn random(&mut self, slot: u16) -> Result<(), NoMemory> {
         let (view, start, mut names) = (self.view, self.ctx.rng.below(1 << 32) as u32, Vec::new());
         self.in_slot(slot, |db| {
             db.scan_slot(slot, start, &mut |entry| {
@@ -172,12 +192,13 @@ impl Walk<'_, '_, '_> {
             })
         });
         if names.is_empty() {
-            names = self.names(slot, |entry| view.shows(entry));
+            names = self.names(slot, |entry| view.shows(entry))?;
         }
         match names.len() {
             0 => self.ctx.reply.null(),
             len => self.ctx.reply.bulk(&names[self.ctx.rng.below(len as u64) as usize]),
         }
+        Ok(())
     }
 
     /// Replicas of any version get the names. Like a real FLUSHDB it publishes no events.
@@ -186,7 +207,14 @@ impl Walk<'_, '_, '_> {
             return Err(CommandError::SYNTAX);
         }
         let view = self.view;
-        let (names, keys) = (self.names(slot, |entry| view.has(entry)), &mut *self.ctx.keys);
+        self.ctx.reply.quota().uses_reserve = true;
+        let (names, keys) = (self.names(slot, |entry| view.has(entry))?, &mut *self.ctx.keys);
+        // The names go into the effect, its record and the log, once their keys are freed.
+        self.ctx.reply.quota().take_with(|| {
+            let logged: usize = names.iter().map(|name| 3 * (name.len() + NAME_BYTES)).sum();
+            let entries = names.iter().filter_map(|name| keys.view(name));
+            logged.saturating_sub(entries.map(|entry| commands::mem::usage(entry, 1)).sum())
+        })?;
         keys.options.expire = ExpireRule::Ignore;
         for name in &names {
             keys.remove(name);
@@ -207,7 +235,7 @@ impl Walk<'_, '_, '_> {
     fn scan_slot(&mut self, slot: u16, place: u64, page: &mut Page<'_>) -> u64 {
         let (view, mark) = (self.view, self.mark);
         let mut at = if place % (1 << MARK_BITS) == mark { (place >> MARK_BITS) as u32 } else { 0 };
-        self.in_slot(slot, |db| {
+        self.with_reply(slot, |db, reply| {
             loop {
                 at = db.scan_slot(slot, at, &mut |entry| {
                     page.seen += 1;
@@ -218,7 +246,7 @@ impl Walk<'_, '_, '_> {
                         && page.options.matches(entry.key())
                         && of_type.is_none_or(is_of)
                     {
-                        page.items.bulk(entry.key());
+                        reply.bulk(entry.key());
                         page.found += 1;
                     }
                 });

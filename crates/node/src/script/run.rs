@@ -303,7 +303,8 @@ fn run(
     let from_master = cx.session.info.master.load(Ordering::Relaxed);
     may_start(cx.node, cx.worker, start.flags, start.read_only, from_master)?;
     let budget = &cx.worker.settings.memory;
-    engine.limit_growth(budget.is_container.then(|| cx.node.memory.script_growth_max(budget)));
+    let spare = cx.reply.quota().spare();
+    engine.limit_growth(spare.map(|spare| cx.node.memory.script_growth_max(budget, spare)));
     let running = Arc::new(Running {
         is_function: start.script.is_none(),
         called: OnceLock::new(),

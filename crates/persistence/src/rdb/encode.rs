@@ -147,11 +147,19 @@ pub(super) fn push_part(out: &mut impl Sink, part: Part<'_>, base: Option<i64>, 
 
 /// Appends type and value without a key, as a `DUMP` payload begins.
 pub(crate) fn encode_value(out: &mut Vec<u8>, value: ValueRef<'_>, options: &EncodeOptions) {
-    out.push(type_code(value, options));
-    match put_value(out, value, options) {
+    match put_typed_value(out, value, options) {
         Ok(()) => {}
         Err(never) => match never {},
     }
+}
+
+pub(crate) fn put_typed_value<S: Sink>(
+    out: &mut S,
+    value: ValueRef<'_>,
+    options: &EncodeOptions,
+) -> Result<(), S::Error> {
+    out.bytes().push(type_code(value, options));
+    put_value(out, value, options)
 }
 
 pub(crate) fn put_key_record<S: Sink>(

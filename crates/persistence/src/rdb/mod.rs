@@ -31,5 +31,5 @@ pub(crate) use codes::{
     VERSION_VALKEY_MAX, type_in,
 };
 pub(crate) use decode::{Decoded, Scratch, decode_value};
-pub(crate) use encode::{encode_value, push_string};
+pub(crate) use encode::{Sink, encode_value, push_string, put_typed_value};
 pub(crate) use source::Source;

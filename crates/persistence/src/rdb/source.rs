@@ -37,6 +37,10 @@ pub(crate) struct Source<R> {
     crc: Option<Crc64>,
     /// `buf[..summed]` is in `crc`.
     summed: usize,
+    /// Bounds what a client's payload expands to.
+    pub(crate) quota: resp::Quota,
+    /// The quota has caused the last error.
+    pub(crate) is_over_quota: bool,
 }
 
 impl<R: Read> Source<R> {
@@ -46,7 +50,27 @@ impl<R: Read> Source<R> {
 
     fn with_buffer(input: R, buf: Vec<u8>, end: usize, checksum: bool) -> Source<R> {
         let crc = checksum.then(Crc64::new);
-        Source { input, buf, pos: 0, end, base: 0, crc, summed: 0 }
+        Source {
+            input,
+            buf,
+            pos: 0,
+            end,
+            base: 0,
+            crc,
+            summed: 0,
+            quota: resp::Quota::default(),
+            is_over_quota: false,
+        }
+    }
+
+    /// Asks for the memory for an element of so many bytes.
+    #[inline]
+    fn take_memory(&mut self, len: u64) -> Result<(), RdbError> {
+        const ELEMENT_BYTES: usize = 64;
+        self.quota.take_with(|| (len as usize).saturating_add(ELEMENT_BYTES)).map_err(|_| {
+            self.is_over_quota = true;
+            RdbError::malformed(self.offset(), "a value that fits the free memory", "a larger one")
+        })
     }
 
     /// Offset of the next byte.
@@ -228,7 +252,10 @@ impl<R: Read> Source<R> {
     #[inline]
     pub(crate) fn string<'a>(&'a mut self, scratch: &'a mut Vec<u8>) -> Result<&'a [u8], RdbError> {
         match self.length_or_special()? {
-            Length::Plain(n) if self.fits(n) => self.take(n as usize),
+            Length::Plain(n) if self.fits(n) => {
+                self.take_memory(n)?;
+                self.take(n as usize)
+            }
             other => {
                 scratch.clear();
                 self.string_body(other, scratch)?;
@@ -249,6 +276,7 @@ impl<R: Read> Source<R> {
         length: Length,
         out: &mut Vec<u8>,
     ) -> Result<(), RdbError> {
+        self.take_memory(0)?;
         match length {
             Length::Plain(n) => self.take_into(n, out)?,
             Length::Special(ENC_INT8) => {
@@ -276,6 +304,8 @@ impl<R: Read> Source<R> {
             let found = format!("{len} from {packed_len} compressed bytes");
             return Err(RdbError::malformed(at, "a possible original length", found));
         }
+        // It is expanded here, and copied into its value.
+        self.take_memory(len.saturating_mul(2))?;
         let owned;
         let packed = if self.fits(packed_len) {
             self.take(packed_len as usize)?

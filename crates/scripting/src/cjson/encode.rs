@@ -1,6 +1,7 @@
 //! Lua values as JSON.
 
 use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Options};
+use crate::memory::{UNCHECKED_BYTES, check_text};
 use crate::number::format_g;
 use crate::stack::{Item, Slot, Stack};
 use crate::{current, raise};
@@ -25,8 +26,16 @@ pub(super) fn value(
     if out.len() > BYTES_MAX {
         return Err(raise::text(stack.lua, "resulting string too large"));
     }
+    check_text(stack.lua, out.len())?;
     match stack.get(value) {
-        Item::Text(text) => string(text, out),
+        Item::Text(text) => {
+            if text.len() > UNCHECKED_BYTES {
+                let long_escapes =
+                    text.iter().filter(|byte| matches!(byte, 0..=7 | 11 | 14..=31 | 127));
+                check_text(stack.lua, out.len() + text.len() + 5 * long_escapes.count())?;
+            }
+            string(text, out);
+        }
         Item::Number(number) if number.is_finite() || options.encode_invalid == Invalid::Write => {
             out.extend(format_g(number, options.precision as usize));
         }

@@ -93,6 +93,8 @@ fn bitop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         ctx.reply.integer(0);
         return Ok(Effect::Verbatim);
     }
+    // The result is computed, and then copied into its key.
+    ctx.reply.quota().take(2 * len)?;
     let result = combined(ctx, args, operation, len)?;
     ctx.keys.overwrite_string(dest, &result[LEAD..], SetTtl::Clear);
     if let Some(entry) = ctx.keys.write(dest) {

@@ -8,9 +8,9 @@ use crate::{
     Group, at,
 };
 use keyspace::{EventClass, SetTtl};
-use persistence::dump::{dump_payload, is_newer_than_needed, restore_payload, restore_unsummed};
+use persistence::dump::{dump_within, is_newer_than_needed, restore_within};
 use persistence::rdb::{DecodeOptions, EncodeOptions};
-use resp::{Args, OwnedArgs};
+use resp::{Args, NoMemory, OwnedArgs, Quota};
 use structures::ValueRef;
 
 /// DUMP key
@@ -24,13 +24,16 @@ pub const DUMP: Command<DataFn> = Command::new(
     dump,
 );
 
-fn payload_of(compress: bool, value: ValueRef<'_>) -> Vec<u8> {
-    dump_payload(value, &EncodeOptions { compress, ..EncodeOptions::default() })
+fn payload_of(compress: bool, value: ValueRef<'_>, quota: &mut Quota) -> Result<Vec<u8>, NoMemory> {
+    dump_within(value, &EncodeOptions { compress, ..EncodeOptions::default() }, quota)
 }
 
 fn dump(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     match ctx.keys.value(args.at(1)) {
-        Some(value) => ctx.reply.bulk(&payload_of(ctx.env.compress, value)),
+        Some(value) => {
+            let payload = payload_of(ctx.env.compress, value, ctx.reply.quota())?;
+            ctx.reply.bulk(&payload);
+        }
         None => ctx.reply.null(),
     }
     Ok(Effect::None)
@@ -111,9 +114,8 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let decode = DecodeOptions { limits: ctx.env.limits };
     // During a slot migration Redis 8.4 replicates payloads whose checksum is zero.
     let has_none = ctx.env.from_master && args.at(3).ends_with(&[0; 8]);
-    let restore =
-        if ctx.env.skips_checksums || has_none { restore_unsummed } else { restore_payload };
-    let value = restore(args.at(3), &decode)
+    let is_summed = !(ctx.env.skips_checksums || has_none);
+    let value = restore_within(args.at(3), &decode, is_summed, ctx.reply.quota())
         .map_err(|error| CommandError::owned(error.to_string()).with_detail(error.detail()))?;
     let at = match (ttl, options.absttl) {
         (0, _) => None,
@@ -138,7 +140,8 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let stored = ctx.keys.view(key).map(|entry| entry.value());
     let older = stored
         .filter(|value| ctx.env.recorded && is_newer_than_needed(args.at(3), *value))
-        .map(|value| payload_of(ctx.env.compress, value));
+        // Too late to refuse. It is about as long as the request, for which there was memory.
+        .and_then(|value| payload_of(ctx.env.compress, value, &mut Quota::default()).ok());
     let absolute = at.filter(|_| !options.absttl).map(|at| at.to_string());
     if absolute.is_none() && older.is_none() {
         return Ok(Effect::Verbatim);

@@ -136,7 +136,8 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Err(SAME_OBJECT);
     }
     let limits = &ctx.env.limits;
-    let Some(twin) = ctx.keys.read(from).map(|entry| twin(entry, to, limits)) else {
+    let twin = ctx.keys.read(from).map(|entry| twin(entry, to, limits, ctx.reply.quota()));
+    let Some(twin) = twin.transpose()? else {
         ctx.reply.integer(0);
         return Ok(Effect::None);
     };

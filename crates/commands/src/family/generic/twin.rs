@@ -3,6 +3,7 @@
 //! A twin has its original's encoding, also where the thresholds in force would choose another:
 //! so the copies are built under thresholds that leave no choice.
 
+use resp::{NoMemory, Quota};
 use structures::{
     Entry, Hash, Limits, List, ListNode, ListNodeOwned, Listpack, Set, SetRepr, Value, ValueRef,
     Zset,
@@ -38,28 +39,38 @@ const TIGHT: Limits = Limits {
 };
 
 /// A copy of an entry under another key: same value, same encoding, same expiry time.
-pub(super) fn twin(entry: &Entry, key: &[u8], limits: &Limits) -> Entry {
+pub(super) fn twin(
+    entry: &Entry,
+    key: &[u8],
+    limits: &Limits,
+    quota: &mut Quota,
+) -> Result<Entry, NoMemory> {
+    quota.take_with(|| entry.mem_usage())?;
     let value = match entry.value() {
-        ValueRef::Str(_) => return entry.str_twin(key),
-        ValueRef::List(list) => Value::List(Box::new(twin_list(list, limits))),
+        ValueRef::Str(_) => return Ok(entry.str_twin(key)),
+        ValueRef::List(list) => Value::List(Box::new(twin_list(list, limits, quota)?)),
         ValueRef::Set(set) => Value::Set(Box::new(twin_set(set))),
         ValueRef::Hash(hash) => Value::Hash(Box::new(twin_hash(hash))),
         ValueRef::Zset(zset) => Value::Zset(Box::new(twin_zset(zset))),
         ValueRef::Stream(stream) => Value::Stream(stream.clone()),
     };
-    Entry::new(key, value, entry.stamp())
+    Ok(Entry::new(key, value, entry.stamp()))
 }
 
-fn twin_list(list: &List, limits: &Limits) -> List {
+fn twin_list(list: &List, limits: &Limits, quota: &mut Quota) -> Result<List, NoMemory> {
     let mut twin = List::new();
     for node in list.nodes() {
+        // The copy is compressed only if the present settings say so.
+        if let ListNode::Packed(std::borrow::Cow::Owned(pack)) = &node {
+            quota.take(pack.byte_len())?;
+        }
         let node = match node {
             ListNode::Plain(bytes) => ListNodeOwned::Plain(bytes.to_vec()),
             ListNode::Packed(pack) => ListNodeOwned::Packed(pack.into_owned()),
         };
         twin.push_node(node, limits);
     }
-    twin
+    Ok(twin)
 }
 
 fn twin_set(set: &Set) -> Set {
@@ -110,7 +121,7 @@ mod tests {
     fn check(value: Value, encoding: &str) {
         let entry = Entry::new(b"original", value, Some(7));
         assert_eq!(entry.encoding_name(), encoding);
-        let twin = twin(&entry, b"twin", &Limits::default());
+        let twin = twin(&entry, b"twin", &Limits::default(), &mut Quota::default()).unwrap();
         assert_eq!(twin.encoding_name(), encoding);
         assert_eq!((twin.key(), twin.stamp()), (b"twin".as_slice(), Some(7)));
         assert_eq!(of_value(Some(&twin)), of_value(Some(&entry)));

@@ -9,7 +9,7 @@ use crate::{
     AclCategories, Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group,
 };
 use keyspace::{ExpireRule, Keys};
-use resp::{Args, Reply};
+use resp::Args;
 use stdx::glob_match;
 use structures::Entry;
 
@@ -71,7 +71,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let (db, visible) = (ctx.keys.db, visible(ctx.keys));
     let stripes = ctx.keys.space().stripes() as u64;
     let (mut stripe, mut place) = (start % stripes, start / stripes);
-    let mut items = Reply::new(ctx.reply.protocol());
+    let (mark, items) = (ctx.reply.mark(), &mut *ctx.reply);
     let (mut seen, mut found) = (0, 0);
     // Empty places count too, so that a sparse table can't make one call long.
     let mut steps_left = options.count.saturating_mul(10);
@@ -97,7 +97,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
     }
     let next = if stripe == stripes { 0 } else { place.wrapping_mul(stripes) + stripe };
-    scan_reply(ctx.reply, next, found, &items);
+    scan_reply(ctx.reply, mark, next, found);
     Ok(Effect::None)
 }
 

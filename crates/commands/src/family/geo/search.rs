@@ -8,12 +8,13 @@ use crate::args::int;
 use crate::family::collections::store;
 use crate::family::common::*;
 use crate::family::order::sort_part;
+use crate::size;
 use crate::{
     Begin, Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Find, Group,
     KeyList, KeySpec, at,
 };
 use keyspace::EventClass;
-use resp::Args;
+use resp::{Args, NoMemory, Quota};
 use std::cmp::Ordering;
 use structures::{ScoreRange, Value, Zset};
 
@@ -397,7 +398,12 @@ impl<'a> Request<'a> {
     }
 
     /// The members asked for, in their order.
-    fn find(&self, zset: &Zset, search: &Search) -> Vec<Found> {
+    fn find(
+        &self,
+        zset: &Zset,
+        search: &Search,
+        quota: &mut Quota,
+    ) -> Result<Vec<Found>, NoMemory> {
         let limit = if self.any { self.count } else { usize::MAX };
         let mut found = Vec::new();
         'squares: for square in search.squares() {
@@ -406,6 +412,9 @@ impl<'a> Request<'a> {
             for (member, score) in zset.range_by_score(&range, false) {
                 let place = point_of(score);
                 if let Some(distance) = search.distance_of(place) {
+                    // A full list doubles, and half of it is copied for sorting.
+                    let places = if found.len() == found.capacity() { 2 * found.len() } else { 0 };
+                    quota.take(member.len() + size::FRAME + places * size_of::<Found>())?;
                     found.push(Found { member: member.to_vec(), score, place, distance });
                 }
                 if found.len() >= limit {
@@ -425,7 +434,7 @@ impl<'a> Request<'a> {
             Sort::Descending => &|a, b| nearer(b, a),
             Sort::No => {
                 found.truncate(wanted);
-                return found;
+                return Ok(found);
             }
         };
         if wanted == found.len() {
@@ -434,7 +443,7 @@ impl<'a> Request<'a> {
             sort_part(&mut found, 0, wanted.saturating_sub(1), order);
         }
         found.truncate(wanted);
-        found
+        Ok(found)
     }
 }
 
@@ -443,13 +452,14 @@ fn search(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, form: Form) -> CommandResult {
     let request = Request::parse(args, form, zset)?;
     let search = request.search();
     let found = match (zset, &search) {
-        (Some(zset), Some(search)) => request.find(zset, search),
+        (Some(zset), Some(search)) => request.find(zset, search, ctx.reply.quota())?,
         _ => Vec::new(),
     };
     let unit = search.map_or(1.0, |search| search.unit);
     match request.store {
         Some(key) => store_found(ctx, key, &found, unit, request.store_dist, form),
         None => {
+            ctx.reply.allow_cut();
             show(ctx, &request, &found, unit);
             Ok(Effect::None)
         }
@@ -485,6 +495,8 @@ fn store_found(
     store_dist: bool,
     form: Form,
 ) -> CommandResult {
+    let members = found.iter().map(|one| structures::Elem::Bytes(&one.member));
+    ctx.reply.quota().take_with(|| members.map(size::in_zset).sum())?;
     let mut zset = Box::new(Zset::new());
     for one in found {
         let score = if store_dist { one.distance / unit } else { one.score };

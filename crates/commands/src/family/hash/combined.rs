@@ -13,6 +13,7 @@ use super::field::remove_fields;
 use crate::args::{TimeForm, int_between_or};
 use crate::family::common::*;
 use crate::family::string::already_expired;
+use crate::size;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use keyspace::EventClass;
 use resp::{Args, OwnedArgs};
@@ -40,6 +41,7 @@ fn take_fields(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: Args<'_>) -> CommandRe
     let mut removed: Vec<&[u8]> = Vec::new();
     let now = ctx.keys.fields_now();
     if let Some(hash) = ctx.keys.hash_mut(key)? {
+        ctx.reply.make_room(|| reply_bytes(hash, fields, now))?;
         for field in fields.iter() {
             let value = hash.get_at(field, now);
             bulk_elem_or_null(ctx.reply, value);
@@ -85,6 +87,7 @@ fn hgetex(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let now = ctx.keys.fields_now();
     ctx.reply.array(fields.len());
     let hash = ctx.keys.hash(key)?;
+    ctx.reply.make_room(|| hash.map_or(0, |hash| reply_bytes(hash, fields, now)))?;
     for field in fields.iter() {
         bulk_elem_or_null(ctx.reply, hash.and_then(|hash| hash.get_at(field, now)));
     }
@@ -287,4 +290,9 @@ fn set_ex_times(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &Options<'_>) -> Com
     ctx.keys.notify(EventClass::HASH, "hexpire", key);
     ctx.keys.name_fields(&fields);
     Ok(Effect::Replace(vec![set, expire_command(key, time, &fields)]))
+}
+
+/// What the values of these fields take in a reply.
+fn reply_bytes(hash: &structures::Hash, fields: Args<'_>, now: i64) -> usize {
+    fields.iter().filter_map(|field| hash.get_at(field, now)).map(size::in_reply).sum()
 }

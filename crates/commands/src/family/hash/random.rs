@@ -3,6 +3,7 @@
 use crate::args::int_between;
 use crate::family::collections::draw_many;
 use crate::family::common::*;
+use crate::size;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use resp::{Args, Reply};
 use std::collections::BTreeSet;
@@ -67,6 +68,7 @@ fn hrandfield(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let surely = hash.len_at_least(now);
     let there = if are_few(hash, count as usize, surely) { surely } else { hash.len_at(now) };
     let wanted = (count as usize).min(there);
+    ctx.reply.quota().take(wanted.min(hash.len() / 4) * size::DRAWN)?;
     head(ctx.reply, wanted, with_values);
     let reply = &mut *ctx.reply;
     sample(hash, wanted, there, now, ctx.rng, &mut |pair| item(reply, pair, with_values));
@@ -112,7 +114,7 @@ fn sample(
         let mut seen = BTreeSet::new();
         while seen.len() < wanted {
             let Some(pair) = hash.random_at(now, rng) else { return };
-            if seen.insert(pair.0.to_vec()) {
+            if seen.insert(elem_text(pair.0)) {
                 f(pair);
             }
         }

@@ -3,7 +3,7 @@
 use crate::args::{ScanKind, ScanOptions, cursor};
 use crate::family::common::*;
 use crate::{Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
-use resp::{Args, Reply};
+use resp::Args;
 
 /// HGETALL key
 pub const HGETALL: Command<DataFn> = Command::new(
@@ -82,23 +82,23 @@ fn hscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let start = cursor(args.at(2))?;
     let now = ctx.keys.fields_now();
     let Some(hash) = ctx.keys.hash(args.at(1))? else {
-        scan_reply(ctx.reply, 0, 0, &Reply::default());
+        scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
         return Ok(Effect::None);
     };
     let options = ScanOptions::parse(args, 3, ScanKind::Hash)?;
-    let mut items = Reply::new(ctx.reply.protocol());
+    let (mark, items) = (ctx.reply.mark(), &mut *ctx.reply);
     let mut len = 0;
     let next = hash.scan(start, options.count, now, &mut |field, value| {
         if !field.with(|text| options.matches(text)) {
             return;
         }
-        bulk_elem(&mut items, field);
+        bulk_elem(items, field);
         len += 1;
         if !options.no_values {
-            bulk_elem(&mut items, value);
+            bulk_elem(items, value);
             len += 1;
         }
     });
-    scan_reply(ctx.reply, next, len, &items);
+    scan_reply(ctx.reply, mark, next, len);
     Ok(Effect::None)
 }

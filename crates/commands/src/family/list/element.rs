@@ -140,7 +140,9 @@ fn lpos(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
     if let Some(list) = ctx.keys.list(args.at(1))? {
         search.run(list, args.at(2), &mut |index| {
-            ctx.reply.count(index);
+            if ctx.reply.check().is_ok() {
+                ctx.reply.count(index);
+            }
             found += 1;
         });
     }

@@ -4,6 +4,7 @@ use super::{End, peek_list, popped};
 use crate::args::timeout;
 use crate::family::collections::wait_for;
 use crate::family::common::*;
+use crate::size;
 use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group, at,
 };
@@ -108,10 +109,13 @@ fn move_element(
         return Ok(false);
     }
     peek_list(ctx, target)?;
-    let taken = ctx.keys.list_mut(source)?.and_then(|list| match from {
+    let Some(list) = ctx.keys.list_mut(source)? else { return Ok(false) };
+    let index = if from == End::Left { 0 } else { -1 };
+    ctx.reply.make_room(|| list.get(index).map_or(0, |it| size::in_reply(it.elem())))?;
+    let taken = match from {
         End::Left => list.pop_front(),
         End::Right => list.pop_back(),
-    });
+    };
     let Some(element) = taken else { return Ok(false) };
     // The source may be empty now and be the target at the same time: it is removed last.
     let list = ctx.keys.list_or_new(target)?;

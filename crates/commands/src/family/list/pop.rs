@@ -4,6 +4,7 @@ use super::{End, peek_list, popped};
 use crate::args::not_negative;
 use crate::family::collections::{MultiPop, pop_effect};
 use crate::family::common::*;
+use crate::size;
 use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at, keynum,
 };
@@ -63,7 +64,10 @@ pub(super) fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8], end: End) -> Result<boo
         End::Left => (0, 0),
         End::Right => (-1, list.len().saturating_sub(1)),
     };
-    bulk_elem_or_null(ctx.reply, list.get(index).as_ref().map(ListElem::elem));
+    let element = list.get(index);
+    let element = element.as_ref().map(ListElem::elem);
+    ctx.reply.make_room(|| element.map_or(0, size::in_reply))?;
+    bulk_elem_or_null(ctx.reply, element);
     list.delete_range(position, 1);
     popped(ctx, key, end, 1);
     Ok(true)
@@ -79,17 +83,18 @@ pub(super) fn pop_many(
 ) -> Result<Option<usize>, CommandError> {
     let Some(list) = ctx.keys.list_mut(key)? else { return Ok(None) };
     let count = count.min(list.len());
+    let first = if end == End::Left { 0 } else { list.len() - count };
+    ctx.reply.make_room(|| list.range(first, count).map(|it| size::in_reply(it.elem())).sum())?;
     ctx.reply.array(count);
     match end {
         End::Left => {
             list.range(0, count).for_each(|element| bulk_elem(ctx.reply, element.elem()));
-            list.delete_range(0, count);
         }
         End::Right => {
             list.range_rev(0, count).for_each(|element| bulk_elem(ctx.reply, element.elem()));
-            list.delete_range(list.len() - count, count);
         }
     }
+    list.delete_range(first, count);
     popped(ctx, key, end, count);
     Ok(Some(count))
 }

@@ -26,7 +26,10 @@ fn lrange(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::None);
     };
     ctx.reply.array(len);
-    list.range(start, len).for_each(|element| bulk_elem(ctx.reply, element.elem()));
+    for element in list.range(start, len) {
+        bulk_elem(ctx.reply, element.elem());
+        ctx.reply.check()?;
+    }
     Ok(Effect::None)
 }
 

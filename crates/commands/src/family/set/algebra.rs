@@ -3,11 +3,12 @@
 use crate::args::{int_between_or, option_value};
 use crate::family::collections::{numkeys, store};
 use crate::family::common::*;
+use crate::size;
 use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at, each, keynum,
 };
 use keyspace::{EventClass, Keys};
-use resp::Args;
+use resp::{Args, NoMemory, Quota};
 use structures::hash::hash_bytes;
 use structures::{Elem, Limits, Set, SetRepr, Value, ValueRef};
 
@@ -124,7 +125,11 @@ pub const SINTERSTORE: Command<DataFn> = Command::new(
 fn sinterstore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let sets = sets(ctx.keys, args.tail(2).iter())?;
     let result = match sets.into_iter().collect::<Option<Vec<_>>>() {
-        Some(sets) => stored_intersection(sets, &ctx.env.limits),
+        Some(sets) => {
+            let smallest = sets.iter().copied().min_by_key(|set| set.len());
+            ctx.reply.quota().take_with(|| smallest.map_or(0, copy_bytes))?;
+            stored_intersection(sets, &ctx.env.limits)
+        }
         None => Set::new(),
     };
     let len = result.len();
@@ -192,22 +197,31 @@ fn sintercard(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     Ok(Effect::None)
 }
 
-fn union(sets: &[Option<&Set>], limits: &Limits) -> Set {
+/// What the members of a set take in a result.
+fn copy_bytes(set: &Set) -> usize {
+    set.iter().map(size::in_set).sum()
+}
+
+type Operation = fn(&[Option<&Set>], &Limits, &mut Quota) -> Result<Set, NoMemory>;
+
+fn union(sets: &[Option<&Set>], limits: &Limits, quota: &mut Quota) -> Result<Set, NoMemory> {
+    quota.take_with(|| sets.iter().flatten().copied().map(copy_bytes).sum())?;
     let mut result = Set::new();
     for member in sets.iter().flatten().flat_map(|set| set.iter()) {
         member.with(|text| result.add(text, limits));
     }
-    result
+    Ok(result)
 }
 
 /// The members of the first set that no other set has.
-fn difference(sets: &[Option<&Set>], limits: &Limits) -> Set {
+fn difference(sets: &[Option<&Set>], limits: &Limits, quota: &mut Quota) -> Result<Set, NoMemory> {
     let mut result = Set::new();
-    let Some((Some(first), others)) = sets.split_first() else { return result };
+    let Some((Some(first), others)) = sets.split_first() else { return Ok(result) };
     let mut others: Vec<&Set> = others.iter().flatten().copied().collect();
     if others.iter().any(|other| std::ptr::eq(*other, *first)) {
-        return result;
+        return Ok(result);
     }
+    quota.take_with(|| copy_bytes(first))?;
     // Either each member is looked for in the other sets, or all members of all sets are walked.
     // Source: redis 7.0 `t_set.c:sunionDiffGenericCommand`.
     let walk: usize = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
@@ -221,7 +235,7 @@ fn difference(sets: &[Option<&Set>], limits: &Limits) -> Set {
                 break;
             }
         }
-        return result;
+        return Ok(result);
     }
     // The biggest first: it is the likeliest to have a member.
     others.sort_by_key(|set| std::cmp::Reverse(set.len()));
@@ -231,7 +245,7 @@ fn difference(sets: &[Option<&Set>], limits: &Limits) -> Set {
             member.with(|text| result.add(text, limits));
         }
     }
-    result
+    Ok(result)
 }
 
 /// SUNION key [key …]
@@ -257,12 +271,9 @@ pub const SDIFF: Command<DataFn> = Command::new(
     |ctx, args| show(ctx, args, difference),
 );
 
-fn show(
-    ctx: &mut Ctx<'_, '_>,
-    args: &Args<'_>,
-    compute: fn(&[Option<&Set>], &Limits) -> Set,
-) -> CommandResult {
-    let result = compute(&sets(ctx.keys, args.tail(1).iter())?, &ctx.env.limits);
+fn show(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, compute: Operation) -> CommandResult {
+    let result =
+        compute(&sets(ctx.keys, args.tail(1).iter())?, &ctx.env.limits, ctx.reply.quota())?;
     ctx.reply.set(result.len());
     result.iter().for_each(|member| bulk_elem(ctx.reply, member));
     Ok(Effect::None)
@@ -275,7 +286,8 @@ pub const SUNIONSTORE: Command<DataFn> = Command::new(
         .keys(&[at(1, OW_UPDATE), each(2, RO_ACCESS)])
         .doc("O(n) for n members of all sets", "Stores the members that any of the sets has."),
     |ctx, args| {
-        let result = union(&sets(ctx.keys, args.tail(2).iter())?, &ctx.env.limits);
+        let result =
+            union(&sets(ctx.keys, args.tail(2).iter())?, &ctx.env.limits, ctx.reply.quota())?;
         let len = result.len();
         store(ctx, args.at(1), Value::Set(Box::new(result)), len, EventClass::SET, "sunionstore")
     },
@@ -291,7 +303,8 @@ pub const SDIFFSTORE: Command<DataFn> = Command::new(
             "Stores members of the first set that no other has.",
         ),
     |ctx, args| {
-        let result = difference(&sets(ctx.keys, args.tail(2).iter())?, &ctx.env.limits);
+        let result =
+            difference(&sets(ctx.keys, args.tail(2).iter())?, &ctx.env.limits, ctx.reply.quota())?;
         let len = result.len();
         store(ctx, args.at(1), Value::Set(Box::new(result)), len, EventClass::SET, "sdiffstore")
     },

@@ -3,6 +3,7 @@
 use crate::args::{int_between, not_negative};
 use crate::family::collections::{Picker, draw_many};
 use crate::family::common::*;
+use crate::size;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use keyspace::EventClass;
 use resp::{Args, OwnedArgs, Reply};
@@ -33,10 +34,16 @@ fn spop(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn pop_one(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> CommandResult {
-    let Some(member) = ctx.keys.set_mut(key)?.and_then(|set| set.pop_random(ctx.rng)) else {
+    let set = ctx.keys.set_mut(key)?;
+    let Some(member) = set.as_ref().and_then(|set| set.random(ctx.rng)) else {
         ctx.reply.null();
         return Ok(Effect::None);
     };
+    make_room(ctx.reply, size::in_reply(member))?;
+    let member = member.to_vec();
+    if let Some(set) = set {
+        set.remove(&member);
+    }
     ctx.keys.modified(EventClass::SET, "spop", key);
     ctx.keys.remove_if_empty(key);
     ctx.reply.bulk(&member);
@@ -51,6 +58,7 @@ fn pop_many(ctx: &mut Ctx<'_, '_>, key: &[u8], count: usize) -> CommandResult {
     };
     let len = set.len();
     if count >= len {
+        ctx.reply.make_room(|| set.iter().map(size::in_reply).sum())?;
         ctx.reply.set(len);
         set.iter().for_each(|member| bulk_elem(ctx.reply, member));
         ctx.keys.remove(key);
@@ -61,13 +69,35 @@ fn pop_many(ctx: &mut Ctx<'_, '_>, key: &[u8], count: usize) -> CommandResult {
     }
     let mut log = Removals::new(key);
     ctx.reply.set(count);
-    take_random(set, count, ctx.rng, &ctx.env.limits, &mut |member| {
-        ctx.reply.bulk(member);
-        log.add(member);
-    });
+    if ctx.reply.quota().is_limited() && matches!(set.repr(), SetRepr::Table) {
+        // The members are drawn first, so that none is removed unless all fit.
+        ctx.reply.quota().take(count * size::DRAWN)?;
+        let mut drawn = Vec::with_capacity(count);
+        sample(set, count, ctx.rng, &mut |member| drawn.push(member));
+        make_room(ctx.reply, drawn.iter().copied().map(size::in_reply).sum())?;
+        drawn.into_iter().for_each(|member| member.with(|text| log.add(text)));
+        for command in &log.done {
+            for member in command.as_args().tail(2).iter() {
+                ctx.reply.bulk(member);
+                set.remove(member);
+            }
+        }
+    } else {
+        ctx.reply.make_room(|| set.iter().map(size::in_reply).sum())?;
+        take_random(set, count, ctx.rng, &ctx.env.limits, &mut |member| {
+            ctx.reply.bulk(member);
+            log.add(member);
+        });
+    }
     ctx.keys.modified(EventClass::SET, "spop", key);
     ctx.keys.dirty(count as u64 - 1);
     Ok(Effect::Replace(log.done))
+}
+
+/// Secures the memory for popped members: in the reply, the effect and its record.
+fn make_room(reply: &mut Reply, bytes: usize) -> Result<(), resp::NoMemory> {
+    reply.make_room(|| bytes)?;
+    reply.quota().take(2 * bytes)
 }
 
 /// Removes `count` random members, fewer than there are, and shows each to `f`; every choice is
@@ -162,7 +192,8 @@ fn srandmember(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     if count > 0 {
         let wanted = (count as usize).min(set.len());
         ctx.reply.array(wanted);
-        sample(set, wanted, ctx.rng, ctx.reply);
+        ctx.reply.quota().take(wanted.min(set.len() / 4) * size::DRAWN)?;
+        sample(set, wanted, ctx.rng, &mut |member| bulk_elem(ctx.reply, member));
         return Ok(Effect::None);
     }
     let draws = count.unsigned_abs();
@@ -173,18 +204,18 @@ fn srandmember(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Writes `wanted` different members, at most as many as there are; every choice is equally likely.
-fn sample(set: &Set, wanted: usize, rng: &mut Prng, reply: &mut Reply) {
+fn sample<'a>(set: &'a Set, wanted: usize, rng: &mut Prng, f: &mut dyn FnMut(Elem<'a>)) {
     // Drawing until enough differ is quick while most draws are new; else one walk over all.
     if wanted < set.len() / 4 && matches!(set.repr(), SetRepr::Table) {
         let mut seen = BTreeSet::new();
         while seen.len() < wanted {
             let Some(member) = set.random(rng) else { return };
-            if seen.insert(member.to_vec()) {
-                bulk_elem(reply, member);
+            if seen.insert(elem_text(member)) {
+                f(member);
             }
         }
         return;
     }
     let mut picker = Picker::new(set.len(), wanted);
-    set.iter().filter(|_| picker.pick(rng)).for_each(|member| bulk_elem(reply, member));
+    set.iter().filter(|_| picker.pick(rng)).for_each(f);
 }

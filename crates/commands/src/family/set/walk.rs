@@ -3,7 +3,7 @@
 use crate::args::{ScanKind, ScanOptions, cursor};
 use crate::family::common::*;
 use crate::{Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
-use resp::{Args, Reply};
+use resp::Args;
 use structures::Set;
 
 /// SMEMBERS key
@@ -37,18 +37,18 @@ pub const SSCAN: Command<DataFn> = Command::new(
 fn sscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let start = cursor(args.at(2))?;
     let Some(set) = ctx.keys.set(args.at(1))? else {
-        scan_reply(ctx.reply, 0, 0, &Reply::default());
+        scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
         return Ok(Effect::None);
     };
     let options = ScanOptions::parse(args, 3, ScanKind::Other)?;
-    let mut items = Reply::new(ctx.reply.protocol());
+    let (mark, items) = (ctx.reply.mark(), &mut *ctx.reply);
     let mut len = 0;
     let next = set.scan(start, options.count, &mut |member| {
         if member.with(|text| options.matches(text)) {
-            bulk_elem(&mut items, member);
+            bulk_elem(items, member);
             len += 1;
         }
     });
-    scan_reply(ctx.reply, next, len, &items);
+    scan_reply(ctx.reply, mark, next, len);
     Ok(Effect::None)
 }

@@ -6,7 +6,7 @@
 
 use crate::CommandError;
 use keyspace::Keys;
-use resp::{Args, Reply};
+use resp::{Args, NoMemory, Quota, Reply};
 use structures::Elem;
 
 /// More elements than this are sorted in two halves.
@@ -37,24 +37,21 @@ pub(super) struct Elements {
     ends: Vec<usize>,
 }
 
-impl<'a> FromIterator<Elem<'a>> for Elements {
-    fn from_iter<T: IntoIterator<Item = Elem<'a>>>(elements: T) -> Elements {
-        let mut all = Elements::default();
-        elements.into_iter().for_each(|element| all.push(element));
-        all
-    }
-}
-
-impl<'a> FromIterator<structures::ListElem<'a>> for Elements {
-    fn from_iter<T: IntoIterator<Item = structures::ListElem<'a>>>(elements: T) -> Elements {
-        let mut all = Elements::default();
-        elements.into_iter().for_each(|element| all.push(element.elem()));
-        all
-    }
-}
-
 impl Elements {
-    fn push(&mut self, element: Elem<'_>) {
+    /// An empty list, with the memory for elements of these lengths and for their [texts](Elements::texts).
+    pub fn for_lengths(
+        lengths: impl Iterator<Item = usize>,
+        quota: &mut Quota,
+    ) -> Result<Elements, NoMemory> {
+        if !quota.is_limited() {
+            return Ok(Elements::default());
+        }
+        let (count, bytes) = lengths.fold((0, 0), |(count, bytes), len| (count + 1, bytes + len));
+        quota.take(bytes + count * (size_of::<usize>() + size_of::<&[u8]>()))?;
+        Ok(Elements { bytes: Vec::with_capacity(bytes), ends: Vec::with_capacity(count) })
+    }
+
+    pub fn push(&mut self, element: Elem<'_>) {
         element.push_to(&mut self.bytes);
         self.ends.push(self.bytes.len());
     }
@@ -92,8 +89,20 @@ impl LongSort {
         if self.in_script && self.is_set {
             request.fix_order();
         }
+        reply.allow_cut();
+        reply.quota().take(self.elements.len() * size_of::<&[u8]>())?;
         let texts = self.elements.texts();
-        let wanted = super::wanted(texts, self.is_set, &request, keys)?;
+        let wanted = super::wanted(texts, self.is_set, &request, keys, reply.quota())?;
         super::show(reply, &wanted, &request.get, keys)
     }
+}
+
+/// One turn with the keys, for work that can run out of memory.
+pub(super) fn try_with_keys(
+    keys: &mut dyn KeysInTurns,
+    mut work: impl FnMut(&mut Keys<'_>) -> Result<(), NoMemory>,
+) -> Result<(), CommandError> {
+    let mut result = Ok(());
+    keys.with_keys(&mut |keys| result = work(keys))?;
+    Ok(result?)
 }

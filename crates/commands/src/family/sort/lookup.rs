@@ -1,6 +1,7 @@
 //! Values that SORT's patterns name, and texts as the C library sees them.
 
 use keyspace::Keys;
+use resp::{NoMemory, Quota};
 use structures::ValueRef;
 
 /// A text up to its first NUL.
@@ -40,10 +41,16 @@ impl<'a> Pattern<'a> {
     }
 
     /// The value that the pattern names for an element.
-    pub fn value(&self, keys: &mut Keys<'_>, element: &[u8]) -> Option<Vec<u8>> {
+    pub fn value(
+        &self,
+        keys: &mut Keys<'_>,
+        element: &[u8],
+        quota: &mut Quota,
+    ) -> Result<Option<Vec<u8>>, NoMemory> {
+        quota.take(element.len() + crate::size::FRAME)?;
         let (before, after, field) = match self {
-            Pattern::Element => return Some(element.to_vec()),
-            Pattern::Nothing => return None,
+            Pattern::Element => return Ok(Some(element.to_vec())),
+            Pattern::Nothing => return Ok(None),
             Pattern::Key { before, after, field } => (before, after, field),
         };
         let key = [before, element, after].concat();
@@ -52,13 +59,16 @@ impl<'a> Pattern<'a> {
             keys.expire_fields(&key, [*field]);
         }
         let now = keys.fields_now();
-        match (keys.value(&key)?, field) {
-            (ValueRef::Str(text), None) => Some(text.to_vec()),
-            (ValueRef::Hash(hash), Some(field)) => {
-                hash.get_at(field, now).map(|value| value.to_vec())
+        let copy = match (keys.value(&key), field) {
+            (Some(ValueRef::Str(text)), None) => {
+                Some(quota.take(text.len()).map(|()| text.to_vec()))
             }
+            (Some(ValueRef::Hash(hash)), Some(field)) => hash
+                .get_at(field, now)
+                .map(|value| quota.take(value.len()).map(|()| value.to_vec())),
             _ => None,
-        }
+        };
+        copy.transpose()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::id::{End, bound, strict};
 use super::pending::no_key_or_group;
+use super::room::Room;
 use super::{claim_effect, group_id_effect, put_entry, put_id};
 use crate::args::{int_between_or, int_or};
 use crate::family::common::*;
@@ -130,9 +131,7 @@ impl Claimer<'_> {
 
     /// False if the entry was given to somebody too short a time ago.
     fn idle_enough(&self, pending: &Pending) -> bool {
-        self.min_idle <= 0
-            || pending.is_released()
-            || self.now.saturating_sub(pending.delivered_at) >= self.min_idle
+        is_idle(pending, self.now, self.min_idle)
     }
 
     /// Gives the entry over, with this state, and writes it.
@@ -212,6 +211,11 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let ids: Vec<StreamId> = args.tail(5).iter().map_while(|arg| strict(arg, 0).ok()).collect();
     let options = Options::parse(args, 5 + ids.len(), now)?;
     let delivered_at = options.delivered_at.filter(|at| (0..=now).contains(at)).unwrap_or(now);
+    if ctx.reply.quota().is_limited()
+        && let Some(stream) = ctx.keys.stream_mut(args.at(1))?
+    {
+        room_for(stream, args, ids.iter().copied(), options.just_id).secure(ctx.reply)?;
+    }
     let (mut claimer, made) = claimer(ctx.keys.stream_mut(args.at(1))?, ctx.reply, args, now)?;
     (claimer.min_idle, claimer.just_id) = (min_idle, options.just_id);
     let mut moved_on = false;
@@ -282,6 +286,15 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     }
     check_group(ctx, args)?;
     let now = ctx.env.now.0;
+    if ctx.reply.quota().is_limited()
+        && let Some(stream) = ctx.keys.stream_mut(args.at(1))?
+        && let Some(group) = stream.group(args.at(2))
+    {
+        let tried = group.pending_range(start, StreamId::MAX).take(count.saturating_mul(ATTEMPTS));
+        let due = tried
+            .filter(|(id, pending)| is_idle(pending, now, min_idle) || stream.get(*id).is_none());
+        room_for(stream, args, due.take(count).map(|(id, _)| id), just_id).secure(ctx.reply)?;
+    }
     let (mut claimer, made) = claimer(ctx.keys.stream_mut(args.at(1))?, ctx.reply, args, now)?;
     (claimer.min_idle, claimer.just_id) = (min_idle, just_id);
     let outer = claimer.reply.mark();
@@ -317,13 +330,31 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
     }
     let Claimer { reply, effects, changes, .. } = claimer;
-    let claimed = reply.since(outer).to_vec();
-    reply.rewind(outer);
-    reply.array(3);
-    put_id(reply, cursor);
-    reply.array(len);
-    reply.buffer_mut().extend_from_slice(&claimed);
+    let mut head = Reply::default();
+    head.array(3);
+    put_id(&mut head, cursor);
+    head.array(len);
+    reply.insert_at(outer, head.bytes());
     reply.array(deleted.len());
     deleted.into_iter().for_each(|id| put_id(reply, id));
     finish(ctx, args, made, changes, effects)
+}
+
+fn is_idle(pending: &Pending, now: i64, min_idle: i64) -> bool {
+    min_idle <= 0 || pending.is_released() || now.saturating_sub(pending.delivered_at) >= min_idle
+}
+
+/// What claiming these entries takes.
+fn room_for(
+    stream: &Stream,
+    args: &Args<'_>,
+    ids: impl Iterator<Item = StreamId>,
+    just_id: bool,
+) -> Room {
+    let mut room = Room::default();
+    for id in ids {
+        room.show(if just_id { None } else { stream.get(id) });
+        room.claim([args.at(1), args.at(2), args.at(3)]);
+    }
+    room
 }

@@ -2,6 +2,7 @@
 
 use super::id::strict;
 use super::range::put_range;
+use super::room::Room;
 use super::{claim_effect, group_id_effect, put_claimed_entry, put_entry, put_id};
 use crate::args::{int, timeout_ms};
 use crate::family::common::*;
@@ -178,6 +179,9 @@ fn read(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, of_group: bool) -> CommandResult
     let mut ids = Vec::with_capacity(request.keys);
     for n in 0..request.keys {
         ids.push(start_id(ctx, args, &request, n)?);
+    }
+    if of_group && ctx.reply.quota().is_limited() {
+        room_for_group(ctx, args, &request, &ids)?.secure(ctx.reply)?;
     }
     let mut effects = Vec::new();
     let mark = ctx.reply.mark();
@@ -473,4 +477,52 @@ fn put_history(
             group.set_pending(id, pending);
         }
     }
+}
+
+/// What XREADGROUP will deliver, at most.
+fn room_for_group(
+    ctx: &mut Ctx<'_, '_>,
+    args: &Args<'_>,
+    request: &Request<'_>,
+    ids: &[StreamId],
+) -> Result<Room, CommandError> {
+    let (mut room, (name, consumer)) = (Room::default(), request.group.unwrap_or_default());
+    // A key that is named again goes on after its new entries, which are then in the consumer's history too.
+    let mut delivered = std::collections::BTreeMap::new();
+    for (n, after) in ids.iter().enumerate() {
+        let key = request.key(args, n);
+        let Some(stream) = ctx.keys.stream_mut(key)? else { continue };
+        let idle = match request.claim.filter(|_| *after == StreamId::MAX) {
+            Some(min_idle) => idle_entries(stream, name, ctx.env.now.0 - min_idle, request.count),
+            None => Vec::new(),
+        };
+        let Some(group) = stream.group(name) else { continue };
+        let new = || {
+            group
+                .last_id
+                .next()
+                .into_iter()
+                .flat_map(|start| stream.range(start, StreamId::MAX, false))
+        };
+        let before: &mut usize = delivered.entry(key).or_default();
+        if let Some(start) = after.next() {
+            let own = group.consumer_no(consumer).map(|no| group.consumer(no));
+            let history = own.into_iter().flat_map(|own| own.pending(start, StreamId::MAX));
+            history.take(request.count).for_each(|id| room.show(stream.get(id)));
+            new().take(*before).for_each(|entry| room.show(Some(entry)));
+            continue;
+        }
+        for id in &idle {
+            room.show(stream.get(*id));
+            room.claim([key, name, consumer]);
+        }
+        for entry in new().skip(*before).take(request.count - idle.len()) {
+            *before += 1;
+            room.show(Some(entry));
+            if !request.noack {
+                room.claim([key, name, consumer]);
+            }
+        }
+    }
+    Ok(room)
 }

@@ -66,6 +66,8 @@ fn lcs(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let b = text(ctx, args.at(2))?;
     let options = Options::parse(args)?;
     check_size(a.len(), b.len(), ctx.env.bulk_max)?;
+    let rows = if options.len { 2 } else { a.len() + 1 };
+    ctx.reply.quota().take(rows * (b.len() + 1) * size_of::<u32>())?;
     if options.len {
         ctx.reply.count(length(&a, &b) as usize);
         return Ok(Effect::None);
@@ -109,7 +111,8 @@ fn text(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<Vec<u8>, CommandError> {
         .keys
         .string(key)
         .map_err(|_| CommandError::new("ERR The specified keys must contain string values"))?;
-    let mut bytes = Vec::new();
+    ctx.reply.quota().take(text.map_or(0, StrRef::len))?;
+    let mut bytes = Vec::with_capacity(text.map_or(0, StrRef::len));
     match text {
         Some(StrRef::Int(value)) => stdx::push_i64(&mut bytes, value),
         Some(text) => text.read_range(0, text.len(), &mut bytes),

@@ -129,6 +129,7 @@ fn setrange(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         return Ok(Effect::None);
     }
     check_string_len(ctx.env, offset, value.len())?;
+    ctx.reply.quota().take(offset.saturating_sub(old_len.unwrap_or(0)))?;
     if old_len.is_none() {
         ctx.keys.set_string(key, b"", SetTtl::Clear);
     }

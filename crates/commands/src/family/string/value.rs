@@ -21,7 +21,10 @@ pub const GET: Command<DataFn> = Command::new(
 );
 
 fn get(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    reply_value(ctx, args.at(1))?;
+    match ctx.keys.string(args.at(1))? {
+        Some(text) => bulk_str(ctx.reply, text),
+        None => ctx.reply.null(),
+    }
     Ok(Effect::None)
 }
 
@@ -29,6 +32,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
 fn reply_value(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<bool, CommandError> {
     match ctx.keys.string(key)? {
         Some(text) => {
+            ctx.reply.make_room(|| text.len())?;
             bulk_str(ctx.reply, text);
             Ok(true)
         }

@@ -5,6 +5,7 @@ use super::{member_item, members_head};
 use crate::args::{int, int_between_or};
 use crate::family::collections::store;
 use crate::family::common::*;
+use crate::size;
 use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at, keynum,
 };
@@ -322,6 +323,21 @@ impl Request {
         names.iter().zip(&self.weights).map(view).collect()
     }
 
+    /// The most that computing the result takes.
+    fn bytes(&self, keys: &Keys<'_>, args: &Args<'_>, operation: Operation) -> usize {
+        /// A member's place in the list from which a union is built.
+        const LISTED: usize = 32;
+        let copy = |source: Source<'_>| -> usize {
+            source.iter().map(|(member, _)| size::in_zset(member)).sum()
+        };
+        let mut sources = self.sources(keys, args).into_iter().map(|(source, _)| source);
+        match operation {
+            Operation::Union => sources.map(|source| copy(source) + source.len() * LISTED).sum(),
+            Operation::Inter => sources.min_by_key(|source| source.len()).map_or(0, copy),
+            Operation::Diff => sources.next().map_or(0, copy),
+        }
+    }
+
     fn compute(&self, keys: &Keys<'_>, args: &Args<'_>, operation: Operation) -> Zset {
         let (sources, limits) = (self.sources(keys, args), &UNPACKED);
         match operation {
@@ -348,10 +364,7 @@ fn union(mut sources: Vec<(Source<'_>, f64)>, aggregate: Aggregate, limits: &Lim
     for (source, weight) in sources {
         for (member, score) in source.iter() {
             let score = number(aggregate.weighted(score, weight));
-            let text = match member {
-                Elem::Bytes(text) => Cow::Borrowed(text),
-                Elem::Int(_) => Cow::Owned(member.to_vec()),
-            };
+            let text = elem_text(member);
             scores
                 .entry(
                     hash_bytes(&text),
@@ -429,6 +442,7 @@ fn difference(sources: &[(Source<'_>, f64)], limits: &Limits) -> Zset {
 
 fn show(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, operation: Operation, name: &str) -> CommandResult {
     let request = Request::parse(ctx, args, operation, Form::Show, name)?;
+    ctx.reply.quota().take_with(|| request.bytes(ctx.keys, args, operation))?;
     let result = request.compute(ctx.keys, args, operation);
     members_head(ctx.reply, result.len(), request.with_scores);
     for (member, score) in result.iter() {
@@ -444,6 +458,7 @@ fn store_result(
     name: &'static str,
 ) -> CommandResult {
     let request = Request::parse(ctx, args, operation, Form::Store, name)?;
+    ctx.reply.quota().take_with(|| request.bytes(ctx.keys, args, operation))?;
     let mut result = request.compute(ctx.keys, args, operation);
     result.compact(&ctx.env.limits);
     let len = result.len();

@@ -3,6 +3,7 @@
 use crate::args::{not_negative, timeout};
 use crate::family::collections::{MultiPop, keys_and_timeout, pop_effect, wait_for};
 use crate::family::common::*;
+use crate::size;
 use crate::{
     Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group, at,
     keynum, upto_last,
@@ -100,6 +101,10 @@ fn take(
 ) -> Result<(), CommandError> {
     let Some(zset) = ctx.keys.zset_mut(key)?.filter(|_| count > 0) else { return Ok(()) };
     let reply = &mut *ctx.reply;
+    reply.make_room(|| {
+        let members = zset.range_by_rank(0, count, end == End::Max);
+        members.map(|(member, _)| size::in_reply(member) + size::SCORE).sum()
+    })?;
     let mut write = |member: Elem<'_>, score: f64| {
         if nested {
             reply.array(2);

@@ -4,6 +4,7 @@ use super::{member_item, members_head};
 use crate::args::int_between;
 use crate::family::collections::{Picker, draw_many};
 use crate::family::common::*;
+use crate::size;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use resp::Args;
 use std::collections::BTreeSet;
@@ -44,6 +45,7 @@ fn zrandmember(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let reply = &mut *ctx.reply;
     if count > 0 {
         let wanted = (count as usize).min(zset.len());
+        reply.quota().take(wanted.min(zset.len() / 4) * size::DRAWN)?;
         members_head(reply, wanted, with_scores);
         sample(zset, wanted, ctx.rng, &mut |member, score| {
             member_item(reply, member, score, with_scores);
@@ -69,7 +71,7 @@ fn sample(zset: &Zset, wanted: usize, rng: &mut Prng, f: &mut dyn FnMut(Elem<'_>
         let mut seen = BTreeSet::new();
         while seen.len() < wanted {
             let Some((member, score)) = zset.random(rng) else { return };
-            if seen.insert(member.to_vec()) {
+            if seen.insert(elem_text(member)) {
                 f(member, score);
             }
         }

@@ -6,6 +6,7 @@ use super::{member_item, members_head};
 use crate::args::int;
 use crate::family::collections::{store, window};
 use crate::family::common::*;
+use crate::size;
 use crate::{Command, CommandError, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use keyspace::EventClass;
 use resp::Args;
@@ -213,6 +214,8 @@ fn show(
 fn zrangestore(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let query = Query::parse(args, 3, None, None, true)?;
     let source = ctx.keys.zset(args.at(2))?;
+    let members = source.into_iter().flat_map(|zset| query.run(zset));
+    ctx.reply.quota().take_with(|| members.map(|(member, _)| size::in_zset(member)).sum())?;
     let result = source.map_or_else(Zset::new, |zset| copy(query.run(zset), &ctx.env.limits));
     let is_vague = |zset: &&Zset| matches!(query.bounds, Bounds::Lex(_)) && has_mixed_scores(zset);
     let (ranks, len) = (source.filter(is_vague).map(|zset| query.ranks(zset)), result.len());

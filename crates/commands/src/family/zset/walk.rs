@@ -3,7 +3,7 @@
 use crate::args::{ScanKind, ScanOptions, cursor};
 use crate::family::common::*;
 use crate::{Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
-use resp::{Args, Reply};
+use resp::Args;
 
 /// ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]
 pub const ZSCAN: Command<DataFn> = Command::new(
@@ -19,19 +19,19 @@ pub const ZSCAN: Command<DataFn> = Command::new(
 fn zscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let start = cursor(args.at(2))?;
     let Some(zset) = ctx.keys.zset(args.at(1))? else {
-        scan_reply(ctx.reply, 0, 0, &Reply::default());
+        scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
         return Ok(Effect::None);
     };
     let options = ScanOptions::parse(args, 3, ScanKind::Zset)?;
     let packed = zset.as_listpack().is_some();
-    let mut items = Reply::new(ctx.reply.protocol());
+    let (mark, items) = (ctx.reply.mark(), &mut *ctx.reply);
     let mut len = 0;
     let mut text = Vec::with_capacity(32);
     let next = zset.scan(start, options.count, &mut |member, score| {
         if !member.with(|text| options.matches(text)) {
             return;
         }
-        bulk_elem(&mut items, member);
+        bulk_elem(items, member);
         len += 1;
         if options.no_values {
             return;
@@ -47,7 +47,7 @@ fn zscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         items.bulk(&text);
         len += 1;
     });
-    scan_reply(ctx.reply, next, len, &items);
+    scan_reply(ctx.reply, mark, next, len);
     Ok(Effect::None)
 }
 
