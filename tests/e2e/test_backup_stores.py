@@ -123,6 +123,17 @@ def test_nothing_is_written_to_an_empty_mount_point(world):
     assert is_whole(archive) and restored(world, archive) == contents([source])
 
 
+@pytest.mark.root
+def test_a_machine_that_starts_without_its_share_begins_no_archive(world):
+    disk = world.disk("tmpfs", 16)
+    archive = Archive(world, disk.dir / "archive")
+    follower = archive.follow(world.server(PRODUCT), "--machine-dir", world.dir)
+    follower.stop()
+    world.disks.pop().close()
+    follower.start(wait=False)
+    assert follower.wait_exit() == 1 and "is not mounted" in follower.log() and not archive.location.exists()
+
+
 def test_a_restore_uses_an_earlier_snapshot_or_names_the_last_good_time(world):
     source, archive = archived(world, "SET a 1")
     first = contents([source])

@@ -20,7 +20,7 @@ use crate::follow::{FollowOptions, Follower, Phase, writer};
 use crate::restore::local::Files;
 use crate::restore::{End, Filter, Mode, Moment, Restore, Source, confirm};
 use crate::servers::Servers;
-use crate::store::{Location, Store};
+use crate::store::{Location, Store, check_mounted};
 use crate::{report, time};
 
 /// A follower that has found no master for so long after its start has a wrong address or login.
@@ -253,6 +253,9 @@ pub fn main(args: Vec<OsString>, machine_login: MachineLogin) -> ExitCode {
 }
 
 fn follow(args: FollowArgs, machine_login: MachineLogin) -> Result<()> {
+    if let (Location::Directory(archive), Some(dir)) = (&args.to, &args.group.machine_dir) {
+        check_mounted(archive, &dir.join("redoubt-backup-mount"))?;
+    }
     let defaults = FollowOptions::new(args.to);
     let options = FollowOptions {
         key: args.key_file.as_deref().map(Key::read).transpose()?,

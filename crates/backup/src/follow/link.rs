@@ -65,12 +65,7 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     let mut source = Source::open(master, &term.servers.options())?;
     source.report(term.newest())?;
     let before = source.facts()?.info;
-    if before.has("group_settings")
-        && term.archive.key.is_none()
-        && let Err(error) = term.archive.store.make_private()
-    {
-        term.fail(&format!("Other users may be able to read password hashes in the archive; use --key-file: {error:#}"));
-    }
+    term.protect_hashes(&before);
     let resumed = find_chain(term, master, &before)?;
     let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
     let from = from.as_ref().map(|position| (&*position.replid, position.offset));

@@ -65,6 +65,7 @@ pub fn refresh(term: &Term, master: &Master, chain: Id, cancel: &Arc<AtomicBool>
         .extend(chain, |chain, _| (chain.next_segment, chain.position.clone(), chain.log_bytes));
     let mut source = Source::open(master, &term.servers.options())?;
     let info = source.facts()?.info;
+    term.protect_hashes(&info);
     let (mut stream, Synced::Full { replid, offset }) = source.psync(&info, None, true, cancel)?
     else {
         bail!("it sends no snapshot");

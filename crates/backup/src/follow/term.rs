@@ -96,6 +96,16 @@ impl Term {
         self.shared.is_stopped() || self.is_deposed.load(Relaxed) || self.has_resigned.load(Relaxed)
     }
 
+    /// A master sends password hashes in the group's settings, and perhaps in the replies that it keeps for routers.
+    pub fn protect_hashes(&self, master: &topology::Info) {
+        if (master.has("group_settings") || master.has("replay_sessions"))
+            && self.archive.key.is_none()
+            && let Err(error) = self.archive.store.make_private()
+        {
+            self.fail(&format!("Other users may be able to read password hashes in the archive; use --key-file: {error:#}"));
+        }
+    }
+
     /// Ends the term after a last commit.
     pub fn resign(&self) {
         self.has_resigned.store(true, Relaxed);

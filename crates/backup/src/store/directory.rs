@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use anyhow::{Result, ensure};
@@ -14,6 +15,33 @@ pub struct Directory {
     /// The device and inode of the directory that is known to hold the archive.
     attached: Mutex<Option<(u64, u64)>>,
     is_private: AtomicBool,
+}
+
+/// The mount point of the file system that a path is on, or would be created on.
+fn mount_point(path: &Path) -> Option<&Path> {
+    let mut devices = path.ancestors().filter_map(|at| Some((at, fs::metadata(at).ok()?.dev())));
+    let (nearest, device) = devices.next()?;
+    Some(devices.take_while(|(_, other)| *other == device).last().map_or(nearest, |(at, _)| at))
+}
+
+/// Keeps a machine that starts without its share from beginning an archive on the disk below. `note` names the mount point.
+pub fn check_mounted(archive: &Path, note: &Path) -> Result<()> {
+    let archive = std::path::absolute(archive)?;
+    let Some(present) = mount_point(&archive) else { return Ok(()) };
+    let noted = fs::read_to_string(note).map_or(PathBuf::from("/"), PathBuf::from);
+    ensure!(
+        !archive.starts_with(&noted)
+            || present.starts_with(&noted)
+            || archive.join("index").exists(),
+        "{} is not mounted. Mount it, or delete {} to begin a new archive",
+        noted.display(),
+        note.display()
+    );
+    if noted != present {
+        // A full data disk must not stop the backup.
+        _ = fs::write(note, present.as_os_str().as_encoded_bytes());
+    }
+    Ok(())
 }
 
 impl Store {

@@ -21,6 +21,7 @@ use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+pub use directory::check_mounted;
 pub use location::Location;
 
 use crate::refusal;
@@ -280,4 +281,21 @@ pub fn refuse_if_misconfigured(location: &Location, error: anyhow::Error) -> any
         Location::S3 { .. } => SETUP_ERRORS.iter().any(|code| text.contains(code)),
     };
     if is_setup { refusal(text) } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unsupported_link_is_blamed_on_hard_links() {
+        use rustix::io::Errno;
+        let cause = |errno| {
+            missing_feature(&format!("Unable to rename file: {}", std::io::Error::from(errno)))
+        };
+        assert_eq!(
+            [Errno::PERM, Errno::NOTSUP, Errno::NOSPC].map(cause),
+            [Some("hard links"), Some("hard links"), None]
+        );
+    }
 }
