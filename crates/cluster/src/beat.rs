@@ -27,6 +27,15 @@ pub(crate) enum Tells {
     News,
     /// This one, and the suspected ones.
     Newcomer(Ix),
+    /// Every node.
+    Members,
+}
+
+/// Whether ordinary gossip may name a node. Suspected ones are added separately.
+fn is_worth_telling(node: &Node) -> bool {
+    !node.flags.has(Flags::HANDSHAKE.with(Flags::PFAIL))
+        && (!node.flags.has(Flags::NOADDR) || node.failed())
+        && (node.link.is_some() || node.slots != 0)
 }
 
 impl Cluster {
@@ -211,6 +220,13 @@ impl Cluster {
             Tells::All => self.draw_gossip(),
             Tells::News => Vec::new(),
             Tells::Newcomer(ix) => vec![self.gossip_of(self.node(ix))],
+            Tells::Members => {
+                let others = self
+                    .nodes
+                    .iter()
+                    .filter(|(ix, node)| **ix != self.me && is_worth_telling(node));
+                others.map(|(_, node)| self.gossip_of(node)).collect()
+            }
         };
         self.add_suspects(&mut gossip);
         let mut extensions = match understands & EXTENSIONS {
@@ -266,13 +282,7 @@ impl Cluster {
             let ix = self.lots[at];
             let me = self.me;
             let node = self.node_mut(ix);
-            let unknown = node.link.is_none() && node.slots == 0;
-            if ix == me
-                || node.gossiped == serial
-                || node.flags.has(Flags::HANDSHAKE.with(Flags::PFAIL))
-                || (node.flags.has(Flags::NOADDR) && !node.failed())
-                || unknown
-            {
+            if ix == me || node.gossiped == serial || !is_worth_telling(node) {
                 continue;
             }
             node.gossiped = serial;
@@ -334,10 +344,11 @@ impl Cluster {
         self.tell_all(Tells::News);
     }
 
-    /// Tells everybody of a node that this one was made to meet: by lot it would take a big cluster many seconds to
-    /// hear of it.
+    /// Tells everybody of a node that this one was made to meet, and that node of everybody. Random gossip would take
+    /// a big cluster many seconds for either.
     pub(crate) fn introduce(&mut self, newcomer: Ix) {
         self.tell_all(Tells::Newcomer(newcomer));
+        self.send_beat_with(newcomer, Beat::Pong, Tells::Members);
     }
 
     fn tell_all(&mut self, tells: Tells) {

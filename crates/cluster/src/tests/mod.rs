@@ -3,6 +3,7 @@
 mod deaths;
 mod faults;
 mod hostile;
+mod meeting;
 mod moves;
 mod net;
 mod promises;

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use stdx::{MonoMs, UnixMs};
 
-use super::id;
 use crate::{
     Cluster, ConnId, Decision, EndpointType, Facts, Flags, Input, Keys, NodeId, NodesConf, Now,
     Options, Output, Query,
@@ -49,7 +48,9 @@ pub fn ip(at: u8) -> IpAddr {
 }
 
 pub fn name(host: usize) -> NodeId {
-    id(b'1' + host as u8)
+    let digits = format!("{:x}", host + 1);
+    let text = if host < 15 { digits.repeat(40) } else { format!("{digits:0>40}") };
+    NodeId::parse(text.as_bytes()).expect("40 hex digits")
 }
 
 impl Net {
