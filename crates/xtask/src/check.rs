@@ -157,6 +157,9 @@ pub fn test(options: &Options) -> Result<ExitCode> {
             if any(&[Unit]) {
                 steps.prepare("build of the unit tests", parts::build_unit_tests);
             }
+            if any(&[Sim]) {
+                steps.prepare("build of the simulator", parts::build_simulator);
+            }
             if any(&[Upgrade]) {
                 steps.prepare("build of the releases", release::binaries);
             }

@@ -220,8 +220,13 @@ fn unit_tests(tier: Tier) -> Result<(Counts, bool)> {
     Ok((counts, succeeded))
 }
 
+/// Compiles what [`Part::Sim`] runs.
+pub fn build_simulator() -> Result<()> {
+    run::must(workspace(&["build"]).args(["--quiet", "--bin", "sim"]))
+}
+
 fn simulate(tier: Tier) -> Result<(Counts, bool)> {
-    run::must(workspace(&["build"]).args(["--quiet", "--bin", "sim"]))?;
+    build_simulator()?;
     // A number of seeds, not of seconds: what is checked must not depend on the machine's speed.
     let runs = match tier {
         Tier::Core | Tier::Quick => {
