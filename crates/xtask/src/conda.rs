@@ -13,16 +13,27 @@ pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
     let stamp = prefix.join(format!("installed-{version}"));
     if !stamp.exists() {
         let _ = std::fs::remove_dir_all(prefix);
-        let mut create = Command::new("micromamba");
-        // Its caches and its list of environments would go to the home directory.
-        let state = paths::target().join("tools/mamba");
-        create.env("MAMBA_ROOT_PREFIX", &state).env("CONDA_PKGS_DIRS", state.join("pkgs"));
-        create.env("XDG_CACHE_HOME", &state).env("MAMBA_REGISTER_ENVS", "false");
+        let mut create = micromamba();
         create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
         run::must(create.arg(prefix).arg(format!("{package}={version}")))?;
         std::fs::write(stamp, "")?;
     }
     Ok(())
+}
+
+/// micromamba with the user's settings, but with its caches and its list of environments under `target/`.
+fn micromamba() -> Command {
+    let (mut command, state) = (Command::new("micromamba"), paths::target().join("tools/mamba"));
+    for (variable, file) in [("CONDARC", ".condarc"), ("MAMBARC", ".mambarc")] {
+        let file = std::env::home_dir().unwrap_or_default().join(file);
+        if file.exists() && std::env::var_os(variable).is_none() {
+            command.env(variable, file);
+        }
+    }
+    command.envs(["HOME", "XDG_CACHE_HOME"].map(|variable| (variable, state.join("home"))));
+    command.env("MAMBA_ROOT_PREFIX", state.join("root"));
+    command.env("CONDA_PKGS_DIRS", state.join("root/pkgs"));
+    command
 }
 
 /// The rollouts of the Helm chart are also tested on the oldest Kubernetes that it accepts, and on one that ignores
