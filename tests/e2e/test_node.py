@@ -379,6 +379,7 @@ def test_a_sentinel_group_moves_in_under_load(world, kind, mode):
 
     move(2)
     assert machines[2].cmd("PING") == "PONG"
+    assert "Nothing was changed" in machines[2].at(machines[2].port, "ACL", "SETUSER", "early")
     posing = Raw(machines[2].ip, machines[2].port)
     assert isinstance(posing.command("CLIENT", "SETNAME", "sentinel-1234-cmd"), RespError)
     move(1)

@@ -3,6 +3,8 @@
 use crate::session::{Replay, Settings};
 use clap::{ArgAction, ArgGroup, Parser, value_parser};
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tls::ClientAuth;
 
 const ENVIRONMENT: &str = "Environment (or NAME_FILE, to read the value from a file):
@@ -110,6 +112,9 @@ pub struct Options {
     /// node's, so it turns sentinels away.
     #[arg(skip)]
     pub is_embedded: bool,
+    /// That machine's group is moving in, so its master may keep a change of users to itself.
+    #[arg(skip)]
+    pub is_moving_in: Arc<AtomicBool>,
     /// Replaces the options that name certificates.
     #[arg(skip)]
     pub tls: Option<tls::ServerOptions>,
@@ -138,6 +143,7 @@ impl Options {
             replay: self.replay,
             closes_on_gap: self.close_on_gap,
             refuses_sentinels: self.is_embedded,
+            is_moving_in: Arc::clone(&self.is_moving_in),
         }
     }
 }

@@ -176,6 +176,7 @@ impl Upkeep {
         }
         if let Some(router) = &roles.router {
             router.role().set_login(saved.login());
+            router.role().set_moving_in(has_guests);
         }
         let sources = (users, members, [has_guests, is_doubted]);
         let is_new = self.sentinel_users.as_ref() != Some(&sources);

@@ -13,6 +13,7 @@ use crate::options::Options;
 use credentials::Credentials;
 use event_loop::{EventLoop, Mailbox, Message};
 use runtime::{Handle, Instance, Role, Signal, log};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use stdx::MonoMs;
 
@@ -60,6 +61,11 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
 }
 
 impl Router {
+    /// See [`Options::is_moving_in`].
+    pub fn set_moving_in(&self, is_moving_in: bool) {
+        self.options.is_moving_in.store(is_moving_in, Relaxed);
+    }
+
     /// Replaces the login with which it asks the sentinels.
     pub fn set_login(&self, login: topology::Login) {
         self.discovery.set_login(login);

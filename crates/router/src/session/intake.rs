@@ -11,6 +11,9 @@ use crate::cluster::{Merge, Part, Plan};
 use crate::command::{self, Command, Kind};
 use crate::frame;
 use resp::{Args, Decoded, Limits, OwnedArgs};
+use std::sync::atomic::Ordering::Relaxed;
+
+const MOVING_IN: &str = "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.";
 
 const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
 
@@ -160,6 +163,12 @@ impl Session {
         let Call { command, args, traits } = call;
         match traits.kind {
             _ if self.is_guarded && command.is_protected(&args) => return Err(LOCAL_ONLY.into()),
+            _ if command.kind == Kind::Admin
+                && cx.settings.is_moving_in.load(Relaxed)
+                && changes_users(&args) =>
+            {
+                return Err(MOVING_IN.into());
+            }
             Kind::Local => return self.run_locally(cx, call),
             // A sentinel would see a second master here, and its order to step down would reach the real one.
             Kind::Setting if cx.settings.refuses_sentinels && names_a_sentinel(&args) => {
@@ -292,6 +301,12 @@ impl Session {
         self.links[0].write(&frame::command(args.iter()));
         true
     }
+}
+
+fn changes_users(args: &Args<'_>) -> bool {
+    let sets_password = || (2..args.len()).step_by(2).any(|at| args.is(at, "requirepass"));
+    (args.is(0, "acl") && ["setuser", "deluser", "load"].iter().any(|name| args.is(1, name)))
+        || (args.is(0, "config") && args.is(1, "set") && sets_password())
 }
 
 fn names_a_sentinel(args: &Args<'_>) -> bool {

@@ -50,6 +50,7 @@ use state::State;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use stdx::MonoMs;
 use topology::Topology;
 
@@ -73,6 +74,7 @@ pub struct Settings {
     pub replay: Replay,
     pub closes_on_gap: bool,
     pub refuses_sentinels: bool,
+    pub is_moving_in: Arc<AtomicBool>,
 }
 
 /// What all sessions share.
