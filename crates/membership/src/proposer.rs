@@ -8,6 +8,8 @@
 //!    +------------------------------ a quorum has accepted ---------------------------+
 //! ```
 //!
+//! A first record is read for too: [`Proposer::survey`] collects promises, and ends if a voter has another node's record.
+//!
 //! Only a member proposes, and only itself as master. That makes a fence unnecessary: the old master cannot remove the
 //! winner any more, so it waits for an acknowledgement that stops with the promotion.
 //!
@@ -38,6 +40,7 @@ pub struct Journal {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Idle,
+    Surveying { ballot: Ballot, promised: BTreeSet<Id> },
     Reading { ballot: Ballot, promised: BTreeSet<Id> },
     Sealing { ballot: Ballot, voters: Vec<Seat>, sealed: BTreeMap<Id, Vec<Record>> },
     Writing { record: Box<Record>, accepted: BTreeSet<Id> },
@@ -54,6 +57,8 @@ pub struct Proposer {
     highest: Ballot,
     phase: Phase,
     tenure: Option<Ballot>,
+    /// How many voters are known to exist, listed or not.
+    electorate: usize,
 }
 
 impl Proposer {
@@ -72,6 +77,7 @@ impl Proposer {
             newest,
             phase: Phase::Idle,
             tenure: None,
+            electorate: 0,
         }
     }
 
@@ -88,6 +94,20 @@ impl Proposer {
     /// Sets [`Member::name`].
     pub fn rename(&mut self, name: &str) {
         name.clone_into(&mut self.me.name);
+    }
+
+    /// Says how many voters are known to exist, listed or not.
+    pub fn set_electorate(&mut self, count: usize) {
+        self.electorate = count;
+    }
+
+    /// Whether these voters can decide on a record. Two founders may list different voters, so until a group exists that
+    /// takes a majority of the electorate as well, or the whole list if it is shorter.
+    fn is_quorum(&self, record: &Record, voters: &BTreeSet<Id>) -> bool {
+        let is_founded =
+            self.committed().is_some_and(|it| it.is_on) || waived!(CountUnlistedVoters);
+        record.is_quorum(|id| voters.contains(&id))
+            && (is_founded || voters.len() >= record.voters.len().min(self.electorate / 2 + 1))
     }
 
     /// The newest record that is known to be committed.
@@ -141,7 +161,9 @@ impl Proposer {
     pub fn attempt(&self) -> Option<Ballot> {
         match &self.phase {
             Phase::Idle => None,
-            Phase::Reading { ballot, .. } | Phase::Sealing { ballot, .. } => Some(*ballot),
+            Phase::Surveying { ballot, .. }
+            | Phase::Reading { ballot, .. }
+            | Phase::Sealing { ballot, .. } => Some(*ballot),
             Phase::Writing { record, .. } => Some(record.ballot),
         }
     }
@@ -150,7 +172,9 @@ impl Proposer {
     pub fn request(&self) -> Option<Request> {
         match &self.phase {
             Phase::Idle | Phase::Sealing { .. } => None,
-            Phase::Reading { ballot, .. } => Some(Request::Promise(*ballot)),
+            Phase::Surveying { ballot, .. } | Phase::Reading { ballot, .. } => {
+                Some(Request::Promise(*ballot))
+            }
             Phase::Writing { record, .. } => Some(Request::Accept(record.clone())),
         }
     }
@@ -179,7 +203,9 @@ impl Proposer {
 
     fn see(&mut self, record: &Record) {
         self.see_ballot(record.ballot);
-        record.update(&mut self.newest);
+        if record.update(&mut self.newest) && record.is_on && !waived!(YieldToFirstRecord) {
+            self.end_survey();
+        }
     }
 
     /// Takes a voter's durable state.
@@ -187,15 +213,17 @@ impl Proposer {
         self.see_ballot(vote.promised);
         vote.accepted.iter().for_each(|record| self.see(record));
         match &mut self.phase {
-            Phase::Reading { ballot, promised } if vote.promised == *ballot => {
+            Phase::Surveying { ballot, promised } | Phase::Reading { ballot, promised }
+                if vote.promised == *ballot =>
+            {
                 promised.insert(vote.id);
             }
             Phase::Writing { record, accepted }
                 if vote.accepted.as_ref().map(Record::stamp) == Some(record.stamp()) =>
             {
                 accepted.insert(vote.id);
-                if record.is_quorum(|id| accepted.contains(&id)) || waived!(WriteToQuorum) {
-                    let record = record.clone();
+                let (record, accepted) = (record.clone(), accepted.clone());
+                if self.is_quorum(&record, &accepted) || waived!(WriteToQuorum) {
                     self.learn(&record);
                 }
             }
@@ -222,8 +250,8 @@ impl Proposer {
         }
     }
 
-    /// Whether another node's record is the first to commit while this node is founding too. A founder reads nothing, so its
-    /// ballot may be the higher one without containing the other's writes. It has acknowledged nothing, and can give up.
+    /// Whether another node's record is the first to commit while this node is founding too. ACCEPT-LOSS and older releases
+    /// read nothing first, so the proposal may have the higher ballot without the other's writes. It has acknowledged nothing.
     fn has_lost_founding_to(&self, committed: &Record) -> bool {
         let (known, proposed) = (self.committed(), &self.journal.proposed);
         committed.is_on
@@ -278,8 +306,7 @@ impl Proposer {
         let is_read = match &self.phase {
             Phase::Reading { promised, .. } => {
                 let may_ask_voters = !self.is_sealed() || waived!(KeepSeals);
-                may_ask_voters
-                    && (newest.is_quorum(|id| promised.contains(&id)) || waived!(ReadFromQuorum))
+                may_ask_voters && (self.is_quorum(newest, promised) || waived!(ReadFromQuorum))
             }
             Phase::Sealing { sealed, .. } => {
                 let committed = self.committed().map(Record::stamp);
@@ -290,7 +317,7 @@ impl Proposer {
                     .flat_map(|record| &record.members)
                     .all(|member| sealed.contains_key(&member.node) || waived!(SealAllMembers))
             }
-            Phase::Idle | Phase::Writing { .. } => false,
+            Phase::Idle | Phase::Surveying { .. } | Phase::Writing { .. } => false,
         };
         is_read.then_some(newest)
     }
@@ -359,20 +386,54 @@ impl Proposer {
         is_changed
     }
 
+    /// Starts to ask the voters whether a group exists, under a new generation of at least `generation`. The caller knows of
+    /// no record that is on.
+    pub fn survey(&mut self, generation: u64) {
+        self.phase = Phase::Surveying {
+            ballot: self.next_generation(generation),
+            promised: BTreeSet::new(),
+        };
+    }
+
+    /// Whether it is asking.
+    pub fn is_surveying(&self) -> bool {
+        matches!(self.phase, Phase::Surveying { .. })
+    }
+
+    /// Withdraws that question.
+    pub fn end_survey(&mut self) {
+        if self.is_surveying() {
+            self.phase = Phase::Idle;
+        }
+    }
+
+    /// Proposes a first record with this node as the only member. False unless a quorum has answered the survey, so that no
+    /// rival has committed under a lower ballot, or still can.
+    pub fn found_first(&mut self, contents: Record) -> bool {
+        let Phase::Surveying { ballot, promised } = &self.phase else { return false };
+        let is_read = self.is_quorum(&contents, promised) || waived!(SurveyFirst);
+        if is_read {
+            self.write_alone(*ballot, contents);
+        }
+        is_read
+    }
+
     /// Starts a new generation, at least `generation`, with this node as the only member. Nothing is read, so this promises
     /// nothing about earlier writes.
     pub fn found(&mut self, generation: u64, accepts_loss: bool, contents: Record) {
-        self.highest.generation = self.highest.generation.saturating_add(1).max(generation);
-        let ballot = self.next_ballot();
+        let ballot = self.next_generation(generation);
         let loss_epoch = if accepts_loss { ballot.epoch } else { 0 };
-        self.write(Record {
-            ballot,
-            version: 0,
-            members: vec![self.me.clone()],
-            is_on: true,
-            loss_epoch,
-            ..contents
-        });
+        self.write_alone(ballot, Record { loss_epoch, ..contents });
+    }
+
+    fn next_generation(&mut self, at_least: u64) -> Ballot {
+        self.highest.generation = self.highest.generation.saturating_add(1).max(at_least);
+        self.next_ballot()
+    }
+
+    fn write_alone(&mut self, ballot: Ballot, contents: Record) {
+        let members = vec![self.me.clone()];
+        self.write(Record { ballot, version: 0, members, is_on: true, ..contents });
     }
 
     fn write(&mut self, record: Record) {

@@ -12,7 +12,7 @@ use stdx::MonoMs;
 /// How long a candidate waits for the other members' offsets.
 const OFFSETS_MS: u64 = 150;
 /// The head start of each candidate over the next, and of an attempt in progress over a new one.
-const TURN_MS: u64 = 400;
+pub(super) const TURN_MS: u64 = 400;
 /// How long the target of a switchover keeps trying.
 const CHOSEN_MS: u64 = 3000;
 /// How long the other members leave the election to that target.

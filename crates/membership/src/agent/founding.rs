@@ -4,10 +4,11 @@
 //! founds one only if the voters have listened for [`Call`](crate::Call)s, and every node that they know has said that it has
 //! no record either. If the survivors could not be heard in time, the empty group stops when they are.
 
-use super::election::GATHER_MS;
+use super::election::{GATHER_MS, TURN_MS};
 use super::{Agent, Since};
 use crate::call::LISTEN_MS;
 use crate::{Record, Trouble, VOTERS_MIN};
+use stdx::MonoMs;
 
 #[derive(Debug, Default)]
 pub(super) struct Founding {
@@ -16,6 +17,8 @@ pub(super) struct Founding {
     voters: usize,
     /// Since when the number of voters has not grown.
     steady: Since,
+    /// The earliest start of the next survey, so that rivals do not keep outbidding each other.
+    survey_at: MonoMs,
 }
 
 impl Agent {
@@ -30,20 +33,22 @@ impl Agent {
             poll.newest().iter().for_each(|record| self.proposer.see_ballot(record.ballot));
         }
         let ledger = self.record().map(|record| record.ledger.clone()).unwrap_or_default();
-        self.found(group, true, Record { ledger, ..Record::default() });
+        let contents = Record { ledger, ..self.new_record(group) };
+        if !contents.voters.is_empty() {
+            self.proposer.found(self.facts.unix_secs, true, contents);
+        }
     }
 
-    fn found(&mut self, group: Option<u64>, accepts_loss: bool, contents: Record) {
+    fn new_record(&mut self, group: Option<u64>) -> Record {
         let (group, voters) =
             (group.unwrap_or_else(|| self.prng.next_u64()), self.available_seats());
-        let contents = Record { group, voters, min_copies: self.facts.min_copies, ..contents };
-        if !contents.voters.is_empty() {
-            self.proposer.found(self.facts.unix_secs, accepts_loss, contents);
-        }
+        Record { group, voters, min_copies: self.facts.min_copies, ..Record::default() }
     }
 
     pub(super) fn watch_voters(&mut self) {
         let (now, voters) = (self.now, self.available_seats().len());
+        let known = self.polls.values().map(|poll| poll.peers.len() + 1).max();
+        self.proposer.set_electorate(known.unwrap_or(0));
         let founding = &mut self.founding;
         founding.listening.track(now, voters >= VOTERS_MIN);
         founding.steady.track(now, std::mem::replace(&mut founding.voters, voters) >= voters);
@@ -82,9 +87,16 @@ impl Agent {
         let listen_ms = if self.may_replace_a_group() { LISTEN_MS } else { 0 };
         let is_due = self.now.since(self.started) >= GATHER_MS
             && self.founding.listening.at_least(self.now, listen_ms);
-        if self.facts.wants_sync && is_master && is_due && self.obstacle().is_none() {
-            let contents = Record { began_empty: self.is_empty_founder(), ..Record::default() };
-            self.found(self.proposer.newest().map(|record| record.group), false, contents);
+        if !(self.facts.wants_sync && is_master && is_due && self.obstacle().is_none()) {
+            self.proposer.end_survey();
+        } else if self.proposer.attempt() == Some(self.proposer.highest())
+            && self.proposer.is_surveying()
+        {
+            let contents = self.new_record(self.proposer.newest().map(|record| record.group));
+            self.proposer.found_first(Record { began_empty: self.is_empty_founder(), ..contents });
+        } else if self.now >= self.founding.survey_at {
+            self.founding.survey_at = self.now + TURN_MS + self.prng.below(TURN_MS);
+            self.proposer.survey(self.facts.unix_secs);
         }
     }
 

@@ -6,6 +6,7 @@
 mod founding;
 mod group;
 mod handover;
+mod rivals;
 mod scenarios;
 
 use stateright::{Checker, HasDiscoveries, Model};
@@ -74,6 +75,12 @@ pub enum Rule {
     EmptyGroupStops,
     /// Only the later of two groups stops.
     OlderGroupStays,
+    /// A founder gets promises before it proposes the first record.
+    SurveyFirst,
+    /// It gives up if a voter has another node's record.
+    YieldToFirstRecord,
+    /// Until a group exists, a quorum is also a majority of all voters.
+    CountUnlistedVoters,
 }
 
 thread_local! {

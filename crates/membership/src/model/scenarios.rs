@@ -5,6 +5,7 @@ use super::check;
 use super::founding::Founding;
 use super::group::{Budget, Group};
 use super::handover::Handover;
+use super::rivals::Rivals;
 use stateright::Model;
 use stdx::Prng;
 
@@ -170,5 +171,25 @@ fn walk<M: Model<State: std::fmt::Debug, Action: Copy + std::fmt::Debug>>(
             assert!(is_safe(model, &next), "{path:?}\n{next:?}");
             state = next;
         }
+    }
+}
+
+#[test]
+fn two_masters_race_to_switch_the_mode_on() {
+    let lists = [[0, 1, 2]; 2];
+    check(|waived| Rivals { lists, attempts: 2, waived }, &[SurveyFirst, YieldToFirstRecord]);
+}
+
+#[test]
+fn two_founders_hear_different_voters() {
+    let lists = [[0, 1, 2], [2, 3, 4]];
+    check(|waived| Rivals { lists, attempts: 2, waived }, &[SurveyFirst, CountUnlistedVoters]);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_founder_that_was_outbid_tries_again() {
+    for second in [[0, 1, 2], [1, 2, 3], [2, 3, 4]] {
+        check(|waived| Rivals { lists: [[0, 1, 2], second], attempts: 3, waived }, &[SurveyFirst]);
     }
 }

@@ -233,7 +233,7 @@ fn a_master_that_is_replaced_while_it_switches_the_mode_on_joins_its_successor()
         let mut world = options.start_in(Mode::Async);
         wait_for_start(&mut world, &Options { mode: Mode::Async, ..options.clone() }).unwrap();
         world.send(0, &ORDER);
-        world.run_ms(2 * seed % 24);
+        world.run_ms(4 * seed % 46);
         world.stall(0);
         world.run_ms(950);
         world.resume(0);
@@ -259,11 +259,11 @@ fn the_last_order_sets_the_mode_when_an_earlier_one_commits_late() {
         wait_for_start(&mut world, &options).unwrap();
         world.run_ms(3000);
         let (sentinels, proposals) = (world.sentinels(), world.lines(Some(0), "Proposing").len());
-        sentinels.iter().for_each(|host| world.stall_disk(*host, 800));
         world.must(0, &["CONFIG", "SET", "replication-mode", first]);
         world.expect(5000, "the proposal", |world| {
             world.lines(Some(0), "Proposing").len() > proposals
         });
+        sentinels.iter().for_each(|host| world.stall_disk(*host, 800));
         world.must(0, &["CONFIG", "SET", "replication-mode", last]);
         world.run_ms(200);
         assert_eq!(field(&world, 0, "replication_mode"), last);
