@@ -1,4 +1,4 @@
-"""Under a real memory limit, a short request for something huge is served or refused, and never gets the process killed."""
+"""Under a real memory limit, a short request for something huge is served or refused, and never kills the process."""
 
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -139,3 +139,13 @@ def test_many_short_elements_count_with_their_overhead(world):
         assert any(lacks_memory(client.command(*line.format(n).split())) for n in range(40)), line
         client.command("DEL", *range(40))
     assert cap.kills() == 0
+
+
+def test_a_message_to_many_subscribers_costs_only_their_connections(world):
+    node, cap = capped(world, 64, "appendonly yes", "appendfsync always")
+    client, listeners = node.raw(), [node.raw() for _ in range(100)]
+    for listener in listeners:
+        listener.command("SUBSCRIBE", "news")
+    # The message waits for the write before it, so no socket takes it at once.
+    assert transaction(client, ("INCR", "n"), ("PUBLISH", "news", b"m" * MIB)) == [1, 100]
+    assert client.command("PING") == b"PONG" and cap.kills() == 0

@@ -37,6 +37,10 @@ impl EventLoop {
                         } else {
                             self.send_on(client, Message::Push { client, bytes: bytes.to_vec() });
                         }
+                        // Each receiver gets a copy, so those that are evicted must free theirs first.
+                        if self.shared.node.evicted_clients() != self.evictions_seen {
+                            self.close_evicted();
+                        }
                     }
                 }
                 Message::Push { client, bytes } => {

@@ -283,7 +283,7 @@ impl EventLoop {
 
     /// Their messages come only behind all connections that are ready, each of which may grow to the limit and push out the one before.
     #[cold]
-    fn close_evicted(&mut self) {
+    pub(super) fn close_evicted(&mut self) {
         self.evictions_seen = self.shared.node.evicted_clients();
         for (id, _) in self.shared.node.clients_that_go() {
             if let Some(&at) = self.by_client.get(&id) {
