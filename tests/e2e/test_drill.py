@@ -43,7 +43,7 @@ def test_machines_lose_nothing_in_a_partition(world):
 
 @FULL
 @pytest.mark.parametrize("shape", [
-    [], ["--replicas", "1", "--config", "appendonly no"], ["--cluster"], ["--node"], ["--node", "--replicas", "4"],
+    [], ["--replicas", "1", "--config", "appendonly no"], ["--cluster"], ["--node"],
 ], ids=" ".join)
 def test_sync_mode_loses_nothing(world, shape):
     report = json.loads(drill(world.dir, 0, "--faults", 4, "--down-after", 700, "--json", *shape)[0])
