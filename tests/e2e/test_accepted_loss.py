@@ -9,7 +9,7 @@ import pytest
 
 from copies_support import assert_equal, fill, own
 from harness import redoubt_binary, wait_until
-from node_support import ENVIRONMENT, PASSWORD, SETTLE, found, wait_whole
+from node_support import ENVIRONMENT, PASSWORD, SETTLE, found, master_of, wait_whole
 from sync_support import kill_all, sync_group, wait_fields, wait_healthy
 
 pytestmark = pytest.mark.redoubt_only
@@ -27,7 +27,9 @@ def decline_at_a_terminal(machine):
 
 
 def test_a_loss_that_was_accepted_on_empty_machines_is_undone(world):
-    first, second, survivor = machines = found(world, "--repl-diskless-load", "swapdb")
+    machines = found(world, "--repl-diskless-load", "swapdb")
+    first = master_of(machines)
+    second, survivor = [machine for machine in machines if machine is not first]
     fill(first, "precious")
     kill_all([first, second])
     for machine in (first, second):
