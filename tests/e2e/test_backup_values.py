@@ -141,9 +141,9 @@ def test_databases_move_into_a_cluster_and_back(world, pins):
 
     back, from_file = world.server(PRODUCT), world.server("redis", start=False)
     archive.restore(back)
-    archive.run("restore", "--output", from_file.dir / "dump.rdb")
+    archive.run("restore", "--output", from_file.dir / "dump.rdb", "--real-databases")
     assert contents([back], (0, 1)) == contents([from_file.start()], (0, 1)) == contents([group], (0, 1))
-    archive.run("restore", "--output", world.dir / "stored.rdb", "--stored-names")
+    archive.run("restore", "--output", world.dir / "stored.rdb")
     assert b"{redoubt-db1}jobs" in (world.dir / "stored.rdb").read_bytes()
 
 

@@ -165,9 +165,9 @@ struct RestoreArgs {
     /// The target's routers will pin database 0 [default: as its keys or running routers show]
     #[arg(long, conflicts_with = "output")]
     pin_database_0: bool,
-    /// Write the file as a cluster stores the router's databases: in database 0, with prefixes
+    /// In the file, make real databases of the router's, which a cluster stores in database 0 with prefixes
     #[arg(long, conflicts_with = "to")]
-    stored_names: bool,
+    real_databases: bool,
     /// Only this database
     #[arg(long, value_name = "N")]
     db: Option<usize>,
@@ -316,7 +316,7 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
         skipped: args.skipped,
     };
     match args.output {
-        Some(path) => restore.into_file(&path, args.stored_names),
+        Some(path) => restore.into_file(&path, args.real_databases),
         None => restore.into_servers(args.group.servers(args.to, machine_login)?),
     }
 }

@@ -83,7 +83,8 @@ fn key_progress() -> ProgressBar {
 }
 
 impl Restore {
-    fn rebuild(&self, naming: Naming, limits: structures::Limits) -> Result<State> {
+    /// Without a `naming`, databases are stored as at the source.
+    fn rebuild(&self, naming: Option<Naming>, limits: structures::Limits) -> Result<State> {
         let build = Build { limits, counts_pushes: self.mode == Mode::Merge(End::Auto) };
         let db = self.filter.db.map(|(from, _)| from);
         let rebuilt = match &self.source {
@@ -92,8 +93,8 @@ impl Restore {
             }
             Source::Files(files) => files.rebuild(self.moment, db, build),
         };
-        let state =
-            State::new(rebuilt.context("nothing was written")?, self.filter.clone(), naming);
+        let rebuilt = rebuilt.context("nothing was written")?;
+        let state = State::new(rebuilt, self.filter.clone(), naming);
         if state.items().next().is_none() {
             let sizes: Vec<_> = state
                 .sizes
@@ -117,8 +118,8 @@ impl Restore {
         Ok(state)
     }
 
-    /// With `stored_names`, the file is one for a cluster's node.
-    pub fn into_file(self, path: &Path, stored_names: bool) -> Result<()> {
+    /// With `real_databases`, a cluster's data becomes a file for a single server.
+    pub fn into_file(self, path: &Path, real_databases: bool) -> Result<()> {
         let shown = path.display();
         ensure!(
             self.mode == Mode::Replace || self.is_confirmed || !path.exists(),
@@ -128,10 +129,7 @@ impl Restore {
             file::directory_of(path).is_dir() && !path.is_dir(),
             "cannot create the file {shown}"
         );
-        let state = self.rebuild(
-            Naming { is_cluster: stored_names, ..Naming::default() },
-            Default::default(),
-        )?;
+        let state = self.rebuild(real_databases.then(Naming::default), Default::default())?;
         let keys = file::write(&state, path, &key_progress())
             .with_context(|| format!("cannot write {shown}"))?;
         say!("Wrote {keys} keys to {shown}.");
@@ -168,7 +166,7 @@ impl Restore {
             ensure!(target.naming.is_cluster, "--pin-database-0 needs a cluster as the target");
             target.naming.zero = Some(keyspace::Database::Pinned(0));
         }
-        let state = self.rebuild(target.naming, target.limits)?;
+        let state = self.rebuild(Some(target.naming), target.limits)?;
         let settings = self.settings(&state)?;
         let number = |name: &[u8]| stdx::parse_u64(settings.as_ref()?.directives.get(name)?);
         if let Some(depth) = number(b"list-compress-depth") {

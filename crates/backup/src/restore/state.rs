@@ -70,7 +70,7 @@ pub struct State {
 }
 
 impl State {
-    pub fn new(rebuilt: Rebuilt, filter: Filter, mut target: Naming) -> State {
+    pub fn new(rebuilt: Rebuilt, filter: Filter, target: Option<Naming>) -> State {
         let (mut shards, mut extras) = (Vec::new(), Extras::default());
         for (tables, own) in rebuilt.shards.into_iter().map(Dataset::into_parts) {
             shards.push(tables);
@@ -80,6 +80,7 @@ impl State {
         }
         let is_cluster =
             rebuilt.is_cluster.unwrap_or(shards.iter().flatten().all(|(db, _)| *db == 0));
+        let mut target = target.unwrap_or(Naming { is_cluster, can_select: true, zero: None });
         let mut sizes = BTreeMap::<Place, usize>::new();
         for (&db, table) in shards.iter().flatten() {
             if is_cluster {

@@ -119,7 +119,8 @@ pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
             group.why_blocked()
         ));
     }
-    match (to.map(|text| group.resolve(text)).transpose()?, group.serving()) {
+    let wanted = to.map(|text| group.resolve(text)).transpose()?;
+    match (wanted.clone(), group.serving()) {
         (Some(target), _) if Some(target.id) == old => {
             return Ok(format!("{} is the master already.", title(&target)));
         }
@@ -143,7 +144,7 @@ pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
         }
     }
     let before = group.guest_master().cloned();
-    group.wait("another machine serves as master", |group| {
+    let outcome = group.wait("another machine serves as master", |group| {
         let guest = group.guest_master().filter(|guest| Some(*guest) != before.as_ref());
         let master =
             group.serving().map(|(_, card)| &card.me).filter(|master| Some(master.id) != old);
@@ -153,7 +154,11 @@ pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
         let first = named.next()?;
         (first.is_some() && named.all(|other| other == first))
             .then(|| format!("{name} is the master now."))
-    })
+    })?;
+    match wanted.filter(|it| group.serving().is_none_or(|(_, master)| master.me.id != it.id)) {
+        Some(target) => Err(format!("{} did not take over. {outcome}", title(&target))),
+        None => Ok(outcome),
+    }
 }
 
 pub fn set(group: &mut Group, name: String, value: String) -> Outcome {

@@ -38,7 +38,6 @@ impl Call<'_> {
 
 impl Session {
     pub(super) fn take_requests(&mut self, cx: &Context) {
-        self.refuse_suspects(cx);
         if self.input.is_empty() {
             return;
         }

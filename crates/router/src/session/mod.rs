@@ -174,6 +174,7 @@ impl Session {
             self.resume(cx);
             self.recover(cx);
             self.deliver(cx);
+            self.refuse_suspects(cx);
             self.take_requests(cx);
             self.restore(cx);
             self.send(cx);
