@@ -66,7 +66,7 @@ def test_the_recipe_for_a_total_loss(world):
         "s3://backups/orders": str(archive.location), "10.0.0.1:26379": first.address, "=secret": f"={PASSWORD}",
         "redoubt backup": f"{shlex.quote(str(redoubt_binary()))} backup",
     }
-    for block in blocks("docs/backups.md", "Recover from a total loss", **names):
+    for block in blocks("docs/guide/backups.md", "Recover from a total loss", **names):
         subprocess.run(["sh", "-ec", block.body], input=b"y\n", env=archive.environment, check=True, timeout=RECOVERY)
         archive.wait_current()
     assert machines[1].at(machines[1].port, "LLEN", "jobs", login=["shop", "its-secret"]) == 100

@@ -1,4 +1,4 @@
-"""The recipes of docs/backups.md."""
+"""The recipes of docs/guide/backups.md."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""docs/migrating.md, step by step, under load: a real group becomes the product's node by node, and real again."""
+"""docs/sentinel-cluster/migrating.md, step by step, under load: a real group becomes the product's node by node, and real again."""
 
 import re
 

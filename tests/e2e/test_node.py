@@ -1,4 +1,4 @@
-"""`redoubt node` and `redoubt group`, as docs/node.md describes them."""
+"""`redoubt node` and `redoubt group`, as docs/guide/node.md describes them."""
 
 import json
 import shutil

@@ -18,7 +18,7 @@ from systemd import Machine
 from web import request
 
 pytestmark = [pytest.mark.redoubt_only, pytest.mark.full, pytest.mark.root]
-GUIDE = "docs/getting-started.md"
+GUIDE = "docs/guide/getting-started.md"
 WHOLE = "mymaster: ok, sync mode, 3 copies on 3 machines"
 
 
@@ -205,7 +205,7 @@ def test_three_machines_run_the_node_unit(world):
 
     group.start()
     # This restarts each unit. The machines share no file system here, so each writes an archive of its own.
-    (allow_directory,) = blocks("docs/backups.md", "A shared directory")
+    (allow_directory,) = blocks("docs/guide/backups.md", "A shared directory")
     for count, machine in enumerate(group.machines, 1):
         assert machine.run("REDISCLI_AUTH=secret redoubt cli incr restarts") == f"{count}\n"
         machine.run(f"systemctl reload redoubt-node\n{allow_directory.body}")
@@ -224,7 +224,7 @@ class ThreeMachines:
         return blocks(f"docs/{page}.md", heading, **self.addresses)
 
     def wait_healthy(self):
-        (check,) = blocks("docs/sentinel.md", "3. Check the group", **self.addresses, **self.passwords)
+        (check,) = blocks("docs/sentinel-cluster/sentinel.md", "3. Check the group", **self.addresses, **self.passwords)
 
         def is_healthy():
             said = self.machines[0].attempt(check.body).stdout
@@ -234,23 +234,23 @@ class ThreeMachines:
         wait_until(is_healthy, "the group is healthy", 6 * PATIENCE, 1)
 
     def set_up(self):
-        file, start = self.blocks("sentinel", "1. Start the data nodes")
+        file, start = self.blocks("sentinel-cluster/sentinel", "1. Start the data nodes")
         on_replicas = re.search(r"add the line `(.*?)`", start.before)[1]
         for machine in self.machines:
             machine.run(f"cat > {file.path}", file.body + ("" if machine is self.machines[0] else f"{on_replicas}\n"))
             machine.run(start.body)
-        file, start = self.blocks("sentinel", "2. Start the sentinels")
+        file, start = self.blocks("sentinel-cluster/sentinel", "2. Start the sentinels")
         for machine in self.machines:
             machine.run(f"cat > {file.path}", file.body)
             machine.run(start.body)
         self.wait_healthy()
-        (switch,) = self.blocks("sentinel", "4. Test a switchover")
+        (switch,) = self.blocks("sentinel-cluster/sentinel", "4. Test a switchover")
         said = self.machines[0].run(f"export REDISCLI_AUTH=sentinel-secret\n{switch.body}").split()
         assert said[0] == "OK" and said[1] in [machine.ip for machine in self.machines[1:]], said
         self.wait_healthy()
 
     def monitor(self):
-        stop, *files, start, prometheus = self.blocks("monitoring", "Separate data nodes and sentinels")
+        stop, *files, start, prometheus = self.blocks("guide/monitoring", "Separate data nodes and sentinels")
         for machine in self.machines:
             machine.run(stop.body)
             for file in files:
@@ -266,7 +266,7 @@ class ThreeMachines:
             assert response.status == 200 and "redoubt_ready" in response.text, (ip, port, response.text)
 
     def rotate_passwords(self):
-        for step in self.blocks("security", "Rotate passwords"):
+        for step in self.blocks("reference/security", "Rotate passwords"):
             for machine in self.machines:
                 assert set(machine.run(step.body).split()) == {"OK"}
         self.passwords = {name: f"new-{name}" for name in ("data-secret", "sentinel-secret")}

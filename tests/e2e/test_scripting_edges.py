@@ -19,7 +19,7 @@ end
 return names
 """
 
-# What tells of memory, changes settings for later calls, or belongs to log and debugger; for `error` see docs/compatibility.md.
+# What tells of memory, changes settings for later calls, or belongs to log and debugger; for `error` see docs/reference/compatibility.md.
 LEFT_OUT = r"collectgarbage|gcinfo|cjson\...code_|redis\.(log|debug|breakpoint)|__redis|error$"
 # Gigabytes, and billions of steps.
 TOO_LONG = r"string\.rep\(first,2\^31-1|table\.insert\(first,2\^31,"

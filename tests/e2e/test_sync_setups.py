@@ -122,7 +122,7 @@ def documented_users():
 
 
 def manual():
-    return (ROOT / "docs/security.md").read_text()
+    return (ROOT / "docs/reference/security.md").read_text()
 
 
 @pytest.mark.parametrize("scheme", ["passwords", "users"])

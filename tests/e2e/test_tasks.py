@@ -79,7 +79,7 @@ def test_a_worker_is_back_at_work(world, settings, troubles):
 
 @pytest.mark.parametrize("kind", ["redis", PRODUCT])
 def test_what_no_server_spares_a_worker_with_plain_settings(world, kind):
-    """The two waits of docs/clients.md that are Celery's own. When this fails Celery has changed, and that page has to."""
+    """The two waits of docs/guide/clients.md that are Celery's own. When this fails Celery has changed, and that page has to."""
     hosts = [world.network.host() for _ in range(3)]
     group = world.group([kind] * 2, [kind], quorum=1, down_after=3000, hosts=hosts)
     tasks, master = Tasks(world, group, "plain"), group.data[0]

@@ -1,4 +1,4 @@
-//! The reference page of directives, made from the table. It is kept in `docs/configuration.md`.
+//! The reference page of directives, made from the table. It is kept in `docs/reference/configuration.md`.
 
 use std::fmt::Write;
 
@@ -10,7 +10,7 @@ pub fn reference_page() -> String {
         "# Directives\n\n\
          A file holds `name value` lines; on the command line they are `--name value`. CONFIG SET \
          changes any directive that is not marked *at start*, though *protected* ones need \
-         `enable-protected-configs`. With [`group-settings`](group-settings.md), it changes \
+         `enable-protected-configs`. With [`group-settings`](../guide/group-settings.md), it changes \
          *shared* ones on every node. CONFIG GET shows *hidden* ones only by their exact name.\n\n\
          Unless a range is given, a number is from 0 to 2147483647, and a size from 0 up.\n",
     );
@@ -135,7 +135,7 @@ time.\n\n\
 | `sentinel announce-hostnames no` | `no` | Whether clients are told names where these are known. |\n\
 | `sentinel announce-ip 10.0.0.9` | | Address that this sentinel announces; default is the one that it uses. |\n\
 | `sentinel announce-port 26379` | | Port that this sentinel announces. |\n\
-| `sentinel announce-view outside address 127.0.0.1:36379` | | As the directive `announce-view`, set at run time; see [addresses.md](addresses.md). |\n\
+| `sentinel announce-view outside address 127.0.0.1:36379` | | As the directive `announce-view`, set at run time; see [addresses.md](../sentinel-cluster/addresses.md). |\n\
 | `sentinel sentinel-user peer` | | User for the other sentinels. |\n\
 | `sentinel sentinel-pass secret` | | Password for the other sentinels; default is `requirepass`. |\n\
 | `sentinel known-view mymaster 10.0.0.1 6379 outside=127.0.0.1:36379` | | View addresses of a Redis node, which can't announce them itself. |\n\
@@ -146,12 +146,16 @@ mod tests {
     /// `REDOUBT_REWRITE=1 cargo test -p config` writes the page anew.
     #[test]
     fn page_in_docs_is_this_one() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
         let page = super::reference_page();
         if std::env::var_os("REDOUBT_REWRITE").is_some() {
-            std::fs::write(path, &page).expect("docs/configuration.md can be written");
+            std::fs::write(path, &page).expect("docs/reference/configuration.md can be written");
         }
-        let kept = std::fs::read_to_string(path).expect("docs/configuration.md can be read");
-        assert!(kept == page, "docs/configuration.md is out of date: rewrite it, see above");
+        let kept =
+            std::fs::read_to_string(path).expect("docs/reference/configuration.md can be read");
+        assert!(
+            kept == page,
+            "docs/reference/configuration.md is out of date: rewrite it, see above"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md` from the command registry and checks that the page is current.
+//! Generates `docs/reference/commands.md` from the command registry and checks that the page is current.
 
 use std::collections::BTreeMap;
 
@@ -69,13 +69,13 @@ fn page() -> String {
 
 #[test]
 fn page_in_docs_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
     let page = page();
     if std::env::var_os("REDOUBT_REWRITE").is_some() {
-        std::fs::write(path, &page).expect("docs/commands.md is writable");
+        std::fs::write(path, &page).expect("docs/reference/commands.md is writable");
     }
-    let stored = std::fs::read_to_string(path).expect("docs/commands.md is readable");
-    assert!(stored == page, "docs/commands.md is out of date; run: {REGENERATE}");
+    let stored = std::fs::read_to_string(path).expect("docs/reference/commands.md is readable");
+    assert!(stored == page, "docs/reference/commands.md is out of date; run: {REGENERATE}");
 }
 
 #[test]

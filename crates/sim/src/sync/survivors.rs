@@ -1,4 +1,4 @@
-//! The check that a group serves without an operator whenever `docs/guarantees.md` says so.
+//! The check that a group serves without an operator whenever `docs/reference/guarantees.md` says so.
 //!
 //! The network is healed, but as many servers as the guarantee allows stay down, or keep a broken disk.
 

@@ -406,7 +406,7 @@ impl Run {
         if self.session.cluster.is_some() {
             return Ok(());
         }
-        // Of several forbidden keys in a malformed command that stores, Redis may name another one (docs/compatibility.md).
+        // Of several forbidden keys in a malformed command that stores, Redis may name another one (docs/reference/compatibility.md).
         let stores = steps
             .iter()
             .flat_map(|step| &step.args)

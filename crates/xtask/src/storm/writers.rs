@@ -37,7 +37,7 @@ const NOT_SAID: &[&str] = &[
 ];
 
 /// Parts of the templates by which redis-server's own replicas come to differ from it: BITFIELD with OVERFLOW FAIL, and
-/// ranges of names among different scores (docs/compatibility.md).
+/// ranges of names among different scores (docs/reference/compatibility.md).
 const NOT_WITH_REDIS: &[&str] = &["FAIL|", "$z $lmin"];
 /// Some 50 ms between two writes.
 const SLOW_SCRIPT: [&str; 4] = [

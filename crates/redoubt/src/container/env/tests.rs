@@ -350,7 +350,7 @@ fn a_secret_is_decoded_but_never_trimmed_or_shown() {
 #[test]
 fn the_reference_is_complete() {
     const HEADER: &str = "| Variable | Meaning |\n|---|---|\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/environment.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/environment.md");
     let page = std::fs::read_to_string(path).unwrap();
     let mut expected = format!("{}{HEADER}", page.split_once(HEADER).unwrap().0);
     expected.extend(all_variables().map(|row| format!("| `{}` | {} |\n", row.name, row.doc)));
@@ -361,7 +361,7 @@ fn the_reference_is_complete() {
     if std::env::var_os("REDOUBT_REWRITE").is_some() {
         std::fs::write(path, expected).unwrap();
     } else {
-        assert!(page == expected, "docs/environment.md is out of date");
+        assert!(page == expected, "docs/reference/environment.md is out of date");
     }
 }
 
@@ -369,7 +369,7 @@ fn the_reference_is_complete() {
 /// variable can set.
 #[test]
 fn the_examples_of_a_sentinels_lines_work() {
-    let page = include_str!("../../../../../docs/configuration.md");
+    let page = include_str!("../../../../../docs/reference/configuration.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `sentinel ")?.split_once('`'));
     let examples: Vec<&str> = rows.map(|(example, _)| example).filter(|e| *e != "...").collect();
     let text: String = examples.iter().map(|example| format!("sentinel {example}\n")).collect();

@@ -18,7 +18,7 @@ use persistence::rdb::begins_rdb;
 use std::cell::Cell;
 use std::io::{Read, Seek};
 
-/// What else looks like damage; see docs/backups.md.
+/// What else looks like damage; see docs/guide/backups.md.
 const NO_DAMAGE: &str = "If this is a copy of a live AOF, those bytes hold only writes made \
                          during the copy. If the file was edited on purpose, replace it with the \
                          output of `redoubt check-aof --plain`.";

@@ -28,7 +28,7 @@ pub struct Options {
     /// What `peers` compares with: a name or a command line, such as "old/redoubt server".
     #[arg(long, default_values = ["redis-8.8", "valkey-9.1"])]
     pub(super) peer: Vec<String>,
-    /// Writes the tables of `peers` into docs/benchmarks.md.
+    /// Writes the tables of `peers` into docs/reference/benchmarks.md.
     #[arg(long, conflicts_with_all = ["only", "peer"])]
     update_docs: bool,
 }
@@ -163,11 +163,11 @@ fn describe(bench: &Bench, pgo: bool) -> Result<String> {
 fn update_docs(tables: &str) -> Result<()> {
     const BEGIN: &str = "<!-- begin: cargo xtask bench peers --update-docs -->\n";
     const END: &str = "<!-- end -->";
-    let path = paths::root().join("docs/benchmarks.md");
+    let path = paths::root().join("docs/reference/benchmarks.md");
     let page = std::fs::read_to_string(&path)?;
     let parts =
         page.split_once(BEGIN).and_then(|(head, rest)| Some((head, rest.split_once(END)?.1)));
-    let (head, tail) = parts.context("docs/benchmarks.md lacks its markers")?;
+    let (head, tail) = parts.context("docs/reference/benchmarks.md lacks its markers")?;
     Ok(std::fs::write(&path, format!("{head}{BEGIN}\n{tables}\n{END}{tail}"))?)
 }
 
