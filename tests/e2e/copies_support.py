@@ -15,7 +15,10 @@ def own_info(machine, section):
 def wait_aof(machine):
     def is_idle():
         info = own_info(machine, "persistence")
-        return {info.get(f"aof_{name}") for name in ("rewrite_in_progress", "rewrite_scheduled", "pending_rewrite")} == {"0"}
+        return {
+            info.get(f"aof_{name}") for name in ("rewrite_in_progress", "rewrite_scheduled", "pending_rewrite")
+        } == {"0"}
+
     wait_until(is_idle, "no rewrite runs", SETTLE)
 
 

@@ -35,7 +35,9 @@ def test_a_loss_that_was_accepted_on_empty_machines_is_undone(world):
     for machine in (first, second):
         machine.wipe()
         machine.start()
-    wait_until(lambda: decline_at_a_terminal(first).count("answers, and has NO KEYS") == 2, "both have joined", SETTLE, 0.2)
+    wait_until(
+        lambda: decline_at_a_terminal(first).count("answers, and has NO KEYS") == 2, "both have joined", SETTLE, 0.2
+    )
     survivor.stop()
     asked = decline_at_a_terminal(first)
     assert "does not answer, and had 200 keys" in asked and "Type yes" in asked and "Nothing was changed" in asked
@@ -48,7 +50,9 @@ def test_a_loss_that_was_accepted_on_empty_machines_is_undone(world):
 
     subprocess.run(
         [redoubt_binary(), "backup", "restore", kept, "--to", first.address, "--yes"],
-        env={**ENVIRONMENT, "REDISCLI_AUTH": PASSWORD}, check=True, timeout=SETTLE,
+        env={**ENVIRONMENT, "REDISCLI_AUTH": PASSWORD},
+        check=True,
+        timeout=SETTLE,
     )
     assert own(survivor, "DBSIZE") == 205
     assert_equal(first)
@@ -65,7 +69,9 @@ def test_a_separate_server_sets_its_data_aside_once(world):
     assert old.cmd("SET", "only-here", 1) == "OK"
     old.kill9()
     wait_fields(stale.start(), sync_reason="missing-member")
-    wait_until(lambda: group.sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS") == "OK", "it is accepted")
+    wait_until(
+        lambda: group.sentinels[0].cmd("SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS") == "OK", "it is accepted"
+    )
     wait_fields(stale, sync_state="degraded")
     assert stale.cmd("SET", "since", 1) == "OK"
     old.start()

@@ -22,15 +22,15 @@ def corrupt(data, _):
     """Changes a digit if there is one, so that a text still parses."""
     digit = re.compile(rb"\d\D").search(data, len(data) // 2)
     at = digit.start() if digit else len(data) // 2
-    return data[:at] + bytes(byte ^ 1 for byte in data[at:at + 1]) + data[at + 1:]
+    return data[:at] + bytes(byte ^ 1 for byte in data[at : at + 1]) + data[at + 1 :]
 
 
 # Each gets the file's contents and those of an earlier life. None removes it.
 DAMAGES = {
     "remove": lambda data, old: None,
     "empty": lambda data, old: b"",
-    "cut": lambda data, old: data[:len(data) // 2],
-    "cut_at_line": lambda data, old: data[:data.rfind(b"\n", 0, len(data) * 2 // 3) + 1],
+    "cut": lambda data, old: data[: len(data) // 2],
+    "cut_at_line": lambda data, old: data[: data.rfind(b"\n", 0, len(data) * 2 // 3) + 1],
     "corrupt": corrupt,
     "roll_back": lambda data, old: old,
 }
@@ -38,7 +38,9 @@ DAMAGES = {
 
 def files_of(machine):
     paths = [path for pattern in ("*", "appendonlydir/*", "redoubt-sentinel/*") for path in machine.data.glob(pattern)]
-    kept = [path for path in paths if path.is_file() and path.suffix not in (".bak", ".tmp") and "temp-" not in path.name]
+    kept = [
+        path for path in paths if path.is_file() and path.suffix not in (".bak", ".tmp") and "temp-" not in path.name
+    ]
     return {re.sub(r"\d+", "*", str(path.relative_to(machine.data))): path for path in kept}
 
 
@@ -94,9 +96,13 @@ def test_every_file_with_every_damage(world, role, damage):
     damage_each(world, role, damage)
 
 
-@pytest.mark.parametrize("role, damage, name", [
-    pytest.param("master", "roll_back", BASE, marks=pytest.mark.core), ("replica", "corrupt", VOTES),
-])
+@pytest.mark.parametrize(
+    "role, damage, name",
+    [
+        pytest.param("master", "roll_back", BASE, marks=pytest.mark.core),
+        ("replica", "corrupt", VOTES),
+    ],
+)
 def test_a_damaged_file_is_set_aside(world, role, damage, name):
     hit = damage_each(world, role, damage, [name])
     assert list(hit.data.glob("set-aside/damaged-1/" + name.split("/")[1]))
@@ -159,7 +165,10 @@ def test_a_replica_whose_base_was_replaced_by_hand_syncs_in_full(world):
     master.cmd("SAVE")
     master.cmd("SET", "in-base", 1)
     replica = world.server(PRODUCT, "appendonly yes", f"replicaof {master.ip} {master.port}")
-    wait_until(lambda: replica.cmd("DBSIZE") == 1 and replica.info("persistence")["aof_pending_rewrite"] == "0", "it has an AOF")
+    wait_until(
+        lambda: replica.cmd("DBSIZE") == 1 and replica.info("persistence")["aof_pending_rewrite"] == "0",
+        "it has an AOF",
+    )
     master.cmd("SET", "later", 1)
     wait_until(lambda: replica.cmd("DBSIZE") == 2, "it has both keys")
     replica.stop()

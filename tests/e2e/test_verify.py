@@ -88,17 +88,24 @@ def test_it_runs_by_itself_and_an_absent_machine_is_not_equal(world):
     assert "Only 2 of 3 copies could be compared" in machines[0].group("verify", code=1)
 
 
-# $s, $l, $t, $z, $h, $x, $p and $c are keys of a type, and $k of any. $m is a member, $n a count, $ms a TTL and $v a value.
+# $s, $l, $t, $z, $h, $x, $p and $c are keys of a type, and $k of any.
+# $m is a member, $n a count, $ms a TTL and $v a value.
 LOAD = """
-SET $s $v; SET $s $n PX $ms; APPEND $s $v; INCRBYFLOAT $s 0.1; SETRANGE $s 300000 $m; SETBIT $s $ms 1; GETEX $s PX $ms; GETDEL $s
+SET $s $v; SET $s $n PX $ms; APPEND $s $v; INCRBYFLOAT $s 0.1; SETRANGE $s 300000 $m; SETBIT $s $ms 1; GETEX $s PX $ms
+GETDEL $s
 SET $c $big EX 900; SET $c $big EX 900; PFADD $p $m $m; PFCOUNT $p; PFMERGE $p $p; BITOP XOR $s $s $s
-RPUSH $l $v $m $n; LPUSH $l $many; LPOP $l $n; LMOVE $l $l LEFT RIGHT; LREM $l 0 $m; LTRIM $l 1 3000; BLPOP $l 0.001; SORT $t ALPHA STORE $l
+RPUSH $l $v $m $n; LPUSH $l $many; LPOP $l $n; LMOVE $l $l LEFT RIGHT; LREM $l 0 $m; LTRIM $l 1 3000; BLPOP $l 0.001
+SORT $t ALPHA STORE $l
 SADD $t $m $n; SADD $t $many; SPOP $t $n; SINTERSTORE $t $t $t; SMOVE $t $t $m; SORT $t BY nosort STORE $l
-ZADD $z $n $m -0 $m; ZADD $z $many; ZINCRBY $z 0.1 $m; ZPOPMIN $z $n; ZUNIONSTORE $z 3 $z $z $t; ZRANGESTORE $z $z 0 $n; GEOADD $z 13.$n 38.$n $m
-HSET $h $m $v; HSET $h $many; HDEL $h $m; HINCRBYFLOAT $h $m 0.1; HPEXPIRE $h $ms FIELDS 2 $m $m; HGETEX $h PX $ms FIELDS 1 $m; HGETALL $h
+ZADD $z $n $m -0 $m; ZADD $z $many; ZINCRBY $z 0.1 $m; ZPOPMIN $z $n; ZUNIONSTORE $z 3 $z $z $t
+ZRANGESTORE $z $z 0 $n; GEOADD $z 13.$n 38.$n $m
+HSET $h $m $v; HSET $h $many; HDEL $h $m; HINCRBYFLOAT $h $m 0.1; HPEXPIRE $h $ms FIELDS 2 $m $m
+HGETEX $h PX $ms FIELDS 1 $m; HGETALL $h
 HSETEX $h PX $ms FIELDS 1 $m $v; HPERSIST $h FIELDS 1 $m; HINCRBY $h $m 1
-XADD $x * $m $v; XADD $x MAXLEN ~ 50 * $m $v; XTRIM $x MAXLEN $n; XGROUP CREATE $x g 0 MKSTREAM; XREADGROUP GROUP g $n COUNT 3 STREAMS $x >
-XREADGROUP GROUP g $n STREAMS $x 0; XREADGROUP GROUP g $n NOACK STREAMS $x >; XAUTOCLAIM $x g $n 0 0 COUNT 3; XGROUP DELCONSUMER $x g $n; XGROUP SETID $x g 0
+XADD $x * $m $v; XADD $x MAXLEN ~ 50 * $m $v; XTRIM $x MAXLEN $n; XGROUP CREATE $x g 0 MKSTREAM
+XREADGROUP GROUP g $n COUNT 3 STREAMS $x >
+XREADGROUP GROUP g $n STREAMS $x 0; XREADGROUP GROUP g $n NOACK STREAMS $x >; XAUTOCLAIM $x g $n 0 0 COUNT 3
+XGROUP DELCONSUMER $x g $n; XGROUP SETID $x g 0
 PEXPIRE $k $ms; PERSIST $k; UNLINK $k; RENAME $h $h; COPY $z $z REPLACE; MOVE $k 1; SWAPDB 0 1
 EVAL redis.call('rpush',KEYS[1],math.random(),redis.call('time')[2]) 1 $l
 """
@@ -108,9 +115,14 @@ TEMPLATES = [line.strip() for line in re.split("[;\n]", LOAD.strip())]
 def random_load(machine, seed, is_stopped, succeeded):
     rng = random.Random(seed)
     draws = {
-        "m": lambda: rng.choice(["", "m"]) + str(rng.randrange(40)), "n": lambda: rng.randint(1, 5), "ms": lambda: rng.randint(1, 4000),
-        "v": lambda: "v" * rng.choice([1, 70, 3000]), "big": lambda: "b" * 70_000, "c": lambda: f"c{rng.randrange(10_000)}",
-        "k": lambda: f"{rng.choice('sltzhxp')}{rng.randrange(6)}", "many": lambda: " ".join(map(str, rng.sample(range(3000), 400))),
+        "m": lambda: rng.choice(["", "m"]) + str(rng.randrange(40)),
+        "n": lambda: rng.randint(1, 5),
+        "ms": lambda: rng.randint(1, 4000),
+        "v": lambda: "v" * rng.choice([1, 70, 3000]),
+        "big": lambda: "b" * 70_000,
+        "c": lambda: f"c{rng.randrange(10_000)}",
+        "k": lambda: f"{rng.choice('sltzhxp')}{rng.randrange(6)}",
+        "many": lambda: " ".join(map(str, rng.sample(range(3000), 400))),
         **{kind: lambda kind=kind: f"{kind}{rng.randrange(6)}" for kind in "sltzhxp"},
     }
     connection = Raw(machine.ip, machine.port, SETTLE)
@@ -125,9 +137,14 @@ def random_load(machine, seed, is_stopped, succeeded):
 
 @pytest.mark.full
 def test_it_finds_nothing_beside_a_random_load_with_eviction_and_failovers(world):
-    machines = found(world, "--maxmemory", "24mb", "--maxmemory-policy", "volatile-lru", "--repl-backlog-size", "4mb", "--threads", 2)
+    machines = found(
+        world, "--maxmemory", "24mb", "--maxmemory-policy", "volatile-lru", "--repl-backlog-size", "4mb", "--threads", 2
+    )
     entry, is_stopped, succeeded, removed = machines[0], threading.Event(), [], {"evicted_keys": 0, "expired_keys": 0}
-    assert entry.at(entry.port, "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)") == "lib"
+    assert (
+        entry.at(entry.port, "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)")
+        == "lib"
+    )
     with ThreadPoolExecutor() as pool:
         loads = [pool.submit(random_load, entry, seed, is_stopped, succeeded) for seed in range(4)]
         try:

@@ -11,7 +11,7 @@ fn after(lines: &[&str]) -> Checksum {
         assert!(!kit.line(line).reply.starts_with('-'), "{line}");
     }
     let mut keys = Keys::new(kit.space.hold(kit.space.all()), 0, kit.options);
-    let mut entry = keys.remove(b"k").unwrap();
+    let mut entry = keys.take(b"k").unwrap();
     let mut put = |draft: Draft| {
         draft.bytes.chunks(5).for_each(|bytes| sum.add(0, bytes));
         Ok(())

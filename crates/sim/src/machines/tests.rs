@@ -166,7 +166,7 @@ fn a_master_that_returns_with_a_damaged_file_rejoins_and_all_copies_stay_equal()
         require(&mut scene, Scene::wait_until_whole);
         let master = scene.master().unwrap();
         scene.world.power_off(master);
-        scene.world.sim.disk(master).write_file(format!("{DIR}/{name}"), b"");
+        scene.world.sim.disk(master).write_file(&format!("{DIR}/{name}"), b"");
         scene.world.start(master);
     }
     require(&mut scene, Scene::wait_until_whole);
