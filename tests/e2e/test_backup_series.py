@@ -115,6 +115,7 @@ def test_machines_report_a_backup_from_the_start_and_outlast_its_writer(world):
 
 
 @pytest.mark.full
+@pytest.mark.upgrade
 @pytest.mark.skipif(not RELEASES.get("e4ff18d"), reason="needs the binary of release 0.2.0")
 def test_followers_of_0_2_0_share_an_archive_until_it_has_two_series(world):
     class Released(Follower):

@@ -165,6 +165,7 @@ def test_the_end_of_an_overlap_renews_again_and_the_backup_goes_on(world):
 
 
 @pytest.mark.full
+@pytest.mark.upgrade
 @pytest.mark.skipif(not OLDER, reason="needs the releases: cargo xtask test --full --only upgrade")
 def test_a_renewal_waits_for_the_upgrade_of_the_last_machine(world):
     machines = plan(world)

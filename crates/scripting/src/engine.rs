@@ -276,8 +276,8 @@ impl Engine {
         }
     }
 
-    /// Between two scripts.
-    fn clean_up(&mut self) {
+    /// Between two scripts or libraries.
+    pub fn clean_up(&mut self) {
         self.memory = self.lua.used_memory();
         if self.memory > self.suspicious {
             self.collect();

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use persistence::aof::{AofEvent, AofReader, Manifest, padding, unsynced};
+use persistence::aof::{AofEvent, AofReader, Manifest, link, padding, unsynced};
 use persistence::rdb::begins_rdb;
 use replication::Mark;
 
@@ -53,9 +53,9 @@ impl Files {
         }
         let read = || anyhow::Ok(Manifest::parse(&std::fs::read(path)?)?);
         let manifest = read().with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Some(Files(
-            manifest.files().map(|it| path.with_file_name(OsStr::from_bytes(&it.name))).collect(),
-        )))
+        let part = |name: &[u8]| path.with_file_name(OsStr::from_bytes(name));
+        link::check(&manifest, |it| File::open(part(&it.name)), 0).map_err(anyhow::Error::msg)?;
+        Ok(Some(Files(manifest.files().map(|it| part(&it.name)).collect())))
     }
 
     /// `db` is the only database that is wanted.

@@ -356,7 +356,7 @@ impl Node {
         let mut go_on = || !timed || self.host.mono_us() < until;
         let mut log = |level: u8, line: &[u8]| self.host.log(level, &String::from_utf8_lossy(line));
         let random = &self.scripts.random;
-        lock(&self.scripts.functions).load(random, source, replace, &mut go_on, &mut log)
+        self.functions_for_load(timed).load(random, source, replace, &mut go_on, &mut log)
     }
 
     /// Adds libraries: all of them, or none.
@@ -370,7 +370,19 @@ impl Node {
         let mut go_on = || !timed || self.host.mono_us() < until;
         let mut log = |level: u8, line: &[u8]| self.host.log(level, &String::from_utf8_lossy(line));
         let random = &self.scripts.random;
-        lock(&self.scripts.functions).restore(random, sources, policy, &mut go_on, &mut log)
+        self.functions_for_load(timed).restore(random, sources, policy, &mut go_on, &mut log)
+    }
+
+    /// In a container, a client's library may allocate as much as a script.
+    fn functions_for_load(
+        &self,
+        is_client: bool,
+    ) -> std::sync::MutexGuard<'_, crate::script::Functions> {
+        let (budget, mut functions) =
+            (&self.shared_settings().memory, lock(&self.scripts.functions));
+        functions.growth_max = (is_client && budget.is_container)
+            .then(|| self.memory.script_growth_max(budget, isize::MAX as usize));
+        functions
     }
 
     /// Removes all libraries.

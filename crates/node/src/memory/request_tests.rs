@@ -87,3 +87,15 @@ fn a_replicated_command_is_never_refused() {
     }
     kit.check(&[("LLEN list", ":0"), ("LLEN new", ":10")]);
 }
+
+#[test]
+fn loading_a_library_is_bounded_like_a_script() {
+    let load = |doublings: u32| {
+        full_node().line(&format!(
+            "FUNCTION LOAD \"#!lua name=lib\\nlocal s = 'x' for i = 1, {doublings} do s = s .. s end \
+             redis.register_function('f', function() end)\""
+        ))
+    };
+    assert!(load(24).contains("not enough memory"), "{}", load(24));
+    assert_eq!(load(4), "$3 lib");
+}

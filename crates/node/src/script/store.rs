@@ -109,6 +109,8 @@ pub struct Functions {
     homes: BTreeMap<String, String>,
     /// Functions, in small letters, that were seen to need more than the stripes of their declared keys.
     pub(crate) beyond: BTreeSet<Vec<u8>>,
+    /// What loading a library may allocate.
+    pub(crate) growth_max: Option<usize>,
 }
 
 /// What becomes of libraries that are there already when others are restored.
@@ -353,7 +355,10 @@ impl Functions {
             self.engine = Some(Box::new(engine));
         }
         let Some(engine) = &mut self.engine else { return Err(b"ERR no interpreter".to_vec()) };
-        let library = engine.load_library(source, go_on, log)?;
+        engine.limit_growth(self.growth_max);
+        let library = engine.load_library(source, go_on, log);
+        engine.clean_up();
+        let library = library?;
         let taken = library.functions.keys().find(|function| {
             self.homes.get(&function.to_ascii_lowercase()).is_some_and(|home| *home != name)
         });
