@@ -16,8 +16,9 @@ use stdx::MonoMs;
 const WAIT_MS: u64 = 10_000;
 
 const REMEDY: &str = "This machine repairs itself when it starts while its group has a master, and none answers. Start the other \
-    machines, and then this one. If they stay blocked, `redoubt group status` says why. If no other has the data, keep a copy of \
-    this directory, and repair an AOF with `redoubt check-aof --fix`, or move a damaged state file away.";
+    machines, and then this one. If they wait for this one, run `redoubt group accept-loss` on one of them, which gives up the writes \
+    that only this one has. To keep those, copy this directory, and then repair the AOF with `redoubt check-aof --fix`, or move the \
+    damaged state file away.";
 
 /// Damage that waits for a master.
 pub struct Repair {

@@ -55,7 +55,7 @@ pub fn accept(group: &mut Group, is_confirmed: bool) -> Result<String, String> {
         group.wait("a machine serves as master", |group| Some(group.serving()?.1.me.clone()))?;
     Ok(format!(
         "{} is the master now, and may lack acknowledged writes. Empty machines take the absent ones' places. One that returns \
-         with its data sets that aside, and `redoubt group status` then names the file.",
+         with its data sets that aside if it fits into half of its free disk space, and `redoubt group status` then names the file.",
         title(&master)
     ))
 }

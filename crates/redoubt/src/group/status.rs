@@ -67,7 +67,7 @@ fn notes(group: &Group, copies: usize) -> Vec<String> {
     }
     for (_, card) in group.live().filter(|(_, card)| !card.health.set_aside.is_empty()) {
         notes.push(format!(
-            "{} has set aside {}. `redoubt backup restore` reads such data. Delete what you do not need.",
+            "{} has set aside {}. `redoubt backup restore` reads an intact RDB or AOF. Delete what you do not need.",
             title(&card.me),
             printable(&card.health.set_aside.join(", "))
         ));
