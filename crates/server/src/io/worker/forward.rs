@@ -79,6 +79,7 @@ impl EventLoop {
         }
         let carries = node.role().ask(|role| role.forwards_held(now.mono()));
         if carries {
+            self.redirect_held();
             self.forward_held(false);
         }
         self.is_carrying = false;
@@ -94,6 +95,16 @@ impl EventLoop {
             }
         }
         done.into_iter().for_each(|at| self.retry(at));
+    }
+
+    /// A client that follows redirections gets one, even if this worker has seen the pause end before its `Resume` message.
+    fn redirect_held(&mut self) {
+        let follows = |conn: &Conn| {
+            conn.session.info.capa_redirect.load(std::sync::atomic::Ordering::Relaxed)
+        };
+        let held = self.conns.iter().filter(|(_, conn)| conn.session.is_held() && follows(conn));
+        let held: Vec<usize> = held.map(|(at, _)| at).collect();
+        held.into_iter().for_each(|at| self.retry(at));
     }
 
     /// Held commands inside MULTI that need no master.
