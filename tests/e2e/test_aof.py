@@ -402,7 +402,7 @@ def test_a_first_batch_with_holes_is_cut_off(world, before):
     incr = parts(node, "incr")[-1]
     whole = incr.read_bytes()
     # Where the batch begins: what is before it was synced before it.
-    begin = whole.rindex(b"#CRC:0:") + 25
+    begin = whole.index(b"\n", whole.rindex(b"#CRC:", 0, whole.index(b"torn"))) + 1
     hole = (begin // 512 + 1) * 512 if before == "redis" else begin
     end = (hole // 512 + 1) * 512
     incr.write_bytes(whole[:hole] + PADDING[hole % 64:][:end - hole] + whole[end:])

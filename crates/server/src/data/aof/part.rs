@@ -137,8 +137,10 @@ impl Part {
 
     /// What precedes the first sealed bytes since the file was opened.
     fn opening(&self) -> Vec<u8> {
-        let link = self.link.filter(|_| self.len == 0).map(Link::line).unwrap_or_default();
-        [link.as_bytes(), seal::BEGIN].concat()
+        let Some(link) = self.link.filter(|_| self.len == 0) else { return seal::BEGIN.to_vec() };
+        let mut line = link.line().into_bytes();
+        Seal::of(&line).push_to(&mut line);
+        line
     }
 
     /// Bytes of whole batches, without the space behind them.
