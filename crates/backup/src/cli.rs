@@ -18,7 +18,7 @@ use topology::{Address, Login};
 use crate::archive::{Archive, Key};
 use crate::follow::{FollowOptions, Follower, Phase, writer};
 use crate::restore::local::Files;
-use crate::restore::{End, Filter, Mode, Moment, Restore, Source, confirm};
+use crate::restore::{Archived, End, Filter, Mode, Moment, Restore, Source, confirm};
 use crate::servers::Servers;
 use crate::store::{Location, Store, check_mounted};
 use crate::{report, time};
@@ -146,6 +146,9 @@ struct RestoreArgs {
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true)]
     #[arg(conflicts_with = "until", value_parser = clap::value_parser!(u32).range(1..))]
     before_flush: Option<Option<u32>>,
+    /// Include the writes that the master had at that time, and that a failover discarded afterwards
+    #[arg(long, requires = "until", conflicts_with = "before_flush")]
+    with_discarded: bool,
     /// Whose data to restore, if several groups have written the archive
     #[arg(long, value_name = "N")]
     series: Option<u32>,
@@ -298,8 +301,14 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
     };
     let source = match files {
         Some(_) if args.series.is_some() => bail!("only an archive has series"),
+        Some(_) if args.with_discarded => bail!("only an archive records failovers"),
         Some(files) => Source::Files(files),
-        None => Source::Archive(args.archive.open()?, args.series),
+        None => Source::Archive(Box::new(Archived {
+            archive: args.archive.open()?,
+            series: args.series,
+            with_discarded: args.with_discarded,
+            target: None,
+        })),
     };
     let restore = Restore {
         source,

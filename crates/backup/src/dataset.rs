@@ -1,6 +1,6 @@
 //! One shard's data, rebuilt in memory from a snapshot and the log after it by the server's own command functions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::Read;
 use std::sync::LazyLock;
 
@@ -51,6 +51,8 @@ pub struct Dataset {
     counts_pushes: bool,
     /// The time up to which [`Dataset::replay`] has come.
     pub reached: i64,
+    /// The times of the failovers whose discarded writes it has left out.
+    pub cuts: BTreeSet<i64>,
     /// The snapshot's `repl-stream-db`.
     stream_db: usize,
     env: Env,
@@ -106,6 +108,7 @@ impl Dataset {
             extras: Extras::default(),
             counts_pushes,
             reached: 0,
+            cuts: BTreeSet::new(),
             stream_db: 0,
             env,
             decoder: Decoder::new(),
@@ -146,8 +149,11 @@ impl Dataset {
                 let mut rest = &segment[..];
                 while !rest.is_empty() {
                     let record = Record::take(&mut rest)?;
-                    if record.offset <= snapshot.offset || chain.is_discarded(number, record.offset)
-                    {
+                    if record.offset <= snapshot.offset {
+                        continue;
+                    }
+                    if let Some(cut) = chain.discarded_by(number, record.offset) {
+                        self.cuts.extend((!is_beyond(&record)).then_some(cut.time));
                         continue;
                     }
                     if is_beyond(&record) {

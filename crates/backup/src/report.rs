@@ -1,12 +1,12 @@
 //! `redoubt backup list` and `verify`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
 use serde_json::json;
 
-use crate::archive::{Archive, Index, Name, Record};
+use crate::archive::{Archive, Index, Name, Record, Span};
 use crate::dataset::{Build, Dataset};
 use crate::store::Unavailable;
 use crate::time::{self, show, show_length};
@@ -47,7 +47,7 @@ pub fn list(archive: &Archive) -> Result<()> {
     let (host, age) =
         (topology::printable(&writer.host), show_length(now.saturating_sub(writer.time)));
     say!("Follower: {state}; process {} on {host} wrote {age} ago", writer.pid);
-    let present: BTreeSet<&str> = objects.iter().map(|object| &*object.name).collect();
+    let present: BTreeMap<&str, u64> = objects.iter().map(|it| (&*it.name, it.bytes)).collect();
     // Retention may have deleted objects since the index was read.
     let kept: BTreeSet<String> = archive
         .index()?
@@ -60,13 +60,18 @@ pub fn list(archive: &Archive) -> Result<()> {
         if !index.earlier.is_empty() {
             say!("\nSeries:   {}", show_series(&series));
         }
-        list_points(&series, now);
-        let names = series.objects().map(|name| name.to_string());
-        let missing: Vec<_> =
-            names.filter(|name| !present.contains(&**name) && kept.contains(name)).collect();
+        let is_lost = |name: Name| {
+            let path = name.to_string();
+            kept.contains(&path)
+                && present.get(&*path).is_none_or(|&bytes| !series.accepts_size(name, bytes))
+        };
+        let damaged: Vec<_> =
+            series.chains.iter().flat_map(|chain| chain.damaged_spans(is_lost)).collect();
+        list_points(&series, &damaged, now);
+        let missing: Vec<_> = series.objects().filter(|&name| is_lost(name)).collect();
         if let Some(first) = missing.first() {
             say!(
-                "missing   {} objects, such as {first}; `redoubt backup verify` shows the points that need them",
+                "missing   {} objects, wholly or in part, such as {first}; `redoubt backup verify` shows the points that need them",
                 missing.len()
             );
         }
@@ -74,7 +79,22 @@ pub fn list(archive: &Archive) -> Result<()> {
     Ok(())
 }
 
-fn list_points(index: &Index, now: i64) {
+/// A span, divided where damage begins or ends.
+fn rows(span: Span, damaged: &[(i64, i64)]) -> Vec<(&'static str, i64, i64)> {
+    let edges = damaged.iter().flat_map(|&(from, to)| [from, to + 1]);
+    let mut starts: BTreeSet<i64> = edges.filter(|at| (span.from..=span.to).contains(at)).collect();
+    starts.insert(span.from);
+    let ends = starts.iter().skip(1).map(|next| next - 1).chain([span.to]);
+    let intact = if span.exact { "exact" } else { "inexact" };
+    let is_damaged = |at: i64| damaged.iter().any(|&(from, to)| (from..=to).contains(&at));
+    starts
+        .iter()
+        .zip(ends)
+        .map(|(&from, to)| (if is_damaged(from) { "damaged" } else { intact }, from, to))
+        .collect()
+}
+
+fn list_points(index: &Index, damaged: &[(i64, i64)], now: i64) {
     let Some(newest) = index.newest() else {
         say!("There is no restorable point yet.");
         return;
@@ -88,14 +108,19 @@ fn list_points(index: &Index, now: i64) {
         if let Some(end) = last.replace(span.to).filter(|end| end + 1 < span.from) {
             row("gap", end + 1, span.from - 1);
         }
-        row(if span.exact { "exact" } else { "inexact" }, span.from, span.to);
+        for (kind, from, to) in rows(span, damaged) {
+            row(kind, from, to);
+        }
     }
     let flushes = index.flushes();
     for (at, event) in flushes.iter().enumerate().take(FLUSHES_SHOWN).rev() {
         say!("flush     {}  {}; --before-flush={}", show(event.time), event.name(), at + 1);
     }
     for cut in index.chains.iter().flat_map(|chain| &chain.cuts) {
-        say!("failover  {}  discarded the last writes before this", show(cut.time));
+        say!(
+            "failover  {}  discarded the last writes before this; --until with --with-discarded restores them",
+            show(cut.time)
+        );
     }
 }
 

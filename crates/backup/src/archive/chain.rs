@@ -25,6 +25,8 @@ pub struct Snapshot {
     pub first_segment: u64,
     /// The size of its RDB.
     pub rdb_bytes: u64,
+    /// The size of its object. Release 0.2.0 does not record it.
+    pub stored_bytes: Option<u64>,
     /// How long writers have run since it was stored, by their monotonic clocks.
     #[serde(default)]
     pub age_ms: u64,
@@ -101,6 +103,9 @@ pub struct Position {
     pub switch: Option<u64>,
     /// If this history began with a restart: the one before, and where it was left. A replica may still continue that.
     pub before_restart: Option<(String, u64)>,
+    /// The master's `sync_possible_loss_epoch`.
+    #[serde(default)]
+    pub loss_epoch: u64,
 }
 
 impl Position {
@@ -155,6 +160,7 @@ impl Chain {
             && self.position.offset.max(self.next_segment) < NUMBER_MAX as u64
             && is_time(self.until)
             && times.all(is_time)
+            && self.cuts.iter().all(|cut| is_time(cut.time))
     }
 
     /// The first moment that it can rebuild.
@@ -185,9 +191,35 @@ impl Chain {
         self.segment(self.next_segment - 1)
     }
 
-    /// Whether a failover has discarded a record of this segment.
-    pub fn is_discarded(&self, segment: u64, offset: u64) -> bool {
-        self.cuts.iter().any(|cut| segment < cut.segment && offset > cut.offset)
+    /// The failover that has discarded a record of this segment, if any.
+    pub fn discarded_by(&self, segment: u64, offset: u64) -> Option<&Cut> {
+        self.cuts.iter().find(|cut| segment < cut.segment && offset > cut.offset)
+    }
+
+    /// For a reader: returns to the chain as it was before any failover at or after `time` cut it.
+    pub fn undo_cuts_since(&mut self, time: i64) {
+        let Some(at) = self.cuts.iter().position(|cut| cut.time >= time) else { return };
+        let cut = self.cuts[at].clone();
+        self.cuts.truncate(at);
+        self.snapshots.retain(|it| it.offset <= cut.offset && it.time <= cut.time);
+        (self.next_segment, self.until) = (cut.segment, cut.time);
+    }
+
+    /// The spans between snapshots in which a restore may need an object that `is_lost`.
+    pub fn damaged_spans(&self, is_lost: impl Fn(Name) -> bool) -> Vec<(i64, i64)> {
+        let (mut spans, mut is_intact) = (Vec::new(), false);
+        for (at, snapshot) in self.snapshots.iter().enumerate() {
+            let next = self.snapshots.get(at + 1);
+            // The next snapshot's first segment may begin with earlier writes.
+            let last = next.map_or(u64::MAX, |next| next.first_segment);
+            let mut log = (snapshot.first_segment..self.next_segment).take_while(|n| *n <= last);
+            is_intact |= !is_lost(Name::Snapshot(snapshot.id));
+            is_intact &= !log.any(|number| is_lost(self.segment(number)));
+            if !is_intact {
+                spans.push((snapshot.time, next.map_or(self.end(), |next| next.time - 1)));
+            }
+        }
+        spans
     }
 
     /// Another master continues the stream from `offset`. Whatever the chain has beyond that is discarded, which may

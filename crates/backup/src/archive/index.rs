@@ -127,6 +127,13 @@ impl Index {
         })
     }
 
+    /// Whether an object that the store lists with this size can be intact.
+    pub fn accepts_size(&self, name: Name, bytes: u64) -> bool {
+        let Name::Snapshot(id) = name else { return bytes > 0 };
+        let snapshot = self.all_chains().flat_map(|chain| &chain.snapshots).find(|it| it.id == id);
+        snapshot.and_then(|it| it.stored_bytes).map_or(bytes > 0, |stored| stored == bytes)
+    }
+
     /// A writer has run for so long, following the chains that are `in_use`.
     pub fn age(&mut self, ms: u64, in_use: &BTreeSet<Id>) {
         for chain in &mut self.chains {

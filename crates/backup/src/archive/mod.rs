@@ -20,7 +20,7 @@ pub use cipher::Key;
 pub use index::{Id, Index, Name, Writer};
 pub use record::Record;
 pub use series::{ADDRESS, Identity};
-pub use timeline::{FlushEvent, Part, Point};
+pub use timeline::{FlushEvent, Part, Point, Span};
 
 use crate::refusal;
 use crate::store::Store;

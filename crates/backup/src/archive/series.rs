@@ -88,6 +88,12 @@ impl Index {
         self.chains.iter().chain(self.earlier.iter().flat_map(|series| &series.chains))
     }
 
+    /// See [`Chain::undo_cuts_since`].
+    pub fn undo_cuts_since(&mut self, time: i64) {
+        let earlier = self.earlier.iter_mut().flat_map(|series| &mut series.chains);
+        self.chains.iter_mut().chain(earlier).for_each(|chain| chain.undo_cuts_since(time));
+    }
+
     /// Puts the present series aside, and resumes or begins that of another group.
     pub fn switch_series(&mut self, source: &Identity) {
         if !self.chains.is_empty() {

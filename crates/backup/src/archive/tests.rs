@@ -127,8 +127,8 @@ fn a_failover_discards_the_tail_with_its_flushes_and_snapshots() {
     chain.add_segment(1);
     chain.switch("new", 50);
     assert_eq!((chain.position.offset, chain.snapshots.len(), chain.flushes.len()), (50, 1, 0));
-    let discarded =
-        [(0, 50), (0, 51), (1, 51)].map(|(segment, offset)| chain.is_discarded(segment, offset));
+    let discarded = [(0, 50), (0, 51), (1, 51)]
+        .map(|(segment, offset)| chain.discarded_by(segment, offset).is_some());
     assert_eq!(discarded, [false, true, false]);
 }
 

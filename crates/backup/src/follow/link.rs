@@ -103,6 +103,10 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     })
 }
 
+fn loss_epoch(info: &Info) -> u64 {
+    info.number("sync_possible_loss_epoch").unwrap_or(0)
+}
+
 /// The chain that this master continues, cut back to what the master has.
 fn find_chain<'a>(term: &'a Term, master: &Master, info: &Info) -> Result<Option<Acquired<'a>>> {
     let (replid, former) = (info.get("master_replid"), info.get("master_replid2"));
@@ -122,12 +126,17 @@ fn find_chain<'a>(term: &'a Term, master: &Master, info: &Info) -> Result<Option
             false => last.position.node != master.address.to_string(),
         };
         if switch < last.position.offset {
-            if !is_failover {
-                // It has restarted from an older file. What it lacks is a loss, which the archive can restore.
+            // Whatever was archived stays restorable. So the chains stay whole if the master has restarted from an older
+            // file, if it lacks acknowledged writes, or if a cut would delete a snapshot.
+            let has_accepted_loss = loss_epoch(info) != last.position.loss_epoch;
+            let loses_snapshot = last.snapshots.iter().any(|snapshot| snapshot.offset > switch);
+            if !is_failover || has_accepted_loss || loses_snapshot {
+                let (address, end) = (&master.address, show(last.end()));
+                term.log(&format!("{address} lacks the end of the archived stream. `restore --until {end}` has it."));
                 return Ok(None);
             }
             let (address, bytes) = (&master.address, last.position.offset - switch);
-            term.log(&format!("The failover to {address} discarded the last {bytes} bytes of the stream. They will not be restored."));
+            term.log(&format!("The failover to {address} discarded the last {bytes} bytes of the stream. They will not be restored without --with-discarded."));
         }
         // With gaps, one history has several chains.
         for chain in &mut draft.index.chains {
@@ -155,10 +164,9 @@ fn begin_chain<'a>(
     cancel: &AtomicBool,
 ) -> Result<(Acquired<'a>, Vec<u8>)> {
     let reserved = Reserved::new(term);
-    let (rdb_bytes, rest) = reserved.store(stream, cancel)?;
+    let (stored, rest) = reserved.store(stream, cancel)?;
     let (id, time) = (reserved.id, facts.sample.time);
-    let snapshot =
-        Snapshot { id, offset: position.offset, time, first_segment: 0, rdb_bytes, age_ms: 0 };
+    let snapshot = Snapshot { offset: position.offset, time, ..stored };
     let mut chain =
         Chain { id, position, until: time - 1, snapshots: vec![snapshot], ..Chain::default() };
     facts.slots.iter().for_each(|slots| chain.note_slots(time, slots));
@@ -247,6 +255,7 @@ impl<'a> Link<'a> {
                 "its history has changed"
             );
             facts.slots.iter().for_each(|slots| chain.note_slots(facts.sample.time, slots));
+            chain.position.loss_epoch = loss_epoch(&facts.info);
             self.recorder.sample(chain, facts.sample);
             Ok(())
         })

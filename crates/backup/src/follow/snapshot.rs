@@ -30,8 +30,8 @@ impl<'a> Reserved<'a> {
         Reserved { term, id: term.draft.lock().begin_snapshot() }
     }
 
-    /// Stores the RDB that follows `+FULLRESYNC`. Returns its size, and the bytes of the stream that came with its end.
-    pub fn store(&self, stream: &mut Stream, cancel: &AtomicBool) -> Result<(u64, Vec<u8>)> {
+    /// Stores the RDB that follows `+FULLRESYNC`. Returns its ID and sizes, and the bytes of the stream that came with its end.
+    pub fn store(&self, stream: &mut Stream, cancel: &AtomicBool) -> Result<(Snapshot, Vec<u8>)> {
         let (archive, name) = (&self.term.archive, Name::Snapshot(self.id).to_string());
         let upload = archive.store.upload(&name, self.term.buffer_bytes() / 4);
         let mut packer =
@@ -50,8 +50,13 @@ impl<'a> Reserved<'a> {
             let fed = fed.map_err(|error| anyhow!("{error}"))?;
             written?;
             if fed.done {
-                packer.finish()?.finish()?;
-                return Ok((decoder.payload_len(), bytes[fed.consumed..].to_vec()));
+                let stored = Snapshot {
+                    id: self.id,
+                    rdb_bytes: decoder.payload_len(),
+                    stored_bytes: Some(packer.finish()?.finish()?),
+                    ..Snapshot::default()
+                };
+                return Ok((stored, bytes[fed.consumed..].to_vec()));
             }
         }
     }
@@ -75,16 +80,9 @@ pub fn refresh(term: &Term, master: &Master, chain: Id, cancel: &Arc<AtomicBool>
     ensure!(offset >= position.offset, "it offers an older snapshot");
     let time = source.facts()?.sample.time;
     let reserved = Reserved::new(term);
-    let (rdb_bytes, _) = reserved.store(&mut stream, cancel)?;
+    let (stored, _) = reserved.store(&mut stream, cancel)?;
     term.draft.lock().extend(chain, |chain, _| {
-        chain.snapshots.push(Snapshot {
-            id: reserved.id,
-            offset,
-            time,
-            first_segment,
-            rdb_bytes,
-            age_ms: 0,
-        });
+        chain.snapshots.push(Snapshot { offset, time, first_segment, ..stored });
         chain.log_bytes -= log_bytes;
     });
     Ok(())

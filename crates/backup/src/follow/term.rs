@@ -15,7 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::draft::Draft;
-use super::upkeep::{Sweep, find_missing};
+use super::upkeep::{SegmentSizes, Sweep, find_missing};
 use super::{Shared, masters, writer};
 use crate::archive::{Archive, Index};
 use crate::servers::{Layout, Servers};
@@ -44,6 +44,7 @@ pub struct Term {
     has_resigned: AtomicBool,
     /// When to look for missing objects.
     check_at: Mutex<Instant>,
+    sizes: Mutex<SegmentSizes>,
 }
 
 /// The committing thread's own state.
@@ -77,6 +78,7 @@ impl Term {
             is_deposed,
             has_resigned,
             check_at,
+            sizes: Mutex::default(),
         }
     }
 
@@ -195,14 +197,15 @@ impl Term {
         let (began, in_use) = (Instant::now(), self.draft.lock().acquired());
         if began >= *self.check_at.lock() && !in_use.is_empty() {
             let mut pause = CHECK_INTERVALS * self.shared.options.interval;
-            match find_missing(&self.archive, &sweep.index, &in_use) {
+            let sizes = self.sizes.lock().clone();
+            match find_missing(&self.archive, &sweep.index, &in_use, &sizes) {
                 Ok(missing) => {
                     pause = pause.max((CHECK_REST * began.elapsed()).min(10 * pause));
                     self.draft.lock().broken = missing.iter().map(|(id, _)| *id).collect();
                     for (_, name) in missing {
                         self.shared.committed(None);
                         self.fail(&format!(
-                            "{name} is missing from the archive. Taking a new snapshot."
+                            "{name} is missing from the archive, or has the wrong size. Taking a new snapshot."
                         ));
                     }
                 }
@@ -231,9 +234,12 @@ impl Term {
         self.unstored_bytes.fetch_add(draft.waiting_bytes(), Relaxed);
         let (index, segments) = draft.take();
         drop(draft);
+        self.sizes.lock().trim(&index);
         for (name, records) in segments {
             let packed = self.archive.pack(&index.id, name, &records);
-            commits.unstored.push_back(packed.expect("compressing into memory does not fail"));
+            let (path, bytes) = packed.expect("compressing into memory does not fail");
+            self.sizes.lock().note(name, bytes.len() as u64);
+            commits.unstored.push_back((path, bytes));
         }
         self.count(&commits.unstored);
         self.reattach()?;

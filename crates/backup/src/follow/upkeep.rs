@@ -1,16 +1,44 @@
 //! Compares the store with a committed index: deletes what that has left behind, and finds what the newest point lacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 
 use crate::archive::{Archive, Id, Index, Name};
+use crate::store::Listed;
 
-/// For each chain `in_use` whose end cannot be rebuilt from its last snapshot: that snapshot, and an object that is missing.
+/// The sizes of the segments that this writer has stored, by chain and number. They would make the index too large.
+#[derive(Clone, Default)]
+pub struct SegmentSizes(BTreeMap<(Id, u64), u64>);
+
+impl SegmentSizes {
+    pub fn note(&mut self, name: Name, bytes: u64) {
+        if let Name::Segment { chain, number, .. } = name {
+            self.0.insert((chain, number), bytes);
+        }
+    }
+
+    /// Keeps those that follow their chain's last snapshot.
+    pub fn trim(&mut self, index: &Index) {
+        self.0.retain(|&(chain, number), _| {
+            let last = index.chain(chain).and_then(|chain| chain.snapshots.last());
+            last.is_some_and(|last| number >= last.first_segment)
+        });
+    }
+
+    fn accepts(&self, name: Name, bytes: u64) -> bool {
+        let Name::Segment { chain, number, .. } = name else { return true };
+        self.0.get(&(chain, number)).is_none_or(|stored| *stored == bytes)
+    }
+}
+
+/// For each chain `in_use` whose end cannot be rebuilt from its last snapshot: that snapshot, and an object that is missing
+/// or has the wrong size.
 pub fn find_missing(
     archive: &Archive,
     index: &Index,
     in_use: &BTreeSet<Id>,
+    sizes: &SegmentSizes,
 ) -> Result<Vec<(Id, String)>> {
     let chains = index.chains.iter().filter(|chain| in_use.contains(&chain.id));
     let mut needed = Vec::new();
@@ -20,12 +48,16 @@ pub fn find_missing(
             segments.chain([Name::Snapshot(last.id)]).map(|name| (last.id, name.to_string())),
         );
     }
+    let is_whole = |it: &Listed| {
+        Name::parse(&it.name)
+            .is_some_and(|name| index.accepts_size(name, it.bytes) && sizes.accepts(name, it.bytes))
+    };
     let mut present = BTreeSet::new();
     for directory in ["snapshots", "log"] {
         let names = needed.iter().map(|(_, name)| name).filter(|name| name.starts_with(directory));
         if let Some(first) = names.min() {
             let listed = archive.store.list_after(directory, first.strip_suffix(".lz4"))?;
-            present.extend(listed.into_iter().filter(|it| it.bytes > 0).map(|it| it.name));
+            present.extend(listed.into_iter().filter(is_whole).map(|it| it.name));
         }
     }
     archive.store.check_attached()?;

@@ -3,27 +3,39 @@
 use anyhow::{Result, anyhow};
 use indicatif::ProgressBar;
 
-use super::Moment;
 use super::state::Rebuilt;
+use super::{Moment, present};
 use crate::archive::{Archive, Index, Part, Record};
 use crate::dataset::{Build, Dataset};
 use crate::report::{say, show_series};
+use crate::servers::Layout;
 use crate::store::Unavailable;
 use crate::time::{self, show};
 
-/// A follower that works is less far behind.
-const STALE_MS: i64 = 15_000;
+pub struct Archived {
+    pub archive: Archive,
+    /// The series that the user has chosen.
+    pub series: Option<u32>,
+    pub with_discarded: bool,
+    /// The target's masters when the restore began.
+    pub target: Option<Layout>,
+}
 
 /// `db` is the only database that is wanted.
 pub fn rebuild(
-    archive: &Archive,
-    series: Option<u32>,
+    source: &Archived,
     moment: Moment,
     db: Option<usize>,
     build: Build,
 ) -> Result<Rebuilt> {
-    let whole = moment.index(archive, series)?;
-    let index = moment.series(&whole, series, db)?;
+    let archive = &source.archive;
+    let (mut whole, present) = present::wait(source, moment)?;
+    if let Moment::At(time) = moment
+        && source.with_discarded
+    {
+        whole.undo_cuts_since(time);
+    }
+    let index = moment.series(&whole, source.series, db)?;
     let (is_cluster, is_flush) =
         (index.source.is_cluster, matches!(moment, Moment::BeforeFlush(_)));
     if !whole.earlier.is_empty() {
@@ -36,10 +48,11 @@ pub fn rebuild(
     }
     let (point, name) = moment.point(&index, db)?;
     say!("Point:   {name} ({} ago)", time::show_length(time::now() - point.time));
-    if let Some(newest) =
-        index.newest().filter(|newest| is_flush && time::now() - newest > STALE_MS)
+    if let Some(newest) = index.newest().filter(|newest| *newest < present)
+        && !matches!(moment, Moment::At(_))
     {
-        say!("Warning: the archive ends at {}, so it lacks any later flush.", show(newest));
+        let what = if is_flush { "flush" } else { "write" };
+        say!("Warning: the archive ends at {}, so it lacks any later {what}.", show(newest));
     }
     if !point.is_exact {
         say!("Warning: this time is inexact: the follower was catching up, or slots were moving.");
@@ -56,6 +69,12 @@ pub fn rebuild(
                 .map(|thread| thread.join().map_err(|_| anyhow!("the replay has panicked"))?);
             joined.collect::<Result<Vec<_>>>()
         })?);
+    }
+    for &time in shards.iter().flat_map(|shard: &Dataset| &shard.cuts) {
+        say!(
+            "Warning: writes that a failover discarded are left out; --until {} --with-discarded has them.",
+            show(time)
+        );
     }
     let flushed_db =
         moment.flush(&index, db).filter(|_| !is_cluster).and_then(|event| event.shards[0].1.db);

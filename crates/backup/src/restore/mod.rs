@@ -10,6 +10,7 @@ mod moment;
 mod naming;
 mod pipeline;
 mod plan;
+mod present;
 mod staged;
 pub(crate) mod state;
 mod target;
@@ -21,12 +22,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use structures::ValueRef;
 
+pub use archived::Archived;
 pub use merge::End;
 pub use moment::Moment;
 pub use state::Filter;
 
-use crate::archive::Archive;
 use crate::dataset::Build;
 use crate::report::say;
 use crate::servers::Servers;
@@ -45,8 +47,7 @@ const RESTARTS_MAX: usize = 10;
 const SKIPPED_SHOWN: usize = 10;
 
 pub enum Source {
-    /// With the series that the user has chosen.
-    Archive(Archive, Option<u32>),
+    Archive(Box<Archived>),
     Files(local::Files),
 }
 
@@ -88,9 +89,7 @@ impl Restore {
         let build = Build { limits, counts_pushes: self.mode == Mode::Merge(End::Auto) };
         let db = self.filter.db.map(|(from, _)| from);
         let rebuilt = match &self.source {
-            Source::Archive(archive, series) => {
-                archived::rebuild(archive, *series, self.moment, db, build)
-            }
+            Source::Archive(source) => archived::rebuild(source, self.moment, db, build),
             Source::Files(files) => files.rebuild(self.moment, db, build),
         };
         let rebuilt = rebuilt.context("nothing was written")?;
@@ -153,9 +152,12 @@ impl Restore {
             .transpose()
     }
 
-    pub fn into_servers(self, mut servers: Servers) -> Result<()> {
+    pub fn into_servers(mut self, mut servers: Servers) -> Result<()> {
         // A wrong address or login should not cost a whole replay.
-        servers.owners().context("cannot reach the target")?;
+        let layout = servers.owners().context("cannot reach the target")?;
+        if let Source::Archive(source) = &mut self.source {
+            source.target = Some(layout);
+        }
         let skipped = self.skipped.as_ref().map(|path| {
             std::fs::File::create(path).with_context(|| format!("cannot create {}", path.display()))
         });
@@ -260,6 +262,13 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>) {
             plan.present() - plan.merged
         );
     }
+    if plan.mode == Mode::Skip
+        && state
+            .items()
+            .any(|it| matches!(it.entry.value(), ValueRef::List(_)) && plan.is_present(it.entry))
+    {
+        say!("Hint:    lists are among them; --merge puts their old elements back");
+    }
     if plan.merged > 0 {
         say!("Merge:   {} lists that it has", plan.merged);
     }
@@ -272,6 +281,7 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>) {
             directives.len(),
             users.len()
         );
+        say!("Warning: the password that you have just used may stop working.");
     }
     if plan.expired > 0 {
         say!("Omit:    {} keys that have expired since", plan.expired);

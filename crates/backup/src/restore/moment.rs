@@ -1,12 +1,10 @@
 //! Turns the user's choice of a moment into a point of the archive, or says why there is none.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, bail};
 
-use crate::archive::{Archive, FlushEvent, Index, Point};
+use crate::archive::{FlushEvent, Index, Point};
 use crate::report::show_series;
-use crate::time::{self, show};
+use crate::time::show;
 
 #[derive(Clone, Copy)]
 pub enum Moment {
@@ -17,25 +15,6 @@ pub enum Moment {
 }
 
 impl Moment {
-    /// The index, after a running follower has committed what happened until now. Otherwise a restore straight after
-    /// an accident would find an earlier flush, or none.
-    pub fn index(self, archive: &Archive, series: Option<u32>) -> Result<Index> {
-        let (began, mut index) = (Instant::now(), archive.index()?);
-        let wanted = if let Moment::At(time) = self { time.min(time::now()) } else { time::now() };
-        let (first, lease) = (index.generation, index.writer.lease_ms.min(60_000));
-        // The next commit may have begun already, and the follower may be a sample behind in the one after it.
-        while index.newest() < Some(wanted)
-            && series.is_none_or(|number| number == index.number())
-            && index.writer.is_running(time::now())
-            && index.generation < first + 5
-            && began.elapsed() < Duration::from_millis(lease)
-        {
-            std::thread::sleep(Duration::from_millis(200));
-            index = archive.index()?;
-        }
-        Ok(index)
-    }
-
     /// The series with this number, or else the only one that has the moment.
     pub fn series(self, index: &Index, number: Option<u32>, db: Option<usize>) -> Result<Index> {
         let mut all = index.each_series();

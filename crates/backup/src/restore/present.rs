@@ -1,0 +1,61 @@
+//! Waits for an archive to reach the present. Otherwise a restore straight after an accident would find an earlier flush.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use topology::Info;
+
+use super::{Archived, Moment};
+use crate::archive::Index;
+use crate::servers::Layout;
+use crate::time::{self, show};
+
+/// The least time that a follower gets before a restore is refused.
+const CATCH_UP: Duration = Duration::from_secs(15);
+
+/// Returns the index, and the time at which the restore began: by the masters' clocks if they are the target.
+pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
+    let (began, mut index) = (Instant::now(), source.archive.index()?);
+    if source.series.is_some_and(|number| number != index.number()) {
+        return Ok((index, time::now()));
+    }
+    let own = source.target.as_ref().filter(|target| target.identity.is_same(&index.source));
+    let present = own.and_then(clock).unwrap_or_else(time::now);
+    let wanted = if let Moment::At(time) = moment { time.min(present) } else { present };
+    let first = index.generation;
+    let lease = Duration::from_millis(index.writer.lease_ms.min(60_000));
+    while index.newest() < Some(wanted) {
+        // The next commit may have begun already, and the follower may be a sample behind in the one after it.
+        let is_coming = index.writer.is_running(time::now())
+            && index.generation < first + 5
+            && began.elapsed() < lease;
+        // An archive whose follower was shut down is expected to be behind, and gets only a warning.
+        let may_mistake_flush = matches!(moment, Moment::BeforeFlush(None))
+            && index.writer.lease_ms > 0
+            && own
+                .is_some_and(|own| own.masters.iter().any(|it| is_ahead(&it.report.info, &index)));
+        if !is_coming && !may_mistake_flush {
+            break;
+        }
+        ensure!(
+            is_coming || began.elapsed() < CATCH_UP,
+            "the target is ahead of its archive (newest point: {}), which may lack the last flush. Let the follower catch up, or choose a flush from `redoubt backup list` with --before-flush=N",
+            index.newest().map_or("none".into(), show)
+        );
+        std::thread::sleep(Duration::from_millis(200));
+        index = source.archive.index()?;
+    }
+    Ok((index, present))
+}
+
+/// The slowest master's time, which also bounds the archive's newest point.
+fn clock(layout: &Layout) -> Option<i64> {
+    let times = layout.masters.iter().filter_map(|it| it.report.info.int("server_time_usec"));
+    times.min().map(|micros| micros / 1000)
+}
+
+fn is_ahead(master: &Info, index: &Index) -> bool {
+    let (replid, offset) = (master.get("master_replid"), master.number("master_repl_offset"));
+    let mut ends = index.chains.iter().map(|chain| &chain.position);
+    !ends.any(|end| end.replid == replid && Some(end.offset) >= offset)
+}
