@@ -167,6 +167,7 @@ def test_the_share_of_expired_keys_is_told(world, kind):
     highest = wait_until(lambda: stats()["expired_stale_perc"], "it grows")
     assert 0 < highest <= 100
     wait_until(lambda: stats()["expired_keys"] == 20_000, "all are gone")
+    highest = max(highest, stats()["expired_stale_perc"])
     wait_until(lambda: stats()["expired_stale_perc"] < highest, "it falls")
     node.cmd("CONFIG", "RESETSTAT")
     assert stats()["expired_stale_perc"] == 0

@@ -103,7 +103,15 @@ fn replicas_without_a_link_wait_for_the_master() {
         (1..3).for_each(|replica| drop_link(&mut world, replica));
         world.run_ms(13_000);
         world.kill(0);
-        world.run_ms(3500);
+        if then == "order" {
+            // A forced failover asks for no votes, so it must fall between two automatic attempts to have an epoch of its own.
+            world.expect(3500, "two attempts have failed", |world| {
+                world.lines(None, "-failover-abort-no-good-slave").len() >= 2
+            });
+            world.run_ms(20);
+        } else {
+            world.run_ms(3500);
+        }
         assert_eq!(world.failovers(), 0, "{}", world.log_text());
         match then {
             "restart" => world.start(0),
