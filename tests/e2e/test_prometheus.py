@@ -88,7 +88,8 @@ class Prometheus:
         panels = json.loads((MONITORING / "grafana-dashboard.json").read_text())["panels"]
         queries = [target["expr"] for panel in panels for target in panel["targets"]]
         queries = [re.sub(r"\$\w+", ".+", re.sub(r"\$__\w+", "5m", query)) for query in queries]
-        names = set(re.findall(r"\b(?:redis|redoubt)_(?!router|backup|sentinel_sync|group_differing)\w+", RULES.read_text()))
+        metric = r"\b(?:redis|redoubt)_(?!router|backup|sentinel_sync|group_differing)\w+"
+        names = set(re.findall(metric, RULES.read_text()))
         for query in [*queries, *names]:
             if ("redoubt_sync" in query) == sync:
                 self.wait(query)
