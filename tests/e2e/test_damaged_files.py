@@ -44,6 +44,11 @@ def files_of(machine):
     return {re.sub(r"\d+", "*", str(path.relative_to(machine.data))): path for path in kept}
 
 
+def first_answer(machine, *words, **options):
+    """Each sentinel that reconfigures a former master kills its clients, and one may do so after it counts again."""
+    return wait_until(lambda: [machine.at(machine.data_port, *words, **options)], "a connection stays open")[0]
+
+
 def damage_each(world, role, damage, names=None):
     machines = plan(world, "--appendfsync", "always")
     for machine in machines:
@@ -81,8 +86,9 @@ def damage_each(world, role, damage, names=None):
             path.write_bytes(intact)
             hit.start()
         wait_whole(machines)
-        assert (own(hit, "DBSIZE"), own(hit, "GET", "n")) == (200 * (turn + 1) + 1, str(turn + 1))
-        assert hit.at(hit.data_port, "PING", login=["app", f"secret{turn}"]) == "PONG"
+        assert first_answer(hit, "DBSIZE") == 200 * (turn + 1) + 1
+        assert first_answer(hit, "GET", "n") == str(turn + 1)
+        assert first_answer(hit, "PING", login=["app", f"secret{turn}"]) == "PONG"
         assert_equal(other)
     assert all("+possible-loss" not in machine.log() for machine in machines)
     assert len(list(hit.data.glob("set-aside/*"))) <= 2
