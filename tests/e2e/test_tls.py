@@ -385,7 +385,8 @@ def test_encrypted_keys(world, certs, kind):
     assert client(node, certs).ping()
     with pytest.raises(redis.ResponseError, match="Unable to update TLS configuration"):
         node.cmd("CONFIG", "SET", "tls-key-file-pass", "other")
-    node.wait_log("Failed to load private key: .*bad decrypt")
+    # With one key in 256, a wrong password gives valid padding, and OpenSSL then names another cause.
+    node.wait_log("Failed to load private key: " + ("" if kind == "redis" else ".*bad decrypt"))
     assert client(node, certs).ping()
     # Each with an encrypted key of its own that it shows to its master.
     words = [
