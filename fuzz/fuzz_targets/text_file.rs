@@ -8,6 +8,7 @@ fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = textfile::decode(bytes) {
         assert!(!text.contains(&0));
     }
+    let _ = textfile::TimeUnit::Millis.convert(&String::from_utf8_lossy(bytes));
     let _ = textfile::decode_stream(bytes);
     assert_eq!(textfile::lookalike(bytes).is_none(), textfile::repair(bytes) == bytes);
     assert_eq!(textfile::redact(&[b"requirepass ", bytes].concat()), b"requirepass (redacted)");

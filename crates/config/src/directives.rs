@@ -20,6 +20,7 @@ use crate::types::{
 use crate::value::{Origin, Value};
 use crate::views::AnnounceViews;
 use std::sync::LazyLock;
+use textfile::TimeUnit::{self, Micros, Millis, Minutes, Seconds};
 
 /// Refuses a text that can't work, with Redis's reason.
 pub type Check = fn(&[u8]) -> Result<(), String>;
@@ -31,6 +32,8 @@ pub enum Kind {
     Bool,
     /// A decimal number between both bounds (inclusive).
     Int(i64, u64),
+    /// The same in a unit of time, or a duration such as `1h30m`.
+    Time(TimeUnit, i64, u64),
     /// A decimal number that is brought between both bounds.
     Capped(u32, u32),
     /// Bytes with an optional unit (k = 1000, kb = 1024, m, mb, g, gb), between both bounds.
@@ -345,8 +348,8 @@ directives! {
         unixsocket: Text = "unixsocket", UNSET, "", AtStart, 0, "Path of a unix socket to listen on.";
         unixsocketperm: u32 = "unixsocketperm", Kind::Octal(0, 0o777), "0", AtStart, 0, "Mode of the unix socket, octal; 0 = by the umask.";
         unixsocketgroup: Text = "unixsocketgroup", UNSET, "", AtStart, HIDDEN, "Group that owns the Unix socket: a name in /etc/group, or a number (Valkey).";
-        timeout: u32 = "timeout", int(0, INT), "0", Runtime, 0, "Seconds after which an idle client is closed; 0 = never.";
-        tcp_keepalive: u32 = "tcp-keepalive", int(0, INT), "300", Runtime, 0, "Seconds between TCP keepalive probes; 0 = none.";
+        timeout: u32 = "timeout", Kind::Time(Seconds, 0, INT), "0", Runtime, 0, "Seconds after which an idle client is closed; 0 = never.";
+        tcp_keepalive: u32 = "tcp-keepalive", Kind::Time(Seconds, 0, INT), "300", Runtime, 0, "Seconds between TCP keepalive probes; 0 = none.";
         protected_mode: bool = "protected-mode", BOOL, "yes", Runtime, 0, "Accept only local clients while no password is set.";
         bind_source_addr: Text = "bind-source-addr", UNSET, "", Runtime, 0, "Local address of the connection to the master.";
         maxclients: u32 = "maxclients", int(1, u32::MAX as u64), "10000", Runtime, 0, "Maximum number of client connections.";
@@ -383,7 +386,7 @@ directives! {
         tls_prefer_server_ciphers: bool = "tls-prefer-server-ciphers", BOOL, "no", Runtime, 0, "Prefer the server's cipher order.";
         tls_session_caching: bool = "tls-session-caching", BOOL, "yes", Runtime, 0, "Let clients resume sessions.";
         tls_session_cache_size: u32 = "tls-session-cache-size", int(0, INT), "20480", Runtime, 0, "Maximum number of cached sessions.";
-        tls_session_cache_timeout: u32 = "tls-session-cache-timeout", int(0, INT), "300", Runtime, 0, "Seconds that a session is kept.";
+        tls_session_cache_timeout: u32 = "tls-session-cache-timeout", Kind::Time(Seconds, 0, INT), "300", Runtime, 0, "Seconds that a session is kept.";
     }
     "Process" {
         daemonize: bool = "daemonize", BOOL, "no", AtStart, 0, "Run in the background.";
@@ -405,8 +408,8 @@ directives! {
         crash_log_enabled: bool = "crash-log-enabled", BOOL, "yes", Runtime, 0, "Write a report on a crash.";
         crash_memcheck_enabled: bool = "crash-memcheck-enabled", BOOL, "yes", Runtime, NO_EFFECT, "Test memory after a crash.";
         use_exit_on_panic: bool = "use-exit-on-panic", BOOL, "no", Runtime, HIDDEN, "Exit instead of abort on a failed assertion.";
-        watchdog_period: u32 = "watchdog-period", int(0, INT), "0", Runtime, HIDDEN | NO_EFFECT, "Milliseconds after which a stuck loop is logged; 0 = off.";
-        shutdown_timeout: u32 = "shutdown-timeout", int(0, INT), "10", Runtime, 0, "Seconds that a shutdown waits for lagging replicas.";
+        watchdog_period: u32 = "watchdog-period", Kind::Time(Millis, 0, INT), "0", Runtime, HIDDEN | NO_EFFECT, "Milliseconds after which a stuck loop is logged; 0 = off.";
+        shutdown_timeout: u32 = "shutdown-timeout", Kind::Time(Seconds, 0, INT), "10", Runtime, 0, "Seconds that a shutdown waits for lagging replicas.";
         shutdown_handover: bool = "shutdown-handover", BOOL, "yes", Runtime, 0, "On SHUTDOWN and SIGTERM a master first switches over to a replica, through a sentinel or CLUSTER FAILOVER (Redoubt only, see failover.md).";
         shutdown_on_sigint: ShutdownFlags = "shutdown-on-sigint", Kind::Words("default, or some of save, nosave, now, force"), "default", Runtime, 0, "Shutdown options for SIGINT.";
         shutdown_on_sigterm: ShutdownFlags = "shutdown-on-sigterm", Kind::Words("default, or some of save, nosave, now, force"), "default", Runtime, 0, "Shutdown options for SIGTERM.";
@@ -423,7 +426,7 @@ directives! {
         dynamic_hz: bool = "dynamic-hz", BOOL, "yes", Runtime, NO_EFFECT, "Scale `hz` with the number of clients.";
         active_expire_effort: u32 = "active-expire-effort", int(1, 10), "1", Runtime, 0, "CPU budget for removing expired keys: 25% of a core, and 2% more for each step above 1. Workers help when expiry falls behind.";
         activerehashing: bool = "activerehashing", BOOL, "yes", Runtime, NO_EFFECT, "Rehash in idle time; tables here grow without it.";
-        busy_reply_threshold: u64 = "busy-reply-threshold" | "lua-time-limit", int(0, LONG), "5000", Runtime, 0, "Milliseconds after which a script makes others get -BUSY.";
+        busy_reply_threshold: u64 = "busy-reply-threshold" | "lua-time-limit", Kind::Time(Millis, 0, LONG), "5000", Runtime, 0, "Milliseconds after which a script makes others get -BUSY.";
         lua_enable_deprecated_api: bool = "lua-enable-deprecated-api" | "lua-enable-insecure-api", BOOL, "no", AtStart, HIDDEN | NO_EFFECT, "Keep removed functions of the Lua interface.";
         propagation_error_behavior: PropagationErrorBehavior = "propagation-error-behavior", CHOICE, "ignore", Runtime, 0, "Whether to continue or exit when a replicated command fails. `panic` also covers commands in the AOF.";
     }
@@ -447,7 +450,7 @@ directives! {
         maxmemory_clients: MemoryOrPercent = "maxmemory-clients", Kind::MemoryOrPercent, "0", Runtime, 0, "Memory of all clients together; 0 = no limit.";
         snapshot_memory_max: u64 = "snapshot-memory-max", memory(0, LONG), "256mb", Runtime, 0, "Memory for old values that a running snapshot needs; the excess spills to `dir`; 0 = no limit (Redoubt only).";
         lfu_log_factor: u32 = "lfu-log-factor", int(0, INT), "10", Runtime, 0, "Slope of the frequency counter.";
-        lfu_decay_time: u32 = "lfu-decay-time", int(0, INT), "1", Runtime, 0, "Minutes in which the frequency counter falls by one.";
+        lfu_decay_time: u32 = "lfu-decay-time", Kind::Time(Minutes, 0, INT), "1", Runtime, 0, "Minutes in which the frequency counter falls by one.";
         lazyfree_lazy_eviction: bool = "lazyfree-lazy-eviction", BOOL, "no", Runtime, 0, "Free evicted values in the background.";
         lazyfree_lazy_expire: bool = "lazyfree-lazy-expire", BOOL, "no", Runtime, 0, "Free expired values in the background; replicate UNLINK instead of DEL.";
         lazyfree_lazy_server_del: bool = "lazyfree-lazy-server-del", BOOL, "no", Runtime, 0, "Replicate UNLINK instead of DEL where SPOP and RESTORE remove a key.";
@@ -506,21 +509,21 @@ directives! {
         replica_announce_port: u16 = "replica-announce-port" | "slave-announce-port", int(0, 65535), "0", Runtime, 0, "Port that a replica announces to its master; 0 = `port`.";
         replication_mode: ReplicationMode = "replication-mode", CHOICE, "async", Runtime, 0, "With `sync`, a write is acknowledged when every member of the in-sync set has it (Redoubt only).";
         sync_min_copies: MinCopies = "sync-min-copies", Kind::Words("auto, or 1 to 64"), "auto", Runtime, 0, "Fewest copies, master included, with which sync mode accepts writes; auto = 2 once three nodes have been members for a minute, otherwise 1 (Redoubt only).";
-        sync_ack_timeout: u64 = "sync-ack-timeout", int(10, INT), "1000", Runtime, 0, "Milliseconds without progress after which a replica that owes an acknowledgement leaves the in-sync set (Redoubt only).";
+        sync_ack_timeout: u64 = "sync-ack-timeout", Kind::Time(Millis, 10, INT), "1000", Runtime, 0, "Milliseconds without progress after which a replica that owes an acknowledgement leaves the in-sync set (Redoubt only).";
         group_settings: bool = "group-settings", BOOL, "no", AtStart, 0, "Users, and the directives marked *shared*, belong to the master and its replicas together (Redoubt only, see group-settings.md).";
         group_settings_peers: Vec<String> = "group-settings-peers", Kind::Words("user names or patterns"), "", AtStart, 0, "Users who may log in while the node waits for the group's settings; empty = `default`, `masteruser`, and users without keys who may run REPLICAOF (Redoubt only).";
         replay_max_sessions: u32 = "replay-max-sessions", int(0, INT), "65536", Runtime, 0, "Most sessions that routers may open for exactly-once replay; beyond it their clients are served without it (Redoubt only).";
         replay_max_bytes: u64 = "replay-max-bytes", memory(0, 256 * MB), "64mb", Runtime, 0, "Bytes of replies that are stored until routers have them; one session may use a quarter (Redoubt only).";
         replay_pubsub_backlog: u64 = "replay-pubsub-backlog", memory(0, LONG), "4mb", Runtime, 0, "Bytes of recent Pub/Sub messages from which routers resume their subscribers (Redoubt only).";
         min_replicas_to_write: u32 = "min-replicas-to-write" | "min-slaves-to-write", int(0, INT), "0", Runtime, 0, "Refuse writes unless this many replicas are within `min-replicas-max-lag`.";
-        min_replicas_max_lag: u32 = "min-replicas-max-lag" | "min-slaves-max-lag", int(0, INT), "10", Runtime, 0, "Maximum seconds since a replica's last acknowledgement, for `min-replicas-to-write`.";
-        repl_timeout: u32 = "repl-timeout", int(1, INT), "60", Runtime, 0, "Seconds of silence after which a replication link is closed.";
-        repl_ping_replica_period: u32 = "repl-ping-replica-period" | "repl-ping-slave-period", int(1, INT), "10", Runtime, 0, "Seconds between PINGs to replicas.";
+        min_replicas_max_lag: u32 = "min-replicas-max-lag" | "min-slaves-max-lag", Kind::Time(Seconds, 0, INT), "10", Runtime, 0, "Maximum seconds since a replica's last acknowledgement, for `min-replicas-to-write`.";
+        repl_timeout: u32 = "repl-timeout", Kind::Time(Seconds, 1, INT), "60", Runtime, 0, "Seconds of silence after which a replication link is closed.";
+        repl_ping_replica_period: u32 = "repl-ping-replica-period" | "repl-ping-slave-period", Kind::Time(Seconds, 1, INT), "10", Runtime, 0, "Seconds between PINGs to replicas.";
         repl_backlog_size: u64 = "repl-backlog-size", Kind::MemoryRaised(16 << 10, LONG), "1mb", Runtime, 0, "Bytes of the stream kept for partial syncs.";
-        repl_backlog_ttl: u64 = "repl-backlog-ttl", int(0, LONG), "3600", Runtime, 0, "Seconds without replicas after which the backlog is freed; 0 = never.";
+        repl_backlog_ttl: u64 = "repl-backlog-ttl", Kind::Time(Seconds, 0, LONG), "3600", Runtime, 0, "Seconds without replicas after which the backlog is freed; 0 = never.";
         repl_disable_tcp_nodelay: bool = "repl-disable-tcp-nodelay", BOOL, "no", Runtime, 0, "Fewer, larger packets to replicas.";
         repl_diskless_sync: bool = "repl-diskless-sync", BOOL, "yes", Runtime, 0, "Stream full syncs without writing a file first.";
-        repl_diskless_sync_delay: u32 = "repl-diskless-sync-delay", int(0, INT), "5", Runtime, 0, "Seconds that a full sync waits for more replicas. Sync mode does not wait.";
+        repl_diskless_sync_delay: u32 = "repl-diskless-sync-delay", Kind::Time(Seconds, 0, INT), "5", Runtime, 0, "Seconds that a full sync waits for more replicas. Sync mode does not wait.";
         repl_diskless_sync_max_replicas: u32 = "repl-diskless-sync-max-replicas", int(0, INT), "0", Runtime, 0, "Start the sync early when this many replicas are waiting; 0 = always wait.";
         empty_master_guard: EmptyMasterGuard = "empty-master-guard", CHOICE, "auto", Runtime, 0, "Keep the data of a replica whose master comes back empty; auto = where a Sentinel watches, and in a cluster (Redoubt only).";
         repl_diskless_load: ReplDisklessLoad = "repl-diskless-load", CHOICE, "disabled", Runtime, 0, "Load a full sync straight from the link.";
@@ -538,13 +541,13 @@ directives! {
         hll_sparse_max_bytes: u64 = "hll-sparse-max-bytes", memory(0, LONG), "3000", Runtime, 0, "Largest sparse HyperLogLog.";
         stream_node_max_bytes: u64 = "stream-node-max-bytes", memory(0, LONG), "4096", Runtime, 0, "Maximum bytes of a stream node; 0 = no limit.";
         stream_node_max_entries: u64 = "stream-node-max-entries", int(0, LONG), "100", Runtime, 0, "Maximum entries of a stream node; 0 = no limit.";
-        stream_idmp_duration: u32 = "stream-idmp-duration", int(1, 86400), "100", Runtime, HIDDEN, "Seconds for which a stream remembers idempotent IDs (Redis).";
+        stream_idmp_duration: u32 = "stream-idmp-duration", Kind::Time(Seconds, 1, 86400), "100", Runtime, HIDDEN, "Seconds for which a stream remembers idempotent IDs (Redis).";
         stream_idmp_maxsize: u32 = "stream-idmp-maxsize", int(1, 10000), "100", Runtime, HIDDEN, "Idempotent IDs that a stream remembers per producer (Redis).";
     }
     "Watching" {
-        slowlog_log_slower_than: i64 = "slowlog-log-slower-than" | "commandlog-execution-slower-than", int(-1, LONG), "10000", Runtime, HIDDEN_ALIAS, "Microseconds from which SLOWLOG keeps a command; -1 = none.";
+        slowlog_log_slower_than: i64 = "slowlog-log-slower-than" | "commandlog-execution-slower-than", Kind::Time(Micros, -1, LONG), "10000", Runtime, HIDDEN_ALIAS, "Microseconds from which SLOWLOG keeps a command; -1 = none.";
         slowlog_max_len: u64 = "slowlog-max-len" | "commandlog-slow-execution-max-len", int(0, LONG), "128", Runtime, HIDDEN_ALIAS, "Maximum length of the SLOWLOG.";
-        latency_monitor_threshold: u64 = "latency-monitor-threshold", int(0, LONG), "0", Runtime, 0, "Milliseconds from which LATENCY keeps an event; 0 = off.";
+        latency_monitor_threshold: u64 = "latency-monitor-threshold", Kind::Time(Millis, 0, LONG), "0", Runtime, 0, "Milliseconds from which LATENCY keeps an event; 0 = off.";
         latency_tracking: bool = "latency-tracking", BOOL, "yes", Runtime, 0, "Time every command for INFO latencystats.";
         latency_tracking_info_percentiles: Vec<f64> = "latency-tracking-info-percentiles", Kind::Words("numbers from 0 to 100"), "50 99 99.9", Runtime, 0, "Percentiles of INFO latencystats.";
         notify_keyspace_events: NotifyFlags = "notify-keyspace-events", Kind::Letters, "", Runtime, 0, "Which keyspace events are published: K and E choose channels, the other letters classes.";
@@ -554,10 +557,10 @@ directives! {
         cluster_enabled: bool = "cluster-enabled", BOOL, "no", AtStart, 0, "Run in cluster mode.";
         cluster_databases: u32 = "cluster-databases", int(1, INT), "1", AtStart, 0, "Databases of a cluster node, for SELECT (since Valkey 9).";
         cluster_config_file: Text = "cluster-config-file", TEXT, "nodes.conf", AtStart, 0, "File in which the node stores cluster state.";
-        cluster_node_timeout: u64 = "cluster-node-timeout", int(0, LONG), "15000", Runtime, 0, "Milliseconds of silence after which a node counts as failing.";
-        cluster_crash_grace: u64 = "cluster-crash-grace", int(0, LONG), "200", Runtime, 0, "Crash detection: milliseconds for which a master with replicas must be unreachable after closing its connections; 0 = use only `cluster-node-timeout` (Redoubt only).";
+        cluster_node_timeout: u64 = "cluster-node-timeout", Kind::Time(Millis, 0, LONG), "15000", Runtime, 0, "Milliseconds of silence after which a node counts as failing.";
+        cluster_crash_grace: u64 = "cluster-crash-grace", Kind::Time(Millis, 0, LONG), "200", Runtime, 0, "Crash detection: milliseconds for which a master with replicas must be unreachable after closing its connections; 0 = use only `cluster-node-timeout` (Redoubt only).";
         cluster_port: u16 = "cluster-port", int(0, 65535), "0", AtStart, 0, "Port of the bus; 0 = `port` + 10000.";
-        cluster_ping_interval: u32 = "cluster-ping-interval", int(0, INT), "1000", Runtime, HIDDEN | NO_EFFECT, "Milliseconds between PINGs on the bus (since 7.2).";
+        cluster_ping_interval: u32 = "cluster-ping-interval", Kind::Time(Millis, 0, INT), "1000", Runtime, HIDDEN | NO_EFFECT, "Milliseconds between PINGs on the bus (since 7.2).";
         cluster_replica_validity_factor: u32 = "cluster-replica-validity-factor" | "cluster-slave-validity-factor", int(0, INT), "10", Runtime, 0, "A replica cut off for longer than this times the node timeout is not promoted.";
         cluster_migration_barrier: u32 = "cluster-migration-barrier", int(0, INT), "1", Runtime, 0, "Replicas that a master keeps before one may migrate.";
         cluster_allow_replica_migration: bool = "cluster-allow-replica-migration", BOOL, "yes", Runtime, 0, "Replicas may move to masters without one.";
@@ -596,7 +599,7 @@ directives! {
         prefetch_batch_max_size: u64 = "prefetch-batch-max-size", int(0, 128), "16", Runtime, HIDDEN | NO_EFFECT, "Keys to prefetch at once (Redis, Valkey).";
         active_defrag_cycle_us: u64 = "active-defrag-cycle-us", int(0, 100000), "500", Runtime, HIDDEN | NO_EFFECT, "Length of a defragmentation cycle (Valkey).";
         availability_zone: Text = "availability-zone", TEXT, "", Runtime, HIDDEN | NO_EFFECT, "Zone reported to clients (Valkey).";
-        cluster_blacklist_ttl: u64 = "cluster-blacklist-ttl", int(0, LONG), "60", Runtime, HIDDEN | NO_EFFECT, "Seconds before a forgotten node may return; always 60 (Valkey).";
+        cluster_blacklist_ttl: u64 = "cluster-blacklist-ttl", Kind::Time(Seconds, 0, LONG), "60", Runtime, HIDDEN | NO_EFFECT, "Seconds before a forgotten node may return; always 60 (Valkey).";
         cluster_config_save_behavior: Text = "cluster-config-save-behavior", TEXT, "sync", Runtime, HIDDEN | NO_EFFECT, "What happens when nodes.conf cannot be saved (Valkey).";
         cluster_manual_failover_timeout: u64 = "cluster-manual-failover-timeout", int(1, INT), "5000", Runtime, HIDDEN | NO_EFFECT, "Time limit of CLUSTER FAILOVER (Valkey).";
         cluster_message_gossip_perc: u64 = "cluster-message-gossip-perc", int(1, 100), "10", Runtime, HIDDEN | NO_EFFECT, "Share of nodes named in a heartbeat (Valkey).";
@@ -624,7 +627,7 @@ directives! {
         rdma_bind: Vec<String> = "rdma-bind", Kind::Words("addresses"), "", Runtime, HIDDEN | NO_EFFECT, "Addresses for RDMA (Valkey).";
         rdma_completion_vector: i64 = "rdma-completion-vector", int(-1, 1024), "-1", Runtime, HIDDEN | NO_EFFECT, "RDMA tuning (Valkey).";
         rdma_rx_size: u64 = "rdma-rx-size", memory(0, LONG), "1mb", Runtime, HIDDEN | NO_EFFECT, "RDMA tuning (Valkey).";
-        tls_auto_reload_interval: u64 = "tls-auto-reload-interval", int(0, INT), "0", Runtime, HIDDEN | NO_EFFECT, "Seconds between certificate reloads; use CONFIG SET `tls-cert-file` (Valkey).";
+        tls_auto_reload_interval: u64 = "tls-auto-reload-interval", Kind::Time(Seconds, 0, INT), "0", Runtime, HIDDEN | NO_EFFECT, "Seconds between certificate reloads; use CONFIG SET `tls-cert-file` (Valkey).";
     }
     "Features of Redis 8 and Valkey that must be off" {
         tls_auth_clients_user: Text = "tls-auth-clients-user", Kind::DefaultOnly, "off", Runtime, HIDDEN, "A client certificate does not select an ACL user; clients must send AUTH.";

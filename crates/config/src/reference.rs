@@ -12,7 +12,8 @@ pub fn reference_page() -> String {
          changes any directive that is not marked *at start*, though *protected* ones need \
          `enable-protected-configs`. With [`group-settings`](../guide/group-settings.md), it changes \
          *shared* ones on every node. CONFIG GET shows *hidden* ones only by their exact name.\n\n\
-         Unless a range is given, a number is from 0 to 2147483647, and a size from 0 up.\n",
+         Unless a range is given, a number is from 0 to 2147483647, and a size from 0 up. \
+         A time is a number in the stated unit, or a duration such as `500ms`, `5s` or `1h30m` that is a whole number of that unit.\n",
     );
     let mut group = "";
     for row in DIRECTIVES.iter().filter(|row| !row.is_without_effect()) {
@@ -96,6 +97,8 @@ fn value_text(row: &Directive) -> String {
         Kind::Bool => "yes, no".into(),
         Kind::Int(0, max) if max == i32::MAX as u64 => "number".into(),
         Kind::Int(min, max) => format!("{min} {}", upto(max)),
+        Kind::Time(_, 0, max) if max >= i32::MAX as u64 => "time".into(),
+        Kind::Time(_, min, max) => format!("time {min} {}", upto(max)),
         Kind::Capped(min, max) => format!("number, capped to {min} to {max}"),
         Kind::Memory(0, max) if max >= i64::MAX as u64 => "size".into(),
         Kind::Memory(min, max) => format!("size {min} {}", upto(max)),

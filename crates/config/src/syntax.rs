@@ -85,6 +85,13 @@ pub(crate) fn values_of(row: &Directive, words: &[Vec<u8>]) -> Vec<Vec<u8>> {
         [one] if row.takes_words() && !one.is_empty() => split_words(one).unwrap_or_default(),
         _ => words.to_vec(),
     };
+    if matches!(row.kind, Kind::Time(..))
+        && textfile::TimeUnit::Micros
+            .convert(&String::from_utf8_lossy(&values.join(&b' ')))
+            .is_some()
+    {
+        return vec![values.concat()];
+    }
     let has_sizes = matches!(
         row.kind,
         Kind::Memory(..) | Kind::MemoryRaised(..) | Kind::MemoryOrPercent | Kind::MemoryOrShare

@@ -7,11 +7,12 @@
 //! text was compared with a running 7.0.15.
 
 use crate::directives::{Directive, Kind};
-use crate::text::{Text, is_space, join, push_quoted};
+use crate::text::{Text, is_space, join, lossy, push_quoted};
 use crate::types::{
     HostPort, MemoryOrPercent, NotifyFlags, OutputBufferLimit, OutputBufferLimits, SavePoint,
     ShutdownFlags,
 };
+use textfile::TimeUnit;
 
 /// Where a value comes from; a few directives add up while a file is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,6 +198,14 @@ fn parse_number(row: &Directive, word: &[u8]) -> Result<i128, String> {
             Ok(i128::from(number))
         }
         Kind::Int(min, max) => between(parse_integer(word)?, min, max),
+        Kind::Time(unit, min, max) => {
+            let text = lossy(word);
+            match (unit.convert(&text), TimeUnit::Micros.convert(&text)) {
+                (Some(count), _) => between(count.into(), min, max),
+                (None, Some(_)) => Err(format!("argument must be whole {}", unit.name())),
+                (None, None) => between(parse_integer(word)?, min, max),
+            }
+        }
         Kind::Capped(min, max) => {
             let number = between(parse_integer(word)?, 0, i32::MAX as u64)?;
             Ok(number.clamp(i128::from(min), i128::from(max)))
@@ -345,7 +354,9 @@ impl Value for Vec<SavePoint> {
         }
         let mut points = Vec::new();
         for pair in words.chunks(2) {
-            let secs = stdx::parse_u64(pair[0]).filter(|&n| n >= 1).ok_or(bad)?;
+            let secs =
+                stdx::parse_u64(pair[0]).or_else(|| TimeUnit::Seconds.convert(&lossy(pair[0])));
+            let secs = secs.filter(|&n| n >= 1).ok_or(bad)?;
             let changes = stdx::parse_u64(pair[1]).ok_or(bad)?;
             points.push(SavePoint { secs, changes });
         }

@@ -14,15 +14,19 @@ use std::process::ExitCode;
 
 const USAGE: &str = "\
 Usage: redoubt check-config FILE|- [--sentinel] [--directive value ...]
+       redoubt check-config FILE [--node] [--option value ...]
 
 Reports every error in a configuration file (and options) that redis-server, or with
 --sentinel redis-sentinel, would be started with. Nothing is started and nothing is changed.
+With --node, `peers` or `expect`, it checks the file, the options and the variables as
+`redoubt node` reads them.
 Exit status: 0 valid, 1 errors found, 2 the file can't be read or the command line is wrong.
 ";
 
 /// Runs the subcommand.
 pub fn main(args: Vec<OsString>) -> ExitCode {
-    let args: Vec<Vec<u8>> = args.into_iter().map(OsStringExt::into_vec).collect();
+    let (node_flags, given): (Vec<_>, Vec<_>) = args.into_iter().partition(|arg| arg == "--node");
+    let args: Vec<Vec<u8>> = given.iter().cloned().map(OsStringExt::into_vec).collect();
     let line = CommandLine::parse(&args, false);
     if line.action == Action::Help {
         print!("{USAGE}");
@@ -40,6 +44,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    if !node_flags.is_empty() || (!line.sentinel && !line.stdin && names_machines(&text)) {
+        return check_machine(&name, given);
+    }
     let (loaded, problems) = check(&text, line.sentinel);
     for problem in &problems {
         println!("{}", shown(&name, problem));
@@ -50,7 +57,11 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     for row in loaded.config.without_effect() {
         println!("{name}: note: '{}' is accepted but has no effect here", row.name);
     }
-    match problems.len() {
+    summary(&name, problems.len())
+}
+
+fn summary(name: &str, errors: usize) -> ExitCode {
+    match errors {
         0 => {
             println!("{name}: no errors");
             ExitCode::SUCCESS
@@ -60,6 +71,30 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Whether a text has a line that only `redoubt node` knows, and that nobody writes into a server's file by mistake.
+fn names_machines(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text).to_ascii_lowercase();
+    let mut names = text.lines().filter_map(|line| line.split_whitespace().next());
+    names.any(|name| ["peers", "expect"].contains(&name))
+}
+
+fn check_machine(name: &str, args: Vec<OsString>) -> ExitCode {
+    structures::hash::set_seed(server::data::random_seed());
+    let mut options = match crate::machine::options(args) {
+        Ok(options) => options,
+        Err(why) => {
+            println!("{why}");
+            return ExitCode::FAILURE;
+        }
+    };
+    for warning in options.resolve_bind().err().iter().chain(&options.warnings) {
+        println!("{name}: warning: {warning}");
+    }
+    let problems = server::io::tls::problems(&options.config);
+    problems.iter().for_each(|(directive, why)| println!("{name}: {directive}: {why}"));
+    summary(name, problems.len())
 }
 
 /// The name to show, and the whole text: the file, the standard input, the options.

@@ -119,6 +119,7 @@ struct Target {
     user: Option<String>,
     /// How long to wait for the result, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 60, global = true)]
+    #[arg(value_parser = |text: &str| textfile::TimeUnit::Seconds.parse(text, 0..=u32::MAX.into()).map(|it| it as u32))]
     timeout: u32,
     /// Connect with TLS
     #[arg(long, global = true)]

@@ -1,6 +1,6 @@
 //! `redoubt node`: the process around the crate `service`, and its backup.
 
-use crate::container::privileges;
+use crate::container::{env, privileges};
 use runtime::{Handle, log};
 use service::file::Saved;
 use service::{EXIT_BAD_INPUT, Options, Service};
@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 const RESTART: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(60)];
 /// How long that process gets for its last commit.
 const LAST_COMMIT: Duration = Duration::from_secs(1);
+
+/// How long an address of `bind` may take to appear, as at a boot with DHCP or a VPN.
+const BIND_WAIT: Duration = Duration::from_secs(120);
 
 /// Reads a file that an option names.
 pub fn read(path: &str) -> Result<Vec<u8>, String> {
@@ -35,12 +38,30 @@ pub fn options(args: Vec<OsString>) -> Result<Options, String> {
             _ => {}
         }
     }
-    let options = Options::parse(&args, &variables, &read)?;
+    let warnings = env::machine::warnings(&variables);
+    let mut options = Options::parse(&args, &variables, &read)
+        .map_err(|why| service::options::refusal(&[why], &warnings))?;
+    options.warnings.extend(warnings);
     if options.backup_to.is_some() {
         backup::check_follow(&options.backup_args)
             .map_err(|why| format!("The backup's options are wrong: {why}"))?;
     }
     Ok(options)
+}
+
+/// The same, once this machine has every address of `bind`.
+fn wait_for_addresses(args: &[OsString]) -> Result<Options, String> {
+    let (begun, mut options) = (Instant::now(), options(args.to_vec())?);
+    if let Err(why) = options.resolve_bind() {
+        eprintln!("redoubt node: {why} Waiting up to {} s for it.", BIND_WAIT.as_secs());
+    }
+    while let Err(why) = options.resolve_bind() {
+        if begun.elapsed() > BIND_WAIT {
+            return Err(why);
+        }
+        std::thread::sleep(Duration::from_millis(250));
+    }
+    options.check().map(|()| options)
 }
 
 /// Runs the subcommand.
@@ -51,7 +72,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     };
     // Tables of names are made from here on; all must hash alike.
     structures::hash::set_seed(server::data::random_seed());
-    let mut options = match options(args) {
+    let mut options = match wait_for_addresses(&args) {
         Ok(options) => options,
         Err(why) => return fail(why, EXIT_BAD_INPUT),
     };
@@ -65,6 +86,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let ((stop, stopped), mut backup) = (channel::<()>(), None);
     let result = runtime::process::run(|| {
         let service = service::start(options.clone())?;
+        service.instance().within(|| options.warnings.iter().for_each(|line| log::warning(line)));
         if options.backup_to.is_some() {
             let service = service.clone();
             backup = Some(std::thread::spawn(move || keep_backup(&options, &service, &stopped)));

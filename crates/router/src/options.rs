@@ -49,7 +49,7 @@ pub struct Options {
     pub protected_mode: bool,
 
     /// How long a request waits for a master
-    #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::MAX))]
     pub hold_timeout: u64,
     /// Where unanswered writes are replayed exactly once, and subscribers resumed
     #[arg(long, value_name = "auto|yes|no", default_value = "auto", ignore_case = true)]

@@ -2,20 +2,23 @@
 //!
 //! Whatever is not listed here is a directive of the data node, and goes through its loader.
 
+mod mistakes;
 mod sources;
 #[cfg(test)]
 mod tests;
 
 use crate::roster::{self, MACHINES_MAX, MACHINES_MIN};
-use config::{Config, LoadError, Loaded, ReplicationMode};
+use config::{Config, LoadError, Loaded};
+pub use mistakes::refusal;
 use runtime::tls::Tls;
 use server::data::config_file;
 use sources::Sources;
-pub use sources::read_secret;
+pub use sources::{is_option, nearest_option, option_of_variable, read_secret};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use textfile::TimeUnit::{Millis, Seconds};
 use topology::{Address, Login};
 
 /// The text of `--help`.
@@ -27,6 +30,7 @@ Runs one machine of a group that keeps itself available. Use the same line on th
   REDOUBT_PASSWORD=secret redoubt node --peers a,b,c --dir /data
 
 Each option is also a variable (REDOUBT_DATA_PORT) or a line of FILE (data-port 6380). Any directive of a data server works too.
+Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a file without starting.
 
   --peers HOST[:PORT],...       The machines, with their Sentinel ports. Once the group exists, any of them will do
   --expect N                    The number of machines, if one name stands for all
@@ -65,7 +69,7 @@ const NO_PEERS: &str = "--peers is missing. A group needs three machines, each s
     To try it on one machine, run `redoubt up --node`. For a single server, run `redoubt server`.";
 
 /// The options that are no directives of the data node, or mean something else here.
-const OWN: [&str; 20] = [
+const OWN: &[&str] = &[
     "peers",
     "expect",
     "password",
@@ -86,18 +90,6 @@ const OWN: [&str; 20] = [
     "backup-snapshot-every",
     "backup-interval",
     "backup-buffer",
-];
-
-/// Directives that this mode sets itself, with what to use instead.
-const MANAGED: [(&str, &str); 8] = [
-    ("replicaof", "the group chooses its master"),
-    ("cluster-enabled", "a group is not a cluster"),
-    ("daemonize", "use a service manager"),
-    ("pidfile", "use a service manager"),
-    ("tls-port", "with tls-cert-file, every port uses TLS"),
-    ("replica-announce-ip", "use `announce`"),
-    ("replica-announce-port", "use `data-port`"),
-    ("group-settings-peers", "the machines have logins of their own"),
 ];
 
 /// The data node's defaults in this mode.
@@ -149,7 +141,9 @@ pub struct Options {
     pub bind: Vec<IpAddr>,
     /// The directives, with this mode's defaults and absolute paths.
     pub config: Config,
-    /// Their text.
+    /// What is ignored or probably a mistake, for the log.
+    pub warnings: Vec<String>,
+    /// The text of the directives.
     pub(crate) directives: Vec<u8>,
     /// The console's source of findings. Without it there is no console.
     pub doctor: Option<web::console::Doctor>,
@@ -163,18 +157,19 @@ impl Options {
         read: Read,
     ) -> Result<Options, String> {
         let sources = Sources::collect(args, variables, read)?;
-        let port = sources.number("port", 1..=u16::MAX)?.unwrap_or(6379);
-        let above = |name: &str, distance| match sources.number(name, 1..=u16::MAX)? {
-            Some(port) => Ok(port),
-            None => port.checked_add(distance).ok_or(format!("With port {port}, set {name} too.")),
+        let port = sources.number("port", 1..=u16::MAX).unwrap_or(6379);
+        let above = |name: &str, distance| {
+            let given = sources.number(name, 1..=u16::MAX);
+            given.or(port.checked_add(distance)).ok_or(format!("With port {port}, set {name} too."))
         };
         let (data_port, sentinel_port) = (above("data-port", 1)?, above("sentinel-port", 20_000)?);
-        let peers = sources.get("peers").unwrap_or_default().split([',', ' ']);
-        let peers =
-            peers.filter(|peer| !peer.is_empty()).map(|peer| parse_peer(peer, sentinel_port));
-        let peers = peers.collect::<Result<Vec<_>, _>>()?;
-        if peers.is_empty() {
-            return Err(NO_PEERS.into());
+        let listed = sources.get("peers").unwrap_or_default().split([',', ' ']);
+        let listed: Vec<_> = listed.filter(|peer| !peer.is_empty()).collect();
+        let parse =
+            |peer: &&str| parse_peer(peer, sentinel_port).map_err(|why| sources.refuse(why)).ok();
+        let peers = listed.iter().filter_map(parse).collect();
+        if listed.is_empty() {
+            sources.refuse(NO_PEERS);
         }
         let (loaded, directives) = load_directives(&sources)?;
         let text = |name| sources.get(name).map(String::from);
@@ -186,37 +181,38 @@ impl Options {
             .requirepass
             .non_empty()
             .map(|_| loaded.config.requirepass.to_str().into());
-        let options = Options {
+        let mut options = Options {
             peers,
-            expect: sources.number("expect", MACHINES_MIN..=MACHINES_MAX)?,
+            expect: sources.number("expect", MACHINES_MIN..=MACHINES_MAX),
             password: text("password").or(requirepass),
             announce: text("announce"),
             port,
             data_port,
             sentinel_port,
             name: text("name").unwrap_or("mymaster".into()),
-            is_sentinel_open: sources.is_yes("open-sentinel")?,
+            is_sentinel_open: sources.is_yes("open-sentinel"),
             sentinel_password: text("sentinel-password"),
             admin_user: text("admin-user").unwrap_or("default".into()),
-            verify_interval_secs: sources
-                .number("verify-interval", 0..=u64::from(u32::MAX))?
-                .unwrap_or(86_400),
+            verify_interval_secs: sources.time("verify-interval", Seconds, 0).unwrap_or(86_400),
             has_save: loaded.given.contains_key("save"),
-            down_after_ms: sources.number("down-after-milliseconds", 1..=u64::from(u32::MAX))?,
-            error_grace_ms: sources
-                .number("error-grace", 1..=u64::from(u32::MAX))?
-                .unwrap_or(30_000),
+            down_after_ms: sources.time("down-after-milliseconds", Millis, 1),
+            error_grace_ms: sources.time("error-grace", Millis, 1).unwrap_or(30_000),
             backup_to: text("backup-to"),
-            backup_args: OWN.into_iter().filter_map(backup_arg).collect(),
-            bind: bind_addresses(&loaded.config.bind)?,
-            config: loaded.config,
+            backup_args: OWN.iter().copied().filter_map(backup_arg).collect(),
+            bind: bind_addresses(&loaded.config.bind).unwrap_or_default(),
+            config: loaded.config.clone(),
+            warnings: [&sources.warnings[..], &loaded.warnings].concat(),
             directives,
             doctor: None,
         };
-        options.check().map(|()| options)
+        options.warnings.extend(mistakes::warnings(&options, &loaded));
+        let mut problems = sources.problems.take();
+        problems.extend(options.check().err());
+        if problems.is_empty() { Ok(options) } else { Err(refusal(&problems, &options.warnings)) }
     }
 
-    fn check(&self) -> Result<(), String> {
+    /// Checks what must hold between options.
+    pub fn check(&self) -> Result<(), String> {
         let (config, mut ports) =
             (&self.config, vec![self.port, self.data_port, self.sentinel_port]);
         ports.extend((config.http_port != 0).then_some(config.http_port));
@@ -254,10 +250,13 @@ impl Options {
                 "The other backup options need backup-to.",
             ),
         ];
-        complaints
-            .iter()
-            .find(|(applies, _)| *applies)
-            .map_or(Ok(()), |(_, text)| Err((*text).into()))
+        let found: Vec<_> = complaints.iter().filter(|it| it.0).map(|it| it.1).collect();
+        if found.is_empty() { Ok(()) } else { Err(found.join("\n")) }
+    }
+
+    /// Looks up the addresses of `bind`. Fails while this machine lacks one, which may appear later.
+    pub fn resolve_bind(&mut self) -> Result<(), String> {
+        bind_addresses(&self.config.bind).map(|bind| self.bind = bind)
     }
 
     /// The directory.
@@ -391,37 +390,13 @@ pub(crate) fn line<W: AsRef<[u8]>>(name: &str, values: impl IntoIterator<Item = 
 
 /// The directives with this mode's defaults, and their text. [`Loaded::given`] has only the user's lines.
 fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
-    let given =
-        config_file::load(&sources.directives, false).map_err(|error| sources.explain(&error))?;
+    let (given, problems) = config_file::check(&sources.directives, false);
+    let wrong = problems.into_iter().map(|it| it.error).chain(mistakes::refused_lines(&given));
+    wrong.for_each(|error| sources.refuse(sources.explain(&error)));
+    if !sources.problems.borrow().is_empty() {
+        return Ok((given, Vec::new()));
+    }
     let config = &given.config;
-    let changed = config.changed();
-    if let Some((name, instead)) =
-        MANAGED.iter().find(|(name, _)| changed.iter().any(|it| it.name == *name))
-    {
-        return Err(format!("`{name}` does not apply to `redoubt node`: {instead}."));
-    }
-    if given.given.contains_key("replication-mode")
-        && config.replication_mode != ReplicationMode::Sync
-    {
-        return Err(
-            "`replication-mode` belongs to the group. A new one is in sync mode, and `redoubt group set` changes that."
-                .into(),
-        );
-    }
-    if let Some(line) = given
-        .sentinel
-        .iter()
-        .chain(&given.modules)
-        .chain(&given.module_settings)
-        .chain(&given.renames)
-        .next()
-    {
-        let name = String::from_utf8_lossy(&line.words[0]);
-        return Err(format!(
-            "`{}` lines do not apply to `redoubt node`.",
-            topology::printable(&name)
-        ));
-    }
     let for_backup = sources.get("backup-to").map_or("", |_| BACKUP_DEFAULTS);
     let mut text =
         [DEFAULTS.as_bytes(), for_backup.as_bytes(), &sources.directives, b"\n"].concat();
@@ -449,5 +424,5 @@ fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
     let describe = |error: LoadError| error.to_string();
     let loaded = config_file::load(&text, false).map_err(describe)?;
     node::check_user_lines(&loaded.users, &loaded.config).map_err(describe)?;
-    Ok((Loaded { given: given.given, ..loaded }, text))
+    Ok((Loaded { given: given.given, warnings: given.warnings, ..loaded }, text))
 }

@@ -8,11 +8,13 @@
 //!
 //! Bytes that are not UTF-8 pass through unchanged. This crate opens no files.
 
+mod duration;
 mod encoding;
 mod lookalikes;
 mod secrets;
 mod words;
 
+pub use duration::TimeUnit;
 pub use encoding::{DecodeError, decode, decode_stream, lines};
 pub use lookalikes::{Lookalike, lookalike, repair, suspicious_value};
 pub use secrets::{redact, redact_message};

@@ -57,7 +57,7 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = value_parser!(u32).range(50..=100_000))]
     pub rate: u32,
     /// down-after-milliseconds, or cluster-node-timeout. A fault lasts three to five times as long
-    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = value_parser!(u64).range(100..=60_000))]
+    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 100..=60_000))]
     pub down_after: u64,
     /// A line for the data nodes' configuration, such as "appendfsync always"; may be repeated
     #[arg(long, value_name = "LINE", value_parser = directive)]

@@ -75,10 +75,10 @@ pub struct UpOptions {
     pub quorum: Option<u16>,
     /// Silence after which sentinels, or the nodes of a cluster, consider a node down, in
     /// milliseconds [default: 5000]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "MS", value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::MAX))]
     pub down_after: Option<u64>,
     /// Time that a failover may take, in milliseconds [default: 10000]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "MS", value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::MAX))]
     pub failover_timeout: Option<u64>,
     /// First port of the data nodes; ports in use are skipped [default: 6379]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]

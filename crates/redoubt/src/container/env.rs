@@ -17,6 +17,7 @@ use table::{Becomes, NUMBERS, SENTINEL_DIRECTIVES, VARIABLES};
 use values::{Value, both_given, redis_name, secret};
 
 mod imported;
+pub mod machine;
 mod roles;
 mod table;
 mod values;
@@ -430,11 +431,11 @@ impl Lines {
             let [sentinel, directive, .., value] = words.as_slice() else { continue };
             let is_number = value.bytes().all(|b| b.is_ascii_digit());
             if sentinel == "sentinel" && NUMBERS.contains(&directive.as_str()) && !is_number {
-                let unit = if directive.ends_with("port") || directive.ends_with("syncs") {
-                    ""
-                } else {
-                    " of milliseconds, without a unit"
-                };
+                let is_time = !directive.ends_with("port") && !directive.ends_with("syncs");
+                if is_time && textfile::TimeUnit::Millis.convert(value).is_some() {
+                    continue;
+                }
+                let unit = if is_time { " of milliseconds, or a duration such as 5s" } else { "" };
                 return Err(format!(
                     "{}={value}: it must be a whole number{unit}.",
                     given.variable

@@ -10,12 +10,10 @@ use std::io::stdin;
 use std::time::Duration;
 use topology::{Login, items, printable, text};
 
-pub fn parse_overlap(given: &str) -> Result<Duration, &'static str> {
-    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400), ("", 1)];
-    let seconds = units.iter().find_map(|(name, unit)| {
-        Some(u64::from(given.strip_suffix(name)?.parse::<u32>().ok()?) * unit)
-    });
-    seconds.map(Duration::from_secs).ok_or("expected a duration such as 0, 90s, 10m or 2d")
+pub fn parse_overlap(given: &str) -> Result<Duration, String> {
+    textfile::TimeUnit::Seconds
+        .parse(given, 0..=u64::from(u32::MAX) * 86_400)
+        .map(Duration::from_secs)
 }
 
 /// One line of standard input. A terminal shows the prompt, and not what is typed.

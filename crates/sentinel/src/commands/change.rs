@@ -370,18 +370,22 @@ fn set_option(c: &Core, m: &mut Master, option: &str, values: &[String]) -> Resu
     let number = |least: i64| {
         stdx::parse_i64(value.as_bytes()).filter(|n| *n >= least).ok_or_else(|| bad(value))
     };
+    let time = |least: i64| {
+        let ms = textfile::TimeUnit::Millis.convert(value).and_then(|ms| i64::try_from(ms).ok());
+        ms.filter(|ms| *ms >= least).map_or_else(|| number(least), Ok)
+    };
     let text = (!value.is_empty()).then(|| value.to_string());
     match option {
-        "down-after-milliseconds" => m.down_after = number(1)? as u64,
-        "failover-timeout" => m.failover_timeout = number(1)? as u64,
+        "down-after-milliseconds" => m.down_after = time(1)? as u64,
+        "failover-timeout" => m.failover_timeout = time(1)? as u64,
         "parallel-syncs" => m.parallel_syncs = number(1)?,
         "quorum" => m.quorum = number(1)? as u64,
         "master-reboot-down-after-period" | "primary-reboot-down-after-period" => {
-            m.reboot_down_after = number(0)? as u64
+            m.reboot_down_after = time(0)? as u64
         }
-        "crash-grace" => m.crash_grace = number(0)? as u64,
-        "error-grace" => m.error_grace = number(0)? as u64,
-        "forget-after" => m.forget_after = number(0)? as u64,
+        "crash-grace" => m.crash_grace = time(0)? as u64,
+        "error-grace" => m.error_grace = time(0)? as u64,
+        "forget-after" => m.forget_after = time(0)? as u64,
         "auth-pass" => m.auth_pass = text,
         "auth-user" => m.auth_user = text,
         "notification-script" | "client-reconfig-script" => {

@@ -40,13 +40,7 @@ pub(super) fn normalize(args: &mut [String]) -> Result<Option<String>, String> {
 fn milliseconds(text: &str) -> Option<i64> {
     let text =
         text.split('#').next()?.trim_start().trim_end_matches(|c: char| !c.is_alphanumeric());
-    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let factor = match unit.trim_start().to_ascii_lowercase().as_str() {
-        "" | ".0" | "ms" => 1,
-        "s" | "sec" => 1000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        _ => return None,
-    };
-    digits.parse::<i64>().ok()?.checked_mul(factor)
+    let digits = text.strip_suffix(".0").unwrap_or(text).trim_end();
+    let plain = digits.parse().ok().filter(|_| !digits.starts_with('+'));
+    plain.or_else(|| textfile::TimeUnit::Millis.convert(text))?.try_into().ok()
 }

@@ -2,10 +2,12 @@
 
 use super::{OWN, Read, line};
 use config::{Directive, LoadError};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
+use textfile::TimeUnit;
 use topology::printable;
 
 /// Options whose value may come from a file that `NAME-file` names.
@@ -19,10 +21,13 @@ pub struct Sources {
     pub directives: Vec<u8>,
     /// Where each of these lines was given.
     origins: Vec<String>,
+    /// What is wrong so far. Reading goes on, so that one message lists it all.
+    pub problems: RefCell<Vec<String>>,
+    pub warnings: Vec<String>,
 }
 
 fn own_name(name: &str) -> Option<&'static str> {
-    OWN.into_iter().find(|own| *own == name)
+    OWN.iter().copied().find(|own| *own == name)
 }
 
 fn secret_in_file(name: &str) -> Option<&'static str> {
@@ -31,6 +36,25 @@ fn secret_in_file(name: &str) -> Option<&'static str> {
 
 fn is_own(name: &str) -> bool {
     own_name(name).or(secret_in_file(name)).is_some()
+}
+
+/// Whether this names an option of the mode or a directive.
+pub fn is_option(name: &str) -> bool {
+    is_own(name) || Directive::find(name.as_bytes()).is_some()
+}
+
+/// The option that a wrong name probably means.
+pub fn nearest_option(name: &str) -> Option<&'static str> {
+    nearest_own(name).or(config::nearest_name(name.as_bytes())).filter(|it| *it != name)
+}
+
+fn nearest_own(name: &str) -> Option<&'static str> {
+    config::nearest_of(name.as_bytes(), OWN.iter().copied().chain(["password-file"]))
+}
+
+/// `data-port` for `REDOUBT_DATA_PORT`.
+pub fn option_of_variable(variable: &str) -> Option<String> {
+    Some(variable.strip_prefix("REDOUBT_")?.to_ascii_lowercase().replace('_', "-"))
 }
 
 impl Sources {
@@ -64,15 +88,11 @@ impl Sources {
                 values.push("yes".into());
             }
             let name = printable(&name.to_ascii_lowercase());
-            if !is_own(&name)
-                && Directive::find(name.as_bytes()).is_none()
-                && !["user", "include"].contains(&&*name)
-            {
-                let nearest = config::nearest_of(name.as_bytes(), OWN.into_iter())
-                    .or(config::nearest_name(name.as_bytes()));
-                let hint = nearest.map_or("`redoubt node --help` lists them.".into(), |it| {
-                    format!("Did you mean --{it}?")
-                });
+            if !is_option(&name) && !["user", "include"].contains(&&*name) {
+                let hint = nearest_option(&name)
+                    .map_or("`redoubt node --help` lists them.".into(), |it| {
+                        format!("Did you mean --{it}?")
+                    });
                 return Err(format!(
                     "There is no option --{}. {hint}",
                     name.split(' ').next().unwrap_or_default()
@@ -86,31 +106,43 @@ impl Sources {
     fn add_file(&mut self, path: &str, read: Read) -> Result<(), String> {
         let shown = printable(path);
         let text = read(path).map_err(|why| format!("Cannot read {shown}: {why}."))?;
-        let text = config::normalize(&text, &mut Vec::new())
+        let text = config::normalize(&text, &mut self.warnings)
             .map_err(|error| format!("{shown}: {error}"))?;
         for (text, number) in text.split(|byte| *byte == b'\n').zip(1..) {
             let origin = format!("{shown}, line {number}");
             let first = text.trim_ascii().split(u8::is_ascii_whitespace).next().unwrap_or_default();
             let name = String::from_utf8_lossy(first).to_ascii_lowercase();
-            if !is_own(&name) {
-                self.directives.extend(text.iter().chain(b"\n"));
-                self.origins.push(origin);
-                continue;
+            let directive = if is_own(&name) { &[] } else { text };
+            self.directives.extend(directive.iter().chain(b"\n"));
+            self.origins.push(origin.clone());
+            if is_own(&name)
+                && let Err(why) = self.add_line(&origin, &name, text, read)
+            {
+                self.refuse(why);
             }
-            let words = config::split_words(text.trim_ascii());
-            let words = words.ok_or_else(|| format!("{origin}: its quotes are unbalanced."))?;
-            let words = words.into_iter().enumerate().skip(1);
-            let words = words.take_while(|(at, word)| *at == 1 || !word.starts_with(b"#"));
-            let values: Result<Vec<String>, _> =
-                words.map(|(_, word)| String::from_utf8(word)).collect();
-            self.add(
-                &origin,
-                &name,
-                &values.map_err(|_| format!("{origin}: it is not UTF-8."))?,
-                read,
-            )?;
         }
         Ok(())
+    }
+
+    fn add_line(
+        &mut self,
+        origin: &str,
+        name: &str,
+        text: &[u8],
+        read: Read,
+    ) -> Result<(), String> {
+        let words = config::split_words(text.trim_ascii());
+        let words = words.ok_or_else(|| format!("{origin}: its quotes are unbalanced."))?;
+        let words = words.into_iter().enumerate().skip(1);
+        let words = words.take_while(|(at, word)| *at == 1 || !word.starts_with(b"#"));
+        let values: Result<Vec<String>, _> =
+            words.map(|(_, word)| String::from_utf8(word)).collect();
+        if let Some(found) =
+            textfile::lookalike(text.split(|byte| *byte == b'#').next().unwrap_or(text))
+        {
+            self.warnings.push(format!("{origin}: {found} is taken as part of the value. Retype it if that is not intended."));
+        }
+        self.add(origin, name, &values.map_err(|_| format!("{origin}: it is not UTF-8."))?, read)
     }
 
     fn add_variable(&mut self, variable: &str, value: &str, read: Read) -> Result<(), String> {
@@ -119,12 +151,9 @@ impl Sources {
         {
             return self.add(variable, "protected-mode", &["no".into()], read);
         }
-        let name = variable.strip_prefix("REDOUBT_").unwrap_or_default();
-        let name = name.to_ascii_lowercase().replace('_', "-");
+        let name = option_of_variable(variable).unwrap_or_default();
         // Kubernetes describes each service in variables, and one may be named redoubt.
-        if (is_own(&name) || Directive::find(name.as_bytes()).is_some())
-            && !value.starts_with("tcp://")
-        {
+        if is_option(&name) && !value.starts_with("tcp://") {
             self.add(variable, &name, &[value.into()], read)?;
         }
         Ok(())
@@ -153,6 +182,12 @@ impl Sources {
             }
             (Some("peers"), _, [_, ..]) => ("peers", values.join(",")),
             (Some(name), _, [value]) => (name, value.clone()),
+            (Some(name), None, _)
+                if !SECRETS.contains(&name)
+                    && TimeUnit::Micros.convert(&values.join(" ")).is_some() =>
+            {
+                (name, values.concat())
+            }
             (_, Some(name), [path]) => {
                 (name, read_secret(path, read).map_err(|why| format!("{origin}: {why}."))?)
             }
@@ -167,25 +202,42 @@ impl Sources {
         self.own.get(name).map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
+    /// Notes why the machine cannot start.
+    pub fn refuse(&self, why: impl Into<String>) {
+        self.problems.borrow_mut().push(why.into());
+    }
+
+    /// The value of an option. A wrong one is refused and counts as none.
+    pub fn value<T>(&self, name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
+        let (origin, value) = self.own.get(name)?;
+        parse(value).map_err(|why| self.refuse(format!("{origin}: {why}."))).ok()
+    }
+
     pub fn number<T: FromStr + PartialOrd + Display>(
         &self,
         name: &str,
         range: RangeInclusive<T>,
-    ) -> Result<Option<T>, String> {
-        let Some((origin, value)) = self.own.get(name) else { return Ok(None) };
-        let number = value.parse().ok().filter(|number| range.contains(number));
-        number.map(Some).ok_or_else(|| {
-            format!("{origin}: expected a number from {} to {}.", range.start(), range.end())
+    ) -> Option<T> {
+        self.value(name, |value| {
+            let number = value.parse().ok().filter(|number| range.contains(number));
+            number.ok_or_else(|| {
+                format!("expected a number from {} to {}", range.start(), range.end())
+            })
         })
     }
 
-    pub fn is_yes(&self, name: &str) -> Result<bool, String> {
-        let Some((origin, value)) = self.own.get(name) else { return Ok(false) };
-        match &*value.to_ascii_lowercase() {
+    /// A number of `unit`, which may be written as a duration.
+    pub fn time(&self, name: &str, unit: TimeUnit, min: u64) -> Option<u64> {
+        self.value(name, |value| unit.parse(value, min..=u32::MAX.into()))
+    }
+
+    pub fn is_yes(&self, name: &str) -> bool {
+        let parse = |value: &str| match &*value.to_ascii_lowercase() {
             "yes" => Ok(true),
             "no" => Ok(false),
-            _ => Err(format!("{origin}: expected yes or no.")),
-        }
+            _ => Err("expected yes or no".into()),
+        };
+        self.value(name, parse).unwrap_or(false)
     }
 
     /// Says where a wrong directive was given.
@@ -193,6 +245,10 @@ impl Sources {
         let LoadError::Line { number, line, reason, .. } = error else { return error.to_string() };
         let index = number.saturating_sub(1);
         let given = self.directives.split(|byte| *byte == b'\n').nth(index).unwrap_or_default();
+        let name = line.to_str().split_whitespace().next().unwrap_or_default().to_ascii_lowercase();
+        let meant = nearest_own(&name)
+            .filter(|_| !is_option(&name))
+            .map(|it| format!("did you mean '{it}'?"));
         // The line may be one of an included file.
         match self
             .origins
@@ -201,7 +257,7 @@ impl Sources {
         {
             Some(origin) => format!(
                 "{origin}: {reason}{}",
-                error.advice().map(|it| format!("; {it}")).unwrap_or_default()
+                error.advice().or(meant).map(|it| format!("; {it}")).unwrap_or_default()
             ),
             None => error.to_string(),
         }

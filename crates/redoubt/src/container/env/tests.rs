@@ -272,8 +272,8 @@ fn what_a_sentinel_refuses() {
             "REDIS_PASSWORD: the configuration file has several groups (a, b)",
         ),
         (
-            &[("REDIS_MASTER_SET", "a"), ("REDIS_SENTINEL_DOWN_AFTER_MILLISECONDS", "5s")],
-            "REDIS_SENTINEL_DOWN_AFTER_MILLISECONDS=5s: it must be a whole number of milliseconds",
+            &[("REDIS_MASTER_SET", "a"), ("REDIS_SENTINEL_DOWN_AFTER_MILLISECONDS", "5,000")],
+            "REDIS_SENTINEL_DOWN_AFTER_MILLISECONDS=5,000: it must be a whole number of milliseconds",
         ),
         (
             &[("REDIS_MASTER_SET", "a"), ("REDOUBT_SENTINEL_CRASH_GRACE", "0.2")],
