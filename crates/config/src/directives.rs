@@ -576,6 +576,7 @@ directives! {
         cluster_announce_bus_port: u16 = "cluster-announce-bus-port", int(0, 65535), "0", Runtime, 0, "Bus port announced to other nodes.";
         cluster_announce_hostname: Text = "cluster-announce-hostname", Kind::Text { empty_is_unset: true, check: Some(checks::hostname) }, "", Runtime, 0, "Host name announced to other nodes.";
         cluster_announce_human_nodename: Text = "cluster-announce-human-nodename", Kind::Text { empty_is_unset: true, check: Some(checks::nodename) }, "", Runtime, 0, "Name for log lines (since 7.2).";
+        availability_zone: Text = "availability-zone", TEXT, "", Runtime, 0, "Names the nodes that may fail together. INFO and HELLO show it, and a cluster spreads voters and replicas over zones (since Valkey 8.1).";
         cluster_preferred_endpoint_type: ClusterEndpointType = "cluster-preferred-endpoint-type", CHOICE, "ip", Runtime, 0, "Form of addresses in redirections.";
     }
     "Tuning options of Redis 8 and Valkey" {
@@ -598,7 +599,6 @@ directives! {
         vset_force_single_threaded_execution: bool = "vset-force-single-threaded-execution", BOOL, "no", Runtime, HIDDEN | NO_EFFECT, "Threading of vector sets, which are not supported (Redis).";
         prefetch_batch_max_size: u64 = "prefetch-batch-max-size", int(0, 128), "16", Runtime, HIDDEN | NO_EFFECT, "Keys to prefetch at once (Redis, Valkey).";
         active_defrag_cycle_us: u64 = "active-defrag-cycle-us", int(0, 100000), "500", Runtime, HIDDEN | NO_EFFECT, "Length of a defragmentation cycle (Valkey).";
-        availability_zone: Text = "availability-zone", TEXT, "", Runtime, HIDDEN | NO_EFFECT, "Zone reported to clients (Valkey).";
         cluster_blacklist_ttl: u64 = "cluster-blacklist-ttl", Kind::Time(Seconds, 0, LONG), "60", Runtime, HIDDEN | NO_EFFECT, "Seconds before a forgotten node may return; always 60 (Valkey).";
         cluster_config_save_behavior: Text = "cluster-config-save-behavior", TEXT, "sync", Runtime, HIDDEN | NO_EFFECT, "What happens when nodes.conf cannot be saved (Valkey).";
         cluster_manual_failover_timeout: u64 = "cluster-manual-failover-timeout", int(1, INT), "5000", Runtime, HIDDEN | NO_EFFECT, "Time limit of CLUSTER FAILOVER (Valkey).";
