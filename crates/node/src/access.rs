@@ -455,7 +455,7 @@ impl Node {
                 ends_own |= self.end_user(&cell, own);
             }
         }
-        self.drift.note_change();
+        self.group_settings.drift().note_change();
         (deleted, ends_own)
     }
 
@@ -531,7 +531,7 @@ impl Node {
                 }
             }
         }
-        self.drift.note_change();
+        self.group_settings.drift().note_change();
         ends_own
     }
 
@@ -615,7 +615,7 @@ impl Node {
             text.push(b'\n');
         }
         self.host.write_acl_file(&self.settings.load_full().config.aclfile, &text)?;
-        self.drift.note_saved_users(lines);
+        self.group_settings.drift().note_saved_users(lines);
         Ok(())
     }
 }

@@ -226,7 +226,7 @@ impl Aof {
 impl Node {
     /// Changes the AOF's state. Turning it off fails the WAITAOF calls that wait for it.
     pub fn set_aof_state(&self, state: AofState) {
-        self.commit.set_aof_complete(state == AofState::On);
+        self.commit().set_aof_complete(state == AofState::On);
         self.aof.state.store(state as u8, Release);
         self.log.set_file_whole(state == AofState::On);
         if state == AofState::Off {
@@ -238,7 +238,7 @@ impl Node {
     pub fn set_aof_error(&self, reason: Option<String>) -> bool {
         let (mut error, failed) = (lock(&self.aof.error), reason.is_some());
         *error = reason;
-        self.commit.set_disk_failed(failed);
+        self.commit().set_disk_failed(failed);
         self.aof.has_error.swap(failed, AcqRel) != failed
     }
 
@@ -261,16 +261,16 @@ impl Node {
     /// the writer lock.
     pub fn note_fsynced(&self, position: u64, stream_offset: u64, commits: bool) {
         self.log.note_synced(position, stream_offset);
-        self.commit.set_fsynced(position, commits);
+        self.commit().set_fsynced(position, commits);
         if self.in_sync().awaits_fsync() && self.is_replica() {
-            self.repl.wake_driver();
+            self.repl().wake_driver();
         }
     }
 
     /// Bytes of the log that are not in the AOF yet.
     #[inline]
     pub fn file_lag(&self) -> u64 {
-        self.log.file_position().saturating_sub(self.commit.written())
+        self.log.file_position().saturating_sub(self.commit().written())
     }
 
     /// Bytes that wait in memory for the AOF.
@@ -292,7 +292,7 @@ impl Node {
         let always = self.settings.load().config.appendfsync == config::AppendFsync::Always;
         let by_workers = self.aof.state() == AofState::On && !always && !self.aof.is_stalled();
         self.aof.by_workers.store(by_workers, Release);
-        if self.commit.align(always) {
+        if self.commit().align(always) {
             self.wake_gated_workers();
         }
     }

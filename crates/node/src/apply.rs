@@ -316,7 +316,7 @@ impl StreamApplier {
             if worker.applied.for_routers.note(&node.replay, &args, place.clone()) {
                 return Next::Continue;
             }
-            if let Some(image) = crate::group_settings::image_in(&args) {
+            if let Some(image) = settings::image_in(&args) {
                 self.settings_error = node.take_logged_image(image, self.tenure).err();
                 return if self.settings_error.is_some() { Next::Close } else { Next::Continue };
             }
@@ -330,7 +330,7 @@ impl StreamApplier {
             worker.verbatim.extend_from_slice(exec);
         }
         if asks {
-            let held = node.stream_paused(worker.now.unix(), false);
+            let held = node.ha.stream_paused(worker.now.unix(), false);
             self.ack_wanted |= !held;
             return if held {
                 Next::Hold(crate::connection::HoldReason::Pause)
@@ -522,12 +522,12 @@ impl Node {
         }
         if worker.replay_errors.iter().any(|(name, error)| stops_stream(worker, name, error)) {
             // There is no rollback, so the data now matches no offset, and no snapshot may claim one.
-            // A promotion changes the tenure under the link's lock.
-            let _link = self.repl.link();
-            if worker.applied.is_compound && self.log.tenure() == worker.tenure {
-                self.log.discard_history();
-                self.replay.forget(self);
-            }
+            self.repl().link().excluding_promotion(|| {
+                if worker.applied.is_compound && self.log.tenure() == worker.tenure {
+                    self.log.discard_history();
+                    self.replay.forget(self);
+                }
+            });
             return;
         }
         let Worker { verbatim, applied, tenure, .. } = worker;

@@ -30,7 +30,7 @@ pub(crate) fn mark_removal(node: &Node) {
 pub(crate) fn info(node: &Node, now: UnixMs, out: &mut Fields) {
     if let Some(point) = node.log.backup_point() {
         let age = if point.0 == 0 { -1 } else { (now.0 - point.0).max(0) / 1000 };
-        out.add("backup_followers", node.repl.master().follower_count());
+        out.add("backup_followers", node.repl().master().follower_count());
         out.add("backup_newest_time", point.secs());
         out.add("backup_age_seconds", age);
     }

@@ -281,7 +281,7 @@ impl Node {
         let (ticket, position) = (self.blocking.new_ticket(), client.last_write);
         self.note_timeout(worker, until, ticket);
         self.add_blocked(worker, client, ticket, WaitFor::Durable(policy, position));
-        self.commit.add_waiter(ticket, policy, position);
+        self.commit().add_waiter(ticket, policy, position);
         ticket
     }
 
@@ -300,7 +300,7 @@ impl Node {
     ) {
         if let Some(Replicas::Fsynced(_)) = policy.replicas {
             let local = (progress.released && policy.local.is_some())
-                || self.commit.check(Policy::waitaof(true, 0), position).released;
+                || self.commit().check(Policy::waitaof(true, 0), position).released;
             reply.array(2);
             reply.integer(local.into());
         }
@@ -343,7 +343,7 @@ impl Node {
         match &blocked.what {
             WaitFor::Keys { block, .. } => self.stop_waiting(blocked, block),
             &WaitFor::Durable(policy, position) => {
-                self.commit.remove_waiter(blocked.ticket, policy, position)
+                self.commit().remove_waiter(blocked.ticket, policy, position)
             }
             WaitFor::Shutdown => {}
         }
@@ -384,9 +384,9 @@ impl Node {
                 }
             }
             &WaitFor::Durable(policy, position) => {
-                self.commit.remove_waiter(blocked.ticket, policy, position);
+                self.commit().remove_waiter(blocked.ticket, policy, position);
                 if how == EndWait::Timeout {
-                    let progress = self.commit.check(policy, position);
+                    let progress = self.commit().check(policy, position);
                     self.durability_reply(&mut reply, policy, position, progress);
                 }
             }
@@ -439,9 +439,13 @@ impl Node {
     ///
     /// Source: redis 7.2 `replication.c:processClientsWaitingReplicas`.
     pub fn open_gate(&self) {
-        self.advance_in_sync();
+        self.ha().advance_in_sync();
+        self.release_waiters();
+    }
+
+    pub(crate) fn release_waiters(&self) {
         let aof_off = || self.aof.state() == crate::AofState::Off;
-        for (ticket, progress) in self.commit.take_released(aof_off) {
+        for (ticket, progress) in self.commit().take_released(aof_off) {
             let Some(blocked) = self.blocking.get(ticket) else { continue };
             let WaitFor::Durable(policy, position) = blocked.what else { continue };
             if !progress.released {

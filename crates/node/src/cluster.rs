@@ -10,7 +10,6 @@
 use crate::block::WaitFor;
 use crate::connection::BlockedOn;
 use crate::pubsub::Topic;
-use crate::role::Cause;
 use crate::slot_stats::SlotStats;
 use crate::{Message, Node, Session, lock};
 use arc_swap::ArcSwapOption;
@@ -19,8 +18,9 @@ use cluster::{
     Query, Refused, Routes,
 };
 use config::{ClusterEndpointType, Config};
+use ha::{Cause, DataPlane};
 use keyspace::{EventClass, StripeMask, key_hash_slot};
-use replication::{LinkState, Whom};
+use replication::Whom;
 use role::{Endpoint, Input};
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -264,17 +264,8 @@ impl Node {
         let repl_offset = self.log.offset();
         // Before the state of the link that it is about.
         let followed = self.cluster.followed.load(Ordering::Acquire);
-        let link = self.repl.link();
-        let age = link.copy_age_ms(self.host.now().mono());
-        Facts {
-            repl_offset,
-            data_age_ms: age.unwrap_or(u64::MAX),
-            has_data: age.is_some(),
-            is_linked: link.link_state() == LinkState::Connected,
-            master_is_empty: link.has_refused_empty() || link.is_ahead(self.host.now().mono()),
-            followed,
-            paused: (paused != 0).then_some(paused),
-        }
+        let paused = (paused != 0).then_some(paused);
+        self.repl().link().cluster_facts(self.now().mono(), repl_offset, followed, paused)
     }
 
     fn publish_routes(&self, machine: &Cluster) {
@@ -294,7 +285,7 @@ impl Node {
         let routes = Arc::new(routes);
         let old = self.cluster.routes.swap(Some(Arc::clone(&routes)));
         self.cluster.slot_stats.note_routes(old.as_deref(), &routes);
-        self.role.next_era();
+        self.role().next_era();
         if old.is_some_and(|old| old.any_held()) {
             // Somebody may wait to hear where its slots are now.
             self.tell_workers(|| Message::Resume);
@@ -327,7 +318,7 @@ impl Node {
         foreign: bool,
         why: FollowWhy,
     ) {
-        let mut keys = self.all_keys();
+        let mut stripes = self.lock_all();
         let whom = match why {
             _ if foreign => Whom::Foreign,
             FollowWhy::Ordered => Whom::Named,
@@ -335,7 +326,8 @@ impl Node {
             FollowWhy::Same => Whom::Same,
         };
         let input = Input::ReplicaOf(Endpoint { host: ip.to_owned(), port });
-        self.change_role(input, Cause { who: "cluster", whom, keys: Some(&mut keys) })
+        self.ha()
+            .change_role(input, Cause { who: "cluster", whom, stripes: Some(&mut *stripes) })
             .expect("a cluster node runs no FAILOVER");
         self.cluster.followed.store(order, Ordering::Release);
     }
@@ -344,7 +336,7 @@ impl Node {
     pub fn lead_in_cluster(&self) {
         {
             let _held = self.keyspace.hold(self.keyspace.all());
-            self.become_master();
+            self.ha().become_master();
         }
         self.drive_cluster(|_, _| {});
     }
@@ -360,16 +352,16 @@ impl Node {
     /// Holds writes back for a handover. When this returns, the log's end stands still.
     pub fn pause_for_handover(&self, pause: u64, ms: u64) {
         let _held = self.keyspace.hold(self.keyspace.all());
-        self.role_input(Input::ClusterPause(ms));
-        self.repl.master().hold_pings(true);
+        self.ha().role_input(Input::ClusterPause(ms));
+        self.repl().master().hold_pings(true);
         self.cluster.paused.store(pause, Ordering::Release);
     }
 
     /// The handover is over.
     pub fn resume_after_handover(&self) {
         self.cluster.paused.store(0, Ordering::Release);
-        self.repl.master().hold_pings(false);
-        self.role_input(Input::ClusterResume);
+        self.repl().master().hold_pings(false);
+        self.ha().role_input(Input::ClusterResume);
     }
 
     /// Slots belong to somebody else: nobody is told of their shard channels here any more, and, if

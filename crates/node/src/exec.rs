@@ -11,6 +11,7 @@ mod retry;
 mod route;
 mod scripts;
 mod served;
+mod sync_mode;
 mod transaction;
 
 pub(crate) use self::account::{Timing, is_slow};
@@ -116,8 +117,10 @@ impl Node {
             }),
         };
         self.after_pushes(worker);
-        if let Some(numbering) = &mut session.numbering {
-            numbering.count(next, reply.since(mark), session.multi.is_some());
+        if let Some(numbering) = &mut session.numbering
+            && let Some(ending) = replay::ending(next)
+        {
+            numbering.count(ending, reply.since(mark), session.multi.is_some());
         }
         if worker.mode != Mode::EventLoop {
             worker.stats.locked_at_us.store(0, Relaxed);
@@ -408,8 +411,9 @@ impl Node {
             worker.script = None;
             return Next::Hold(HoldReason::KeyMigration);
         }
-        let permit = match self.replay.permit(worker, session, || replay::may_write(command, args))
-        {
+        let permit = match replay::permit(&self.replay, worker, session, || {
+            replay::may_write(command, args)
+        }) {
             Ok(permit) => permit,
             Err(error) => {
                 drop(held);
@@ -437,7 +441,7 @@ impl Node {
             Ok(Outcome::Again) => {
                 reply.rewind(mark);
                 if let Some(permit) = permit {
-                    self.replay.conclude(self, worker, None, permit, None);
+                    replay::conclude(self, worker, None, permit, None);
                 }
                 drop(held);
                 return self.start_again(worker, session, command, place, args, reply);
@@ -453,7 +457,7 @@ impl Node {
         if let Some(permit) = permit {
             let has_ended = matches!(next, Next::Continue | Next::Close);
             let reply = has_ended.then(|| requests::storable(reply, mark));
-            self.replay.conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
+            replay::conclude(self, worker, session.numbering.as_deref_mut(), permit, reply);
         }
         self.append_effects(worker, session, Some(args), from_master);
         if !worker.ready.is_empty() {
@@ -631,7 +635,7 @@ impl Node {
         if from_master {
             self.log.tenure() != worker.tenure || self.pause_holds(worker, flags)
         } else {
-            self.role.era() != worker.era
+            self.role().era() != worker.era
         }
     }
 

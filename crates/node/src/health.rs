@@ -1,6 +1,5 @@
 //! What the HTTP endpoint needs beyond the status snapshot. Nothing here takes a stripe.
 
-use crate::exec::Writer;
 use crate::registry::registry;
 use crate::stats::bucket_top;
 use crate::{ClientInfo, Node, lock};
@@ -55,7 +54,7 @@ impl Node {
 
     /// Why clients should not be sent here, whatever the role.
     pub fn why_unavailable(&self) -> Option<&'static str> {
-        Some(match self.role.writes() {
+        Some(match self.role().writes() {
             _ if self.persistence.is_loading() => "loading",
             _ if self.cluster.routes().is_some_and(|routes| routes.down) => "cluster-down",
             Writes::Hold(Hold::Unconfirmed) => "unconfirmed",
@@ -71,15 +70,12 @@ impl Node {
         if self.is_replica() {
             return None;
         }
-        let (now, config) = (self.now(), &self.settings.load().config);
-        let refusal = self.refuse_writes(config, Writer::Command);
+        let now = self.now();
         Some(if let Some(why) = self.why_unavailable() {
             why
-        } else if let Some(refusal) = refusal {
-            if refusal.text().starts_with("MISCONF") { "disk-error" } else { "too-few-replicas" }
-        } else if self.aof.is_stalled() || self.aof.hangs() {
-            "disk-stalled"
-        } else if self.role.writes() != Writes::Serve {
+        } else if let Some(fault) = ha::DataPlane::write_fault(self) {
+            fault.reason()
+        } else if self.role().writes() != Writes::Serve {
             "switchover"
         } else if self.paused(now.unix(), true) {
             "paused"

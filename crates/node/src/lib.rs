@@ -19,8 +19,8 @@ mod client_memory;
 mod cluster;
 pub mod command;
 pub mod connection;
+mod data_plane;
 mod digest_marker;
-mod drift;
 mod evict;
 mod exec;
 mod expiry;
@@ -38,7 +38,6 @@ mod moves;
 mod node;
 mod notify;
 mod numbered;
-mod pause;
 mod prepare;
 mod propagate;
 mod pubsub;
@@ -48,7 +47,6 @@ pub mod replay;
 mod role;
 mod script;
 mod sentinel;
-mod serve;
 mod session;
 mod settings;
 mod shutdown;
@@ -57,7 +55,6 @@ mod slowlog;
 mod stats;
 mod status;
 mod storage;
-mod sync;
 #[cfg(test)]
 mod testkit;
 #[cfg(test)]
@@ -79,6 +76,11 @@ pub use cluster::{BUS_OFFSET, ClusterSide, bus_port, cluster_options};
 pub use command::pubsub::leave_shard;
 pub use exec::Next;
 pub use export::{Export, Exports};
+pub use ha::{
+    CallOutcome, Callee, DataFile, PauseFor, ReplicaTask, ReplicationHost, Status as HaStatus,
+    SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore, Transfer, master_options,
+    replica_options,
+};
 pub use health::{CommandLatency, InfoAccess};
 pub use host::{
     ControlHost, DataHost, DebugHost, Host, MemoryFacts, PeerHost, ProcessFacts, ShutdownHow,
@@ -90,16 +92,13 @@ pub use memory::{Buffer, DefragStats, MemoryBudget, MemoryLimit, ReadNotes};
 pub use migrate::{Answer, Arrived, Broken, Delivery, Migrations, Parcel};
 pub use moves::{SlotMove, SlotMoves};
 pub use node::{Node, NodeOptions};
-pub use pause::{PauseFor, Pauses};
 pub use prepare::Prepared;
 pub use pubsub::{PubSub, Topic};
 pub use registry::{
     CommandEntry, CommandRef, Registry, Rename, Run, is_command, registry, rename_commands,
 };
-pub use role::Role;
 pub use script::{Fate, Functions, RestorePolicy, Running, Script, ScriptMemory, Scripts};
 pub use sentinel::SentinelMode;
-pub use serve::{Repl, ReplicaTask, ReplicationHost, Transfer, master_options, replica_options};
 pub use session::{Multi, ReplyMode, Session, Watch};
 pub use settings::Settings;
 pub use shutdown::Shutdown;
@@ -107,9 +106,6 @@ pub use slowlog::{LatencyMonitor, SlowEntry, SlowLog};
 pub use stats::{CommandStat, Stats, WorkerStats};
 pub use status::Status;
 pub use storage::{Persistence, SaveStart, Schedule};
-pub use sync::{
-    CallOutcome, Callee, DataFile, SyncDisk, SyncDriver, SyncFile, SyncStatus, SyncStore,
-};
 pub use tracking::{Track, Tracking, TrackingCounts};
 pub use worker::{Mode, Now, Worker};
 

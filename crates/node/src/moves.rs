@@ -17,7 +17,7 @@ impl Node {
     /// Whether this node may give or take slots. A handover is a write on both sides: a master that accepts none may
     /// lack data that its replicas have, or be about to be replaced by one.
     pub fn may_hand_over_slots(&self) -> bool {
-        self.role.writes() == Writes::Serve
+        self.role().writes() == Writes::Serve
             && self.cluster.routes().is_some_and(|routes| !routes.down)
     }
 }

@@ -10,7 +10,6 @@ use crate::mailbox::Mailbox;
 use crate::monitors::Monitors;
 use crate::pubsub::PubSub;
 use crate::registry::registry;
-use crate::role::Role;
 use crate::sentinel::SentinelMode;
 use crate::settings::Settings;
 use crate::slowlog::{LatencyMonitor, SlowLog};
@@ -64,7 +63,6 @@ pub struct Node {
     pub(crate) keyspace: Keyspace,
     pub(crate) access: Access,
     pub(crate) group_settings: crate::group_settings::GroupSettings,
-    pub(crate) drift: crate::drift::Drift,
     pub(crate) clients: Clients,
     pub(crate) pubsub: PubSub,
     /// The subscriptions of `ROUTER EVENTS`.
@@ -81,13 +79,13 @@ pub struct Node {
     pub(crate) config_lock: Mutex<()>,
     pub(crate) stats: Stats,
     pub(crate) log: Arc<Log>,
-    pub(crate) role: Role,
+    /// Whether this node may serve, and when replies may leave.
+    pub(crate) ha: ha::State,
+    pub(crate) switchover: crate::role::SwitchoverClients,
     pub(crate) persistence: Persistence,
     pub(crate) aof: crate::Aof,
     /// Blocked connections.
     pub(crate) blocking: Blocking,
-    pub(crate) commit: Commit,
-    pub(crate) sync: crate::sync::SyncSide,
     pub(crate) migrations: crate::Migrations,
     /// Slots that others copy from here.
     pub(crate) exports: crate::Exports,
@@ -101,10 +99,7 @@ pub struct Node {
     pub(crate) slowlog: Mutex<SlowLog>,
     /// Latency spikes.
     pub(crate) latency: Mutex<LatencyMonitor>,
-    pub(crate) repl: crate::serve::Repl,
     pub(crate) cluster: crate::ClusterSide,
-    /// What is held back, and why.
-    pub(crate) pauses: crate::Pauses,
     pub(crate) shutdown: crate::Shutdown,
     /// What is done about `maxmemory`.
     pub(crate) eviction: Eviction,
@@ -151,22 +146,16 @@ parts! {
     stats: Stats,
     /// The log of effects.
     log: Arc<Log>,
-    /// Place in the replication group.
-    role: Role,
     /// Files and loading.
     persistence: Persistence,
     /// The append-only file.
     aof: crate::Aof,
-    /// Decides when replies may leave.
-    commit: Commit,
     /// Keys on their way to other servers.
     migrations: crate::Migrations,
     /// What is told of slots that move in one piece.
     moves: crate::SlotMoves,
     /// Scripts and functions.
     scripts: crate::Scripts,
-    /// Replication machines and what belongs to them.
-    repl: crate::serve::Repl,
     /// Place in a cluster.
     cluster: crate::ClusterSide,
     /// The end, once it has begun.
@@ -187,7 +176,7 @@ impl Node {
             (options.config.databases, keyspace::StripeBy::Hash)
         };
         let databases = databases as usize;
-        let role = Role::new(now.mono(), &options.config);
+        let ha = ha::State::new(now.mono(), &options.config, Arc::clone(&options.log));
         let access = Access::new(&options.config);
         let group_settings =
             crate::group_settings::GroupSettings::new(&options.config, options.data_host.is_some());
@@ -197,7 +186,6 @@ impl Node {
             keyspace: Keyspace::new(databases, options.stripes, by),
             access,
             group_settings,
-            drift: Default::default(),
             clients: Clients::default(),
             pubsub: PubSub::default(),
             router_events: PubSub::default(),
@@ -209,12 +197,11 @@ impl Node {
             config_lock: Mutex::new(()),
             stats: Stats::new(options.runners, registry().by_index.len()),
             log: options.log,
-            role,
+            ha,
+            switchover: Default::default(),
             persistence: Persistence::new(started),
             aof: crate::Aof::default(),
             blocking: Blocking::default(),
-            commit: Commit::without_aof(),
-            sync: crate::sync::SyncSide::default(),
             migrations: crate::Migrations::default(),
             exports: crate::Exports::default(),
             moves: crate::SlotMoves::default(),
@@ -223,9 +210,7 @@ impl Node {
             monitors: Monitors::default(),
             slowlog: Mutex::new(SlowLog::default()),
             latency: Mutex::new(LatencyMonitor::default()),
-            repl: crate::serve::Repl::default(),
             cluster: crate::ClusterSide::default(),
-            pauses: crate::Pauses::default(),
             shutdown: crate::Shutdown::default(),
             eviction: Eviction::new(started as u64),
             memory: crate::memory::Memory::default(),
@@ -254,21 +239,55 @@ impl Node {
 
     /// Puts a configuration in force.
     pub fn set_config(&self, config: Config) {
-        self.role_config_changed(&config);
-        self.sync.note_minimum(&config);
-        self.log.set_backlog_size(config.repl_backlog_size);
-        let packed = self.debug.quicklist_packed_threshold.load(Ordering::Relaxed);
-        let mut settings = derive_settings(config, packed, self.memory.limit());
-        settings.env.skips_checksums = self.debug.skips_checksums.load(Ordering::Relaxed);
-        self.settings.store(Arc::new(settings));
-        self.version.fetch_add(1, Ordering::AcqRel);
-        self.sync.wake();
+        self.ha().set_config(config, |config| {
+            let packed = self.debug.quicklist_packed_threshold.load(Ordering::Relaxed);
+            let mut settings = derive_settings(config, packed, self.memory.limit());
+            settings.env.skips_checksums = self.debug.skips_checksums.load(Ordering::Relaxed);
+            self.settings.store(Arc::new(settings));
+            self.version.fetch_add(1, Ordering::AcqRel);
+        });
+    }
+
+    /// The role, replication and the reply gate, acting on this node.
+    #[inline]
+    pub fn ha(&self) -> ha::Ha<'_> {
+        self.ha.with(self)
+    }
+
+    /// The role's decisions.
+    #[inline]
+    pub fn role(&self) -> &ha::Role {
+        self.ha.role()
+    }
+
+    /// Both ends of replication.
+    #[inline]
+    pub fn repl(&self) -> &ha::Repl {
+        self.ha.repl()
+    }
+
+    /// The watermarks of the reply gate.
+    #[inline]
+    pub fn commit(&self) -> &Commit {
+        self.ha.commit()
+    }
+
+    /// The watermark of the in-sync set.
+    #[inline]
+    pub fn in_sync(&self) -> &replication::commit::InSync {
+        self.ha.in_sync()
+    }
+
+    /// Whether writes, or else all commands, are held.
+    #[inline]
+    pub fn paused(&self, now: UnixMs, write: bool) -> bool {
+        self.ha.paused(now, write)
     }
 
     /// Follows a master.
     #[inline]
     pub fn is_replica(&self) -> bool {
-        self.role.is_replica()
+        self.role().is_replica()
     }
 
     /// The time now.

@@ -28,7 +28,7 @@ impl Node {
     /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
     /// a client's password, so it needs no login and reveals no ID.
     pub(crate) fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
-        let node_id = self.role.ask(|role| role.identity().node.clone());
+        let node_id = self.role().ask(|role| role.identity().node.clone());
         let cluster_id =
             self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));
         let own = [&*self.run_id, &*node_id, cluster_id.as_ref().map_or("", |id| id.as_str())];
@@ -40,7 +40,7 @@ impl Node {
     }
 
     pub(crate) fn turns_routers_away(&self) -> bool {
-        self.is_replica() || matches!(self.role.writes(), Writes::Refuse(_))
+        self.is_replica() || matches!(self.role().writes(), Writes::Refuse(_))
     }
 
     /// The error for a router's command that belongs on the master.
@@ -84,8 +84,7 @@ impl Node {
     #[cold]
     pub(crate) fn master_address(&self, client: &ClientInfo) -> Option<String> {
         let view = self.view_of(client);
-        let link = self.repl.link();
-        let (host, port) = link.master_in_view(view.as_deref()).or_else(|| link.master())?;
+        let (host, port) = self.repl().link().master_in_view(view.as_deref())?;
         Some(format!("{host}:{port}"))
     }
 

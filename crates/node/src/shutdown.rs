@@ -120,7 +120,7 @@ impl Node {
 
     /// How the replicas stand.
     pub fn laggards(&self, now: MonoMs) -> Laggards {
-        self.repl.master().laggards(now)
+        self.repl().master().laggards(now)
     }
 
     /// Holds writes back, so that the log's end stands still. True if replicas lack some of it then and
@@ -135,8 +135,8 @@ impl Node {
         if waits {
             self.master_input(now.mono(), MasterInput::RequestAcks, None);
         }
-        self.repl.master().hold_pings(true);
-        self.pause(PauseFor::Shutdown, now.unix(), i64::MAX, true);
+        self.repl().master().hold_pings(true);
+        self.ha().pause(PauseFor::Shutdown, now.unix(), i64::MAX, true);
         self.wake_streams(usize::MAX);
         waits
     }
@@ -155,13 +155,13 @@ impl Node {
     fn end_shutdown(&self, number: Option<u64>) -> bool {
         // The pause and the waiters that end here must not be those of the next one.
         let Some(_none_begins) = self.shutdown.end(number) else { return false };
-        self.repl.master().hold_pings(false);
+        self.repl().master().hold_pings(false);
         for blocked in self.blocking.all() {
             if matches!(blocked.what, WaitFor::Shutdown) {
                 self.end_wait(&blocked, EndWait::Shutdown);
             }
         }
-        self.unpause(PauseFor::Shutdown);
+        self.ha().unpause(PauseFor::Shutdown);
         true
     }
 

@@ -95,13 +95,13 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("redis_version", REDIS_VERSION);
     out.add("redoubt_version", version);
     let (origin, is_isolated, identity) =
-        src.node.role.ask(|role| (role.origin(), role.is_isolated(), role.identity().clone()));
+        src.node.role().ask(|role| (role.origin(), role.is_isolated(), role.identity().clone()));
     for (name, applies) in [
         ("redoubt_started_empty", origin == Some(role::Origin::StartedEmpty)),
         ("redoubt_promoted", origin.is_some_and(role::Origin::was_replica)),
         ("redoubt_took_over", origin == Some(role::Origin::TookOver)),
         ("redoubt_isolated", is_isolated),
-        ("redoubt_replaced", src.node.role.is_replaced()),
+        ("redoubt_replaced", src.node.role().is_replaced()),
     ] {
         if applies {
             out.add(name, 1);
@@ -299,22 +299,10 @@ fn loading_fields(src: &Source<'_>, out: &mut Fields, now: i64) {
 fn replication(src: &Source<'_>, out: &mut Fields) {
     let node = src.node;
     let config = src.config;
-    let wanted = config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0;
-    let settings = replication::InfoSettings {
-        replica_priority: u64::from(config.replica_priority),
-        replica_read_only: config.replica_read_only,
-        replica_announced: config.replica_announced,
-        came_back_empty: node.role.ask(role::RoleMachine::came_back_empty),
-        min_replicas: wanted.then_some(u64::from(config.min_replicas_max_lag)),
-    };
+
     let view = src.client.and_then(|client| node.view_of(client));
     let own = config.announce_view.addresses();
-    let link = node.repl.link();
-    let master = node.repl.master();
-    let now = src.now.mono();
-    *out = replication::info_section(now, &settings, &node.log, &link, &master, view.as_deref());
-    drop((link, master));
-    node.sync_info(config, out);
+    *out = node.ha().info(src.now.mono(), view.as_deref());
     node.group_settings_info(out);
     node.replay.info(out);
     crate::backup::info(node, src.now.unix(), out);

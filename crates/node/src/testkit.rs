@@ -231,7 +231,7 @@ impl Kit {
     /// Makes the node a replica as its configuration would.
     pub fn start_as_replica(&self) {
         let configured = Some(role::Endpoint { host: "10.0.0.1".into(), port: 6379 });
-        self.node.start_role(role::Boot { configured, ..role::Boot::default() });
+        self.node.ha().start_role(role::Boot { configured, ..role::Boot::default() });
     }
 
     /// As [`Kit::new`], for so many workers; the kit has the first of them.
@@ -268,12 +268,12 @@ impl Kit {
         let master = MasterSide::new(
             MonoMs(0),
             Arc::clone(&log),
-            Arc::clone(node.commit.replicas()),
+            Arc::clone(node.commit().replicas()),
             master_options(config),
             Prng::new(2),
         );
         let link = ReplicaLink::new(log, replica_options(config), Prng::new(3));
-        node.repl.install(master, link, Box::new(NoReplication));
+        node.repl().install(master, link, Box::new(NoReplication));
         let worker = Worker::new(&node, 0, 7);
         let session = new_session(&node);
         Kit { node, notes, worker, session, next: Next::Continue }

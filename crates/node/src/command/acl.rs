@@ -354,7 +354,7 @@ const LOAD: Command<NodeFn> = Command::new(
             return group_settings::load_users(cx, &users);
         }
         let ends_own = cx.node.put_users(users, |_| false, cx.session.id());
-        cx.node.drift.note_saved_users(cx.node.access.lines());
+        cx.node.group_settings.drift().note_saved_users(cx.node.access.lines());
         cx.reply.ok();
         Ok(if ends_own { After::Close } else { After::Done })
     },

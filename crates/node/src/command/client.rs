@@ -224,7 +224,7 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let filter = Filter::of_kill(cx.node, args)?;
     let (own, now) = (cx.session.id(), cx.worker.now.mono().0);
     // After a switchover the node disconnects its clients itself, between their requests.
-    let spares = cx.node.role.writes() == role::Writes::Forward && cx.session.info.is_sentinel();
+    let spares = cx.node.role().writes() == role::Writes::Forward && cx.session.info.is_sentinel();
     let mut killed = 0;
     let mut after = After::Done;
     for client in cx.node.clients.all() {
@@ -277,7 +277,7 @@ fn pause(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     };
     let now = cx.worker.now.unix();
     let until = timeout_ms(args.at(2), now)?.unwrap_or(now);
-    cx.node.pause(PauseFor::Client, now, until.0, writes_only);
+    cx.node.ha().pause(PauseFor::Client, now, until.0, writes_only);
     cx.reply.ok();
     Ok(After::Done)
 }
@@ -286,7 +286,7 @@ const UNPAUSE: Command<NodeFn> = Command::new(
     spec("client|unpause", 2, ADMIN, "6.2.0")
         .doc("O(n) for n paused clients", "Ends CLIENT PAUSE."),
     |cx, _| {
-        cx.node.unpause(PauseFor::Client);
+        cx.node.ha().unpause(PauseFor::Client);
         cx.reply.ok();
         Ok(After::Done)
     },
@@ -616,7 +616,7 @@ impl Node {
         client.killed.store(true, Relaxed);
         match self.mailboxes.get(client.worker()) {
             Some(mailbox) => mailbox.send(Message::Close { client: client.id, flush: false }),
-            None => self.repl.wake_driver(),
+            None => self.repl().wake_driver(),
         }
     }
 }

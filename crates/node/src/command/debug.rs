@@ -263,10 +263,10 @@ fn with_writes_held(
         node.persistence.try_reserve_load().ok_or(CommandError::new(crate::exec::LOADING))?;
     let held = node.keyspace.hold_unless(node.keyspace.all(), &|| node.scripts.is_busy());
     let held = held.ok_or_else(|| node.scripts.busy_error())?;
-    node.pause(PauseFor::Reload, cx.worker.now.unix(), i64::MAX, true);
+    node.ha().pause(PauseFor::Reload, cx.worker.now.unix(), i64::MAX, true);
     drop(held);
     let result = replace(node);
-    node.unpause(PauseFor::Reload);
+    node.ha().unpause(PauseFor::Reload);
     result.map_err(CommandError::owned)?;
     ok(cx)
 }

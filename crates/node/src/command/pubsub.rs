@@ -234,7 +234,9 @@ fn publish(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return super::sentinel::run(cx, args);
     }
     if args.at(1) == HELLO_CHANNEL {
-        cx.node.role_input(role::Input::SentinelSeen { is_direct: cx.session.info.is_sentinel() });
+        cx.node
+            .ha()
+            .role_input(role::Input::SentinelSeen { is_direct: cx.session.info.is_sentinel() });
         // A pause lets hellos through, but nothing may be added to the log.
         if cx.node.paused(cx.worker.now.unix(), true) {
             return send(cx, args, false).map(|_| After::Done);
@@ -244,7 +246,7 @@ fn publish(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 }
 
 /// Where Sentinels speak: a node on which one does is watched.
-pub(crate) const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+pub(crate) const HELLO_CHANNEL: &[u8] = ::replay::HELLO_CHANNEL;
 
 /// SPUBLISH shardchannel message
 pub const SPUBLISH: Command<NodeFn> = Command::new(
@@ -292,7 +294,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     }
     if cx.node.cluster.is_on() {
         // Replicas hear of it as every other node does.
-        cx.node.publish_on_bus(cx.worker, shard, channel, message);
+        cx.node.ha().publish_on_bus(cx.worker.gates_reads, shard, channel, message);
         return Ok(After::Done);
     }
     Ok(After::Propagate)

@@ -1,10 +1,11 @@
 //! REPLICAOF, REPLCONF, PSYNC, SYNC, ROLE, WAIT, WAITAOF, FAILOVER.
 
+use crate::data_plane::Locked;
 use crate::replay;
-use crate::role::Cause;
 use crate::{After, AofState, NodeCtx, NodeFn};
 use commands::args::timeout_ms;
 use commands::{AclCategories, Command, CommandError, CommandSpec, Flags, Group};
+use ha::Cause;
 use replication::commit::Policy;
 use replication::{ConnId, FailoverRequest, MasterInput};
 use resp::Args;
@@ -53,15 +54,19 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let now = cx.worker.now.mono();
     let who =
         cx.session.info.line(now.0, if args.is(0, "slaveof") { "slaveof" } else { "replicaof" });
-    cx.node.role.ask(RoleMachine::check_replicaof).map_err(CommandError::new)?;
+    cx.node.role().ask(RoleMachine::check_replicaof).map_err(CommandError::new)?;
+    let (id, is_sentinel) = (cx.session.id(), cx.session.info.is_sentinel());
     if args.is(1, "no") && args.is(2, "one") {
-        cx.node.check_replicaof_in_sync_mode(&cx.session.info, None).map_err(CommandError::new)?;
+        cx.node
+            .ha()
+            .check_replicaof_in_sync_mode(id, is_sentinel, None)
+            .map_err(CommandError::new)?;
         // A sentinel may have chosen by an INFO reply from before the fault. An operator may insist.
-        let is_sentinel = cx.session.info.is_sentinel();
-        if is_sentinel && cx.node.repl.link().fault().is_some() {
+        if is_sentinel && cx.node.repl().link().fault().is_some() {
             return Err(FAULTED);
         }
         cx.node
+            .ha()
             .change_role(Input::ReplicaOfNoOne, Cause::new(&who, None))
             .map_err(CommandError::new)?;
         cx.reply.ok();
@@ -78,14 +83,17 @@ fn replicaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let host = String::from_utf8_lossy(args.at(1)).into_owned();
     let master = Endpoint { host, port };
     cx.node
-        .check_replicaof_in_sync_mode(&cx.session.info, Some(&master))
+        .ha()
+        .check_replicaof_in_sync_mode(id, is_sentinel, Some(&master))
         .map_err(CommandError::new)?;
     // What a transaction has written so far counts for the offset that is offered to the master.
     if let Some(position) = cx.node.append_record(cx.worker, None) {
         cx.session.last_write = position;
     }
     let input = Input::ReplicaOf(master);
-    match cx.node.change_role(input, Cause::new(&who, Some(cx.keys))).map_err(CommandError::new)? {
+    let mut stripes = Locked::new(cx.node, &mut *cx.keys);
+    let cause = Cause::new(&who, Some(&mut stripes));
+    match cx.node.ha().change_role(input, cause).map_err(CommandError::new)? {
         true => cx.reply.ok(),
         false => cx.reply.simple("OK Already connected to specified master"),
     }
@@ -124,11 +132,11 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             // Like an ACK it has no reply.
             let offset = stdx::parse_u64(args.at(2));
             let is_drained =
-                offset.is_some_and(|offset| cx.node.yield_to(&cx.session.info, offset));
+                offset.is_some_and(|offset| cx.node.ha().yield_to(&cx.session.info.addr, offset));
             return Ok(if is_drained { After::Close } else { After::Done });
         }
         if args.len() == 3 && args.is(1, "calling") {
-            cx.node.take_call(args.at(2)).map_err(CommandError::new)?;
+            cx.node.ha().take_call(args.at(2)).map_err(CommandError::new)?;
             cx.reply.ok();
             return Ok(After::Done);
         }
@@ -162,7 +170,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         let asks_who = args.is(1, "capa")
             && args.iter().any(|word| word == replication::IDENTITY_CAPA.as_bytes());
         if asks_who {
-            cx.node.note_caller(
+            cx.node.ha().note_caller(
                 info.id,
                 args.iter().any(|word| word == replication::MEMBER_CAPA.as_bytes()),
             );
@@ -171,7 +179,8 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
         if asks_who && reply.ends_with(b"+OK\r\n") {
             reply.splice(
                 reply.len() - 2..,
-                format!(" {}\r\n", cx.node.introduction().text()).into_bytes(),
+                format!(" {}\r\n", cx.node.ha().introduction(cx.node.has_written()).text())
+                    .into_bytes(),
             );
         }
         after
@@ -186,25 +195,25 @@ fn moved(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let at = Endpoint::parse(&format!("{host}:{port}"))
         .filter(|_| role::is_id(&node))
         .ok_or(CommandError::SYNTAX)?;
-    if !cx.node.relay_moved(args.at(2), &role::Moved { node: node.into_owned(), at }) {
+    if !cx.node.ha().relay_moved(args.at(2), &role::Moved { node: node.into_owned(), at }) {
         return Err(CommandError::new("ERR This node is not in that group"));
     }
     cx.reply.ok();
     Ok(After::Done)
 }
 
-/// `REPLCONF empty-master offset`, see [`crate::role`].
+/// `REPLCONF empty-master offset`, see [`ha::Ha`].
 fn told_empty(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let offset = stdx::parse_u64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
-    cx.node.reported_empty(offset, cx.session.is_replica);
+    cx.node.ha().reported_empty(offset, cx.session.is_replica);
     cx.reply.ok();
     Ok(After::Done)
 }
 
-/// `REPLCONF holds-data replid offset`, see [`crate::role`].
+/// `REPLCONF holds-data replid offset`, see [`ha::Ha`].
 fn asked_for_data(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let offset = stdx::parse_u64(args.at(3)).ok_or(CommandError::NOT_INTEGER)?;
-    if !cx.node.has_data_of(&cx.session.info, args.at(2), offset) {
+    if !cx.node.ha().has_data_of(cx.session.id(), &cx.session.info.addr, args.at(2), offset) {
         return Err(CommandError::new("ERR This master lacks some of these data"));
     }
     cx.reply.ok();
@@ -233,29 +242,31 @@ pub const SYNC: Command<NodeFn> = Command::new(
 
 fn sync(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let asks_to_take_over = args.len() > 3 && args.is(0, "psync") && args.is(3, "failover");
-    if !asks_to_take_over || cx.node.repl.master().is_replica(ConnId(cx.session.id())) {
+    if !asks_to_take_over || cx.node.repl().master().is_replica(ConnId(cx.session.id())) {
         return attach(cx, args);
     }
-    if cx.node.repl.link().fault().is_some() {
+    if cx.node.repl().link().fault().is_some() {
         return Err(FAULTED);
     }
     let (node, now) = (cx.node, cx.worker.now.mono());
     let who = cx.session.info.line(now.0, "psync");
-    node.repl.is_taking_over.store(node.is_replica(), Ordering::Release);
-    let taken =
-        node.take_over(args.at(1), stdx::parse_u64(args.at(2)), &who).map_err(CommandError::new);
-    let result = taken.and_then(|()| attach(cx, args));
-    node.repl.is_taking_over.store(false, Ordering::Release);
-    result
+    let offset = stdx::parse_u64(args.at(2));
+    node.ha().take_over(args.at(1), offset, &who, || attach(cx, args)).map_err(CommandError::new)?
 }
 
 fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     cx.node.check_greeting(cx.session)?;
-    cx.node.admit_sync(cx.keys, args).map_err(CommandError::new)?;
+    let databases = cx.node.keyspace.databases();
+    let has_keys =
+        || cx.keys.held().each().any(|it| (0..databases).any(|db| !it.db(db).is_empty()));
+    cx.node.ha().admit_sync(args, has_keys).map_err(CommandError::new)?;
     let pending_output = !cx.reply.is_empty();
     let info = std::sync::Arc::clone(&cx.session.info);
     if cx.session.greeted_with.is_some() {
-        cx.node.repl.master().share_settings_with(ConnId(info.id), peer_ip(&info.addr, info.unix));
+        cx.node
+            .repl()
+            .master()
+            .share_settings_with(ConnId(info.id), peer_ip(&info.addr, info.unix));
     }
     let input = MasterInput::Sync {
         conn: ConnId(info.id),
@@ -275,7 +286,7 @@ fn feed(cx: &mut NodeCtx<'_, '_>, input: MasterInput<'_>) -> Result {
     cx.session.is_replica = true;
     let id = cx.session.id();
     let close = cx.node.master_input(cx.worker.now.mono(), input, Some((id, cx.reply)));
-    let attached = cx.node.repl.master().is_replica(ConnId(id));
+    let attached = cx.node.repl().master().is_replica(ConnId(id));
     cx.session.info.replica.store(attached, Ordering::Relaxed);
     cx.node.open_gate();
     Ok(if close { After::Close } else { After::Done })
@@ -308,10 +319,7 @@ pub const ROLE: Command<NodeFn> = Command::new(
             return super::sentinel::run(cx, args);
         }
         let view = cx.node.view_of(&cx.session.info);
-        let link = cx.node.repl.link();
-        let master = cx.node.repl.master();
-        let now = cx.worker.now.mono();
-        replication::role_reply(now, &link, &master, view.as_deref(), cx.reply);
+        cx.node.ha().role_reply(cx.worker.now.mono(), view.as_deref(), cx.reply);
         Ok(After::Done)
     },
 );
@@ -382,7 +390,7 @@ fn waitaof(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
 /// Answers at once if it can, or makes the connection wait, for ever if no moment is given.
 fn wait_for(cx: &mut NodeCtx<'_, '_>, policy: Policy, until: Option<UnixMs>) -> Result {
     let position = cx.session.last_write;
-    let progress = cx.node.commit.check(policy, position);
+    let progress = cx.node.commit().check(policy, position);
     if progress.released || cx.in_exec {
         cx.node.durability_reply(cx.reply, policy, position, progress);
         return Ok(After::Done);
@@ -417,7 +425,7 @@ fn failover(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let now = cx.node.host.now();
     if args.len() == 2 && args.is(1, "abort") {
-        if !cx.node.abort_failover("Failover manually aborted") {
+        if !cx.node.ha().abort_failover("Failover manually aborted") {
             return Err(CommandError::new("ERR No failover in progress."));
         }
         cx.reply.ok();
@@ -425,7 +433,7 @@ fn failover(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let request = failover_request(args)?;
     let led = cx.session.info.is_sentinel();
-    cx.node.begin_failover(now.mono(), request, led).map_err(CommandError::new)?;
+    cx.node.ha().begin_failover(now.mono(), request, led).map_err(CommandError::new)?;
     cx.worker.log_grew = true;
     cx.reply.ok();
     Ok(After::Done)

@@ -282,9 +282,9 @@ impl Node {
         self.set_config(config);
         let (config, now) = (&self.settings.load().config, self.now().mono());
         lock(&self.slowlog).entries.truncate(config.slowlog_max_len as usize);
-        self.repl.master().set_options(now, crate::master_options(config));
-        self.repl.link().set_options(crate::replica_options(config));
-        self.refresh_good_replicas(now);
+        self.repl().master().set_options(now, crate::master_options(config));
+        self.repl().link().set_options(crate::replica_options(config));
+        self.ha().refresh_good_replicas(now);
         if names.iter().any(|name| name.starts_with("cluster-")) && config.cluster_enabled {
             // Who has set an address sees it in the next reply.
             self.cluster_settings_changed();
@@ -293,7 +293,7 @@ impl Node {
         if names.iter().any(|name| matches!(*name, "appendonly" | "appendfsync")) {
             self.set_file_gate();
         }
-        self.repl.wake_driver();
+        self.repl().wake_driver();
     }
 }
 
@@ -319,7 +319,7 @@ const CONFIG_REWRITE: Command<NodeFn> = Command::new(
         drop(one_at_a_time);
         // A node without a usable file still records its role.
         if let Ok(local) = cx.session.info.laddr.parse::<std::net::SocketAddr>() {
-            cx.node.role_input(role::Input::Rewritten(local.ip().to_canonical()));
+            cx.node.ha().role_input(role::Input::Rewritten(local.ip().to_canonical()));
         }
         rewritten.map_err(CommandError::owned)?;
         cx.reply.ok();
@@ -342,7 +342,7 @@ const CONFIG_RESETSTAT: Command<NodeFn> = Command::new(
         cx.node.eviction.reset_exceeded(cx.worker.now.mono_us);
         cx.node.memory.defrag.reset(cx.worker.now.mono_us);
         cx.node.scripts.reset_stats();
-        cx.node.repl.master().reset_stats();
+        cx.node.repl().master().reset_stats();
         cx.keys.each_stripe(keyspace::StripeData::reset_stats);
         cx.reply.ok();
         Ok(After::Done)
@@ -386,9 +386,9 @@ impl Node {
         let text = config.rewritten(&old, &users);
         match self.data_host().write_config_file(&text) {
             Ok(()) => {
-                self.drift.note_saved_config(config);
+                self.group_settings.drift().note_saved_config(config);
                 if config.aclfile.non_empty().is_none() {
-                    self.drift.note_saved_users(users);
+                    self.group_settings.drift().note_saved_users(users);
                 }
                 self.host.log(2, "CONFIG REWRITE executed with success.");
                 Ok(())
@@ -421,7 +421,9 @@ impl Node {
         {
             self.forget_wait(&blocked);
         }
-        self.replay.note_closed(&session.info);
+        if session.info.is_router.load(Ordering::Relaxed) {
+            self.replay.note_closed(&*session.info);
+        }
         self.clients.remove(session.id());
         self.forget_client_memory(&session.info);
         self.note_link_lost(&session.info);

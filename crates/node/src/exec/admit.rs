@@ -61,12 +61,12 @@ impl Node {
         if let Some(error) = self.refuse_router(&session.info, flags) {
             return Admission::Refuse(error);
         }
-        if let Some(error) = session.numbering.as_ref().and_then(|it| it.refusal(flags)) {
+        if let Some(error) = crate::replay::refusal(session, flags) {
             return Admission::Refuse(error);
         }
         if let Some(error) = self.send_to_master(&session.info, flags) {
             // Whether this node stays a replica is told in a moment.
-            let held = self.role.is_handing_over();
+            let held = self.role().is_handing_over();
             return if held {
                 Admission::Held(HoldReason::Role(role::Hold::HandingOver))
             } else {
@@ -109,7 +109,7 @@ impl Node {
             return Admission::Refuse(error);
         }
         if is_write && replica && config.replica_read_only {
-            if self.role.is_handing_over() {
+            if self.role().is_handing_over() {
                 // Whether this node stays a replica is told in a moment; then its master may run it.
                 return Admission::Held(HoldReason::Role(role::Hold::HandingOver));
             }
@@ -139,11 +139,11 @@ impl Node {
             )));
         }
         if replica
-            && !self.repl.is_link_up()
+            && !self.repl().is_link_up()
             && !config.replica_serve_stale_data
             && !flags.contains(Flags::STALE)
             // INFO and ROLE know it a moment sooner.
-            && self.repl.link().link_state() != replication::LinkState::Connected
+            && self.repl().link().link_state() != replication::LinkState::Connected
         {
             return Admission::refuse(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
@@ -200,12 +200,14 @@ impl Node {
                 (may_replicate && !is_hello) || self.read_must_wait(session, command, args);
             // Not even CLIENT PAUSE ALL keeps a replaced master from being demoted.
             let may_demote =
-                self.role.is_replaced() && !is_held_write && !flags.contains(Flags::READONLY);
+                self.role().is_replaced() && !is_held_write && !flags.contains(Flags::READONLY);
             let by_kind = || {
                 self.paused(now, is_held_write) && !pause_exempt(spec.name, session) && !may_demote
             };
-            if self.holds_unconfirmed(now, session.id(), spec.name, args).unwrap_or_else(by_kind) {
-                let hold = self.role.ask(|role| role.pause());
+            let has_keys = || self.keyspace.key_count() > 0;
+            let holds = self.ha().holds_unconfirmed(now, session.id(), spec.name, args, has_keys);
+            if holds.unwrap_or_else(by_kind) {
+                let hold = self.role().ask(|role| role.pause());
                 return Admission::Held(hold.map_or(HoldReason::Pause, HoldReason::Role));
             }
         }
@@ -233,14 +235,14 @@ impl Node {
             // A master that is busy or has a failing disk must hear it too.
             return Some(Admission::Run);
         }
-        if self.role.ask(|role| role.distrusts_orders(worker.now.mono())) {
+        if self.role().ask(|role| role.distrusts_orders(worker.now.mono())) {
             return Some(Admission::refuse(
                 "TRYAGAIN This order may have waited while the process was stalled.",
             ));
         }
         // The master is stopped only for an order that is going to be carried out.
         let will_run = !self.cluster.is_on() && !self.scripts.is_busy() && !self.in_sync().is_on();
-        (promotes && will_run && !self.stop_master())
+        (promotes && will_run && !self.ha().stop_master())
             .then_some(Admission::Held(HoldReason::Takeover))
     }
 
@@ -261,7 +263,7 @@ impl Node {
     #[inline]
     pub(super) fn pause_holds(&self, worker: &Worker, flags: Flags) -> bool {
         let may_replicate = flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
-        self.stream_paused(worker.now.unix(), may_replicate) && !worker.applies_file
+        self.ha.stream_paused(worker.now.unix(), may_replicate) && !worker.applies_file
     }
 
     /// The flags by which a request is judged: a transaction by what was queued, scripts by what they say.
@@ -361,7 +363,7 @@ impl Node {
     /// The data are about to be replaced. A command that was admitted, and gets its stripes when they are gone, is judged again.
     pub fn begin_loading(&self) {
         self.persistence.mark_loading();
-        self.role.next_era();
+        self.role().next_era();
     }
 
     /// Why writes are refused at this moment, if they are.
@@ -391,8 +393,8 @@ impl Node {
                 format!("MISCONF Redis is configured to save RDB snapshots, {UNABLE} {then}");
             return Some(CommandError::owned(text));
         }
-        if let Some(refusal) = self.role.refuse_as_empty(config) {
-            return Some(refusal);
+        if let Some(refusal) = self.role().refuse_as_empty(config) {
+            return Some(CommandError::owned(refusal));
         }
         let reason = self.aof.error()?;
         Some(CommandError::owned(match writer {
@@ -404,16 +406,10 @@ impl Node {
     }
 
     fn refuse_for_replicas(&self, config: &config::Config) -> Option<CommandError> {
-        if let Some(refusal) = self.role.refuse_as_outdated() {
-            return Some(refusal);
+        if let Some(refusal) = self.role().refuse_as_outdated() {
+            return Some(CommandError::new(refusal));
         }
-        let wanted = config.min_replicas_to_write as usize;
-        if wanted > 0
-            && config.min_replicas_max_lag > 0
-            && self.repl.good_replicas.load(Relaxed) < wanted
-            // One may have come since they were counted.
-            && self.count_good_replicas(self.host.now().mono()) < wanted
-        {
+        if self.ha().lacks_replicas(config) {
             return Some(CommandError::new("NOREPLICAS Not enough good replicas to write."));
         }
         None

@@ -32,7 +32,7 @@ impl Node {
         if worker.mode == Mode::Blocking {
             let give_up = || {
                 if from_master {
-                    self.repl.activity.note_blocked();
+                    self.repl().activity.note_blocked();
                 }
                 !from_master && self.scripts.is_busy()
             };

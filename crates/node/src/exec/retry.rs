@@ -25,7 +25,7 @@ impl Node {
         });
         if !owns_slots
             || self.is_replica()
-            || !self.sync_allows_writes()
+            || !self.ha.sync_allows_writes()
             || self.paused(now, true)
             || self.persistence.is_loading()
             || self.has_migrations()

@@ -65,7 +65,7 @@ impl Node {
     /// Takes the role's era in and, if it has moved, the routes: each of their changes moves it.
     #[inline]
     pub(super) fn note_era(&self, worker: &mut Worker) {
-        let era = self.role.era();
+        let era = self.role().era();
         if era != worker.era {
             worker.era = era;
             worker.routes = self.cluster.routes();

@@ -30,7 +30,7 @@ impl Node {
         let slip = blocked.slip.filter(|_| replay::may_write(command, &args));
         let permit = match refusal.or_else(|| self.redirect_served(worker, keys, blocked)) {
             Some(error) => Err(error),
-            None => slip.map(|slip| self.replay.permit_slip(worker, slip)).transpose(),
+            None => slip.map(|slip| replay::permit_slip(&self.replay, worker, slip)).transpose(),
         };
         let permit = match permit {
             Ok(permit) => permit,
@@ -62,7 +62,7 @@ impl Node {
             Ok(Effect::Block(block)) => {
                 self.settle(worker, own, keys, &args, &Effect::of(block.done), false, false);
                 if let Some(permit) = permit {
-                    self.replay.conclude(self, worker, None, permit, None);
+                    replay::conclude(self, worker, None, permit, None);
                 }
                 return Served::Not;
             }
@@ -75,13 +75,7 @@ impl Node {
             }
         }
         if let Some(permit) = permit {
-            self.replay.conclude(
-                self,
-                worker,
-                None,
-                permit,
-                Some(requests::storable(reply, start)),
-            );
+            replay::conclude(self, worker, None, permit, Some(requests::storable(reply, start)));
         }
         if *is_tracked {
             self.remember_reads(blocked.client, keys, command, &args);

@@ -92,7 +92,9 @@ impl Node {
         }
         let writes =
             |(command, args): &(CommandRef, OwnedArgs)| replay::may_write(command, &args.as_args());
-        let permit = match self.replay.permit(worker, session, || multi.queue.iter().any(writes)) {
+        let permit = match replay::permit(&self.replay, worker, session, || {
+            multi.queue.iter().any(writes)
+        }) {
             Ok(permit) => permit,
             Err(error) => {
                 drop(keys);
@@ -154,7 +156,7 @@ impl Node {
         if let Some(permit) = permit {
             let (numbering, reply) =
                 (session.numbering.as_deref_mut(), requests::storable(reply, start));
-            self.replay.conclude(self, worker, numbering, permit, Some(reply));
+            replay::conclude(self, worker, numbering, permit, Some(reply));
         }
         self.append_effects(worker, session, None, from_master);
         if !worker.ready.is_empty() {

@@ -1,8 +1,6 @@
 //! ACL SETUSER, ACL DELUSER, ACL LOAD and CONFIG SET as changes of the group. A master commits them, and a replica forwards them.
 
-use super::follow::MAGIC;
 use super::login::WAITING;
-use super::{Image, Stamp};
 use crate::access::{UserCell, set_password};
 use crate::command::server::set_rules;
 use crate::{After, ClientInfo, Message, Node, NodeCtx};
@@ -11,14 +9,12 @@ use commands::CommandError;
 use config::{Directive, SetRules};
 use replication::Position;
 use resp::{Args, OwnedArgs, Reply};
+use settings::{Committed, Image, read_user};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 type Result<T = After> = std::result::Result<T, CommandError>;
-
-/// Each change logs the whole image.
-const IMAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The local part of a CONFIG SET as it was before, in case the shared part fails.
 #[derive(Default)]
@@ -124,13 +120,6 @@ impl Node {
                 _ => false,
             }
     }
-
-    /// The next change's stamp. It is above every stamp of an earlier tenure.
-    fn next_stamp(&self, [generation, epoch, count]: Stamp) -> Stamp {
-        let ballot = self.sync.appointment().map_or([0, 0], |it| [it.ballot[0], it.ballot[1]]);
-        let [generation, epoch] = ballot.max([generation, epoch]);
-        [generation, epoch, count + 1]
-    }
 }
 
 /// A copy of the image to edit, if this node may change it or forward the change.
@@ -146,35 +135,15 @@ fn begin(cx: &NodeCtx<'_, '_>) -> Result<Image> {
 }
 
 /// Saves, applies and logs an edited image. All stripes are held.
-fn commit(cx: &mut NodeCtx<'_, '_>, mut image: Image) -> Result {
+fn commit(cx: &mut NodeCtx<'_, '_>, image: Image) -> Result {
     let node = cx.node;
-    if node.group_settings.is_moving_in()
-        && node.group_settings.image().is_some_and(|old| old.users != image.users)
-    {
-        return Err(CommandError::new(
-            "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.",
-        ));
-    }
-    let stamp = node.next_stamp(image.stamp);
-    // Some applications set the same value at each start. An earlier tenure's stamp must still be replaced, or a change
-    // that its master made alone would outrank this acknowledged one.
-    let is_same = node.group_settings.image().is_some_and(|old| *old == image);
-    if is_same && image.was_changed() && stamp[..2] == image.stamp[..2] {
+    let ballot = node.ha.appointment().map_or([0, 0], |it| [it.ballot[0], it.ballot[1]]);
+    let change =
+        node.group_settings.commit(node, image, ballot, node.log.offset(), cx.session.id());
+    let Some(Committed { record, ends_own }) = change.map_err(CommandError::owned)? else {
         cx.session.last_write = node.log.position();
         return Ok(After::Done);
-    }
-    (image.stamp, image.offset) = (stamp, node.log.offset());
-    let record = [MAGIC, &image.to_line()].concat();
-    let size_before = || node.group_settings.image().map_or(0, |old| old.to_line().len());
-    if record.len() > IMAGE_BYTES_MAX && record.len() > size_before() {
-        return Err(CommandError::new(
-            "ERR Nothing was changed: the group's users and settings are limited to 1 MiB",
-        ));
-    }
-    let ends_own = node.install_image(image, cx.session.id()).map_err(|why| {
-        node.host.log(3, &format!("A change was refused: {why}"));
-        CommandError::owned(format!("MISCONF Nothing was changed: {why}"))
-    })?;
+    };
     if node.log.wants_stream() {
         cx.worker
             .record
@@ -191,10 +160,7 @@ fn forward(
     undo: Undo,
 ) -> Result {
     let node = cx.node;
-    let link = node.repl.link();
-    let (master, introduction) =
-        (link.master().map(|(host, port)| (host.to_owned(), port)), link.introduction());
-    drop(link);
+    let (master, introduction) = node.repl().link().introduced_master();
     let ticket = node.blocking.new_ticket();
     cx.session.await_forwarded(ticket);
     node.data_host().forward_change(Forward {
@@ -215,7 +181,7 @@ fn forward(
 /// Stores a user, unless its text would be read as another one.
 fn put_user(node: &Node, image: &mut Image, name: &[u8], user: &User) -> Result<()> {
     let rules = user.show();
-    if node.read_user(name, &rules).show() != rules {
+    if read_user(node, name, &rules).show() != rules {
         return Err(CommandError::new(
             "ERR These rules cannot be stored: a pattern has quotes or parentheses that would be misread",
         ));

@@ -7,16 +7,6 @@ use super::Image;
 use crate::{After, Node, NodeCtx, Session};
 use commands::CommandError;
 use replication::MasterInput;
-use resp::Args;
-
-/// An image is logged as the argument of a PING, after these bytes. Other servers answer the PING and keep their offsets right.
-pub(super) const MAGIC: &[u8] = b"\xffs";
-
-/// The image in a command of the master's stream.
-#[inline]
-pub(crate) fn image_in<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
-    args.get(1).filter(|_| args.len() == 2)?.strip_prefix(MAGIC).filter(|_| args.is(0, "ping"))
-}
 
 /// `REPLCONF group-settings 1`. Password hashes go only to a user who could read them in the stream.
 pub(crate) fn greet(cx: &mut NodeCtx<'_, '_>, image: &Image) -> Result<After, CommandError> {
@@ -51,14 +41,14 @@ impl Node {
     /// # Errors
     /// Why the link must be closed.
     pub fn take_master_settings(&self, aux: Option<&[u8]>, tenure: u64) -> Result<(), String> {
-        let Some(greeting) = self.repl.link().take_master_settings() else { return Ok(()) };
+        let Some(greeting) = self.repl().link().take_master_settings() else { return Ok(()) };
         let image = parse(aux.and_then(|aux| aux.strip_prefix(b"\0")).unwrap_or(&greeting))?;
         if self.group_settings.image().is_some_and(|own| *own == image) {
             return Ok(());
         }
         let _all = self.all_keys();
         if self.log.tenure() == tenure {
-            self.install_image(image, 0)?;
+            self.group_settings.install(self, image, 0)?;
             // It may be in no stream, so this node's own replicas need a new handshake.
             self.master_input(self.now().mono(), MasterInput::DropReplicas, None);
         }
@@ -73,7 +63,7 @@ impl Node {
         let image = parse(text)?;
         let _all = self.all_keys();
         if self.log.tenure() == tenure && image.stamp > self.group_settings.stamp() {
-            self.install_image(image, 0)?;
+            self.group_settings.install(self, image, 0)?;
         }
         Ok(())
     }

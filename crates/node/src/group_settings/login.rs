@@ -11,12 +11,9 @@ use commands::{CommandError, Flags, Group};
 use resp::Args;
 use role::{Hold, Writes};
 use std::sync::atomic::Ordering::Relaxed;
-use stdx::MonoMs;
 
 /// How long a command waits for the image before it is refused.
 const HOLD_MS: u64 = 2000;
-/// How long a replica needs after a stall to read its stream, or to find its link closed.
-const AFTER_STALL_MS: u64 = 1000;
 
 pub(super) const WAITING: CommandError = CommandError::new(
     "LOADING This node is waiting for its group's users and settings. Until then it serves only group-settings-peers.",
@@ -58,19 +55,14 @@ impl Node {
         }
         let is_sync = self.in_sync().is_on();
         if self.is_replica() {
-            self.repl.is_link_up()
-                && self.now().mono().0 >= self.group_settings.doubts_until.load(Relaxed)
-                && (!is_sync || self.sync.is_in_touch())
+            self.repl().is_link_up()
+                && !self.group_settings.may_be_stale(self.now().mono())
+                && (!is_sync || self.ha.is_in_touch())
         } else if is_sync {
-            self.refuse_unless_serving(false).is_none()
+            self.ha.sync_allows_reads()
         } else {
-            matches!(self.role.writes(), Writes::Serve | Writes::Hold(Hold::Draining))
+            matches!(self.role().writes(), Writes::Serve | Writes::Hold(Hold::Draining))
         }
-    }
-
-    /// The whole process has stood still until `now`.
-    pub(crate) fn doubt_group_settings(&self, now: MonoMs) {
-        self.group_settings.doubts_until.store(now.0 + AFTER_STALL_MS, Relaxed);
     }
 
     /// `group-settings-peers`

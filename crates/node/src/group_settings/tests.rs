@@ -1,9 +1,9 @@
 //! The rules of one node. Groups are tested in the simulator and end to end.
 
-use super::{Image, follow::MAGIC};
 use crate::testkit::Kit;
 use crate::{Next, StreamApplier, lock};
 use config::Config;
+use settings::{Image, MAGIC};
 
 fn start(saved: Option<Image>, change: impl FnOnce(&mut Config)) -> Kit {
     let kit = Kit::new(|config| {
@@ -160,7 +160,7 @@ fn an_early_login_ends_if_it_was_revoked() {
         feed(&mut kit, &image_after(&["acl deluser x", "config set requirepass new"])),
         None
     );
-    kit.node.repl.set_upstream(kit.worker.now.mono(), replication::Upstream::Up);
+    kit.node.repl().set_upstream(kit.worker.now.mono(), replication::Upstream::Up);
     assert!(kit.line("get k").starts_with("-NOAUTH"));
     assert_eq!((kit.line("auth new"), kit.line("get k")), ("+OK".into(), "$-1".into()));
 }

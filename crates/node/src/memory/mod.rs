@@ -268,7 +268,7 @@ impl Node {
             if is_lower {
                 options.output_limit.hard_bytes = allowed;
             }
-            self.repl.master().set_options(self.host.now().mono(), options);
+            self.repl().master().set_options(self.host.now().mono(), options);
             self.memory.limits_replicas.store(is_lower, Relaxed);
         }
     }

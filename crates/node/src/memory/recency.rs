@@ -28,7 +28,7 @@ impl ReadNotes {
         let is_wanted = settings.memory.data > 0
             && matches!(policy, AllkeysLru | VolatileLru | AllkeysLfu | VolatileLfu)
             && !node.is_replica()
-            && node.repl.streaming() != 0;
+            && node.repl().streaming() != 0;
         let budget = is_wanted.then(|| {
             // The faster keys are written, the sooner they are evicted, and the fresher the notes have to be.
             let log = node.log.stats();
@@ -39,7 +39,7 @@ impl ReadNotes {
         if is_wanted && !notes.is_empty() && !node.paused(node.now().unix(), true) {
             let mut ping = Vec::new();
             resp::encode_command(&mut ping, &[b"PING", &[PREFIX, &notes].concat()[..]]);
-            node.repl.master().append_message(&ping);
+            node.repl().master().append_message(&ping);
             node.wake_streams(usize::MAX);
         }
         self.offset = node.log.offset();

@@ -70,7 +70,7 @@ pub(crate) fn run(
         }
     }
     // Without a stripe from the start, keys may have left since the admission.
-    if ctx.keys.held().mask().0 == 0 && node.role.era() != era {
+    if ctx.keys.held().mask().0 == 0 && node.role().era() != era {
         return Err(CommandError::owned(Redirect::TryAgain.to_string()));
     }
     Ok(Effect::None)

@@ -1,10 +1,8 @@
 //! Sessions on a master, and on a replica that applies its stream. Failovers are in the simulator.
 
-use super::record::{MAGIC, Record, Strings};
 use crate::testkit::{Kit, readable};
 use crate::{Message, Session, StreamApplier};
 use replication::{Cursor, FileBatch, ReplId};
-use stdx::Prng;
 
 /// The kit's random numbers are constant.
 const ID: u64 = 0x0012_3456_789a_bcde;
@@ -59,6 +57,12 @@ fn replica_of(stream: &[u8], piece: usize) -> Kit {
     assert!(applier.failure().is_none());
     applier.close(&kit.node, &mut kit.worker);
     kit
+}
+
+fn field(kit: &Kit, name: &str) -> u64 {
+    let mut fields = resp::info::Fields::default();
+    kit.node.replay.info(&mut fields);
+    fields.get(name).unwrap().to_string().parse().unwrap()
 }
 
 fn promote_and_resume(mut kit: Kit, answered: u64) -> (String, Kit) {
@@ -189,9 +193,9 @@ fn large_replies_delay_a_write_or_end_in_doubt() {
         ("setrange fits 50000 x", ":50001"),
     ]);
     kit.line("getdel fits");
-    assert!(kit.node.replay.lock().reply_bytes > 50_000);
+    assert!(field(kit, "replay_reply_bytes") > 50_000);
     kit.line("router batch 6 5");
-    assert_eq!(kit.node.replay.lock().reply_bytes, 0);
+    assert_eq!(field(kit, "replay_reply_bytes"), 0);
     kit.line("getdel big");
     assert_eq!(group.resume(1, 5), "-DOUBT A reply was too large to keep.");
 }
@@ -222,7 +226,7 @@ fn a_session_expires_only_after_its_connection_has_ended() {
             kit.advance(100);
             kit.node.replay.tend(&kit.node, kit.node.now().mono());
         }
-        kit.node.replay.lock().sessions.len()
+        field(kit, "replay_sessions")
     };
     let mut second = group.router();
     let refusal = group.master.line_of(&mut second, "router open 1000");
@@ -237,38 +241,11 @@ fn a_session_expires_only_after_its_connection_has_ended() {
 fn a_replica_drops_the_table_when_it_may_have_missed_a_record() {
     let stream = Group::new(|_| {}).stream();
     let mut unknown = Vec::new();
-    super::record::carry(&mut unknown, &[MAGIC, b"?"].concat());
+    resp::encode_command(&mut unknown, &[&b"PING"[..], b"\xffr?"]);
     for (more, expected) in
         [(&b""[..], "*0"), (b"\n\n*1\r\n$4\r\nping\r\n", NO_SESSION), (&unknown, NO_SESSION)]
     {
         let replica = replica_of(&[&stream, more].concat(), 1000);
         assert_eq!(promote_and_resume(replica, 0).0, expected);
-    }
-}
-
-#[test]
-fn a_copy_of_the_table_equals_it_after_any_records() {
-    let mut prng = Prng::new(1);
-    for _ in 0..2000 {
-        let mut data = Vec::new();
-        for _ in 0..20 {
-            let [id, a, b] = [3, 9, 9].map(|bound| prng.below(bound));
-            let strings = Strings(&b"\x01a\x02bc"[..[0, 2, 5][prng.below(3) as usize]]);
-            let mut record = match prng.below(8) {
-                0 | 1 => Record::Open { id, keep_ms: a, user: b"user" },
-                2 => Record::Fence { id, attempt: a },
-                3 => Record::Busy { id, number: a },
-                4 => Record::Close { id },
-                5 => Record::Ring { id, position: a, messages: strings },
-                _ => Record::Replies { id, answered: a, first: b, replies: strings },
-            }
-            .to_vec();
-            if prng.chance(3) {
-                record.truncate(prng.between(2, record.len() as u64) as usize);
-            }
-            data.extend_from_slice(&record[MAGIC.len()..]);
-            data.push(b';');
-        }
-        super::fuzz(&data[..data.len() - 1]);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::block::EndWait;
 use crate::redirect::NOT_MASTER;
-use crate::{ClientInfo, Message, Node, lock};
+use crate::{ClientInfo, ClientKind, Message, Node, lock};
 use keyspace::Keys;
 use resp::{Protocol, Reply};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,7 +14,7 @@ const NOTICE_SECS: i64 = 10;
 const NOTICE_SHARDS: &str = r#"["1"]"#;
 
 #[derive(Default)]
-pub(super) struct SwitchoverClients {
+pub(crate) struct SwitchoverClients {
     /// The sequence number of the last notification.
     notices: AtomicI64,
     /// Worker and id of each client whose blocked command a sentinel's switchover has ended.
@@ -23,27 +23,27 @@ pub(super) struct SwitchoverClients {
 
 impl Node {
     /// Has the workers disconnect all clients but sentinels, each after its next reply.
-    pub(super) fn dismiss_clients(&self) {
+    pub(crate) fn dismiss_clients(&self) {
         self.host.log(2, "Closing all client connections: this node is no longer the master.");
-        lock(&self.role.clients.stranded).clear();
+        lock(&self.switchover.stranded).clear();
         self.tell_workers(|| Message::ClientsLeave);
     }
 
-    pub(super) fn close_stranded(&self) {
-        for (worker, client) in std::mem::take(&mut *lock(&self.role.clients.stranded)) {
+    pub(crate) fn close_stranded(&self) {
+        for (worker, client) in std::mem::take(&mut *lock(&self.switchover.stranded)) {
             self.tell_worker(worker, Message::Close { client, flush: true });
         }
     }
 
     /// The clients that asked for maintenance notifications.
-    pub(super) fn notified_clients(&self) -> impl Iterator<Item = Arc<ClientInfo>> {
+    pub(crate) fn notified_clients(&self) -> impl Iterator<Item = Arc<ClientInfo>> {
         self.clients.all().into_iter().filter(|client| {
             client.maint.load(Ordering::Relaxed) && client.protocol() == Protocol::Resp3
         })
     }
 
     fn notify(&self, write: impl Fn(&ClientInfo, i64, &mut Reply)) {
-        let number = self.role.clients.notices.fetch_add(1, Ordering::AcqRel) + 1;
+        let number = self.switchover.notices.fetch_add(1, Ordering::AcqRel) + 1;
         for client in self.notified_clients() {
             let Some(mailbox) = self.mailboxes.get(client.worker()) else { continue };
             let mut reply = Reply::new(Protocol::Resp3);
@@ -53,7 +53,7 @@ impl Node {
     }
 
     /// `FAILING_OVER number seconds shards`: answers may take longer for a while.
-    pub(super) fn tell_failing_over(&self) {
+    pub(crate) fn tell_failing_over(&self) {
         self.notify(|_, number, reply| {
             reply.push(4);
             reply.text("FAILING_OVER");
@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// `FAILED_OVER number shards`: that is over.
-    pub(super) fn tell_failed_over(&self) {
+    pub(crate) fn tell_failed_over(&self) {
         self.notify(|_, number, reply| {
             reply.push(3);
             reply.text("FAILED_OVER");
@@ -75,9 +75,9 @@ impl Node {
 
     /// `MOVING number seconds host:port`: the client is to go there. Before it `FAILED_OVER`, for clients
     /// count: node-redis keeps its longer time-outs until every beginning has had its end.
-    pub(super) fn tell_moving(&self) {
+    pub(crate) fn tell_moving(&self) {
         self.tell_failed_over();
-        if self.repl.link().master().is_none() {
+        if self.repl().link().master().is_none() {
             return;
         }
         self.notify(|client, number, reply| {
@@ -95,7 +95,7 @@ impl Node {
     }
 
     /// Lets blocked clients wait for nothing, until they are sent away. All stripe locks are held.
-    pub(super) fn strand_blocked(&self, keys: &mut Keys<'_>) {
+    pub(crate) fn strand_blocked(&self, keys: &mut Keys<'_>) {
         let mut stranded = Vec::new();
         for blocked in self.blocking.all() {
             let waits = !matches!(blocked.what, crate::block::WaitFor::Shutdown);
@@ -105,7 +105,7 @@ impl Node {
                 stranded.push((blocked.worker, blocked.client));
             }
         }
-        *lock(&self.role.clients.stranded) = stranded;
+        *lock(&self.switchover.stranded) = stranded;
     }
 
     /// A master that becomes a replica lets nobody wait for writes. All stripe locks are held. Who
@@ -125,6 +125,33 @@ impl Node {
                     blocked.worker,
                     Message::Close { client: blocked.client, flush: true },
                 );
+            }
+        }
+    }
+
+    /// They would take a replica's stale reads for the master's.
+    pub(crate) fn close_clients_of_master(&self, except: u64) {
+        for client in self.clients.all() {
+            if client.id != except && client.kind() == ClientKind::Normal && !client.is_sentinel() {
+                client.router.interrupt();
+                client.killed.store(true, Ordering::Relaxed);
+                self.tell_worker(
+                    client.worker(),
+                    Message::Close { client: client.id, flush: true },
+                );
+            }
+        }
+    }
+
+    /// Closes the connections that get pushes.
+    pub(crate) fn close_listeners(&self) {
+        for client in self.clients.all() {
+            let listens = client.is_subscribed()
+                || !client.track().is_empty()
+                || client.monitor.load(Ordering::Relaxed);
+            if listens && !client.is_sentinel() {
+                client.router.interrupt();
+                self.kill_client(&client);
             }
         }
     }

@@ -84,7 +84,7 @@ impl ScriptHost<'_, '_> {
         }
         let obey = self.from_master;
         let stale =
-            node.is_replica() && !node.repl.is_link_up() && !config.replica_serve_stale_data;
+            node.is_replica() && !node.repl().is_link_up() && !config.replica_serve_stale_data;
         if stale && !obey && !flags.contains(Flags::STALE) {
             return Err(text("ERR Can not execute the command on a stale replica"));
         }
@@ -267,7 +267,7 @@ pub(super) fn may_start(
     from_master: bool,
 ) -> Result<(), CommandError> {
     let config = &worker.settings.config;
-    let stale = node.is_replica() && !node.repl.is_link_up() && !config.replica_serve_stale_data;
+    let stale = node.is_replica() && !node.repl().is_link_up() && !config.replica_serve_stale_data;
     if flags.compat {
         if stale && !from_master {
             return Err(CommandError::new(

@@ -13,7 +13,7 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     let rates = *lock(&stats.rates);
     // A sentinel has no replicas.
     let sync =
-        if node.sentinel().is_none() { node.repl.master().stats() } else { Default::default() };
+        if node.sentinel().is_none() { node.repl().master().stats() } else { Default::default() };
     let listened = |topic| node.pubsub.count(topic) as u64;
     let keyspace = src.walk.stats;
     out.integers(&[

@@ -83,7 +83,7 @@ fn replies_wait_for_what_they_show() {
     );
     kit.line("dbsize");
     assert!(kit.worker.take_dependence().read >= wrote.write);
-    kit.node.commit.register_worker(0);
+    kit.node.commit().register_worker(0);
     synced(&kit);
     assert!(kit.node.may_send(&mut wrote) && kit.node.may_send(&mut read));
     assert!(kit.messages().iter().any(|message| matches!(message, Message::OpenGate)));
@@ -101,7 +101,7 @@ fn a_push_waits_for_a_record_that_is_still_to_come() {
     kit.line("config set notify-keyspace-events KA");
     kit.line("set a 1");
     synced(&kit);
-    kit.node.commit.register_worker(0);
+    kit.node.commit().register_worker(0);
     assert!(!kit.node.may_send(&mut needs));
     kit.messages();
     kit.node.log.append_command(0, 0, b"*1\r\n$7\r\nflushdb\r\n");

@@ -52,7 +52,7 @@ fn act(shared: &Arc<Shared>, output: Output) {
         }
         Output::Lead => {
             // The old master may be cut off from the bus only, and still serve its clients.
-            while !node.in_sync().is_on() && !node.stop_master() {
+            while !node.in_sync().is_on() && !node.ha().stop_master() {
                 os::thread::sleep(Duration::from_millis(1));
             }
             node.lead_in_cluster();
@@ -86,7 +86,7 @@ fn act(shared: &Arc<Shared>, output: Output) {
 fn empty(node: &Node) {
     // At one go: the master's stream brings keys until it is a master, and clients do from then on.
     let tables = load::take_all_after(node, || {
-        node.become_master();
+        node.ha().become_master();
         node.log_emptied();
     });
     node.free(Vec::new(), tables);

@@ -173,7 +173,7 @@ impl Driver {
             });
             self.facts = facts;
             if node.drive_cluster(|machine, _| machine.wants_offset()) {
-                node.wake_sync();
+                node.ha().wake_sync();
             }
             node.trust_routes();
         }
@@ -196,7 +196,7 @@ impl Driver {
         let routes = node.cluster().published();
         if self.routes != routes {
             self.routes = routes;
-            node.wake_sync();
+            node.ha().wake_sync();
             // The thread lives as long as the process.
             let _ = self.orders.send(Order::Routes);
         }
@@ -288,7 +288,7 @@ impl Driver {
                 let mut own = Vec::new();
                 node.pubsub().publish(node, sharded, &channel, &message, 0, &mut own);
             }
-            Output::Sync { from, bytes } => node.take_sync_message(from.to_string(), bytes),
+            Output::Sync { from, bytes } => node.ha().take_sync_message(from.to_string(), bytes),
             Output::MoveDeclined { id, why } => {
                 let node = self.node();
                 node.moves().decline(&id, node.now().unix(), &why);

@@ -306,7 +306,7 @@ impl<'a> Import<'a> {
         }
         self.link.say("claiming");
         self.link.machine(|machine, _| machine.open_import(&id))?;
-        node.wake_sync();
+        node.ha().wake_sync();
         while matches!(self.link.state(), ImportState::Copying { .. }) {
             if begun.elapsed() > AGREE {
                 self.link.machine(|machine, now| machine.stop_import(now, &id));

@@ -107,7 +107,7 @@ fn drive<C: Clone + PartialEq>(
         match node.role().ask(|role| handover.step(now, role, &facts)) {
             HandoverStep::Ask(candidate) => ask(candidate),
             HandoverStep::Wait => os::thread::sleep(LOOK),
-            HandoverStep::Abandon(why) => return node.abandon_failover(why),
+            HandoverStep::Abandon(why) => return node.ha().abandon_failover(why),
             HandoverStep::Done => return,
         }
     }

@@ -115,7 +115,7 @@ impl Tools {
     pub(super) fn start_role(&self, config: &Config) -> Option<config::HostPort> {
         let (file, boot) = RoleFile::open(config, &self.file);
         let _ = self.role_file.set(file);
-        let master = self.shared().node.start_role(boot)?;
+        let master = self.shared().node.ha().start_role(boot)?;
         Some(config::HostPort { host: master.host, port: master.port })
     }
 

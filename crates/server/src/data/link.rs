@@ -185,9 +185,9 @@ impl LinkDriver {
             self.worker.now = node.now();
             let now = self.worker.now.mono();
             self.drain(&node);
-            let next_master = node.master_timeout(now);
+            let next_master = node.ha().master_timeout(now);
             node.open_gate();
-            let next_role = node.role_timeout(now);
+            let next_role = node.ha().role_timeout(now);
             node.repl().link().handle_timeout(now);
             self.drain(&node);
             self.publish_state(&node);
@@ -320,18 +320,18 @@ impl LinkDriver {
                     self.refuse_settings(node, &why);
                 }
                 let master = node.repl().link().introduction();
-                node.role_input(role::Input::Synced { master, is_full: full });
+                node.ha().role_input(role::Input::Synced { master, is_full: full });
             }
             ReplicaOutput::Drained => node.tell_workers(|| node::Message::Resume),
             ReplicaOutput::Stream { bytes, .. } => self.apply(node, &bytes),
             ReplicaOutput::DropReplicas => {
                 node.master_input(self.worker.now.mono(), MasterInput::DropReplicas, None);
             }
-            ReplicaOutput::FailoverDone => node.failover_done(),
+            ReplicaOutput::FailoverDone => node.ha().failover_done(),
             ReplicaOutput::FailoverFailed { why } => {
-                node.failover_failed(why);
+                node.ha().failover_failed(why);
             }
-            ReplicaOutput::Log(line) => node.log_line(&line),
+            ReplicaOutput::Log(line) => node.ha().log_line(&line),
         }
     }
 
@@ -483,13 +483,13 @@ impl LinkDriver {
 
     /// Nothing is applied of a link that REPLICAOF has ended meanwhile. For any other, returns the log's tenure.
     fn begin_stream(&mut self, node: &Node, link: LinkId) -> Option<u64> {
-        // Held while the applier notes the tenure, by which it learns of a later promotion.
-        let present = node.repl().link();
-        let (host, port) = present.master().filter(|_| present.link() == link)?;
-        let (master, now) = (format!("{host}:{port}"), self.worker.now.mono().0);
-        self.applier =
-            Some(StreamApplier::new(node, master, now, self.worker.index, self.selected_db));
-        Some(node.log().tenure())
+        // The applier notes the tenure, by which it learns of a later promotion.
+        node.repl().link().while_current(link, |master| {
+            let now = self.worker.now.mono().0;
+            self.applier =
+                Some(StreamApplier::new(node, master, now, self.worker.index, self.selected_db));
+            node.log().tenure()
+        })
     }
 
     /// A replica that lacks the group's settings must acknowledge nothing. The next handshake brings them again.
@@ -552,10 +552,7 @@ impl LinkDriver {
     fn publish_state(&mut self, node: &Node) {
         // A change of the role overwrites what was published, whenever it comes.
         let era = node.role().era();
-        let (state, upstream) = {
-            let link = node.repl().link();
-            (link.link_state(), link.upstream())
-        };
+        let (state, upstream) = node.repl().link().states();
         if self.seen.replace((state, era)) == Some((state, era)) {
             return;
         }

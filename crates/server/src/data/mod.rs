@@ -345,7 +345,7 @@ impl Startup {
             )?;
             move || driver.run()
         })?;
-        node.role_input(role::Input::Loaded { has_keys: node.keyspace().key_count() > 0 });
+        node.ha().role_input(role::Input::Loaded { has_keys: node.keyspace().key_count() > 0 });
         node.persistence().end_loading();
         announce_ready(config);
         Ok(())

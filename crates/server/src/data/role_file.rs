@@ -140,7 +140,7 @@ fn compare_masters(node: &Arc<Node>, assignment: Assignment) {
         };
         let assigned = resolve(assigned);
         if resolve(configured).iter().any(|address| assigned.contains(address)) {
-            node.role_input(Input::SameAsConfigured(assignment));
+            node.ha().role_input(Input::SameAsConfigured(assignment));
         }
     });
     if let Err(why) = spawned {

@@ -226,11 +226,7 @@ impl Restored {
             role::Restore::AsAncestor => node.log().restore_near(replid, offset),
             role::Restore::AsReplica { keeps_data } => {
                 node.log().restore_as_replica(replid, offset, stream_db);
-                let mut link = node.repl().link();
-                link.note_restored();
-                if keeps_data {
-                    link.keep_data();
-                }
+                node.repl().link().note_restored(keeps_data);
             }
         }
     }

@@ -61,7 +61,7 @@ impl Files {
             };
             let result = self.save(store, &text).map_err(|error| error.to_string());
             let has_failed = result.is_err();
-            node.sync_saved(store, result);
+            node.ha().sync_saved(store, result);
             if has_failed {
                 os::thread::sleep(RETRY);
             }
@@ -98,12 +98,17 @@ impl SyncThread {
             node.cluster().is_on().then(|| VotesFile::open(suffix)).transpose()?.unzip();
         let (wake, wakeups) = channel();
         let wake = Box::new(move || _ = wake.send(()));
-        let driver =
-            SyncDriver::new(node, saved, voters.unwrap_or_default(), super::random_seed(), wake);
+        let driver = SyncDriver::new(
+            &node.ha(),
+            saved,
+            voters.unwrap_or_default(),
+            super::random_seed(),
+            wake,
+        );
         let end_mark =
             Arc::new(EndMark::new(state.with_file_name(format!("{}{suffix}", end_mark::NAME))));
         let mark = Arc::clone(&end_mark);
-        node.mark_aof_end_with(Box::new(move |owner, offset| mark.write(owner, offset)));
+        node.ha().mark_aof_end_with(Box::new(move |owner, offset| mark.write(owner, offset)));
         Ok(SyncThread { driver, files: Files { state, votes, end_mark }, wakeups })
     }
 
@@ -116,14 +121,14 @@ impl SyncThread {
     pub fn spawn(self, shared: Arc<Shared>, data: Option<DataFile>) -> Result<(), String> {
         let SyncThread { mut driver, files, wakeups } = self;
         let mark = data.as_ref().filter(|data| data.is_aof).and_then(|_| files.end_mark.read());
-        driver.loaded(&shared.node, data.map(|data| DataFile { mark, ..data }));
+        driver.loaded(&shared.node.ha(), data.map(|data| DataFile { mark, ..data }));
         let ((sender, writes), node) = (channel(), Arc::clone(&shared.node));
         runtime::spawn("sync-files", move || files.run(&node, &writes))?;
         let mut disk = Writes(sender);
         runtime::spawn("sync", move || {
             while !runtime::has_ended() {
-                let pause = driver.step(&shared.node, &mut disk);
-                for (callee, call) in driver.take_calls(&shared.node) {
+                let pause = driver.step(&shared.node.ha(), &mut disk);
+                for (callee, call) in driver.take_calls(&shared.node.ha()) {
                     calls::begin(&shared, callee, call);
                 }
                 match pause {
@@ -138,9 +143,9 @@ impl SyncThread {
 
 /// Waits until the master no longer waits for this replica, which is about to stop applying writes.
 pub fn leave_in_sync_set(node: &Node, shutdown: u64) {
-    node.wake_sync();
+    node.ha().wake_sync();
     let begun = Instant::now();
-    while node.is_leaving_in_sync_set()
+    while node.ha().is_leaving_in_sync_set()
         && node.shutdown().is_wanted(shutdown)
         && begun.elapsed() < LEAVE
     {
@@ -180,9 +185,9 @@ impl Stopped {
             return;
         }
         let offset = if has_aof { node.log().offset_in_file() } else { self.rdb.offset };
-        node.record_stop(DataFile { is_aof: has_aof, offset, ..self.rdb });
+        node.ha().record_stop(DataFile { is_aof: has_aof, offset, ..self.rdb });
         let begun = Instant::now();
-        while !node.has_recorded_stop() && begun.elapsed() < STOP {
+        while !node.ha().has_recorded_stop() && begun.elapsed() < STOP {
             os::thread::sleep(Duration::from_millis(1));
         }
     }

@@ -9,29 +9,25 @@ use web::metrics::Metrics;
 const WITHOUT_STRIPES: [&str; 6] =
     ["Server", "Replication", "CPU", "Commandstats", "Errorstats", "Cluster"];
 
-/// Why sync mode keeps this node from serving.
-fn sync_blocker(node: &Node) -> Option<String> {
-    node.sync_status().filter(|sync| sync.is_blocked).map(|sync| sync.trouble.reason)
-}
-
 pub fn probe(node: &Node, probe: Probe) -> Result<(), String> {
+    let status = node.ha().status();
     if let Some(why) = node.why_unavailable() {
         // Sync mode holds writes as `unconfirmed`, and knows the cause.
-        return Err(sync_blocker(node).filter(|_| why == "unconfirmed").unwrap_or(why.into()));
+        return Err(status.sync_blocker().filter(|_| why == "unconfirmed").unwrap_or(why).into());
     }
-    let is_master = !node.is_replica();
+    let is_master = !status.is_replica;
     let require = |holds: bool, why: &str| if holds { Ok(()) } else { Err(why.to_owned()) };
-    let is_linked = is_master || node.repl().is_link_up();
+    let is_linked = is_master || status.is_linked;
     match probe {
         Probe::Master => {
             require(is_master, "replica")?;
-            sync_blocker(node).map_or(Ok(()), Err)?;
+            status.sync_blocker().map_or(Ok(()), Err)?;
             // That is how an isolated master looks.
             require(node.why_writes_held() != Some("too-few-replicas"), "too-few-replicas")
         }
         _ if node.is_shutting_down() => Err("shutting-down".into()),
         Probe::Replica => require(!is_master, "master").and(require(is_linked, "link-down")),
-        Probe::Ready => match node.sync_status() {
+        Probe::Ready => match status.in_sync_mode() {
             Some(sync) => require(sync.is_member, "not-member"),
             None => require(is_linked, "link-down"),
         },
@@ -61,8 +57,8 @@ pub fn metrics(node: &Node, out: &mut Metrics) {
         out.gauge(name, "The directive's value.", &[], value);
     }
 
-    let held = sync_blocker(node).filter(|_| !node.is_replica());
-    let held = held.as_deref().or_else(|| node.why_writes_held());
+    let ha = node.ha().status();
+    let held = ha.sync_blocker().filter(|_| !ha.is_replica).or_else(|| node.why_writes_held());
     let help = "Whether this master holds or refuses writes, and why.";
     out.flag("redoubt_writes_held", help, &[("reason", held.unwrap_or(""))], held.is_some());
     let transitions = node.role().transitions();

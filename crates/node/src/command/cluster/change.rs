@@ -183,7 +183,7 @@ pub fn failover(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         2 => FailoverKind::Agreed,
         3 if args.is(2, "force") => FailoverKind::Force,
         3 if args.is(2, "accept-loss") => {
-            cx.node.accept_loss().map_err(CommandError::new)?;
+            cx.node.ha().accept_loss().map_err(CommandError::new)?;
             cx.reply.ok();
             return Ok(After::Done);
         }

@@ -304,7 +304,7 @@ impl Appender {
             .aof()
             .while_syncing(|| self.node.timed(&["aof-fsync-always"], || file.sync_data()))?;
         if let Some(told) = self.told.filter(|_| !self.doubtful) {
-            self.node.note_aof_end(told.offset);
+            self.node.ha().note_aof_end(told.offset);
         }
         self.note_synced(upto);
         Ok(())

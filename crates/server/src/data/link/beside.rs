@@ -9,7 +9,7 @@ use super::ahead::Ahead;
 use super::{BESIDE, Connected, Connection, LINK, LinkDriver};
 use crate::log::{NOTICE, VERBOSE};
 use node::Node;
-use replication::{LinkId, LinkState};
+use replication::LinkId;
 use stdx::MonoMs;
 
 /// How often the master hears that this end lives.
@@ -115,11 +115,7 @@ impl LinkDriver {
     /// Reads what the master writes while the data come.
     pub(super) fn read_beside(&mut self, node: &Node) {
         let Some(beside) = &mut self.beside else { return };
-        let is_wanted = {
-            let link = node.repl().link();
-            link.link() == beside.connection.link && link.link_state() == LinkState::Sync
-        };
-        if !is_wanted {
+        if !node.repl().link().is_syncing(beside.connection.link) {
             // A small data set is there before the connection is.
             return self.drop_beside();
         }

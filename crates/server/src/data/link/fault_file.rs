@@ -41,7 +41,7 @@ impl FaultFile {
 
     /// Writes or removes the file if the fault has changed. The next call repeats a failed update.
     pub fn update(&mut self, node: &Node) {
-        let fault = node.repl().link().fault().map(str::to_owned);
+        let fault = node.repl().link().fault();
         if fault == self.stored && !self.is_failing {
             return;
         }

@@ -52,7 +52,7 @@ impl LinkDriver {
             return;
         }
         self.lookout.silent_since = now;
-        let host = node.repl().link().master().map(|(host, _)| host.to_owned());
+        let host = node.repl().link().master().map(|(host, _)| host);
         let name = host.filter(|host| host.parse::<IpAddr>().is_err());
         let Some((name, old)) =
             name.zip(connection.stream.tcp().and_then(|tcp| tcp.peer_addr().ok()))

@@ -344,12 +344,9 @@ impl LinkDriver {
 
     /// From here on the node's own data are no master's any more. False if they are kept: REPLICAOF has ended the link.
     fn give_up_own_data(&mut self, node: &Node, link: LinkId) -> bool {
-        let mut present = node.repl().link();
-        if present.link() != link {
+        if !node.repl().link().begin_load(self.worker.now.mono(), link) {
             return false;
         }
-        present.handle_input(self.worker.now.mono(), ReplicaInput::LoadStarted { link });
-        drop(present);
         node.persistence().note_replaced();
         self.suspend_aof(node);
         true

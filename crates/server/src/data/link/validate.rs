@@ -39,7 +39,7 @@ pub fn why_set_aside(node: &Node) -> Option<Cause> {
     let config = &node.shared_settings().config;
     let stays_off_disk = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
     let differs = node.repl().link().has_wrong_data();
-    let cause = node.unsettled_loss().map(Cause::Loss).or(differs.then_some(Cause::Differing));
+    let cause = node.ha().unsettled_loss().map(Cause::Loss).or(differs.then_some(Cause::Differing));
     cause.filter(|_| !stays_off_disk && may_have_data(node))
 }
 

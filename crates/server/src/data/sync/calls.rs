@@ -11,10 +11,10 @@ pub fn begin(shared: &Arc<Shared>, callee: Callee, call: Call) {
     let (caller, address) = (Arc::clone(shared), callee.at.to_string());
     let spawned = runtime::spawn("sync-call", move || {
         let outcome = make(&caller, &callee, call).unwrap_or(CallOutcome::Ended);
-        caller.node.call_ended(callee.at.to_string(), outcome);
+        caller.node.ha().call_ended(callee.at.to_string(), outcome);
     });
     if spawned.is_err() {
-        shared.node.call_ended(address, CallOutcome::Ended);
+        shared.node.ha().call_ended(address, CallOutcome::Ended);
     }
 }
 

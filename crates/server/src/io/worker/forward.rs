@@ -192,9 +192,7 @@ fn is_client(conn: &Conn) -> bool {
 
 /// Where the master is now.
 fn target(node: &Node) -> Option<(String, u16)> {
-    let link = node.repl().link();
-    let master = link.master().filter(|_| node.is_replica());
-    master.map(|(host, port)| (host.to_owned(), port))
+    node.repl().link().master().filter(|_| node.is_replica())
 }
 
 /// Runs the commands at the new master. Whoever cannot be answered is closed.

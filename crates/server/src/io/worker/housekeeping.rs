@@ -80,7 +80,7 @@ impl EventLoop {
             self.shared.node.evict_clients();
         }
         self.balance();
-        self.shared.node.replay().tend(&self.shared.node, now.mono());
+        self.shared.node.replay().tend(&*self.shared.node, now.mono());
         self.node().resume_migrations(&mut self.worker);
         self.shared.node.forget_flushed_scripts(&mut self.worker);
         self.parking.forget_flushed_scripts(&self.shared.node);

@@ -1,0 +1,282 @@
+//! `replication-mode sync` on a data node: what workers share with the thread that runs [`SyncDriver`].
+//!
+//! The role and the tenure are separate. A node may be a master by role after a restart or in a switchover, but it serves
+//! only while the group's record appoints it.
+
+mod calls;
+mod driver;
+mod file;
+mod orders;
+mod sentinels;
+mod settings;
+mod shard;
+
+pub use calls::{CallOutcome, Callee};
+pub use driver::{SyncDisk, SyncDriver, SyncStore};
+pub use file::{DataFile, SyncFile};
+
+use crate::{Ha, State, lock};
+use config::{Config, ReplicationMode};
+use membership::{Id, Poll, Report, Trouble};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::sync::{Mutex, OnceLock};
+use stdx::MonoMs;
+
+/// Messages that may wait for a driver that is held up. Senders repeat what is dropped.
+const INBOX_MAX: usize = 1024;
+
+/// What a master does with a command that reveals data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// A tenure may be about to begin.
+    Hold,
+    /// It has the tenure and enough copies.
+    Serve,
+    /// It has too few copies for writes.
+    ServeReads,
+    /// It has no tenure, or cannot commit.
+    Refuse,
+    /// Another node is the master.
+    Redirect,
+}
+
+#[derive(Debug)]
+enum Event {
+    /// From the sentinel on this connection.
+    Poll(u64, Box<Poll>),
+    /// From this node of the cluster.
+    Bus(String, Vec<u8>),
+    /// The master has drained its gate and become this node's replica.
+    HandedOver,
+    AcceptLoss,
+    /// An operator has taken this node out of its group.
+    Leave,
+    /// The process is ending, and this file has every write that it acknowledged.
+    Stopping(DataFile),
+    /// A write of one of the driver's files has ended.
+    Saved(SyncStore, Result<(), String>),
+    /// A call to this address has ended.
+    Called(String, CallOutcome),
+}
+
+/// The driver's last results.
+#[derive(Clone, Debug, Default)]
+struct Published {
+    /// `None` until the data is loaded.
+    report: Option<Report>,
+    trouble: Option<Trouble>,
+    is_bound: bool,
+    /// See [`SyncDriver::proposed_mode`].
+    proposed_mode: Option<ReplicationMode>,
+    is_member: bool,
+    appointment: Option<role::Appointment>,
+    successors: Vec<Id>,
+    copies: usize,
+    has_stopped: bool,
+    /// Its record is not that of the group or shard that it is meant for.
+    is_outsider: bool,
+    /// It is a master that would refuse writes in any mode.
+    is_refusing: bool,
+    /// It is a member that the master can do without.
+    is_removable: bool,
+    /// See [`State::is_in_touch`].
+    is_in_touch: bool,
+    group_name: String,
+    was_master: bool,
+    settled_loss: Option<file::Loss>,
+}
+
+/// The shared state. Its locks are leaves.
+#[derive(Default)]
+pub(crate) struct SyncSide {
+    access: AtomicU8,
+    inbox: Mutex<Vec<Event>>,
+    published: Mutex<Published>,
+    /// Replicas that began a handshake lately: when, and whether they hold a record.
+    callers: Mutex<BTreeMap<String, (MonoMs, bool)>>,
+    calls: Mutex<calls::Received>,
+    /// `sync-min-copies` has been 1 since the driver last cleared this.
+    resets_minimum: AtomicBool,
+    /// See [`Ha::set_voters`].
+    awaits_seat: AtomicBool,
+    voter_count: AtomicUsize,
+    /// The incarnation for which the AOF is called complete; 0 for none.
+    aof_owner: AtomicU64,
+    mark_aof_end: OnceLock<Box<dyn Fn(Id, u64) + Send + Sync>>,
+    /// Messages for the cluster bus that wait at the gate.
+    messages: Mutex<VecDeque<shard::GatedMessage>>,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The driver was woken for more than such a message.
+    needs_step: AtomicBool,
+}
+
+impl SyncSide {
+    #[inline]
+    fn access(&self) -> Access {
+        [Access::Hold, Access::Serve, Access::ServeReads, Access::Refuse, Access::Redirect]
+            [usize::from(self.access.load(SeqCst))]
+    }
+
+    pub(crate) fn wake(&self) {
+        self.needs_step.store(true, SeqCst);
+        self.wake_for_messages();
+    }
+
+    fn wake_for_messages(&self) {
+        self.wake.get().iter().for_each(|wake| wake());
+    }
+
+    /// The driver may not see a value that is changed again at once.
+    pub(crate) fn note_minimum(&self, config: &Config) {
+        self.resets_minimum.fetch_or(config.sync_min_copies.0 == 1, SeqCst);
+    }
+
+    fn send(&self, event: Event) {
+        let mut inbox = lock(&self.inbox);
+        if inbox.len() >= INBOX_MAX {
+            inbox.retain(|event| !matches!(event, Event::Poll(..) | Event::Bus(..)));
+        }
+        inbox.push(event);
+        drop(inbox);
+        self.wake();
+    }
+}
+
+/// How a node stands in sync mode.
+#[derive(Clone, Debug)]
+pub struct SyncStatus {
+    /// A master does not serve, or a replica does not count.
+    pub is_blocked: bool,
+    /// Why it is blocked or has a single copy; otherwise empty.
+    pub trouble: Trouble,
+    /// This process is in the in-sync set.
+    pub is_member: bool,
+    /// The size of that set.
+    pub copies: usize,
+    /// The last committed record that this node knows.
+    pub record: membership::Record,
+}
+
+impl State {
+    /// What a master in sync mode does with a command that reveals data.
+    #[inline]
+    pub fn access(&self) -> Access {
+        self.sync.access()
+    }
+
+    /// Whether a write that no client has just sent may run.
+    #[inline]
+    pub fn sync_allows_writes(&self) -> bool {
+        !self.in_sync().is_on() || self.access() == Access::Serve
+    }
+
+    /// The same for a read.
+    pub fn sync_allows_reads(&self) -> bool {
+        !self.in_sync().is_on() || matches!(self.access(), Access::Serve | Access::ServeReads)
+    }
+
+    /// The error for a command that sync mode refuses.
+    pub fn sync_refusal(&self) -> String {
+        let trouble = lock(&self.sync.published).trouble.clone().unwrap_or_default();
+        format!("NOREPLICAS {}: {} {}", trouble.reason, trouble.detail, trouble.remedy)
+    }
+
+    /// False for a replica that its master may have left behind: it has been removed, or would not hear of it.
+    pub fn is_in_touch(&self) -> bool {
+        lock(&self.sync.published).is_in_touch
+    }
+
+    /// This node's tenure, as replicas are told in their handshake.
+    pub fn appointment(&self) -> Option<role::Appointment> {
+        lock(&self.sync.published).appointment
+    }
+}
+
+impl Ha<'_> {
+    /// Something has changed that a node in sync mode must look at.
+    pub fn wake_sync(&self) {
+        if self.in_sync().is_on() {
+            self.sync.wake();
+        }
+    }
+
+    /// For a node that shares its machine with a voter: it does not join the in-sync set while that `awaits_seat`. `count` is the
+    /// number of such machines, or 0 if there may be other voters.
+    pub fn set_voters(&self, awaits_seat: bool, count: usize) {
+        let is_news = self.sync.awaits_seat.swap(awaits_seat, SeqCst) != awaits_seat;
+        if self.sync.voter_count.swap(count, SeqCst) != count || is_news {
+            self.wake_sync();
+        }
+    }
+
+    /// Asks the driver to record that `file` is complete. [`Ha::has_recorded_stop`] tells when it has tried.
+    pub fn record_stop(&self, file: DataFile) {
+        self.sync.send(Event::Stopping(file));
+    }
+
+    /// See [`Ha::record_stop`].
+    pub fn has_recorded_stop(&self) -> bool {
+        lock(&self.sync.published).has_stopped
+    }
+
+    /// Answers a call of [`SyncDisk::save`].
+    pub fn sync_saved(&self, store: SyncStore, result: Result<(), String>) {
+        self.sync.send(Event::Saved(store, result));
+    }
+
+    /// Sets what stores an incarnation and the offset that its AOF has reached; see [`DataFile::mark`].
+    pub fn mark_aof_end_with(&self, mark: Box<dyn Fn(Id, u64) + Send + Sync>) {
+        let _ = self.sync.mark_aof_end.set(mark);
+    }
+
+    /// The AOF is fsynced up to a line with this offset. Call it before anybody is told.
+    pub fn note_aof_end(&self, offset: u64) {
+        let owner = self.sync.aof_owner.load(SeqCst);
+        self.sync
+            .mark_aof_end
+            .get()
+            .iter()
+            .filter(|_| owner != 0)
+            .for_each(|mark| mark(owner, offset));
+    }
+
+    /// Whether this replica's master still waits for it, and can be expected to stop once it hears of the shutdown.
+    pub fn is_leaving_in_sync_set(&self) -> bool {
+        self.is_replica() && self.repl.is_link_up() && lock(&self.sync.published).is_removable
+    }
+
+    /// The mode that this node is switching to, and how it stands unless sync mode does not concern it.
+    pub(crate) fn sync_status(&self, is_on: bool) -> (Option<ReplicationMode>, Option<SyncStatus>) {
+        let shown = lock(&self.sync.published).clone();
+        // A proposal cannot be withdrawn, so it is still pending after the setting has been changed back.
+        let mut coming =
+            [self.plane.config().replication_mode].into_iter().chain(shown.proposed_mode);
+        let pending = coming.find(|next| (*next == ReplicationMode::Sync) != is_on);
+        let applies = is_on || pending.is_some() || shown.trouble.is_some();
+        (pending, applies.then(|| self.judge_sync(shown)))
+    }
+
+    fn judge_sync(&self, shown: Published) -> SyncStatus {
+        let report = shown.report.unwrap_or_default();
+        let record = report.committed.filter(|record| record.is_on).unwrap_or_default();
+        let is_member = record.has_incarnation(report.summary.member.incarnation);
+        let is_ok = if self.is_replica() {
+            shown.trouble.is_none()
+        } else {
+            self.sync.access() == Access::Serve && !shown.is_refusing
+        };
+        let is_blocked = !is_ok || !is_member;
+        let starting = || {
+            Trouble::new("catching-up", "This node is starting or taking over.", "Wait a moment.")
+        };
+        SyncStatus {
+            is_blocked,
+            trouble: shown.trouble.or(is_blocked.then(starting)).unwrap_or_default(),
+            is_member: is_member && !shown.is_outsider,
+            copies: shown.copies,
+            record,
+        }
+    }
+}

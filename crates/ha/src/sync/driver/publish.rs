@@ -1,0 +1,123 @@
+//! Shows the driver's results to workers, voters and the log.
+
+use super::{SyncDisk, SyncDriver, appointment};
+use crate::sync::Published;
+use crate::sync::settings::overruled;
+use crate::{Ha, lock};
+use membership::{Record, Report, Request, Trouble};
+use stdx::MonoMs;
+
+impl SyncDriver {
+    /// True if another step should follow at once.
+    pub(super) fn publish(&mut self, ha: &Ha<'_>, now: MonoMs, disk: &mut dyn SyncDisk) -> bool {
+        let mut report = self.agent.report(self.is_journal_saved());
+        if self.exchange.is_none() {
+            report.callers = lock(&ha.sync.callers).keys().cloned().collect();
+            report.strays = lock(&ha.sync.calls).strays();
+        }
+        let tenure = self.agent.record().zip(self.agent.proposer().tenure());
+        let is_removable = |record: &Record| {
+            record.has_incarnation(report.summary.member.incarnation)
+                && record.members.len() > record.minimum()
+                && self.agent.hears_most_voters(|_| true)
+        };
+        let shown = Published {
+            report: Some(report.clone()),
+            trouble: report
+                .trouble
+                .clone()
+                .or(self.adopted.is_overruled.then(overruled))
+                .or((!self.has_joined && self.agent.is_bound()).then(not_joined)),
+            is_bound: self.agent.is_bound(),
+            proposed_mode: self.proposed_mode(),
+            is_member: self.agent.is_member(),
+            appointment: tenure.map(|(record, ballot)| appointment(record, ballot)),
+            successors: self.agent.successors(),
+            copies: self.agent.copies(),
+            has_stopped: self.has_stopped && self.has_tried_to_save(),
+            is_outsider: !self.has_joined || self.agent.is_displaced(),
+            is_refusing: self.is_refusing,
+            is_removable: report
+                .committed
+                .as_ref()
+                .is_some_and(|record| record.is_on && is_removable(record)),
+            is_in_touch: self.agent.record().is_none()
+                || ((self.agent.is_member() || !report.summary.may_lead)
+                    && self.agent.hears_most_voters(|_| true)),
+            group_name: self.file.group_name.clone(),
+            was_master: self.file.was_master,
+            settled_loss: self.file.settled_loss,
+        };
+        let before =
+            std::mem::replace(&mut *lock(&ha.sync.published), shown).report.unwrap_or_default();
+        let is_news = report != before && (report.is_active || before.is_active);
+        if is_news {
+            log_changes(ha, &before, &report);
+            if self.exchange.is_none() {
+                ha.plane.tell_sentinels(role::SYNC_BELL);
+            }
+        }
+        self.send_envelopes(ha, now, &report, disk) || is_news
+    }
+}
+
+fn not_joined() -> Trouble {
+    Trouble::new(
+        "not-member",
+        "This node has not joined a shard.",
+        "Give it slots or a replica, or run CLUSTER REPLICATE on it.",
+    )
+}
+
+fn describe(record: &Record) -> String {
+    let members: Vec<String> =
+        record.members.iter().map(|member| member.name.escape_debug().to_string()).collect();
+    format!(
+        "epoch {}, version {}, {} voters, members {}",
+        record.ballot.epoch,
+        record.version,
+        record.voters.len(),
+        members.join(" ")
+    )
+}
+
+fn log_changes(ha: &Ha<'_>, before: &Report, report: &Report) {
+    if let Some(record) = report.committed.as_ref().filter(|_| report.committed != before.committed)
+    {
+        ha.plane.log(2, &format!("Sync record: {}", describe(record)));
+        let is_news = match &before.committed {
+            Some(old) => old.loss_epoch != record.loss_epoch,
+            None => report.summary.tenure.is_some(),
+        };
+        if is_news && record.loss_epoch > 0 {
+            ha.plane.log(
+                3,
+                &format!(
+                    "+possible-loss Epoch {} began without a copy that was known to be complete.",
+                    record.loss_epoch
+                ),
+            );
+        }
+    }
+    match report.request.as_ref().filter(|_| report.request != before.request) {
+        Some(Request::Promise(ballot)) => {
+            ha.plane.log(2, &format!("Asking the voters for epoch {}", ballot.epoch))
+        }
+        Some(Request::Accept(record)) => {
+            ha.plane.log(1, &format!("Proposing {}", describe(record)))
+        }
+        None => {}
+    }
+    if report.summary.sealed.is_some() && before.summary.sealed.is_none() {
+        ha.plane.log(
+            3,
+            "Most voters are gone: sealing the sync record in order to move it to new ones.",
+        );
+    }
+    if let Some(trouble) = report.trouble.as_ref().filter(|_| report.trouble != before.trouble) {
+        ha.plane.log(
+            2,
+            &format!("Sync state {}: {} {}", trouble.reason, trouble.detail, trouble.remedy),
+        );
+    }
+}

@@ -1,0 +1,147 @@
+//! Which commands a master in sync mode runs, and what their replies wait for.
+
+use crate::command::pubsub::HELLO_CHANNEL;
+use crate::connection::HoldReason;
+use crate::exec::Admission;
+use crate::{CommandRef, Node, Session, Worker};
+use commands::{CommandError, Flags, Group};
+use ha::Access;
+use replication::commit::Copies;
+use resp::Args;
+use role::Hold;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Touches {
+    Nothing,
+    Reads,
+    Writes,
+}
+
+fn touches(node: &Node, session: &Session, command: CommandRef, args: &Args<'_>) -> Touches {
+    match &session.multi {
+        Some(multi) if command.spec.name == "exec" => {
+            let queued = multi
+                .queue
+                .iter()
+                .map(|(command, args)| touches_alone(node, command, &args.as_args()));
+            queued
+                .chain(session.watch.is_some().then_some(Touches::Reads))
+                .max()
+                .unwrap_or(Touches::Nothing)
+        }
+        _ => touches_alone(node, command, args),
+    }
+}
+
+fn touches_alone(node: &Node, command: CommandRef, args: &Args<'_>) -> Touches {
+    let spec = command.spec;
+    match spec.name {
+        _ if spec.flags.contains(Flags::WRITE) => Touches::Writes,
+        _ if spec.flags.contains(Flags::READONLY) => Touches::Reads,
+        "publish" if args.get(1) == Some(HELLO_CHANNEL) => Touches::Nothing,
+        _ if spec.flags.contains(Flags::MAY_REPLICATE) && spec.group == Group::Pubsub => {
+            Touches::Reads
+        }
+        _ if command.runs_script() => Touches::Writes,
+        "function|list" | "function|dump" | "cluster|getkeysinslot" => Touches::Reads,
+        "cluster|syncslots" if args.is(2, "hold") => Touches::Reads,
+        _ if node.changes_group(command, args) => Touches::Writes,
+        _ if node.is_client_login(command, args) => Touches::Reads,
+        _ => Touches::Nothing,
+    }
+}
+
+impl Node {
+    /// The rules of sync mode; `None` if they let the command run.
+    pub(crate) fn admit_in_sync_mode(
+        &self,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> Option<Admission> {
+        let (access, is_paused) = (self.ha.access(), self.role().is_paused());
+        if (access == Access::Serve && !is_paused)
+            || (self.is_replica() && !self.role().is_handing_over())
+        {
+            return None;
+        }
+        let hold = |hold| Some(Admission::Held(HoldReason::Role(hold)));
+        match (touches(self, session, command, args), access) {
+            (Touches::Nothing, _) => None,
+            // Clients still take this node for the master, so their reads go to the new one too.
+            _ if self.is_replica() => hold(Hold::HandingOver),
+            // If this node never serves, a held write ends in a disconnect, and a router could not replay it.
+            (_, Access::Hold)
+                if session.info.is_router.load(std::sync::atomic::Ordering::Relaxed) =>
+            {
+                Some(Admission::Refuse(CommandError::new(
+                    "NOREPLICAS not-appointed: This master is not serving yet.",
+                )))
+            }
+            (_, Access::Hold) => hold(Hold::Unconfirmed),
+            // A read could lengthen the log that the successor has to finish.
+            (_, Access::Serve) => hold(Hold::Draining),
+            (Touches::Reads, Access::ServeReads) => None,
+            (_, Access::Redirect) => Some(Admission::Refuse(CommandError::new(
+                "READONLY Another node is the master now. Ask a sentinel for it.",
+            ))),
+            (_, Access::Refuse | Access::ServeReads) => {
+                Some(Admission::Refuse(CommandError::owned(self.ha.sync_refusal())))
+            }
+        }
+    }
+
+    /// A master in sync mode shows a key as expired only by logging its removal, or a successor with a slower clock would
+    /// revive it. It does so even under CLIENT PAUSE WRITE, but not while a handover or shutdown needs the log to end.
+    pub(crate) fn expires_while_paused(&self) -> bool {
+        self.in_sync().is_on() && !self.role().is_paused() && !self.shutdown.is_running()
+    }
+
+    /// Whether a pause of writes holds this read too; see [`Node::expires_while_paused`].
+    pub(crate) fn read_must_wait(
+        &self,
+        session: &Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> bool {
+        self.in_sync().is_on()
+            && !self.is_replica()
+            && !self.expires_while_paused()
+            && touches(self, session, command, args) != Touches::Nothing
+    }
+
+    /// Makes the reply of a command that is about to run wait for the members.
+    #[inline]
+    pub(crate) fn await_members(
+        &self,
+        worker: &mut Worker,
+        session: &mut Session,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) {
+        let gate = self.in_sync();
+        if !gate.is_on() || self.is_replica() {
+            return;
+        }
+        match touches(self, session, command, args) {
+            Touches::Nothing => return,
+            Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),
+            Touches::Writes => gate.add_write(&mut worker.needs.copies, &self.log),
+        }
+        session.copies = if command.spec.flags.contains(Flags::BLOCKING) {
+            gate.for_read()
+        } else {
+            Copies::default()
+        };
+    }
+
+    /// What the reply to a command that was blocked on keys waits for. It belongs to the term in which the command began.
+    pub fn copies_after_blocking(&self, session: &mut Session) -> Copies {
+        let began = std::mem::take(&mut session.copies);
+        match self.in_sync() {
+            gate if !gate.is_on() && !gate.discards(began) => Copies::default(),
+            gate if !self.is_replica() => began.max(gate.for_read()),
+            _ => began,
+        }
+    }
+}

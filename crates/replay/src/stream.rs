@@ -1,0 +1,115 @@
+//! Records and messages in the master's stream, on their way into a replica's table.
+
+use crate::record::MAGIC;
+use crate::{HELLO_CHANNEL, Host, Replay};
+use resp::{Args, Batch};
+use std::ops::Range;
+use std::sync::atomic::Ordering::Acquire;
+
+/// The encoded command.
+pub const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
+enum Arrival {
+    Record,
+    Message,
+    /// Bytes that a restarted master sends in place of records and messages that its AOF does not hold.
+    Filler,
+}
+
+/// What the bytes that are not in the log yet hold for the table, with its place in them.
+#[derive(Default)]
+pub struct Arrivals(Vec<(Arrival, Range<usize>)>);
+
+impl Arrivals {
+    /// Takes a command that lies at `place`. True for a record, which is no command to run.
+    #[inline]
+    pub fn note(&mut self, replay: &Replay, args: &Args<'_>, place: Range<usize>) -> bool {
+        if is_record(args) {
+            let end = place.end - 2;
+            self.0.push((Arrival::Record, end - args.at(1).len()..end));
+            return true;
+        }
+        if args.len() == 3
+            && replay.has_ring.load(Acquire)
+            && (args.is(0, "publish") || args.is(0, "spublish"))
+            && args.at(1) != HELLO_CHANNEL
+        {
+            self.0.push((Arrival::Message, place));
+        }
+        false
+    }
+
+    /// Takes bytes that stand in for lost records.
+    pub fn note_filler(&mut self) {
+        if !matches!(self.0.last(), Some((Arrival::Filler, _))) {
+            self.0.push((Arrival::Filler, 0..0));
+        }
+    }
+
+    /// Whether nothing has arrived.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Forgets what has arrived.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+impl Replay {
+    /// Applies what has arrived in `bytes`, together with `append`, which puts them in the log unless `tenure` has ended.
+    pub fn apply_stream(
+        &self,
+        host: &impl Host,
+        arrivals: &Arrivals,
+        bytes: &mut Vec<u8>,
+        tenure: u64,
+        append: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let mut table = self.lock();
+        if host.log().tenure() != tenure {
+            return;
+        }
+        let ring_bytes = host.ring_bytes();
+        for (arrival, place) in &arrivals.0 {
+            match arrival {
+                Arrival::Record => table.apply(&bytes[place.clone()], ring_bytes),
+                Arrival::Message => table.ring.push(&bytes[place.clone()], ring_bytes),
+                Arrival::Filler => table.clear(),
+            }
+        }
+        append(bytes);
+        // Without a stripe nothing excludes a promotion, after which it is unknown whether the log took the bytes.
+        if host.log().tenure() != tenure {
+            table.clear();
+        }
+        table.interrupt_listeners(host);
+        self.publish(&table);
+    }
+}
+
+/// If the MULTI at `index` begins a transaction of a record and one command, the length of its EXEC. A replica runs that command by
+/// itself, which saves queueing it.
+#[inline]
+pub fn plain_write(batch: &Batch, index: usize, stream: &[u8]) -> Option<usize> {
+    if index + 2 >= batch.len() {
+        return None;
+    }
+    let (record, command) = (batch.args(index + 1, stream), batch.args(index + 2, stream));
+    let fits = is_record(&record)
+        && record.encoded().is_some()
+        && command.encoded().is_some()
+        && !["ping", "exec", "multi", "replconf"].iter().any(|name| command.is(0, name))
+        && stream[batch.end(index + 2)..].starts_with(EXEC);
+    fits.then_some(EXEC.len())
+}
+
+/// Whether a command of the stream carries a record.
+#[inline]
+pub fn is_record(args: &Args<'_>) -> bool {
+    args.len() == 2 && args.at(1).starts_with(MAGIC) && args.is(0, "ping")
+}

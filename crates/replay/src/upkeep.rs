@@ -1,0 +1,100 @@
+//! A master's periodic work on the table: long commands, unused sessions, and the positions of subscribers.
+
+use crate::record::{Record, Strings};
+use crate::table::Table;
+use crate::{Host, Replay, append};
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+use stdx::MonoMs;
+
+const ROUND_MS: u64 = 100;
+const ROUNDS_PER_SECOND: u64 = 1000 / ROUND_MS;
+/// A command that has run for this many rounds is logged as busy, well before sentinels can take its master for dead.
+const BUSY_ROUNDS: u32 = 5;
+/// The most sessions that one round expires.
+const EXPIRED_MAX: usize = 4096;
+/// The ring ends when it has had no subscriber for this long.
+const RING_IDLE_SECS: u64 = 600;
+
+impl Replay {
+    /// Does what is due. It never waits for a stripe.
+    pub fn tend(&self, host: &impl Host, now: MonoMs) {
+        let due = self.next_upkeep.load(Relaxed);
+        if !self.is_in_use()
+            || now.0 < due
+            || self.next_upkeep.compare_exchange(due, now.0 + ROUND_MS, Relaxed, Relaxed).is_err()
+        {
+            return;
+        }
+        let mut table = self.lock();
+        table.rounds += 1;
+        log_long_commands(host, &mut table);
+        let (owes_image, is_second) =
+            (table.owes_image, table.rounds.is_multiple_of(ROUNDS_PER_SECOND));
+        let ends_ring =
+            table.ring.id != 0 && (!host.is_sync() || table.ring.idle_secs >= RING_IDLE_SECS);
+        if is_second {
+            note_connections(host, &mut table, now);
+        }
+        drop(table);
+        if !(owes_image || is_second || ends_ring) {
+            return;
+        }
+        self.if_writable(host, |table| {
+            if table.owes_image {
+                self.log_image(host, table);
+            }
+            if ends_ring {
+                self.log(host, table, &Record::Ring { id: 0, position: 0, messages: Strings(&[]) });
+                table.interrupt_listeners(host);
+            }
+            if is_second {
+                self.expire(host, table, now);
+                table.tell_listeners(host);
+            }
+        });
+    }
+
+    /// Closes the unused sessions whose time is up, or whose user was deleted.
+    fn expire(&self, host: &impl Host, table: &mut Table, now: MonoMs) {
+        let is_deleted = |user: &&[u8]| !host.has_user(user);
+        let deleted: BTreeSet<&[u8]> =
+            table.shares.iter().map(|(user, _)| user).filter(is_deleted).collect();
+        let expired = table.sessions.iter().filter(|(id, entry)| {
+            let is_due =
+                |since| now.since(since) >= entry.keep_ms || deleted.contains(&*entry.user);
+            entry.idle_since.is_some_and(is_due) && !table.is_running(**id)
+        });
+        for id in expired.map(|(id, _)| *id).take(EXPIRED_MAX).collect::<Vec<_>>() {
+            self.log(host, table, &Record::Close { id });
+        }
+    }
+}
+
+/// A running command holds a stripe, and cannot release it before it gets the table.
+fn log_long_commands(host: &impl Host, table: &mut Table) {
+    for at in 0..table.running.len() {
+        let running = &mut table.running[at];
+        running.rounds = running.rounds.saturating_add(1);
+        if running.rounds == BUSY_ROUNDS {
+            let payload = Record::Busy { id: running.session, number: running.number }.to_vec();
+            append(host, &payload);
+            table.apply(&payload, 0);
+        }
+    }
+}
+
+/// Idle time counts only on a master that routers can resume on.
+fn note_connections(host: &impl Host, table: &mut Table, now: MonoMs) {
+    let is_serving = host.is_serving();
+    for (id, entry) in &mut table.sessions {
+        let is_used = || {
+            let client = host.client(entry.client);
+            client.is_some_and(|client| client.marks().session.load(Relaxed) == *id)
+        };
+        entry.idle_since = (is_serving && !is_used()).then(|| entry.idle_since.unwrap_or(now));
+    }
+    table.listeners.retain(|id, _| host.client(*id).is_some());
+    let is_idle = is_serving && table.listeners.is_empty();
+    table.ring.idle_secs = if is_idle { table.ring.idle_secs + 1 } else { 0 };
+}
