@@ -3,13 +3,15 @@
 use super::credentials::Credentials;
 use super::socket::Socket;
 use crate::buffer::Buffer;
-use crate::session::{Context, Link, Session};
+use crate::session::{Context, Drain, Link, Session};
 use os::mio::event::Event;
 use os::mio::net::TcpStream;
 use os::mio::{Poll, Token};
+use runtime::descriptors::Descriptors;
 use runtime::log::Throttle;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
 use stdx::MonoMs;
 
 /// Time for a client to finish its TLS handshake, or to read its last replies.
@@ -24,8 +26,17 @@ pub struct Shared {
     /// Machines that share a host differ by their loopback addresses. A machine's router connects from its own, as its
     /// data node and sentinel do.
     pub loopback_source: Option<IpAddr>,
+    /// Present if other roles share the process, and need descriptors too.
+    pub descriptors: Option<Descriptors>,
     pub scratch: Vec<u8>,
     pub log: Throttle,
+}
+
+impl Shared {
+    /// Whether this socket has a descriptor that clients must leave to the machine.
+    pub fn is_reserved(&self, stream: &TcpStream) -> bool {
+        self.descriptors.is_some_and(|limit| !limit.allows_client(stream.as_raw_fd()))
+    }
 }
 
 /// The token of a client's link, or with link 0 of its own socket.
@@ -61,6 +72,7 @@ pub struct Client {
     nodes: Vec<(u32, Socket)>,
     phase: Phase,
     has_input: bool,
+    drain: Option<Drain>,
 }
 
 impl Client {
@@ -79,6 +91,7 @@ impl Client {
             nodes: Vec::new(),
             phase: Phase::Open { since: now },
             has_input: true,
+            drain: None,
         }
     }
 
@@ -91,10 +104,9 @@ impl Client {
         }
     }
 
-    /// Takes no further requests, and closes after the replies to those in flight.
+    /// Closes between two requests, or else after the replies to those in flight.
     pub fn shut_down(&mut self, now: MonoMs) {
-        self.session.stop(now);
-        self.has_input = false;
+        self.drain = Some(Drain::new(now));
     }
 
     /// Reads each socket at most once, so that a busy client cannot starve the others.
@@ -102,6 +114,11 @@ impl Client {
         // Nodes first: a request must not be sent on a link that is known to be closed.
         self.read_nodes(cx, shared);
         self.read_client(cx, shared);
+        let mut stop_at = self.drain.as_mut().map(|drain| drain.stop_at(cx.now, &self.session));
+        if stop_at.take_if(|time| *time <= cx.now).is_some() {
+            self.session.stop(cx.now);
+            (self.drain, self.has_input) = (None, false);
+        }
         let wake_at = self.session.step(cx);
         let has_failed = !self.match_links(cx, shared);
         let was_congested = self.session.is_congested();
@@ -124,7 +141,7 @@ impl Client {
         if can_read || has_failed || (was_congested && !self.session.is_congested()) {
             return Next::Now;
         }
-        Next::Later(deadline.or(wake_at))
+        Next::Later(deadline.or(wake_at).into_iter().chain(stop_at).min())
     }
 
     fn can_read_client(&self) -> bool {
@@ -205,7 +222,12 @@ impl Client {
         while let Some(link) = self.session.links.get(self.nodes.len()) {
             match self.connect(shared, link) {
                 Ok(socket) => self.nodes.push((link.id, socket)),
-                Err(error) => self.link_failed(cx, shared, self.nodes.len(), &error),
+                Err(error) => {
+                    if error.kind() == ErrorKind::QuotaExceeded {
+                        self.session.exceed(cx, "open file limit");
+                    }
+                    self.link_failed(cx, shared, self.nodes.len(), &error)
+                }
             }
         }
         self.nodes.len() == count
@@ -213,8 +235,12 @@ impl Client {
 
     fn connect(&self, shared: &Shared, link: &Link) -> io::Result<Socket> {
         let source = shared.loopback_source.filter(|_| link.node.ip().is_loopback());
+        let stream = TcpStream::connect_from(link.node, source)?;
+        if shared.is_reserved(&stream) {
+            return Err(io::Error::new(ErrorKind::QuotaExceeded, "too many open files"));
+        }
         Socket::new(
-            TcpStream::connect_from(link.node, source)?,
+            stream,
             shared.credentials.channel_to(link.node)?,
             shared.poll.registry(),
             token(self.index, link.id),

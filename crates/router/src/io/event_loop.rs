@@ -1,6 +1,7 @@
 //! The thread that serves all clients, and enforces the limits that they share.
 
 use super::client::{self, Client, Next, Shared};
+use super::controls::{Admission, Controls};
 use super::credentials::Credentials;
 use super::socket::Socket;
 use super::{discovery, log, now};
@@ -10,6 +11,7 @@ use crate::session::{Context, Session};
 use os::mio::net::{TcpListener, TcpStream};
 use os::mio::{Events, Interest, Poll, Token, Waker};
 use os::mpsc;
+use runtime::descriptors::Descriptors;
 use runtime::listen;
 use slab::Slab;
 use std::collections::BTreeSet;
@@ -32,7 +34,8 @@ const RESERVED_FILES: u64 = 64;
 pub enum Message {
     Topology(Topology),
     Layout(Layout),
-    ShutDown,
+    /// The [`Controls`] have changed.
+    Controls,
 }
 
 /// How other threads reach the event loop.
@@ -59,6 +62,9 @@ struct Entry {
 pub struct EventLoop {
     pub cx: Context,
     pub discovery: Arc<Watcher>,
+    pub controls: Arc<Controls>,
+    /// What this loop has last made of them.
+    admission: Admission,
     options: Arc<Options>,
     shared: Shared,
     messages: mpsc::Receiver<Message>,
@@ -98,6 +104,7 @@ impl EventLoop {
         let (sender, messages) = mpsc::channel();
         let mailbox = Mailbox(sender, Arc::new(Waker::new(poll.registry(), WAKER)?));
         let for_discovery = mailbox.clone();
+        let descriptors = Descriptors::raise();
         let event_loop = EventLoop {
             cx: Context {
                 now: now(),
@@ -117,12 +124,15 @@ impl EventLoop {
                     [ip] if options.is_embedded && ip.is_loopback() => Some(ip),
                     _ => None,
                 },
+                descriptors: options.is_embedded.then_some(descriptors),
                 scratch: vec![0; READ_BYTES],
                 log: log::Throttle::default(),
             },
             discovery: discovery::start(&options, credentials, move |new| {
                 for_discovery.send(Message::Topology(new))
             })?,
+            controls: Arc::default(),
+            admission: Admission::Open,
             options,
             messages,
             listeners,
@@ -131,7 +141,7 @@ impl EventLoop {
             timers: BTreeSet::new(),
             buffered_bytes: 0,
             memory: Default::default(),
-            open_files_max: os::sys::raise_open_files(1 << 20),
+            open_files_max: descriptors.0,
             exit_at: None,
         };
         Ok((event_loop, mailbox))
@@ -236,6 +246,7 @@ impl EventLoop {
 
     fn tick(&mut self) {
         self.shared.log.tick();
+        self.follow_controls();
         for (_, entry) in &mut self.clients {
             if !std::mem::take(&mut entry.is_active) {
                 entry.client.session.trim();
@@ -251,15 +262,35 @@ impl EventLoop {
                     self.cx.layout = layout;
                     self.for_each_client(|_, _| {});
                 }
-                Message::ShutDown => {
-                    log::notice("Shutting down after the requests in flight");
-                    runtime::process::notify_supervisor("STOPPING=1\n");
-                    self.exit_at.get_or_insert(self.cx.now + SHUTDOWN_MS);
-                    self.listeners.clear();
-                    self.for_each_client(|client, cx| client.shut_down(cx.now));
-                }
+                Message::Controls => self.follow_controls(),
             }
         }
+    }
+
+    /// The tick tries again if a port cannot be reopened.
+    fn follow_controls(&mut self) {
+        let wanted = self.controls.admission();
+        match wanted {
+            _ if wanted == self.admission => {}
+            Admission::Open => match listen(&self.options, &self.shared.poll) {
+                Ok(listeners) => self.listeners = listeners,
+                Err(error) => return self.shared.log.warning(format!("The router {error}")),
+            },
+            Admission::Isolated => {
+                self.listeners.clear();
+                self.for_each_client(|client, cx| client.session.abort(cx));
+            }
+            Admission::Stopping => {
+                log::notice("Shutting down after the requests in flight");
+                runtime::process::notify_supervisor("STOPPING=1\n");
+                self.exit_at = Some(self.cx.now + SHUTDOWN_MS);
+                // Closing a listener resets the connections in its queue.
+                self.accept();
+                self.listeners.clear();
+                self.for_each_client(|client, cx| client.shut_down(cx.now));
+            }
+        }
+        self.admission = wanted;
     }
 
     fn for_each_client(&mut self, action: impl Fn(&mut Client, &Context)) {
@@ -313,7 +344,10 @@ impl EventLoop {
 
     fn admit(&mut self, mut stream: TcpStream, peer: SocketAddr, is_tls: bool) -> io::Result<()> {
         let files_per_client = 1 + self.cx.topology.masters().len().max(1) as u64;
-        let by_files = self.open_files_max.saturating_sub(RESERVED_FILES) / files_per_client;
+        let by_files = match self.shared.is_reserved(&stream) {
+            true => self.clients.len() as u64,
+            false => self.open_files_max.saturating_sub(RESERVED_FILES) / files_per_client,
+        };
         let (limit, name) =
             (by_files, "the open file limit").min((self.options.maxclients.into(), "--maxclients"));
         if self.clients.len() as u64 >= limit {

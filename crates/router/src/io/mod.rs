@@ -1,6 +1,7 @@
 //! The router's driver: startup, the event loop, and the threads that discover masters. It reaches the system only through `os`.
 
 mod client;
+mod controls;
 mod credentials;
 mod discovery;
 mod event_loop;
@@ -10,6 +11,7 @@ mod memory;
 mod socket;
 
 use crate::options::Options;
+use controls::Controls;
 use credentials::Credentials;
 use event_loop::{EventLoop, Mailbox, Message};
 use runtime::{Handle, Instance, Role, Signal, log};
@@ -21,6 +23,7 @@ use stdx::MonoMs;
 pub struct Router {
     options: Arc<Options>,
     credentials: Credentials,
+    controls: Arc<Controls>,
     mailbox: Mailbox,
     discovery: Arc<topology::Watcher>,
     endpoint: Arc<http::Endpoint>,
@@ -46,6 +49,7 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
         }
         log::notice("Ready to accept connections");
         let (is_embedded, discovery) = (options.is_embedded, Arc::clone(discovery));
+        let controls = Arc::clone(&event_loop.controls);
         runtime::spawn("router", move || {
             if is_embedded {
                 os::memory::stop_counting_thread();
@@ -56,7 +60,7 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
             runtime::end(result.is_err().into());
         })?;
         Instance::current().set_ready();
-        Ok(Router { options, credentials, mailbox, discovery, endpoint })
+        Ok(Router { options, credentials, controls, mailbox, discovery, endpoint })
     })
 }
 
@@ -64,6 +68,13 @@ impl Router {
     /// See [`Options::is_moving_in`].
     pub fn set_moving_in(&self, is_moving_in: bool) {
         self.options.is_moving_in.store(is_moving_in, Relaxed);
+    }
+
+    /// Closes the TCP ports and their clients, so that those try another machine; or opens the ports again.
+    pub fn set_isolated(&self, is_isolated: bool) {
+        if self.controls.set_isolated(is_isolated) {
+            self.mailbox.send(Message::Controls);
+        }
     }
 
     /// Replaces the login with which it asks the sentinels.
@@ -80,7 +91,10 @@ impl Router {
 impl Role for Router {
     fn signal(&self, signal: Signal) {
         match signal {
-            Signal::Terminate | Signal::Interrupt => self.mailbox.send(Message::ShutDown),
+            Signal::Terminate | Signal::Interrupt => {
+                self.controls.stop();
+                self.mailbox.send(Message::Controls);
+            }
             Signal::Reload => self.credentials.reload(&self.options),
             Signal::ChildExited => {}
         }

@@ -37,6 +37,7 @@ mod subscriber;
 #[cfg(test)]
 mod tests;
 
+pub use drain::Drain;
 pub use lease::Replay;
 pub use link::Link;
 
