@@ -199,6 +199,7 @@ pub fn install_tools() -> Result<()> {
         ("node", "nodejs"),
         ("npm", "npm"),
         ("prometheus-redis-exporter", "prometheus-redis-exporter"),
+        ("haproxy", "haproxy"),
         ("lz4", "lz4"),
         ("curl", "curl"),
         ("tclsh", "tcl"),
