@@ -32,6 +32,7 @@ class MockS3(http.server.ThreadingHTTPServer):
     """Wants checksums, as a bucket with Object Lock does. `hook` may answer a request with status, headers and body."""
 
     bucket = "bucket"
+    takes_checksums = True
     request_queue_size = 64
 
     def __init__(self, world):
@@ -63,7 +64,8 @@ class MockS3(http.server.ThreadingHTTPServer):
             self.objects.pop(key, None)
             return 204, {}, b""
         if request.command == "PUT":
-            if headers["x-amz-checksum-sha256"] != base64.b64encode(hashlib.sha256(request.body).digest()).decode():
+            checksum = base64.b64encode(hashlib.sha256(request.body).digest()).decode()
+            if headers["x-amz-checksum-sha256"] != (checksum if self.takes_checksums else None):
                 return 400, {}, b"<Error><Code>InvalidRequest</Code></Error>"
             if headers["If-None-Match"] and self.objects.setdefault(key, request.body) is not request.body:
                 return 412, {}, b""

@@ -75,6 +75,15 @@ def test_a_download_that_is_cut_is_resumed_and_is_no_damage(world):
     assert "download has failed" in output and "damaged" not in output
 
 
+def test_a_store_that_refuses_checksums_gets_none(world):
+    s3, source = MockS3(world), world.server(PRODUCT)
+    s3.takes_checksums = False
+    archive = Archive(world, s3=s3)
+    archive.follow(source)
+    source.cmd("SET", "a", 1)
+    assert restored(world, archive) == contents([source])
+
+
 def test_a_redirect_and_a_missing_feature_are_named(world):
     s3 = MockS3(world)
     archive = Archive(world, s3=s3)

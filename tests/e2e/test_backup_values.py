@@ -110,6 +110,12 @@ def test_merge_puts_each_job_back_once_at_the_consumers_end(world):
     assert contents([source]) == before
 
 
+def test_a_database_without_a_flush_takes_the_last_one(world):
+    source, archive = archived(world, "SELECT 1", "SET job 1", "SELECT 0", "SET a 1", "FLUSHDB", "SELECT 1", "DEL job")
+    archive.restore(source, "--before-flush", "--db", 1)
+    assert set(contents([source], (0, 1))) == {(1, b"job")}
+
+
 def test_db_chooses_its_own_flush_and_an_empty_selection_says_so(world):
     source, archive = archived(world, "SELECT 1", "SET job 1", "FLUSHDB", "SELECT 0", "SET page 1", "FLUSHDB")
     archive.restore(source, "--before-flush", "--db", 1)

@@ -41,7 +41,11 @@ impl Moment {
         let Moment::BeforeFlush(number) = self else { return None };
         let db = db.filter(|_| number.is_none() && !index.source.is_cluster);
         let mut wanted = index.flushes().into_iter().filter(|event| event.shards[0].1.concerns(db));
-        wanted.nth(number.map_or(0, |number| number - 1))
+        match number {
+            Some(number) => wanted.nth(number - 1),
+            // A database that was never flushed is restored to the moment of another's flush.
+            None => wanted.next().or_else(|| index.flushes().into_iter().next()),
+        }
     }
 
     /// The point, and how to call it. `db` is the only database that is wanted.

@@ -8,7 +8,7 @@ mod transfer;
 
 use std::collections::VecDeque;
 use std::os::unix::fs::DirBuilderExt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -45,6 +45,8 @@ const SETUP_ERRORS: [&str; 5] = [
 pub struct Store {
     pub location: Location,
     objects: Arc<dyn ObjectStore>,
+    /// The client for uploads, once the first [`Store::create`] has shown whether the store takes checksums.
+    uploads: Arc<OnceLock<Arc<dyn ObjectStore>>>,
     prefix: Path,
     runtime: Handle,
     directory: Arc<directory::Directory>,
@@ -84,7 +86,7 @@ impl Store {
                 (Arc::new(files.with_fsync(true)), Path::default())
             }
             Location::S3 { bucket, prefix } => {
-                (Arc::new(s3(bucket)?.build().map_err(flatten)?), Path::parse(prefix)?)
+                (Arc::new(s3(bucket, true)?.build().map_err(flatten)?), Path::parse(prefix)?)
             }
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -97,6 +99,7 @@ impl Store {
         let store = Store {
             location,
             objects,
+            uploads: Arc::default(),
             prefix,
             runtime: handle,
             directory: Arc::default(),
@@ -109,6 +112,10 @@ impl Store {
     fn path(&self, name: &str) -> Path {
         let parts = name.split('/').filter(|part| !part.is_empty());
         self.prefix.parts().chain(parts.map(Into::into)).collect()
+    }
+
+    fn uploads(&self) -> &dyn ObjectStore {
+        self.uploads.get().unwrap_or(&self.objects)
     }
 
     fn run<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
@@ -177,12 +184,25 @@ impl Store {
     pub fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         self.check_attached()?;
         let path = self.path(name);
-        let created = self.run(async {
-            match self.objects.put_opts(&path, bytes.into(), PutMode::Create.into()).await {
-                Err(Error::AlreadyExists { .. }) => Ok(false),
-                other => other.map(|_| true),
-            }
-        });
+        let create = |objects: &Arc<dyn ObjectStore>| {
+            self.run(async {
+                match objects.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
+                    Err(Error::AlreadyExists { .. }) => Ok(false),
+                    other => {
+                        other.map(|_| _ = self.uploads.set(Arc::clone(objects))).map(|()| true)
+                    }
+                }
+            })
+        };
+        let mut created = create(self.uploads.get().unwrap_or(&self.objects));
+        if let (Err(error), None, Location::S3 { bucket, .. }) =
+            (&created, self.uploads.get(), &self.location)
+            && ["400 Bad Request", "501 Not Implemented"]
+                .iter()
+                .any(|it| error.to_string().contains(it))
+        {
+            created = create(&(Arc::new(s3(bucket, false)?.build().map_err(flatten)?) as _));
+        }
         created.map_err(|error| match missing_feature(&error.to_string()) {
     Some(feature) => refusal(format!("{} does not support {feature}, which keep two followers from damaging the archive: {error}", self.location)),
     None => error,
@@ -193,7 +213,7 @@ impl Store {
     pub fn put_all(&self, objects: &mut VecDeque<(String, Bytes)>) -> Result<()> {
         self.check_attached()?;
         let puts = objects.clone().into_iter().map(|(name, bytes)| async move {
-            self.objects.put(&self.path(&name), bytes.into()).await.map(|_| self.restrict(&name))
+            self.uploads().put(&self.path(&name), bytes.into()).await.map(|_| self.restrict(&name))
         });
         self.run(async {
             let mut done = stream::iter(puts).buffered(PARALLEL);
@@ -231,7 +251,7 @@ fn missing_feature(error: &str) -> Option<&'static str> {
     signs.iter().any(|sign| error.contains(sign)).then_some("conditional writes (If-None-Match)")
 }
 
-fn s3(bucket: &str) -> Result<AmazonS3Builder> {
+fn s3(bucket: &str, with_checksums: bool) -> Result<AmazonS3Builder> {
     let retry = RetryConfig {
         max_retries: 6,
         retry_timeout: Duration::from_secs(30),
@@ -244,7 +264,10 @@ fn s3(bucket: &str) -> Result<AmazonS3Builder> {
     // A bucket with Object Lock refuses uploads without a checksum.
     let is_unwanted = std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION")
         .is_ok_and(|value| value.eq_ignore_ascii_case("when_required"));
-    if !is_unwanted && builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() {
+    if with_checksums
+        && !is_unwanted
+        && builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none()
+    {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     // Whoever names an http:// endpoint has chosen it.

@@ -159,7 +159,7 @@ impl Upload {
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             none => none.insert(
-                self.store.run(self.store.objects.put_multipart(&self.store.path(&self.name)))?,
+                self.store.run(self.store.uploads().put_multipart(&self.store.path(&self.name)))?,
             ),
         };
         let _inside = self.store.runtime.enter();
@@ -177,7 +177,7 @@ impl Upload {
         self.store.check_attached()?;
         if self.multipart.is_none() {
             let whole = std::mem::take(&mut self.part);
-            self.store.run(self.store.objects.put(&self.store.path(&self.name), whole.into()))?;
+            self.store.run(self.store.uploads().put(&self.store.path(&self.name), whole.into()))?;
             self.store.restrict(&self.name);
             return Ok(self.bytes);
         }
