@@ -61,6 +61,16 @@ def test_a_compressed_list_counts_by_its_full_size(world):
     assert cap.kills() == 0
 
 
+def test_a_result_may_take_as_much_as_any_reply(world):
+    node, cap = capped(world, 128, "list-compress-depth 1", "rdbcompression no")
+    client = node.raw()
+    # 44 MB are more than a third of the free memory, and less than half.
+    queue_jobs(client, 2200)
+    assert client.command("SORT", "jobs", "BY", "nosort") == [JOB] * 2200
+    assert len(client.command("DUMP", "jobs")) > 2200 * len(JOB)
+    assert cap.kills() == 0
+
+
 def test_small_steps_add_up(world):
     node, cap = capped(world, 64, "appendonly yes", "auto-aof-rewrite-percentage 0")
     client = node.raw()

@@ -106,8 +106,8 @@ impl Metered<'_> {
         let len = self.bytes.len();
         if len + more > self.granted? {
             // The whole length, because growing may copy the buffer.
-            let target = len + more.max(len / 2);
-            self.granted = self.quota.take(target).map(|()| target);
+            let mut targets = [len / 2, len / 16].map(|step| len + more.max(step)).into_iter();
+            self.granted = targets.find(|target| self.quota.take(*target).is_ok()).ok_or(NoMemory);
         }
         self.granted.map(drop)
     }

@@ -408,6 +408,9 @@ fn show(
     keys: &mut dyn KeysInTurns,
 ) -> Result<(), CommandError> {
     let patterns: Vec<Pattern<'_>> = get.iter().map(|get| Pattern::new(get)).collect();
+    if patterns.is_empty() {
+        reply.expect_result(|| elements.iter().map(|it| it.len() + crate::size::FRAME).sum());
+    }
     reply.array(elements.len() * patterns.len().max(1));
     for slice in elements.chunks(SLICE) {
         if patterns.is_empty() {

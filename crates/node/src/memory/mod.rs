@@ -237,7 +237,17 @@ impl Node {
     /// Whether there is memory to run a request that has `bytes` in its buffer: a write is copied to the keyspace and to the log.
     #[inline]
     pub fn has_memory_for(&self, bytes: usize) -> bool {
-        bytes < LARGE_BYTES || 2 * bytes as i64 <= self.free_memory()
+        bytes < LARGE_BYTES
+            || 2 * bytes as i64 <= self.free_memory()
+            || 2 * bytes as i64 <= self.measure_free_memory()
+    }
+
+    /// The last measurement may still count pages that an earlier request has freed, so no refusal rests on it.
+    #[cold]
+    fn measure_free_memory(&self) -> i64 {
+        self.host.purge_memory();
+        self.note_resident(self.host.resident_memory());
+        self.free_memory()
     }
 
     /// Whether a full sync may load the master's data before it frees this node's.

@@ -99,3 +99,12 @@ fn loading_a_library_is_bounded_like_a_script() {
     assert!(load(24).contains("not enough memory"), "{}", load(24));
     assert_eq!(load(4), "$3 lib");
 }
+
+#[test]
+fn an_old_measurement_refuses_no_request() {
+    let kit = full_node();
+    assert!(!kit.node.has_memory_for(1 << 20));
+    lock(&kit.notes).memory.used_memory = 0;
+    kit.node.note_resident(LIMIT);
+    assert!(kit.node.free_memory() < 0 && kit.node.has_memory_for(1 << 20));
+}

@@ -154,6 +154,21 @@ impl Reply {
         self.grow(bytes(), self.bounds.copies)
     }
 
+    /// Preallocates for an intermediate result that becomes the reply. The command frees that result before the reply is copied,
+    /// so the copy needs no claim of its own.
+    #[inline]
+    pub fn expect_result(&mut self, bytes: impl FnOnce() -> usize) {
+        if self.bounds.quota.is_limited()
+            && !self.is_cut()
+            && self.buffer.len() <= self.bounds.floor
+        {
+            let bytes = bytes();
+            if self.buffer.len() + bytes <= self.bounds.limit && self.grow(bytes, 1).is_ok() {
+                self.bounds.quota.for_reply = self.buffer.len() + bytes;
+            }
+        }
+    }
+
     #[cold]
     fn pass_checkpoint(&mut self, len: usize) -> bool {
         if self.is_cut() || self.buffer.len() + len <= self.bounds.limit {

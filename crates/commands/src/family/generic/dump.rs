@@ -32,6 +32,7 @@ fn dump(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     match ctx.keys.value(args.at(1)) {
         Some(value) => {
             let payload = payload_of(ctx.env.compress, value, ctx.reply.quota())?;
+            ctx.reply.expect_result(|| payload.len());
             ctx.reply.bulk(&payload);
         }
         None => ctx.reply.null(),

@@ -274,6 +274,7 @@ pub const SDIFF: Command<DataFn> = Command::new(
 fn show(ctx: &mut Ctx<'_, '_>, args: &Args<'_>, compute: Operation) -> CommandResult {
     let result =
         compute(&sets(ctx.keys, args.tail(1).iter())?, &ctx.env.limits, ctx.reply.quota())?;
+    ctx.reply.expect_result(|| result.iter().map(size::in_reply).sum());
     ctx.reply.set(result.len());
     result.iter().for_each(|member| bulk_elem(ctx.reply, member));
     Ok(Effect::None)
