@@ -6,6 +6,7 @@
 //! Lock order: stripes, the role's turn, the configuration, the link to the master, the table of replicas, the gate, the log.
 
 mod gate;
+mod invariants;
 mod links;
 mod pause;
 mod plane;
@@ -13,7 +14,10 @@ mod role;
 mod serve;
 mod status;
 mod sync;
+#[cfg(test)]
+mod tests;
 
+pub use invariants::Permit;
 pub use links::{Link, Replicas};
 pub use pause::PauseFor;
 pub use plane::{

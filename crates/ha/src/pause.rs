@@ -44,6 +44,10 @@ pub(crate) struct Pauses {
 }
 
 impl Pauses {
+    pub fn writes_until(&self) -> i64 {
+        self.writes_until.load(Ordering::Acquire)
+    }
+
     fn publish(&self, causes: &[Option<Pause>; PURPOSES]) {
         let latest = |end: fn(&Pause) -> i64| causes.iter().flatten().map(end).max().unwrap_or(0);
         self.all_until.store(latest(|pause| pause.all_until), Ordering::Release);

@@ -63,6 +63,18 @@ impl Role {
         question(&lock(&self.machine))
     }
 
+    /// `None` in the middle of a change.
+    pub(crate) fn invariants(&self) -> Option<Result<(), &'static str>> {
+        let _turn = self.turn.try_lock().ok()?;
+        let published = (self.is_replica(), self.writes(), self.is_paused());
+        Some(self.ask(|role| {
+            match published == (role.master().is_some(), role.writes(), role.pause().is_some()) {
+                true => role.invariants(),
+                false => Err("commands see the role machine's decision"),
+            }
+        }))
+    }
+
     /// How often each transition has happened in this process.
     pub fn transitions(&self) -> Vec<(Transition, u64)> {
         self.ask(RoleMachine::transitions).collect()

@@ -110,6 +110,8 @@ pub(crate) struct SyncSide {
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The driver was woken for more than such a message.
     needs_step: AtomicBool,
+    /// The first invariant that a step has broken. Release builds do not check.
+    broken: OnceLock<&'static str>,
 }
 
 impl SyncSide {
@@ -117,6 +119,10 @@ impl SyncSide {
     fn access(&self) -> Access {
         [Access::Hold, Access::Serve, Access::ServeReads, Access::Refuse, Access::Redirect]
             [usize::from(self.access.load(SeqCst))]
+    }
+
+    pub(crate) fn invariants(&self) -> Result<(), &'static str> {
+        self.broken.get().copied().map_or(Ok(()), Err)
     }
 
     pub(crate) fn wake(&self) {

@@ -81,6 +81,32 @@ impl Proposer {
         }
     }
 
+    /// Checks what holds between any two calls.
+    ///
+    /// # Errors
+    /// The invariant that is broken.
+    pub fn invariants(&self) -> Result<(), &'static str> {
+        let (committed, proposed) = (self.committed(), &self.journal.proposed);
+        let appoints = |ballot| {
+            committed.is_some_and(|it| it.is_on && it.ballot == ballot && it.master().is_some())
+        };
+        let mut ballots = self.tenure.into_iter().chain(self.attempt());
+        let stamp = committed.map(Record::stamp);
+        let is_journaled = match &self.phase {
+            Phase::Writing { record, .. } => proposed.contains(record),
+            _ => true,
+        };
+        let rules = [
+            (self.tenure.is_none_or(appoints), "a tenure rests on the committed record"),
+            (ballots.all(|it| it.owner == self.me.incarnation), "a node uses only its own ballots"),
+            (self.highest >= self.floor(), "the next ballot outranks the committed one"),
+            (self.newest().map(Record::stamp) >= stamp, "no older record is built on"),
+            (proposed.iter().all(|it| Some(it.stamp()) > stamp), "proposals follow the commit"),
+            (is_journaled, "a proposal is in the journal"),
+        ];
+        rules.into_iter().try_for_each(|(holds, rule)| holds.then_some(()).ok_or(rule))
+    }
+
     /// What belongs on disk.
     pub fn journal(&self) -> &Journal {
         &self.journal

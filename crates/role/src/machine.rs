@@ -277,6 +277,29 @@ impl RoleMachine {
         }
     }
 
+    /// Checks the invariants that a single state can show.
+    ///
+    /// # Errors
+    /// The one that is broken.
+    pub fn invariants(&self) -> Result<(), &'static str> {
+        let (serves, is_master) =
+            (self.writes() == Writes::Serve, matches!(self.state, State::Master(_)));
+        let holds_for_ever = is_master
+            && matches!(self.writes(), Writes::Hold(_))
+            && self.appointed != Some(false)
+            && self.poll_timeout().is_none();
+        let rules = [
+            (!serves || is_master, "only a master serves writes"),
+            (!serves || self.pause().is_none(), "a paused role serves no write"),
+            (
+                !serves || self.appointed != Some(false),
+                "in sync mode only an appointed master serves",
+            ),
+            (!holds_for_ever, "a master's hold has a deadline"),
+        ];
+        rules.into_iter().try_for_each(|(holds, rule)| holds.then_some(()).ok_or(rule))
+    }
+
     fn become_master(&mut self, why: Promotion) {
         if self.master().is_none() {
             return;

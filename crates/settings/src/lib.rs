@@ -15,6 +15,8 @@
 mod change;
 mod drift;
 mod image;
+#[cfg(test)]
+mod tests;
 
 pub use change::{Committed, MAGIC, image_in};
 pub use drift::Drift;

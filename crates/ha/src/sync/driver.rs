@@ -233,6 +233,11 @@ impl SyncDriver {
         self.apply_mode(ha);
         self.tell_cluster(ha);
         let opens_in = self.apply_tenure(ha, now);
+        if cfg!(debug_assertions)
+            && let Err(rule) = self.invariants(ha)
+        {
+            let _ = ha.sync.broken.set(rule);
+        }
         self.tend_completeness(ha);
         self.settle_loss(ha);
         self.bind_link(ha, now);
@@ -244,6 +249,13 @@ impl SyncDriver {
             self.agent.is_active() || self.exchange.as_ref().is_some_and(Exchange::is_in_use);
         let pauses = [(is_news, 1), (self.agent.is_busy(), BUSY_MS), (is_in_use, IDLE_MS)];
         pauses.into_iter().filter_map(|(applies, ms)| applies.then_some(ms)).chain(opens_in).min()
+    }
+
+    fn invariants(&self, ha: &Ha<'_>) -> Result<(), &'static str> {
+        if ha.in_sync().is_serving() && self.agent.proposer().tenure().is_none() {
+            return Err("in sync mode, serving implies a tenure");
+        }
+        self.agent.proposer().invariants()
     }
 
     fn take_events(&mut self, ha: &Ha<'_>, now: MonoMs) {
