@@ -7,6 +7,7 @@ mod sentinels;
 
 use crate::{HostId, Program, World};
 use os::sim::Sent;
+use std::collections::BTreeMap;
 
 /// What the checkers remember.
 #[derive(Default)]
@@ -14,6 +15,8 @@ pub struct Checks {
     pub bus: bus::Bus,
     sentinels: sentinels::Sentinels,
     samples: selection::Samples,
+    /// By host, the run ID of its node and what that last permitted.
+    permits: BTreeMap<HostId, (String, Option<ha::Permit>)>,
 }
 
 impl Checks {
@@ -25,6 +28,23 @@ impl Checks {
 }
 
 impl World {
+    /// The invariants of a node's role, gate and proposer.
+    pub(crate) fn check_invariants(&mut self, host: HostId) {
+        if self.sim.may_hold_locks(host) {
+            return;
+        }
+        let (run_id, permit) = self.checks.permits.entry(host).or_default();
+        let result = self.sim.inspect(host, |shared: &server::io::worker::Shared| {
+            if run_id != shared.node.run_id() {
+                (*run_id, *permit) = (shared.node.run_id().to_owned(), None);
+            }
+            shared.node.ha().invariants(permit)
+        });
+        if let Some(Err(rule)) = result {
+            self.violation(format!("{} broke an invariant: {rule}", self.sim.name(host)));
+        }
+    }
+
     pub(crate) fn check_line(&mut self, host: HostId, text: &str) {
         if self.machines[host].program == Program::Sentinel
             && !self.machines[host].is_outsider

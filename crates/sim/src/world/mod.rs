@@ -74,6 +74,8 @@ impl World {
         };
         world.every(1000, World::compare_replicas);
         world
+            .every(50, |world| (0..world.machines.len()).for_each(|it| world.check_invariants(it)));
+        world
     }
 
     /// Microseconds since the start.
@@ -144,8 +146,12 @@ impl World {
                 self.log.push(Line { at_us: self.now_us(), host: Some(host), text: text.clone() });
                 self.count_transitions(host);
                 self.check_line(host, &text);
+                self.check_invariants(host);
             }
-            Observation::Sent(sent) => self.check_sent(&sent),
+            Observation::Sent(sent) => {
+                self.check_sent(&sent);
+                self.check_invariants(sent.from);
+            }
             Observation::Exited { host, code } => self.exited(host, code),
             Observation::Panicked { host, message } => {
                 self.violation(format!("{} panicked in {message}", self.sim.name(host)));
