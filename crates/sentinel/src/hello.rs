@@ -115,7 +115,7 @@ pub(crate) fn publish_due(c: &mut Core, m: &mut Master) {
         if !c.links[&link].cmd.is_up() {
             continue;
         }
-        if last.is_none_or(|at| c.io.due(at, period)) {
+        if last.is_none_or(|at| c.io.routine_due(at, period)) {
             *last = Some(now);
             c.io.wake_at(now + period);
             due.push(link);

@@ -16,6 +16,8 @@ pub(crate) struct Io {
     next_conn: u64,
     /// The earliest time at which something is due, gathered while a master is swept.
     pub wake: Option<MonoMs>,
+    /// The master that is being swept is calm, so its routine messages leave together.
+    pub is_batching: bool,
     /// Names that are being looked up, or were lately, and when that was asked.
     resolving: BTreeMap<String, MonoMs>,
 }
@@ -28,6 +30,7 @@ impl Io {
             conns: BTreeMap::new(),
             next_conn: 1,
             wake: None,
+            is_batching: false,
             resolving: BTreeMap::new(),
         }
     }
@@ -45,6 +48,13 @@ impl Io {
         }
         self.wake_at(at);
         false
+    }
+
+    /// As [`Io::due`], for a routine message. While batching, it is due at the next multiple of its period. That is never later, and
+    /// it lets PINGs, polls and hellos share one wakeup and one packet.
+    pub fn routine_due(&mut self, since: MonoMs, period: u64) -> bool {
+        let early = if self.is_batching { since.0 % period.max(1) } else { 0 };
+        self.due(since, period - early)
     }
 
     /// Looks a name up, at most once a second.
@@ -73,6 +83,17 @@ impl Io {
     }
 
     pub fn send(&mut self, conn: ConnId, bytes: Vec<u8>) {
+        if self.is_batching {
+            for output in self.out.iter_mut().rev() {
+                match output {
+                    Output::Send { conn: to, bytes: earlier } if *to == conn => {
+                        return earlier.extend(bytes);
+                    }
+                    Output::Send { .. } => {}
+                    _ => break,
+                }
+            }
+        }
         self.out.push_back(Output::Send { conn, bytes });
     }
 }

@@ -407,9 +407,8 @@ impl Link {
         let ready = first || {
             let period =
                 if self.settled == self.pings { care.ping_pause } else { care.ping_period };
-            let pong_due = io.due(self.last_pong, period);
-            let ping_due = io.due(self.last_ping.unwrap_or(up_since), period / 2);
-            pong_due && ping_due
+            io.routine_due(self.last_pong, period)
+                && io.due(self.last_ping.unwrap_or(up_since), period / 2)
         };
         if ready {
             self.ping(io);

@@ -16,7 +16,7 @@ use crate::link::{Care, LinkId, Owner};
 use crate::model::{Failover, Master, Node, Peer, Role};
 use crate::save::MUTE_MARK;
 use crate::status::Status;
-use crate::timing::{AWAY_MS, LEADER_PING_MS};
+use crate::timing::{AWAY_MS, CALM_TICK_MS, LEADER_PING_MS};
 use crate::{down, failover, hello, info, reconf, scripts, sync, views, vote};
 
 /// A sentinel without I/O. The driver's duties are listed at the head of the crate.
@@ -378,7 +378,16 @@ impl Sentinel {
             self.invariants();
         }
         let others = scripts_wake.into_iter().chain(self.c.disk_deadline());
-        self.promised = others.fold(next_sweep.min(self.next_tick), MonoMs::min);
+        let tick = self.next_tick.max(now + self.calm_sleep_ms());
+        self.promised = others.fold(next_sweep.min(tick), MonoMs::min);
+    }
+
+    /// While all groups are calm, ticks only show that this process was stopped, and any other call does that too.
+    fn calm_sleep_ms(&self) -> u64 {
+        let shortest = self.masters.values().try_fold(self.c.periods.tilt_trigger, |limit, m| {
+            sync::is_calm(&self.c, m).then(|| limit.min(m.down_after))
+        });
+        shortest.filter(|_| !self.masters.is_empty()).map_or(0, |ms| CALM_TICK_MS.min(ms / 4))
     }
 
     /// The time without votes is over: no vote in any epoch that was heard of during it.
@@ -484,6 +493,7 @@ impl Touched {
 fn sweep(c: &mut Core, m: &mut Master, away: u64) {
     let now = c.now();
     c.io.wake = None;
+    c.io.is_batching = sync::is_calm(c, m);
     let before = (m.failover.clone(), m.o_down, m.node.s_down, m.node.addr.clone());
     drive_links(c, m);
     info::ask_due(c, m);
@@ -511,6 +521,7 @@ fn sweep(c: &mut Core, m: &mut Master, away: u64) {
         reconf::warn_old_master(c, m);
     }
     sync::poll_due(c, m);
+    c.io.is_batching = false;
     let after = (m.failover.clone(), m.o_down, m.node.s_down, m.node.addr.clone());
     // What one step has changed may make others due: they come at once, in a call of their own.
     m.deadline =

@@ -79,6 +79,11 @@ pub(crate) fn is_on(c: &Core, m: &Master) -> bool {
     c.voters.get(&m.name).is_some_and(Voter::is_on)
 }
 
+/// Whether the appointed master serves. This sentinel then leads nothing, and only has to notice when that ends.
+pub(crate) fn is_calm(c: &Core, m: &Master) -> bool {
+    is_on(c, m) && leads(c, m, &m.node) && m.node.s_down.is_none() && c.tilt.is_none()
+}
+
 fn committed<'a>(c: &'a Core, m: &Master) -> Option<&'a Record> {
     c.voters.get(&m.name)?.committed()
 }
@@ -377,10 +382,9 @@ pub(crate) fn poll_due(c: &mut Core, m: &mut Master) {
         let Some(poll) = which.node(m).and_then(|node| compose(c, m, node)) else { continue };
         let Some(node) = which.node_mut(m) else { continue };
         let Some(conn) = c.link(node.link).cmd.conn() else { continue };
-        let is_told =
-            node.sync.told.as_ref().is_some_and(|(on, told, at)| {
-                (*on, told) == (conn, &poll) && !c.io.due(*at, POLL_MS)
-            });
+        let is_told = node.sync.told.as_ref().is_some_and(|(on, told, at)| {
+            (*on, told) == (conn, &poll) && !c.io.routine_due(*at, POLL_MS)
+        });
         if (node.sync.has_rung || !is_told)
             && c.send(
                 node.link,

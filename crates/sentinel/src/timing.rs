@@ -48,6 +48,8 @@ pub const LEADER_PAUSE_MAX_MS: u64 = 400;
 /// Who was stopped for longer than this first reads what came meanwhile, for [`RANK_STEP_MS`], before it
 /// starts a failover: another one's request may be among it.
 pub const AWAY_MS: u64 = 100;
+/// The longest sleep while all groups are calm.
+pub const CALM_TICK_MS: u64 = 250;
 /// Pace of INFO while something is expected to change.
 pub const FAST_INFO_MS: u64 = 50;
 /// How long that pace is kept.

@@ -1,19 +1,21 @@
 //! The driver of [`Discovery`]: one thread for its timeouts, one for each lookup and one for each watched source, so that a frozen
 //! source or resolver delays nothing else.
 
+mod events;
+
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError};
 
 use net::Client;
 use os::sync::{Mutex, MutexGuard};
 use os::thread::{self, Thread};
 use os::time::{Duration, Instant};
-use resp::Value;
 use stdx::MonoMs;
 
+use self::events::{Events, Heard};
 use crate::report::cluster_nodes;
 use crate::{
     Address, Answer, Claim, Discovery, Failure, Input, Instance, Kind, Link, Liveness, Login,
@@ -27,7 +29,8 @@ const POLL_MIN: Duration = Duration::from_millis(10);
 const LIST_PERIOD: Duration = Duration::from_secs(1);
 /// Sentinels never forget a peer. One that has sent no hello for this long may serve another group by now.
 const HELLO_MS_MAX: u64 = 60_000;
-const EVENTS: [&str; 5] = ["SUBSCRIBE", "+switch-master", "+promoted-slave", "+odown", "-odown"];
+/// Heartbeats that may stand in for a question. Not every change has an event.
+const HEARTBEATS: usize = 3;
 
 /// Follows a group or cluster in the background, until [`Watcher::stop`].
 pub struct Watcher {
@@ -39,6 +42,7 @@ pub struct Watcher {
     notify: Box<dyn Fn(Notice) + Send + Sync>,
     /// The threads that poll cluster nodes.
     pollers: Mutex<BTreeMap<SocketAddr, Thread>>,
+    refreshes: AtomicU64,
     is_stopped: AtomicBool,
 }
 
@@ -69,6 +73,7 @@ impl Watcher {
             options,
             notify: Box::new(notify),
             pollers: Mutex::default(),
+            refreshes: AtomicU64::new(0),
             is_stopped: AtomicBool::new(false),
         });
         let own = Arc::clone(&watcher);
@@ -86,8 +91,9 @@ impl Watcher {
         self.is_stopped.store(true, Relaxed);
     }
 
-    /// Has the cluster nodes asked again now. Sentinels announce their changes by themselves.
+    /// Has the cluster nodes asked again now. Sentinels announce their changes, and are asked after the current wait.
     pub fn refresh(&self) {
+        self.refreshes.fetch_add(1, Relaxed);
         lock(&self.pollers).values().for_each(Thread::unpark);
     }
 
@@ -165,19 +171,21 @@ impl Watcher {
                 result
             }
         };
-        self.drive(|machine| machine.handle_input(now(), Input::Closed(source, result.err())));
+        // A source may end the connections of a login that has been replaced.
+        let failure = result.err().filter(|_| *lock(&self.login) == options.login);
+        self.drive(|machine| machine.handle_input(now(), Input::Closed(source, failure)));
     }
 
     /// Asks after each event, and regularly in case the user may not subscribe.
     fn follow_sentinel(
         self: &Arc<Self>,
         mut link: Link,
-        mut events: Client,
+        events: Client,
         name: &str,
         opened_with: &Options,
     ) -> Result<(), Failure> {
-        events.send(&EVENTS)?;
-        events.set_timeout(POLL);
+        let mut events = Events::subscribe(events, name)?;
+        let (mut previous, mut refreshes) = (Answer::default(), 0);
         let id = link.optional(&["SENTINEL", "MYID"])?.as_str().unwrap_or_default().to_owned();
         let (mut replicas, mut peers, mut listed_at) = (Vec::new(), Vec::new(), None::<Instant>);
         loop {
@@ -199,17 +207,32 @@ impl Watcher {
                 claims: [claim].into_iter().chain(replicas.iter().map(Claim::from)).collect(),
                 sources: peers.iter().map(source).collect(),
             };
-            if !self.report(link.peer, answer.clone()) || *lock(&self.login) != opened_with.login {
-                return Ok(());
+            let has_changed = std::mem::replace(&mut previous, answer.clone()) != answer;
+            if has_changed || answer.claims[0].liveness != Some(Liveness::Up) {
+                events.stay_alert();
             }
-            match events.receive() {
-                // The failover may be over before the next question is answered.
-                Ok(event) if is_odown(&event, name, &answer.claims[0].address) => {
-                    answer.claims[0].liveness = Some(Liveness::Down);
-                    self.report(link.peer, answer);
+            for _ in 0..=HEARTBEATS {
+                if !self.report(link.peer, answer.clone())
+                    || *lock(&self.login) != opened_with.login
+                {
+                    return Ok(());
                 }
-                Err(error) if error.kind() != ErrorKind::TimedOut => return Err(error.into()),
-                _ => {}
+                match events.wait()? {
+                    Heard::NoChange if refreshes == self.refreshes.load(Relaxed) => continue,
+                    // The failover may be over before the next question is answered.
+                    Heard::Event(channel, payload)
+                        if channel == "+odown"
+                            && is_about(&payload, name, &answer.claims[0].address) =>
+                    {
+                        answer.claims[0].liveness = Some(Liveness::Down);
+                        self.report(link.peer, answer);
+                    }
+                    _ => {}
+                }
+                break;
+            }
+            if std::mem::replace(&mut refreshes, self.refreshes.load(Relaxed)) != refreshes {
+                events.stay_alert();
             }
         }
     }
@@ -239,10 +262,8 @@ impl Watcher {
     }
 }
 
-fn is_odown(event: &Value, name: &str, master: &Address) -> bool {
-    let [_, channel, payload] = items(event) else { return false };
-    let start = format!("master {name} {} {} ", master.host, master.port);
-    text(channel) == "+odown" && text(payload).starts_with(&start)
+fn is_about(payload: &str, name: &str, master: &Address) -> bool {
+    payload.starts_with(&format!("master {name} {} {} ", master.host, master.port))
 }
 
 /// Asks a sentinel for its SENTINEL MASTER entry, and for the node to which it sends clients. In sync mode it

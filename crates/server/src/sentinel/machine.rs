@@ -389,7 +389,7 @@ impl SharedMachine {
                 Some(ticket)
             }
         };
-        let wake = !inner.outputs.is_empty() || inner.machine.poll_timeout() != before;
+        let wake = !inner.outputs.is_empty() || inner.machine.poll_timeout() < before;
         drop(inner);
         if wake {
             // Fails only if the counter is full: then the driver is being woken already.
