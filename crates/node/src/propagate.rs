@@ -29,10 +29,8 @@ pub struct Record {
     itself: Option<(usize, Targets)>,
     /// The messages in `bytes` that routers' subscribers get when they are logged.
     messages: Vec<Range<usize>>,
-    /// The encoded record of a router's replies, or nothing, and the session that it belongs to.
-    pub(crate) replies: Vec<u8>,
-    pub(crate) session: u64,
-    scratch: Vec<u8>,
+    /// A router's replies that go with the effects.
+    pub(crate) replies: ::replay::PendingReplies,
 }
 
 impl Record {
@@ -90,11 +88,10 @@ impl Record {
         self.itself = None;
         self.parts.clear();
         self.messages.clear();
-        for buffer in [&mut self.bytes, &mut self.replies, &mut self.scratch] {
-            buffer.clear();
-            if buffer.capacity() > 1 << 20 {
-                *buffer = Vec::new();
-            }
+        self.replies.clear();
+        self.bytes.clear();
+        if self.bytes.capacity() > 1 << 20 {
+            self.bytes = Vec::new();
         }
     }
 
@@ -266,9 +263,15 @@ impl Node {
         let is_for_routers = !record.replies.is_empty() || !record.messages.is_empty();
         if let Some((db, targets)) = record.itself.take() {
             let args = command.expect("it runs alone, so who appends has it");
-            if let Some(commands) = args.encoded().filter(|_| !is_for_routers) {
+            if let Some(commands) = args.encoded().filter(|_| record.messages.is_empty()) {
                 let part = Part { targets, ..Part::new(db as u32, commands, 1) };
-                let position = self.append_part(worker.index, part);
+                let position = match is_for_routers {
+                    true => {
+                        self.replay.append(self, &[part], &mut record.replies, std::iter::empty())
+                    }
+                    false => self.append_part(worker.index, part),
+                };
+                record.replies.clear();
                 return Some(Self::note_appended(worker, position));
             }
             record.push_args(Some(db), targets, args);
@@ -287,8 +290,7 @@ impl Node {
             parts if is_for_routers => {
                 let parts: SmallVec<[Part<'_>; 2]> = parts.iter().map(part).collect();
                 let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
-                let replies = (record.session, &record.replies[..]);
-                self.replay.append(self, &parts, replies, messages, &mut record.scratch)
+                self.replay.append(self, &parts, &mut record.replies, messages)
             }
             // Nearly always.
             [one] => self.append_part(worker.index, part(one)),

@@ -26,6 +26,13 @@ pub(crate) struct Write {
     dirty: u64,
 }
 
+impl Write {
+    fn begin(worker: &mut Worker, permit: ::replay::Permit) -> Write {
+        worker.has_published = false;
+        Write { permit, dirty: worker.stats.dirty.load(Relaxed) }
+    }
+}
+
 /// The error for a command that must not overtake a refused one.
 #[inline]
 pub(crate) fn refusal(session: &Session, flags: Flags) -> Option<CommandError> {
@@ -53,13 +60,13 @@ pub(crate) fn ending(next: Next) -> Option<Ending> {
 pub(crate) fn permit(
     replay: &Replay,
     worker: &mut Worker,
-    session: &Session,
+    session: &mut Session,
     is_write: impl FnOnce() -> bool,
 ) -> Result<Option<Write>, CommandError> {
-    let Some(numbering) = session.numbering.as_ref().filter(|_| is_write()) else {
+    let Some(numbering) = session.numbering.as_mut().filter(|_| is_write()) else {
         return Ok(None);
     };
-    permit_slip(replay, worker, numbering.slip_for_write().map_err(CommandError::new)?).map(Some)
+    Ok(Some(Write::begin(worker, replay.permit(numbering).map_err(CommandError::new)?)))
 }
 
 /// The same for a write that was blocked.
@@ -68,10 +75,7 @@ pub(crate) fn permit_slip(
     worker: &mut Worker,
     slip: Slip,
 ) -> Result<Write, CommandError> {
-    worker.has_published = false;
-    let limit = worker.settings.config.replay_max_bytes as usize;
-    let permit = replay.permit(slip, limit).map_err(CommandError::new)?;
-    Ok(Write { permit, dirty: worker.stats.dirty.load(Relaxed) })
+    Ok(Write::begin(worker, replay.permit_slip(slip).map_err(CommandError::new)?))
 }
 
 /// The write has run. If it has had an effect, its reply goes into the worker's record, which must be appended next.
@@ -90,7 +94,8 @@ pub(crate) fn conclude(
         || (!node.records(false) && reply.is_some_and(|reply| !is_refusal(reply)));
     let Some(reply) = reply.filter(|_| has_effect) else { return node.replay.cancel(permit) };
     let fits = |bytes| node.has_memory_for(bytes);
-    worker.record.session = permit.store(numbering, reply, fits, &mut worker.record.replies);
+    let limit = worker.settings.config.replay_max_bytes as usize;
+    permit.store(numbering, reply, limit, fits, &mut worker.record.replies);
 }
 
 /// Whether a message that this node logs, or gets from its master, passes through the ring if there is one.

@@ -13,6 +13,7 @@
 //!
 //! Lock order: stripes, the table, then the log, the subscriptions or the gate.
 
+mod grant;
 mod host;
 mod messages;
 mod numbering;
@@ -24,12 +25,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod write;
 
 pub use host::{Client, Host};
 pub use messages::{Message, wrap};
-pub use numbering::{Ending, Numbering, Permit, Slip, is_refusal};
+pub use numbering::{Ending, Numbering, Slip, is_refusal};
 pub use sessions::Resumed;
 pub use stream::{Arrivals, MULTI, is_record, plain_write};
+pub use write::{PendingReplies, Permit};
 
 use record::Record;
 use replication::{AppendRecord, Part, Position, Targets};

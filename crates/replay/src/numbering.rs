@@ -1,13 +1,12 @@
-//! The numbered commands of a router's connection, from admission to their record.
+//! The numbered commands of a router's connection.
 //!
 //! A reply without an effect is not logged, but *carried* until the router has it or a write logs it. So a read costs a copy, and a
 //! replayed read never sees a later write of its connection.
 
-use crate::record::{self, Record, push_string};
-use crate::table::{Replies, Running};
-use crate::{Flaw, Host, Replay, part};
-use replication::{AppendRecord, Part, Position};
-use smallvec::SmallVec;
+use crate::grant::Pass;
+use crate::record::{Record, Strings};
+use crate::table::Replies;
+use crate::{Host, Replay};
 
 /// Routers compare these whole texts, to tell them from a script's own errors.
 pub(crate) const NO_SESSION: &str = "NOSESSION The session is unknown or has been resumed.";
@@ -16,8 +15,6 @@ const UNANSWERED: &str = "NOTRUN Earlier replies are too large to keep.";
 
 /// The most bytes of replies that a connection carries outside MULTI.
 const CARRIED_BYTES_MAX: usize = 64 << 10;
-/// What each session may store although `replay-max-bytes` is reached.
-const ALLOWANCE_BYTES: usize = 1 << 10;
 /// Stored replies of this size are freed as soon as they are answered, and not only with the next write.
 const LARGE_BYTES: usize = 4 << 10;
 
@@ -62,6 +59,7 @@ pub struct Numbering {
     is_stored: bool,
     /// The end and size of the stored replies that the router has not acknowledged.
     stored: (u64, usize),
+    pub(crate) pass: Option<Pass>,
 }
 
 /// How a command has left its worker.
@@ -78,18 +76,10 @@ pub enum Ending {
 /// Identifies a numbered write.
 #[derive(Clone, Copy, Debug)]
 pub struct Slip {
-    session: u64,
-    attempt: u64,
-    answered: u64,
-    number: u64,
-}
-
-/// A numbered write that may run. It must be passed to [`Permit::store`] or [`Replay::cancel`] before its stripes are released.
-#[must_use]
-pub struct Permit {
-    slip: Slip,
-    /// Bytes of replies that it may store.
-    free_bytes: usize,
+    pub(crate) session: u64,
+    pub(crate) attempt: u64,
+    pub(crate) answered: u64,
+    pub(crate) number: u64,
 }
 
 impl Numbering {
@@ -107,6 +97,7 @@ impl Numbering {
             first_refused: 0,
             is_stored: false,
             stored,
+            pass: None,
         }
     }
 
@@ -142,7 +133,7 @@ impl Numbering {
 
     /// The current command's slip, unless a write has to wait until the router has the earlier replies.
     #[inline]
-    pub fn slip_for_write(&self) -> Result<Slip, &'static str> {
+    pub(crate) fn slip_for_write(&self) -> Result<Slip, &'static str> {
         if self.dropped > self.answered { Err(UNANSWERED) } else { Ok(self.slip()) }
     }
 
@@ -151,6 +142,13 @@ impl Numbering {
     pub fn slip(&self) -> Slip {
         let Numbering { session, attempt, answered, .. } = *self;
         Slip { session, attempt, answered, number: self.carried.end() }
+    }
+
+    /// The current command's reply is stored. Returns the replies that go with it, and the number of the first.
+    #[inline]
+    pub(crate) fn store(&mut self) -> (u64, Strings<'_>) {
+        self.is_stored = true;
+        (self.carried.first, self.carried.iter())
     }
 
     /// Counts a command that has ended with this reply.
@@ -175,104 +173,5 @@ impl Numbering {
             self.dropped = number;
             self.carried.restart(number + 1);
         }
-    }
-}
-
-impl Permit {
-    /// The write has had an effect. Encodes its reply into `payload`, and returns the session; both must go to [`Replay::append`] next.
-    /// An empty reply was cut off.
-    pub fn store(
-        self,
-        numbering: Option<&mut Numbering>,
-        reply: &[u8],
-        has_memory_for: impl FnOnce(usize) -> bool,
-        payload: &mut Vec<u8>,
-    ) -> u64 {
-        let Slip { session: id, answered, number, .. } = self.slip;
-        let (first, replies) = match &numbering {
-            Some(numbering) => (numbering.carried.first, numbering.carried.iter()),
-            None => (number, Default::default()),
-        };
-        let bytes = replies.0.len() + reply.len();
-        if reply.is_empty() || bytes > self.free_bytes || !has_memory_for(bytes) {
-            let (first, replies) = (number + 1, Default::default());
-            Record::Replies { id, answered, first, replies }.encode(payload);
-        } else {
-            Record::Replies { id, answered, first, replies }.encode(payload);
-            push_string(payload, reply);
-        }
-        if let Some(numbering) = numbering {
-            numbering.is_stored = true;
-        }
-        id
-    }
-}
-
-impl Replay {
-    /// Lets a numbered write run. `limit` is `replay-max-bytes`. Its stripes are held.
-    pub fn permit(&self, slip: Slip, limit: usize) -> Result<Permit, &'static str> {
-        let mut table = self.lock();
-        let is_current = table.sessions.get(&slip.session).is_some_and(|entry| {
-            (entry.attempt == slip.attempt && entry.replies.end() <= slip.number)
-                || self.has_flaw(Flaw::NoFence)
-        });
-        if !is_current || table.is_running(slip.session) {
-            return Err(NO_SESSION);
-        }
-        let mut own = 0;
-        table.edit_replies(slip.session, |replies| {
-            replies.drop_before(slip.answered + 1);
-            own = replies.bytes();
-        });
-        table.running.push(Running { session: slip.session, number: slip.number, rounds: 0 });
-        let mut shared = (limit / 4).saturating_sub(own);
-        if table.reply_bytes + shared > limit {
-            let user = &table.sessions[&slip.session].user;
-            shared = shared.min(table.shares.free_bytes(user, table.reply_bytes, limit));
-        }
-        let free_bytes = shared.max(ALLOWANCE_BYTES.saturating_sub(own));
-        Ok(Permit { slip, free_bytes })
-    }
-
-    /// The write has had no effect, or has not ended.
-    pub fn cancel(&self, permit: Permit) {
-        self.lock().running.retain(|running| running.session != permit.slip.session);
-    }
-
-    /// Appends a command's effects together with the encoded `replies` of a `session`, if any, and numbers its messages.
-    pub fn append<'a>(
-        &self,
-        host: &impl Host,
-        effects: &[Part<'_>],
-        (session, replies): (u64, &[u8]),
-        messages: impl Iterator<Item = &'a [u8]>,
-        scratch: &mut Vec<u8>,
-    ) -> Position {
-        let mut parts = SmallVec::<[Part<'_>; 4]>::new();
-        if !replies.is_empty() && host.log().wants_stream() && !self.has_flaw(Flaw::NoRecord) {
-            scratch.clear();
-            record::carry(scratch, replies);
-            parts.push(part(scratch));
-        }
-        parts.extend(effects.iter().copied());
-        let mut table = self.lock();
-        let position = match parts.is_empty() {
-            true => host.log().position(),
-            false => host.log().append(&AppendRecord::new(&parts)),
-        };
-        if !replies.is_empty() {
-            table.running.retain(|running| running.session != session);
-        }
-        // After a REPLICAOF in this transaction the record is in no stream.
-        if host.is_replica() {
-            return position;
-        }
-        if !replies.is_empty() {
-            table.apply(replies, 0);
-        }
-        if table.ring.id != 0 {
-            messages.for_each(|message| table.deliver(host, message, host.ring_bytes()));
-        }
-        position
     }
 }

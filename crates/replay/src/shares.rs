@@ -30,7 +30,9 @@ impl Shares {
 
     /// The replies of one session have changed their size.
     pub fn resize(&mut self, user: &[u8], before: usize, after: usize) {
-        if let Some(share) = self.0.get_mut(user) {
+        if before != after
+            && let Some(share) = self.0.get_mut(user)
+        {
             share.reply_bytes = share.reply_bytes + after - before;
         }
     }

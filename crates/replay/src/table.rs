@@ -1,9 +1,10 @@
 //! The sessions and their stored replies. Masters and replicas change them by the same records.
 
+use crate::grant::Grant;
 use crate::messages::{Listener, Ring};
 use crate::record::{Record, Strings, push_string};
 use crate::shares::Shares;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
 
 /// Capacity that an empty list of replies keeps.
@@ -39,6 +40,15 @@ impl Replies {
     pub fn push(&mut self, reply: &[u8]) {
         push_string(&mut self.encoded, reply);
         self.count += 1;
+    }
+
+    /// Adds replies from the number `first` on. Earlier ones stay if they end there.
+    pub fn extend(&mut self, first: u64, replies: Strings<'_>) {
+        if self.end() != first {
+            self.restart(first);
+        }
+        self.encoded.extend_from_slice(replies.0);
+        self.count += replies.count() as u64;
     }
 
     /// Drops all replies. The next one has this number.
@@ -86,19 +96,18 @@ pub(crate) struct Entry {
     pub replies: Replies,
     /// See [`Record::Busy`]; 0 for none.
     pub busy: u64,
-    /// The connection that has used it last. This field and the next are not replicated.
+    /// The connection that has used it last. This field and the later ones are not replicated.
     pub client: u64,
     /// Since when this master has seen it without a connection.
     pub idle_since: Option<MonoMs>,
+    pub grant: Option<Grant>,
 }
 
-/// A numbered write that holds its stripes.
-#[derive(Debug)]
-pub(crate) struct Running {
-    pub session: u64,
-    pub number: u64,
-    /// Rounds of upkeep that have seen it. A clock would also count the time for which the process was stopped.
-    pub rounds: u32,
+impl Entry {
+    /// Keeps further writes from beginning while the table stays locked. Returns the number of the one that holds its stripes.
+    pub fn halt(&self) -> Option<u64> {
+        self.grant.as_ref()?.revoke()
+    }
 }
 
 /// For INFO.
@@ -122,7 +131,8 @@ pub(crate) struct Table {
     pub is_complete: bool,
     /// Replicas need a copy that could not be logged yet.
     pub owes_image: bool,
-    pub running: Vec<Running>,
+    /// The sessions that may have a grant.
+    pub granted: BTreeSet<u64>,
     /// By client ID.
     pub listeners: BTreeMap<u64, Listener>,
     pub rounds: u64,
@@ -137,8 +147,9 @@ impl Table {
         (self.is_complete, self.owes_image) = (false, false);
     }
 
+    /// If not, that stays so while the table is locked.
     pub fn is_running(&self, session: u64) -> bool {
-        self.running.iter().any(|running| running.session == session)
+        self.sessions.get(&session).and_then(Entry::halt).is_some()
     }
 
     /// The session to close so that `user` can have one, preferably a long unused one. The search begins at a `random` ID.
@@ -180,14 +191,14 @@ impl Table {
             Record::Replies { id, answered, first, replies } => {
                 self.edit_replies(id, |stored| {
                     stored.drop_before(answered + 1);
-                    if stored.end() != first {
-                        stored.restart(first);
-                    }
-                    replies.for_each(|reply| stored.push(reply));
+                    stored.extend(first, replies);
                 });
             }
             Record::Fence { id, attempt } => {
-                self.sessions.entry(id).and_modify(|entry| entry.attempt = attempt);
+                self.sessions.entry(id).and_modify(|entry| {
+                    entry.halt();
+                    entry.attempt = attempt;
+                });
             }
             Record::Busy { id, number } => {
                 self.sessions.entry(id).and_modify(|entry| entry.busy = number);
@@ -208,7 +219,9 @@ impl Table {
     }
 
     pub fn edit_replies(&mut self, id: u64, edit: impl FnOnce(&mut Replies)) {
-        if let Some(Entry { replies, user, .. }) = self.sessions.get_mut(&id) {
+        if let Some(entry) = self.sessions.get_mut(&id) {
+            entry.halt();
+            let Entry { replies, user, .. } = entry;
             let before = replies.bytes();
             edit(replies);
             self.reply_bytes = self.reply_bytes + replies.bytes() - before;

@@ -71,13 +71,19 @@ impl Replay {
     }
 }
 
-/// A running command holds a stripe, and cannot release it before it gets the table.
+/// Ends all grants, so that a round looks only at sessions that have written since the last one. A running command holds a stripe, and
+/// cannot release it before it gets the table.
 fn log_long_commands(host: &impl Host, table: &mut Table) {
-    for at in 0..table.running.len() {
-        let running = &mut table.running[at];
-        running.rounds = running.rounds.saturating_add(1);
-        if running.rounds == BUSY_ROUNDS {
-            let payload = Record::Busy { id: running.session, number: running.number }.to_vec();
+    for id in std::mem::take(&mut table.granted) {
+        let Some(entry) = table.sessions.get_mut(&id) else { continue };
+        let Some((number, grant)) = entry.halt().zip(entry.grant.as_mut()) else {
+            entry.grant = None;
+            continue;
+        };
+        table.granted.insert(id);
+        grant.rounds = grant.rounds.saturating_add(1);
+        if grant.rounds == BUSY_ROUNDS {
+            let payload = Record::Busy { id, number }.to_vec();
             append(host, &payload);
             table.apply(&payload, 0);
         }

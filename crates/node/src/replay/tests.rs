@@ -90,6 +90,20 @@ fn a_resume_returns_the_replies_up_to_the_last_effect() {
 }
 
 #[test]
+fn a_number_runs_once_whichever_connection_of_the_session_sends_it() {
+    let mut group = Group::new(|_| {});
+    group.master.check(&[("incr n", ":1"), ("incr n", ":2"), ("router batch 2 0", "")]);
+    group.master.check(&[("incr n", NO_SESSION), ("router batch 3 2", ""), ("incr n", ":3")]);
+    let mut other = group.router();
+    for line in [&*format!("router use {ID} 0"), "router batch 4 3", "incr n"] {
+        group.master.line_of(&mut other, line);
+    }
+    group.master.check(&[("incr n", NO_SESSION)]);
+    assert_eq!(group.resume(1, 3), "*1 $4 :4 ");
+    assert_eq!(group.master.line_of(&mut other, "incr n"), NO_SESSION);
+}
+
+#[test]
 fn every_prefix_of_the_stream_has_a_reply_exactly_for_each_effect() {
     let mut group = Group::new(|_| {});
     let opened = group.master.node.log.offset() as usize;
