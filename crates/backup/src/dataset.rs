@@ -93,6 +93,7 @@ impl Dataset {
             bulk_max: 4 << 30,
             may_block: false,
             in_script: false,
+            marks_cursors: false,
             from_master: true,
             recorded: false,
             lazy_user_del: false,

@@ -35,6 +35,8 @@ pub struct Env {
     pub in_script: bool,
     /// True for commands from the master and the log file: they are not judged again.
     pub from_master: bool,
+    /// The client's next command may reach another server, so its cursors must name this process.
+    pub marks_cursors: bool,
     /// False if nobody will ask for the effects of commands: there is no need to describe them.
     pub recorded: bool,
     /// `lazyfree-lazy-user-del`: DEL behaves as UNLINK (visible only in statistics).

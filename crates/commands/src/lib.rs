@@ -8,6 +8,7 @@
 //! server and not about data (CLIENT, CONFIG, SUBSCRIBE …) live in `node`, under the same spec.
 
 mod ctx;
+mod cursors;
 mod error;
 mod longdouble;
 mod size;

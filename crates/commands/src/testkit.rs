@@ -63,6 +63,7 @@ impl Default for Kit {
                 bulk_max: 512 << 20,
                 may_block: true,
                 in_script: false,
+                marks_cursors: false,
                 from_master: false,
                 recorded: true,
                 lazy_user_del: false,

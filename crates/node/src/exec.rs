@@ -529,6 +529,9 @@ impl Node {
                 let env = &mut worker.env;
                 env.now = worker.now.unix();
                 env.from_master = is_replicated;
+                // Older routers scale a cluster node's SCAN cursor, and restart it themselves.
+                env.marks_cursors = session.info.is_router.load(Relaxed)
+                    && !(worker.routes.is_some() && command.spec.name == "scan");
                 env.may_block = !in_exec && !from_master;
                 env.recorded = self.records(from_master);
                 env.reads_every_key = from_master

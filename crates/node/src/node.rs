@@ -395,6 +395,7 @@ fn derive_settings(
         bulk_max: config.proto_max_bulk_len,
         may_block: true,
         in_script: false,
+        marks_cursors: false,
         from_master: false,
         recorded: true,
         lazy_user_del: config.lazyfree_lazy_user_del,

@@ -54,6 +54,13 @@ fn new_id(node: &Node) -> u64 {
     u64::from_str_radix(&node.host.random_hex(15), 16).unwrap_or_default().max(1)
 }
 
+/// Masters of one lineage hold all writes that their predecessors have acknowledged.
+fn lineage(
+    role::Appointment { ballot: [generation, ..], group, loss_epoch }: role::Appointment,
+) -> String {
+    format!("{:x}.{generation}.{loss_epoch}", group as u32)
+}
+
 impl Call<'_> {
     fn dispatch(mut self, args: &Args<'_>) -> Result {
         let number = |at: usize| {
@@ -72,6 +79,7 @@ impl Call<'_> {
             }
             3 if args.is(1, "open") => self.open(number(2)?),
             5 if args.is(1, "resume") => self.resume(number(2)?, number(3)?, number(4)?),
+            3 if args.is(1, "inherit") => self.inherit(args.at(2)),
             2 if args.is(1, "subscriber") => self.subscriber(),
             2 if args.is(1, "listen") => self.listen(None),
             4 if args.is(1, "listen") => self.listen(Some((number(2)?, number(3)?))),
@@ -96,17 +104,19 @@ impl Call<'_> {
         Ok(Next::Continue)
     }
 
-    /// `HELLO [connection]` answers the mode, the shard, this connection's name, and whether the named one was closed on purpose.
+    /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, and the
+    /// lineage.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
         let run = &node.run_id[..node.run_id.len().min(12)];
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
-        self.reply.array(4);
+        self.reply.array(5);
         self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
         self.reply.integer(earlier.is_some_and(|id| node.replay.has_dismissed(node, id)).into());
+        self.reply.text(&node.ha.appointment().map(lineage).unwrap_or_default());
         Ok(Next::Continue)
     }
 
@@ -172,6 +182,24 @@ impl Call<'_> {
             call.session.last_write = position;
             // The effects may not be in this node's AOF yet.
             call.worker.needs.write = call.worker.needs.write.max(position.file_position());
+            Ok(())
+        })
+    }
+
+    /// `INHERIT lineage` answers whether this master holds the writes of that lineage. WAIT then counts them for this connection. An
+    /// empty lineage is unknown, and passes if the group has never announced a loss.
+    fn inherit(self, wanted: &[u8]) -> Result {
+        self.while_serving(Needs::Reads, |call| {
+            let holds = match call.node.ha.appointment() {
+                _ if !call.node.in_sync().is_on() => false,
+                None => return Err(CommandError::new("TRYAGAIN The tenure is just beginning.")),
+                Some(own) if wanted.is_empty() => own.loss_epoch == 0,
+                Some(own) => lineage(own).as_bytes() == wanted,
+            };
+            if holds {
+                call.session.last_write = call.node.log.position();
+            }
+            call.reply.integer(holds.into());
             Ok(())
         })
     }

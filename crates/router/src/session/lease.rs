@@ -36,6 +36,8 @@ pub enum Step {
     Reclaim,
     Resume,
     Listen,
+    /// Makes WAIT count the earlier writes to this slot's shard.
+    Inherit(u16),
     /// The last ID of the stream whose `$` is this argument of XREAD.
     LastId(usize),
 }
@@ -47,6 +49,8 @@ pub struct Offer {
     pub shard: Vec<u8>,
     /// The node's name for this connection.
     pub connection: Vec<u8>,
+    /// Changes when acknowledged writes may have been lost. Empty if unknown.
+    pub lineage: Vec<u8>,
     /// When the link may next ask for the offer or for a session.
     ask_at: MonoMs,
     /// A pooled session was unknown, so the others may be too.
@@ -289,6 +293,10 @@ impl Session {
             Step::Open | Step::Reclaim => self.on_session(cx, at, refusal.is_some(), reply),
             Step::Resume => self.on_resume(cx, at, refusal.is_some(), reply),
             Step::Listen => return self.on_listen(cx, refusal.is_some(), reply),
+            Step::Inherit(_) if refusal.is_some() || reply.starts_with(b"-BUSY ") => {
+                self.backoff.fail(cx.now)
+            }
+            Step::Inherit(slot) => self.on_inherit(at, slot, reply),
             Step::LastId(argument) => {
                 self.blocking.on_last_id(argument, reply);
                 return true;
@@ -311,6 +319,7 @@ impl Session {
             is_sync,
             shard: text(shard),
             connection: text(connection),
+            lineage: frame::elements(reply).nth(4).map(text).unwrap_or_default(),
             ask_at: cx.now,
             wants_new: false,
             reclaimed: None,

@@ -3,7 +3,6 @@
 use super::lease::{Lease, Offer};
 use super::resume::Broken;
 use super::setup::{Gate, Setup};
-use super::state::Writes;
 use super::{Context, HIGH_WATER, Pace, Session};
 use crate::buffer::Buffer;
 use crate::command::Topic;
@@ -343,9 +342,7 @@ impl Session {
         if let Some(transaction) = &mut state.transaction {
             transaction.is_doomed |= transaction.has_error;
         }
-        if link.written_slot.is_some() {
-            state.writes = Writes::OnLostLink;
-        }
+        state.writes.add(link);
         if !link.has_served {
             return;
         }

@@ -36,6 +36,7 @@ mod state;
 mod subscriber;
 #[cfg(test)]
 mod tests;
+mod wait;
 
 pub use drain::Drain;
 pub use lease::Replay;

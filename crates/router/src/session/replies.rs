@@ -4,7 +4,7 @@ use super::link::{Expected, Health};
 use super::queue::{Finish, Redirect, Traits};
 use super::send::RESUBSCRIBE_MS;
 use super::setup::Setup;
-use super::state::{Transaction, Watch, Writes};
+use super::state::{Transaction, Watch};
 use super::{Context, Session};
 use crate::buffer::Buffer;
 use crate::cluster::transaction;
@@ -314,9 +314,7 @@ impl Session {
         }
         if request.traits.is_write && (request.slot.is_some() || !cx.settings.is_cluster) {
             self.links[at].written_slot = request.slot.or(Some(0));
-            if self.state.writes == Writes::Reported {
-                self.state.writes = Writes::Countable;
-            }
+            self.state.writes.note_write();
         }
         if number == self.queue.numbers().start {
             self.held_since = None;

@@ -3,7 +3,7 @@
 use super::link::{Expected, Sent};
 use super::queue::{Finish, Request};
 use super::setup::Setup;
-use super::state::{Watch, Writes};
+use super::state::Watch;
 use super::{Context, Pace, Session};
 use crate::cluster::{Layout, UNCONFINED, guard};
 use crate::command::Kind;
@@ -142,8 +142,7 @@ impl Session {
                 let is_lost = has_moved || request.is_replay;
                 is_lost.then(|| frame::reply(state.protocol, resp::Reply::null_array))
             }
-            Kind::Wait if state.writes != Writes::Countable => {
-                state.writes = Writes::Reported;
+            Kind::Wait if state.writes.report_doubt() => {
                 let is_waitaof = frame::elements(self.queue.bytes(number)).count() == 4;
                 Some(if is_waitaof { "*2\r\n:0\r\n:0\r\n" } else { ":0\r\n" }.into())
             }
@@ -183,6 +182,7 @@ impl Session {
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
         (self.links[at].is_ready()
             && not_before.is_none_or(|time| self.is_due(cx, time))
+            && (traits.kind != Kind::Wait || self.inherit_writes(cx, at))
             && (!traits.is_write || self.lease_for_write(cx, at)))
         .then_some(at)
     }

@@ -1,5 +1,6 @@
 //! What a client has set up on its connection, and the router must restore on a new link.
 
+use super::wait::EarlierWrites;
 use crate::command::{Command, Kind, Topic};
 use crate::frame;
 use resp::{Args, OwnedArgs, Protocol};
@@ -25,7 +26,7 @@ pub struct State {
     pub subscriptions: Subscriptions,
     pub watch: Option<Watch>,
     pub transaction: Option<Transaction>,
-    pub writes: Writes,
+    pub writes: EarlierWrites,
 }
 
 #[derive(Default)]
@@ -51,16 +52,6 @@ pub struct Watch {
     pub known_owner: Option<SocketAddr>,
     /// The node that watches the keys; `None` once they may have changed unnoticed.
     pub node: Option<SocketAddr>,
-}
-
-/// Whether WAIT can speak for the client's writes. A node counts only those of the connection that asks.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Writes {
-    #[default]
-    Countable,
-    OnLostLink,
-    /// WAIT has reported no copies, and does so until the next write.
-    Reported,
 }
 
 #[derive(Default)]
@@ -175,7 +166,9 @@ impl State {
             Kind::Multi => _ = self.transaction.get_or_insert_default(),
             Kind::Discard => (self.transaction, self.watch) = (None, None),
             Kind::Unwatch => self.watch = None,
-            Kind::Reset => *self = State { writes: self.writes, ..State::default() },
+            Kind::Reset => {
+                *self = State { writes: std::mem::take(&mut self.writes), ..State::default() }
+            }
             _ => {}
         }
     }

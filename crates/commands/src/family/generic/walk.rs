@@ -3,7 +3,8 @@
 //! They hold no stripe when they start and one at a time later, so what they see is atomic for each
 //! stripe only; a key that is there all the time is seen, as Redis promises for SCAN.
 
-use crate::args::{ScanKind, ScanOptions, cursor};
+use crate::args::{ScanKind, ScanOptions};
+use crate::cursors::Cursors;
 use crate::family::common::*;
 use crate::{
     AclCategories, Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group,
@@ -63,10 +64,11 @@ pub const SCAN: Command<DataFn> = Command::new(
     scan,
 );
 
-/// The cursor is the stripe's table cursor times the number of stripes, plus the stripe's index: 0
+/// The position is the stripe's table cursor times the number of stripes, plus the stripe's index: 0
 /// at the start and the end only, and no state here between two calls.
 fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let start = cursor(args.at(1))?;
+    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let start = cursors.position(args.at(1))?;
     let options = ScanOptions::parse(args, 2, ScanKind::Keys)?;
     let (db, visible) = (ctx.keys.db, visible(ctx.keys));
     let stripes = ctx.keys.space().stripes() as u64;
@@ -97,7 +99,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         }
     }
     let next = if stripe == stripes { 0 } else { place.wrapping_mul(stripes) + stripe };
-    scan_reply(ctx.reply, mark, next, found);
+    scan_reply(ctx.reply, mark, cursors.cursor(next), found);
     Ok(Effect::None)
 }
 

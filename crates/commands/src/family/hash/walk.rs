@@ -1,6 +1,7 @@
 //! Commands that walk over the fields of a hash.
 
-use crate::args::{ScanKind, ScanOptions, cursor};
+use crate::args::{ScanKind, ScanOptions};
+use crate::cursors::Cursors;
 use crate::family::common::*;
 use crate::{Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use resp::Args;
@@ -79,7 +80,8 @@ pub const HSCAN: Command<DataFn> = Command::new(
 );
 
 fn hscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let start = cursor(args.at(2))?;
+    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let start = cursors.position(args.at(2))?;
     let now = ctx.keys.fields_now();
     let Some(hash) = ctx.keys.hash(args.at(1))? else {
         scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
@@ -99,6 +101,6 @@ fn hscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             len += 1;
         }
     });
-    scan_reply(ctx.reply, mark, next, len);
+    scan_reply(ctx.reply, mark, cursors.cursor(next), len);
     Ok(Effect::None)
 }

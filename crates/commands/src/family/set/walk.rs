@@ -1,6 +1,7 @@
 //! Commands that walk over the members of a set.
 
-use crate::args::{ScanKind, ScanOptions, cursor};
+use crate::args::{ScanKind, ScanOptions};
+use crate::cursors::Cursors;
 use crate::family::common::*;
 use crate::{Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use resp::Args;
@@ -35,7 +36,8 @@ pub const SSCAN: Command<DataFn> = Command::new(
 );
 
 fn sscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let start = cursor(args.at(2))?;
+    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let start = cursors.position(args.at(2))?;
     let Some(set) = ctx.keys.set(args.at(1))? else {
         scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
         return Ok(Effect::None);
@@ -49,6 +51,6 @@ fn sscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
             len += 1;
         }
     });
-    scan_reply(ctx.reply, mark, next, len);
+    scan_reply(ctx.reply, mark, cursors.cursor(next), len);
     Ok(Effect::None)
 }

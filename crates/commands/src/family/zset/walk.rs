@@ -1,6 +1,7 @@
 //! ZSCAN.
 
-use crate::args::{ScanKind, ScanOptions, cursor};
+use crate::args::{ScanKind, ScanOptions};
+use crate::cursors::Cursors;
 use crate::family::common::*;
 use crate::{Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Group, at};
 use resp::Args;
@@ -17,7 +18,8 @@ pub const ZSCAN: Command<DataFn> = Command::new(
 );
 
 fn zscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let start = cursor(args.at(2))?;
+    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let start = cursors.position(args.at(2))?;
     let Some(zset) = ctx.keys.zset(args.at(1))? else {
         scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
         return Ok(Effect::None);
@@ -47,7 +49,7 @@ fn zscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
         items.bulk(&text);
         len += 1;
     });
-    scan_reply(ctx.reply, mark, next, len);
+    scan_reply(ctx.reply, mark, cursors.cursor(next), len);
     Ok(Effect::None)
 }
 
