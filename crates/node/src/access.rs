@@ -9,6 +9,7 @@
 //! The rules themselves are the business of the crate `acl`.
 
 mod members;
+mod routers;
 mod sentinels;
 
 use crate::client::ClientInfo;

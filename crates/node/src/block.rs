@@ -70,6 +70,11 @@ pub struct Blocked {
 }
 
 impl Blocked {
+    /// Whether serving it takes an element away from others.
+    pub fn is_pop(&self) -> bool {
+        matches!(&self.what, WaitFor::Keys { command, .. } if command.spec.flags.contains(commands::Flags::WRITE))
+    }
+
     /// The keys of whose removal it is told.
     fn keys_on_removal(&self) -> impl Iterator<Item = DbKey> {
         let keys = match &self.what {
@@ -334,6 +339,16 @@ impl Node {
     /// Ends a wait unserved. False if somebody else answers at this moment.
     pub fn end_wait(&self, blocked: &Blocked, how: EndWait) -> bool {
         self.end_wait_by(blocked, how, |block| self.stop_waiting(blocked, block))
+    }
+
+    /// Ends a wait for elements with `error`, unless it is just being served. False if the connection has no such wait.
+    pub fn recall_wait(&self, session: &crate::Session, error: &str) -> bool {
+        let Some(BlockedOn::Keys(blocked)) = session.blocked_on() else { return false };
+        if self.end_wait(blocked, EndWait::Gone) {
+            // Only the router sees it, so it counts as no error.
+            self.answer(blocked, format!("-{error}\r\n").into_bytes(), Position::START, false);
+        }
+        true
     }
 
     /// The connection is gone. Its wait ends also if somebody has the claim just now, who may give it back.

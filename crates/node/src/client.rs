@@ -68,6 +68,8 @@ pub struct ClientInfo {
     worker: AtomicUsize,
     /// Peer's address, `ip:port`, or the socket's path with `:0`.
     pub addr: String,
+    /// The router's address, if `addr` is that of a client behind it.
+    pub via: Option<String>,
     /// Our own address.
     pub laddr: String,
     /// File descriptor, for people only.
@@ -177,6 +179,7 @@ impl ClientInfo {
             id,
             worker: AtomicUsize::new(worker),
             addr,
+            via: None,
             laddr,
             fd,
             created: now,
@@ -224,6 +227,11 @@ impl ClientInfo {
             sentinel: AtomicBool::new(false),
             killed: AtomicBool::new(false),
         }
+    }
+
+    /// The address that has connected to this node. Unlike `addr`, it tells whether the connection is local.
+    pub fn peer(&self) -> &str {
+        self.via.as_deref().unwrap_or(&self.addr)
     }
 
     /// Index of the worker that owns it.

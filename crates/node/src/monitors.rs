@@ -24,8 +24,11 @@ impl Monitors {
         self.any.store(!clients.is_empty(), Relaxed);
     }
 
-    pub fn send(&self, node: &Node, line: &str) {
-        for client in lock(&self.clients).iter() {
+    /// The commands of a machine's own login are kept from clients behind a router, to whom the group is one server.
+    pub fn send(&self, node: &Node, line: &str, is_from_member: bool) {
+        let is_shown =
+            |client: &&Arc<ClientInfo>| !(is_from_member && client.is_router.load(Relaxed));
+        for client in lock(&self.clients).iter().filter(is_shown) {
             node.tell_worker(
                 client.worker(),
                 Message::Push { client: client.id, bytes: line.into() },

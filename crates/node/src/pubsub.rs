@@ -158,6 +158,14 @@ impl Event<'_> {
     }
 }
 
+/// Behind a router, a group of machines is one server. So only a pattern that names the sentinels' channels matches them there.
+fn is_hidden(node: &crate::Node, client: &ClientInfo, pattern: &[u8], channel: &[u8]) -> bool {
+    channel.starts_with(b"__sentinel__:")
+        && !pattern.starts_with(b"__sentinel")
+        && client.is_router.load(Ordering::Relaxed)
+        && node.access.is_machine()
+}
+
 /// All subscriptions of this node.
 #[derive(Default)]
 pub struct PubSub {
@@ -277,7 +285,8 @@ impl PubSub {
             deliver(client, None);
         }
         for (pattern, listeners) in matching {
-            listeners.values().for_each(|client| deliver(client, Some(pattern)));
+            let shown = listeners.values().filter(|it| !is_hidden(node, it, pattern, channel));
+            shown.for_each(|client| deliver(client, Some(pattern)));
         }
         for (client, (worker, reply)) in deliveries {
             if client == own {
@@ -310,7 +319,8 @@ impl PubSub {
         });
         for (pattern, listeners) in &tables.patterns {
             if stdx::glob_match(pattern, channel, false) {
-                listeners.values().for_each(|client| deliver(client, Some(pattern)));
+                let shown = listeners.values().filter(|it| !is_hidden(node, it, pattern, channel));
+                shown.for_each(|client| deliver(client, Some(pattern)));
             }
         }
         for (client, (worker, reply)) in deliveries {

@@ -27,7 +27,7 @@ impl Node {
 
     /// `HELLO 2 EXPECT id,id`: whether this node has one of these run IDs, node IDs or cluster node IDs. A router asks before it sends
     /// a client's password, so it needs no login and reveals no ID.
-    pub(crate) fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
+    pub fn confirm_identity(&self, ids: &[u8]) -> Result<(), CommandError> {
         let node_id = self.role().ask(|role| role.identity().node.clone());
         let cluster_id =
             self.cluster.is_on().then(|| self.drive_cluster(|machine, _| machine.myid()));

@@ -24,7 +24,7 @@ impl Node {
         }
         let user = lock(&client.names).user.clone();
         let asker = Asker {
-            peer: (!client.unix).then(|| ip_of(&client.addr)).flatten(),
+            peer: (!client.unix).then(|| ip_of(client.peer())).flatten(),
             local: (!client.unix).then(|| client.laddr.parse().ok()).flatten(),
             user: &user,
             gateways: &|| self.host.gateways(),

@@ -2,6 +2,7 @@
 
 use super::sys;
 use std::sync::OnceLock;
+pub use structures::Counting;
 
 /// What a simulated process uses. The real figure would differ between runs of a seed.
 #[cfg(feature = "sim")]

@@ -1,5 +1,6 @@
-//! A connected socket: TCP, unix, or TCP with TLS.
+//! A connected socket (TCP, unix, or TCP with TLS), or a channel in its place.
 
+use crate::channel;
 use os::mio::event::Source;
 use os::mio::net::{TcpStream, UnixStream};
 use os::mio::{Interest, Registry, Token};
@@ -15,6 +16,8 @@ pub enum Stream {
     Unix(UnixStream),
     /// IPv4 or IPv6, encrypted.
     Tls(Box<TlsStream>),
+    /// Its events come from a [`channel::Selector`], and not from a poll.
+    Channel(Box<channel::Channel>),
 }
 
 /// A TCP socket and what encrypts its bytes.
@@ -36,6 +39,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.register(registry, token, both),
             Stream::Unix(stream) => stream.register(registry, token, both),
             Stream::Tls(stream) => stream.tcp.register(registry, token, both),
+            Stream::Channel(_) => Ok(()),
         }
     }
 
@@ -46,6 +50,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.deregister(registry),
             Stream::Unix(stream) => stream.deregister(registry),
             Stream::Tls(stream) => stream.tcp.deregister(registry),
+            Stream::Channel(_) => Ok(()),
         };
     }
 
@@ -56,6 +61,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.read(buffer),
             Stream::Unix(stream) => stream.read(buffer),
             Stream::Tls(stream) => stream.channel.read(&mut stream.tcp, buffer),
+            Stream::Channel(channel) => channel.read(buffer),
         }
     }
 
@@ -67,6 +73,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.write(bytes),
             Stream::Unix(stream) => stream.write(bytes),
             Stream::Tls(stream) => stream.channel.write(&mut stream.tcp, bytes),
+            Stream::Channel(channel) => channel.write(bytes),
         }
     }
 
@@ -74,7 +81,7 @@ impl Stream {
     #[inline]
     pub fn unsent(&self) -> usize {
         match self {
-            Stream::Tcp(_) | Stream::Unix(_) => 0,
+            Stream::Tcp(_) | Stream::Unix(_) | Stream::Channel(_) => 0,
             Stream::Tls(stream) => stream.channel.unsent(),
         }
     }
@@ -83,7 +90,7 @@ impl Stream {
     #[inline]
     pub fn flush(&mut self) -> io::Result<bool> {
         match self {
-            Stream::Tcp(_) | Stream::Unix(_) => Ok(true),
+            Stream::Tcp(_) | Stream::Unix(_) | Stream::Channel(_) => Ok(true),
             Stream::Tls(stream) => stream.channel.flush(&mut stream.tcp),
         }
     }
@@ -94,6 +101,7 @@ impl Stream {
         match self {
             Stream::Tcp(_) | Stream::Unix(_) => false,
             Stream::Tls(stream) => stream.channel.has_more(),
+            Stream::Channel(channel) => channel.has_more(),
         }
     }
 
@@ -101,7 +109,7 @@ impl Stream {
     #[inline]
     pub fn is_handshaking(&self) -> bool {
         match self {
-            Stream::Tcp(_) | Stream::Unix(_) => false,
+            Stream::Tcp(_) | Stream::Unix(_) | Stream::Channel(_) => false,
             Stream::Tls(stream) => stream.channel.is_handshaking(),
         }
     }
@@ -123,17 +131,24 @@ impl Stream {
     pub fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Stream::Tcp(stream) => Some(stream),
-            Stream::Unix(_) => None,
+            Stream::Unix(_) | Stream::Channel(_) => None,
             Stream::Tls(stream) => Some(&stream.tcp),
         }
     }
 
-    /// The descriptor.
+    /// The channel, if it is one.
+    #[inline]
+    pub fn channel(&self) -> Option<&channel::Channel> {
+        if let Stream::Channel(channel) = self { Some(channel) } else { None }
+    }
+
+    /// The descriptor; 0 for a channel.
     pub fn fd(&self) -> RawFd {
         match self {
             Stream::Tcp(stream) => stream.as_raw_fd(),
             Stream::Unix(stream) => stream.as_raw_fd(),
             Stream::Tls(stream) => stream.tcp.as_raw_fd(),
+            Stream::Channel(_) => 0,
         }
     }
 }

@@ -10,7 +10,7 @@ mod count;
 use crate::size::class_size;
 use std::alloc::{GlobalAlloc, Layout};
 
-pub use count::{bytes_in_use, settle_thread, settled_bytes, stop_counting_thread};
+pub use count::{Counting, bytes_in_use, settle_thread, settled_bytes, stop_counting_thread};
 
 /// Hands requests on to `A`, an allocator whose size classes step by 8 bytes, and counts them: [`bytes_in_use`].
 pub struct SmallSteps<A>(pub A);

@@ -37,7 +37,9 @@ mod tree;
 mod value;
 mod zset;
 
-pub use alloc::{SmallSteps, bytes_in_use, settle_thread, settled_bytes, stop_counting_thread};
+pub use alloc::{
+    Counting, SmallSteps, bytes_in_use, settle_thread, settled_bytes, stop_counting_thread,
+};
 pub use defrag::{Defrag, DefragCursor, SmallBlock};
 pub use due::ExpireIndex;
 pub use elem::Elem;

@@ -124,7 +124,7 @@ impl Node {
             && self.settings().config.protected_mode
             && self.access.default.rules().needs_no_password()
             && !client.unix
-            && client.addr.parse().ok().is_none_or(is_remote)
+            && client.peer().parse().ok().is_none_or(is_remote)
     }
 
     /// The session of a connection that was just accepted.

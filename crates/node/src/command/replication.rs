@@ -150,7 +150,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             return moved(cx, args);
         }
         let info = std::sync::Arc::clone(&cx.session.info);
-        let peer_ip = peer_ip(&info.addr, info.unix);
+        let peer_ip = peer_ip(info.peer(), info.unix);
         let by_gateway = || peer_ip.parse().is_ok_and(|ip| cx.node.host.gateways().contains(&ip));
         let input = MasterInput::Replconf {
             conn: ConnId(info.id),
@@ -191,7 +191,7 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
 fn moved(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let [node, host, port] = [3, 4, 5].map(|at| String::from_utf8_lossy(args.at(at)));
     let host =
-        if host.is_empty() { peer_ip(&cx.session.info.addr, cx.session.info.unix) } else { &host };
+        if host.is_empty() { peer_ip(cx.session.info.peer(), cx.session.info.unix) } else { &host };
     let at = Endpoint::parse(&format!("{host}:{port}"))
         .filter(|_| role::is_id(&node))
         .ok_or(CommandError::SYNTAX)?;
@@ -266,11 +266,11 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         cx.node
             .repl()
             .master()
-            .share_settings_with(ConnId(info.id), peer_ip(&info.addr, info.unix));
+            .share_settings_with(ConnId(info.id), peer_ip(info.peer(), info.unix));
     }
     let input = MasterInput::Sync {
         conn: ConnId(info.id),
-        peer_ip: peer_ip(&info.addr, info.unix),
+        peer_ip: peer_ip(info.peer(), info.unix),
         args: *args,
         pending_output,
     };

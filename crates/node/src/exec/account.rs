@@ -181,7 +181,12 @@ impl Node {
         }
         line.push_str("\r\n");
         worker.pushed_bytes += line.len();
-        self.monitors.send(self, &line);
+        let user = if command.spec.name == "auth" && args.len() == 3 {
+            args.at(1)
+        } else {
+            session.user.name()
+        };
+        self.monitors.send(self, &line, self.access.is_member(user));
     }
 }
 

@@ -463,8 +463,8 @@ pub(crate) fn command_allowed(allowed: config::Allowed, session: &Session) -> bo
         config::Allowed::No => false,
         config::Allowed::Local => {
             session.info.unix
-                || session.info.addr.starts_with("127.")
-                || session.info.addr.starts_with("[::1]")
+                || session.info.peer().starts_with("127.")
+                || session.info.peer().starts_with("[::1]")
         }
     }
 }

@@ -70,6 +70,11 @@ impl Server {
         &self.shared.node
     }
 
+    /// The way in for a router in this process.
+    pub fn local_node(&self) -> Arc<dyn runtime::channel::LocalNode> {
+        self.shared.clone()
+    }
+
     /// Its probes and metrics.
     pub fn endpoint(&self) -> Arc<dyn Source> {
         Arc::clone(&self.endpoint)

@@ -1,11 +1,13 @@
 //! One connection: its socket, its session, and the bytes that are on their way in or out.
 
 use super::replica::ReplicaFeed;
+use super::routed::Routed;
 use super::stream::Stream;
 use node::connection::{BlockedOn, ReplyQueue, State};
 use node::{ClientKind, Node, Session};
 use resp::Decoder;
 use std::io::ErrorKind;
+use std::num::NonZero;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Bytes that may wait for a client that has yet to log in: strangers cannot fill the memory.
@@ -19,6 +21,10 @@ const COPIED_MAX: usize = 4 << 20;
 pub struct Conn {
     /// The socket.
     pub stream: Stream,
+    /// Present if `stream` is a channel.
+    pub routed: Option<Box<Routed>>,
+    /// When it closes, its socket becomes a trunk with this heartbeat timeout, ms.
+    pub becomes_trunk: Option<NonZero<u32>>,
     /// What the node knows of it.
     pub session: Session,
     /// Cuts requests.
@@ -92,6 +98,8 @@ impl Conn {
     pub fn new(stream: Stream, session: Session) -> Conn {
         Conn {
             stream,
+            routed: None,
+            becomes_trunk: None,
             session,
             decoder: Decoder::new(),
             input: Vec::new(),
@@ -149,8 +157,11 @@ impl Conn {
 
     /// Takes note of the connection's memory as it is. True as [`Conn::account`].
     pub fn account_now(&self, node: &Node) -> bool {
+        let (unread, undelivered) =
+            self.stream.channel().map_or((0, 0), |it| (it.unread(), it.undelivered()));
         let [input, output, argv] =
-            [self.input.capacity(), self.output.memory(), self.argv_bytes].map(|n| n as u64);
+            [self.input.capacity() + unread, self.output.memory() + undelivered, self.argv_bytes]
+                .map(|n| n as u64);
         node.account_client(&self.session.info, input, output, argv)
     }
 
@@ -171,6 +182,16 @@ impl Conn {
             _ if matches!(self.session.state(), State::Parked(_) | State::Lent) => true,
             _ => self.is_stopped() && unread > ahead,
         }
+    }
+
+    /// Whether it waits for an element that would not reach its client. Ask several times a second.
+    pub fn is_wait_abandoned(&self, now: stdx::MonoMs) -> bool {
+        let Some((routed, channel)) = self.routed.as_ref().zip(self.stream.channel()) else {
+            return false;
+        };
+        let Some(BlockedOn::Keys(blocked)) = self.session.blocked_on() else { return false };
+        self.was_ended
+            || (blocked.is_pop() && channel.is_peer_silent(now, routed.heartbeat_timeout_ms))
     }
 
     /// For how long it has been idle as `timeout` means it; ask several times a second.

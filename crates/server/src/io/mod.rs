@@ -14,6 +14,7 @@ pub mod listen;
 pub mod migrate;
 mod reconfigure;
 pub mod replica;
+pub mod routed;
 pub mod sealed;
 pub mod tls;
 pub mod votes;

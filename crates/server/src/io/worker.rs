@@ -15,16 +15,19 @@ mod requests;
 mod runner;
 mod secure;
 mod standby;
+mod trunks;
 
 use self::moves::{Counted, Moves, Watcher};
 use self::parking::Parking;
 use self::requests::{Ahead, Round};
 use self::standby::Standby;
+use self::trunks::{AllTrunks, Trunks};
 use super::addr;
 use super::conn::{Conn, Flush};
 use super::gather::Gather;
 use super::listen::{self, Listener};
 use super::replica::{self, Pumped, ReplicaFeed, SnapshotQueues};
+use super::routed::{Aliases, Routed};
 use super::stream::Stream;
 use node::connection::{BlockedOn, State};
 use node::{ClientInfo, Mailbox, Message, Next, Node, ReplicaTask, Session, Worker};
@@ -47,6 +50,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// [`LISTENER_BASE`] on.
 pub const WAKER: Token = Token(usize::MAX);
 const LISTENER_BASE: usize = usize::MAX / 2;
+const TRUNK_BASE: usize = usize::MAX / 4;
+/// A worker that is close to a channel's source takes it unless it has this many more connections than another.
+const NEAR_SURPLUS: usize = 4;
 
 /// Bytes that one read takes.
 const READ_BYTES: usize = 64 * 1024;
@@ -61,9 +67,16 @@ const HOUSEKEEPING_MS: u64 = 100;
 
 /// A socket that was accepted for a worker.
 pub struct NewConn {
-    stream: Stream,
-    peer: Option<SocketAddr>,
-    local: String,
+    pub(super) stream: Stream,
+    pub(super) peer: Option<SocketAddr>,
+    pub(super) local: String,
+    pub(super) routed: Option<Box<Routed>>,
+}
+
+impl NewConn {
+    pub(super) fn new(stream: Stream, peer: Option<SocketAddr>, local: String) -> NewConn {
+        NewConn { stream, peer, local, routed: None }
+    }
 }
 
 /// Ways to give sockets to workers.
@@ -71,6 +84,8 @@ pub struct Handover {
     queues: Vec<Mutex<Vec<NewConn>>>,
     loads: Vec<AtomicUsize>,
     moves: Moves,
+    trunks: AllTrunks,
+    aliases: Arc<Aliases>,
 }
 
 impl Handover {
@@ -80,12 +95,25 @@ impl Handover {
             queues: (0..workers).map(|_| Mutex::default()).collect(),
             loads: (0..workers).map(|_| AtomicUsize::new(0)).collect(),
             moves: Moves::new(workers),
+            trunks: AllTrunks::default(),
+            aliases: Arc::default(),
         }
     }
 
     /// The first so many workers serve from now on; 0 leaves the number to what is measured.
     pub fn set_active(&self, workers: usize) {
         self.moves.force(workers);
+    }
+
+    /// The worker for a channel. Each other one than `near` costs a wakeup for each batch of requests.
+    pub(super) fn place_near(&self, near: usize) -> usize {
+        let (least, load) =
+            (self.least_loaded(), |at: usize| self.loads[at].load(Ordering::Relaxed));
+        if near < self.moves.active() && load(near) < load(least) + NEAR_SURPLUS {
+            near
+        } else {
+            least
+        }
     }
 
     /// The worker with the fewest connections, of those that serve.
@@ -137,6 +165,14 @@ impl Shared {
         });
         os::process::retain(shared.clone());
         Ok(shared)
+    }
+
+    /// Gives a new connection to a worker, from another thread.
+    pub(super) fn hand_over(&self, worker: usize, new: NewConn) {
+        self.handover.loads[worker].fetch_add(1, Ordering::Relaxed);
+        self.handover.queues[worker].lock().unwrap_or_else(PoisonError::into_inner).push(new);
+        // Any message wakes the worker, which then looks at its queue.
+        self.node.tell_worker(worker, Message::OpenGate);
     }
 }
 
@@ -198,6 +234,7 @@ pub struct EventLoop {
     /// The busy time of all workers at the last housekeeping.
     busy_seen_us: u64,
     gather: Gather,
+    trunks: Trunks,
 }
 
 impl EventLoop {
@@ -212,6 +249,7 @@ impl EventLoop {
         let workers = shared.handover.loads.len();
         let watcher = if worker.index == 0 { Watcher::new(workers) } else { None };
         let mut this = EventLoop {
+            trunks: Trunks::new(&shared.node, worker.index),
             shared,
             poll,
             worker: Box::new(worker),
@@ -251,6 +289,14 @@ impl EventLoop {
         Arc::clone(&self.shared.node)
     }
 
+    /// Starts the events of a connection.
+    fn register(&mut self, at: usize) -> std::io::Result<()> {
+        if let Stream::Channel(channel) = &mut self.conns[at].stream {
+            channel.register(&self.trunks.selector, at);
+        }
+        self.conns[at].stream.register(self.poll.registry(), Token(at))
+    }
+
     fn set_listeners(&mut self, listeners: Vec<Listener>) -> std::io::Result<()> {
         self.inherited = vec![None; listeners.len()];
         self.listeners = listeners;
@@ -287,7 +333,12 @@ impl EventLoop {
     fn begin_turn(&mut self, events: &mut Events) {
         let timeout = self.timeout();
         let wait = |has_messages| {
-            self.poll.poll(events, Some(if has_messages { Duration::ZERO } else { timeout }))
+            self.trunks.selector.sleep(|has_events| {
+                self.poll.poll(
+                    events,
+                    Some(if has_messages || has_events { Duration::ZERO } else { timeout }),
+                )
+            })
         };
         if let Err(error) = self.shared.node.mailbox(self.worker.index).sleep(wait)
             && error.kind() != ErrorKind::Interrupted
@@ -317,6 +368,7 @@ impl EventLoop {
     fn end_turn(&mut self, events: &Events) {
         self.after_round();
         self.flush_unsent();
+        self.trunks.selector.flush();
         self.shared.node.help_expiry(self.count_turn());
         os::memory::settle_thread();
         self.let_requests_gather(events);
@@ -333,7 +385,7 @@ impl EventLoop {
 
     /// See [`Gather`]. Nothing is at hand that could be done meanwhile.
     fn let_requests_gather(&mut self, events: &Events) {
-        let served = events.into_iter().count();
+        let served = events.into_iter().count().max(self.trunks.events.len());
         if let Some(pause) = self.gather.pause(self.worker.now.mono_us, served)
             && self.gated.is_empty()
             && !self.timeout().is_zero()
@@ -358,6 +410,7 @@ impl EventLoop {
                         accept.push(at);
                     }
                 }
+                Token(at) if at >= TRUNK_BASE => self.trunks.note(at - TRUNK_BASE, event),
                 Token(at) => {
                     if event.is_writable() {
                         self.on_writable(at);
@@ -373,6 +426,7 @@ impl EventLoop {
                 }
             }
         }
+        self.serve_channels();
         self.run_round();
         for at in again {
             self.on_readable(at);
@@ -391,6 +445,7 @@ impl EventLoop {
     fn timeout(&self) -> Duration {
         if !self.again.is_empty()
             || !self.accept_again.is_empty()
+            || self.trunks.has_work()
             || self.pump_again
             || (self.gate_open && !self.gated.is_empty())
             || self.shared.node.mailbox(self.worker.index).is_signalled()
@@ -432,7 +487,9 @@ impl EventLoop {
 
     fn close(&mut self, at: usize) {
         let Some(mut conn) = self.conns.try_remove(at) else { return };
-        conn.stream.send_close_notify();
+        if conn.becomes_trunk.is_none() {
+            conn.stream.send_close_notify();
+        }
         if conn.closing {
             conn.session.info.router.dismiss();
         }
@@ -449,6 +506,9 @@ impl EventLoop {
         // A lent session ends when its runner returns it.
         if !matches!(conn.session.state(), State::Lent) {
             self.end_session(&mut conn.session);
+        }
+        if let Some(timeout_ms) = conn.becomes_trunk {
+            self.accept_trunk(conn.stream, conn.session.info, timeout_ms.get());
         }
     }
 

@@ -35,6 +35,8 @@ static THREADS: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     // Without a destructor, so that using it allocates nothing and works while the thread ends.
     static NUMBER: Cell<usize> = const { Cell::new(NONE) };
+    // The number that an uncounted thread has during a `Counting`.
+    static PAUSED: Cell<usize> = const { Cell::new(NONE) };
 }
 
 #[inline]
@@ -61,6 +63,31 @@ fn add_first_or_shared(bytes: usize) {
 /// Leaves the calling thread out of [`bytes_in_use`] from now on. It should release its large blocks itself, and no others.
 pub fn stop_counting_thread() {
     NUMBER.set(UNCOUNTED);
+}
+
+/// While it exists, a thread that has stopped counting counts again. That is for blocks which it shares with counted threads.
+#[must_use]
+pub struct Counting(bool);
+
+impl Counting {
+    /// It has no effect on a thread that counts already. Drop it on the same thread.
+    #[inline]
+    pub fn begin() -> Counting {
+        let was_uncounted = NUMBER.get() == UNCOUNTED;
+        if was_uncounted {
+            NUMBER.set(PAUSED.get());
+        }
+        Counting(was_uncounted)
+    }
+}
+
+impl Drop for Counting {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0 {
+            PAUSED.set(NUMBER.replace(UNCOUNTED));
+        }
+    }
 }
 
 /// Makes what the calling thread has allocated so far count in every thread's [`settled_bytes`]. From the first call on, its

@@ -27,7 +27,7 @@ impl EventLoop {
                 Listener::Tcp(listener) | Listener::Extra(listener) => {
                     listener.accept().map(|(stream, peer)| {
                         let local = stream.local_addr().map(addr::show).unwrap_or_default();
-                        Some(NewConn { stream: Stream::Tcp(stream), peer: Some(peer), local })
+                        Some(NewConn::new(Stream::Tcp(stream), Some(peer), local))
                     })
                 }
                 Listener::Tls(listener) => listener
@@ -35,7 +35,7 @@ impl EventLoop {
                     .map(|(stream, peer)| secure::accepted(&self.shared.tls, stream, peer)),
                 Listener::Unix(listener) => listener.accept().map(|(stream, _)| {
                     let path = self.worker.settings.config.unixsocket.to_str().into_owned();
-                    Some(NewConn { stream: Stream::Unix(stream), peer: None, local: path })
+                    Some(NewConn::new(Stream::Unix(stream), None, path))
                 }),
             };
             match accepted {
@@ -45,18 +45,7 @@ impl EventLoop {
                         // The connection works without them too.
                         let _ = tcp.set_client_options(keepalive);
                     }
-                    let target = self.shared.handover.least_loaded();
-                    self.shared.handover.loads[target].fetch_add(1, Ordering::Relaxed);
-                    if target == self.worker.index {
-                        self.add_conn(new);
-                    } else {
-                        self.shared.handover.queues[target]
-                            .lock()
-                            .unwrap_or_else(PoisonError::into_inner)
-                            .push(new);
-                        // Any message wakes the worker, which then looks at its queue.
-                        self.shared.node.tell_worker(target, Message::OpenGate);
-                    }
+                    self.place(self.shared.handover.least_loaded(), new);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.inherited[at] = is_prepared.then_some(keepalive);
@@ -82,6 +71,14 @@ impl EventLoop {
         self.accept_again.push(at);
     }
 
+    pub(super) fn place(&mut self, worker: usize, new: NewConn) {
+        if worker != self.worker.index {
+            return self.shared.hand_over(worker, new);
+        }
+        self.shared.handover.loads[worker].fetch_add(1, Ordering::Relaxed);
+        self.add_conn(new);
+    }
+
     pub(super) fn take_new_conns(&mut self) {
         let new = {
             let queue = &self.shared.handover.queues[self.worker.index];
@@ -94,7 +91,11 @@ impl EventLoop {
 
     pub(super) fn add_conn(&mut self, new: NewConn) {
         let node = self.node();
-        let NewConn { mut stream, peer, local } = new;
+        let NewConn { mut stream, peer, local, routed } = new;
+        if let Stream::Channel(channel) = &mut stream {
+            // This loop flushes a refusal too.
+            channel.register(&self.trunks.selector, self.conns.vacant_key());
+        }
         let settings = node.shared_settings();
         let config = &settings.config;
         let refusal = refusal(&self.shared, config, peer);
@@ -113,19 +114,17 @@ impl EventLoop {
         let local = if is_unix { format!("{local}:0") } else { local };
         let id = node.clients().next_id();
         let now = self.worker.now.mono().0;
-        let info = Arc::new(ClientInfo::new(
-            id,
-            self.worker.index,
-            peer_text,
-            local,
-            stream.fd(),
-            is_unix,
-            now,
-        ));
+        let mut info =
+            ClientInfo::new(id, self.worker.index, peer_text, local, stream.fd(), is_unix, now);
+        if let Some(routed) = &routed {
+            info.via = Some(std::mem::replace(&mut info.addr, routed.addr.clone()));
+        }
+        let info = Arc::new(info);
         node.clients().add(&info);
         node.stats().count_accepted();
         let session = node.new_session(info);
         let mut conn = Conn::new(stream, session);
+        conn.routed = routed;
         if refuse_later {
             node.stats().count_rejected();
             conn.output.append(refusal.unwrap_or_default().as_bytes());
@@ -137,8 +136,7 @@ impl EventLoop {
         }
         self.by_client.insert(id, at);
         self.watch(at);
-        let registered = self.conns[at].stream.register(self.poll.registry(), Token(at));
-        if registered.is_err() {
+        if self.register(at).is_err() {
             self.close(at);
         }
     }

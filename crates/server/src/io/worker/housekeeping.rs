@@ -3,6 +3,7 @@
 //! Connections at rest are skipped in most rounds, so that large idle pools cost little.
 
 use super::{EventLoop, HOUSEKEEPING_MS, secure};
+use runtime::channel::RECALLED;
 use std::sync::atomic::Ordering;
 
 /// Time in which the most bytes that waited to be sent are remembered, ms.
@@ -73,6 +74,9 @@ impl EventLoop {
                 conn.session.info.router.dismiss();
                 close.push(at);
             }
+            if conn.is_wait_abandoned(now.mono()) {
+                self.shared.node.recall_wait(&conn.session, RECALLED);
+            }
             resume |= conn.session.is_held();
         }
         close.into_iter().for_each(|at| self.close(at));
@@ -80,6 +84,7 @@ impl EventLoop {
             self.shared.node.evict_clients();
         }
         self.balance();
+        self.tend_trunks();
         self.shared.node.replay().tend(&*self.shared.node, now.mono());
         self.node().resume_migrations(&mut self.worker);
         self.shared.node.forget_flushed_scripts(&mut self.worker);

@@ -69,7 +69,10 @@ impl EventLoop {
                 }
                 // Looked at at the end of each round.
                 Message::OpenGate => {}
-                Message::Resume => self.resume(),
+                Message::Resume => {
+                    self.take_moved_trunks();
+                    self.resume();
+                }
                 Message::ForwardHeld { leaving } => self.forward_held(leaving),
                 Message::ClientsLeave => self.clients_leave(),
                 Message::CutClients => self.cut_clients(),

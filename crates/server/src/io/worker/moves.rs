@@ -10,7 +10,6 @@ use crate::io::balance::{Balancer, WINDOW_MS, Window};
 use crate::io::conn::Conn;
 use node::connection::State;
 use node::{Message, Node, Worker};
-use os::mio::Token;
 use os::sys;
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -244,7 +243,7 @@ impl EventLoop {
                 // Nobody was told of what the log has gained meanwhile.
                 self.pump_again = true;
             }
-            if self.conns[at].stream.register(self.poll.registry(), Token(at)).is_err() {
+            if self.register(at).is_err() {
                 self.close(at);
             } else {
                 // What came meanwhile makes no event of its own on every kind of socket.

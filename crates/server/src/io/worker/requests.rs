@@ -6,12 +6,13 @@
 //! requests cut one by one, and those left over when it stops (blocked, held, closing) are
 //! forgotten and cut again.
 
-use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump};
+use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump, trunks};
 use crate::io::conn::{Conn, Flush};
 use node::connection::{BlockedOn, ParkReason};
 use node::{Mode, Next, Node, Prepared, Session, Stray, Worker};
 use replication::{ConnId, MasterInput};
 use resp::{Args, Batch, Decoder, Limits, ProtocolError, Reply};
+use runtime::channel::RECALLED;
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
@@ -256,8 +257,15 @@ impl EventLoop {
     fn close_behind_gate(&mut self, at: usize) {
         let conn = &mut self.conns[at];
         let is_brief = |on: &BlockedOn| matches!(on, BlockedOn::Snapshot);
-        if conn.session.blocked_on().map_or(conn.output.has_gated_replies(), is_brief) {
+        // Unlike a socket, a channel tells whether its peer still reads.
+        let is_read = conn.stream.channel().is_some_and(|channel| !channel.is_closed());
+        if conn.session.blocked_on().map_or(conn.output.has_gated_replies(), is_brief)
+            || (is_read && self.shared.node.recall_wait(&conn.session, RECALLED))
+        {
             (conn.more_to_read, conn.was_ended) = (true, true);
+        } else if is_read && !conn.is_stopped() && conn.feed.is_none() && conn.pending_output() > 0
+        {
+            conn.closing = true;
         } else {
             self.close(at);
         }
@@ -279,6 +287,7 @@ impl EventLoop {
         if self.shared.node.evicted_clients() != self.evictions_seen {
             self.close_evicted();
         }
+        self.flush_channels_if_late();
     }
 
     /// Their messages come only behind all connections that are ready, each of which may grow to the limit and push out the one before.
@@ -433,6 +442,9 @@ fn run_batch(
                 node.master_input(worker.now.mono(), MasterInput::Newline { conn: conn_id }, None);
             }
             continue;
+        }
+        if prepared.command.is_none() && trunks::take_handshake(node, conn, &args, reply) {
+            return (index + 1, true);
         }
         if prepared.command.is_none() && is_http(&args) {
             crate::log::write(crate::log::WARNING, HTTP_WARNING);

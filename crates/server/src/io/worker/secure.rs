@@ -14,9 +14,7 @@ use std::net::SocketAddr;
 pub(super) fn accepted(tls: &Tls, stream: TcpStream, peer: SocketAddr) -> Option<NewConn> {
     let local = stream.local_addr().map(addr::show).unwrap_or_default();
     match tls.accept() {
-        Ok(channel) => {
-            Some(NewConn { stream: Stream::tls(stream, channel), peer: Some(peer), local })
-        }
+        Ok(channel) => Some(NewConn::new(Stream::tls(stream, channel), Some(peer), local)),
         Err(error) => {
             say_failed(&error, &addr::show(peer), &local);
             None

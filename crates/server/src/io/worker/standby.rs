@@ -99,10 +99,12 @@ impl Standby {
                 drop(state);
                 event_loop = kept;
                 event_loop.finish_job(job, false);
+                event_loop.flush_channels_if_late();
             }
             event_loop.end_turn(events);
             if event_loop.shared.instance.has_ended() {
-                return event_loop.shared.listening.end();
+                event_loop.shared.listening.end();
+                return event_loop.close_channels();
             }
             event_loop.begin_turn(events);
             // After the turn has emptied the mailbox, so that no wakeup is lost.

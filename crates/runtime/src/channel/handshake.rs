@@ -1,0 +1,30 @@
+//! How a new connection becomes a trunk.
+//!
+//! The router sends `ROUTER CHANNELS version heartbeat-timeout-ms node-ids` and waits. A node that has one of these IDs answers with a
+//! [`Welcome`], and frames follow. After any other reply the router uses a socket for each client.
+
+/// The version of the frames.
+pub const VERSION: &str = "1";
+
+/// A node's consent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Welcome<'a> {
+    /// Tells the router whether the node is in its own process.
+    pub run_id: &'a str,
+    /// The login with which the router finds this node is meant for the node too.
+    pub shares_login: bool,
+}
+
+impl<'a> Welcome<'a> {
+    /// The reply.
+    pub fn encode(self) -> String {
+        format!("+CHANNELS {} {}\r\n", self.run_id, u8::from(self.shares_login))
+    }
+
+    /// Reads the reply. Later versions may add words.
+    pub fn parse(line: &'a [u8]) -> Option<Welcome<'a>> {
+        let text = std::str::from_utf8(line).ok()?.strip_prefix("+CHANNELS ")?;
+        let mut words = text.strip_suffix("\r\n")?.split(' ');
+        Some(Welcome { run_id: words.next()?, shares_login: words.next()? == "1" })
+    }
+}

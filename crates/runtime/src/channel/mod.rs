@@ -1,0 +1,298 @@
+//! Connections between a router and a node that need no socket of their own.
+//!
+//! A [`Channel`] reads and writes like a non-blocking socket. Its peer is in this process, or at the other end of a [`Trunk`], which
+//! carries many channels over one socket. Any event loop may own a channel, whichever loop reads its trunk.
+//!
+//! Invariants:
+//!
+//! 1. A sender is at most [`WINDOW`] bytes ahead of its reader. So a trunk is always read, and no channel can stop another.
+//! 2. Only data needs credit. A channel can always be closed.
+//! 3. The router reads all that the node wrote before closing. The node reads nothing more once the router has closed, because the
+//!    router has given up on those requests.
+//!
+//! Lock order: a trunk's socket or its table of channels, then its output or an endpoint, then a selector's events.
+
+mod frame;
+pub mod handshake;
+mod selector;
+#[cfg(test)]
+mod tests;
+mod trunk;
+
+pub use frame::printable;
+pub use selector::{Ready, Selector};
+pub use trunk::{Arrival, SCRATCH_BYTES, Trunk, fuzz};
+
+use frame::{Frame, Violation};
+use os::memory::Counting;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use stdx::MonoMs;
+use trunk::Core;
+
+/// The credit with which each direction of a channel starts, in bytes.
+pub const WINDOW: usize = 256 << 10;
+/// Capacity that an empty inbox keeps.
+const IDLE_BYTES: usize = 2 << 10;
+
+/// The error with which a node ends a blocked pop whose router is silent, or has recalled it.
+pub const RECALLED: &str = "UNBLOCKED The router no longer waits. The command was not executed.";
+
+/// The data node in a router's own process.
+pub trait LocalNode: Send + Sync {
+    /// What it answers in the [`handshake`].
+    fn run_id(&self) -> &str;
+    /// Its present `maxclients`.
+    fn maxclients(&self) -> u32;
+    /// Takes the node's end of a channel for `client`. It counts as a connection from `router` to `node`.
+    fn accept(&self, channel: Channel, client: &str, router: SocketAddr, node: SocketAddr);
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Router,
+    Node,
+}
+
+/// The state of one end of a channel, which its peer's frames change.
+struct Endpoint {
+    side: Side,
+    inbox: VecDeque<u8>,
+    /// Bytes that were read, and that the peer has no new credit for yet.
+    uncredited: usize,
+    credit: usize,
+    /// A write was refused, so the owner needs an event.
+    awaits_credit: bool,
+    has_received: bool,
+    has_input_ended: bool,
+    is_closed: bool,
+    /// What a read returns in place of the end of the input.
+    error: Option<ErrorKind>,
+    owner: Option<(Arc<Selector>, usize)>,
+}
+
+type SharedEndpoint = Arc<Mutex<Endpoint>>;
+
+impl Endpoint {
+    fn shared(side: Side) -> SharedEndpoint {
+        Arc::new(Mutex::new(Endpoint {
+            side,
+            inbox: VecDeque::new(),
+            uncredited: 0,
+            credit: WINDOW,
+            awaits_credit: false,
+            has_received: false,
+            has_input_ended: false,
+            is_closed: false,
+            error: None,
+            owner: None,
+        }))
+    }
+
+    fn apply(&mut self, frame: Frame<'_>, caller: &Selector) -> Result<(), Violation> {
+        match frame {
+            _ if self.is_closed => {}
+            Frame::Data(bytes) => {
+                if self.has_input_ended || self.inbox.len() + self.uncredited + bytes.len() > WINDOW
+                {
+                    return Err("a channel has data beyond its credit");
+                }
+                self.inbox.extend(bytes);
+                self.has_received = true;
+                self.notify(Ready::Read, caller);
+            }
+            Frame::Credit(bytes) => {
+                if bytes as usize > WINDOW - self.credit {
+                    return Err("a channel has credit beyond its window");
+                }
+                self.credit += bytes as usize;
+                if std::mem::take(&mut self.awaits_credit) {
+                    self.notify(Ready::Write, caller);
+                }
+            }
+            Frame::End | Frame::Recall | Frame::Close => {
+                if self.side == Side::Node && frame != Frame::End {
+                    self.inbox.clear();
+                }
+                (self.has_input_ended, self.is_closed) = (true, frame == Frame::Close);
+                self.notify(if self.is_closed { Ready::Closed } else { Ready::Read }, caller);
+            }
+            Frame::Open(_) | Frame::Login { .. } | Frame::Ping | Frame::Pong => {
+                return Err("a frame is not meant for a channel");
+            }
+        }
+        Ok(())
+    }
+
+    fn lose(&mut self, error: Option<ErrorKind>, caller: &Selector) {
+        if !self.is_closed {
+            (self.has_input_ended, self.is_closed, self.error) = (true, true, error);
+            self.notify(Ready::Closed, caller);
+        }
+    }
+
+    fn notify(&self, ready: Ready, caller: &Selector) {
+        if let Some((selector, token)) = &self.owner {
+            selector.post((*token, ready), caller);
+        }
+    }
+}
+
+enum Peer {
+    Local(SharedEndpoint),
+    Remote(Arc<Core>, u32),
+}
+
+/// One end of a channel. Dropping it closes the channel. Its output may wait for the next [`Selector::flush`].
+pub struct Channel {
+    own: SharedEndpoint,
+    peer: Peer,
+    /// That of the loop which has it.
+    selector: Arc<Selector>,
+    has_more: bool,
+    /// Set while it is dropped. As the last field, it covers the release of the others.
+    counting: Option<Counting>,
+}
+
+impl Channel {
+    fn new(own: SharedEndpoint, peer: Peer, selector: &Arc<Selector>) -> Channel {
+        Channel { own, peer, selector: Arc::clone(selector), has_more: false, counting: None }
+    }
+
+    /// Opens a channel in memory. `accept` gets the node's end.
+    pub fn in_memory(selector: &Arc<Selector>, accept: impl FnOnce(Channel)) -> Channel {
+        let _counting = Counting::begin();
+        let [router, node] = [Side::Router, Side::Node].map(Endpoint::shared);
+        accept(Channel::new(Arc::clone(&node), Peer::Local(Arc::clone(&router)), selector));
+        Channel::new(router, Peer::Local(node), selector)
+    }
+
+    /// In memory, either end frees what the other has allocated. Both must count it, or `used_memory` would drift.
+    #[inline]
+    fn count_memory(&self) -> Option<Counting> {
+        matches!(self.peer, Peer::Local(_)).then(Counting::begin)
+    }
+
+    /// Makes the calling loop its owner. A loop must do that before it uses or drops a channel from another loop.
+    pub fn register(&mut self, selector: &Arc<Selector>, token: usize) {
+        self.selector = Arc::clone(selector);
+        let mut own = lock(&self.own);
+        own.owner = Some((Arc::clone(selector), token));
+        if own.has_input_ended || !own.inbox.is_empty() {
+            own.notify(if own.is_closed { Ready::Closed } else { Ready::Read }, selector);
+        }
+    }
+
+    /// As a socket's `read`.
+    pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let _counting = self.count_memory();
+        let mut own = lock(&self.own);
+        if own.inbox.is_empty() {
+            self.has_more = false;
+            let error = if own.has_input_ended { own.error } else { Some(ErrorKind::WouldBlock) };
+            return error.map_or(Ok(0), |kind| Err(kind.into()));
+        }
+        let count = own.inbox.len().min(buffer.len());
+        own.inbox.read_exact(&mut buffer[..count])?;
+        if own.inbox.is_empty() && own.inbox.capacity() > IDLE_BYTES {
+            own.inbox = VecDeque::new();
+        }
+        self.has_more = own.has_input_ended || !own.inbox.is_empty();
+        own.uncredited += count;
+        if own.uncredited >= WINDOW / 4 {
+            let credit = std::mem::take(&mut own.uncredited) as u32;
+            drop(own);
+            self.send(Frame::Credit(credit));
+        }
+        Ok(count)
+    }
+
+    /// As a socket's `write`.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut own = lock(&self.own);
+        if own.is_closed {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
+        if own.credit == 0 {
+            own.awaits_credit = true;
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let bytes = &bytes[..bytes.len().min(own.credit).min(WINDOW / 4)];
+        own.credit -= bytes.len();
+        drop(own);
+        match &self.peer {
+            Peer::Local(_) => self.send(Frame::Data(bytes)),
+            Peer::Remote(trunk, id) => {
+                if !trunk.send_data(*id, bytes, &self.selector) {
+                    let mut own = lock(&self.own);
+                    own.credit = WINDOW.min(own.credit + bytes.len());
+                    return Err(ErrorKind::WouldBlock.into());
+                }
+            }
+        }
+        Ok(bytes.len())
+    }
+
+    fn send(&self, frame: Frame<'_>) {
+        let _counting = self.count_memory();
+        match &self.peer {
+            Peer::Local(other) => {
+                let result = lock(other).apply(frame, &self.selector);
+                debug_assert_eq!(result, Ok(()));
+            }
+            Peer::Remote(trunk, id) => trunk.send(*id, frame, &self.selector),
+        }
+    }
+
+    /// Ends the output, and leaves the input open. With `recalls`, the node drops what it has not read yet. No write may follow.
+    pub fn end_output(&self, recalls: bool) {
+        self.send(if recalls { Frame::Recall } else { Frame::End });
+    }
+
+    /// Whether the last read has left input, or its end, for which no event will come.
+    #[inline]
+    pub fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    /// Whether its peer is gone. Input may remain.
+    pub fn is_closed(&self) -> bool {
+        lock(&self.own).is_closed
+    }
+
+    /// Bytes that have arrived and were not read.
+    pub fn unread(&self) -> usize {
+        lock(&self.own).inbox.len()
+    }
+
+    /// Bytes that were written, and that a peer in this process has not read.
+    pub fn undelivered(&self) -> usize {
+        if let Peer::Local(other) = &self.peer { lock(other).inbox.len() } else { 0 }
+    }
+
+    /// Whether the peer has missed a heartbeat. Only these calls send heartbeats, so make several in each `timeout_ms`.
+    pub fn is_peer_silent(&self, now: MonoMs, timeout_ms: u64) -> bool {
+        let Peer::Remote(trunk, _) = &self.peer else { return false };
+        trunk.probe(now, timeout_ms / 4, &self.selector);
+        trunk.unanswered_since().is_some_and(|since| now.since(since) >= timeout_ms / 2)
+    }
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        self.counting = self.count_memory();
+        let mut own = lock(&self.own);
+        (own.inbox, own.owner, own.is_closed) = (VecDeque::new(), None, true);
+        drop(own);
+        if let Peer::Remote(trunk, id) = &self.peer {
+            trunk.forget(*id);
+        }
+        self.send(Frame::Close);
+    }
+}

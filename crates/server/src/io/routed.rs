@@ -1,0 +1,75 @@
+//! Where a channel comes from, and the way in for the router of this process.
+
+use super::addr;
+use super::stream::Stream;
+use super::worker::{NewConn, Shared};
+use runtime::channel::{Channel, LocalNode};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Below the ports that Linux gives to outgoing connections.
+const ALIAS_PORTS: Range<u16> = 1024..32768;
+
+/// What a connection on a channel has beyond one on a socket.
+pub struct Routed {
+    /// The address under which operators see it.
+    pub addr: String,
+    /// How long its router may be silent before it gets no more elements.
+    pub heartbeat_timeout_ms: u64,
+    /// Reserves `addr`, if that is not the client's own.
+    pub alias: Option<Alias>,
+}
+
+/// Addresses for the clients of routers that the node does not believe. Each has its router's IP address and a port of its own, so
+/// that CLIENT KILL ADDR still names one client.
+#[derive(Default)]
+pub struct Aliases(Mutex<(BTreeSet<SocketAddr>, u16)>);
+
+/// One of them, until it is dropped.
+pub struct Alias(Arc<Aliases>, pub SocketAddr);
+
+impl Aliases {
+    /// Ports are taken in turn, so an address that was just shown does not name another client at once.
+    pub fn take(self: &Arc<Self>, ip: IpAddr) -> Option<Alias> {
+        let (taken, next) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let ports = (ALIAS_PORTS.start.max(*next)..ALIAS_PORTS.end).chain(ALIAS_PORTS);
+        let addr = ports.map(|port| SocketAddr::new(ip, port)).find(|addr| taken.insert(*addr))?;
+        *next = addr.port() + 1;
+        Some(Alias(Arc::clone(self), addr))
+    }
+}
+
+impl Drop for Alias {
+    fn drop(&mut self) {
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).0.remove(&self.1);
+    }
+}
+
+impl NewConn {
+    /// A channel of the router at `peer`.
+    pub fn routed(channel: Channel, peer: SocketAddr, local: String, routed: Routed) -> NewConn {
+        let stream = Stream::Channel(Box::new(channel));
+        NewConn { routed: Some(Box::new(routed)), ..NewConn::new(stream, Some(peer), local) }
+    }
+}
+
+impl LocalNode for Shared {
+    fn run_id(&self) -> &str {
+        self.node.run_id()
+    }
+
+    fn maxclients(&self) -> u32 {
+        self.node.settings().config.maxclients
+    }
+
+    fn accept(&self, channel: Channel, client: &str, router: SocketAddr, node: SocketAddr) {
+        if !self.instance.has_ended() {
+            let routed =
+                Routed { addr: client.into(), heartbeat_timeout_ms: u64::MAX, alias: None };
+            let new = NewConn::routed(channel, router, addr::show(node), routed);
+            self.hand_over(self.handover.place_near(0), new);
+        }
+    }
+}
