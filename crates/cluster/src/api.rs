@@ -274,6 +274,8 @@ pub struct Options {
     pub hostname: String,
     /// `cluster-announce-human-nodename`, empty for none.
     pub nodename: String,
+    /// `availability-zone`, empty for none.
+    pub zone: String,
     /// This node's further addresses (`announce-view`).
     pub views: ViewAddrs,
     /// `cluster-node-timeout`.
@@ -313,6 +315,7 @@ impl Options {
             announce_ip: None,
             hostname: String::new(),
             nodename: String::new(),
+            zone: String::new(),
             views: ViewAddrs::default(),
             node_timeout: 15_000,
             crash_grace: 200,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::api::ConnId;
 use crate::bus::{
     Beat, Body, CANDIDATE, EXTENSIONS, Extension, FORCE_ACK, Gossip, Header, IpText, OPEN_SLOTS,
-    OURS, PAUSED, RETURNS, Report, VIEWS, encode,
+    OURS, PAUSED, RETURNS, Report, VIEWS, ZONE, encode,
 };
 use crate::election::Election;
 use crate::flags::Flags;
@@ -238,6 +238,8 @@ impl Cluster {
             extensions.push(Extension::Unknown(VIEWS, text));
         }
         if understands & OURS != 0 {
+            let zone = self.options.zone.bytes().take(255).collect();
+            extensions.push(Extension::Unknown(ZONE, zone));
             let you_are_copy = self.conns.get(&conn).is_some_and(|state| state.is_copy);
             extensions.push(Report { you_are_copy, ..self.own_report() }.extension());
         }
@@ -263,7 +265,7 @@ impl Cluster {
                 all.push(Extension::Forgotten(*id, ttl));
             }
         }
-        all.extend(me.shard.map(Extension::Shard));
+        all.extend(self.face.shard.map(Extension::Shard));
         all
     }
 

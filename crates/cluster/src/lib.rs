@@ -84,6 +84,7 @@ mod owners;
 mod packet;
 mod redirect;
 mod save;
+mod shards;
 mod state;
 mod status;
 mod sync;
@@ -94,6 +95,7 @@ pub use machine::Cluster;
 pub use moves::ImportState;
 pub use ops::{FailoverKind, Refused, SetSlot};
 pub use redirect::{Decision, Keys, Place, Query, Redirect, Routes};
+pub use shards::ShardMaster;
 pub use status::NodeStatus;
 pub use views::{Asker, Endpoint, EndpointType, LinkView, Shard, ShardNode, SlotsEntry, SlotsNode};
 

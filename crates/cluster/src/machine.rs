@@ -56,6 +56,10 @@ pub struct Cluster {
     pub(crate) is_copy: bool,
     /// This node's bus address according to the file that it started from.
     pub(crate) former_address: Option<std::net::SocketAddr>,
+    /// The shard that this node joined because its own had no slots left.
+    pub(crate) guest_of: Option<NodeId>,
+    /// See [`Cluster::settings_notices`].
+    pub(crate) settings_notices: u64,
     pub(crate) health: Health,
     pub(crate) watch: MasterWatch,
     pub(crate) open_slots: OpenSlots,
@@ -135,6 +139,8 @@ impl Cluster {
             run: options.seed,
             is_copy: false,
             former_address: None,
+            guest_of: None,
+            settings_notices: 0,
             health: Health::default(),
             watch: MasterWatch::default(),
             open_slots: OpenSlots::default(),
@@ -209,7 +215,7 @@ impl Cluster {
         self.begin(now);
         let told = |options: &Options| {
             let ports = (options.port, options.other_port, options.bus_port);
-            let names = (options.hostname.clone(), options.nodename.clone());
+            let names = (options.hostname.clone(), options.nodename.clone(), options.zone.clone());
             (ports, names, options.announce_ip, options.no_failover, options.views.clone())
         };
         let is_news = told(&self.options) != told(&options);
@@ -238,7 +244,9 @@ impl Cluster {
         let (hostname, nodename) = (options.hostname.clone(), options.nodename.clone());
         let ip = options.announce_ip.map(|ip| IpText::new(&ip.to_string()));
         let (no_failover, views) = (options.no_failover, options.views.clone());
+        let zone = crate::bus::zone_of(options.zone.as_bytes());
         let me = self.me_mut();
+        me.zone = Some(zone);
         (me.port, me.other_port, me.bus_port) = (port, other, bus);
         (me.hostname, me.nodename, me.views) = (hostname, nodename, views);
         if let Some(ip) = ip {

@@ -6,12 +6,32 @@ use std::collections::BTreeMap;
 use crate::api::{FollowWhy, LogLevel};
 use crate::flags::Flags;
 use crate::machine::Cluster;
-use crate::node::Ix;
+use crate::node::{Ix, Node};
 
 /// How long a master must have been without replicas.
 const ORPHAN_MS: u64 = 5000;
 
 impl Cluster {
+    /// Which replica of these masters moves to `target`: one in another zone, then on another host, then one whose zone and
+    /// host keep a copy of its own shard. The replicas must agree, so only the ID counts if one of them chooses as Redis does.
+    fn migrant(&self, donors: &[(Ix, &[Ix])], target: Ix) -> Option<Ix> {
+        let all = || {
+            donors.iter().flat_map(|(master, replicas)| {
+                replicas.iter().map(move |ix| (*ix, master, *replicas))
+            })
+        };
+        let knows_zones = all().all(|(ix, ..)| self.node(ix).zone.is_some());
+        let shares = |a: &Node, b: &Node| (a.failure_domain() == b.failure_domain(), a.ip == b.ip);
+        let cost = |(ix, master, replicas): &(Ix, &Ix, &[Ix])| {
+            let node = self.node(*ix);
+            let staying = replicas.iter().chain([*master]).filter(|other| *other != ix);
+            let redundancy = staying.map(|other| shares(node, self.node(*other))).max();
+            let place = (shares(node, self.node(target)), std::cmp::Reverse(redundancy));
+            (knows_zones.then_some(place), node.id)
+        };
+        all().min_by_key(cost).map(|(ix, ..)| ix)
+    }
+
     /// Looks for masters without replicas; moves to one when it is this node's turn.
     pub(crate) fn consider_migration(&mut self) {
         let now = self.now.mono;
@@ -25,7 +45,7 @@ impl Cluster {
             }
         }
         let mut target = None;
-        let (mut most, mut candidate) = (0, None);
+        let (mut most, mut donors) = (0, Vec::new());
         let masters: Vec<Ix> =
             self.nodes.iter().filter(|(_, n)| n.is_master()).map(|(ix, _)| *ix).collect();
         for ix in &masters {
@@ -39,8 +59,7 @@ impl Cluster {
                 && !node.doubtful()
                 && node.flags.has(Flags::MIGRATE_TO);
             if replicas.len() == most {
-                let smallest = replicas.iter().map(|ix| (self.node(*ix).id, *ix)).min();
-                candidate = [candidate, smallest].into_iter().flatten().min();
+                donors.push((ix, replicas));
             }
             let node = self.node_mut(ix);
             if !orphaned {
@@ -58,7 +77,7 @@ impl Cluster {
             && !self.me().flags.has(Flags::NOFAILOVER);
         if let Some(target) = target
             && allowed
-            && candidate.is_some_and(|(_, ix)| ix == self.me)
+            && self.migrant(&donors, target) == Some(self.me)
         {
             let line = format!("Migrating to orphaned master {}", self.node(target).id);
             self.log(LogLevel::Notice, line);

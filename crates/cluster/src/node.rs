@@ -39,6 +39,8 @@ pub(crate) struct Node {
     pub other_port: u16,
     pub hostname: String,
     pub nodename: String,
+    /// Its `availability-zone`, empty for none. `None` until it has said so, which other servers and older releases never do.
+    pub zone: Option<String>,
     pub shard: Option<NodeId>,
     /// Named fields of the file that this version does not know.
     pub unknown: Vec<(String, String)>,
@@ -108,6 +110,7 @@ impl Node {
             other_port: 0,
             hostname: String::new(),
             nodename: String::new(),
+            zone: None,
             shard: None,
             unknown: Vec::new(),
             config_epoch: 0,
@@ -158,6 +161,11 @@ impl Node {
     /// Its side has closed the link, and there is no connection in either direction.
     pub fn is_disconnected(&self) -> bool {
         self.broken.is_some() && self.inbound.is_none() && self.link.is_none_or(|link| !link.up)
+    }
+
+    /// Its zone, or else its host.
+    pub fn failure_domain(&self) -> &str {
+        self.zone.as_deref().filter(|zone| !zone.is_empty()).unwrap_or(self.ip.as_str())
     }
 
     pub fn is_master(&self) -> bool {

@@ -263,6 +263,11 @@ impl Cluster {
         assert!(master != self.me, "no node is its own replica");
         let me = self.me;
         assert!(self.node(me).slots == 0, "who owns slots is a master");
+        if self.me().shard != self.node(master).shard {
+            let was_drained =
+                self.me().master.map_or(why == FollowWhy::Heir, |old| self.node(old).slots == 0);
+            self.guest_of = self.node(master).shard.filter(|_| was_drained);
+        }
         if self.me().master != Some(master) {
             self.forget_shard_state();
         }

@@ -8,7 +8,7 @@ use crate::api::{ConnId, FollowWhy, LogLevel, Output};
 use crate::beat::Tells;
 use crate::bus::{
     Beat, Body, EXTENSIONS, Extension, Gossip, Header, Message, MoveMessage, OPEN_SLOTS, OURS,
-    PAUSED, RETURNS, Report, VIEWS, WELCOME,
+    PAUSED, RETURNS, Report, VIEWS, WELCOME, ZONE, zone_of,
 };
 use crate::flags::Flags;
 use crate::id::NodeId;
@@ -80,6 +80,9 @@ impl Cluster {
             }
             Body::Module { module: crate::sync::MODULE, data, .. } if sender.is_some() => {
                 self.out.push_back(Output::Sync { from: header.sender, bytes: data });
+            }
+            Body::Module { module: crate::shards::MODULE, .. } if sender.is_some() => {
+                self.settings_notices += 1;
             }
             Body::Module { module, kind, data } => {
                 if let Some(sender) = sender
@@ -370,7 +373,7 @@ impl Cluster {
 
     fn take_extensions(&mut self, sender: Ix, extensions: &[Extension]) {
         let (mut hostname, mut nodename) = (String::new(), String::new());
-        let (mut shard, mut views) = (None, ViewAddrs::default());
+        let (mut shard, mut zone, mut views) = (None, None, ViewAddrs::default());
         for extension in extensions {
             match extension {
                 Extension::Hostname(name) => hostname.clone_from(name),
@@ -381,12 +384,18 @@ impl Cluster {
                     let text = String::from_utf8_lossy(text);
                     views = ViewAddrs::parse(text.trim_end_matches('\0'));
                 }
+                Extension::Unknown(ZONE, text) => zone = Some(zone_of(text)),
                 Extension::Unknown(..) => {}
             }
         }
         let Some(node) = self.nodes.get_mut(&sender) else {
             return;
         };
+        // A process's first heartbeat has no extension of ours.
+        if zone.is_some() && node.zone != zone {
+            node.zone = zone;
+            self.view_version += 1;
+        }
         if node.views != views {
             node.views = views;
             self.view_version += 1;

@@ -26,6 +26,9 @@ pub(crate) struct Face {
     pub config_epoch: u64,
     pub slots: SlotSet,
     pub flags: Flags,
+    /// Changes together with the role. Valkey takes a master that names another master's shard for the winner of a failover,
+    /// and ignores its demotion as stale if its config epoch is the higher one.
+    pub shard: Option<NodeId>,
     /// The master and its config epoch; the slots are the master's then.
     pub master: Option<(NodeId, u64)>,
 }
@@ -66,6 +69,7 @@ impl Cluster {
             config_epoch: me.config_epoch,
             slots: self.claimed_slots_of(me.master.unwrap_or(self.me)),
             flags,
+            shard: me.shard,
             master: master.map(|master| (master.id, master.config_epoch)),
         }
     }

@@ -62,7 +62,9 @@ impl Cluster {
             return;
         }
         let wait = self.options.node_timeout.clamp(REJOIN_MS.0, REJOIN_MS.1);
-        let waits = self.minority_at.is_some_and(|at| now.since(at) < wait);
+        // The wait is for news of a successor. In sync mode a replaced master can acknowledge nothing anyway.
+        let waits =
+            !self.sync.state.leads && self.minority_at.is_some_and(|at| now.since(at) < wait);
         if !down && self.me().is_master() && (waits || !self.is_welcome()) {
             return;
         }

@@ -65,9 +65,12 @@ impl Cluster {
     /// Where this replica's master is.
     pub fn master_address(&self) -> Option<(String, u16)> {
         let master = self.nodes.get(&self.me().master?)?;
-        let other = self.options.replicate_on_other_port && master.other_port != 0;
-        let port = if other { master.other_port } else { master.port };
-        (!master.ip.is_empty()).then(|| (master.ip.as_str().to_string(), port))
+        (!master.ip.is_empty()).then(|| self.replication_address(master))
+    }
+
+    pub(crate) fn replication_address(&self, node: &Node) -> (String, u16) {
+        let other = self.options.replicate_on_other_port && node.other_port != 0;
+        (node.ip.as_str().to_string(), if other { node.other_port } else { node.port })
     }
 
     /// Where this master's working replicas are, those first that have most of its data. Without those that are

@@ -129,6 +129,7 @@ impl Cluster {
             Peer {
                 shard: shard_of(node),
                 host: node.ip.as_str().to_owned(),
+                zone: node.failure_domain().to_owned(),
                 link: if ix == self.me { Some(0) } else { link },
                 run: node.report.map(|report| report.run),
                 is_gone: node.doubtful()
@@ -173,12 +174,23 @@ impl Cluster {
             is_migrating: self.has_open_slots()
                 || !self.moves.outgoing.is_empty()
                 || !self.moves.incoming.is_empty(),
-            moves: self.sync.moves.clone(),
+            moves: Moves { guests: self.guests(), ..self.sync.moves.clone() },
             has_joined: self.me().votes()
                 || self.me().master.is_some()
                 || self.replicas_of(self.me).next().is_some(),
             shard: shard_of(self.node(self.me().master.unwrap_or(self.me))),
         }
+    }
+
+    /// The record remembers a guest across its restarts, until it leaves the shard.
+    fn guests(&self) -> Option<BTreeSet<String>> {
+        let recorded = &self.sync.state.record.as_ref()?.ledger.guests;
+        let is_guest = |node: &&Node| {
+            node.shard == self.me().shard
+                && (node.report.is_some_and(|report| report.is_guest)
+                    || recorded.contains(node.id.as_str()))
+        };
+        Some(self.nodes.values().filter(is_guest).map(|node| node.id.to_string()).collect())
     }
 
     /// Takes the protocol's state; call it after each of its steps. True if there is something for the driver to do.

@@ -37,6 +37,8 @@ pub struct Peer {
     pub shard: String,
     /// Its IP address.
     pub host: String,
+    /// Its `availability-zone`, or else its IP address.
+    pub zone: String,
     /// Changes when a connection with it is replaced; `None` while it does not answer.
     pub link: Option<u64>,
     /// Changes when it restarts.
@@ -46,6 +48,11 @@ pub struct Peer {
     /// Its address, if it is another make of server.
     pub foreign: Option<String>,
 }
+
+/// Something that nodes may share.
+type Domain = fn(&Peer) -> &String;
+/// What fails as a whole, the larger first.
+const FAILURE_DOMAINS: [Domain; 2] = [|peer| &peer.zone, |peer| &peer.host];
 
 #[derive(Debug)]
 struct Sent {
@@ -165,7 +172,7 @@ impl Exchange {
         self.peers.values().filter_map(|peer| peer.foreign.as_deref()).collect()
     }
 
-    /// The nodes that should vote for this shard: those that do, then others on as many hosts and shards as possible.
+    /// The nodes that should vote for this shard: in as many zones, hosts and shards as possible, and then those that do.
     pub fn wanted_voters(&self, record: Option<&Record>) -> Vec<String> {
         let is_seated = |name: &String| {
             record.is_some_and(|record| record.seats().any(|seat| seat.name == *name))
@@ -184,15 +191,23 @@ impl Exchange {
         for _ in 0..if pool.len() >= VOTERS { VOTERS } else { VOTERS_MIN } {
             let cost = |at: &usize| {
                 let (name, peer) = pool[*at];
-                let on_host = chosen.iter().filter(|(_, other)| other.host == peer.host).count();
-                (
-                    on_host,
-                    chosen.iter().filter(|(_, other)| other.shard == peer.shard).count(),
-                    !is_seated(name),
-                )
+                let sharing =
+                    |of: Domain| chosen.iter().filter(|(_, other)| of(other) == of(peer)).count();
+                (FAILURE_DOMAINS.map(sharing), sharing(|peer| &peer.shard), !is_seated(name))
             };
             let Some(best) = (0..pool.len()).min_by_key(cost) else { break };
             chosen.push(pool.remove(best));
+        }
+        // Three voters in three zones outlast any zone. Five do not if three of them share one.
+        let has_majority = |voters: &[(&String, &Peer)]| {
+            FAILURE_DOMAINS.map(|of| {
+                let sharing =
+                    |peer| voters.iter().filter(|(_, other)| of(other) == of(peer)).count();
+                voters.iter().any(|(_, peer)| sharing(peer) > voters.len() / 2)
+            })
+        };
+        if chosen.get(..VOTERS_MIN).is_some_and(|few| has_majority(few) < has_majority(&chosen)) {
+            chosen.truncate(VOTERS_MIN);
         }
         chosen.into_iter().map(|(name, _)| name.clone()).collect()
     }
@@ -341,6 +356,37 @@ impl Exchange {
                     Envelope::Record(self.shard().to_owned(), Box::new(record.clone())),
                 ));
                 self.outbox.push((name, Envelope::Ask(shard.clone())));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn none_of_three_zones_has_most_voters() {
+        let mut prng = Prng::new(1);
+        for _ in 0..500 {
+            let mut peers = BTreeMap::new();
+            for node in 0..prng.between(3, 12) {
+                let zone = if node < 3 { node } else { prng.below(3).min(prng.below(3)) };
+                let peer = Peer {
+                    shard: prng.below(4).to_string(),
+                    host: format!("{zone}.{}", prng.below(3)),
+                    zone: zone.to_string(),
+                    link: Some(0),
+                    ..Peer::default()
+                };
+                peers.insert(prng.next_u64().to_string(), peer);
+            }
+            let mut exchange = Exchange::new(MonoMs(0), Voters::default(), Prng::new(1));
+            exchange.set_peers(MonoMs(0), peers.keys().next().unwrap().clone(), peers.clone());
+            let voters = exchange.wanted_voters(None);
+            for zone in ["0", "1", "2"] {
+                let lost = voters.iter().filter(|name| peers[*name].zone == zone).count();
+                assert!(2 * lost < voters.len(), "{voters:?} of {peers:?}");
             }
         }
     }

@@ -99,6 +99,9 @@ pub struct Ledger {
     pub imports: Vec<Import>,
     /// Counts contested claims. The commit proves that a master is not outdated before it outbids a rival.
     pub contests: u64,
+    /// Nodes that came from a drained shard. They are about to be removed, so they do not raise the automatic minimum.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub guests: BTreeSet<String>,
 }
 
 /// What a master's cluster machine knows about slots. `export` and `imports` end with their ballot, even if the same node
@@ -119,6 +122,8 @@ pub struct Moves {
     pub records: BTreeMap<String, Record>,
     /// Shards that have left the cluster.
     pub vanished: BTreeSet<String>,
+    /// What [`Ledger::guests`] should be, if that is known.
+    pub guests: Option<BTreeSet<String>>,
     /// The lowest value of [`Ledger::contests`] that answers every rival.
     pub contests: u64,
 }

@@ -64,6 +64,13 @@ pub fn check(group: &Group, listed: bool, search_owners: bool) -> Findings {
     }
 }
 
+/// Warns of each zone and host whose loss would stop a shard or the cluster.
+pub fn placement(group: &Group) {
+    for risk in super::placement::risks(&group.placement()) {
+        say::warning(&format!("[WARNING] {risk}"));
+    }
+}
+
 /// The first step of a check: true if all nodes name the same owners.
 pub fn begin(group: &Group, listed: bool) -> bool {
     say::heading(&format!(">>> Performing Cluster Check (using node {})", group.address(0)));

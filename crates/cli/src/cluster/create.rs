@@ -85,7 +85,10 @@ fn allocate(call: &Call<'_>, group: &Group) -> Result<Allocation, Stop> {
         )));
     }
     let hosts: Vec<&str> = group.members.iter().map(|m| m.node.host.as_str()).collect();
-    let mut plan = plan::allocate(&hosts, replicas);
+    let labels = group.members.iter().map(|member| member.info.get("availability_zone"));
+    let zones: Vec<&str> =
+        labels.zip(&hosts).map(|(zone, host)| if zone.is_empty() { host } else { zone }).collect();
+    let mut plan = plan::allocate_in_zones(&zones, &hosts, replicas);
     say::heading(&format!(">>> Performing hash slots allocation on {nodes} nodes..."));
     for (number, (_, (first, last))) in plan.masters.iter().enumerate() {
         say::plain(&format!("Master[{number}] -> Slots {first} - {last}\n"));
@@ -97,13 +100,17 @@ fn allocate(call: &Call<'_>, group: &Group) -> Result<Allocation, Stop> {
         let (replica, master) = (group.address(replica), group.address(master));
         say::plain(&format!("Adding replica {replica} to {master}\n"));
     }
-    if plan::crowding(&hosts, &plan.replicas) != plan::Crowding::default() {
+    let is_crowded =
+        |places: &[&str]| plan::crowding(places, &plan.replicas) != plan::Crowding::default();
+    if is_crowded(&zones) || is_crowded(&hosts) {
         say::heading(">>> Trying to optimize slaves allocation for anti-affinity");
-        let left = plan::spread(&hosts, &mut plan.replicas);
+        let [in_zones, left] = plan::spread([&zones, &hosts], &mut plan.replicas);
         if left.with_master > 0 {
             say::warning("[WARNING] Some slaves are in the same host as their master");
         } else if left.together > 0 {
             say::warning("[WARNING] Some slaves of the same master are in the same host");
+        } else if in_zones != plan::Crowding::default() {
+            say::warning("[WARNING] Some nodes of the same shard are in the same zone");
         } else {
             say::good("[OK] Perfect anti-affinity obtained!");
         }

@@ -2,6 +2,7 @@
 
 use super::nodes::{self, Node, ownership, show_slots};
 use super::options::ClusterOptions;
+use super::placement::Placed;
 use super::say;
 use crate::shell::Options;
 use crate::shell::answer::Answer;
@@ -39,6 +40,10 @@ pub fn contains(text: &[u8], words: &[u8]) -> bool {
     text.windows(words.len()).any(|part| part == words)
 }
 
+fn parse_info(answer: &Answer) -> Info {
+    Info::parse(&String::from_utf8_lossy(answer.text().unwrap_or_default()))
+}
+
 /// Everything that was said on the command line.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
@@ -70,6 +75,8 @@ pub struct Member {
     pub tool: Tool,
     /// All nodes as it sees them.
     pub view: Vec<Node>,
+    /// Its INFO replication, and its zone.
+    pub info: Info,
     /// Its report on sync mode.
     pub sync: Option<SyncStatus>,
 }
@@ -87,7 +94,8 @@ impl Member {
             return Err(stop(format!("[ERR] Node {address} is not configured as a cluster node.")));
         }
         let node = Node { host: host.to_owned(), port, ..Node::default() };
-        let mut member = Member { node, tool, view: Vec::new(), sync: None };
+        let info = parse_info(&tool.ask(&[b"INFO", b"server"])?);
+        let mut member = Member { node, tool, view: Vec::new(), info, sync: None };
         member.refresh()?;
         Ok(member)
     }
@@ -102,9 +110,23 @@ impl Member {
         };
         let (host, port) = (self.node.host.clone(), self.node.port);
         self.node = Node { host, port, ..own.clone() };
-        let info = self.ask(&["INFO", "replication"])?;
-        self.sync = Info::parse(&String::from_utf8_lossy(info.text().unwrap_or_default())).sync();
+        let mut info = parse_info(&self.ask(&["INFO", "replication"])?);
+        info.0.0.extend(self.info.0.0.remove_entry("availability_zone"));
+        (self.sync, self.info) = (info.sync(), info);
         Ok(())
+    }
+
+    /// Whether it has `group-settings yes`.
+    pub fn shares_settings(&self) -> bool {
+        self.info.has("group_settings")
+    }
+
+    /// Where it runs. The host is the one that the cluster knows, since one host can have many names.
+    pub fn placed(&self) -> Placed {
+        let own = self.view.iter().find(|node| node.is_myself && !node.host.is_empty());
+        let host = own.map(|node| node.host.clone()).or(self.tool.peer().map(|ip| ip.to_string()));
+        let placed = Placed::new(&self.node, !self.node.slots.is_empty(), &self.info);
+        Placed { host: host.unwrap_or(placed.host), ..placed }
     }
 
     /// Sends a command; an error in reply ends the manager's command. A replica that is just taking
@@ -265,10 +287,32 @@ impl Group {
         self.members.iter().filter(|member| member.node.master.as_ref() == id).count()
     }
 
-    /// The master with the fewest replicas, but for `except`.
-    pub fn least_replicated(&self, except: Option<usize>) -> Option<usize> {
+    /// The members of this member's shard.
+    pub fn shard(&self, index: usize) -> Vec<usize> {
+        let shard = self.members[index].node.shard();
+        (0..self.members.len()).filter(|&at| self.members[at].node.shard() == shard).collect()
+    }
+
+    /// Where each member runs.
+    pub fn placement(&self) -> Vec<Placed> {
+        self.members.iter().map(Member::placed).collect()
+    }
+
+    /// The master for a replica, but not `except`: the one with the fewest replicas, then with the fewest nodes in the
+    /// replica's zone, and then on its host.
+    pub fn master_for(&self, replica: &Member, except: Option<usize>) -> Option<usize> {
+        let (nodes, replica) = (self.placement(), replica.placed());
         let others = self.masters().into_iter().filter(|&index| Some(index) != except);
-        others.min_by_key(|&index| self.replicas_of(index))
+        others.min_by_key(|&index| {
+            let shard = self.shard(index);
+            let near = |level: usize| {
+                shard
+                    .iter()
+                    .filter(|&&at| nodes[at].domains()[level] == replica.domains()[level])
+                    .count()
+            };
+            (shard.len(), near(0), near(1))
+        })
     }
 
     /// A member as it is listed.

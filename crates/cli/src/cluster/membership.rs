@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::group::{Call, Group, Member, Stop, stop};
 use super::options::host_and_port;
-use super::{check, create, say, sync};
+use super::{check, create, provision, say, sync};
 use crate::shell::answer::Answer;
 
 /// How long a newcomer may take to become known to all before the command ends all the same.
@@ -21,6 +21,7 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     if !check::check(&group, true, false).is_well() {
         return Err(Stop::Said);
     }
+    let newcomer = Member::connect(call, &host, port);
     let master = match (call.cluster.replica, &call.cluster.master_id) {
         (false, _) => None,
         (true, Some(id)) => {
@@ -28,12 +29,13 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
             Some(found.ok_or_else(|| stop(format!("[ERR] No such master ID {id}")))?)
         }
         (true, None) => {
-            let found = group.least_replicated(None).ok_or(Stop::Said)?;
+            let replica = newcomer.as_ref().unwrap_or(&group.members[0]);
+            let found = group.master_for(replica, None).ok_or(Stop::Said)?;
             say::plain(&format!("Automatically selected master {}\n", group.address(found)));
             Some(found)
         }
     };
-    let mut newcomer = Member::connect(call, &host, port).map_err(|why| match why {
+    let mut newcomer = newcomer.map_err(|why| match why {
         Stop::Error(text) => {
             eprintln!("{}", crate::shell::render::harmless(text.as_bytes()));
             stop(format!("[ERR] Sorry, can't connect to node {new}"))
@@ -46,6 +48,12 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
             "[ERR] The cluster uses sync mode and {new} does not. Start it with `replication-mode sync`."
         )));
     }
+    let shares_settings = newcomer.shares_settings();
+    if !shares_settings && group.members.iter().all(Member::shares_settings) {
+        return Err(stop(format!(
+            "[ERR] The cluster shares its users and {new} does not. Start it with `group-settings yes`."
+        )));
+    }
     if call.cluster.dry_run {
         say::plain(&match master {
             Some(master) => format!("Would add {new} as a replica of {}.\n", group.address(master)),
@@ -56,7 +64,7 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
     }
     // In sync mode a node has no voters, and so accepts no writes, until it has joined.
     let needs_voters = master.is_none() && newcomer.sync.is_some();
-    if master.is_none() && !needs_voters {
+    if master.is_none() && !needs_voters && !shares_settings {
         bring_functions(&mut group.members[0], &mut newcomer)?;
     }
     say::heading(&format!(">>> Send CLUSTER MEET to node {new} to make it join the cluster."));
@@ -68,13 +76,21 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
         say::heading(&format!(">>> Configure node as replica of {address}."));
         let last = group.members.len() - 1;
         create::follow(&mut group, last, master)?;
+        provision::compare_users(&mut group, master, last);
     }
     settle(&mut group)?;
     if needs_voters {
         let last = group.members.len() - 1;
         sync::wait_for_master(&mut group, last)?;
-        let (old, new) = group.members.split_at_mut(last);
-        bring_functions(&mut old[0], &mut new[0])?;
+        let (old, added) = group.members.split_at_mut(last);
+        if let Some(sync) = added[0].sync.as_ref().filter(|sync| sync.min_copies > 1) {
+            let copies = sync.min_copies;
+            say::plain(&format!(
+                "{new} needs {copies} copies. Add its replicas before you give it slots.\n"
+            ));
+        } else if !shares_settings {
+            bring_functions(&mut old[0], &mut added[0])?;
+        }
     }
     sync::wait_for_copies(&mut group)?;
     sync::check(&group);
@@ -147,7 +163,7 @@ pub fn delete(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
             continue;
         }
         if group.members[index].node.master.as_ref() == Some(&node.id)
-            && let Some(master) = group.least_replicated(gone)
+            && let Some(master) = group.master_for(&group.members[index], gone)
         {
             let (replica, address) = (group.address(index), group.address(master));
             say::heading(&format!(">>> {replica} as replica of {address}"));

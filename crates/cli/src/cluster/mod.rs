@@ -21,9 +21,12 @@ mod import;
 mod membership;
 pub(crate) mod nodes;
 mod options;
+pub(crate) mod placement;
 mod plan;
+mod provision;
 mod reshard;
 pub(crate) mod say;
+mod spread;
 mod sync;
 mod transfer;
 
@@ -37,7 +40,7 @@ redoubt cli --cluster COMMAND: manage a cluster, as redis-cli --cluster does
 
   create HOST:PORT ...           create a cluster from empty nodes
       --cluster-replicas N           replicas of each master (default 0)
-  check HOST:PORT                check slot coverage, agreement between nodes, and copies in sync mode
+  check HOST:PORT                check slot coverage, agreement between nodes, copies, zones and hosts
       --cluster-search-multiple-owners
   info HOST:PORT                 keys, slots and replicas of each master
   fix HOST:PORT                  finish interrupted migrations, assign uncovered slots
@@ -56,6 +59,7 @@ redoubt cli --cluster COMMAND: manage a cluster, as redis-cli --cluster does
       --cluster-threshold PERCENT    tolerated imbalance (default 2)
       --cluster-simulate             show the moves only
       --cluster-timeout, --cluster-pipeline, --cluster-replace as for reshard
+  spread HOST:PORT               spread the masters over zones and hosts, by switchovers
   add-node NEW EXISTING          both as HOST:PORT; the new one is a master without slots
       --cluster-slave                add a replica, to the master with the fewest
       --cluster-master-id ID         or to this master
@@ -111,7 +115,7 @@ fn dispatch(call: &Call<'_>) -> Result<(), Stop> {
     let name = String::from_utf8_lossy(name);
     // Least and greatest number of arguments.
     let (least, most) = match &*name {
-        "create" | "check" | "info" | "fix" | "reshard" | "rebalance" => (1, usize::MAX),
+        "create" | "check" | "info" | "fix" | "reshard" | "rebalance" | "spread" => (1, usize::MAX),
         "call" => (2, usize::MAX),
         "add-node" | "del-node" | "set-timeout" | "backup" => (2, 2),
         "import" => (1, 1),
@@ -146,7 +150,9 @@ fn dispatch(call: &Call<'_>) -> Result<(), Stop> {
         "check" => {
             check::info(&mut group)?;
             let search = call.cluster.search_multiple_owners;
-            match check::check(&group, true, search).is_well() & sync::check(&group) {
+            let is_well = check::check(&group, true, search).is_well() & sync::check(&group);
+            check::placement(&group);
+            match is_well {
                 true => Ok(()),
                 false => Err(Stop::Said),
             }
@@ -155,6 +161,7 @@ fn dispatch(call: &Call<'_>) -> Result<(), Stop> {
         "fix" => fix::run(call, &mut group),
         "reshard" => reshard::reshard(call, &mut group, words),
         "rebalance" => reshard::rebalance(call, &mut group, words),
+        "spread" => spread::run(call, &mut group),
         "call" => every::call(call, &mut group, &words[1..]),
         "set-timeout" => every::set_timeout(call, &mut group, timeout_ms),
         _ => every::backup(call, &mut group, &PathBuf::from(OsString::from_vec(words[1].clone()))),

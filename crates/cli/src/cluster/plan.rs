@@ -55,6 +55,15 @@ pub fn allocate(hosts: &[&str], replicas: usize) -> Allocation {
     plan
 }
 
+/// The same by zones, whose hosts take turns.
+pub fn allocate_in_zones(zones: &[&str], hosts: &[&str], replicas: usize) -> Allocation {
+    let order = interleave(hosts);
+    let mut plan = allocate(&order.iter().map(|&node| zones[node]).collect::<Vec<_>>(), replicas);
+    plan.masters.iter_mut().for_each(|(node, _)| *node = order[*node]);
+    plan.replicas.iter_mut().for_each(|pair| *pair = (order[pair.0], order[pair.1]));
+    plan
+}
+
 /// One node of each host in turn.
 fn interleave(hosts: &[&str]) -> Vec<usize> {
     let mut names: Vec<&str> = Vec::new();
@@ -101,17 +110,20 @@ pub fn crowding(hosts: &[&str], pairs: &[(usize, usize)]) -> Crowding {
 
 /// Exchanges masters between replicas as long as that makes them less crowded. redis-cli tries
 /// exchanges by chance; looking at all of them costs little and always gives the same answer.
-pub fn spread(hosts: &[&str], pairs: &mut [(usize, usize)]) -> Crowding {
-    let mut best = crowding(hosts, pairs);
+/// `levels` has each node's zone and its host.
+pub fn spread(levels: [&[&str]; 2], pairs: &mut [(usize, usize)]) -> [Crowding; 2] {
+    let mut best = levels.map(|places| crowding(places, pairs));
     loop {
         let before = best;
         for a in 0..pairs.len() {
             for b in a + 1..pairs.len() {
-                if pairs[a].1 == pairs[b].1 || hosts[pairs[a].0] == hosts[pairs[b].0] {
+                if pairs[a].1 == pairs[b].1
+                    || levels.iter().all(|places| places[pairs[a].0] == places[pairs[b].0])
+                {
                     continue;
                 }
                 exchange(pairs, a, b);
-                let now = crowding(hosts, pairs);
+                let now = levels.map(|places| crowding(places, pairs));
                 if now < best {
                     best = now;
                 } else {

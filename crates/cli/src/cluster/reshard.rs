@@ -6,7 +6,7 @@ use super::options::address;
 use super::plan::{self, SLOTS, Transfer, Weighed};
 use super::say::{self, Progress};
 use super::transfer::{Existing, Interrupt, TOGETHER, move_slots};
-use super::{check, program, sync};
+use super::{check, program, provision, sync};
 
 /// Runs `reshard`.
 pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<(), Stop> {
@@ -23,6 +23,9 @@ pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<
     show(group, target);
     let slots: Vec<_> = sources.iter().map(|&index| &group.members[index].node.slots).collect();
     let moves = plan::take_slots(&slots, count);
+    for (at, &source) in sources.iter().enumerate() {
+        keep_root(group, source, moves.iter().filter(|(_, from)| *from == at).count())?;
+    }
     say::plain("  Resharding plan:\n");
     for &(slot, source) in &moves {
         let id = &group.members[sources[source]].node.id;
@@ -66,6 +69,18 @@ pub fn reshard(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Result<
     Ok(())
 }
 
+/// The root of `group-settings` would refuse to give up its last slot, after all others have moved.
+fn keep_root(group: &Group, source: usize, leaving: usize) -> Result<(), Stop> {
+    let member = &group.members[source];
+    if member.info.get("group_settings_root") == "1" && leaving >= member.node.slots.len() {
+        return Err(stop(format!(
+            "[ERR] {} is in the root shard, which keeps the cluster's users and cannot be drained. Nothing has been changed.",
+            group.address(source)
+        )));
+    }
+    Ok(())
+}
+
 /// The address as it was typed.
 fn place(words: &[Vec<u8>]) -> String {
     address(words).map_or(String::new(), |(host, port)| format!("{host}:{port}"))
@@ -89,6 +104,7 @@ fn step_by_step(
     step: (&[u16], usize, usize),
     shown: bool,
 ) -> Result<usize, Stop> {
+    provision::prepare(group, step.1, step.2)?;
     if sync::is_used(group) {
         return sync::move_slots(group, step, shown);
     }
@@ -198,6 +214,13 @@ pub fn rebalance(call: &Call<'_>, group: &mut Group, words: &[Vec<u8>]) -> Resul
         ));
         return Ok(());
     };
+    for (at, (source, _)) in involved.iter().enumerate() {
+        keep_root(
+            group,
+            *source,
+            transfers.iter().filter(|it| it.from == at).map(|it| it.slots).sum(),
+        )?;
+    }
     let total: f64 = weighed.iter().map(|master| master.weight).sum();
     let count = involved.len();
     say::heading(&format!(">>> Rebalancing across {count} nodes. Total weight = {total:.2}"));

@@ -60,7 +60,7 @@ pub fn check(group: &Group) -> bool {
 }
 
 /// Refreshes the group until the condition holds or [`SETTLE_TIMEOUT`] has passed.
-fn settle(group: &mut Group, condition: impl Fn(&Group) -> bool) -> Result<(), Stop> {
+pub fn settle(group: &mut Group, condition: impl Fn(&Group) -> bool) -> Result<(), Stop> {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
         group.refresh()?;
@@ -82,10 +82,12 @@ pub fn wait_for_copies(group: &mut Group) -> Result<(), Stop> {
     })
 }
 
-/// Waits, for a limited time, until a new master has its record and accepts writes.
+/// Waits, for a limited time, until a new master accepts writes, or has too few replicas ever to do so.
 pub fn wait_for_master(group: &mut Group, index: usize) -> Result<(), Stop> {
     settle(group, |group| {
-        group.members[index].sync.as_ref().is_none_or(|sync| !sync.blocks_writes())
+        let nodes = group.shard(index).len() as u64;
+        let sync = group.members[index].sync.as_ref();
+        sync.is_none_or(|sync| !sync.blocks_writes() || nodes < sync.min_copies)
     })
 }
 
@@ -138,8 +140,7 @@ pub fn move_slots(
 /// A field of the only entry in a reply to CLUSTER MIGRATION STATUS.
 fn field<'a>(status: &'a Answer, name: &str) -> Option<&'a Answer> {
     let Answer::List(_, entries) = status else { return None };
-    let Answer::List(_, fields) = entries.first()? else { return None };
-    fields.chunks_exact(2).find(|pair| pair[0].text() == Some(name.as_bytes())).map(|pair| &pair[1])
+    entries.first()?.field(name)
 }
 
 fn text(answer: Option<&Answer>) -> String {

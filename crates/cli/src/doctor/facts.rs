@@ -81,6 +81,8 @@ pub struct Group {
     pub sentinels: Vec<SentinelFacts>,
     /// In a cluster, the master that all shards are compared with.
     pub first_master: Option<NodeFacts>,
+    /// In a cluster's first group, the zones and hosts whose loss would stop something.
+    pub placement_risks: Vec<String>,
 }
 
 /// How bad it is.

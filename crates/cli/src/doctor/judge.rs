@@ -22,6 +22,7 @@ pub fn findings(group: &Group) -> Vec<Finding> {
     replication(group, &mut found);
     quorum(group, &mut found);
     places(group, &mut found);
+    group.placement_risks.iter().for_each(|risk| found.add(Grade::Advice, risk));
     closed_to_others(group, &mut found);
     safety(group, &mut found);
     strangers(group, &mut found);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use topology::{Address, Failure, Found, Kind, Link, Member, Options, Report, items, text};
 
 use super::facts::{Group, NodeFacts, SentinelFacts};
+use crate::cluster::placement::{self, Placed};
 
 /// Directives that the findings are about.
 const DIRECTIVES: &[&str] = &[
@@ -103,8 +104,18 @@ fn group_by_shard(nodes: &[NodeFacts]) -> Vec<Group> {
         shards.entry(name.unwrap_or_default()).or_default().push(node.clone());
     }
     let first = nodes.iter().find(|node| node.is_master());
-    let group =
-        |(name, nodes)| Group { name, nodes, first_master: first.cloned(), ..Group::default() };
+    let place = |node: &NodeFacts| {
+        let own = node.cluster.iter().find(|line| line.is_myself)?;
+        Some(Placed::new(own, !own.slots.is_empty(), &node.info))
+    };
+    let mut risks = placement::risks(&nodes.iter().filter_map(place).collect::<Vec<_>>());
+    let group = |(name, nodes)| Group {
+        name,
+        nodes,
+        first_master: first.cloned(),
+        placement_risks: std::mem::take(&mut risks),
+        ..Group::default()
+    };
     shards.into_iter().map(group).collect()
 }
 

@@ -47,6 +47,15 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// A value in a list of names and values.
+    pub fn field(&self, name: &str) -> Option<&Answer> {
+        let Answer::List(_, fields) = self else { return None };
+        fields
+            .chunks_exact(2)
+            .find(|pair| pair[0].text() == Some(name.as_bytes()))
+            .map(|pair| &pair[1])
+    }
+
     /// True for `-…`.
     pub fn is_error(&self) -> bool {
         matches!(self, Answer::Error(_))

@@ -177,6 +177,13 @@ pub enum Extension {
 /// The [`Extension::Unknown`] in which nodes of our kind tell their further addresses, as text
 /// (`announce-view`). Others are not bothered with it.
 pub const VIEWS: u16 = 0x5244;
+/// The same for `availability-zone`.
+pub const ZONE: u16 = 0x5246;
+
+/// The zone in such an extension, or in the directive. Only its first 255 bytes count.
+pub(crate) fn zone_of(text: &[u8]) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(255)]).trim_end_matches('\0').to_owned()
+}
 
 /// The three kinds of heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -24,12 +24,20 @@ pub(crate) struct Report {
     pub master_silent: bool,
     /// Another live process has the *receiver's* node id, and had it first.
     pub you_are_copy: bool,
+    /// The sender joined its shard because its own had no slots left.
+    pub is_guest: bool,
 }
 
 impl Report {
     pub(crate) fn extension(self) -> Extension {
-        let flags =
-            [self.unable, self.linked, self.saw_crash, self.master_silent, self.you_are_copy];
+        let flags = [
+            self.unable,
+            self.linked,
+            self.saw_crash,
+            self.master_silent,
+            self.you_are_copy,
+            self.is_guest,
+        ];
         let mut data = [self.run.to_be_bytes(), self.open_slots.to_be_bytes()].concat();
         data.push(flags.iter().enumerate().map(|(bit, set)| u8::from(*set) << bit).sum());
         Extension::Unknown(KIND, data)
@@ -41,10 +49,19 @@ impl Report {
             let (run, rest) = data.split_first_chunk()?;
             let (open_slots, rest) = rest.split_first_chunk()?;
             let flags = *rest.first()?;
-            let [unable, linked, saw_crash, master_silent, you_are_copy] =
+            let [unable, linked, saw_crash, master_silent, you_are_copy, is_guest] =
                 std::array::from_fn(|bit| flags & (1 << bit) != 0);
             let (run, open_slots) = (u64::from_be_bytes(*run), u64::from_be_bytes(*open_slots));
-            Some(Report { run, open_slots, unable, linked, saw_crash, master_silent, you_are_copy })
+            Some(Report {
+                run,
+                open_slots,
+                unable,
+                linked,
+                saw_crash,
+                master_silent,
+                you_are_copy,
+                is_guest,
+            })
         })
     }
 }

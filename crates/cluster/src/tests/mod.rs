@@ -6,6 +6,7 @@ mod hostile;
 mod meeting;
 mod moves;
 mod net;
+mod placement;
 mod promises;
 mod routing;
 mod views;

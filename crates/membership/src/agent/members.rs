@@ -105,7 +105,11 @@ impl Agent {
         self.members.stalled.track(self.now, is_stalled);
         // A voter that cannot save elects nobody, and still tells of a successor.
         self.members.unheard.track(self.now, !self.hears_most_voters(|_| true));
-        let nodes: BTreeSet<Id> = next.members.iter().map(|member| member.node).collect();
+        if let Some(guests) = &self.facts.moves.guests {
+            next.ledger.guests.clone_from(guests);
+        }
+        let own = next.members.iter().filter(|member| !next.ledger.guests.contains(&member.name));
+        let nodes: BTreeSet<Id> = own.map(|member| member.node).collect();
         self.members.three.track(self.now, nodes.len() >= 3 && !is_stalled);
 
         next.had_three |= self.members.three.at_least(self.now, THREE_MS);

@@ -36,9 +36,9 @@ fn replicas_are_kept_from_their_masters_where_that_is_possible() {
     let hosts = ["a", "b", "c", "a", "b", "c"];
     let mut pairs = [(3, 0), (4, 1), (5, 2)];
     assert_eq!(crowding(&hosts, &pairs), Crowding { with_master: 3, together: 0 });
-    assert_eq!(spread(&hosts, &mut pairs), Crowding::default());
+    assert_eq!(spread([&hosts; 2], &mut pairs)[1], Crowding::default());
     let mut pairs = [(3, 0), (4, 0)];
-    assert_eq!(spread(&["a"; 5], &mut pairs), Crowding { with_master: 2, together: 1 });
+    assert_eq!(spread([&["a"; 5]; 2], &mut pairs)[1], Crowding { with_master: 2, together: 1 });
 }
 
 #[test]
@@ -54,13 +54,34 @@ fn every_node_gets_one_role_and_every_slot_one_master() {
         }
         let mut plan = allocate(&hosts, replicas);
         let before = crowding(&hosts, &plan.replicas);
-        assert!(spread(&hosts, &mut plan.replicas) <= before);
+        assert!(spread([&hosts; 2], &mut plan.replicas)[1] <= before);
         let mut all: Vec<usize> = plan.masters.iter().map(|(node, _)| *node).collect();
         all.extend(plan.replicas.iter().map(|(replica, _)| *replica));
         all.sort_unstable();
         assert_eq!(all, (0..count).collect::<Vec<_>>());
         let covered = plan.masters.iter().flat_map(|(_, (first, last))| *first..=*last);
         assert!(covered.eq(0..SLOTS));
+    }
+}
+
+#[test]
+fn three_equal_zones_share_each_shard_in_any_order() {
+    let mut random = Prng::new(7);
+    for (shards, replicas) in [(3, 1), (3, 2), (4, 2), (5, 2), (6, 1), (6, 2)].repeat(10) {
+        let mut nodes: Vec<usize> = (0..shards * (replicas + 1)).collect();
+        nodes.sort_by_cached_key(|_| random.next_u64());
+        let zones: Vec<&str> = nodes.iter().map(|node| ["x", "y", "z"][node % 3]).collect();
+        let hosts: Vec<&str> =
+            nodes.iter().map(|node| ["a", "b", "c", "d", "e", "f"][node % 6]).collect();
+        let mut plan = allocate_in_zones(&zones, &hosts, replicas);
+        assert_eq!(
+            spread([&zones, &hosts], &mut plan.replicas),
+            [Crowding::default(); 2],
+            "{zones:?}"
+        );
+        let of_masters: BTreeSet<&str> =
+            plan.masters.iter().map(|(node, _)| hosts[*node]).collect();
+        assert_eq!(of_masters.len(), shards);
     }
 }
 
