@@ -41,6 +41,8 @@ impl Settings {
             match *entry {
                 [b"user", name, rules] => settings.users.insert(name.into(), rules.into()),
                 [b"set", name, value] => settings.directives.insert(name.into(), value.into()),
+                // A cluster's. Its functions are restored with the data.
+                [b"root" | b"library", _, _] => None,
                 _ => bail!(UNKNOWN),
             };
         }

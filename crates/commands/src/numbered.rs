@@ -25,6 +25,35 @@ pub fn unwrap_cursor(cursor: u64) -> Option<u64> {
     (cursor == 0 || cursor & BY_SLOTS == BY_SLOTS).then_some(cursor >> BY_SLOTS.count_ones())
 }
 
+/// The place of a *sweep*, by which a router runs KEYS, DBSIZE and FLUSHDB over the spread database slot by slot. Keys of an
+/// open slot move only from the source to the target, so a sweep that lists them in this order misses none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sweep {
+    /// The slot.
+    pub slot: u16,
+    /// The slot was open, and the source has listed its part.
+    pub is_at_target: bool,
+    /// The node's own place within the slot.
+    pub place: u64,
+}
+
+impl Sweep {
+    /// Precedes the cursor in a request.
+    pub const MARK: &str = "@@";
+    const SLOT_BITS: u32 = keyspace::SLOTS.ilog2();
+
+    /// Unpacks a cursor.
+    pub fn of(cursor: u64) -> Sweep {
+        let (slot, rest) = ((cursor % (1 << Self::SLOT_BITS)) as u16, cursor >> Self::SLOT_BITS);
+        Sweep { slot, is_at_target: rest & 1 == 1, place: rest >> 1 }
+    }
+
+    /// The reverse.
+    pub fn cursor(self) -> u64 {
+        (self.place << 1 | u64::from(self.is_at_target)) << Self::SLOT_BITS | u64::from(self.slot)
+    }
+}
+
 /// The arguments that are key names or patterns of them, in order.
 fn name_positions(spec: &CommandSpec, args: &Args<'_>) -> SmallVec<[usize; 8]> {
     let mut positions: SmallVec<[usize; 8]> = match keys_of(spec, args) {

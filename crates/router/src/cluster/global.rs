@@ -2,6 +2,7 @@
 
 use super::merge::Merge;
 use super::scan::{PAGE, Purpose, Scan};
+use super::sweep::{Goal, Sweeper};
 use super::{Part, Plan, SYNTAX, Scope, info};
 use crate::command::Command;
 use commands::numbered::KeyNames;
@@ -17,7 +18,7 @@ pub fn shards(scope: Scope<'_>) -> Vec<u16> {
     }
 }
 
-fn to_each<T: AsRef<[u8]>>(scope: Scope<'_>, words: &[T]) -> Vec<Part> {
+pub fn to_each<T: AsRef<[u8]>>(scope: Scope<'_>, words: &[T]) -> Vec<Part> {
     shards(scope).into_iter().map(|slot| Part::new(Some(slot), words)).collect()
 }
 
@@ -49,7 +50,7 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         "keys" if is_pinned => {
             (vec![Part::pinned(database, command, args, false)], Merge::Strip(KeyNames::Shallow))
         }
-        "keys" => (everywhere(), Merge::Keys),
+        "keys" => return Ok(Sweeper::plan(scope, Goal::Keys { pattern: args[1].to_vec() })),
         "scan" => {
             let cursor =
                 commands::args::cursor(&args[1]).map_err(|error| error.text().to_owned())?;
@@ -61,7 +62,8 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         "dbsize" | "randomkey" | "flushdb" if is_pinned => {
             (vec![Part::pinned(database, command, args, true)], Merge::Confined(name))
         }
-        "dbsize" | "randomkey" | "flushdb" => return Ok(without_help(scope, name)),
+        "dbsize" => return Ok(Sweeper::plan(scope, Goal::Size)),
+        "randomkey" | "flushdb" => return Ok(without_help(scope, name)),
         "script|kill" | "function|kill" => (to_live(scope, &words), Merge::Kill),
         "script|exists" => {
             // On other servers the router needs the source too.
@@ -73,6 +75,21 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         _ => (everywhere(), Merge::First),
     };
     Ok(Plan { parts, merge })
+}
+
+/// Whether a cluster with `group-settings yes` applies this command on every node.
+pub fn is_shared_change(command: &Command, args: &Args<'_>) -> bool {
+    match command.spec.name {
+        "acl" => args.is(1, "setuser") || args.is(1, "deluser"),
+        name => name == "config" && args.is(1, "set"),
+    }
+}
+
+/// Asks one master whether it has that directive, and then sends it the command.
+pub fn shared_change(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Plan {
+    let probe = to_live(scope, &[b"INFO", b"replication"]).swap_remove(0);
+    let merge = Merge::IfShared(Part::new(probe.slot, args.iter()), command.spec.name);
+    Plan { parts: vec![probe], merge }
 }
 
 /// DBSIZE, RANDOMKEY or FLUSHDB by commands that any server has.

@@ -1,6 +1,7 @@
 //! Turns the replies to a plan's parts into the client's reply, or into the next plan.
 
 use super::scan::{Purpose, Scan};
+use super::sweep::{Goal, Sweeper};
 use super::transaction::{self, Placement};
 use super::{Part, Plan, SYNTAX, Scope, UNCONFINED, global, info};
 use crate::frame::{self, map_strings};
@@ -37,6 +38,9 @@ pub enum Merge {
     Size,
     RandomKey,
     Scan(Scan),
+    Sweep(Sweeper),
+    /// INFO says whether the node may get this part, a command of this name.
+    IfShared(Part, &'static str),
     /// FLUSHDB's permission check.
     MayFlush,
     /// FLUSHDB has deleted a page and continues at this cursor.
@@ -61,9 +65,14 @@ pub enum Merged {
 }
 
 impl Merge {
+    /// What it holds of earlier replies.
+    pub fn held_bytes(&self) -> usize {
+        if let Merge::Sweep(sweeper) = self { sweeper.held_bytes } else { 0 }
+    }
+
     /// `replies` has one entry for each part.
     pub fn apply(
-        &self,
+        self,
         scope: Scope<'_>,
         mut replies: Vec<Vec<u8>>,
         is_write: bool,
@@ -72,6 +81,14 @@ impl Merge {
         let first = frame::error(&replies[0]).unwrap_or_default();
         let is_unhelped = first == UNCONFINED.as_bytes();
         match self {
+            Merge::Sweep(sweeper) => {
+                return sweeper.merge(scope, &replies).unwrap_or(Merged::Unknown);
+            }
+            Merge::IfShared(part, _)
+                if memchr::memmem::find(&replies[0], b"\ngroup_settings:").is_some() =>
+            {
+                return Merged::Continue(part.into());
+            }
             Merge::Confined(name) if is_unhelped => {
                 return Merged::Continue(global::without_help(scope, name));
             }
@@ -95,14 +112,14 @@ impl Merge {
             Merge::SelectByPatterns(_) if first.starts_with(b"NOPERM") => {
                 return Merged::Reply(frame::OK.to_vec());
             }
-            Merge::SelectByPatterns(refusal) => return Merged::Reply(refusal.clone()),
+            Merge::SelectByPatterns(refusal) => return Merged::Reply(refusal),
             Merge::Kill => {
                 replies
                     .sort_by_key(|reply| (frame::is_error(reply), reply.starts_with(b"-NOTBUSY")));
                 return Merged::Reply(replies.swap_remove(0));
             }
             Merge::Transaction(placements) => {
-                let reply = transaction::merge(scope, placements, &replies);
+                let reply = transaction::merge(scope, &placements, &replies);
                 return reply.map_or(Merged::Unknown, Merged::Reply);
             }
             Merge::MayFlush => {
@@ -113,7 +130,7 @@ impl Merge {
         if !matches!(self, Merge::Strip(_))
             && let Some(error) = replies.iter().find_map(|reply| frame::error(reply))
         {
-            let has_deleted = match self {
+            let has_deleted = match &self {
                 Merge::Scan(step) => step.has_deleted(),
                 Merge::Flushed { has_deleted, .. } => *has_deleted,
                 _ => false,
@@ -142,6 +159,7 @@ impl Merge {
             | Merge::Select
             | Merge::SelectByPatterns(_)
             | Merge::Kill
+            | Merge::Sweep(_)
             | Merge::Transaction(_) => out = replies.swap_remove(0),
             Merge::Strip(names) => names.strip(database, &replies[0], &mut out),
             Merge::Confined(_) => KeyNames::Shallow.strip(database, &replies[0], &mut out),
@@ -166,7 +184,13 @@ impl Merge {
             }
             Merge::Union => out = frame::command(strings().collect::<BTreeSet<_>>()),
             Merge::Concat => out = replies.concat(),
-            Merge::Keys => out = frame::command(keys()),
+            Merge::Keys => out = frame::command(keys().collect::<BTreeSet<_>>()),
+            Merge::IfShared(_, name) => {
+                out = frame::error_reply(super::unsupported(&format!(
+                    "This {} command",
+                    name.to_uppercase()
+                )));
+            }
             Merge::Size => {
                 let mut size = keys().count() as i64;
                 if database == Database::Spread {
@@ -188,6 +212,9 @@ impl Merge {
                 );
             }
             Merge::Scan(step) => return step.merge(scope, &replies[0]),
+            Merge::MayFlush if database == Database::Spread => {
+                return Some(Merged::Continue(Sweeper::plan(scope, Goal::Flush)));
+            }
             Merge::MayFlush => return scan(Purpose::Flush { has_deleted: false }, 0),
             Merge::Flushed { cursor: 0, .. } => out = frame::OK.to_vec(),
             Merge::Flushed { cursor, .. } => {

@@ -8,6 +8,7 @@ pub mod guard;
 mod info;
 mod merge;
 mod scan;
+mod sweep;
 pub mod transaction;
 
 pub use merge::{Merge, Merged};
@@ -116,6 +117,7 @@ pub fn check(database: Database, command: &Command, args: &Args<'_>) -> Result<(
         _ if database == Database::Spread && spec.reaches_everywhere(args) => {
             "SORT with a BY or GET pattern".into()
         }
+        _ if global::is_shared_change(command, args) => return Ok(()),
         name if matches!(command.kind, Kind::Admin | Kind::Tunnel) => {
             format!("This {} command", name.to_uppercase().replace('|', " "))
         }
@@ -134,6 +136,7 @@ pub fn route(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Rou
     let is_pinned = database != Database::Spread;
     match command.kind {
         Kind::Global => return global::plan(scope, command, args).map(Route::FanOut),
+        Kind::Admin => return Ok(Route::FanOut(global::shared_change(scope, command, args))),
         // Most module commands start with a key, and MOVED corrects a wrong guess.
         Kind::Unknown => return Ok(Route::Unchanged(args.get(1).map(key_hash_slot))),
         Kind::Script if is_pinned => {

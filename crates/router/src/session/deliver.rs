@@ -42,6 +42,7 @@ impl Session {
         let reply = match completion.merge.apply(self.scope(cx), replies, traits.is_write, random) {
             Merged::Reply(reply) => reply,
             Merged::Continue(plan) => {
+                self.queue.carry(plan.merge.held_bytes());
                 self.enqueue(traits, plan, completion.change);
                 return self.queue.seal();
             }

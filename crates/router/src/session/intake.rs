@@ -95,8 +95,9 @@ impl Session {
         }
         let call = Call { command, args, traits: self.traits(command, &args) };
         let Traits { kind, may_block, .. } = call.traits;
-        let runs_alone =
-            may_block || kind.changes_state() || (kind == Kind::Global && cx.settings.is_cluster);
+        let runs_alone = may_block
+            || kind.changes_state()
+            || (matches!(kind, Kind::Global | Kind::Admin) && cx.settings.is_cluster);
         // Over a Sentinel group, EXEC travels with the commands that it ends.
         if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
             return false;

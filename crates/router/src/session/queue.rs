@@ -108,6 +108,7 @@ pub struct Queue {
     bytes_start: usize,
     /// Replies to the parts that have left the queue.
     parts: Vec<Vec<u8>>,
+    carried_bytes: usize,
     reply_bytes: usize,
     is_sealed: bool,
     pub losses: super::resume::Losses,
@@ -281,7 +282,14 @@ impl Queue {
         self.parts.push(reply);
     }
 
+    /// Counts what the next merge holds as reply bytes, until its parts are taken.
+    pub fn carry(&mut self, bytes: usize) {
+        self.carried_bytes += bytes;
+        self.reply_bytes += bytes;
+    }
+
     pub fn take_parts(&mut self) -> Vec<Vec<u8>> {
+        self.reply_bytes -= std::mem::take(&mut self.carried_bytes);
         self.reply_bytes -= self.parts.iter().map(Vec::len).sum::<usize>();
         std::mem::take(&mut self.parts)
     }
