@@ -68,6 +68,17 @@ impl std::fmt::Display for SetError {
 impl std::error::Error for SetError {}
 
 impl Config {
+    /// The defaults, with this configuration's values of the chosen directives.
+    pub fn subset(&self, is_chosen: impl Fn(&Directive) -> bool) -> Result<Config, String> {
+        let mut subset = Config::default();
+        for row in self.changed().into_iter().filter(|row| is_chosen(row)) {
+            let value = row.show(self);
+            let words: Vec<&[u8]> = value.split(|&b| b == b' ' && row.takes_words()).collect();
+            row.set(&mut subset, &words, Origin::FileFirst)?;
+        }
+        Ok(subset)
+    }
+
     /// The words that log this node in at the others of its group, as `masteruser` and `masterauth` say; none
     /// without a password.
     pub fn login(&self) -> Option<Vec<&[u8]>> {

@@ -130,6 +130,18 @@ pub struct Options {
 }
 
 impl Options {
+    /// The defaults for the router of `redoubt node`, which asks this sentinel.
+    pub fn embedded(sentinel: (String, u16)) -> Options {
+        Options {
+            sentinel: vec![sentinel],
+            close_on_gap: true,
+            // Replay also recalls blocked pops at a shutdown, so it is on in async mode too.
+            replay: Replay::Yes,
+            is_embedded: true,
+            ..Options::parse_from(["--sentinel", "localhost:26379"])
+        }
+    }
+
     pub(crate) fn settings(&self) -> Settings {
         Settings {
             is_cluster: !self.cluster.is_empty(),

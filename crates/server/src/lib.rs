@@ -21,6 +21,15 @@ pub struct Options {
     pub file: data::config_file::ConfigFile,
 }
 
+impl Options {
+    /// For a role of `redoubt node`. As in a container, the directory is its own, and holds what a configuration file otherwise would.
+    pub fn embedded(loaded: config::Loaded) -> Options {
+        let mut file = data::config_file::ConfigFile::new(None, Default::default(), true);
+        file.container = Some(Default::default());
+        Options { loaded, file }
+    }
+}
+
 /// Why a server does not start.
 #[derive(Debug)]
 pub enum Refusal {

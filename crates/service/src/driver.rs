@@ -9,7 +9,7 @@ use crate::roles::{self, Roles};
 use crate::roster::{self, Machine};
 use crate::upkeep::{self, Upkeep};
 use crate::verify::{Action, Verifier};
-use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
+use crate::{EXIT_BAD_INPUT, Options, http, lock, logins, observe};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
@@ -278,7 +278,7 @@ impl Driver {
     fn step(&mut self, now: MonoMs) -> Result<(), String> {
         let roles = lock(&self.roles).clone();
         let has_guests = self.formation.saved().roster.as_ref().is_some_and(|it| it.has_guests);
-        let health = upkeep::health(&roles, &self.options.name, has_guests);
+        let health = observe::health(&roles, &self.options.name, has_guests);
         if self.durable.as_ref() == Some(self.formation.saved()) && !roles.is_stopping {
             self.formation.renew(|| random_hex(64));
         }
@@ -383,7 +383,7 @@ impl Driver {
                 .set_moving_in(saved.roster.as_ref().is_some_and(|it| it.has_guests));
             node.access().become_machine();
             node.set_member_logins(&logins::of_members(saved.roster.as_ref()));
-            node.set_voters(true, 0);
+            node.ha().set_voters(true, 0);
             node.group_settings()
                 .on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
             self.has_new_users = true;
@@ -396,7 +396,7 @@ impl Driver {
             let (board, events) = (Arc::clone(&self.board), self.events.clone());
             let handler =
                 Box::new(move |user: &[u8], text: &[u8]| answer(user, text, &board, &events));
-            let sentinel = roles::start_sentinel(&options, &saved, &users, handler)?;
+            let sentinel = roles::start_sentinel(&options, &saved, users, handler)?;
             lock(&self.roles).sentinel = Some(self.supervise(sentinel));
             Instance::current().set_ready();
         }

@@ -10,7 +10,7 @@
 //! | `formation` | Founding, joining and replacing, as a state machine without I/O |
 //! | `driver`, [`contact`] | Its thread, and those that ask the other machines |
 //! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
-//! | `roles`, `upkeep`, `logins`, `http` | Starting the roles, keeping them in step with the roster, and their endpoint |
+//! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
 pub mod contact;
 mod driver;
@@ -21,7 +21,9 @@ pub mod fuzz;
 mod http;
 mod logins;
 pub mod message;
+mod observe;
 pub mod options;
+mod orders;
 mod repair;
 mod roles;
 pub mod roster;

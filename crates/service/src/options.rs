@@ -143,8 +143,8 @@ pub struct Options {
     pub config: Config,
     /// What is ignored or probably a mistake, for the log.
     pub warnings: Vec<String>,
-    /// The text of the directives.
-    pub(crate) directives: Vec<u8>,
+    /// The `user` lines.
+    pub(crate) users: Vec<config::SourceLine>,
     /// The console's source of findings. Without it there is no console.
     pub doctor: Option<web::console::Doctor>,
 }
@@ -171,7 +171,7 @@ impl Options {
         if listed.is_empty() {
             sources.refuse(NO_PEERS);
         }
-        let (loaded, directives) = load_directives(&sources)?;
+        let loaded = load_directives(&sources)?;
         let text = |name| sources.get(name).map(String::from);
         let backup_arg = |name: &str| {
             Some(format!("--{}={}", name.strip_prefix("backup-")?, sources.get(name)?))
@@ -202,7 +202,7 @@ impl Options {
             bind: bind_addresses(&loaded.config.bind).unwrap_or_default(),
             config: loaded.config.clone(),
             warnings: [&sources.warnings[..], &loaded.warnings].concat(),
-            directives,
+            users: loaded.users.clone(),
             doctor: None,
         };
         options.warnings.extend(mistakes::warnings(&options, &loaded));
@@ -388,13 +388,13 @@ pub(crate) fn line<W: AsRef<[u8]>>(name: &str, values: impl IntoIterator<Item = 
     line
 }
 
-/// The directives with this mode's defaults, and their text. [`Loaded::given`] has only the user's lines.
-fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
+/// The directives with this mode's defaults. [`Loaded::given`] has only the user's lines.
+fn load_directives(sources: &Sources) -> Result<Loaded, String> {
     let (given, problems) = config_file::check(&sources.directives, false);
     let wrong = problems.into_iter().map(|it| it.error).chain(mistakes::refused_lines(&given));
     wrong.for_each(|error| sources.refuse(sources.explain(&error)));
     if !sources.problems.borrow().is_empty() {
-        return Ok((given, Vec::new()));
+        return Ok(given);
     }
     let config = &given.config;
     let for_backup = sources.get("backup-to").map_or("", |_| BACKUP_DEFAULTS);
@@ -424,5 +424,5 @@ fn load_directives(sources: &Sources) -> Result<(Loaded, Vec<u8>), String> {
     let describe = |error: LoadError| error.to_string();
     let loaded = config_file::load(&text, false).map_err(describe)?;
     node::check_user_lines(&loaded.users, &loaded.config).map_err(describe)?;
-    Ok((Loaded { given: given.given, warnings: given.warnings, ..loaded }, text))
+    Ok(Loaded { given: given.given, warnings: given.warnings, ..loaded })
 }

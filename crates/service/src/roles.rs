@@ -1,25 +1,21 @@
 //! Configures, starts and stops the data node, the sentinel and the router.
 
 use crate::file::{SENTINEL_DIR, Saved};
-use crate::options::line;
 use crate::roster::sentinel_id;
 use crate::{Options, hash, lock};
-use clap::Parser;
-use config::{Directive, Loaded};
+use config::{Config, Directive, HostPort, Loaded, ReplicationMode};
 use runtime::{Handle, Instance, Signal};
 use server::Refusal;
 use server::data::Supervisor;
-use server::data::config_file::{self, Composed, ConfigFile, Container};
 use server::data::damage::Damage;
-use server::sentinel::GroupHandler;
+use server::sentinel::{Embedded, GroupHandler};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use topology::Login;
 
 /// The directives that the sentinel shares with the data node, besides those for TLS.
-const SHARED: [&str; 12] = [
+const SHARED: [&str; 11] = [
     "bind",
-    "protected-mode",
     "maxclients",
     "tcp-backlog",
     "tcp-keepalive",
@@ -82,44 +78,32 @@ fn explain(refusal: Refusal) -> String {
     why
 }
 
-fn listening_lines(options: &Options, port: u16) -> Vec<u8> {
-    let (plain, tls) = if options.has_tls() { (0, port) } else { (port, 0) };
-    let mut text =
-        format!("port {plain}\ntls-port {tls}\nhttp-port 0\nhttp-tls no\nset-proc-title no\n");
-    text.extend(options.source().map(|ip| format!("bind-source-addr {ip}\n")));
-    text.into_bytes()
+/// Makes a role listen on `port` alone.
+fn listening_on(port: u16, options: &Options, mut config: Config) -> Config {
+    (config.port, config.tls_port) = if options.has_tls() { (0, port) } else { (port, 0) };
+    (config.http_port, config.http_tls, config.set_proc_title) = (0, false, false);
+    if let Some(ip) = options.source() {
+        config.bind_source_addr = ip.to_string().into();
+    }
+    config
 }
 
-fn server_options(text: Vec<u8>, is_sentinel: bool) -> Result<server::Options, String> {
-    let loaded = config_file::load(&text, is_sentinel).map_err(|error| error.to_string())?;
-    let mut file = ConfigFile::new(None, Composed { text, ..Composed::default() }, true);
-    // As in a container, the directory is this process's own, and holds what a configuration file otherwise would.
-    file.container = Some(Container::default());
-    Ok(server::Options { loaded, file })
-}
-
-/// Starts a sentinel with these `user` lines. What it monitors is its state, not its configuration.
+/// Starts a sentinel with these `user` lines.
 pub fn start_sentinel(
     options: &Options,
     saved: &Saved,
-    users: &str,
+    users: String,
     handler: GroupHandler,
 ) -> Result<Handle<server::sentinel::Server>, String> {
     let dir = options.dir().join(SENTINEL_DIR);
-    let is_shared = |row: &&Directive| SHARED.contains(&row.name) || row.name.starts_with("tls-");
-    let mut text = line("dir", [dir.as_os_str().as_encoded_bytes()]);
-    for row in options.config.changed().into_iter().filter(is_shared) {
-        let value = row.show(&options.config);
-        text.extend(match row.takes_words() {
-            true => line(row.name, value.split(|byte| *byte == b' ')),
-            false => line(row.name, [value]),
-        });
-    }
-    text.extend(listening_lines(options, options.sentinel_port));
-    let id = sentinel_id(saved.id);
-    text.extend(format!("{users}sentinel myid {id}\nsentinel resolve-hostnames yes\n").bytes());
-    let (instance, options) = (instance(options, dir)?, server_options(text, true)?);
-    server::sentinel::start_in_group(instance, options, handler).map_err(explain)
+    let is_shared = |row: &Directive| SHARED.contains(&row.name) || row.name.starts_with("tls-");
+    let mut config =
+        listening_on(options.sentinel_port, options, options.config.subset(is_shared)?);
+    config.dir = dir.as_os_str().as_encoded_bytes().into();
+    // As on any sentinel. The users' rights guard this port.
+    config.protected_mode = false;
+    let sentinel = Embedded { config, id: sentinel_id(saved.id), users, handler };
+    server::sentinel::start_in_group(instance(options, dir)?, sentinel).map_err(explain)
 }
 
 /// The login that this machine's servers use for the others.
@@ -144,22 +128,27 @@ pub fn start_data(
     master: Option<(String, u16)>,
     repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 ) -> Result<Handle<server::data::Server>, String> {
-    let mut text =
-        [options.directives.clone(), listening_lines(options, options.data_port)].concat();
     let [user, password] = login_words(peer_login(options, saved));
-    text.extend([line("masteruser", [user]), line("masterauth", [password])].concat());
-    text.extend(options.announce.iter().flat_map(|host| line("replica-announce-ip", [host])));
-    text.extend(
-        master.into_iter().flat_map(|(host, port)| line("replicaof", [host, port.to_string()])),
-    );
-    let mode = if saved.is_sync { "sync" } else { "async" };
-    text.extend(format!("replication-mode {mode}\nrequirepass \"\"\n").bytes());
-    // The replicas and sentinels of a group that is moving in may have any user.
     let has_guests = saved.roster.as_ref().is_some_and(|roster| roster.has_guests);
-    let peers = if has_guests { "*" } else { "__member-*" };
-    text.extend(format!("group-settings yes\ngroup-settings-peers {peers}\n").bytes());
-    let mut server = server_options(text, false)?;
-    add_password(options, &mut server.loaded);
+    let config = Config {
+        masteruser: user.into(),
+        masterauth: password.into(),
+        replica_announce_ip: options.announce.clone().unwrap_or_default().into(),
+        replicaof: master.map(|(host, port)| HostPort { host, port }),
+        replication_mode: if saved.is_sync {
+            ReplicationMode::Sync
+        } else {
+            ReplicationMode::Async
+        },
+        requirepass: "".into(),
+        group_settings: true,
+        // The replicas and sentinels of a group that is moving in may have any user.
+        group_settings_peers: vec![if has_guests { "*" } else { "__member-*" }.into()],
+        ..listening_on(options.data_port, options, options.config.clone())
+    };
+    let mut loaded = Loaded { config, users: options.users.clone(), ..Loaded::default() };
+    add_password(options, &mut loaded);
+    let server = server::Options::embedded(loaded);
     let supervisor = Supervisor { saves_at_shutdown: !options.has_save, repair };
     server::data::start_in_group(instance(options, options.dir())?, server, supervisor)
         .map_err(explain)
@@ -190,15 +179,12 @@ fn add_password(options: &Options, loaded: &mut Loaded) {
 
 pub fn start_router(options: &Options, saved: &Saved) -> Result<Handle<router::Router>, String> {
     let (config, sentinel) = (&options.config, options.local(options.sentinel_port));
-    let sentinel = stdx::show_host_port(&sentinel.host, sentinel.port);
-    // Replay also recalls blocked pops at a shutdown, so it is on in async mode too.
-    let words = ["--sentinel", &sentinel, "--close-on-gap", "--replay", "yes"];
-    let mut router = router::Options::try_parse_from(words).map_err(|error| error.to_string())?;
+    let mut router = router::Options::embedded((sentinel.host, sentinel.port));
     (router.master, router.bind) = (options.name.clone(), options.bind.clone());
     (router.protected_mode, router.maxclients) = (config.protected_mode, config.maxclients);
     let Login { user, password } = saved.login();
     (router.user, router.password) = (user, String::from_utf8(password).ok());
-    (router.port, router.is_embedded) = (options.port, true);
+    router.port = options.port;
     if options.has_tls() {
         (router.port, router.tls_port, router.tls_upstream) = (0, options.port, true);
         router.tls = Some(server::io::tls::options(config));

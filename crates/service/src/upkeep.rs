@@ -1,25 +1,26 @@
-//! Reads the state of the data node and the sentinel, and keeps them in step with the roster.
+//! Keeps the data node and the sentinel in step with the roster.
 
 use crate::driver::Event;
 use crate::file::Saved;
 use crate::formation::{Formation, Input};
-use crate::message::{Health, RECORD_SETTINGS, User};
+use crate::message::{Health, User};
+use crate::orders::{Order, Orders};
 use crate::roles::{self, Roles};
 use crate::roster::{Roster, login_name};
-use crate::verify::Finding;
 use crate::{Options, logins};
 use node::Node;
 use os::mpsc::Sender;
 use os::time::{Duration, Instant};
 use runtime::log;
+use sentinel::GroupSettings;
 use server::sentinel::SharedMachine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 /// The default of `down-after-milliseconds` in sync mode, where a needless failover loses nothing, and otherwise.
 const DOWN_AFTER_MS: u64 = 1000;
 const ASYNC_DOWN_AFTER_MS: u64 = 5000;
+const FAILOVER_TIMEOUT_MS: u64 = 10_000;
 /// The pause before an order is repeated, and how long a group without a record may have the wrong master.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -27,82 +28,21 @@ type At = (String, u16);
 /// See [`logins::of_members`].
 type Logins = BTreeMap<String, Vec<String>>;
 
-/// What the roles report now.
-pub fn health(roles: &Roles, name: &str, has_guests: bool) -> Health {
-    let mut health = Health::default();
-    if let Some(data) = roles.data.as_ref().map(|data| data.role()) {
-        let node = data.node();
-        let status = node.status(|section| section == "Replication");
-        let text = |field| status.get(field).map(ToString::to_string).unwrap_or_default();
-        let number = |field| text(field).parse().unwrap_or(0);
-        let shown = |name: &&str| {
-            String::from_utf8(
-                config::Directive::find(name.as_bytes())?.show(&node.settings().config),
-            )
-            .ok()
-        };
-        health = Health {
-            run_id: node.run_id().to_owned(),
-            is_loading: node.persistence().is_loading(),
-            is_master: text("role") == "master",
-            is_linked: text("master_link_status") == "up",
-            is_sync: text("replication_mode") == "sync",
-            is_member: number("sync_member") == 1,
-            has_record: node.sync_group_name().is_some(),
-            copies: number("sync_copies"),
-            min_copies: number("sync_min_copies"),
-            keys: Some(node.recent_key_count()),
-            digest: data.digest().map(|it| {
-                (
-                    it.round,
-                    it.sum.map_or(Finding::Busy, |(sum, keys)| Finding::Digest { sum, keys }),
-                )
-            }),
-            set_aside: data.set_aside().iter().map(|path| path.display().to_string()).collect(),
-            settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
-            offset: number("master_repl_offset"),
-            trouble: membership::Trouble::new(
-                &text("sync_reason"),
-                &text("sync_detail"),
-                &text("sync_remedy"),
-            ),
-            ..health
-        };
-    }
-    let reports =
-        roles.sentinel.iter().flat_map(|it| it.role().machine().with_machine(|it| it.reports()));
-    if let Some(report) = reports.into_iter().find(|report| report.status.name == name) {
-        let (group, sync) = (&report.status, report.sync.as_ref());
-        health.is_seated = sync.is_some_and(|sync| sync.is_voter);
-        health.has_voted = sync.is_some_and(|sync| sync.copies > 0);
-        let is_up = group.s_down.is_none() && group.node.connected && group.node.role == "master";
-        health.master = is_up.then(|| (group.addr.host.clone(), group.addr.port));
-        if has_guests && is_up {
-            let nodes = group.replicas.iter().chain([&group.node]).filter(|node| !node.s_down);
-            let peers =
-                group.peers.iter().filter(|peer| !peer.s_down).map(|peer| peer.runid.clone());
-            health.seen = nodes.map(|node| node.runid.clone()).chain(peers).collect();
-        }
-    }
-    health
-}
-
 /// What the roles were last told.
 pub struct Upkeep {
     options: Arc<Options>,
-    connection: topology::Options,
+    orders: Orders,
     events: Sender<Event>,
     members: Logins,
     /// The sentinel's users were made from these, and from whether the group had guests and the logins were in doubt.
     sentinel_users: Option<(Arc<Vec<User>>, Logins, [bool; 2])>,
-    sentinel_settings: Vec<Vec<String>>,
+    sentinel_settings: Option<GroupSettings>,
     addresses: Option<(Vec<At>, Instant)>,
     /// Since when a group without a record has had the wrong master.
     misled_since: Option<Instant>,
     /// An operator's CONFIG SET that has not been sent yet.
-    requested: Option<Vec<String>>,
+    requested: Option<Order>,
     last_order: Option<Instant>,
-    is_ordering: Arc<AtomicBool>,
 }
 
 impl Upkeep {
@@ -112,23 +52,22 @@ impl Upkeep {
         events: Sender<Event>,
     ) -> Upkeep {
         Upkeep {
+            orders: Orders::new(options.local(options.data_port), connection, events.clone()),
             options,
-            connection,
             events,
             members: BTreeMap::new(),
             sentinel_users: None,
-            sentinel_settings: Vec::new(),
+            sentinel_settings: None,
             addresses: None,
             misled_since: None,
             requested: None,
             last_order: None,
-            is_ordering: Arc::default(),
         }
     }
 
     /// See [`Request::Set`](crate::message::Request::Set).
     pub fn set(&mut self, name: String, value: String) {
-        self.requested = Some(words(["config", "set", &name, &value]));
+        self.requested = Some(Order::Set { name, value });
     }
 
     /// Where the machine's own data node is for the others.
@@ -199,7 +138,7 @@ impl Upkeep {
             return;
         };
         let (node, sentinel) = (data.role().node(), sentinel.role().machine());
-        node.set_voters(
+        node.ha().set_voters(
             !health.is_seated,
             if roster.has_guests { 0 } else { roster.active().count() },
         );
@@ -212,17 +151,14 @@ impl Upkeep {
         let master = group.as_ref().map(|group| (&group.addr, group.s_down.is_some()));
         let is_misled = self.is_misled(node, formation, master);
         let guess = || self.first_guess(formation).unwrap_or_else(|| self.own_address(formation));
-        let mut commands = Vec::new();
-        if group.is_none() || is_misled {
-            let (host, port) = guess();
-            commands.extend(is_misled.then(|| words(["remove", &roster.name])));
-            commands.push(words(["monitor", &roster.name, &host, &port.to_string(), "2"]));
-            (self.sentinel_settings, self.addresses) = Default::default();
-        }
+        let master = (group.is_none() || is_misled).then(guess);
+        self.addresses.take_if(|_| master.is_some());
         let settings = self.sentinel_settings(formation, roster);
-        commands.extend(settings.iter().filter(|it| !self.sentinel_settings.contains(it)).cloned());
-        self.sentinel_settings = settings;
-        command_sentinel(sentinel, &commands);
+        let before = self.sentinel_settings.as_ref();
+        if master.is_some() || before != Some(&settings) {
+            sentinel.act(|it, now| it.manage(now, &roster.name, master, before, &settings));
+            self.sentinel_settings = Some(settings);
+        }
 
         let has_down = group.is_some_and(|group| {
             group.replicas.iter().any(|it| it.s_down) || group.peers.iter().any(|it| it.s_down)
@@ -254,7 +190,7 @@ impl Upkeep {
         self.misled_since.take_if(|since| since.elapsed() >= RETRY).is_some()
     }
 
-    fn sentinel_settings(&self, formation: &Formation, roster: &Roster) -> Vec<Vec<String>> {
+    fn sentinel_settings(&self, formation: &Formation, roster: &Roster) -> GroupSettings {
         let (options, saved) = (&self.options, formation.saved());
         let inherited = roster.inherited.filter(|_| !saved.is_sync).unwrap_or_default();
         let down_after = options.down_after_ms.unwrap_or(match inherited.down_after_ms {
@@ -263,33 +199,22 @@ impl Upkeep {
             ms => ms,
         });
         let quorum = if roster.has_guests && inherited.quorum > 0 { inherited.quorum } else { 2 };
-        let [user, password] = roles::login_words(roles::peer_login(options, saved));
-        let [peer_user, peer_password] = match &options.sentinel_password {
+        let login = roles::login_words(roles::peer_login(options, saved));
+        let peer_login = match &options.sentinel_password {
             Some(password) if roster.has_guests => [String::new(), password.clone()],
             _ if roster.has_guests && options.is_sentinel_open => Default::default(),
             _ if roster.has_guests => roles::login_words(options.admin_login()),
-            _ => [user.clone(), password.clone()],
+            _ => login.clone(),
         };
-        let announce = options.announce.clone().unwrap_or_default();
-        let has_names = !announce.is_empty() && announce.parse::<std::net::IpAddr>().is_err();
-        let names = if has_names { "yes" } else { "no" };
-        let [down_after, error_grace, quorum] =
-            [down_after, options.error_grace_ms.max(down_after), quorum].map(|it| it.to_string());
-        let name = &roster.name;
-        vec![
-            words(["config", "set", "announce-ip", &announce, "announce-hostnames", names]),
-            words(["config", "set", "sentinel-user", &peer_user, "sentinel-pass", &peer_password]),
-            words(["set", name, "auth-user", &user, "auth-pass", &password]),
-            words([
-                "set",
-                name,
-                "down-after-milliseconds",
-                &down_after,
-                "error-grace",
-                &error_grace,
-            ]),
-            words(["set", name, "quorum", &quorum, "failover-timeout", "10000"]),
-        ]
+        GroupSettings {
+            announce: options.announce.clone(),
+            login,
+            peer_login,
+            down_after_ms: down_after,
+            error_grace_ms: options.error_grace_ms.max(down_after),
+            failover_timeout_ms: FAILOVER_TIMEOUT_MS,
+            quorum,
+        }
     }
 
     /// Tells the sentinel where the machines are, when that changes and while something is missing.
@@ -332,18 +257,15 @@ impl Upkeep {
         let is_early = self.last_order.is_some_and(|at| at.elapsed() < RETRY)
             && self.requested.is_none()
             && !is_misled;
-        if is_early || self.is_ordering.load(SeqCst) {
+        if is_early || self.orders.is_busy() {
             return;
         }
         let rotation =
             roster.rotation.as_ref().filter(|it| !it.is_done && it.until <= crate::unix_ms());
-        let (command, done) = if is_misled {
-            let (host, port) = self
-                .first_guess(formation)
-                .map_or(("no".into(), "one".into()), |it| (it.0, it.1.to_string()));
-            (words(["replicaof", &host, &port]), None)
-        } else if let Some(command) = self.requested.take() {
-            (command, None)
+        let (order, done) = if is_misled {
+            (Order::Follow(self.first_guess(formation)), None)
+        } else if let Some(order) = self.requested.take() {
+            (order, None)
         } else if !health.is_serving() || roster.has_guests {
             return;
         } else if let Some(rotation) = rotation {
@@ -357,40 +279,19 @@ impl Upkeep {
                 .old
                 .iter()
                 .filter(|old| has(old) && has(&rotation.new) && **old != rotation.new);
-            let mut command = words(["acl", "setuser", &rotation.user]);
-            command.extend(old.map(|hash| format!("!{hash}")));
-            (command, Some(Input::Retired(rotation.serial)))
+            let order = Order::RemovePasswords {
+                user: rotation.user.clone(),
+                hashes: old.cloned().collect(),
+            };
+            (order, Some(Input::Retired(rotation.serial)))
         } else if users_stamp(node).is_empty() {
             // Until the users are stored, a master that restarts with another password would impose that.
-            (words(["acl", "setuser", "default"]), None)
+            (Order::StoreUsers, None)
         } else {
             return;
         };
-        self.send(saved.login(), command, done);
-    }
-
-    /// Runs a command on this machine's data node, in the background. After a failure the next step finds it due again.
-    fn send(&mut self, login: topology::Login, command: Vec<String>, done: Option<Input>) {
-        self.is_ordering.store(true, SeqCst);
         self.last_order = Some(Instant::now());
-        let connection = topology::Options {
-            login: Some(login),
-            source: None,
-            timeout: 5 * RETRY,
-            ..self.connection.clone()
-        };
-        let at = self.options.local(self.options.data_port);
-        let (events, is_ordering) = (self.events.clone(), Arc::clone(&self.is_ordering));
-        let spawned = runtime::spawn("order", move || {
-            match connection.log_in(&at).and_then(|mut client| client.call_ok(&command)) {
-                Ok(_) => done.into_iter().for_each(|input| _ = events.send(Event::Input(input))),
-                Err(error) => {
-                    log::notice(&format!("The data node refuses {} for now: {error}", command[0]))
-                }
-            }
-            is_ordering.store(false, SeqCst);
-        });
-        self.is_ordering.fetch_and(spawned.is_ok(), SeqCst);
+        self.orders.send(saved.login(), order, done);
     }
 }
 
@@ -398,34 +299,4 @@ impl Upkeep {
 pub fn users_stamp(node: &Node) -> Vec<u64> {
     let stamp = node.group_settings().stamp();
     if stamp == [0; 3] { Vec::new() } else { stamp.into() }
-}
-
-fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
-    words.map(String::from).into()
-}
-
-/// Runs subcommands of SENTINEL in one step, so that no connection is opened between them.
-fn command_sentinel(sentinel: &SharedMachine, commands: &[Vec<String>]) {
-    if commands.is_empty() {
-        return;
-    }
-    let replies = sentinel.act(|machine, now| {
-        let run = |command: &Vec<String>| {
-            let argv: Vec<&[u8]> = ["sentinel"]
-                .into_iter()
-                .chain(command.iter().map(String::as_str))
-                .map(str::as_bytes)
-                .collect();
-            let mut reply = resp::Reply::new(resp::Protocol::Resp2);
-            let _ = machine.command(now, &argv, &mut reply);
-            reply.into_bytes()
-        };
-        commands.iter().map(run).collect::<Vec<_>>()
-    });
-    for error in replies.iter().filter_map(|reply| reply.strip_prefix(b"-")) {
-        log::warning(&format!(
-            "The sentinel refuses a setting: {}",
-            String::from_utf8_lossy(error).trim_end()
-        ));
-    }
 }

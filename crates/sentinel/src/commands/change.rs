@@ -78,15 +78,21 @@ impl Sentinel {
     }
 
     pub(super) fn remove(&mut self, name: &str, reply: &mut Reply) -> CommandOutcome {
-        let Some(m) = self.masters.remove(name) else {
+        if !self.remove_master(name) {
             reply.error(NO_SUCH_MASTER);
             return CommandOutcome::Done;
-        };
+        }
+        reply.ok();
+        self.saved()
+    }
+
+    /// False if no master has this name.
+    pub(crate) fn remove_master(&mut self, name: &str) -> bool {
+        let Some(m) = self.masters.remove(name) else { return false };
         self.c.master_event(LogLevel::Warning, "-monitor", &m, "");
         self.release_master(m);
         self.c.voters.retain(|group| group != name);
-        reply.ok();
-        self.saved()
+        true
     }
 
     /// RESET pattern: forgets everything about the masters that is not configuration.
@@ -351,7 +357,7 @@ impl Sentinel {
     }
 
     /// Logs in at the peers with the password that is in force now.
-    fn login_anew(&mut self) {
+    pub(crate) fn login_anew(&mut self) {
         let login = self.c.peer_login();
         for link in self.c.links.values_mut().filter(|link| link.owner == Owner::Peer) {
             link.set_credentials(login.clone());

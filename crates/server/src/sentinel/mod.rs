@@ -75,12 +75,26 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Server>, Ref
     instance.start(move || build(options, None))
 }
 
-/// The same for a sentinel that answers SENTINEL GROUP.
-pub fn start_in_group(
-    instance: Instance,
-    options: Options,
-    handler: GroupHandler,
-) -> Result<Handle<Server>, Refusal> {
+/// What the sentinel of `redoubt node` starts from. What it monitors is its state, and not part of this.
+pub struct Embedded {
+    /// Its directives.
+    pub config: Config,
+    /// Its run ID.
+    pub id: String,
+    /// Its users, as in an ACL file.
+    pub users: String,
+    /// Answers SENTINEL GROUP.
+    pub handler: GroupHandler,
+}
+
+/// The same under `redoubt node`.
+pub fn start_in_group(instance: Instance, options: Embedded) -> Result<Handle<Server>, Refusal> {
+    let Embedded { config, id, users, handler } = options;
+    // The state file begins with these lines.
+    let text = format!("{users}sentinel myid {id}\nsentinel resolve-hostnames yes\n");
+    let lines =
+        crate::data::config_file::load(text.as_bytes(), true).map_err(|error| error.to_string())?;
+    let options = Options::embedded(config::Loaded { config, ..lines });
     instance.start(move || build(options, Some(handler)))
 }
 

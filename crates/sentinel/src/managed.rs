@@ -1,0 +1,95 @@
+//! How `redoubt node` configures its sentinel: MONITOR, SET and CONFIG SET as one typed step.
+
+use crate::api::{LogLevel, Now};
+use crate::conf::MasterConf;
+use crate::machine::{Sentinel, Touched};
+
+/// A user and a password. Either may be empty.
+pub type GroupLogin = [String; 2];
+
+/// What a supervisor decides for its sentinel.
+#[derive(Clone, PartialEq, Eq)]
+pub struct GroupSettings {
+    /// `announce-ip`. A host name also turns `announce-hostnames` on.
+    pub announce: Option<String>,
+    /// The login to data nodes.
+    pub login: GroupLogin,
+    /// The login to other sentinels.
+    pub peer_login: GroupLogin,
+    /// `down-after-milliseconds`
+    pub down_after_ms: u64,
+    /// `error-grace`
+    pub error_grace_ms: u64,
+    /// `failover-timeout`
+    pub failover_timeout_ms: u64,
+    /// The quorum.
+    pub quorum: u64,
+}
+
+fn optional(login: &GroupLogin) -> [Option<String>; 2] {
+    login.clone().map(|word| Some(word).filter(|word| !word.is_empty()))
+}
+
+impl Sentinel {
+    /// Applies what differs from `before`, so that an operator's SENTINEL SET outlasts unrelated changes. With `master`, the
+    /// group is first monitored afresh at that address. No connection is opened in between.
+    pub fn manage(
+        &mut self,
+        now: Now,
+        name: &str,
+        master: Option<(String, u16)>,
+        before: Option<&GroupSettings>,
+        settings: &GroupSettings,
+    ) {
+        let Some(away) = self.enter(now) else { return };
+        let before = before.filter(|_| master.is_none());
+        if let Some((host, port)) = master {
+            self.remove_master(name);
+            let addr = self.c.addr(&host, port);
+            self.add_master(MasterConf::new(name, addr, settings.quorum, &self.c.periods));
+        }
+        let globals = &mut self.c.globals;
+        if before.is_none_or(|it| it.announce != settings.announce) {
+            let is_name = |host: &String| host.parse::<std::net::IpAddr>().is_err();
+            globals.announce_hostnames = settings.announce.as_ref().is_some_and(is_name);
+            globals.announce_ip.clone_from(&settings.announce);
+        }
+        if before.is_none_or(|it| it.peer_login != settings.peer_login) {
+            [globals.sentinel_user, globals.sentinel_pass] = optional(&settings.peer_login);
+            self.login_anew();
+        }
+        self.manage_master(name, before, settings);
+        self.c.persist();
+        self.run(&Touched::All, away);
+    }
+
+    fn manage_master(
+        &mut self,
+        name: &str,
+        before: Option<&GroupSettings>,
+        settings: &GroupSettings,
+    ) {
+        let Some(m) = self.masters.get_mut(name) else { return };
+        let mut changes = Vec::new();
+        if before.is_none_or(|it| it.login != settings.login) {
+            [m.auth_user, m.auth_pass] = optional(&settings.login);
+            m.nodes().for_each(|node| self.c.set_login(node.link, m));
+            changes
+                .extend([format!(" auth-user {}", settings.login[0]), " auth-pass ******".into()]);
+        }
+        let mut set = |option: &str, slot: &mut u64, value: fn(&GroupSettings) -> u64| {
+            if before.map(value) != Some(value(settings)) {
+                *slot = value(settings);
+                changes.push(format!(" {option} {slot}"));
+            }
+        };
+        set("down-after-milliseconds", &mut m.down_after, |it| it.down_after_ms);
+        set("error-grace", &mut m.error_grace, |it| it.error_grace_ms);
+        set("quorum", &mut m.quorum, |it| it.quorum);
+        set("failover-timeout", &mut m.failover_timeout, |it| it.failover_timeout_ms);
+        for change in changes {
+            self.c.master_event(LogLevel::Warning, "+set", m, &change);
+        }
+        crate::identity::announce_all(&mut self.c, m);
+    }
+}
