@@ -35,6 +35,8 @@ pub struct Facts {
     pub unfit: Option<(&'static str, &'static str)>,
     /// Its settings allow its promotion.
     pub may_lead: bool,
+    /// See [`Summary::is_impaired`].
+    pub is_impaired: bool,
     /// It has neither save points nor an AOF.
     pub is_volatile: bool,
     /// Its state file does not yet tell who it is, or whether its AOF is complete.
@@ -319,6 +321,7 @@ impl Agent {
             sealed: (proposer.journal().seal > proposer.floor())
                 .then(|| proposer.journal().clone()),
             may_lead: facts.may_lead,
+            is_impaired: facts.is_impaired,
             is_volatile: facts.is_volatile,
             cannot_save: facts.disk_error.is_some(),
             needs_successor: self.needs_successor(),

@@ -51,6 +51,9 @@ pub struct Summary {
     pub is_volatile: bool,
     /// Its state file cannot be saved.
     pub cannot_save: bool,
+    /// It would be a poor master, and lets the other members go first. Older voters do not relay it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_impaired: bool,
     /// It is the master, and that blocks the group.
     pub needs_successor: bool,
     /// The address of a caller that [outranks](crate::Call::outranks) this group.

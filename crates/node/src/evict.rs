@@ -173,7 +173,7 @@ impl Node {
     }
 
     /// Bytes in use that count against `maxmemory`.
-    pub(crate) fn counted_memory(&self) -> u64 {
+    pub fn counted_memory(&self) -> u64 {
         let settings = self.settings.load();
         // No key goes for these. They are looked at first: one may be closed in between.
         let going: u64 = self.clients_that_go().iter().map(|(_, bytes)| bytes).sum();

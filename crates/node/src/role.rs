@@ -61,11 +61,6 @@ impl Node {
         self.ha().note_awake(now.mono());
     }
 
-    /// See [`ha::Ha::set_voters`].
-    pub fn set_voters(&self, awaits_seat: bool, count: usize) {
-        self.ha().set_voters(awaits_seat, count);
-    }
-
     /// See [`ha::Ha::sync_group_name`].
     pub fn sync_group_name(&self) -> Option<String> {
         self.ha().sync_group_name()

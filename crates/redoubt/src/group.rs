@@ -33,7 +33,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List the machines. Exits with 0 only if the group serves and every machine counts as a copy
+    /// List the machines. Exits with 0 only if the group serves, and every machine can vote and take over
     Status {
         /// The same as --host
         #[arg(value_name = "HOST")]
@@ -41,6 +41,9 @@ enum Command {
         /// Print JSON
         #[arg(long)]
         json: bool,
+        /// Exit with 1 on a warning too
+        #[arg(long)]
+        strict: bool,
     },
     /// Compare the data of all copies, beside the load. Exits with 0 only if every machine has the same
     Verify {
@@ -77,6 +80,12 @@ enum Command {
         /// Do not ask
         #[arg(short, long)]
         yes: bool,
+    },
+    /// End the warning about a possible loss, once you have checked the data
+    ConfirmLoss {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
     },
     /// Change the password to REDOUBT_NEW_PASSWORD, or to the first line of standard input
     Password {
@@ -160,6 +169,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let Cli { command, mut target } = topology::args::parse(args);
     if let Command::Status { seed, .. }
     | Command::Verify { seed }
+    | Command::ConfirmLoss { seed }
     | Command::Switchover { seed, .. }
     | Command::AcceptLoss { seed, .. } = &command
     {
@@ -167,13 +177,14 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
     let run = |mut group: Group| {
         let text = match command {
-            Command::Status { json, .. } => return Ok(status::show(&group, json)),
+            Command::Status { json, strict, .. } => return Ok(status::show(&group, json, strict)),
             _ if group.doubts_login() => Err(service::message::LOGIN_IN_DOUBT.into()),
             Command::Verify { .. } => return verify::run(&mut group),
             Command::Add { machine } => change::add(&mut group, &machine),
             Command::Remove { machine } => change::remove(&mut group, &machine),
             Command::Switchover { to, .. } => change::switchover(&mut group, to.as_deref()),
             Command::AcceptLoss { yes, .. } => loss::accept(&mut group, yes),
+            Command::ConfirmLoss { .. } => loss::confirm(&mut group),
             Command::Password { overlap, of } => password::change(&mut group, &of, overlap),
             Command::Set { name, value } => change::set(&mut group, name, value),
         };

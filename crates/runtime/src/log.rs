@@ -31,7 +31,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines that a [`Throttle`] passes per second.
 const BURST: u32 = 5;
 
+/// Picks lines by their text.
+pub type Filter = fn(&str) -> bool;
+
 pub(crate) struct Log {
+    demoted: Mutex<Option<Filter>>,
     level: AtomicU8,
     role: AtomicU8,
     file: Mutex<Option<(PathBuf, File)>>,
@@ -41,8 +45,8 @@ pub(crate) struct Log {
 
 impl Default for Log {
     fn default() -> Log {
-        let (file, system, queue) = Default::default();
-        Log { level: NOTICE.into(), role: b'C'.into(), file, system, queue }
+        let (demoted, file, system, queue) = Default::default();
+        Log { level: NOTICE.into(), role: b'C'.into(), demoted, file, system, queue }
     }
 }
 
@@ -63,6 +67,11 @@ enum Queued {
 /// Sets the lowest level that is written.
 pub fn set_level(level: u8) {
     with_log(|log| log.level.store(level, Ordering::Relaxed));
+}
+
+/// Writes the lines that `filter` picks at [`VERBOSE`] at most.
+pub fn demote(filter: Filter) {
+    with_log(|log| *log.demoted.lock().unwrap_or_else(PoisonError::into_inner) = Some(filter));
 }
 
 /// Sets the letter of the role: `M` master, `S` replica, `X` sentinel, `R` router; `C` before that is known.
@@ -103,6 +112,9 @@ pub fn write(level: u8, text: &str) {
         return;
     }
     with_log(|log| {
+        let demoted = || *log.demoted.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_demoted = level > VERBOSE && demoted().is_some_and(|filter| filter(text));
+        let level = if is_demoted { VERBOSE } else { level };
         if level < log.level.load(Ordering::Relaxed) {
             return;
         }

@@ -18,6 +18,7 @@ pub struct Tls {
     server: ArcSwapOption<ServerSettings>,
     client: ArcSwapOption<ClientSettings>,
     http: ArcSwapOption<ServerSettings>,
+    expires: ArcSwapOption<u64>,
 }
 
 impl Tls {
@@ -33,6 +34,7 @@ impl Tls {
         let for_http = ServerOptions { auth_clients, ..options.clone() };
         let http = has_https.then(|| disk.settings(&for_http)).transpose()?;
         settings.notes.iter().for_each(|note| log::warning(note));
+        self.expires.store(Some(settings.expires.into()));
         self.http.store(http.map(|settings| settings.server.into()));
         self.server.store(Some(settings.server.into()));
         self.client.store(Some(settings.client.into()));
@@ -43,6 +45,11 @@ impl Tls {
     pub fn load_client(&self, options: &ClientOptions) -> Result<(), String> {
         self.client.store(Some(ClientSettings::new(options, &Disk::default())?.into()));
         Ok(())
+    }
+
+    /// When the certificates that were loaded last expire, in Unix seconds.
+    pub fn expires(&self) -> Option<u64> {
+        self.expires.load().as_deref().copied()
     }
 
     /// Drops the settings.

@@ -99,6 +99,8 @@ pub(crate) struct Core {
     pub log_level: &'static str,
     /// SENTINEL CONFIG GET shows `sentinel-pass` as empty.
     pub hides_password: bool,
+    /// What `redoubt node` adds to SENTINEL MASTER. It is empty for any other sentinel.
+    pub machine_fields: Vec<(&'static str, String)>,
     /// The view of the client whose command is being answered.
     pub asker_view: Option<String>,
 }
@@ -152,6 +154,7 @@ impl Core {
             view_rules: (String::new(), None),
             log_level: "notice",
             hides_password: false,
+            machine_fields: Vec::new(),
             asker_view: None,
         }
     }

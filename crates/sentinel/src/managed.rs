@@ -1,4 +1,4 @@
-//! How `redoubt node` configures its sentinel: MONITOR, SET and CONFIG SET as one typed step.
+//! How `redoubt node` configures and steers its sentinel.
 
 use crate::api::{LogLevel, Now};
 use crate::conf::MasterConf;
@@ -61,6 +61,21 @@ impl Sentinel {
         self.manage_master(name, before, settings);
         self.c.persist();
         self.run(&Touched::All, away);
+    }
+
+    /// Sets the further fields of SENTINEL MASTER.
+    pub fn show_fields(&mut self, fields: Vec<(&'static str, String)>) {
+        self.c.machine_fields = fields;
+    }
+
+    /// In sync mode, has the master hand over, and a member take over if it does not. False if no member is known.
+    pub fn replace_master(&mut self, now: Now, name: &str) -> bool {
+        let Some(away) = self.enter(now) else { return false };
+        let master = self.masters.get_mut(name).filter(|m| crate::sync::is_on(&self.c, m));
+        let has_begun =
+            master.is_some_and(|m| crate::sync::hand_over(&mut self.c, m, true).is_ok());
+        self.run(&Touched::All, away);
+        has_begun
     }
 
     fn manage_master(

@@ -5,6 +5,7 @@ use crate::formation::{Answer, Input, PlainGroup};
 use crate::lock;
 use crate::logins::PASSWORD_USER;
 use crate::message::{Card, Request};
+use crate::observe::{PeerClock, boot_ms};
 use crate::roster::{Inherited, is_host};
 use net::Client;
 use os::mpsc::{Receiver, Sender, channel};
@@ -105,7 +106,7 @@ impl Caller {
         runtime::spawn("contact", move || {
             let (mut link, mut refusals) = (None, 0);
             loop {
-                let card = Arc::clone(&lock(&caller.board).card);
+                let card = lock(&caller.board).current_card();
                 let was_open = link.is_some();
                 let result = caller.exchange(&at, &mut link, &card);
                 let local = link.as_ref().and_then(|link| link.1);
@@ -156,8 +157,14 @@ impl Caller {
                 link.insert(open(&self.connection, at, &logins)?)
             }
         };
+        let asked = boot_ms();
         match ask(client, &Request::Exchange(Box::new(card.clone())))? {
-            Some(card) => Ok(Answer::Machine(Box::new(card))),
+            Some(card) => {
+                if let Some(clock) = card.clock.and_then(|told| PeerClock::read(asked, told)) {
+                    let _ = self.events.send(Event::Clock(card.me.id, clock));
+                }
+                Ok(Answer::Machine(Box::new(card)))
+            }
             None => ask_sentinel(client, &self.name),
         }
     }

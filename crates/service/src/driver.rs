@@ -1,15 +1,20 @@
 //! The thread that runs [`Formation`]: it saves the machine's file, shows its card, and starts and stops the roles.
 
 use crate::contact::{self, Caller};
+use crate::disk::DiskProbe;
 use crate::file::{self, Local, Saved};
 use crate::formation::{Answer, Formation, Input, Settings};
+use crate::logging::VerdictLog;
 use crate::message::{Card, Health, LOGIN_IN_DOUBT, NO_PASSWORD, Request, User};
+use crate::observe::{Observer, PeerClock};
 use crate::repair::Repair;
+use crate::response::Response;
 use crate::roles::{self, Roles};
 use crate::roster::{self, Machine};
 use crate::upkeep::{self, Upkeep};
+use crate::verdict::{Facts, State, Verdict};
 use crate::verify::{Action, Verifier};
-use crate::{EXIT_BAD_INPUT, Options, http, lock, logins, observe};
+use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
@@ -33,6 +38,7 @@ const RETRY_MS: u64 = 500;
 pub enum Event {
     Input(Input),
     UsersChanged,
+    Clock(roster::Id, PeerClock),
     /// The data node cannot load these files, and waits until it is told that they are gone.
     Damaged(Damage, Sender<()>),
     Stop(Signal),
@@ -49,6 +55,30 @@ pub struct Board {
     pub own_logins: Vec<Login>,
     /// How a tool logs in, once the roles run.
     pub login: Option<Option<Login>>,
+    /// See [`Facts::is_isolated`].
+    pub is_isolated: bool,
+    verdict: Verdict,
+    disk: DiskProbe,
+}
+
+/// A hung disk may stop the driver before it can publish that, so readers look at the disk themselves.
+impl Board {
+    pub fn current_card(&self) -> Arc<Card> {
+        let mut card = Arc::clone(&self.card);
+        if self.disk.hangs() {
+            Arc::make_mut(&mut card).health.vitals.get_or_insert_default().disk_error =
+                self.disk.error();
+        }
+        card
+    }
+
+    pub fn current_verdict(&self) -> Verdict {
+        let mut verdict = self.verdict.clone();
+        if verdict.state == State::Ok && self.disk.hangs() {
+            verdict.state = State::Degraded;
+        }
+        verdict
+    }
 }
 
 /// A running machine.
@@ -63,7 +93,12 @@ pub struct Service {
 impl Service {
     /// What it tells the others.
     pub fn card(&self) -> Arc<Card> {
-        Arc::clone(&lock(&self.board).card)
+        lock(&self.board).current_card()
+    }
+
+    /// How the group stands, as far as this machine can tell.
+    pub fn verdict(&self) -> Verdict {
+        lock(&self.board).current_verdict()
     }
 
     /// Its data node, once it has a group.
@@ -146,6 +181,11 @@ struct Driver {
     formation: Formation,
     upkeep: Upkeep,
     verifier: Verifier,
+    disk: DiskProbe,
+    observer: Observer,
+    verdict: Verdict,
+    response: Response,
+    verdict_log: VerdictLog,
     repair: Option<Repair>,
     caller: Arc<Caller>,
     roles: Arc<Mutex<Roles>>,
@@ -209,7 +249,13 @@ impl Driver {
             env!("CARGO_PKG_VERSION"),
             roster::show(saved.id)
         ));
+        let disk = DiskProbe::default();
         Driver {
+            observer: Observer::new(disk.clone(), Arc::clone(tls)),
+            disk,
+            verdict: Verdict::default(),
+            response: Response::default(),
+            verdict_log: VerdictLog::default(),
             options: Arc::clone(options),
             verifier: Verifier::new(now(), options.verify_interval_secs * 1000, me.run),
             repair: saved
@@ -238,11 +284,30 @@ impl Driver {
             if let Err(why) = self.step(now()) {
                 self.give_up(&why, 1);
             }
-            let first = inbox.recv_timeout(if self.was_copy { IDLE } else { BUSY }).ok();
-            for event in first.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok())) {
-                self.handle(event);
+            self.wait(inbox);
+        }
+    }
+
+    /// Takes events until the next step is due. In a sound group, a card without news does not hasten that.
+    fn wait(&mut self, inbox: &Receiver<Event>) {
+        let (begun, pause) = (os::time::Instant::now(), if self.was_copy { IDLE } else { BUSY });
+        let version = self.formation.version();
+        while let Some(event) =
+            pause.checked_sub(begun.elapsed()).and_then(|left| inbox.recv_timeout(left).ok())
+        {
+            let is_routine = match &event {
+                Event::Clock(..) => true,
+                Event::Input(Input::Answered { .. } | Input::Request(Request::Exchange(_))) => {
+                    self.verdict.state == State::Ok
+                }
+                _ => false,
+            };
+            self.handle(event);
+            if !is_routine || self.formation.version() != version {
+                break;
             }
         }
+        std::iter::from_fn(|| inbox.try_recv().ok()).for_each(|event| self.handle(event));
     }
 
     fn handle(&mut self, event: Event) {
@@ -258,6 +323,7 @@ impl Driver {
                 }
                 self.formation.handle_input(now(), input);
             }
+            Event::Clock(id, clock) => self.observer.note_clock(id, clock),
             Event::UsersChanged => self.has_new_users = true,
             Event::Stop(signal) => self.stop(signal, None),
         }
@@ -277,14 +343,14 @@ impl Driver {
 
     fn step(&mut self, now: MonoMs) -> Result<(), String> {
         let roles = lock(&self.roles).clone();
-        let has_guests = self.formation.saved().roster.as_ref().is_some_and(|it| it.has_guests);
-        let health = observe::health(&roles, &self.options.name, has_guests);
+        let health = self.observer.health(now, &roles, &self.formation);
         if self.durable.as_ref() == Some(self.formation.saved()) && !roles.is_stopping {
             self.formation.renew(|| random_hex(64));
         }
         self.formation.step(now, health.clone());
         roles.data.iter().for_each(|data| self.verify(data.role()));
-        if self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS) {
+        let is_due = self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS);
+        if is_due && !self.disk.hangs() {
             self.save_error = self.save().err().map(|why| (why, now));
         }
         if let Some(why) = self.formation.refusal().map(String::from) {
@@ -302,9 +368,19 @@ impl Driver {
         let roles = lock(&self.roles).clone();
         self.upkeep.set_logins(&roles, self.formation.saved(), users, is_doubted);
         self.upkeep.step(&roles, &self.formation, &health);
+        if let Some(facts) = self.formation.facts() {
+            self.verdict = facts.verdict();
+            self.response.step(now, &roles, self.formation.me().id, &facts, &self.verdict);
+        }
         self.publish();
         self.log_changes(now, &health);
+        self.verdict_log.step(now, &roles, &self.verdict);
         self.watch_contacts()
+    }
+
+    /// See [`Facts::is_isolated`].
+    fn is_isolated(&self) -> bool {
+        self.formation.facts().is_some_and(|it| Facts::is_isolated(&it, self.formation.me().id))
     }
 
     fn verify(&mut self, data: &server::data::Server) {
@@ -388,6 +464,7 @@ impl Driver {
                 .on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
             self.has_new_users = true;
             lock(&self.roles).data = Some(self.supervise(data));
+            self.disk.start()?;
         }
         if roles.sentinel.is_none() {
             let (users, is_doubted) = (self.current_users(), self.doubts_logins());
@@ -455,6 +532,9 @@ impl Driver {
             card: Arc::new(card),
             users: Arc::clone(&self.users.1),
             gets_password: trusted.map(|(at, _)| at.clone()).collect(),
+            is_isolated: self.is_isolated(),
+            verdict: self.verdict.clone(),
+            disk: self.disk.clone(),
             own_logins: saved.logins(),
             login: is_running.then(|| roles::peer_login(&self.options, saved)),
         };
@@ -539,7 +619,8 @@ fn answer(
     if board.card.doubts_logins && !roster::is_login_name(user) && request != Request::Status {
         return Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"));
     }
-    let mut card = Card::clone(&board.card);
+    let mut card = Arc::unwrap_or_clone(board.current_card());
+    card.clock = Some(crate::unix_ms());
     if matches!(&request, Request::Exchange(asker) if asker.users_stamp < card.users_stamp) {
         card.users = Some(board.users.to_vec());
     }

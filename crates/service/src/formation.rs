@@ -154,6 +154,11 @@ impl Formation {
         &self.saved
     }
 
+    /// See [`Card::version`].
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
     pub fn me(&self) -> &Machine {
         &self.me
     }
@@ -259,6 +264,11 @@ impl Formation {
             Input::Request(Request::Rotate(rotation)) => {
                 if let Some(roster) = &mut self.saved.roster {
                     roster.rotation = roster.rotation.take().max(Some(rotation));
+                }
+            }
+            Input::Request(Request::ConfirmLoss(loss)) => {
+                if let Some(roster) = &mut self.saved.roster {
+                    roster.confirmed_loss = roster.confirmed_loss.max(Some(loss));
                 }
             }
             Input::Retired(serial) => {

@@ -3,8 +3,10 @@
 use crate::driver::Board;
 use crate::message::Card;
 use crate::roles::Roles;
+use crate::verdict::{State, Verdict};
 use crate::{Options, lock};
 use runtime::tls::Tls;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use topology::Address;
 use web::console::{History, Router};
@@ -14,6 +16,7 @@ use web::metrics::Metrics;
 struct Endpoint {
     roles: Arc<Mutex<Roles>>,
     board: Arc<Mutex<Board>>,
+    was_ready: AtomicBool,
 }
 
 /// Serves it if `http-port` is set.
@@ -52,7 +55,8 @@ pub fn start(
             routers: Box::new(move || routers(&lock(&for_routers).card)),
         }
     });
-    let endpoint = Endpoint { roles: Arc::clone(roles), board: Arc::clone(board) };
+    let endpoint =
+        Endpoint { roles: Arc::clone(roles), board: Arc::clone(board), was_ready: false.into() };
     web::endpoint::start_with_console(listen, Arc::new(endpoint), console)?;
     runtime::log::notice(&format!("The HTTP endpoint is listening on port {}", config.http_port));
     Ok(())
@@ -65,9 +69,38 @@ fn routers(card: &Card) -> Vec<Router> {
     addresses.map(|address| Router { name: None, address }).collect()
 }
 
+fn verdict_metrics(verdict: &Verdict, out: &mut Metrics) {
+    let help = "Whether any one machine may fail now, as far as this one can tell.";
+    out.flag("redoubt_group_ok", help, &[], verdict.state == State::Ok);
+    for finding in &verdict.findings {
+        let machine = finding.machine.map(crate::roster::show).unwrap_or_default();
+        let labels =
+            [("level", finding.severity.as_str()), ("code", finding.code), ("machine", &machine)];
+        out.flag("redoubt_group_finding", "A finding of `redoubt group status`.", &labels, true);
+    }
+}
+
 impl Endpoint {
     fn data(&self) -> Option<Arc<dyn Source>> {
         lock(&self.roles).data.as_ref().map(|data| data.role().endpoint())
+    }
+
+    /// Adds the machine's conditions to its data node's answer.
+    fn readiness(&self, data: Result<(), String>) -> Result<(), String> {
+        let (health, is_isolated) = (&self.card().health, lock(&self.board).is_isolated);
+        // A member that is taking over or stepping down still routes its clients.
+        let is_changing_role = |why: &str| {
+            matches!(why, "unconfirmed" | "not-appointed" | "catching-up")
+                && health.is_member
+                && self.was_ready.load(Relaxed)
+        };
+        match data {
+            Err(why) if !is_changing_role(&why) => Err(why),
+            _ if lock(&self.roles).is_stopping => Err("shutting-down".into()),
+            _ if health.is_sync && !health.is_seated => Err("not-voter".into()),
+            _ if is_isolated => Err("isolated".into()),
+            _ => Ok(()),
+        }
     }
 
     fn card(&self) -> Arc<Card> {
@@ -77,13 +110,12 @@ impl Endpoint {
 
 impl Source for Endpoint {
     fn probe(&self, probe: Probe) -> Result<(), String> {
-        self.data().ok_or("no-group")?.probe(probe)?;
-        let health = &self.card().health;
-        match probe {
-            Probe::Ready if lock(&self.roles).is_stopping => Err("shutting-down".into()),
-            Probe::Ready if health.is_sync && !health.is_seated => Err("not-voter".into()),
-            _ => Ok(()),
+        let mut answer = self.data().ok_or("no-group")?.probe(probe);
+        if matches!(probe, Probe::Ready) {
+            answer = self.readiness(answer);
+            self.was_ready.store(answer.is_ok(), Relaxed);
         }
+        answer
     }
 
     fn authorize(&self, peer: web::Peer, login: Option<&Login>) -> Result<(), Denial> {
@@ -105,6 +137,7 @@ impl Source for Endpoint {
         );
         let help = "Whether this machine has the data and, in sync mode, a vote.";
         out.flag("redoubt_group_copy", help, &[], card.health.is_copy());
+        verdict_metrics(&lock(&self.board).current_verdict(), out);
         let verified = card.verification.clone().unwrap_or_default();
         let help = "Machines whose data differed from the master's when they were last compared.";
         out.gauge("redoubt_group_differing_copies", help, &[], verified.differing.len() as f64);

@@ -9,26 +9,32 @@
 //! | [`roster`], [`message`], [`file`] | What machines know, tell each other and store |
 //! | `formation` | Founding, joining and replacing, as a state machine without I/O |
 //! | `driver`, [`contact`] | Its thread, and those that ask the other machines |
+//! | [`vitals`], `disk`, [`verdict`], `response`, `logging` | Measuring health, judging it, acting on it and logging it |
 //! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
 pub mod contact;
+mod disk;
 mod driver;
 pub mod file;
 mod formation;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
+mod logging;
 mod logins;
 pub mod message;
 mod observe;
 pub mod options;
 mod orders;
 mod repair;
+mod response;
 mod roles;
 pub mod roster;
 mod upkeep;
+pub mod verdict;
 pub mod verify;
+pub mod vitals;
 
 pub use acl::hash;
 pub use driver::{Service, start};

@@ -2,6 +2,7 @@
 
 use crate::roster::{self, Id, Machine, Roster, Rotation};
 use crate::verify::{Finding, Verification};
+use crate::vitals::{Loss, Vitals};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -43,6 +44,8 @@ pub enum Request {
     Set(String, String),
     /// Compare the copies, and put this ticket in the result.
     Verify(u64),
+    /// Stop warning of this possible loss.
+    ConfirmLoss(Loss),
 }
 
 /// What a machine says of itself. Its promise and its roster are on its disk.
@@ -71,6 +74,8 @@ pub struct Card {
     pub users: Option<Vec<User>>,
     /// Neither a master nor most machines confirm its copy, so only a member's login may change anything here.
     pub doubts_logins: bool,
+    /// In a reply, its clock in Unix milliseconds.
+    pub clock: Option<u64>,
 }
 
 /// A machine's part in a founding.
@@ -131,6 +136,8 @@ pub struct Health {
     pub digest: Option<(u64, Finding)>,
     /// The paths of what it has set aside.
     pub set_aside: Vec<String>,
+    /// `None` from 0.2.0.
+    pub vitals: Option<Vitals>,
 }
 
 /// How much data a machine has.
@@ -156,6 +163,18 @@ impl Health {
     pub fn is_copy(&self) -> bool {
         let is_current = (self.is_master || self.is_linked) && !self.is_loading;
         is_current && (!self.is_sync || (self.is_member && self.is_seated))
+    }
+
+    /// What keeps it from counting as a copy.
+    pub fn why_no_copy(&self) -> Option<&str> {
+        Some(match () {
+            () if self.is_copy() => return None,
+            () if self.run_id.is_empty() => "starting",
+            () if self.is_loading => "loading",
+            () if self.is_sync && !self.is_seated => "its vote is not seated yet",
+            () if self.trouble.reason.is_empty() => "no link to the master",
+            () => &self.trouble.reason,
+        })
     }
 
     /// Whether this is the master, and it accepts writes.
@@ -230,7 +249,11 @@ impl Request {
                 let prepared = config::Config::default().prepare_set(&words, Default::default());
                 prepared.map_err(|error| error.to_string().replacen("ERR ", "", 1))?;
             }
-            Request::Status | Request::Verify(_) | Request::Remove(_) | Request::Rotate(_) => {}
+            Request::Status
+            | Request::ConfirmLoss(_)
+            | Request::Verify(_)
+            | Request::Remove(_)
+            | Request::Rotate(_) => {}
         }
         Ok(request)
     }

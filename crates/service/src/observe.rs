@@ -1,60 +1,181 @@
-//! Reads the state of this machine's roles.
+//! Reads the state of this machine and its roles.
 
+use crate::disk::DiskProbe;
+use crate::formation::Formation;
 use crate::message::{Health, RECORD_SETTINGS};
 use crate::roles::Roles;
+use crate::roster::{Id, Machine};
 use crate::verify::Finding;
+use crate::vitals::Vitals;
+use config::MaxmemoryPolicy;
+use node::Node;
+use runtime::tls::Tls;
+use sentinel::{GroupReport, MasterStatus};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use stdx::MonoMs;
 
-/// What the roles report now.
-pub fn health(roles: &Roles, name: &str, has_guests: bool) -> Health {
-    let mut health = Health::default();
-    if let Some(data) = roles.data.as_ref().map(|data| data.role()) {
-        let node = data.node();
-        let status = node.ha().status();
-        let sync = status.sync.as_ref();
-        let shown = |name: &&str| {
-            String::from_utf8(
-                config::Directive::find(name.as_bytes())?.show(&node.settings().config),
-            )
-            .ok()
-        };
-        health = Health {
-            run_id: node.run_id().to_owned(),
-            is_loading: node.persistence().is_loading(),
-            is_master: !status.is_replica,
-            is_linked: status.is_replica && status.is_linked,
-            is_sync: status.is_sync,
-            is_member: sync.is_some_and(|it| it.is_member),
-            has_record: status.has_record,
-            copies: sync.map_or(0, |it| it.copies as u64),
-            min_copies: sync.map_or(0, |it| it.record.minimum() as u64),
-            keys: Some(node.recent_key_count()),
-            digest: data.digest().map(|it| {
-                (
-                    it.round,
-                    it.sum.map_or(Finding::Busy, |(sum, keys)| Finding::Digest { sum, keys }),
-                )
-            }),
-            set_aside: data.set_aside().iter().map(|path| path.display().to_string()).collect(),
-            settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
-            offset: status.offset,
-            trouble: sync.map(|it| it.trouble.clone()).unwrap_or_default(),
-            ..health
-        };
+/// How long a port must be down, beyond `down-after-milliseconds`.
+const SILENT_MS: u64 = 3000;
+/// A slower reply says too little about the time.
+const ROUND_TRIP_MS: u64 = 1000;
+
+/// A clock that is never set, and goes on during a suspend.
+pub fn boot_ms() -> u64 {
+    os::sys::boottime_us() / 1000
+}
+
+/// Another machine's wall clock less [`boot_ms`]. It stays valid when that machine fails, and when this one's clock is set.
+#[derive(Clone, Copy)]
+pub struct PeerClock(u64);
+
+impl PeerClock {
+    /// For a reply that has just arrived.
+    pub fn read(asked_ms: u64, told_ms: u64) -> Option<PeerClock> {
+        (boot_ms() - asked_ms <= ROUND_TRIP_MS).then_some(PeerClock(told_ms.wrapping_sub(asked_ms)))
     }
-    let reports =
-        roles.sentinel.iter().flat_map(|it| it.role().machine().with_machine(|it| it.reports()));
-    if let Some(report) = reports.into_iter().find(|report| report.status.name == name) {
-        let (group, sync) = (&report.status, report.sync.as_ref());
-        health.is_seated = sync.is_some_and(|sync| sync.is_voter);
-        health.has_voted = sync.is_some_and(|sync| sync.copies > 0);
-        let is_up = group.s_down.is_none() && group.node.connected && group.node.role == "master";
-        health.master = is_up.then(|| (group.addr.host.clone(), group.addr.port));
-        if has_guests && is_up {
-            let nodes = group.replicas.iter().chain([&group.node]).filter(|node| !node.s_down);
-            let peers =
-                group.peers.iter().filter(|peer| !peer.s_down).map(|peer| peer.runid.clone());
-            health.seen = nodes.map(|node| node.runid.clone()).chain(peers).collect();
+
+    fn seconds_behind(self) -> i64 {
+        crate::unix_ms().wrapping_sub(self.0).wrapping_sub(boot_ms()) as i64 / 1000
+    }
+}
+
+/// Keeps what cannot be read at one instant.
+pub struct Observer {
+    disk: DiskProbe,
+    tls: Arc<Tls>,
+    clocks: BTreeMap<Id, PeerClock>,
+    /// Since when each port has been down, by machine, process and port.
+    down_since: BTreeMap<(Id, Id, u16), MonoMs>,
+    backup_empty_since: Option<MonoMs>,
+}
+
+impl Observer {
+    pub fn new(disk: DiskProbe, tls: Arc<Tls>) -> Observer {
+        Observer {
+            disk,
+            tls,
+            clocks: BTreeMap::new(),
+            down_since: BTreeMap::new(),
+            backup_empty_since: None,
         }
     }
-    health
+
+    pub fn note_clock(&mut self, id: Id, clock: PeerClock) {
+        self.clocks.insert(id, clock);
+    }
+
+    /// What the roles report now.
+    pub fn health(&mut self, now: MonoMs, roles: &Roles, formation: &Formation) -> Health {
+        let mut health = roles.data.as_ref().map(|it| of_data(it.role())).unwrap_or_default();
+        let mut others = formation.machines();
+        others.retain(|it| it.id != formation.me().id);
+        if let Some((sentinel, roster)) =
+            roles.sentinel.as_ref().zip(formation.saved().roster.as_ref())
+        {
+            let reports = sentinel.role().machine().with_machine(|it| it.reports());
+            if let Some(report) = reports.iter().find(|it| it.status.name == roster.name) {
+                add_sentinel(&mut health, report, roster.has_guests);
+                self.watch_ports(now, &report.status, &others);
+            }
+        }
+        self.clocks.retain(|id, _| others.iter().any(|it| it.id == *id));
+        let vitals = health.vitals.get_or_insert_default();
+        vitals.disk_error = self.disk.error().or(vitals.disk_error.take());
+        vitals.is_stopping = roles.is_stopping;
+        vitals.disk_free = self.disk.free_bytes();
+        vitals.clock_ahead =
+            self.clocks.iter().map(|(id, it)| (*id, it.seconds_behind())).collect();
+        let silent = self.down_since.iter().filter(|(_, since)| now.since(**since) >= SILENT_MS);
+        vitals.silent_ports = silent.map(|((id, _, port), _)| (*id, *port)).collect();
+        vitals.certificate_left =
+            self.tls.expires().map(|at| at.saturating_sub(crate::unix_ms() / 1000));
+        self.backup_empty_since =
+            self.backup_empty_since.or(Some(now)).filter(|_| vitals.is_backup_empty);
+        vitals.backup_age =
+            self.backup_empty_since.map(|at| now.since(at) / 1000).or(vitals.backup_age);
+        health
+    }
+
+    fn watch_ports(&mut self, now: MonoMs, group: &MasterStatus, others: &[&Machine]) {
+        let nodes = group.replicas.iter().chain([&group.node]).filter(|it| it.s_down);
+        let peers = group.peers.iter().filter(|it| it.s_down);
+        let before = std::mem::take(&mut self.down_since);
+        for at in nodes.map(|it| &it.addr).chain(peers.map(|it| &it.addr)) {
+            let has_it =
+                |it: &&&Machine| at.is(&it.host, it.data_port) || at.is(&it.host, it.sentinel_port);
+            for key in others.iter().filter(has_it).map(|it| (it.id, it.run, at.port)) {
+                self.down_since.insert(key, before.get(&key).copied().unwrap_or(now));
+            }
+        }
+    }
+}
+
+fn of_data(data: &server::data::Server) -> Health {
+    let node = data.node();
+    let status = node.ha().status();
+    let sync = status.sync.as_ref();
+    let shown = |name: &&str| {
+        String::from_utf8(config::Directive::find(name.as_bytes())?.show(&node.settings().config))
+            .ok()
+    };
+    Health {
+        run_id: node.run_id().to_owned(),
+        is_loading: node.persistence().is_loading(),
+        is_master: !status.is_replica,
+        is_linked: status.is_replica && status.is_linked,
+        is_sync: status.is_sync,
+        is_member: sync.is_some_and(|it| it.is_member),
+        has_record: status.has_record,
+        copies: sync.map_or(0, |it| it.copies as u64),
+        min_copies: sync.map_or(0, |it| it.record.minimum() as u64),
+        keys: Some(node.recent_key_count()),
+        digest: data.digest().map(|it| {
+            (it.round, it.sum.map_or(Finding::Busy, |(sum, keys)| Finding::Digest { sum, keys }))
+        }),
+        set_aside: data.set_aside().iter().map(|path| path.display().to_string()).collect(),
+        settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
+        offset: status.offset,
+        trouble: sync.map(|it| it.trouble.clone()).unwrap_or_default(),
+        vitals: Some(vitals_of(node, sync.map(|it| &it.record))),
+        ..Health::default()
+    }
+}
+
+fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
+    use MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
+    let (settings, backup) = (node.shared_settings(), node.log().backup_point());
+    let (config, budget) = (&settings.config, settings.memory);
+    let limits = [budget.data, budget.hard.saturating_sub(budget.reserve())];
+    let cannot_save = config.stop_writes_on_bgsave_error
+        && !config.save.is_empty()
+        && node.persistence().bgsave_failed();
+    Vitals {
+        disk_error: node.aof().error().or(cannot_save.then(|| "the RDB cannot be saved".into())),
+        rewrite_bytes: if config.appendonly { node.aof().sizes().1 } else { 0 },
+        memory_used: node.counted_memory(),
+        memory_limit: limits.into_iter().find(|limit| *limit > 0),
+        evicts: matches!(
+            config.maxmemory_policy,
+            AllkeysLfu | AllkeysLrm | AllkeysLru | AllkeysRandom
+        ),
+        voters: record.map_or(0, |it| it.voters.len().max(it.next_voters.len())),
+        loss: record.filter(|it| it.loss_epoch > 0).map(|it| [it.ballot.generation, it.loss_epoch]),
+        backup_age: backup.map(|point| crate::unix_ms().saturating_sub(point.0 as u64) / 1000),
+        is_backup_empty: backup.is_some_and(|point| point.0 == 0),
+        ..Vitals::default()
+    }
+}
+
+fn add_sentinel(health: &mut Health, report: &GroupReport, has_guests: bool) {
+    let (group, sync) = (&report.status, report.sync.as_ref());
+    health.is_seated = sync.is_some_and(|sync| sync.is_voter);
+    health.has_voted = sync.is_some_and(|sync| sync.copies > 0);
+    let is_up = group.s_down.is_none() && group.node.connected && group.node.role == "master";
+    health.master = is_up.then(|| (group.addr.host.clone(), group.addr.port));
+    if has_guests && is_up {
+        let nodes = group.replicas.iter().chain([&group.node]).filter(|node| !node.s_down);
+        let peers = group.peers.iter().filter(|peer| !peer.s_down).map(|peer| peer.runid.clone());
+        health.seen = nodes.map(|node| node.runid.clone()).chain(peers).collect();
+    }
 }

@@ -65,6 +65,7 @@ impl Roles {
 /// An instance that writes to the machine's log.
 fn instance(options: &Options, dir: PathBuf) -> Result<Instance, String> {
     let instance = Instance::new(dir);
+    instance.within(|| runtime::log::demote(crate::logging::is_routine_at_start));
     instance.within(|| open_log(options)).map(|()| instance)
 }
 

@@ -48,6 +48,11 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// How it is named in messages.
+    pub fn title(&self) -> String {
+        format!("{} ({})", stdx::show_host_port(&self.host, self.port), show(self.id))
+    }
+
     /// Where it takes messages.
     pub fn address(&self) -> Address {
         Address::new(&self.host, self.sentinel_port)
@@ -149,6 +154,9 @@ pub struct Roster {
     pub inherited: Option<Inherited>,
     /// The latest change of a password.
     pub rotation: Option<Rotation>,
+    /// The last possible loss that an operator has confirmed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmed_loss: Option<crate::vitals::Loss>,
 }
 
 impl Roster {
@@ -208,6 +216,7 @@ impl Roster {
         self.removed.extend(&other.removed);
         self.is_established |= other.is_established;
         self.has_guests &= other.has_guests;
+        self.confirmed_loss = self.confirmed_loss.max(other.confirmed_loss);
         self.inherited = self.inherited.max(other.inherited);
         self.rotation = self.rotation.take().max(other.rotation.clone());
         self.drop_removed();

@@ -122,6 +122,8 @@ pub struct Settings {
     pub client: ClientSettings,
     /// What the operator should know, for the log.
     pub notes: Vec<String>,
+    /// When the first of its own certificates expires, in Unix seconds.
+    pub expires: u64,
 }
 
 impl Settings {
@@ -155,9 +157,9 @@ impl Settings {
         };
         // Redis reports an error in its own certificate first.
         let trusted = trusted(&options.ca_cert_file, &options.ca_cert_dir, files);
-        let for_clients = own.load(files, &provider, trusted.as_ref().ok())?;
-        let for_servers = if options.client_cert_file.is_empty() {
-            Arc::clone(&for_clients)
+        let (for_clients, server_expires) = own.load(files, &provider, trusted.as_ref().ok())?;
+        let (for_servers, client_expires) = if options.client_cert_file.is_empty() {
+            (Arc::clone(&for_clients), server_expires)
         } else {
             let own = Identity {
                 cert: &options.client_cert_file,
@@ -176,7 +178,12 @@ impl Settings {
             .map(|name| format!("The cipher '{name}' is not supported and is ignored."))
             .chain(lacks_root.then(|| NO_ROOT.to_owned()))
             .collect();
-        Ok(Settings { server: ServerSettings(Arc::new(server)), client, notes })
+        Ok(Settings {
+            server: ServerSettings(Arc::new(server)),
+            client,
+            notes,
+            expires: server_expires.min(client_expires),
+        })
     }
 }
 
@@ -209,7 +216,8 @@ impl ClientSettings {
             (false, false) => Some(
                 Identity { cert: &options.cert, key: &options.key, password: b"" }
                     .load(files, &provider, trusted.as_ref())
-                    .map_err(|why| format!("Invalid client certificate ({why})"))?,
+                    .map_err(|why| format!("Invalid client certificate ({why})"))?
+                    .0,
             ),
             _ => return Err("Client cert and key must both be specified or skipped".into()),
         };
@@ -285,12 +293,13 @@ struct Identity<'a> {
 }
 
 impl Identity<'_> {
+    /// Also returns when the certificate expires.
     fn load(
         &self,
         files: &dyn Files,
         provider: &CryptoProvider,
         trusted: Option<&Trusted>,
-    ) -> Result<Arc<SingleCertAndKey>, String> {
+    ) -> Result<(Arc<SingleCertAndKey>, u64), String> {
         let Identity { cert, key, password } = *self;
         let read = |path: &str| files.read(path).map(|bytes| Pem { path: path.to_owned(), bytes });
         let mut chain = read(cert)
@@ -313,7 +322,7 @@ impl Identity<'_> {
                 trusted.intermediates_for(&leaf, &provider.signature_verification_algorithms),
             );
         }
-        Ok(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, private))))
+        Ok((Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, private))), leaf.not_after))
     }
 }
 

@@ -44,6 +44,24 @@ function modeOf(state, group) {
   };
 }
 
+/**
+ * The verdict of `redoubt node`, from the machine that sees the most failures. Other groups have none.
+ * @param {Group} group
+ */
+function verdictOf(group) {
+  const texts = (list = "") => list.split("\t").filter(Boolean).map((finding) => finding.replace(/^\S+ /, ""));
+  const verdicts = group.views
+    .filter(({ fields }) => fields["group-state"])
+    .map(({ fields }) => ({
+      machines: Number(fields["group-machines"]),
+      isBlocked: fields["group-state"] === "blocked",
+      failures: texts(fields["group-failures"]),
+      warnings: texts(fields["group-warnings"]),
+    }));
+  // A machine that is cut off calls a group blocked that serves.
+  return verdicts.sort((a, b) => Number(a.isBlocked) - Number(b.isBlocked) || b.failures.length - a.failures.length).at(0);
+}
+
 /** @param {State} state */
 const servingGroups = (state) =>
   state.groups.filter((group) => state.layout === "replication" || group.views.length || group.slots.length);
@@ -75,6 +93,7 @@ export function health(state) {
   if (serving.some((group) => modeOf(state, group).tone === "bad")) return ["bad", "Writes blocked"];
   const isDegraded = state.groups.some(
     (group) =>
+      verdictOf(group)?.failures.length ||
       trouble(state.members[group.master]) ||
       state.members[group.master]?.follows ||
       modeOf(state, group).tone === "warn" ||
@@ -92,6 +111,7 @@ export function health(state) {
  */
 function groupPanel(state, group, index) {
   const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
+  const verdict = verdictOf(group);
   const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
   const notes = [
     group.slots.length > 0 && plural(slotCount([group]), "slot"),
@@ -105,8 +125,10 @@ function groupPanel(state, group, index) {
       h("small.muted", {}, notes.filter(Boolean).join(" · ")),
       switchoverButton(state, group),
     ],
-    reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
-    lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
+    ...(verdict?.failures ?? []).map((text) => h("p.banner.bad", {}, text)),
+    ...(verdict?.warnings ?? []).map((text) => h("p.banner.warn", {}, text)),
+    !verdict && reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
+    !verdict && lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
     lastCopyBanner(state, group),
     settingsBanner(state, group),
     diagram(state, group),
@@ -125,10 +147,12 @@ export function overview(state, failovers, redraw) {
     sentinel: new Set(state.groups.flatMap((group) => group.views.map((view) => view.sentinel))).size,
     router: state.routers.length,
   });
-  const summary = totals.filter(([, total]) => total).map(([noun, total]) => plural(total, noun));
+  const machines = state.groups.reduce((sum, group) => sum + (verdictOf(group)?.machines ?? 0), 0);
+  const parts = totals.filter(([, total]) => total).map(([noun, total]) => plural(total, noun));
+  const [title, summary] = machines ? ["Group", [plural(machines, "machine")]] : [TITLES[state.layout], parts];
   const groups = state.groups.map((group, index) => {
     const nodes = groupPanel(state, group, index);
-    if (!group.views.length) return nodes;
+    if (!group.views.length || verdictOf(group)) return nodes;
     const quorum = group.views.find((view) => view.is_up)?.fields.quorum;
     const cards = h("div.stack", {}, sentinelCards(state, group));
     return h("div.watched", {}, nodes, panel("Sentinels", [quorum && h("small.muted", {}, `quorum ${quorum}`)], cards));
@@ -142,14 +166,14 @@ export function overview(state, failovers, redraw) {
   });
   const hasControl = Object.values(state.members).some((member) => member?.process);
   return [
-    h("header", {}, h("h1", {}, TITLES[state.layout]), h("span.muted", {}, summary.join(" · ")), chartPickers(state, redraw)),
+    h("header", {}, h("h1", {}, title), h("span.muted", {}, summary.join(" · ")), chartPickers(state, redraw)),
     state.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of members. Some are not polled."),
     state.history_problem && h("p.banner.warn", {}, state.history_problem),
     groups.length > 3 && problems.length > 0 && h("div.banner.warn", {}, problems),
     charts(state, redraw),
     ...(state.layout === "cluster" ? [slotPanel(state), h("div.shards", {}, groups)] : groups),
     latestFailover(failovers),
-    servicePanels(state, servingGroups(state)),
+    servicePanels(state, servingGroups(state), machines ? "Client ports" : "Routers"),
     h("small.muted", {}, `Select a member to see its details${hasControl ? ", or to kill, pause or start it" : ""}.`),
   ];
 }

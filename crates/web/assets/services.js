@@ -18,12 +18,15 @@ const STALE_SECONDS = 60;
 const item = (name, status, detail) =>
   h("li", {}, h("span.row", {}, h("b", {}, name), status), h("small.muted", {}, detail));
 
-/** @param {State} state */
-function routerPanel({ routers }) {
+/**
+ * @param {State} state
+ * @param {string} title
+ */
+function routerPanel({ routers }, title) {
   const items = routers.map(({ name, address, state, detail }) =>
     item(name ?? address, badge(ROUTER_TONES[state], state || "checking"), [name && address, detail].filter(Boolean).join(" · ")),
   );
-  return items.length > 0 && panel("Routers", [], h("ul.items", {}, items));
+  return items.length > 0 && panel(title, [], h("ul.items", {}, items));
 }
 
 /**
@@ -48,11 +51,12 @@ function backupItem(state, group) {
 /**
  * @param {State} state
  * @param {Group[]} serving The groups that hold data.
+ * @param {string} routerTitle
  */
-export function servicePanels(state, serving) {
+export function servicePanels(state, serving, routerTitle) {
   const hasBackup = Object.values(state.members).some((member) => member?.info.backup_age_seconds);
   const backup = hasBackup
     ? h("ul.items", {}, serving.map((group) => backupItem(state, group)))
     : h("p.muted", {}, "No master reports a continuous backup. See ", h("code", {}, "redoubt backup follow"), ".");
-  return h("div.columns", {}, routerPanel(state), panel("Backup", [], backup));
+  return h("div.columns", {}, routerPanel(state, routerTitle), panel("Backup", [], backup));
 }

@@ -12,6 +12,7 @@ mod queues;
 mod reported;
 mod settings;
 mod sync;
+mod verdict;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

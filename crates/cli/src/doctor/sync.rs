@@ -52,7 +52,9 @@ pub fn findings(group: &Group) -> Vec<Finding> {
             let (reason, detail, remedy) = (&problem.reason, &problem.detail, &problem.remedy);
             add(Grade::Risk, kind, &node.addr, &format!("reports {reason}. {detail} {remedy}"));
         }
-        for notice in [tolerance_notice(&sync), sync.loss_notice()].into_iter().flatten() {
+        // A verdict knows whether the loss has been confirmed.
+        let loss = sync.loss_notice().filter(|_| super::verdict::entry(group).is_none());
+        for notice in [tolerance_notice(&sync), loss].into_iter().flatten() {
             add(Grade::Advice, kind, &node.addr, &notice);
         }
     }

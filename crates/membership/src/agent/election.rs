@@ -17,6 +17,8 @@ pub(super) const TURN_MS: u64 = 400;
 const CHOSEN_MS: u64 = 3000;
 /// How long the other members leave the election to that target.
 const HANDOVER_MS: u64 = 2000;
+/// How long an impaired member leaves it to the others.
+const IMPAIRED_MS: u64 = 3000;
 /// Time for every running node to turn up: replicas reconnect once a second.
 pub(super) const GATHER_MS: u64 = 1500;
 
@@ -229,6 +231,7 @@ impl Agent {
             let is_running = record.has_incarnation(node.member.incarnation);
             (
                 is_running,
+                !node.is_impaired,
                 self.settings_of(node),
                 node.position.1,
                 node.priority.map(Reverse),
@@ -238,6 +241,9 @@ impl Agent {
         let (me, rivals) =
             (self.summarize(), || self.roster.values().filter(|node| is_candidate(node)));
         let mut wait = rivals().filter(|node| merit(node) > merit(&me)).count() as u64 * TURN_MS;
+        if me.is_impaired && rivals().any(|node| !node.is_impaired && merit(node) > merit(&me)) {
+            wait += IMPAIRED_MS;
+        }
         if rivals().any(|node| !node.sees_vacancy) {
             wait += OFFSETS_MS;
         }

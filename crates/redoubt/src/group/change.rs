@@ -53,7 +53,7 @@ pub fn add(group: &mut Group, text: &str) -> Outcome {
 pub fn remove(group: &mut Group, text: &str) -> Outcome {
     let machine = group.resolve(text)?;
     let (id, name) = (machine.id, title(&machine));
-    if group.lacks_majority() {
+    if group.facts().lacks_majority() {
         return Err(format!("Nothing was changed. The group is blocked, {}", group.why_blocked()));
     }
     if let Some(health) = group.card(id).map(|card| card.health.clone()) {
@@ -84,6 +84,13 @@ pub fn remove(group: &mut Group, text: &str) -> Outcome {
     group.wait("every machine has saved the removal", |group| {
         let mut rosters = group.live().filter_map(|(_, card)| card.roster.as_ref()).peekable();
         (rosters.peek().is_some() && rosters.all(|roster| roster.removed.contains(&id)))
+            .then_some(())
+    })?;
+    group.wait("the machine's vote is gone", |group| {
+        // Only a serving master changes the voters, and an older one does not tell their number.
+        let master = group.serving().map(|(_, card)| &card.health).filter(|it| it.is_sync);
+        let voters = master.and_then(|it| it.vitals.as_ref()).map_or(0, |it| it.voters);
+        (group.roster.has_guests || voters <= group.roster.active().count().max(MACHINES_MIN))
             .then_some(())
     })?;
     Ok(format!(

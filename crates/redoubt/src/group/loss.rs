@@ -1,8 +1,8 @@
-//! `redoubt group accept-loss`
+//! `redoubt group accept-loss` and `confirm-loss`
 
 use super::change::order_failover;
 use super::view::{Group, title};
-use service::message::Holding;
+use service::message::{Holding, Request};
 use service::roster::Machine;
 use std::io::IsTerminal;
 
@@ -58,4 +58,15 @@ pub fn accept(group: &mut Group, is_confirmed: bool) -> Result<String, String> {
          with its data sets that aside if it fits into half of its free disk space, and `redoubt group status` then names the file.",
         title(&master)
     ))
+}
+
+pub fn confirm(group: &mut Group) -> Result<String, String> {
+    let Some(loss @ [_, epoch]) = group.facts().unconfirmed_loss() else {
+        return Ok("There is no possible loss to confirm.".into());
+    };
+    group.tell_all(&Request::ConfirmLoss(loss))?;
+    group.wait("the confirmation is saved", |group| {
+        (group.roster.confirmed_loss >= Some(loss)).then_some(())
+    })?;
+    Ok(format!("The status no longer warns of the possible loss in epoch {epoch}."))
 }

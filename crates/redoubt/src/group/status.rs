@@ -2,8 +2,9 @@
 
 use super::view::{Group, explain, title};
 use serde_json::json;
-use service::message::{NO_PASSWORD, absence_remedy};
-use service::roster::{self, MACHINES_MIN, Machine};
+use service::message::NO_PASSWORD;
+use service::roster::{self, Machine};
+use service::verdict::{Finding, Severity, State};
 use std::process::ExitCode;
 use topology::printable;
 
@@ -14,35 +15,13 @@ fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
         Some(Err(failure)) => return ("down", Some(explain(failure))),
         None => return ("down", Some("not asked".into())),
     };
-    let why = match () {
-        () if health.is_copy() => None,
-        () if health.run_id.is_empty() => Some("starting".into()),
-        () if health.is_loading => Some("loading".into()),
-        () if health.is_sync && !health.is_seated => Some("its vote is not seated yet".into()),
-        () if health.trouble.reason.is_empty() => Some("no link to the master".into()),
-        () => Some(printable(&health.trouble.reason)),
-    };
+    let why = health.why_no_copy().map(printable);
     (if health.is_master { "master" } else { "replica" }, why)
 }
 
-fn notes(group: &Group, copies: usize) -> Vec<String> {
+/// What is worth knowing beside the verdict.
+fn notes(group: &Group) -> Vec<String> {
     let (roster, mut notes) = (&group.roster, Vec::new());
-    if group.serving().is_none() && group.guest_master().is_none() {
-        notes.push(format!("Blocked, {}", group.why_blocked()));
-    }
-    let absent = roster.active().filter(|it| group.card(it.id).is_none());
-    for machine in absent.filter(|_| !group.lacks_majority()) {
-        notes.push(format!("{} does not answer. {}", title(machine), absence_remedy(machine.id)));
-    }
-    if roster.has_guests {
-        notes.push("The group is moving in, and still has servers that are not machines.".into());
-    } else if copies < MACHINES_MIN && group.serving().is_some() {
-        notes.push(format!(
-            "With {copies} of at least {MACHINES_MIN} machines, one more failure stops the group."
-        ));
-    } else if group.serving().is_some_and(|(_, master)| !master.health.is_sync) {
-        notes.push("Replication is asynchronous, so a failover can lose writes. `redoubt group set replication-mode sync` ends that.".into());
-    }
     if let Some(rotation) = roster.rotation.as_ref().filter(|it| !it.is_done) {
         let seconds = rotation.until.saturating_sub(service::unix_ms()).div_ceil(1000);
         notes.push(format!(
@@ -81,7 +60,11 @@ fn notes(group: &Group, copies: usize) -> Vec<String> {
     notes
 }
 
-pub fn show(group: &Group, as_json: bool) -> ExitCode {
+fn finding_json(it: &Finding) -> serde_json::Value {
+    json!({ "level": it.severity.as_str(), "code": it.code, "machine": it.machine.map(roster::show), "text": it.text })
+}
+
+pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let roster = &group.roster;
     let mut machines: Vec<_> = roster.active().map(|it| (it, state(group, it))).collect();
     machines.sort_by_key(|(machine, _)| machine.address());
@@ -90,15 +73,17 @@ pub fn show(group: &Group, as_json: bool) -> ExitCode {
     let master = master
         .or(group.guest_master().cloned())
         .map(|(host, port)| stdx::show_host_port(&host, port));
-    let is_whole = master.is_some() && copies == machines.len();
     let mode = if group.live().any(|(_, card)| card.health.is_sync) { "sync" } else { "async" };
-    let word = match master {
-        None => "blocked",
-        Some(_) if is_whole => "ok",
-        Some(_) => "degraded",
-    };
-    let (notes, offset) =
-        (notes(group, copies), |id| group.card(id).map(|card| card.health.offset));
+    let verdict = group.facts().verdict();
+    let word = verdict.state.as_str();
+    // The table shows which machines are no copies.
+    let findings =
+        verdict.findings.iter().filter(|it| it.code != "no-copy").map(|it| match it.severity {
+            Severity::Warning if !as_json => format!("Warning: {}", it.text),
+            _ => it.text.clone(),
+        });
+    let notes: Vec<String> = findings.chain(notes(group)).collect();
+    let offset = |id| group.card(id).map(|card| card.health.offset);
     let text = if as_json {
         let machines = machines.iter().map(|(it, (role, why))| {
             json!({
@@ -109,6 +94,7 @@ pub fn show(group: &Group, as_json: bool) -> ExitCode {
         let status = json!({
             "name": roster.name, "id": roster::show(roster.group), "state": word, "mode": mode, "master": master,
             "copies": copies, "moving_in": roster.has_guests, "machines": machines.collect::<Vec<_>>(), "notes": notes,
+            "findings": verdict.findings.iter().map(finding_json).collect::<Vec<_>>(),
         });
         format!("{status:#}\n")
     } else {
@@ -139,5 +125,6 @@ pub fn show(group: &Group, as_json: bool) -> ExitCode {
             + &notes.iter().map(|note| format!("{note}\n")).collect::<String>()
     };
     let printed = crate::subcommands::print(text.as_bytes());
-    if is_whole { printed } else { ExitCode::FAILURE }
+    let passes = if is_strict { verdict.findings.is_empty() } else { verdict.state == State::Ok };
+    if passes { printed } else { ExitCode::FAILURE }
 }

@@ -5,9 +5,10 @@ use clap::Parser;
 use net::Client;
 use service::contact;
 use service::file::Saved;
-use service::message::{Card, MOST_ARE_DOWN, Request};
+use service::message::{Card, Request};
 use service::options::parse_peer;
 use service::roster::{self, Id, Machine, Roster};
+use service::verdict::Facts;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -224,33 +225,21 @@ impl Group {
         self.access.open_data(&at).map_err(|failure| format!("{at}: {}", explain(&failure)))
     }
 
-    /// The address of a master that is not a machine, while the group is moving in.
+    /// What the verdict is made from.
+    pub fn facts(&self) -> Facts<'_> {
+        let healths =
+            self.roster.active().filter_map(|it| Some((it.id, &self.card(it.id)?.health)));
+        Facts { roster: &self.roster, healths: healths.collect() }
+    }
+
+    /// See [`Facts::guest_master`].
     pub fn guest_master(&self) -> Option<&(String, u16)> {
-        let is_guest =
-            self.roster.has_guests && self.live().all(|(_, card)| !card.health.is_master);
-        self.live().find_map(|(_, card)| card.health.master.as_ref()).filter(|_| is_guest)
+        self.facts().guest_master()
     }
 
-    /// Whether only the absent machines, or `accept-loss`, can make the group serve again.
-    pub fn lacks_majority(&self) -> bool {
-        self.roster.is_established
-            && !self.roster.has_guests
-            && self.serving().is_none()
-            && self.live().count() <= self.roster.active().count() / 2
-    }
-
-    /// Why the group does not serve, in the words of the machine that knows best.
+    /// See [`Facts::why_blocked`].
     pub fn why_blocked(&self) -> String {
-        if self.lacks_majority() {
-            return MOST_ARE_DOWN.into();
-        }
-        let advised = self
-            .live()
-            .filter_map(|(_, card)| Some((card.health.is_master, card.health.advice()?)));
-        printable(&advised.max().map_or(
-            "no master is appointed. A start or a failover may be in progress.".into(),
-            |it| it.1,
-        ))
+        self.facts().why_blocked()
     }
 
     /// The machine with this ID, the start of one, or this address.
@@ -318,5 +307,5 @@ impl Group {
 
 /// How a machine is named in messages.
 pub fn title(machine: &Machine) -> String {
-    format!("{} ({})", stdx::show_host_port(&machine.host, machine.port), roster::show(machine.id))
+    machine.title()
 }

@@ -93,6 +93,7 @@ impl Sentinel {
         }
         fields.extend(m.node.node_id.clone().map(|id| ("node-id", id)));
         fields.extend(crate::sync::fields(&self.c, m));
+        fields.extend(self.c.machine_fields.iter().cloned());
         fields.extend(self.c.disk.error.clone().map(|error| ("disk-error", error)));
         self.problem_fields(&mut fields, &m.node);
         fields

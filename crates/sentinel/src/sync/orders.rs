@@ -28,7 +28,8 @@ fn best_member(c: &Core, m: &Master) -> Option<Which> {
     let merit = |which: &Which| {
         let summary = &report_of(c, which.node(m)?)?.summary;
         let is_member = record.members.iter().any(|member| summary.holds(member));
-        summary.priority.filter(|_| is_member && summary.tenure.is_none()).map(Reverse)
+        let priority = summary.priority.filter(|_| is_member && summary.tenure.is_none())?;
+        Some(Reverse((summary.is_impaired, priority)))
     };
     all(m).into_iter().filter(|which| merit(which).is_some()).max_by_key(merit)
 }

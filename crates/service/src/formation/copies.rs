@@ -1,8 +1,9 @@
 //! What the other machines' cards say of the data.
 
 use super::Formation;
-use crate::message::{Card, Holding};
+use crate::message::{Card, Health, Holding};
 use crate::roster::Id;
+use crate::verdict::Facts;
 use crate::verify::{Verification, View};
 use std::collections::BTreeMap;
 
@@ -42,16 +43,26 @@ impl Formation {
         )
     }
 
-    pub(crate) fn copies(&self, unix_ms: u64) -> View<'_> {
+    /// `None` until this machine has a group.
+    pub fn facts(&self) -> Option<Facts<'_>> {
+        let healths = self.healths().into_iter().filter_map(|(id, it)| Some((id, it?))).collect();
+        Some(Facts { roster: self.saved.roster.as_ref()?, healths })
+    }
+
+    /// The active machines, with the health of those that answer.
+    fn healths(&self) -> BTreeMap<Id, Option<&Health>> {
         let health = |id| {
             if id == self.me.id { Some(&self.health) } else { Some(&self.card_of(id)?.health) }
         };
-        let machines = self.machines().iter().map(|it| (it.id, health(it.id))).collect();
+        self.machines().iter().map(|it| (it.id, health(it.id))).collect()
+    }
+
+    pub(crate) fn copies(&self, unix_ms: u64) -> View<'_> {
         View {
             now: self.now,
             unix_ms,
             me: self.me.id,
-            machines,
+            machines: self.healths(),
             latest: self.saved.verification.as_ref(),
         }
     }

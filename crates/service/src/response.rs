@@ -1,0 +1,52 @@
+//! What a machine does about the verdict: it shows it, steps back in elections, and gives up the master's role.
+
+use crate::roles::Roles;
+use crate::roster::Id;
+use crate::verdict::{Facts, Severity, Verdict};
+use runtime::log;
+use stdx::MonoMs;
+
+/// By then the other machines have tested their disks too. If they share the full one, no successor could be elected.
+const HAND_OVER_MS: u64 = 2000;
+const RETRY_MS: u64 = 10_000;
+
+#[derive(Default)]
+pub struct Response {
+    hands_over_at: Option<MonoMs>,
+}
+
+impl Response {
+    pub fn step(&mut self, now: MonoMs, roles: &Roles, me: Id, facts: &Facts, verdict: &Verdict) {
+        let Some((_, sentinel)) = roles.data.as_ref().zip(roles.sentinel.as_ref()) else {
+            return;
+        };
+        let (sentinel, name) = (sentinel.role().machine(), &facts.roster.name);
+        let fields = fields(facts, verdict);
+        sentinel.with_machine(|it| it.show_fields(fields));
+
+        let is_wanted = facts.should_hand_over(me) && !roles.is_stopping;
+        self.hands_over_at = self.hands_over_at.or(Some(now + HAND_OVER_MS)).filter(|_| is_wanted);
+        if self.hands_over_at.is_some_and(|at| now >= at)
+            && sentinel.act(|it, now| it.replace_master(now, name))
+        {
+            self.hands_over_at = Some(now + RETRY_MS);
+            log::warning(
+                "Handing over to another machine, because this master cannot write to its disk.",
+            );
+        }
+    }
+}
+
+/// The verdict in SENTINEL MASTER. Tabs separate the findings, because scripts read that reply by lines.
+fn fields(facts: &Facts, verdict: &Verdict) -> Vec<(&'static str, String)> {
+    let list = |severity| {
+        let found = verdict.findings.iter().filter(|it| it.severity == severity);
+        found.map(|it| format!("{}: {}", it.code, it.text)).collect::<Vec<_>>().join("\t")
+    };
+    vec![
+        ("group-state", verdict.state.as_str().into()),
+        ("group-machines", facts.roster.active().count().to_string()),
+        ("group-failures", list(Severity::Failure)),
+        ("group-warnings", list(Severity::Warning)),
+    ]
+}
