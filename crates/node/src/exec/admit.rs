@@ -201,8 +201,19 @@ impl Node {
             // Not even CLIENT PAUSE ALL keeps a replaced master from being demoted.
             let may_demote =
                 self.role().is_replaced() && !is_held_write && !flags.contains(Flags::READONLY);
+            // The machines of `redoubt node` keep hearing each other, or they would replace a paused master.
+            let is_upkeep = || {
+                !is_held_write
+                    && !flags.contains(Flags::READONLY)
+                    && self.access.is_machine()
+                    && (flags.contains(Flags::NO_AUTH)
+                        || self.access.is_member(session.user.name()))
+            };
             let by_kind = || {
-                self.paused(now, is_held_write) && !pause_exempt(spec.name, session) && !may_demote
+                self.paused(now, is_held_write)
+                    && !pause_exempt(spec.name, session)
+                    && !may_demote
+                    && !is_upkeep()
             };
             let has_keys = || self.keyspace.key_count() > 0;
             let holds = self.ha().holds_unconfirmed(now, session.id(), spec.name, args, has_keys);
