@@ -29,7 +29,7 @@ fn a_demotion_in_the_step_that_would_open_the_gate_keeps_it_closed() {
 fn a_demotion_discards_uncommitted_replies_and_closes_listeners() {
     let rig = serving();
     let (ha, mut needs) = (rig.ha(), Dependency::default());
-    assert!(ha.in_sync().serve(0, [7].into()));
+    assert!(ha.in_sync().serve(0, [7].into(), &ha.log));
     ha.in_sync().add_write(&mut needs.copies, &ha.log);
     assert!(!ha.may_send(&mut needs));
     rig.plane.orders.take();

@@ -258,7 +258,11 @@ impl Node {
         {
             self.tell_monitors(worker, session, command, args);
         }
-        match self.execute(worker, session, command, prepared.place, args, reply) {
+        let next = self.execute(worker, session, command, prepared.place, args, reply);
+        if worker.needs.copies.is_some() {
+            self.await_own_keys(worker, command, prepared.place, args);
+        }
+        match next {
             Next::Long if worker.mode != Mode::EventLoop => {
                 self.end_sort(worker, session, command, args, reply)
             }
@@ -612,7 +616,7 @@ impl Node {
         }
         let effect = result.as_ref().map_or(&Effect::None, |effect| effect);
         let own = Own { id: session.info.id, after: &mut session.after };
-        self.settle(worker, own, keys, args, effect, from_master, !in_exec);
+        self.settle(worker, own, keys, (command, args), effect, from_master, !in_exec);
         // Of a script the keys count that its commands read, not those that it declares.
         let reads = command.spec.flags & (Flags::READONLY | Flags::NO_MANDATORY_KEYS);
         if session.tracks_reads() && reads == Flags::READONLY {

@@ -3,6 +3,10 @@
 //! A record collects the effects of one command, or of all commands of a transaction, in the order
 //! in which they happened, and is appended under the stripe locks of the change.
 
+mod changed;
+
+pub(crate) use changed::names_its_keys;
+
 use crate::{Node, Worker, backup};
 use commands::Effect;
 use keyspace::{Change, EventClass, ExpiredFields, KeyEvent};
@@ -31,6 +35,8 @@ pub struct Record {
     messages: Vec<Range<usize>>,
     /// A router's replies that go with the effects.
     pub(crate) replies: ::replay::PendingReplies,
+    /// Collected in sync mode. Keys of effects that were undone stay, which does no harm.
+    pub(crate) changed: changed::ChangedKeys,
 }
 
 impl Record {
@@ -76,6 +82,10 @@ impl Record {
 
     /// Adds a PUBLISH, which is for replicas alone.
     pub(crate) fn push_message(&mut self, args: &Args<'_>, is_numbered: bool) {
+        // A PING carries the group's settings, which decide what any read may see.
+        if args.is(0, "ping") {
+            self.changed.add_all();
+        }
         let start = self.bytes.len();
         self.push_args(None, Targets::REPLICAS, args);
         if is_numbered {
@@ -183,8 +193,7 @@ impl Node {
             if self.records(false) {
                 let mut record = Record::default();
                 record.push_fields_removal(*db, key, fields);
-                backup::mark_removal(self);
-                self.log.append(&AppendRecord::new(&[Part::new(*db as u32, &record.bytes, 1)]));
+                self.append_removal(*db, key, &record);
             }
             self.key_went(key);
             let event = |class, name| KeyEvent::new(class, name, *db, key);
@@ -219,7 +228,8 @@ impl Node {
         encode_command(&mut commands, &["FLUSHALL"]);
         encode_command(&mut commands, &["FUNCTION", "FLUSH"]);
         backup::mark_removal(self);
-        self.log.append(&AppendRecord::new(&[Part::new(0, &commands, 2)]));
+        let end = self.log.append(&AppendRecord::new(&[Part::new(0, &commands, 2)]));
+        self.in_sync().stamps().raise_all(end.stream_offset());
         self.wake_streams(usize::MAX);
     }
 
@@ -236,8 +246,7 @@ impl Node {
         if self.records(false) {
             let mut record = Record::default();
             record.push_removal(db, key, lazy);
-            backup::mark_removal(self);
-            self.log.append(&AppendRecord::new(&[Part::new(db as u32, &record.bytes, 1)]));
+            self.append_removal(db, key, &record);
         }
         self.key_went(key);
         let notify = self.settings.load().notify;
@@ -246,6 +255,15 @@ impl Node {
             let is_move = |_: &KeyEvent| class == EventClass::GENERIC;
             let events = [KeyEvent::new(class, name, db, key)];
             self.publish_moves(notify, &events, is_move, 0, &mut Vec::new());
+        }
+    }
+
+    fn append_removal(&self, db: usize, key: &[u8], record: &Record) {
+        backup::mark_removal(self);
+        let end = self.log.append(&AppendRecord::new(&[Part::new(db as u32, &record.bytes, 1)]));
+        let gate = self.in_sync();
+        if gate.is_on() && !gate.stamps().skips_removals() {
+            gate.stamps().raise(structures::hash::hash_bytes(key), end.stream_offset());
         }
     }
 
@@ -272,7 +290,7 @@ impl Node {
                     false => self.append_part(worker.index, part),
                 };
                 record.replies.clear();
-                return Some(Self::note_appended(worker, position));
+                return Some(self.note_appended(worker, position));
             }
             record.push_args(Some(db), targets, args);
         }
@@ -300,7 +318,7 @@ impl Node {
             }
         };
         record.clear();
-        Some(Self::note_appended(worker, position))
+        Some(self.note_appended(worker, position))
     }
 
     #[inline]
@@ -313,7 +331,8 @@ impl Node {
         }
     }
 
-    fn note_appended(worker: &mut Worker, position: Position) -> Position {
+    fn note_appended(&self, worker: &mut Worker, position: Position) -> Position {
+        worker.record.changed.stamp(self.in_sync().stamps(), position.stream_offset());
         worker.log_grew = true;
         worker.needs.write = worker.needs.write.max(position.file_position());
         position

@@ -20,12 +20,16 @@
 mod gate;
 mod in_sync;
 mod replicas;
+mod rounds;
+mod stamps;
 #[cfg(test)]
 mod tests;
 
 pub use gate::Commit;
 pub use in_sync::{Copies, InSync};
 pub use replicas::Watermarks;
+pub use rounds::Rounds;
+pub use stamps::Stamps;
 // The tests compile `gate` a second time, with loom's types under this name.
 use std::sync;
 

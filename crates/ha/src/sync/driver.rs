@@ -328,7 +328,7 @@ impl SyncDriver {
             service.filter(|_| !gate.is_serving()).and_then(|_| self.prepare_to_serve(ha));
         let is_serving = service.is_some()
             && opens_in.is_none()
-            && gate.serve(self.demotions, self.agent.awaited());
+            && gate.serve(self.demotions, self.agent.awaited(), &ha.log);
         let access = match service {
             Some(_) if !is_serving => Access::Hold,
             Some(Service::Full) => Access::Serve,

@@ -5,7 +5,7 @@ use crate::stats::bump;
 use crate::tracking::Own;
 use crate::{Node, Session, Worker};
 use commands::{Effect, Flags, keys_of};
-use keyspace::{EventClass, KeyEvent, Keys, StripeMask};
+use keyspace::{Change, EventClass, KeyEvent, Keys, StripeMask};
 use replication::Targets;
 use resp::Args;
 
@@ -39,7 +39,7 @@ impl Node {
         worker: &mut Worker,
         mut own: Own<'_>,
         keys: &mut Keys<'_>,
-        args: &Args<'_>,
+        (command, args): (CommandRef, &Args<'_>),
         effect: &Effect,
         from_master: bool,
         alone: bool,
@@ -54,6 +54,20 @@ impl Node {
             // Keys whose time has come go everywhere, whatever a script says of its own effects.
             let effect = if worker.targets == Targets::NONE { &Effect::None } else { effect };
             self.collect(worker, keys.db, args, dirty, &keys.changes.implied, effect, alone);
+            if self.in_sync().is_on() {
+                let changed = &mut worker.record.changed;
+                if dirty > 0 || matches!(effect, Effect::Replace(_)) {
+                    changed.add_command(command, args);
+                }
+                let removals = keys
+                    .changes
+                    .implied
+                    .iter()
+                    .filter(|_| !self.in_sync().stamps().skips_removals());
+                for Change::Expired { key, .. } | Change::ExpiredFields { key, .. } in removals {
+                    changed.add(key);
+                }
+            }
         }
         if keys.changes.is_quiet() {
             return;

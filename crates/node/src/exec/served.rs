@@ -58,17 +58,18 @@ impl Node {
         // Whoever waited gets messages of what it changes behind its reply.
         let mut after = Vec::new();
         let own = Own { id: blocked.client, after: &mut after };
+        let ran = (*command, &args);
         match result {
             Ok(Effect::Block(block)) => {
-                self.settle(worker, own, keys, &args, &Effect::of(block.done), false, false);
+                self.settle(worker, own, keys, ran, &Effect::of(block.done), false, false);
                 if let Some(permit) = permit {
                     replay::conclude(self, worker, None, permit, None);
                 }
                 return Served::Not;
             }
-            Ok(effect) => self.settle(worker, own, keys, &args, &effect, false, false),
+            Ok(effect) => self.settle(worker, own, keys, ran, &effect, false, false),
             Err(error) => {
-                self.settle(worker, own, keys, &args, &Effect::None, false, false);
+                self.settle(worker, own, keys, ran, &Effect::None, false, false);
                 reply.rewind(start);
                 self.stats.count_error(error.text());
                 reply.error_bytes(error.bytes());

@@ -3,12 +3,15 @@
 use crate::command::pubsub::HELLO_CHANNEL;
 use crate::connection::HoldReason;
 use crate::exec::Admission;
+use crate::propagate::names_its_keys;
 use crate::{CommandRef, Node, Session, Worker};
-use commands::{CommandError, Flags, Group};
+use commands::{CommandError, Flags, Group, keys_of};
 use ha::Access;
+use keyspace::Place;
 use replication::commit::Copies;
 use resp::Args;
 use role::Hold;
+use structures::hash::hash_bytes;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Touches {
@@ -49,6 +52,13 @@ fn touches_alone(node: &Node, command: CommandRef, args: &Args<'_>) -> Touches {
         _ if node.is_client_login(command, args) => Touches::Reads,
         _ => Touches::Nothing,
     }
+}
+
+/// Whether the reply reveals only the present state of the keys that the command names.
+#[inline]
+fn reads_own_keys(command: CommandRef, args: &Args<'_>) -> bool {
+    command.spec.flags & (Flags::READONLY | Flags::WRITE | Flags::BLOCKING) == Flags::READONLY
+        && names_its_keys(command, args)
 }
 
 impl Node {
@@ -125,6 +135,9 @@ impl Node {
         }
         match touches(self, session, command, args) {
             Touches::Nothing => return,
+            Touches::Reads if reads_own_keys(command, args) => {
+                worker.needs.copies = worker.needs.copies.max(gate.for_key_read());
+            }
             Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),
             Touches::Writes => gate.add_write(&mut worker.needs.copies, &self.log),
         }
@@ -133,6 +146,27 @@ impl Node {
         } else {
             Copies::default()
         };
+    }
+
+    /// Completes [`Node::await_members`] after the command, however it has ended: a redirection also tells whether a key exists.
+    pub(super) fn await_own_keys(
+        &self,
+        worker: &mut Worker,
+        command: CommandRef,
+        place: Option<Place>,
+        args: &Args<'_>,
+    ) {
+        if !reads_own_keys(command, args) {
+            return;
+        }
+        let stamps = self.in_sync().stamps();
+        let newest = match place {
+            Some(place) => Some(stamps.of(place.hash)),
+            None => keys_of(command.spec, args).and_then(|keys| {
+                keys.iter().map(|(at, _)| stamps.of(hash_bytes(args.at(*at)))).max()
+            }),
+        };
+        worker.needs.copies.reveal(newest.unwrap_or(u64::MAX));
     }
 
     /// What the reply to a command that was blocked on keys waits for. It belongs to the term in which the command began.

@@ -1,13 +1,14 @@
 //! The watermark of `replication-mode sync`: how far every member of the in-sync set has applied the log.
 //!
-//! Output that reveals data waits until the members have everything that was logged before it. It also needs proof that
-//! no member had been promoted when its command arrived:
+//! Output that reveals data waits until the members have everything that was logged before it, or for a read of named
+//! keys, up to their [`Stamps`]. It also needs proof that no member had been promoted when its command arrived:
 //!
 //! - A write needs a *round trip*: the members acknowledge a byte that was logged after that moment. If the write logged
 //!   nothing, the byte is a `REPLCONF GETACK`.
 //! - A read needs a round trip or a *lease*. A round trip that began at time `t` grants one until `t + LEASE_MS`, because a
 //!   promoted member serves only [`InSync::HANDOFF_MS`] after the last byte from its master.
 
+use super::Stamps;
 use crate::{ConnId, Log};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
@@ -25,7 +26,9 @@ pub struct Copies {
     term: u64,
     /// The offset that they must reach.
     offset: u64,
-    /// [`InSync::resolve`] has yet to raise that to the end of the log.
+    /// The last change that it reveals; `u64::MAX` for the end of the log.
+    revealed: u64,
+    /// [`InSync::resolve`] has yet to raise the offset to that.
     is_open: bool,
     needs_lease: bool,
 }
@@ -43,6 +46,12 @@ impl Copies {
         self.offset != 0
     }
 
+    /// The output, which is not resolved yet, reveals the change that ends at this offset.
+    #[inline]
+    pub fn reveal(&mut self, offset: u64) {
+        self.revealed = self.revealed.max(offset);
+    }
+
     /// Depends on both.
     #[must_use]
     #[inline]
@@ -54,6 +63,7 @@ impl Copies {
                 self.term | other.term
             },
             offset: self.offset.max(other.offset),
+            revealed: self.revealed.max(other.revealed),
             is_open: self.is_open | other.is_open,
             needs_lease: self.needs_lease | other.needs_lease,
         }
@@ -82,6 +92,7 @@ pub struct InSync {
     frontier: AtomicU64,
     lease_until: AtomicU64,
     state: Mutex<State>,
+    stamps: Stamps,
     /// A round trip that is being timed: its offset, and its start in microseconds.
     sample: (AtomicU64, AtomicU64),
     /// The count and sum of such times.
@@ -130,12 +141,36 @@ impl InSync {
 
     /// What a push needs.
     pub fn for_push(&self) -> Copies {
-        Copies { term: self.term(), offset: 0, is_open: true, needs_lease: false }
+        Copies {
+            term: self.term(),
+            offset: 0,
+            revealed: u64::MAX,
+            is_open: true,
+            needs_lease: false,
+        }
     }
 
     /// What a read needs. Call it before the command runs.
     pub fn for_read(&self) -> Copies {
         Copies { needs_lease: true, ..self.for_push() }
+    }
+
+    /// What a read of named keys needs. Call it before the command runs, and [`Copies::reveal`] with their stamps afterwards.
+    #[inline]
+    pub fn for_key_read(&self) -> Copies {
+        Copies { revealed: 0, ..self.for_read() }
+    }
+
+    /// Where each key was last changed.
+    #[inline]
+    pub fn stamps(&self) -> &Stamps {
+        &self.stamps
+    }
+
+    /// Whether a write has to wait for other members.
+    #[inline]
+    pub fn awaits_members(&self) -> bool {
+        self.is_on() && self.lease_until.load(SeqCst) != u64::MAX
     }
 
     /// Adds what a write needs. Call it before the command runs. Commands that arrived together share a round trip.
@@ -158,7 +193,7 @@ impl InSync {
             self.sample.0.store(end.max(copies.offset), SeqCst);
         }
         let needs_trip = copies.offset > end || (reads && now >= lease_until);
-        copies.offset = end;
+        copies.offset = copies.offset.max(std::mem::take(&mut copies.revealed)).min(end);
         if lease_until == u64::MAX {
             // No acknowledgement will come to move the watermark past bytes that need no fsync.
             return !self.releases(*copies) && self.advance(log, || now_us);
@@ -242,10 +277,13 @@ impl InSync {
     }
 
     /// Serves, waiting for these incarnations. False if there has been a demotion since `demotions` was read.
-    pub fn serve(&self, demotions: u64, awaited: BTreeSet<u64>) -> bool {
+    pub fn serve(&self, demotions: u64, awaited: BTreeSet<u64>, log: &Log) -> bool {
         let mut state = self.lock();
         if state.demotions != demotions {
             return false;
+        }
+        if state.awaited.is_none() {
+            self.stamps.restart(log);
         }
         if state.awaited.as_ref().is_none_or(|old| old.is_empty() && !awaited.is_empty()) {
             state.probe = None;
@@ -311,7 +349,7 @@ mod tests {
         let (gate, log) = (InSync::default(), Log::new(ReplId::NONE, 1 << 20));
         log.create_backlog(ReplId::NONE);
         gate.set_on(true);
-        assert!(gate.serve(0, BTreeSet::from([1, 2])));
+        assert!(gate.serve(0, BTreeSet::from([1, 2]), &log));
         ack(&gate, &log, &[1, 2]);
         (gate, log)
     }
@@ -355,12 +393,22 @@ mod tests {
     }
 
     #[test]
+    fn a_new_tenure_commits_its_whole_log_before_any_key_is_read() {
+        let (gate, log) = master();
+        gate.stamps().raise(7, 1 << 40);
+        gate.stop(&log, true);
+        let inherited = log.append_ping().stream_offset();
+        assert!(gate.serve(1, BTreeSet::from([1]), &log));
+        assert_eq!([7, 8].map(|hash| gate.stamps().of(hash)), [inherited; 2]);
+    }
+
+    #[test]
     fn a_demotion_discards_uncommitted_replies_for_good() {
         let (gate, log) = master();
         let copies = write_nothing(&gate, &log);
         gate.stop(&log, true);
-        assert!(!gate.serve(0, BTreeSet::new()));
-        assert!(gate.serve(1, BTreeSet::new()));
+        assert!(!gate.serve(0, BTreeSet::new(), &log));
+        assert!(gate.serve(1, BTreeSet::new(), &log));
         ack(&gate, &log, &[1, 2]);
         assert!(gate.discards(copies) && !gate.releases(copies));
     }

@@ -2,6 +2,7 @@
 
 mod founding;
 mod members;
+mod reads;
 mod stalls;
 
 use super::promise::Promise;
