@@ -34,7 +34,7 @@ use node::{ClientInfo, Mailbox, Message, Next, Node, ReplicaTask, Session, Worke
 use os::mio::event::Source;
 use os::mio::{Events, Interest, Poll, Token};
 use os::time::Duration;
-use replication::commit::Dependency;
+use replication::commit::{Dependency, Rounds};
 use replication::{ConnId, MasterInput, Position};
 use resp::Reply;
 use runtime::Instance;
@@ -234,6 +234,7 @@ pub struct EventLoop {
     /// The busy time of all workers at the last housekeeping.
     busy_seen_us: u64,
     gather: Gather,
+    rounds: Rounds,
     trunks: Trunks,
 }
 
@@ -280,6 +281,7 @@ impl EventLoop {
             active_seen: workers,
             busy_seen_us: 0,
             gather: Gather::new(),
+            rounds: Rounds::default(),
         };
         this.set_listeners(listeners)?;
         Ok(this)
@@ -456,6 +458,9 @@ impl EventLoop {
         let now = self.worker.now;
         let mut ms =
             self.next_housekeeping.saturating_sub(now.mono().0).min(self.parking.timeout_ms());
+        if self.rounds.is_holding() {
+            ms = ms.min(Rounds::SLEEP_MS_MAX);
+        }
         // No wait times out during a busy script.
         if let Some(until) = self.worker.next_timeout()
             && !self.shared.node.scripts().is_busy()

@@ -30,6 +30,10 @@ const IDLE: Duration = Duration::from_secs(1);
 /// After a write without a sync others may collect more, so that a busy replica does not pay a
 /// write for every few commands.
 const COLLECT: Duration = Duration::from_millis(1);
+/// The same on a replica in sync mode, whose AOF counts as complete only under `always` or after a shutdown.
+const COLLECT_AS_MEMBER: Duration = Duration::from_millis(25);
+/// Batches of this size gain nothing from that, and would take memory.
+const LARGE_BATCH_BYTES: u64 = 256 << 10;
 /// Time between two tries after an error.
 const RETRY: Duration = Duration::from_secs(1);
 /// Time between two syncs under `everysec`.
@@ -207,6 +211,7 @@ impl Writer {
             }
             let began = Instant::now();
             let served = self.node.aof().group().begin();
+            let is_large = self.node.file_lag() >= LARGE_BATCH_BYTES;
             let wrote = self.turn();
             self.finish_rewrite();
             let (idle, unsynced) = {
@@ -219,6 +224,14 @@ impl Writer {
                 let until_sync = SYNC_PERIOD.saturating_sub(self.last_sync.elapsed());
                 let wait = if unsynced { until_sync } else { IDLE };
                 self.sleep(wait.max(COLLECT), true);
+            } else if self.policy() != AppendFsync::Always
+                && self.node.is_replica()
+                && self.node.in_sync().is_on()
+                && !is_large
+            {
+                // A promotion or shutdown ends the sleep with a task. WAITAOF waits for the next fsync, which stays on time.
+                let until_sync = SYNC_PERIOD.checked_sub(self.last_sync.elapsed());
+                self.sleep(until_sync.unwrap_or(IDLE).min(COLLECT_AS_MEMBER), false);
             } else if self.policy() != AppendFsync::Always {
                 note_busy(&self.node, false);
                 os::thread::sleep(COLLECT);

@@ -57,7 +57,9 @@ impl EventLoop {
     /// Writes what the replies that wait depend on, where workers do that, and sends them.
     pub(super) fn settle_gate(&mut self) {
         if !self.gated.is_empty() {
-            self.shared.node.write_file();
+            if !self.commits_in_rounds() {
+                self.shared.node.write_file();
+            }
             self.open_gate();
         }
     }
@@ -111,9 +113,34 @@ impl EventLoop {
         }
     }
 
+    /// Whether replies wait for members anyway, so that one AOF write per round is enough. `always` has its own group commit.
+    fn commits_in_rounds(&self) -> bool {
+        let node = &self.shared.node;
+        node.in_sync().awaits_members() && !node.is_replica() && !self.worker.gates_reads
+    }
+
+    /// See [`Rounds`].
+    fn holds_round(&mut self) -> bool {
+        if !self.commits_in_rounds() {
+            self.rounds = Rounds::default();
+            return false;
+        }
+        let (node, now_us) = (&self.shared.node, self.worker.now.mono_us);
+        let may_hold = self.worker.log_grew && !self.gated.is_empty();
+        if may_hold {
+            // Before the offset is read, so that a later acknowledgement wakes this worker.
+            node.commit().register_worker(self.worker.index);
+        } else {
+            self.rounds.cancel_hold();
+        }
+        let committed = node.in_sync().commit_offset(node.log());
+        self.rounds.note_committed(now_us, committed);
+        may_hold && !self.rounds.begin(now_us, committed, node.log().offset())
+    }
+
     /// What this worker has put on the log goes to the file and to replicas.
     pub(super) fn tell_growth(&mut self) {
-        if std::mem::take(&mut self.worker.log_grew) {
+        if !self.holds_round() && std::mem::take(&mut self.worker.log_grew) {
             // Also what nobody is answered for.
             self.shared.node.write_file();
             if self.shared.node.wake_streams(self.worker.index) {
@@ -126,7 +153,9 @@ impl EventLoop {
     pub(super) fn wait_at_gate(&mut self) {
         self.shared.node.commit().register_worker(self.worker.index);
         // Who had the file may have let it go before it could know.
-        self.shared.node.write_file();
+        if !self.rounds.is_holding() {
+            self.shared.node.write_file();
+        }
         self.gate_open =
             self.gated.iter().any(|at| may_go(&self.shared.node, self.conns.get_mut(*at)));
     }
