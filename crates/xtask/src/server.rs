@@ -37,6 +37,13 @@ impl Program {
         Program { name: name.into(), words: vec![path.to_string_lossy().into_owned()] }
     }
 
+    /// `redoubt node` from this binary.
+    pub fn machine(binary: &Path) -> Program {
+        let mut program = Program::at("redoubt node", binary);
+        program.words.push("node".into());
+        program
+    }
+
     /// Debian's redis-server.
     pub fn redis() -> Result<Program> {
         Program::parse("redis-server")
@@ -75,12 +82,17 @@ pub struct Server {
 impl Server {
     /// Starts `program` on a free port with `directives` (name, value), and waits until it answers PING.
     pub fn start(program: &Program, directives: &[(&str, &str)]) -> Result<Server> {
+        let mut server = Server::launch(program, directives)?;
+        server.wait_until_ready(Duration::from_secs(30))?;
+        Ok(server)
+    }
+
+    /// The same without waiting.
+    pub fn launch(program: &Program, directives: &[(&str, &str)]) -> Result<Server> {
         let dir = scratch_dir("server")?;
         let port = free_port()?;
         let child = spawn(program, &dir, port, directives)?;
-        let mut server = Server { name: program.name.clone(), port, child, dir };
-        server.wait_until_ready(Duration::from_secs(30))?;
-        Ok(server)
+        Ok(Server { name: program.name.clone(), port, child, dir })
     }
 
     /// Kills it unless it has ended, and starts `program` with the same port and folder. Does not wait for it.
@@ -214,6 +226,7 @@ fn spawn(program: &Program, dir: &Path, port: u16, directives: &[(&str, &str)]) 
     }
     command
         .current_dir(dir)
+        .env_remove("REDOUBT_PASSWORD")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

@@ -140,6 +140,7 @@ pub fn run(options: &Options) -> Result<()> {
     }
     if is_wanted("peers") {
         e2e::node_packages("js")?;
+        e2e::python_environment()?;
     }
     if is_wanted("router") {
         router::install()?;

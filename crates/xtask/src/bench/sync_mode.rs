@@ -80,7 +80,7 @@ impl Bench {
         }
         drop(plain);
         for peer in PEERS {
-            let servers = start_replicated(&newer::program(peer)?)?;
+            let servers = start_replicated(&newer::program(peer)?, &[])?;
             for pipeline in [16, 1] {
                 let targets = [Target::WithWait(servers[0].port), ours];
                 self.compare(
@@ -186,11 +186,11 @@ fn rate(target: Target, kind: Kind, pipeline: usize, batches: u64) -> Result<f64
 }
 
 /// A master and two replicas that follow it.
-pub fn start_replicated(program: &Program) -> Result<Vec<Server>> {
+pub fn start_replicated(program: &Program, directives: &[(&str, &str)]) -> Result<Vec<Server>> {
     let mut servers =
-        vec![Server::start(program, &[("save", ""), ("repl-diskless-sync-delay", "0")])?];
+        vec![Server::start(program, &[directives, &[("repl-diskless-sync-delay", "0")]].concat())?];
     for _ in 0..2 {
-        let replica = Server::start(program, &[("save", "")])?;
+        let replica = Server::start(program, directives)?;
         replica.client()?.expect_ok(&["REPLICAOF", "127.0.0.1", &servers[0].port.to_string()])?;
         servers.push(replica);
     }
@@ -271,11 +271,14 @@ impl Up {
         nodes.iter().find(|node| node["role"] == "master").map(port_of).context("no master")
     }
 
-    /// The port of the router, or of the first machine's.
-    pub fn router_port(&self) -> Result<u16> {
+    /// The port of the router, or those of the machines.
+    pub fn router_ports(&self) -> Result<Vec<u16>> {
         let status = self.status()?;
-        let port = status["router"]["port"].as_u64().or(status["machines"][0]["port"].as_u64());
-        Ok(port.context("no router")?.try_into()?)
+        let routers = match status["machines"].as_array().filter(|all| !all.is_empty()) {
+            Some(machines) => &machines[..],
+            None => std::slice::from_ref(&status["router"]),
+        };
+        Ok(routers.iter().map(port_of).collect())
     }
 
     /// The processes of its nodes and sentinels.

@@ -120,13 +120,16 @@ fn start_group(flags: &[&str]) -> Result<Up> {
 
 fn group(_: &Program) -> Result<()> {
     let up = start_group(&["--node"])?;
-    send(up.router_port()?, COMMON)?;
-    applications(up.router_port()?)?;
+    // The master's machine reaches it in memory, and the others over TCP.
+    for port in up.router_ports()? {
+        send(port, COMMON)?;
+        applications(port)?;
+    }
     // A client that comes directly has no session.
     send(up.master_port()?, &[Kind::Set, Kind::Get])
 }
 
 fn cluster(_: &Program) -> Result<()> {
     let up = start_group(&["--cluster", "--router", "--router-port", &free_port()?.to_string()])?;
-    send(up.router_port()?, &[Kind::Set, Kind::Get])
+    send(up.router_ports()?[0], &[Kind::Set, Kind::Get])
 }

@@ -1,8 +1,8 @@
-//! Applications and latency on three set-ups: one server, a group in sync mode, and a group of `redoubt node` through its router.
+//! Applications and latency on two set-ups: one server, and a group in sync mode.
 //!
-//! The peers have no such groups, so they run as a master with two asynchronous replicas. No server has persistence.
+//! The peers have no sync mode, so they run as a master with two asynchronous replicas. No server has persistence.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,6 @@ const BULLMQ_SCRIPT: &str = "bench-bullmq.mjs";
 pub enum Shape {
     Alone,
     Sync,
-    Node,
 }
 
 /// The processes behind one port.
@@ -38,11 +37,10 @@ impl Deployment {
     fn start(program: &Program, shape: Shape, is_ours: bool) -> Result<Deployment> {
         let servers = match (shape, is_ours) {
             (Shape::Alone, _) => vec![Server::start(program, &[])?],
-            (_, false) => start_replicated(program)?,
+            (_, false) => start_replicated(program, &[])?,
             (_, true) => {
-                let flag = if shape == Shape::Node { "--node" } else { "--sync" };
-                let up = Up::start(&paths::redoubt_binary(), &[flag])?;
-                let port = if shape == Shape::Node { up.router_port()? } else { up.master_port()? };
+                let up = Up::start(&paths::redoubt_binary(), &["--sync"])?;
+                let port = up.master_port()?;
                 for node in up.ready_nodes()? {
                     let mut client = Client::connect(port_of(&node), TIMEOUT)?;
                     client.expect_ok(&["CONFIG", "SET", "appendonly", "no"])?;
@@ -70,16 +68,13 @@ pub fn run(bench: &Bench, table: &mut Table, shape: Shape) -> Result<()> {
     let name = match shape {
         Shape::Alone => "One server",
         Shape::Sync => "Sync mode",
-        Shape::Node => "`redoubt node`",
     };
     if shape != Shape::Alone && !bench.is_product {
         return Ok(());
     }
     let start = |(at, program)| Deployment::start(program, shape, at == 0);
     let all: Vec<_> = bench.programs.iter().enumerate().map(start).collect::<Result<_>>()?;
-    let packages = e2e::node_packages("js")?;
-    let source = paths::root().join("tests/e2e/libs/js").join(BULLMQ_SCRIPT);
-    std::fs::copy(source, packages.join(BULLMQ_SCRIPT))?;
+    let packages = install_bullmq()?;
 
     type Mix<'a> = &'a dyn Fn(u16, u64, u64) -> Result<f64>;
     let bullmq = |port, jobs, _| bullmq(&packages, port, jobs);
@@ -103,7 +98,16 @@ pub fn run(bench: &Bench, table: &mut Table, shape: Shape) -> Result<()> {
     latency(bench, table, name, shape, &all)
 }
 
-fn bullmq(packages: &Path, port: u16, jobs: u64) -> Result<f64> {
+/// The directory that [`bullmq`] runs in.
+pub fn install_bullmq() -> Result<PathBuf> {
+    let packages = e2e::node_packages("js")?;
+    let source = paths::root().join("tests/e2e/libs/js").join(BULLMQ_SCRIPT);
+    std::fs::copy(source, packages.join(BULLMQ_SCRIPT))?;
+    Ok(packages)
+}
+
+/// Returns the seconds that the jobs took.
+pub fn bullmq(packages: &Path, port: u16, jobs: u64) -> Result<f64> {
     let mut command = Command::new("node");
     command.args([BULLMQ_SCRIPT, &port.to_string(), &jobs.to_string()]).current_dir(packages);
     let output = command.output().context("cannot run node")?;

@@ -1,6 +1,7 @@
 //! Redoubt beside Redis 8.8 and Valkey 9.1, all with default settings apart from save points.
 
 mod applications;
+mod node;
 mod scenarios;
 mod table;
 
@@ -31,6 +32,9 @@ pub struct Options {
     /// Writes the tables of `peers` into docs/reference/benchmarks.md.
     #[arg(long, conflicts_with_all = ["only", "peer"])]
     update_docs: bool,
+    /// A binary of release 0.2.0, built in the same way, with whose idle group the part `node` compares.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
 }
 
 type Part = fn(&Bench, &mut Table) -> Result<()>;
@@ -43,7 +47,7 @@ const PARTS: &[(&str, Part)] = &[
     ("cache", scenarios::cache),
     ("applications", |bench, table| applications::run(bench, table, Shape::Alone)),
     ("sync", |bench, table| applications::run(bench, table, Shape::Sync)),
-    ("node", |bench, table| applications::run(bench, table, Shape::Node)),
+    ("node", node::run),
     ("connections", scenarios::connections),
     ("idle", scenarios::idle),
     ("collections", scenarios::collections),
@@ -85,6 +89,7 @@ struct Bench {
     /// False if another program stands in for Redoubt.
     is_product: bool,
     redis_benchmark: PathBuf,
+    baseline: Option<PathBuf>,
     rounds: usize,
     /// Divides all sizes.
     scale: u64,
@@ -128,6 +133,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
         rounds: setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 }).max(1),
         scale: if setting.quick { 10 } else { 1 },
         is_product: setting.product,
+        baseline: options.baseline.as_deref().map(std::path::absolute).transpose()?,
         programs,
     };
     let names = bench.programs.iter().map(|program| program.name.clone()).collect();

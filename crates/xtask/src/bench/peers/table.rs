@@ -54,7 +54,7 @@ fn spread(ratios: &[f64], is_worse: bool) -> String {
 }
 
 /// A target for the release build, and one for the profile-guided build.
-type Target = [f64; 2];
+pub type Target = [f64; 2];
 
 /// Begins the report's last table.
 const TARGETS: &str = "\n| Measure | Target |\n|---|---|\n";
@@ -94,6 +94,12 @@ impl Table {
         self.scenarios += &format!("| {what} | {} |\n", series.cells());
     }
 
+    /// A row that the peers have no figure for.
+    pub fn add_own(&mut self, what: &str, rounds: &[f64]) {
+        self.report.add(Row::new(what, "", None, median(rounds)));
+        self.scenarios += &format!("| {what} | {} | |\n", figure(median(rounds)));
+    }
+
     /// A row in which higher is better.
     pub fn add_rate(&mut self, what: &str, series: &Series) {
         let ratios = series.rate_ratios();
@@ -105,6 +111,11 @@ impl Table {
     pub fn add_target(&mut self, what: &str, ratios: &[f64], target: Target) {
         let bound = Bound::AtMost(target[usize::from(self.is_profiled)]);
         self.judge(what, median(ratios), &with_spread(ratios), bound);
+    }
+
+    /// A limit on Redoubt's own figure.
+    pub fn add_limit(&mut self, what: &str, rounds: &[f64], most: f64) {
+        self.judge(what, median(rounds), &spread(rounds, false), Bound::AtMost(most));
     }
 
     pub fn add_rate_target(&mut self, what: &str, series: &Series, target: Target) {
