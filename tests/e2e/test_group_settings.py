@@ -163,16 +163,14 @@ def test_no_backup_restores_a_user(world):
     assert target.start().cmd("ACL", "USERS") == ["default"]
 
 
-def test_a_damaged_file_and_a_cluster_stop_the_start(world):
+def test_a_damaged_file_stops_the_start(world):
     node = world.server(PRODUCT, ON)
     node.cmd(*SHOP)
     node.kill9()
     file = node.dir / f"redoubt-settings-{node.port}"
     file.write_bytes(file.read_bytes()[:-5])
-    in_cluster = world.server(PRODUCT, ON, "cluster-enabled yes", start=False)
-    for server, reason in (node, "damaged or truncated"), (in_cluster, "not allowed in cluster mode"):
-        assert server.start(wait=False).process.wait(30) == 1
-        assert reason in server.log()
+    assert node.start(wait=False).process.wait(30) == 1
+    assert "damaged or truncated" in node.log()
 
 
 def test_doctor_and_metrics_report_drift(world):

@@ -224,6 +224,8 @@ pub enum Output {
         /// Its text.
         bytes: Vec<u8>,
     },
+    /// Another master says that the cluster's users or settings have changed.
+    SettingsNotice,
     /// Delete all data: CLUSTER RESET of a replica.
     EmptyData,
 }

@@ -58,8 +58,6 @@ pub struct Cluster {
     pub(crate) former_address: Option<std::net::SocketAddr>,
     /// The shard that this node joined because its own had no slots left.
     pub(crate) guest_of: Option<NodeId>,
-    /// See [`Cluster::settings_notices`].
-    pub(crate) settings_notices: u64,
     pub(crate) health: Health,
     pub(crate) watch: MasterWatch,
     pub(crate) open_slots: OpenSlots,
@@ -140,7 +138,6 @@ impl Cluster {
             is_copy: false,
             former_address: None,
             guest_of: None,
-            settings_notices: 0,
             health: Health::default(),
             watch: MasterWatch::default(),
             open_slots: OpenSlots::default(),

@@ -82,7 +82,7 @@ impl Cluster {
                 self.out.push_back(Output::Sync { from: header.sender, bytes: data });
             }
             Body::Module { module: crate::shards::MODULE, .. } if sender.is_some() => {
-                self.settings_notices += 1;
+                self.out.push_back(Output::SettingsNotice);
             }
             Body::Module { module, kind, data } => {
                 if let Some(sender) = sender

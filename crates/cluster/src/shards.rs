@@ -24,8 +24,6 @@ pub struct ShardMaster {
     pub is_first: bool,
     /// This node suspects it, or a majority does.
     pub is_suspected: bool,
-    /// A majority does.
-    pub has_failed: bool,
 }
 
 impl Cluster {
@@ -42,7 +40,6 @@ impl Cluster {
                 slots: node.slots,
                 is_first: self.owner_of(0) == Some(*ix),
                 is_suspected: node.doubtful(),
-                has_failed: node.failed(),
             };
             shards.insert(master.shard, master);
         }
@@ -61,10 +58,5 @@ impl Cluster {
         for ix in masters.map(|(ix, _)| *ix).collect::<Vec<Ix>>() {
             self.send_to(ix, &Body::Module { module: MODULE, kind: 0, data: Vec::new() });
         }
-    }
-
-    /// How many such notices have arrived.
-    pub fn settings_notices(&self) -> u64 {
-        self.settings_notices
     }
 }

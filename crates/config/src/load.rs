@@ -444,11 +444,8 @@ impl Loader {
         if let Err(reason) = crate::memory::check_eviction_databases(config) {
             return Some(LoadError::General(format!("eviction-databases: {reason}")));
         }
-        let refused =
-            [("replicaof", config.replicaof.is_some()), ("group-settings", config.group_settings)];
-        let (name, _) =
-            refused.into_iter().find(|(_, is_set)| *is_set && config.cluster_enabled)?;
-        Some(LoadError::General(format!("{name} directive not allowed in cluster mode")))
+        (config.replicaof.is_some() && config.cluster_enabled)
+            .then(|| LoadError::General("replicaof directive not allowed in cluster mode".into()))
     }
 
     /// Ends reading of a [`Loader::collecting`]: what could be read, and everything that is wrong.

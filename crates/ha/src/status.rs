@@ -104,6 +104,11 @@ impl Ha<'_> {
         out.add("sync_copies", copies as u64);
         out.add("sync_min_copies", record.minimum() as u64);
         out.add("sync_voters", record.voters.len() as u64);
+        if self.plane.config().cluster_enabled {
+            let ids: Vec<_> =
+                record.voters.iter().map(|seat| seat.name.escape_debug().to_string()).collect();
+            out.add("sync_voter_ids", ids.join(","));
+        }
         out.add("sync_epoch", record.ballot.epoch);
         out.add(
             "sync_commit_offset",

@@ -152,6 +152,7 @@ pub fn cluster_options(config: &Config, seed: u64, myid: NodeId, shard: NodeId) 
         announce_ip: text(&config.cluster_announce_ip).parse::<IpAddr>().ok(),
         hostname: text(&config.cluster_announce_hostname),
         nodename: text(&config.cluster_announce_human_nodename),
+        zone: text(&config.availability_zone),
         views: config.announce_view.addresses(),
         node_timeout: config.cluster_node_timeout,
         crash_grace: config.cluster_crash_grace,

@@ -202,7 +202,9 @@ impl Node {
                 _ => self.end_sort(worker, session, command, args, reply),
             };
         }
-        if !command.spec.arity_fits(args.len()) {
+        if !command.spec.arity_fits(args.len())
+            && (session.multi.is_some() || numbered::sweep(&session.info, command, args).is_none())
+        {
             let error = CommandError::arity(command.spec.name);
             bump(&worker.stats.commands[command.index].rejected, 1);
             return self.refuse(session, Some(command), &error, reply);

@@ -2,14 +2,19 @@
 
 mod change;
 mod follow;
+mod functions;
 mod login;
+pub mod shards;
 #[cfg(test)]
 mod tests;
 
 pub use change::Forward;
-pub(crate) use change::{change_directives, change_users, delete_users, load_users};
+pub(crate) use change::{
+    change_directives, change_users, check_routed_directives, delete_users, load_users,
+};
 pub(crate) use follow::greet;
-pub use settings::{AUX, GroupSettings, Image, Stamp, fuzz};
+pub(crate) use functions::change_functions;
+pub use settings::{AUX, GroupSettings, Image, Stamp, Version, fuzz};
 
 use crate::{Node, lock};
 use acl::{Catalog, User};
@@ -82,6 +87,9 @@ impl Node {
                 if self.has_group_settings() { "current" } else { "waiting" },
             );
             out.add("group_settings_version", self.group_settings.stamp()[2]);
+            if self.cluster.is_on() {
+                out.add("group_settings_root", shards::is_root(self));
+            }
         }
     }
 }

@@ -3,6 +3,8 @@
 //! They are run like those of a client, so they go on the log, for replicas and the append-only file; but
 //! nobody asks whether the slots are here, and no key expires by this node's clock.
 
+pub(crate) mod memory;
+
 use crate::client::ClientInfo;
 use crate::{Next, Node, Session, Worker};
 use resp::{Decoded, Decoder, Limits, Reply};

@@ -13,7 +13,7 @@ mod watches;
 
 pub(crate) use command::{forget_events, run as run_command, select};
 pub(crate) use script::{refuse_in_script, strip_reply};
-pub(crate) use walk::{confinement, run as run_confined};
+pub(crate) use walk::{confinement, run as run_confined, sweep};
 pub(crate) use watches::{Claim, Watches};
 
 use crate::registry::CommandRef;
@@ -80,7 +80,8 @@ pub(crate) fn whole_slot(
 ) -> Option<u16> {
     let database = client.numbered.database()?;
     if database == Database::Spread {
-        return walk::spread_cursor(command, args).map(walk::slot_of);
+        let swept = sweep(client, command, args).map(|sweep| sweep.slot);
+        return walk::spread_cursor(command, args).map(walk::slot_of).or(swept);
     }
     let finds_keys = |command: CommandRef| {
         command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) || is_about_database(command.spec)

@@ -143,6 +143,7 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("executable", &facts.executable);
     out.add("config_file", &facts.config_file);
     out.add("io_threads_active", src.node.mailboxes.len() > 1);
+    out.add("availability_zone", config.availability_zone.to_str().replace(char::is_control, " "));
     listeners(out, config);
     src.node.drift_info(out);
     if let Some(ms) = src.node.shutdown.ms_left(src.now.mono()) {

@@ -7,8 +7,10 @@
 //! set "maxmemory" "104857600"
 //! end
 //! ```
+//! A cluster adds `root "shard" "<shard ID>"`, and `library "<name>" "<code>"` for its functions.
 //! The log, the handshake and the RDB have spaces in place of the line ends.
 
+use cluster::NodeId;
 use config::push_quoted;
 use std::collections::BTreeMap;
 
@@ -16,6 +18,41 @@ const FORMAT: &str = "1";
 
 /// Orders the changes of a group: the generation and epoch of the master's ballot, and a count.
 pub type Stamp = [u64; 3];
+
+/// Names an image in a cluster. Stamps compare only under one root.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Version {
+    /// See [`Image::root`].
+    pub root: Option<NodeId>,
+    /// See [`Image::stamp`].
+    pub stamp: Stamp,
+}
+
+impl Version {
+    /// Whether it is `other`, or a later one of the same root.
+    pub fn covers(self, other: Version) -> bool {
+        self.root == other.root && self.stamp >= other.stamp
+    }
+
+    /// Reads what `Display` writes.
+    pub fn parse(text: &[u8]) -> Option<Version> {
+        let mut words = text.splitn(4, |byte| *byte == b'.');
+        let mut number = || stdx::parse_u64(words.next()?);
+        let stamp = [number()?, number()?, number()?];
+        let root = match words.next()? {
+            b"" => None,
+            shard => Some(NodeId::parse(shard)?),
+        };
+        Some(Version { root, stamp })
+    }
+}
+
+impl std::fmt::Display for Version {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [generation, epoch, count] = self.stamp;
+        write!(f, "{generation}.{epoch}.{count}.{}", self.root.as_ref().map_or("", NodeId::as_str))
+    }
+}
 
 /// See the module's documentation.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -28,9 +65,18 @@ pub struct Image {
     pub users: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The shared directives that CONFIG SET has set.
     pub directives: BTreeMap<String, Vec<u8>>,
+    /// In a cluster, the shard that changes the image.
+    pub root: Option<NodeId>,
+    /// In a cluster, the code of each function library.
+    pub libraries: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Image {
+    /// Its root and stamp.
+    pub fn version(&self) -> Version {
+        Version { root: self.root, stamp: self.stamp }
+    }
+
     /// False while it is only a copy of some node's configuration.
     pub fn was_changed(&self) -> bool {
         self.stamp != Stamp::default()
@@ -46,7 +92,10 @@ impl Image {
         let users = self.users.iter().map(|(name, rules)| ("user ", &name[..], rules));
         let directives =
             self.directives.iter().map(|(name, value)| ("set ", name.as_bytes(), value));
-        for (kind, name, value) in users.chain(directives) {
+        let root = self.root.map(|shard| shard.bytes().to_vec());
+        let root = root.iter().map(|shard| ("root ", &b"shard"[..], shard));
+        let libraries = self.libraries.iter().map(|(name, code)| ("library ", &name[..], code));
+        for (kind, name, value) in users.chain(directives).chain(root).chain(libraries) {
             text.extend_from_slice(kind.as_bytes());
             push_quoted(&mut text, name);
             text.push(b' ');
@@ -93,6 +142,11 @@ impl Image {
                 [b"set", name, value] if name.iter().all(u8::is_ascii_graphic) => {
                     image.directives.insert(String::from_utf8_lossy(name).into(), value.to_vec())
                 }
+                [b"library", name, code] => image.libraries.insert(name.to_vec(), code.to_vec()),
+                [b"root", b"shard", shard] => {
+                    image.root = Some(NodeId::parse(shard).ok_or(DAMAGED)?);
+                    None
+                }
                 _ => return Err(DAMAGED.into()),
             };
         }
@@ -103,6 +157,9 @@ impl Image {
 /// Reads arbitrary bytes as an image, for the fuzz target.
 #[doc(hidden)]
 pub fn fuzz(data: &[u8]) {
+    if let Some(version) = Version::parse(data) {
+        assert_eq!(Version::parse(version.to_string().as_bytes()), Some(version));
+    }
     let framed =
         [b"redoubt-settings 1 stamp 1 2 3 offset 4 user default on ", data, b" end"].concat();
     for image in [data, &framed].into_iter().filter_map(|text| Image::parse(text).ok()) {

@@ -15,12 +15,13 @@
 mod change;
 mod drift;
 mod image;
+pub mod shards;
 #[cfg(test)]
 mod tests;
 
 pub use change::{Committed, MAGIC, image_in};
 pub use drift::Drift;
-pub use image::{Image, Stamp, fuzz};
+pub use image::{Image, Stamp, Version, fuzz};
 
 use acl::{Catalog, RuleError, User};
 use arc_swap::ArcSwapOption;
@@ -62,6 +63,7 @@ pub struct GroupSettings {
     is_moving_in: AtomicBool,
     listeners: Mutex<Vec<Listener>>,
     drift: Drift,
+    shards: shards::Shards,
 }
 
 impl GroupSettings {
@@ -74,6 +76,7 @@ impl GroupSettings {
             is_moving_in: AtomicBool::new(false),
             listeners: Mutex::default(),
             drift: Drift::default(),
+            shards: shards::Shards::default(),
         }
     }
 
@@ -106,6 +109,11 @@ impl GroupSettings {
     /// What a restart would undo. It is tracked even while the feature is off.
     pub fn drift(&self) -> &Drift {
         &self.drift
+    }
+
+    /// What a cluster node knows of the other shards' images.
+    pub fn shards(&self) -> &shards::Shards {
+        &self.shards
     }
 
     /// The image in force; `None` while the feature is off.

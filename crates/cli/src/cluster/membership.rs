@@ -92,6 +92,15 @@ pub fn add(call: &Call<'_>, words: &[Vec<u8>]) -> Result<(), Stop> {
             bring_functions(&mut old[0], &mut added[0])?;
         }
     }
+    let is_waiting = |group: &Group| {
+        group.members.last().is_some_and(|new| new.info.get("group_settings") == "waiting")
+    };
+    sync::settle(&mut group, |group| !is_waiting(group))?;
+    if is_waiting(&group) {
+        say::warning(&format!(
+            "[WARNING] {new} does not have the cluster's users yet. Its log says why."
+        ));
+    }
     sync::wait_for_copies(&mut group)?;
     sync::check(&group);
     say::good("[OK] New node added correctly.");

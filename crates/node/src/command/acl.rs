@@ -342,7 +342,7 @@ fn needs_file(cx: &NodeCtx<'_, '_>) -> std::result::Result<(), CommandError> {
 const LOAD: Command<NodeFn> = Command::new(
     spec("acl|load", 2, CHANGES)
         .doc("O(n) for n users", "Replaces all users with those in the ACL file."),
-    |cx, _| {
+    |cx, args| {
         needs_file(cx)?;
         let one_at_a_time = lock(&cx.node.config_lock);
         let users = cx.node.read_acl_file().map_err(|why| {
@@ -351,7 +351,7 @@ const LOAD: Command<NodeFn> = Command::new(
         })?;
         if cx.node.group_settings.is_on() {
             drop(one_at_a_time);
-            return group_settings::load_users(cx, &users);
+            return group_settings::load_users(cx, args, &users);
         }
         let ends_own = cx.node.put_users(users, |_| false, cx.session.id());
         cx.node.group_settings.drift().note_saved_users(cx.node.access.lines());

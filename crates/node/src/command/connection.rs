@@ -239,7 +239,8 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     let reply = &mut *cx.reply;
     let is_sentinel = cx.node.sentinel().is_some();
-    reply.map(if is_sentinel { 6 } else { 7 });
+    let zone = cx.worker.settings.config.availability_zone.non_empty();
+    reply.map(6 + usize::from(!is_sentinel) + usize::from(zone.is_some()));
     reply.text("server");
     reply.text("redis");
     reply.text("version");
@@ -262,6 +263,10 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     }
     reply.text("modules");
     reply.array(0);
+    if let Some(zone) = zone {
+        reply.text("availability_zone");
+        reply.bulk(zone);
+    }
     Ok(After::Done)
 }
 

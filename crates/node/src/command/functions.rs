@@ -2,6 +2,7 @@
 //! Source: redis 7.0 `functions.c`.
 
 use super::scripting::{READS_KEYS, RUNS, RUNS_RO, WRITES_KEYS};
+use crate::group_settings::change_functions;
 use crate::script::{RestorePolicy, fcall};
 use crate::{After, Node, NodeCtx, NodeFn, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, keynum};
@@ -59,15 +60,17 @@ const DELETE: Command<NodeFn> = Command::new(
         .since("7.0.0")
         .doc("O(1)", "Removes a library.")
         .tips(ALL),
-    |cx, args| {
-        if !lock(&cx.node.scripts.functions).delete(args.at(2)) {
-            return Err(CommandError::new("ERR Library not found"));
-        }
-        changed(cx);
-        cx.reply.ok();
-        Ok(After::Propagate)
-    },
+    |cx, args| change_functions(cx, args, delete),
 );
+
+fn delete(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
+    if !lock(&cx.node.scripts.functions).delete(args.at(2)) {
+        return Err(CommandError::new("ERR Library not found"));
+    }
+    changed(cx);
+    cx.reply.ok();
+    Ok(After::Propagate)
+}
 
 /// Counts a change of the libraries as one of the data set.
 fn changed(cx: &mut NodeCtx<'_, '_>) {
@@ -101,25 +104,27 @@ const FLUSH: Command<NodeFn> = Command::new(
         .since("7.0.0")
         .doc("O(n) for n functions removed", "Removes all libraries.")
         .tips(ALL),
-    |cx, args| {
-        if args.len() > 3 {
-            let name = args.at(1);
-            return Err(CommandError::quoting(&[
-                b"ERR unknown subcommand or wrong number of arguments for '",
-                &name[..name.len().min(128)],
-                b"'. Try FUNCTION HELP.",
-            ]));
-        }
-        if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
-            return Err(CommandError::new("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
-        }
-        lock(&cx.node.scripts.functions).flush();
-        cx.node.scripts.vm_functions.store(0, Ordering::Relaxed);
-        changed(cx);
-        cx.reply.ok();
-        Ok(After::Propagate)
-    },
+    |cx, args| change_functions(cx, args, flush),
 );
+
+fn flush(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
+    if args.len() > 3 {
+        let name = args.at(1);
+        return Err(CommandError::quoting(&[
+            b"ERR unknown subcommand or wrong number of arguments for '",
+            &name[..name.len().min(128)],
+            b"'. Try FUNCTION HELP.",
+        ]));
+    }
+    if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
+        return Err(CommandError::new("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
+    }
+    lock(&cx.node.scripts.functions).flush();
+    cx.node.scripts.vm_functions.store(0, Ordering::Relaxed);
+    changed(cx);
+    cx.reply.ok();
+    Ok(After::Propagate)
+}
 
 const HELP: Command<NodeFn> = Command::new(
     CommandSpec::new("function|help", 2, Group::Scripting)
@@ -235,7 +240,7 @@ const LOAD: Command<NodeFn> = Command::new(
         .since("7.0.0")
         .doc("O(n) for n bytes of source", "Adds a library.")
         .tips(ALL),
-    load,
+    |cx, args| change_functions(cx, args, load),
 );
 
 fn load(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
@@ -262,7 +267,7 @@ const RESTORE: Command<NodeFn> = Command::new(
         .since("7.0.0")
         .doc("O(n) for n functions restored", "Adds libraries of a payload.")
         .tips(ALL),
-    restore,
+    |cx, args| change_functions(cx, args, restore),
 );
 
 fn restore(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {

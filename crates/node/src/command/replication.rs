@@ -140,6 +140,13 @@ pub const REPLCONF: Command<NodeFn> = Command::new(
             cx.reply.ok();
             return Ok(After::Done);
         }
+        if args.len() == 6
+            && args.is(1, "cluster-settings")
+            && cx.node.cluster.is_on()
+            && cx.node.group_settings.is_on()
+        {
+            return crate::group_settings::shards::answer(cx, args);
+        }
         if args.len() == 3
             && args.is(1, "group-settings")
             && let Some(image) = cx.node.group_settings.image()

@@ -210,6 +210,7 @@ const CONFIG_SET: Command<NodeFn> = Command::new(
 
 fn config_set(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let node = cx.node;
+    crate::group_settings::check_routed_directives(cx, args)?;
     if node.find_command(args).is_some_and(|command| node.changes_group(command, args)) {
         return crate::group_settings::change_directives(cx, args);
     }

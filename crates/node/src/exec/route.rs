@@ -6,7 +6,7 @@
 //!
 //! Source: redis 7.0 `cluster.c:getNodeByQuery`, `script.c:scriptVerifyClusterState`.
 
-use crate::numbered::whole_slot;
+use crate::numbered::{sweep, whole_slot};
 use crate::registry::CommandRef;
 use crate::session::Multi;
 use crate::{ClientInfo, Node, Session, Worker};
@@ -143,7 +143,10 @@ impl Node {
         if first.is_none() && whole.is_none() {
             return None;
         }
-        if whole.is_some_and(|slot| routes.moving(slot) && (routes.is_mine(slot) || session.asking))
+        let sweep = whole.and_then(|_| sweep(&session.info, command, args));
+        if sweep.is_none()
+            && whole
+                .is_some_and(|slot| routes.moving(slot) && (routes.is_mine(slot) || session.asking))
         {
             return Some(CommandError::owned(Redirect::TryAgain.to_string()));
         }
@@ -160,6 +163,7 @@ impl Node {
             query.reads_only = !self.runs_writing_script(command, args);
         }
         let found = || match keys {
+            _ if sweep.is_some_and(|sweep| sweep.is_at_target) => Found { here: 0, missing: 1 },
             Some(keys) => {
                 let here = about.names.iter().filter(|name| keys.view(name).is_some()).count();
                 Found { here, missing: about.names.len() - here }

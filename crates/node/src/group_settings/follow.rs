@@ -8,13 +8,15 @@ use crate::{After, Node, NodeCtx, Session};
 use commands::CommandError;
 use replication::MasterInput;
 
-/// `REPLCONF group-settings 1`. Password hashes go only to a user who could read them in the stream.
+/// Password hashes go only to a user who could read them in the stream.
+pub(super) fn may_read_image(cx: &NodeCtx<'_, '_>) -> Result<(), CommandError> {
+    let refusal = CommandError::new("NOPERM The group's settings need the permission to run PSYNC");
+    cx.session.user.may_replicate().then_some(()).ok_or(refusal)
+}
+
+/// `REPLCONF group-settings 1`
 pub(crate) fn greet(cx: &mut NodeCtx<'_, '_>, image: &Image) -> Result<After, CommandError> {
-    if !cx.session.user.may_replicate() {
-        return Err(CommandError::new(
-            "NOPERM The group's settings need the permission to run PSYNC",
-        ));
-    }
+    may_read_image(cx)?;
     cx.session.greeted_with = Some(image.stamp);
     cx.reply.simple(&String::from_utf8_lossy(&image.to_line()));
     Ok(After::Done)

@@ -4,6 +4,7 @@
 //! be appointed. So these *peers* log in *early*: they run only commands without data, and their login is checked again once the
 //! node has the group's image.
 
+use super::shards;
 use crate::connection::HoldReason;
 use crate::exec::Admission;
 use crate::{CommandRef, Node, Session, Worker};
@@ -48,11 +49,15 @@ fn has_data(command: CommandRef, args: &Args<'_>) -> bool {
 }
 
 impl Node {
-    /// Whether this node's users and settings are known to be its group's: it serves as master, or follows one closely.
+    /// Whether this node's users and settings are known to be its group's or its cluster's.
     pub fn has_group_settings(&self) -> bool {
-        if !self.group_settings.is_on() {
-            return true;
-        }
+        let is_current = || self.group_settings.shards().is_current(self.now().mono());
+        !self.group_settings.is_on()
+            || (self.has_shard_settings() && (!self.cluster.is_on() || is_current()))
+    }
+
+    /// Whether it serves as master, or follows one closely.
+    pub fn has_shard_settings(&self) -> bool {
         let is_sync = self.in_sync().is_on();
         if self.is_replica() {
             self.repl().is_link_up()
@@ -142,8 +147,12 @@ impl Node {
         };
         let waited_ms =
             || worker.now.mono().0.saturating_sub(session.info.last_active.load(Relaxed));
-        needs_image.then(|| match waited_ms() < HOLD_MS {
+        let needs_root = self.cluster.is_on()
+            && self.changes_group(command, args)
+            && shards::root_master(self).is_none();
+        (needs_image || needs_root).then(|| match waited_ms() < HOLD_MS {
             true => Admission::Held(HoldReason::Loading),
+            false if needs_root => Admission::Refuse(shards::NO_ROOT),
             false => Admission::Refuse(WAITING),
         })
     }

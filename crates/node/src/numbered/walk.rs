@@ -7,7 +7,7 @@ use crate::registry::CommandRef;
 use crate::{ClientInfo, Node};
 use cluster::{Redirect, Routes};
 use commands::args::{ScanKind, ScanOptions, cursor};
-use commands::numbered::{is_about_database, unwrap_cursor, wrap_cursor};
+use commands::numbered::{Sweep, is_about_database, unwrap_cursor, wrap_cursor};
 use commands::{CommandError, CommandResult, Ctx, Effect};
 use keyspace::{Database, DbStripe, ExpireRule, KeyOptions, SLOTS};
 use resp::{Args, NoMemory, OwnedArgs, Reply, ReplyMark};
@@ -17,6 +17,8 @@ const SLOT_BITS: u32 = SLOTS.ilog2();
 const MARK_BITS: u32 = 16;
 /// Keys in each UNLINK that stands for a FLUSHDB in the log.
 const UNLINK_KEYS: usize = 1000;
+/// Keys that one step of a sweep looks at: for KEYS and DBSIZE, and for FLUSHDB, which deletes them.
+const SWEPT_KEYS: [&[u8]; 2] = [b"10000", b"1000"];
 /// What a copy of a name takes besides its bytes.
 const NAME_BYTES: usize = 16;
 
@@ -24,6 +26,16 @@ const NAME_BYTES: usize = 16;
 pub(super) fn spread_cursor(command: CommandRef, args: &Args<'_>) -> Option<u64> {
     let text = args.get(1).filter(|_| command.spec.name == "scan")?;
     stdx::parse_u64(text.strip_prefix(b"@")?).map(|it| unwrap_cursor(it).unwrap_or(0))
+}
+
+/// The place in a router's `KEYS pattern @@cursor`, `DBSIZE @@cursor` or `SCAN @@cursor`.
+pub(crate) fn sweep(client: &ClientInfo, command: CommandRef, args: &Args<'_>) -> Option<Sweep> {
+    let fits = matches!((command.spec.name, args.len()), ("keys", 3) | ("dbsize" | "scan", 2));
+    sweep_in(args).filter(|_| fits && client.numbered.database() == Some(Database::Spread))
+}
+
+fn sweep_in(args: &Args<'_>) -> Option<Sweep> {
+    stdx::parse_u64(args.at(args.len() - 1).strip_prefix(Sweep::MARK.as_bytes())?).map(Sweep::of)
 }
 
 pub(super) fn slot_of(spread_cursor: u64) -> u16 {
@@ -38,7 +50,11 @@ pub(crate) fn confinement(
     args: &Args<'_>,
 ) -> Option<Database> {
     client.numbered.database().filter(|database| match database {
-        Database::Spread => command.spec.name == "dbsize" || spread_cursor(command, args).is_some(),
+        Database::Spread => {
+            command.spec.name == "dbsize"
+                || spread_cursor(command, args).is_some()
+                || sweep(client, command, args).is_some()
+        }
         Database::Pinned(_) => is_about_database(command.spec),
     })
 }
@@ -55,14 +71,19 @@ pub(crate) fn run(
 ) -> CommandResult {
     let mark = structures::hash::hash_bytes(node.run_id.as_bytes()) % (1 << MARK_BITS);
     let options = ctx.keys.options;
-    let mut walk = Walk { ctx, view: View { database, options }, mark };
+    let skips_unassigned = !node.settings().config.cluster_require_full_coverage;
+    let mut walk = Walk { ctx, view: View { database, options }, mark, skips_unassigned };
     match (command.spec.name, database.slot()) {
         ("flushdb", Some(slot)) => return walk.flush(slot, args),
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
         ("dbsize", Some(slot)) => walk.size(slot),
-        ("dbsize", None) => walk.spread_size(),
+        ("dbsize", None) if args.len() == 1 => walk.spread_size(),
         ("randomkey", Some(slot)) => walk.random(slot)?,
         (_, Some(slot)) => walk.scan_pinned(slot, args)?,
+        (name, None) if spread_cursor(command, args).is_none() => {
+            let (start, routes) = sweep_in(args).zip(routes).ok_or(CommandError::SYNTAX)?;
+            walk.sweep(routes, start, name, args)?;
+        }
         (_, None) => {
             let (start, routes) =
                 spread_cursor(command, args).zip(routes).ok_or(CommandError::SYNTAX)?;
@@ -122,6 +143,8 @@ struct Walk<'c, 'a, 'k> {
     ctx: &'c mut Ctx<'a, 'k>,
     view: View,
     mark: u64,
+    /// Otherwise a slot without an owner is between two, and is waited for.
+    skips_unassigned: bool,
 }
 
 impl Walk<'_, '_, '_> {
@@ -265,6 +288,62 @@ impl Walk<'_, '_, '_> {
         Ok(())
     }
 
+    fn next_slot(&self, routes: &Routes, slot: u16) -> u16 {
+        (slot + 1..SLOTS)
+            .find(|next| !self.skips_unassigned || routes.place(*next).is_some())
+            .unwrap_or(SLOTS)
+    }
+
+    /// Answers with a page as SCAN does, and the number of further keys. DBSIZE lists only those that it may see twice.
+    fn sweep(
+        &mut self,
+        routes: &Routes,
+        mut at: Sweep,
+        name: &str,
+        args: &Args<'_>,
+    ) -> Result<(), CommandError> {
+        let pattern = if name == "keys" { args.at(1) } else { b"*" };
+        let words = [
+            b"SCAN",
+            &b"0"[..],
+            b"MATCH",
+            pattern,
+            b"COUNT",
+            SWEPT_KEYS[usize::from(name == "scan")],
+        ];
+        let words = OwnedArgs::from_parts(&words);
+        self.ctx.reply.array(2);
+        let (mut page, mut counted) = (Page::new(&words.as_args(), self.ctx.reply)?, 0);
+        // Admission has judged the first slot.
+        loop {
+            let (slot, is_open) = (at.slot, routes.moving(at.slot));
+            if name == "dbsize" && !is_open && at.place == 0 && !at.is_at_target {
+                counted += self.in_slot(slot, |db| {
+                    let pinned = db
+                        .pinned()
+                        .filter(|counts| Database::Pinned(counts.0).slot() == Some(slot));
+                    db.slot_len(slot) - pinned.map(|counts| counts.1).sum::<usize>()
+                });
+            } else {
+                at.place = self.scan_slot(slot, at.place, &mut page);
+            }
+            if at.place == 0 {
+                at.is_at_target = is_open && !at.is_at_target;
+                at.slot = if at.is_at_target { slot } else { self.next_slot(routes, slot) };
+            }
+            if page.is_full()
+                || at.is_at_target
+                || !routes.is_mine(at.slot)
+                || routes.is_held(at.slot)
+            {
+                break;
+            }
+        }
+        page.write(if at.slot == SLOTS { 0 } else { at.cursor() }, self.ctx.reply);
+        self.ctx.reply.count(counted);
+        Ok(())
+    }
+
     /// Goes on until the page is full, or a slot is not wholly here. The cursor is the slot, and above it the place in that slot.
     fn scan_spread(
         &mut self,
@@ -278,8 +357,7 @@ impl Walk<'_, '_, '_> {
         while slot < SLOTS && !page.is_full() && is_whole(slot) {
             place = self.scan_slot(slot, place, &mut page);
             if place == 0 {
-                slot =
-                    (slot + 1..SLOTS).find(|next| routes.place(*next).is_some()).unwrap_or(SLOTS);
+                slot = self.next_slot(routes, slot);
             }
         }
         let next = if slot == SLOTS { 0 } else { place << SLOT_BITS | u64::from(slot) };

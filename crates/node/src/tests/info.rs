@@ -10,7 +10,7 @@ const FIELDS: &[(&str, &str)] = &[
         "redis_version [redoubt_version] redis_git_sha1 redis_git_dirty redis_build_id redis_mode os arch_bits \
          monotonic_clock multiplexing_api atomicvar_api gcc_version process_id process_supervised run_id tcp_port \
          server_time_usec uptime_in_seconds uptime_in_days hz configured_hz lru_clock executable config_file \
-         io_threads_active [listener0]",
+         io_threads_active [availability_zone] [listener0]",
     ),
     (
         "Clients",

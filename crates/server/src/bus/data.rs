@@ -74,7 +74,7 @@ fn act(shared: &Arc<Shared>, output: Output) {
             let now = node.now().unix();
             // Unless the order came from here, which has told of it already.
             node.moves().add(SlotMove::new(id, slots.clone(), (from, target), true, now));
-            import::spawn(shared, Wanted { id, slots, ip, port });
+            import::spawn(shared, Wanted { id, slots, from, ip, port });
         }
         Output::DropCopy { id, slots } => import::drop_copy(node, &id, &slots),
         Output::EmptyData => empty(node),

@@ -289,6 +289,7 @@ impl Driver {
                 node.pubsub().publish(node, sharded, &channel, &message, 0, &mut own);
             }
             Output::Sync { from, bytes } => node.ha().take_sync_message(from.to_string(), bytes),
+            Output::SettingsNotice => node.group_settings().shards().wake(),
             Output::MoveDeclined { id, why } => {
                 let node = self.node();
                 node.moves().decline(&id, node.now().unix(), &why);

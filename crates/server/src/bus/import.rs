@@ -8,16 +8,18 @@ use crate::io::migrate;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use cluster::{Cluster, ImportState, NodeId, Now, SlotSet};
+use node::group_settings::shards;
 use node::{AofState, ImportApplier, Node, Worker};
 use os::thread::{Builder, sleep};
 use os::time::{Duration, Instant};
 use persistence::aof::encode_commands;
+use persistence::dump::dump_payload;
 use persistence::rdb::{DecodeOptions, Event, KeyRecord, Loaded, RdbReader, ReadOptions};
 use replication::commit::Dependency;
 use resp::{Value, encode_command};
 use std::io::{self, Read};
 use std::sync::Arc;
-use structures::Entry;
+use structures::{Entry, Stream, StreamId, ValueRef};
 
 /// For how long the source may be silent.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -37,13 +39,18 @@ const CAUGHT_UP: Duration = Duration::from_millis(300);
 /// How long they may take to catch up without any progress. They acknowledge every second.
 const NO_PROGRESS: Duration = Duration::from_secs(3);
 
+/// Slots that the source measures in one request, during which its worker serves nobody else.
+const SIZED_SLOTS: usize = 64;
+
 /// What is to be brought, and from where.
 pub struct Wanted {
     /// The move.
     pub id: NodeId,
     /// The slots.
     pub slots: SlotSet,
-    /// Address of the master that has them.
+    /// The master that has them.
+    pub from: NodeId,
+    /// Its address.
     pub ip: String,
     /// Its port for clients.
     pub port: u16,
@@ -179,12 +186,56 @@ impl<'a> Link<'a> {
     }
 
     /// This node, and the ranges.
-    fn particulars(&self) -> Vec<String> {
+    fn particulars(&self, slots: &SlotSet) -> Vec<String> {
         let mut words = vec![self.machine(|machine, _| machine.myid()).to_string()];
-        for (from, to) in self.wanted.slots.ranges() {
+        for (from, to) in slots.ranges() {
             words.extend([from.to_string(), to.to_string()]);
         }
         words
+    }
+
+    /// Refuses slots that would not fit, before anything is evicted for them.
+    fn check_memory(&mut self) -> Result<(), String> {
+        if !self.node().shared_settings().memory.is_limited() {
+            return Ok(());
+        }
+        let mut needed = 0u64;
+        for slots in self.wanted.slots.iter().collect::<Vec<_>>().chunks(SIZED_SLOTS) {
+            match self.ask("SIZE", &self.particulars(&slots.iter().copied().collect())) {
+                Ok(bytes) => needed = needed.saturating_add_signed(bytes.as_i64().unwrap_or(0)),
+                // Releases before 0.3.0 cannot tell.
+                Err(why) if why == "ERR syntax error" => return Ok(()),
+                Err(why) => return Err(why),
+            }
+        }
+        ImportApplier::check_memory(self.node(), needed)
+    }
+
+    /// COPY or HOLD. Under `group-settings`, the source first hears which image this shard has.
+    fn ask_for_slots(&mut self, word: &str, particulars: &[String]) -> Result<Value, String> {
+        let node = self.node();
+        shards::check_import(node).map_err(|why| format!("TRYAGAIN {why}"))?;
+        if let Some(image) = node.group_settings().shards().committed()
+            && let Some(source) = self.machine(|machine, _| machine.shard_of(&self.wanted.from))
+        {
+            self.connection
+                .call(&shards::request(node, source, image.version()))
+                .map_err(link_failure)?;
+        }
+        self.ask(word, particulars)
+    }
+
+    fn begin_copy(&mut self, particulars: &[String]) -> Result<(), String> {
+        self.check_memory()?;
+        let begun = Instant::now();
+        loop {
+            match self.ask_for_slots("COPY", particulars) {
+                Err(why) if why.starts_with("TRYAGAIN") && begun.elapsed() < AGREE => {
+                    sleep(10 * LOOK)
+                }
+                result => return result.map(drop),
+            }
+        }
     }
 
     /// The next bytes; fails when the move has lost its sense.
@@ -223,8 +274,8 @@ impl<'a> Import<'a> {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        let particulars = self.link.particulars();
-        self.link.ask("COPY", &particulars)?;
+        let particulars = self.link.particulars(&self.link.wanted.slots);
+        self.link.begin_copy(&particulars)?;
         self.link.say("snapshot");
         self.copy_snapshot()?;
         self.link.say("streaming");
@@ -325,7 +376,7 @@ impl<'a> Import<'a> {
         let begun = Instant::now();
         loop {
             let asked = Instant::now();
-            match self.link.ask("HOLD", particulars) {
+            match self.link.ask_for_slots("HOLD", particulars) {
                 Ok(answer) => {
                     let last = answer.as_i64().ok_or("no log offset")?;
                     return Ok((last, asked));
@@ -371,7 +422,11 @@ impl<'a> Import<'a> {
                 Event::SelectDb(db) => (Some(db), false),
                 Event::Eof { .. } => (None, true),
                 Event::Key(record) => {
-                    encode_record(&mut commands, record);
+                    encode_record(
+                        &mut commands,
+                        record,
+                        node.settings().config.proto_max_bulk_len,
+                    )?;
                     keys += 1;
                     (None, false)
                 }
@@ -468,20 +523,44 @@ impl<'a> Import<'a> {
 }
 
 /// A key as the commands that make it.
-fn encode_record(commands: &mut Vec<u8>, record: KeyRecord<'_>) {
+fn encode_record(
+    commands: &mut Vec<u8>,
+    record: KeyRecord<'_>,
+    bulk_max: u64,
+) -> Result<(), String> {
+    let key = record.key;
     match record.value {
-        Loaded::Text(text) => {
-            encode_command(commands, &[b"SET", record.key, text]);
-            if let Some(at) = record.expire_at {
-                let at = at.to_string();
-                encode_command(commands, &[&b"PEXPIREAT"[..], record.key, at.as_bytes()]);
+        Loaded::Text(text) => encode_command(commands, &[b"SET", key, text]),
+        Loaded::Owned(value) => {
+            let entry = Entry::new(key, value, None);
+            match dump_of_stream(entry.value(), bulk_max)? {
+                Some(payload) => encode_command(commands, &[b"RESTORE", key, b"0", &payload]),
+                None => encode_commands(commands, key, entry.value(), None),
             }
         }
-        Loaded::Owned(value) => {
-            let entry = Entry::new(record.key, value, record.expire_at);
-            encode_commands(commands, entry.key(), entry.value(), entry.stamp());
-        }
     }
+    if let Some(at) = record.expire_at {
+        encode_command(commands, &[b"PEXPIREAT", key, at.to_string().as_bytes()]);
+    }
+    Ok(())
+}
+
+/// Only RESTORE recreates consumers' idle times, and pending entries whose items were deleted.
+fn dump_of_stream(value: ValueRef<'_>, bulk_max: u64) -> Result<Option<Vec<u8>>, String> {
+    let ValueRef::Stream(stream) = value else { return Ok(None) };
+    let payload = (stream.group_count() > 0).then(|| dump_payload(value, &Default::default()));
+    match payload.filter(|payload| payload.len() as u64 <= bulk_max) {
+        None if has_deleted_pending(stream) => {
+            Err("a stream with pending entries for deleted items exceeds the target's proto-max-bulk-len".into())
+        }
+        payload => Ok(payload),
+    }
+}
+
+fn has_deleted_pending(stream: &Stream) -> bool {
+    let mut pending =
+        stream.groups().flat_map(|(_, group)| group.pending_range(StreamId::ZERO, StreamId::MAX));
+    pending.any(|(id, _)| stream.get(id).is_none())
 }
 
 /// The snapshot as a file.

@@ -9,6 +9,7 @@ mod data;
 mod driver;
 mod file;
 mod import;
+pub(crate) mod settings;
 mod watch;
 
 use crate::data::{random_hex, random_seed};
@@ -82,6 +83,7 @@ impl Bus {
             let shared = Arc::clone(shared);
             move || data::run(&shared, &wait_orders, &waker)
         })?;
+        settings::spawn(shared)?;
         let links = Links::default();
         let driver =
             Driver::new(Arc::clone(shared), poll, listeners, links, disk, wait_news, orders)?;

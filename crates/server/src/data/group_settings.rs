@@ -61,8 +61,11 @@ pub fn forward(shared: &Arc<Shared>, change: Forward) {
     }
 }
 
-fn run(shared: &Shared, change: Forward) {
+fn run(shared: &Shared, mut change: Forward) {
     let node = &shared.node;
+    if let Some((version, reply)) = change.made.take() {
+        return change.finish(node, crate::bus::settings::await_shards(node, version, reply));
+    }
     let mut master = match prepare(shared, &change) {
         Ok(master) => master,
         Err(why) => return change.refuse(node, &why.to_string()),
@@ -70,9 +73,12 @@ fn run(shared: &Shared, change: Forward) {
     let mut reply = Vec::new();
     for (index, words) in change.commands.iter().enumerate() {
         match master.send(words).and_then(|()| master.receive_raw()) {
+            // The root has made the change.
+            Ok(bytes) if bytes.starts_with(b"-PARTIAL") => reply = bytes,
             Ok(bytes) if index == 0 && bytes.starts_with(b"-NOPERM") => {
                 let why = "this replica's `masteruser` may not run the command on the master. Send it there.";
-                return change.refuse(node, why);
+                let in_cluster = "this node's `masteruser` may not run the command on the root shard's master. Send it there.";
+                return change.refuse(node, if node.cluster().is_on() { in_cluster } else { why });
             }
             Ok(bytes) if index == 0 && bytes.starts_with(b"-") => {
                 return change.finish(node, Some(bytes));
@@ -105,15 +111,24 @@ fn prepare(shared: &Shared, change: &Forward) -> io::Result<Client> {
     }
 }
 
-fn connect(shared: &Shared, change: &Forward) -> io::Result<Client> {
-    let (host, port) = &change.master;
+/// Connects to a master as a replica would.
+pub(crate) fn dial(
+    shared: &Shared,
+    (host, port): &(String, u16),
+    timeout: Duration,
+) -> io::Result<Client> {
     let source = crate::io::migrate::source_address(shared)?;
-    let mut stream = Stream::connect_from(source, os::net::resolve(host, *port)?, CONNECT)?;
+    let mut stream =
+        Stream::connect_from(source, os::net::resolve(host, *port)?, CONNECT.min(timeout))?;
     if shared.node.shared_settings().config.tls_replication {
         stream.start_tls(shared.tls.connect(host)?)?;
     }
-    stream.set_timeout(ANSWER);
-    let mut master = Client::new(stream, usize::MAX);
+    stream.set_timeout(timeout);
+    Ok(Client::new(stream, usize::MAX))
+}
+
+fn connect(shared: &Shared, change: &Forward) -> io::Result<Client> {
+    let mut master = dial(shared, &change.master, ANSWER)?;
     if let Some(id) = &change.master_id {
         match master.call(&["HELLO", "2", "EXPECT", id])? {
             Value::Error(text) if text.starts_with(b"WRONGNODE") => {

@@ -8,7 +8,7 @@ pub mod cores;
 mod cron;
 pub mod damage;
 mod delete;
-mod group_settings;
+pub(crate) mod group_settings;
 mod handover;
 pub mod host;
 mod link;

@@ -28,7 +28,7 @@ struct Arguments {
     /// Run the seeds of --sync in async mode, where many must fail.
     #[arg(long = "async", requires = "sync")]
     is_async: bool,
-    /// Run --sync three or two with `group-settings yes`, and check that no revoked login returns.
+    /// Run --sync with `group-settings yes`, and check that no revoked login returns. Most seeds of a cluster do so anyway.
     #[arg(long, requires = "sync")]
     settings: bool,
     /// Run the faults of --sync behind a router and check that every request is applied once.
@@ -82,10 +82,6 @@ fn main() -> ExitCode {
         Arguments { node: true, .. } => (" --node", &sim::machines::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
         Arguments { data: true, .. } => (" --data", &storage::chaos::run),
-        Arguments { sync: Some(sync::Topology::Cluster), settings: true, .. } => {
-            eprintln!("Clusters do not share settings.");
-            return ExitCode::from(2);
-        }
         Arguments { sync: Some(topology), is_async, settings: shares_settings, .. } => {
             let name = topology.to_possible_value().expect("no topology is hidden");
             let (mode, flag) =
@@ -94,7 +90,8 @@ fn main() -> ExitCode {
             (&format!(" --sync {}{flag}{settings}", name.get_name()), &move |seed| {
                 sync::run(&sync::Options {
                     mode,
-                    shares_settings,
+                    shares_settings: shares_settings
+                        || (topology == sync::Topology::Cluster && !is_async && seed % 4 != 1),
                     ..sync::Options::new(topology, seed)
                 })
             })

@@ -1,4 +1,5 @@
-//! A cluster: the masters on the first hosts, and host `n` after them a replica of `n % masters`.
+//! A cluster: the masters on the first hosts, and host `n` after them a replica of `n % masters`. The nodes of a shard take
+//! turns in three zones.
 
 pub mod chaos;
 #[cfg(test)]
@@ -22,6 +23,9 @@ pub static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
     };
     (0..32).filter_map(key_in).collect()
 });
+
+/// The values of `availability-zone`.
+pub const ZONES: [&str; 3] = ["east", "south", "west"];
 
 /// The size and settings of a cluster.
 #[derive(Clone, Debug)]
@@ -64,8 +68,9 @@ impl Options {
             "cluster-enabled yes\ncluster-node-timeout {node_timeout}\ncluster-replica-validity-factor 0\n{config}"
         );
         let count = masters * (1 + self.replicas);
-        for _ in 0..count {
-            let host = world.add(Program::Node, &config);
+        for n in 0..count {
+            let zone = ZONES[(n % masters + n / masters) % ZONES.len()];
+            let host = world.add(Program::Node, &format!("{config}\navailability-zone {zone}"));
             world.start(host);
         }
         world.expect(5000, "started nodes", |world| world.masters().len() == count);

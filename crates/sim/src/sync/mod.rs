@@ -11,6 +11,7 @@ pub(crate) mod recovery;
 #[cfg(test)]
 mod router_tests;
 mod setup;
+mod shards;
 mod survivors;
 mod switch;
 mod tasks;
@@ -43,12 +44,16 @@ fn run_phases(world: &mut World, options: &Options) -> Result<(), String> {
     if is_sync && options.switch != Switch::Never {
         switch::run(world, options)?;
     }
-    let promise = Promise::watch(world, options);
-    let tasks = Tasks::start(world, options, &promise);
+    let newcomers = (is_sync && options.resizes).then(|| shards::add_hosts(world));
     let logins = options.shares_settings.then(|| {
         let nodes: Vec<_> = world.nodes().into_iter().map(|node| (node, NODE_PORT)).collect();
         Logins::start(world, Entrances { changes: nodes.clone(), nodes, password: None })
     });
+    if let Some(hosts) = &newcomers {
+        shards::grow(world, options, hosts)?;
+    }
+    let promise = Promise::watch(world, options);
+    let tasks = Tasks::start(world, options, &promise);
     if options.has_outage {
         outage::run(world, options);
     }
@@ -59,10 +64,21 @@ fn run_phases(world: &mut World, options: &Options) -> Result<(), String> {
     }
     recovery::recover_and_audit(world, options, &promise)?;
     tasks.audit(world)?;
+    if is_sync && options.topology == Topology::Cluster {
+        shards::lose_zone(world, options)?;
+        recovery::recover_and_audit(world, options, &promise)?;
+    }
     if options.ends_in_disaster {
         options.add_clients(world);
         nemesis::disaster(world, options);
         recovery::recover_and_audit(world, options, &promise)?;
     }
-    logins.map_or(Ok(()), |logins| logins.audit(world))
+    let mut drained = Vec::new();
+    if newcomers.is_some() {
+        options.add_clients(world);
+        drained = shards::drain(world)?;
+        recovery::recover_and_audit(world, options, &promise)?;
+    }
+    logins.map_or(Ok(()), |logins| logins.audit(world))?;
+    shards::remove(world, options, &drained)
 }

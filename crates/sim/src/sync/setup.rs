@@ -72,8 +72,10 @@ pub struct Options {
     pub leaves_servers_down: bool,
     /// A last phase destroys every copy of some data.
     pub ends_in_disaster: bool,
-    /// The nodes have `group-settings yes`, and users and settings change all the time. Not for clusters.
+    /// The nodes have `group-settings yes`, and users and settings change all the time.
     pub shares_settings: bool,
+    /// A cluster gets a fourth shard before the faults, and loses it after them.
+    pub resizes: bool,
 }
 
 impl Options {
@@ -99,6 +101,7 @@ impl Options {
             leaves_servers_down: prng.chance(50),
             ends_in_disaster: seed.is_multiple_of(8),
             shares_settings: false,
+            resizes: topology == Topology::Cluster && seed % 3 == 2,
         }
     }
 

@@ -1,6 +1,7 @@
 //! CLUSTER's subcommands that change something: their arguments, and who decides.
 
 use super::show::node_id;
+use crate::group_settings::shards;
 use crate::{After, NodeCtx};
 use cluster::{Cluster, FailoverKind, NodeId, Now, Refused, SetSlot};
 use commands::CommandError;
@@ -233,6 +234,12 @@ pub fn setslot(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         return Err(CommandError::new(
             "TRYAGAIN The former keys of this slot are still being deleted",
         ));
+    }
+    match to {
+        SetSlot::Migrating(_) => shards::check_remaining(cx.node, &[slot].into_iter().collect())?,
+        SetSlot::Importing(_) => shards::check_import(cx.node)
+            .map_err(|why| CommandError::owned(format!("ERR {why}")))?,
+        _ => {}
     }
     if !matches!(to, SetSlot::Migrating(_)) {
         cx.node.watches.keep(slot);

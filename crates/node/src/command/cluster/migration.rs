@@ -3,6 +3,7 @@
 
 use super::change::{order_with, ranges_between, ranges_from};
 use super::show::node_id;
+use crate::group_settings::shards::check_export;
 use crate::moves::OFFERED;
 use crate::{After, NodeCtx, SlotMove};
 use cluster::{NodeId, SlotSet};
@@ -207,7 +208,7 @@ fn show(reply: &mut Reply, one: &SlotMove) {
 }
 
 /// CLUSTER SYNCSLOTS COPY id target from to [from to ...] | READ id | HOLD id target from to [from to ...] |
-/// GIVE id | END id [FAILED]
+/// GIVE id | END id [FAILED] | SIZE id target from to [from to ...]
 pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.in_exec {
         return Err(CommandError::new("ERR CLUSTER SYNCSLOTS is not allowed in transactions"));
@@ -238,6 +239,9 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let (target, slots) = (node_id(args.at(4))?, slots_from(args, 5)?);
     if args.is(2, "copy") {
         copy(cx, id, target, slots)
+    } else if args.is(2, "size") {
+        cx.reply.count(crate::import::memory::slot_bytes(cx.keys, &slots, |_, _| true) as usize);
+        Ok(After::Done)
     } else if args.is(2, "hold") {
         hold(cx, id, &target, &slots)
     } else {
@@ -257,6 +261,7 @@ fn copy(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: NodeId, slots: SlotSet) ->
     if cx.node.moves.is_cancelled(&id) {
         return Err(owned(CANCELED));
     }
+    check_export(cx.node, &target, &slots)?;
     let source = cx.node.call_cluster(|machine, _| machine.myid());
     let now = cx.node.host.now().unix();
     cx.node.moves.add(SlotMove::new(id, slots.clone(), (source, target), false, now));
@@ -270,6 +275,7 @@ fn hold(cx: &mut NodeCtx<'_, '_>, id: NodeId, target: &NodeId, slots: &SlotSet) 
     if !cx.node.may_hand_over_slots() {
         return Err(CommandError::new("TRYAGAIN the source node does not accept writes"));
     }
+    check_export(cx.node, target, slots)?;
     if cx.node.watches.delay(slots, cx.worker.now.mono()) {
         return Err(CommandError::new("TRYAGAIN transactions in these slots are about to end"));
     }
