@@ -102,6 +102,7 @@ pub(crate) struct SyncSide {
     /// See [`Ha::set_voters`].
     awaits_seat: AtomicBool,
     voter_count: AtomicUsize,
+    mandate: Mutex<membership::Mandate>,
     /// The incarnation for which the AOF is called complete; 0 for none.
     aof_owner: AtomicU64,
     mark_aof_end: OnceLock<Box<dyn Fn(Id, u64) + Send + Sync>>,
@@ -213,6 +214,13 @@ impl Ha<'_> {
     pub fn set_voters(&self, awaits_seat: bool, count: usize) {
         let is_news = self.sync.awaits_seat.swap(awaits_seat, SeqCst) != awaits_seat;
         if self.sync.voter_count.swap(count, SeqCst) != count || is_news {
+            self.wake_sync();
+        }
+    }
+
+    /// See [`Mandate`](membership::Mandate).
+    pub fn set_mandate(&self, mandate: membership::Mandate) {
+        if std::mem::replace(&mut *lock(&self.sync.mandate), mandate) != mandate {
             self.wake_sync();
         }
     }

@@ -7,6 +7,7 @@ mod pace;
 mod seats;
 mod status;
 
+pub use founding::Mandate;
 pub use status::Service;
 
 use crate::{Ballot, Id, Moves, Order, Poll, Proposer, Record, Report, Summary, Trouble};
@@ -45,6 +46,8 @@ pub struct Facts {
     pub awaits_seat: bool,
     /// How many voters exist, if that is known. Missing ones beyond that lose their seats at once.
     pub voter_count: Option<usize>,
+    /// Whether it may write the first record.
+    pub mandate: Mandate,
     /// It started in sync mode, and has not served since.
     pub needs_record: bool,
     /// It follows no master.

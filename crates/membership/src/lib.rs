@@ -38,7 +38,7 @@ mod trouble;
 mod vote;
 mod voters;
 
-pub use agent::{Agent, Facts, Service};
+pub use agent::{Agent, Facts, Mandate, Service};
 pub use call::{CALL_MS, CALL_VALID_MS, Call, OVERDUE_MS, SPLIT_REPLY};
 pub use exchange::{Envelope, Exchange, Peer};
 pub use ledger::{Export, Import, Ledger, Moves, Slots};

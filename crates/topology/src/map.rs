@@ -97,6 +97,17 @@ struct Node {
     ids: BTreeSet<String>,
 }
 
+/// The step of a planned move to a server that knows nothing of the first one's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Requests are sent.
+    Serving,
+    /// They are held, so that none is in flight when the old server is fenced.
+    Leaving,
+    /// They are held while the subscribers move to the new one.
+    Arriving,
+}
+
 /// The merged view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
@@ -110,6 +121,8 @@ pub struct Topology {
     /// Some slots belong to a master whose address is unknown.
     has_gap: bool,
     pub(crate) has_source: bool,
+    /// Present once a move has begun. Discovery never sets it.
+    pub stage: Option<std::sync::Arc<Stage>>,
 }
 
 /// Runs of slots with one owner. A later claim overrides an earlier one, and `None` leaves the slots without an owner.
@@ -136,6 +149,12 @@ impl Topology {
     pub fn of(claims: &[Claim]) -> Topology {
         let claims = claims.iter().map(|claim| (claim, claim.address.literal(), true));
         Topology::default().merge(MonoMs(0), claims.collect())
+    }
+
+    /// Whether a move holds all requests.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.stage.as_deref().is_some_and(|stage| *stage != Stage::Serving)
     }
 
     /// The master of a slot.

@@ -139,7 +139,10 @@ impl SyncDriver {
         let data_node = |at| Callee { at, is_sentinel: false };
         let Some(record) = self.agent.record().filter(|_| self.agent.is_bound()) else {
             let config = &ha.plane.config();
-            let may_count = self.sentinels.is_empty() && config.replica_priority != 0;
+            // Otherwise its master may be a server that the group moves in from.
+            let follows_member = *lock(&ha.sync.mandate) == membership::Mandate::Usual;
+            let may_count =
+                follows_member && self.sentinels.is_empty() && config.replica_priority != 0;
             return master.filter(|_| may_count).map(data_node).into_iter().collect();
         };
         let members = record.members.iter().filter_map(|member| Endpoint::parse(&member.name));

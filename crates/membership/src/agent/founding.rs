@@ -10,6 +10,21 @@ use crate::call::LISTEN_MS;
 use crate::{Record, Trouble, VOTERS_MIN};
 use stdx::MonoMs;
 
+/// What a supervisor knows about the first master of a group that begins with data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mandate {
+    /// Nothing.
+    #[default]
+    Usual,
+    /// It is not this node.
+    Withheld,
+    /// It is this node, and there is no earlier group to listen for.
+    Granted {
+        /// How many voters to wait for.
+        voters: usize,
+    },
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Founding {
     /// Since when enough voters have been up.
@@ -45,12 +60,20 @@ impl Agent {
         Record { group, voters, min_copies: self.facts.min_copies, ..Record::default() }
     }
 
+    /// How many voters the first record needs.
+    pub(super) fn first_voters(&self) -> usize {
+        match self.facts.mandate {
+            Mandate::Granted { voters } => voters,
+            _ => self.facts.voter_count.map_or(VOTERS_MIN, |count| count.min(VOTERS_MIN)),
+        }
+    }
+
     pub(super) fn watch_voters(&mut self) {
         let (now, voters) = (self.now, self.available_seats().len());
         let known = self.polls.values().map(|poll| poll.peers.len() + 1).max();
         self.proposer.set_electorate(known.unwrap_or(0));
-        let founding = &mut self.founding;
-        founding.listening.track(now, voters >= VOTERS_MIN);
+        let (needed, founding) = (self.first_voters(), &mut self.founding);
+        founding.listening.track(now, voters >= needed);
         founding.steady.track(now, std::mem::replace(&mut founding.voters, voters) >= voters);
     }
 
@@ -61,7 +84,7 @@ impl Agent {
 
     /// In a cluster, the shard's other nodes are known and must have answered instead.
     fn may_replace_a_group(&self) -> bool {
-        self.facts.needs_record && !self.in_cluster()
+        self.facts.needs_record && !self.in_cluster() && self.facts.mandate == Mandate::Usual
     }
 
     fn is_empty_founder(&self) -> bool {
@@ -85,7 +108,8 @@ impl Agent {
         let agreeing = self.polls.values().filter(|poll| poll.is_master).count();
         let is_master = self.facts.is_master && (self.in_cluster() || agreeing == self.polls.len());
         let listen_ms = if self.may_replace_a_group() { LISTEN_MS } else { 0 };
-        let is_due = self.now.since(self.started) >= GATHER_MS
+        let is_due = self.facts.mandate != Mandate::Withheld
+            && self.now.since(self.started) >= GATHER_MS
             && self.founding.listening.at_least(self.now, listen_ms);
         if !(self.facts.wants_sync && is_master && is_due && self.obstacle().is_none()) {
             self.proposer.end_survey();

@@ -112,6 +112,11 @@ impl Agent {
         let is_alone = self.facts.is_linked && self.polls.is_empty() && !self.in_cluster();
         match self.obstacle() {
             Some(obstacle) => obstacle,
+            None if self.facts.mandate == super::Mandate::Withheld => Trouble::new(
+                "no-record",
+                "The group is moving in, and has no sync record yet.",
+                "`redoubt group status` shows the next step.",
+            ),
             None if self.is_gathering() => {
                 Trouble::new("no-record", "The group has no sync record yet.", "Wait a moment.")
             }
@@ -122,7 +127,7 @@ impl Agent {
                     "Run at least {VOTERS_MIN} {kind}, and point this replica at their master with REPLICAOF."
                 ),
             ),
-            None if voters < VOTERS_MIN => Trouble::new(
+            None if voters < self.first_voters() => Trouble::new(
                 "too-few-voters",
                 &format!("Sync mode needs {VOTERS_MIN} {kind} as voters, and has {voters}."),
                 &format!(

@@ -53,6 +53,7 @@ impl SyncDriver {
         ]);
         let offset = status.map_or_else(|| ha.log.offset(), |status| status.applied_offset);
         let leads = self.agent.proposer().tenure().is_some();
+        let mandate = *crate::lock(&ha.sync.mandate);
         let mut facts = Facts {
             incarnation,
             history: ids.replid.to_string(),
@@ -71,6 +72,7 @@ impl SyncDriver {
             is_unsaved: !self.is_journal_saved() || self.completing.is_some(),
             awaits_seat: ha.sync.awaits_seat.load(SeqCst),
             voter_count: Some(ha.sync.voter_count.load(SeqCst)).filter(|count| *count > 0),
+            mandate,
             is_master: !ha.is_replica(),
             is_linked: ha.repl.is_link_up(),
             is_serving: gate.is_serving(),
