@@ -1,27 +1,49 @@
 //! The replication backlog uses the memory that the data leaves free, up to `repl-backlog-size`. When `maxmemory` is
 //! reached it keeps only its share.
+//!
+//! While a replica is expected back, the backlog has an extension. Like the stream for a slow replica, that does not count against
+//! `maxmemory`, so it never causes an eviction or an `OOM`.
 
 use super::Buffer;
 use crate::{Node, Settings};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+/// Several servers may share a host without knowing, so free memory alone is no safe bound.
+const EXTENSION_BYTES_MAX: u64 = 1 << 30;
+
 #[derive(Default)]
 pub(super) struct Fitted {
     has_warned: AtomicBool,
+    is_extended: AtomicBool,
 }
 
 impl Node {
+    /// Lets the backlog grow into free memory, so that a replica that is away can return with a partial sync.
+    pub fn extend_backlog(&self, is_extended: bool) {
+        self.memory.backlog.is_extended.store(is_extended, Relaxed);
+        self.fit_backlog(&self.settings.load());
+    }
+
     /// True if the backlog has become smaller.
     pub(crate) fn fit_backlog(&self, settings: &Settings) -> bool {
         let (budget, configured) = (&settings.memory, settings.config.repl_backlog_size);
         let log = self.log.stats();
         let held = log.memory_bytes.min(log.size);
         let mut size = configured.min(self.allowance(Buffer::Elastic, held));
+        let mut extension = match self.memory.backlog.is_extended.load(Relaxed) {
+            true => self.allowance(Buffer::Elastic, log.memory_bytes).saturating_sub(size),
+            false => 0,
+        };
+        extension = extension.min(EXTENSION_BYTES_MAX);
         if budget.data > 0 {
             let others = self.counted_memory().saturating_sub(held);
             // The margin takes the writes until the next call.
             let free = (budget.data - budget.data / 32).saturating_sub(others);
             size = size.min(free.max(budget.share()));
+            extension = extension.min(free.saturating_sub(size) / 2);
+        }
+        if extension != log.extension {
+            self.log.set_backlog_extension(extension);
         }
         if size != log.size {
             self.log.set_backlog_size(size);

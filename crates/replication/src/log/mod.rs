@@ -106,6 +106,8 @@ pub struct LogStats {
     pub active: bool,
     /// `repl_backlog_size`: the setting, at least 16 KiB.
     pub size: u64,
+    /// See [`Log::set_backlog_extension`].
+    pub extension: u64,
     /// `repl_backlog_first_byte_offset`: 1-based, 0 without a backlog.
     pub first_byte_offset: u64,
     /// `repl_backlog_histlen`: bytes that can be read again.
@@ -168,6 +170,7 @@ struct Inner {
     /// A replica writes nothing of its own into the stream.
     following: bool,
     backlog_bytes: u64,
+    extension_bytes: u64,
     ids: ReplIds,
     /// A master has started from a file, and no reader has come since: what the stream had selected where the file ends.
     restored_db: Option<u32>,
@@ -189,6 +192,7 @@ impl Log {
             active: false,
             following: false,
             backlog_bytes,
+            extension_bytes: 0,
             ids: ReplIds::new(replid),
             restored_db: None,
             file: FileLane::default(),
@@ -518,6 +522,7 @@ impl Log {
         let stats = LogStats {
             active: inner.active,
             size: inner.backlog_bytes.max(BACKLOG_BYTES_MIN),
+            extension: inner.extension_bytes,
             first_byte_offset: if inner.active { start + 1 } else { 0 },
             histlen: end - start,
             offset: end,
@@ -538,6 +543,11 @@ impl Log {
             inner.backlog_bytes = bytes;
             inner.store.set_backlog_bytes(bytes.max(BACKLOG_BYTES_MIN));
         });
+    }
+
+    /// Keeps this many bytes beyond `repl-backlog-size`, for a replica that is expected back.
+    pub fn set_backlog_extension(&self, bytes: u64) {
+        self.change(|inner| inner.extension_bytes = bytes);
     }
 
     /// Takes the position for a snapshot. With `for_replicas` the next record selects its database
@@ -682,7 +692,7 @@ impl Inner {
     fn trim(&mut self) -> Vec<Block> {
         let backlog = self.backlog_bytes.max(BACKLOG_BYTES_MIN);
         let end = self.store.end();
-        let mut keep_from = end.saturating_sub(backlog);
+        let mut keep_from = end.saturating_sub(backlog).saturating_sub(self.extension_bytes);
         self.cursors.retain(|slot| match slot.position() {
             Some(at) if slot.overrun(at, end) => false,
             Some(at) => {

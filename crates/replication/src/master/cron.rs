@@ -104,9 +104,10 @@ impl MasterSide {
     /// Bytes of the log that may be kept for one replica. Source: redis 7.0
     /// `networking.c:checkClientOutputBufferLimits` (never less than the backlog).
     fn hard_limit(&self) -> u64 {
+        let log = self.log.stats();
         match self.options.output_limit.hard_bytes {
             0 => u64::MAX,
-            bytes => bytes.max(self.log.stats().size),
+            bytes => bytes.max(log.size.saturating_add(log.extension)),
         }
     }
 
