@@ -10,6 +10,7 @@
 
 mod members;
 mod routers;
+mod seated;
 mod sentinels;
 
 use crate::client::ClientInfo;

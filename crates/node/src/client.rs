@@ -397,6 +397,8 @@ impl ClientInfo {
 pub struct Clients {
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
     next_id: AtomicU64,
+    /// For those beyond the limits.
+    pub seats: crate::surplus::Seats,
 }
 
 impl Clients {

@@ -55,6 +55,7 @@ mod slowlog;
 mod stats;
 mod status;
 mod storage;
+pub mod surplus;
 #[cfg(test)]
 mod testkit;
 #[cfg(test)]

@@ -90,6 +90,8 @@ pub struct Session {
     pub user: Arc<UserCell>,
     /// True once it has logged in, or needs not to; see [`crate::Node::must_authenticate`].
     pub authenticated: bool,
+    /// Present if it came beyond the limits for clients.
+    pub seat: Option<Box<crate::surplus::Seat>>,
     /// MULTI in progress.
     pub multi: Option<Multi>,
     /// WATCH in force.
@@ -194,6 +196,7 @@ impl Session {
             protocol: Protocol::Resp2,
             user,
             authenticated,
+            seat: None,
             multi: None,
             watch: None,
             channels: BTreeSet::new(),

@@ -27,6 +27,11 @@ impl Descriptors {
         fd == RawFd::MAX || u64::try_from(fd).unwrap_or(0) < self.0 - self.reserved()
     }
 
+    /// The same for a router's link, which may be another machine's.
+    pub fn allows_router(self, fd: RawFd) -> bool {
+        fd == RawFd::MAX || u64::try_from(fd).unwrap_or(0) < self.0 - self.reserved() / 2
+    }
+
     /// How many connections may wait in the reserve of one port until it is known whose they are.
     pub fn spare_per_port(self) -> usize {
         (self.reserved() / 8) as usize
