@@ -142,6 +142,7 @@ mod tests {
     use crate::sync::{Topology, recovery, run};
 
     #[test]
+    #[ignore = "full tier"]
     fn a_cluster_keeps_its_users_through_resizing_and_the_loss_of_a_zone() {
         let options =
             Options { shares_settings: true, resizes: true, ..Options::new(Topology::Cluster, 2) };
@@ -153,6 +154,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "full tier"]
     fn drained_nodes_do_not_raise_another_shards_minimum() {
         let config = "replication-mode sync\nappendonly yes".into();
         let mut world =
