@@ -1,6 +1,13 @@
 //! New connections: accepted, given to a worker, refused or taken in.
 
 use super::*;
+use runtime::descriptors::Descriptors;
+use std::sync::LazyLock;
+
+pub(super) const FULL: &str = "-ERR max number of clients reached\r\n";
+
+/// Only a machine of `redoubt node` uses it: there three roles share the process's limit.
+pub(super) static DESCRIPTORS: LazyLock<Descriptors> = LazyLock::new(Descriptors::raise);
 
 impl EventLoop {
     /// Takes connections that wait at a listener, but no more than one turn of the loop may: clients that are
@@ -98,7 +105,13 @@ impl EventLoop {
         }
         let settings = node.shared_settings();
         let config = &settings.config;
-        let refusal = refusal(&self.shared, config, peer);
+        let is_full = node.clients().len() >= config.maxclients as usize;
+        let needs_seat = node.access().is_machine()
+            && routed.is_none()
+            && (is_full || !DESCRIPTORS.allows_client(stream.fd()));
+        let refusal = (is_full && !needs_seat)
+            .then_some(FULL)
+            .or_else(|| refusal(&self.shared, config, peer));
         // Behind a handshake even a refusal has to wait; where there are too many, that is too much.
         let refuse_later =
             refusal.is_some_and(|text| text.starts_with("-DENIED")) && stream.is_handshaking();
@@ -122,7 +135,16 @@ impl EventLoop {
         let info = Arc::new(info);
         node.clients().add(&info);
         node.stats().count_accepted();
-        let session = node.new_session(info);
+        let mut session = node.new_session(info);
+        if needs_seat {
+            let (seat, displaced) =
+                node.clients().seats.take(id, now, DESCRIPTORS.spare_per_port());
+            session.seat = Some(Box::new(seat));
+            for client in displaced.into_iter().filter_map(|id| node.clients().get(id)) {
+                node.stats().count_rejected();
+                node.kill_client(&client);
+            }
+        }
         let mut conn = Conn::new(stream, session);
         conn.routed = routed;
         if refuse_later {
@@ -149,7 +171,7 @@ const DENIED_IN_CONTAINER: &str = "-DENIED Redis is running in protected mode be
      REDIS_PASSWORD (or --requirepass), 2) set ALLOW_EMPTY_PASSWORD=yes (or --protected-mode no) if \
      everybody who can reach the container may use it.\r\n";
 
-/// Why a new connection is not served, if it is not.
+/// The error for a new connection that protected mode keeps out.
 /// Source: redis 7.2 `networking.c:clientAcceptHandler`.
 fn refusal(
     shared: &super::Shared,
@@ -157,9 +179,6 @@ fn refusal(
     peer: Option<SocketAddr>,
 ) -> Option<&'static str> {
     let node: &Node = &shared.node;
-    if node.clients().len() >= config.maxclients as usize {
-        return Some("-ERR max number of clients reached\r\n");
-    }
     let stranger = peer.is_some_and(|peer| !addr::plain_ip(peer.ip()).is_loopback());
     let without_password = || node.access().default_user().rules().needs_no_password();
     // A machine asks for a password instead.

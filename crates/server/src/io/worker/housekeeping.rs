@@ -49,6 +49,7 @@ impl EventLoop {
                 || conn.pending_output() > 0
                 || !conn.input.is_empty()
                 || conn.stream.is_handshaking()
+                || conn.session.seat.is_some()
                 || conn.feed.is_some();
             if conn.is_watched {
                 self.watched.push(at);
@@ -62,6 +63,12 @@ impl EventLoop {
                 || (conn.was_ended && gate_is_stuck)
                 || conn.over_limit(&self.shared.node, &settings.config, now.mono().0)
             {
+                close.push(at);
+                continue;
+            }
+            if conn.session.seat.as_ref().is_some_and(|seat| seat.is_overdue(now.mono().0)) {
+                self.shared.node.stats().count_rejected();
+                conn.send(super::arrivals::FULL.as_bytes());
                 close.push(at);
                 continue;
             }

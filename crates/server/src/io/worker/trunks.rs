@@ -2,6 +2,7 @@
 //!
 //! A channel is a connection like any other, on any worker. A trunk is none: it has no session, and no command can kill it.
 
+use super::arrivals::{DESCRIPTORS, FULL};
 use super::{EventLoop, NewConn, TRUNK_BASE};
 use crate::io::addr;
 use crate::io::conn::Conn;
@@ -140,8 +141,10 @@ impl EventLoop {
     ) {
         let (node, all) = (&self.shared.node, &self.shared.handover.trunks);
         let Some(Ok(peer)) = stream.tcp().map(|tcp| tcp.peer_addr()) else { return };
-        if all.count() >= self.worker.settings.config.maxclients as usize + SPARE_TRUNKS {
-            _ = stream.write(b"-ERR max number of clients reached\r\n");
+        if all.count() >= self.worker.settings.config.maxclients as usize + SPARE_TRUNKS
+            || (node.access().is_machine() && !DESCRIPTORS.allows_router(stream.fd()))
+        {
+            _ = stream.write(FULL.as_bytes());
             return node.stats().count_rejected();
         }
         stream.deregister(self.poll.registry());
