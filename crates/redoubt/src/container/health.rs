@@ -31,6 +31,8 @@ struct Target {
     tls: bool,
     /// A router forwards PING, and holds it while there is no master.
     is_router: bool,
+    /// A machine's data port. It is asked if the client port is closed, which an isolated machine does on purpose.
+    data_port: Option<u16>,
 }
 
 /// Runs `redoubt healthcheck [PORT]`.
@@ -38,7 +40,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let target = match args.as_slice() {
         [] => of_container(),
         [port] => match port.to_str().and_then(|port| port.parse().ok()) {
-            Some(port) => Ok(Target { addr: loopback(port), tls: false, is_router: false }),
+            Some(port) => {
+                Ok(Target { addr: loopback(port), tls: false, is_router: false, data_port: None })
+            }
             None => Err("usage: redoubt healthcheck [PORT]".to_string()),
         },
         _ => Err("usage: redoubt healthcheck [PORT]".to_string()),
@@ -65,7 +69,12 @@ fn of_container() -> Result<Target, String> {
     if let Plan::Own { name: "node", args } = plan(&words, false) {
         let options = crate::machine::options(super::os_strings(args))?;
         let addr = options.local(options.port).literal().ok_or("it has no address")?;
-        return Ok(Target { addr, tls: options.has_tls(), is_router: true });
+        return Ok(Target {
+            addr,
+            tls: options.has_tls(),
+            is_router: true,
+            data_port: Some(options.data_port),
+        });
     }
     let environment = super::own_environment()?;
     target_of(&words, &environment, &|path| std::fs::read(path).ok())
@@ -128,7 +137,7 @@ fn target_of(
         .max_by_key(|ip| (ip.is_loopback(), ip.is_ipv4()))
         .filter(|_| !config.bind.iter().any(|word| word.contains('*') || word == "0.0.0.0"))
         .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    Ok(Target { addr: SocketAddr::new(ip, port), tls, is_router: false })
+    Ok(Target { addr: SocketAddr::new(ip, port), tls, is_router: false, data_port: None })
 }
 
 /// Where a router listens. It is running, so its arguments are valid.
@@ -144,13 +153,19 @@ fn router_target(args: &[Vec<u8>]) -> Target {
     };
     // Connecting to an unspecified address reaches the loopback interface of its family.
     let ip = value(args, "--bind").unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    Target { addr: SocketAddr::new(ip, port), tls, is_router: true }
+    Target { addr: SocketAddr::new(ip, port), tls, is_router: true, data_port: None }
 }
 
 /// Asks once.
 fn ask(target: &Target) -> Result<String, String> {
     let fail = |error: std::io::Error| format!("{}: {error}", target.addr);
-    let stream = net::Stream::connect([target.addr], PATIENCE).map_err(fail)?;
+    let stream = match (net::Stream::connect([target.addr], PATIENCE), target.data_port) {
+        (Err(error), Some(port)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+            let addr = SocketAddr::new(target.addr.ip(), port);
+            return ask(&Target { addr, tls: target.tls, is_router: false, data_port: None });
+        }
+        (result, _) => result.map_err(fail)?,
+    };
     if target.tls {
         return Ok("accepts TLS connections".into());
     }
