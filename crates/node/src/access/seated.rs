@@ -20,8 +20,10 @@ impl Node {
         reply: &mut Reply,
     ) -> Next {
         let mark = reply.mark();
+        let login = self.seated_login(session);
+        // Tools also try commands that this port lacks.
         let is_allowed =
-            prepared.command.is_some_and(|it| seat.allows(self.seated_login(session), it.spec));
+            prepared.command.map_or(login == Login::Admin, |it| seat.allows(login, it.spec));
         let next = is_allowed.then(|| self.handle_prepared(worker, session, prepared, args, reply));
         let login = self.seated_login(session);
         session.seat = (login != Login::Peer).then_some(seat);
