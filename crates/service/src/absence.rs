@@ -1,0 +1,29 @@
+//! Extends the backlog while another machine is away. Every machine does so, because any may be master when that one returns.
+
+use crate::roster::Id;
+use crate::verdict::Facts;
+use runtime::log;
+
+#[derive(Default)]
+pub struct Absence {
+    is_extended: bool,
+}
+
+impl Absence {
+    pub fn step(&mut self, node: &node::Node, me: Id, facts: &Facts<'_>) {
+        let is_away = |id: Id| {
+            facts.healths.get(&id).is_none_or(|health| {
+                !health.is_copy() || health.vitals.as_ref().is_some_and(|it| it.is_stopping)
+            })
+        };
+        let is_wanted = facts.roster.active().any(|it| it.id != me && is_away(it.id));
+        if std::mem::replace(&mut self.is_extended, is_wanted) != is_wanted {
+            node.extend_backlog(is_wanted);
+            let line = match is_wanted {
+                true => "This machine extends its backlog while another is away",
+                false => "This machine releases its extended backlog",
+            };
+            log::write(log::VERBOSE, line);
+        }
+    }
+}
