@@ -221,7 +221,7 @@ impl Cluster {
         self.take_hint(ix, SocketAddr::new(ip, port));
     }
 
-    fn take_hint(&mut self, ix: Ix, addr: SocketAddr) {
+    pub(crate) fn take_hint(&mut self, ix: Ix, addr: SocketAddr) {
         let now = self.now.mono;
         let node = self.node_mut(ix);
         if !node.is_answering() && node.bus_address().or(node.lost_address) != Some(addr) {

@@ -75,6 +75,7 @@ mod health;
 mod identity;
 mod links;
 mod machine;
+mod managed;
 mod migrate;
 mod moves;
 mod node;
@@ -92,6 +93,7 @@ mod views;
 
 pub use api::{ConnId, Facts, FollowWhy, Input, LogLevel, Now, Options, Output, PersistToken};
 pub use machine::Cluster;
+pub use managed::{Listed, Standing};
 pub use moves::ImportState;
 pub use ops::{FailoverKind, Refused, SetSlot};
 pub use redirect::{Decision, Keys, Place, Query, Redirect, Routes};

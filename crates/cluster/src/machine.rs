@@ -58,6 +58,8 @@ pub struct Cluster {
     pub(crate) former_address: Option<std::net::SocketAddr>,
     /// The shard that this node joined because its own had no slots left.
     pub(crate) guest_of: Option<NodeId>,
+    /// See [`Cluster::manage`].
+    pub(crate) is_managed: bool,
     pub(crate) health: Health,
     pub(crate) watch: MasterWatch,
     pub(crate) open_slots: OpenSlots,
@@ -138,6 +140,7 @@ impl Cluster {
             is_copy: false,
             former_address: None,
             guest_of: None,
+            is_managed: false,
             health: Health::default(),
             watch: MasterWatch::default(),
             open_slots: OpenSlots::default(),

@@ -50,6 +50,7 @@ pub(crate) fn refuse<T>(text: impl std::fmt::Display) -> Result<T, Refused> {
 impl Cluster {
     /// CLUSTER MEET. `ip` is what the client wrote.
     pub fn meet(&mut self, now: Now, ip: &str, port: i64, bus_port: i64) -> Result<(), Refused> {
+        self.check_unmanaged()?;
         let fits = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
         let (Ok(addr), Some(port16), Some(bus16)) =
             (ip.parse::<IpAddr>(), fits(port), fits(bus_port))
@@ -64,6 +65,7 @@ impl Cluster {
 
     /// CLUSTER FORGET.
     pub fn forget(&mut self, now: Now, id: &NodeId) -> Result<(), Refused> {
+        self.check_unmanaged()?;
         let Some(ix) = self.find(id) else {
             return refuse(format_args!("Unknown node {id}"));
         };
@@ -365,6 +367,7 @@ impl Cluster {
 
     /// CLUSTER RESET; `hard`: with a new name, which the driver draws, and without epochs.
     pub fn reset(&mut self, now: Now, hard: Option<NodeId>, empty: bool) -> Result<(), Refused> {
+        self.check_unmanaged()?;
         if self.me().is_master() && !empty {
             return refuse("CLUSTER RESET can't be called with master nodes containing keys");
         }

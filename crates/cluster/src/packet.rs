@@ -357,6 +357,7 @@ impl Cluster {
     fn gossip_of_unknown(&mut self, entry: &Gossip) {
         let odd = Flags::NOADDR.with(Flags::HANDSHAKE);
         if entry.flags.has(odd)
+            || self.is_managed
             || self.blacklist.contains_key(&entry.id)
             || self.nodes.len() >= NODES_MAX
             || entry.ip.as_str().parse::<IpAddr>().is_err()

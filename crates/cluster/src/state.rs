@@ -49,7 +49,7 @@ impl Cluster {
         let lost = self.nodes.values().any(|node| node.slots > 0 && node.failed());
         let uncovered =
             self.options.require_full_coverage && (assigned < usize::from(SLOTS) || lost);
-        let minority = reachable < size / 2 + 1;
+        let minority = reachable < size / 2 + 1 && !self.is_managed;
         if minority {
             self.minority_at = Some(now);
         }
@@ -78,6 +78,7 @@ impl Cluster {
             || self.cut_off.is_some()
             || !self.me().votes()
             || self.options.crash_grace == 0
+            || self.is_managed
         {
             return;
         }
@@ -107,7 +108,7 @@ impl Cluster {
     /// Whether a majority of masters lets this one serve its slots again. Some may have voted for a replica that
     /// takes its place, and that may win without having shown it yet: both would serve.
     fn is_welcome(&mut self) -> bool {
-        if !self.me().votes() {
+        if !self.me().votes() || self.is_managed {
             return true;
         }
         let now = self.now.mono;

@@ -95,7 +95,7 @@ pub(crate) struct SyncShard {
     changed_at: MonoMs,
 }
 
-fn set_of(slots: &Slots) -> SlotSet {
+pub(crate) fn set_of(slots: &Slots) -> SlotSet {
     slots.0.iter().flat_map(|(from, to)| *from..=(*to).min(SLOTS - 1)).collect()
 }
 

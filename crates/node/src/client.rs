@@ -300,7 +300,7 @@ impl ClientInfo {
 
     /// The database that its client has selected.
     pub(crate) fn database(&self) -> u32 {
-        self.numbered.database().map_or(self.db.load(Relaxed), |it| it.number().into())
+        self.numbered.pinned().map_or(self.db.load(Relaxed), |it| it.number().into())
     }
 
     /// The letters of `flags=`.

@@ -31,6 +31,7 @@ mod health;
 mod host;
 mod import;
 mod mailbox;
+pub mod managed;
 mod memory;
 mod migrate;
 mod monitors;

@@ -91,6 +91,7 @@ pub struct Node {
     pub(crate) exports: crate::Exports,
     pub(crate) moves: crate::SlotMoves,
     pub(crate) watches: crate::numbered::Watches,
+    pub(crate) managed: crate::managed::Managed,
     pub(crate) scripts: crate::Scripts,
     /// Connections that get every command.
     pub(crate) monitors: Monitors,
@@ -150,6 +151,8 @@ parts! {
     persistence: Persistence,
     /// The append-only file.
     aof: crate::Aof,
+    /// What it knows of a group with shards.
+    managed: crate::managed::Managed,
     /// Keys on their way to other servers.
     migrations: crate::Migrations,
     /// What is told of slots that move in one piece.
@@ -206,6 +209,7 @@ impl Node {
             exports: crate::Exports::default(),
             moves: crate::SlotMoves::default(),
             watches: crate::numbered::Watches::default(),
+            managed: crate::managed::Managed::default(),
             scripts: crate::Scripts::default(),
             monitors: Monitors::default(),
             slowlog: Mutex::new(SlowLog::default()),

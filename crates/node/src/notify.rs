@@ -75,8 +75,15 @@ impl Node {
                     self.pubsub.publish_to(self, Audience::Unrouted, &event, own, own_out);
                 });
             }
-            if self.router_events.has_listeners() && event.db == 0 && !is_move(event) {
-                let (db, key) = split_numbered(&event.key);
+            if self.router_events.has_listeners()
+                && (event.db == 0 || self.managed.spreads(event.db))
+                && !is_move(event)
+            {
+                let (db, key) = if event.db == 0 {
+                    split_numbered(&event.key)
+                } else {
+                    (event.db as u16, &event.key[..])
+                };
                 messages(notify, event, (db.into(), key), |channel, message| {
                     let event = Event { shard: false, channel, message };
                     self.router_events.publish_to(self, Audience::Routed, &event, 0, own_out);

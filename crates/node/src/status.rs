@@ -146,6 +146,7 @@ fn server(src: &Source<'_>, out: &mut Fields) {
     out.add("availability_zone", config.availability_zone.to_str().replace(char::is_control, " "));
     listeners(out, config);
     src.node.drift_info(out);
+    src.node.managed.info(out);
     if let Some(ms) = src.node.shutdown.ms_left(src.now.mono()) {
         out.add("shutdown_in_milliseconds", ms);
     }
@@ -329,6 +330,11 @@ fn keyspace(src: &Source<'_>, out: &mut Fields) {
     if src.client.is_some_and(|client| client.numbered.database().is_some()) {
         let routed = src.walk.routed.iter();
         routed.for_each(|(database, db)| dbs.entry(database.number().into()).or_default().add(db));
+        for (number, db) in src.walk.dbs.iter().enumerate().skip(1) {
+            if src.node.managed.spreads(number) {
+                dbs.insert(number, db.clone());
+            }
+        }
     } else {
         dbs.extend(src.walk.dbs.iter().cloned().enumerate());
     }

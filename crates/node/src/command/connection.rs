@@ -68,7 +68,11 @@ pub const SELECT: Command<NodeFn> = Command::new(
 fn select(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let index = commands::args::int_between(args.at(1), i64::from(i32::MIN), i64::from(i32::MAX))?;
     if let Some(database) = cx.session.info.numbered.database() {
-        crate::numbered::select(database, index, cx.worker.env.in_script)?;
+        crate::numbered::select(
+            cx.session.db + usize::from(database.number()),
+            index,
+            cx.worker.env.in_script,
+        )?;
         cx.reply.ok();
         return Ok(After::Done);
     }

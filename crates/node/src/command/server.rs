@@ -246,6 +246,14 @@ impl Node {
             .config
             .prepare_set(words, rules)
             .map_err(|error| CommandError::owned(error.to_string()))?;
+        if self.managed.is_on() && prepared.config.replication_mode != config::ReplicationMode::Sync
+        {
+            let error = SetError::not_applied(
+                "replication-mode",
+                "a group with shards is always in sync mode",
+            );
+            return Err(CommandError::owned(error.to_string()));
+        }
         if prepared.config.dir != old.config.dir {
             prepared.config.dir = new_dir(self, &old.config, &prepared.config).map_err(|why| {
                 CommandError::owned(SetError::not_applied("dir", &why).to_string())

@@ -28,12 +28,23 @@ pub(crate) fn run(
     reply: &mut Reply,
 ) -> Result {
     match args.len() {
-        _ if !node.cluster.is_on() || session.db != 0 => return Err(CommandError::SYNTAX),
+        _ if !node.cluster.is_on() || (session.db != 0 && !node.managed.is_on()) => {
+            return Err(CommandError::SYNTAX);
+        }
         3 if args.is(1, "database") => {
-            let number = stdx::parse_u64(args.at(2)).and_then(|number| number.try_into().ok());
-            let database =
-                number.map(Database::Pinned).or(args.is(2, "spread").then_some(Database::Spread));
-            session.info.numbered.set_database(database.ok_or(CommandError::SYNTAX)?);
+            let (number, is_spread) =
+                parse_database(node, args.at(2)).ok_or(CommandError::SYNTAX)?;
+            if let Err(why) = node.managed.check_layout(number, is_spread) {
+                // An older router would take a mere error for that of another make of server, and go on.
+                reply.error(&why);
+                return Ok(Next::Close);
+            }
+            session.select(if is_spread { number.into() } else { 0 });
+            session.info.numbered.set_database(if is_spread {
+                Database::Spread
+            } else {
+                Database::Pinned(number)
+            });
         }
         4 if args.is(1, "events") => events(node, worker, session, &args.tail(2))?,
         3 if args.is(1, "layout") => return layout(node, worker, session, args, reply),
@@ -43,9 +54,20 @@ pub(crate) fn run(
     Ok(Next::Continue)
 }
 
+/// A database's number, and whether it is spread. Only a group with shards takes `SPREAD:n` and `WHOLE:n`.
+fn parse_database(node: &Node, name: &[u8]) -> Option<(u16, bool)> {
+    let name = str::from_utf8(name).ok()?;
+    let (number, is_spread) = match name.split_once(':').filter(|_| node.managed.is_on()) {
+        Some((kind @ ("SPREAD" | "WHOLE"), number)) => (number, kind == "SPREAD"),
+        _ if name.eq_ignore_ascii_case("spread") => ("0", true),
+        _ => (name, false),
+    };
+    Some((stdx::parse_u64(number.as_bytes())?.try_into().ok()?, is_spread))
+}
+
 /// SELECT only has the permission checked, since the router names the database itself. A script stays in that one.
-pub(crate) fn select(database: Database, index: i64, in_script: bool) -> Result<()> {
-    if in_script && index != i64::from(database.number()) {
+pub(crate) fn select(selected: usize, index: i64, in_script: bool) -> Result<()> {
+    if in_script && index != selected as i64 {
         return Err(CommandError::new(
             "ERR Through the router, a script on a cluster cannot select another database",
         ));

@@ -150,13 +150,15 @@ struct Walk<'c, 'a, 'k> {
 impl Walk<'_, '_, '_> {
     fn in_slot<R>(&mut self, slot: u16, look: impl FnOnce(&DbStripe) -> R) -> R {
         let stripe = self.ctx.keys.space().stripe_of_slot(slot);
-        self.ctx.keys.with_stripe(stripe, |data| look(data.db(0)))
+        let db = self.ctx.keys.db;
+        self.ctx.keys.with_stripe(stripe, |data| look(data.db(db)))
     }
 
     /// The same with the reply.
     fn with_reply(&mut self, slot: u16, look: impl FnOnce(&DbStripe, &mut Reply)) {
         let stripe = self.ctx.keys.space().stripe_of_slot(slot);
-        self.ctx.keys.with_stripe(stripe, |data| look(data.db(0), self.ctx.reply));
+        let db = self.ctx.keys.db;
+        self.ctx.keys.with_stripe(stripe, |data| look(data.db(db), self.ctx.reply));
     }
 
     fn names(
@@ -200,9 +202,9 @@ impl Walk<'_, '_, '_> {
     }
 
     fn spread_size(&mut self) {
-        let mut count = 0;
+        let (mut count, db) = (0, self.ctx.keys.db);
         self.ctx.keys.each_stripe(|data| {
-            count += data.db(0).len() - data.db(0).pinned().map(|counts| counts.1).sum::<usize>();
+            count += data.db(db).len() - data.db(db).pinned().map(|counts| counts.1).sum::<usize>();
         });
         self.ctx.reply.count(count);
     }

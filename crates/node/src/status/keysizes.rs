@@ -34,12 +34,16 @@ pub(crate) fn keysizes(cx: &mut NodeCtx<'_, '_>) -> Fields {
     let (databases, is_routed) =
         (cx.node.keyspace.databases(), cx.session.info.numbered.database().is_some());
     let mut histograms = BTreeMap::<(usize, usize), BTreeMap<Option<u32>, u64>>::new();
+    let managed = &cx.node.managed;
     cx.keys.each_stripe(|stripe| {
-        for db in 0..if is_routed { 1 } else { databases } {
+        for db in (0..databases).filter(|db| !is_routed || *db == 0 || managed.spreads(*db)) {
             for entry in stripe.db(db).table().iter() {
                 let Some((kind, size)) = measure(entry.value()) else { continue };
-                let db =
-                    if is_routed { keyspace::split_numbered(entry.key()).0.into() } else { db };
+                let db = if is_routed && db == 0 {
+                    keyspace::split_numbered(entry.key()).0.into()
+                } else {
+                    db
+                };
                 *histograms
                     .entry((db, kind))
                     .or_default()

@@ -1,0 +1,118 @@
+//! What a node of `redoubt node --shards` knows of its group, and measures for it.
+
+use crate::lock;
+
+use keyspace::{Database, DbStripe, Keyspace, StripeMask};
+use resp::info::Fields;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, OnceLock};
+use stdx::Prng;
+
+/// The keys that are measured of a whole database, and of a spread one in each stripe. The others are taken to be like them.
+const WHOLE_SAMPLES: usize = 512;
+const SPREAD_SAMPLES: usize = 16;
+/// The same for the elements of a key.
+const ELEMENT_SAMPLES: usize = 16;
+
+/// Empty on any other node.
+#[derive(Default)]
+pub struct Managed {
+    /// The spread databases, and the same as text.
+    spread: OnceLock<(BTreeSet<u16>, String)>,
+    fields: Mutex<Vec<(&'static str, String)>>,
+}
+
+impl Managed {
+    /// Call it before the first connection.
+    pub fn start(&self, spread: BTreeSet<u16>, text: String) {
+        let _ = self.spread.set((spread, text));
+    }
+
+    /// Whether this is a data node of such a group.
+    pub fn is_on(&self) -> bool {
+        self.spread.get().is_some()
+    }
+
+    /// Whether the routers use this real database.
+    pub(crate) fn spreads(&self, db: usize) -> bool {
+        self.spread.get().is_some_and(|(spread, _)| spread.contains(&(db as u16)))
+    }
+
+    /// Sets what the group adds to INFO server, where the names get underscores.
+    pub fn show(&self, fields: Vec<(&'static str, String)>) {
+        *lock(&self.fields) = fields;
+    }
+
+    pub(crate) fn info(&self, out: &mut Fields) {
+        self.spread.get().iter().for_each(|(_, text)| out.add("spread_databases", text.clone()));
+        lock(&self.fields)
+            .iter()
+            .for_each(|(name, value)| out.add(name.replace('-', "_"), value.clone()));
+    }
+
+    /// Refuses a router that would store a database's keys where the others do not look.
+    pub(crate) fn check_layout(&self, number: u16, is_spread: bool) -> Result<(), String> {
+        match self.spread.get() {
+            Some((spread, text)) if spread.contains(&number) != is_spread => Err(format!(
+                "LAYOUT The group stores database {number} in another way. Start the router with --spread {text}."
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Estimated sizes, by the router's database numbers.
+#[derive(Clone, Debug, Default)]
+pub struct Sizes {
+    /// The bytes of each whole database.
+    pub whole: BTreeMap<u16, u64>,
+    /// The number and the bytes of the keys with plain names.
+    pub plain: BTreeMap<u16, (u64, u64)>,
+}
+
+impl Sizes {
+    /// Samples one stripe after another. `None` if one is taken and `gives_up` says so.
+    pub fn sample(
+        keyspace: &Keyspace,
+        prng: &mut Prng,
+        gives_up: &dyn Fn() -> bool,
+    ) -> Option<Sizes> {
+        let mut sizes = Sizes::default();
+        for index in 0..keyspace.stripes() {
+            let mut held = keyspace.hold_unless(StripeMask::of(index), gives_up)?;
+            for number in 0..keyspace.databases() {
+                sizes.add(number as u16, held.stripe(index).db(number), prng);
+            }
+        }
+        Some(sizes)
+    }
+
+    fn add(&mut self, number: u16, db: &DbStripe, prng: &mut Prng) {
+        let mut plain = db.len();
+        for (whole, keys, _) in db.pinned().filter(|_| number == 0) {
+            let (database, mut sizes) = (Database::Pinned(whole), Vec::new());
+            db.walk_slot(database.slot().unwrap_or(0), &mut |entry| {
+                sizes.extend(
+                    database
+                        .visible(entry.key())
+                        .map(|_| commands::mem::usage(entry, ELEMENT_SAMPLES)),
+                );
+                sizes.len() < WHOLE_SAMPLES.min(keys)
+            });
+            self.whole.insert(whole, scale(&sizes, keys));
+            plain -= keys;
+        }
+        if plain > 0 {
+            let drawn = (0..SPREAD_SAMPLES).filter_map(|_| db.table().random(prng));
+            let drawn = drawn.filter(|entry| Database::Spread.visible(entry.key()).is_some());
+            let sizes: Vec<usize> =
+                drawn.map(|entry| commands::mem::usage(entry, ELEMENT_SAMPLES)).collect();
+            let sum = self.plain.entry(number).or_default();
+            *sum = (sum.0 + plain as u64, sum.1 + scale(&sizes, plain));
+        }
+    }
+}
+
+fn scale(sizes: &[usize], keys: usize) -> u64 {
+    (sizes.iter().sum::<usize>() / sizes.len().max(1)) as u64 * keys as u64
+}
