@@ -226,14 +226,15 @@ impl<'a> Link<'a> {
     }
 
     fn begin_copy(&mut self, particulars: &[String]) -> Result<(), String> {
-        self.check_memory()?;
+        // The source lists a migration, and so its failure, only after COPY.
+        let fits = self.check_memory();
         let begun = Instant::now();
         loop {
             match self.ask_for_slots("COPY", particulars) {
                 Err(why) if why.starts_with("TRYAGAIN") && begun.elapsed() < AGREE => {
                     sleep(10 * LOOK)
                 }
-                result => return result.map(drop),
+                result => return fits.and(result.map(drop)),
             }
         }
     }
