@@ -34,8 +34,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         failover_at: None,
         outages: Default::default(),
         stats: Default::default(),
-        pool: Default::default(),
-        scripts: Default::default(),
+        common: Default::default(),
     }
 }
 

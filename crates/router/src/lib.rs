@@ -1,7 +1,7 @@
 //! One address that always reaches the master of a Sentinel group, or the shards of a cluster.
 //!
-//! Each client has a `session`, a state machine over bytes and time, with its own connection to each node that it uses. So the nodes
-//! check its rights, and no client waits behind another. A session asks `replay` what may be sent again, and `cluster` where a
+//! Each client has a `session`, a state machine over bytes and time, with its own channel or socket to each node that it uses. So the
+//! nodes check its rights, and no client waits behind another. A session asks `replay` what may be sent again, and `cluster` where a
 //! command goes. Only `io` touches sockets, clocks and threads.
 
 mod buffer;
@@ -19,3 +19,9 @@ pub mod fuzz;
 
 pub use io::{Router, start};
 pub use options::Options;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -2,7 +2,9 @@
 
 use crate::session::{Replay, Settings};
 use clap::{ArgAction, ArgGroup, Parser, value_parser};
+use runtime::channel::LocalNode;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tls::ClientAuth;
@@ -44,9 +46,28 @@ pub struct Options {
     /// Addresses to listen on [default: all]
     #[arg(long, value_name = "IP", value_delimiter = ',', num_args = 1..)]
     pub bind: Vec<IpAddr>,
+    /// A Unix socket for clients
+    #[arg(long, value_name = "PATH")]
+    pub client_socket: Option<PathBuf>,
+    /// Its permissions, such as 770 [default: by the umask]
+    #[arg(long, value_name = "OCTAL", requires = "client_socket", value_parser = permissions)]
+    pub client_socket_perm: Option<u32>,
     /// Refuse remote clients while the nodes need no password
     #[arg(long, value_name = "yes|no", default_value = "yes", value_parser = yes_no, action = ArgAction::Set)]
     pub protected_mode: bool,
+
+    /// The number of event loops [default: half of the cores, up to 16]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=64))]
+    pub threads: Option<u16>,
+    /// Let clients share connections to the nodes that support it
+    #[arg(long, value_name = "yes|no", default_value = "yes", value_parser = yes_no, action = ArgAction::Set)]
+    pub channels: bool,
+    /// Send the router's login to the data nodes of any Sentinel group, so that they show its clients' addresses
+    #[arg(long)]
+    pub log_in_to_nodes: bool,
+    /// How long this router may be silent before masters stop serving its blocked pops
+    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::from(u32::MAX)))]
+    pub heartbeat_timeout: u64,
 
     /// How long a request waits for a master
     #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = |text: &str| textfile::TimeUnit::Millis.parse(text, 1..=u64::MAX))]
@@ -112,6 +133,9 @@ pub struct Options {
     /// node's, so it turns sentinels away.
     #[arg(skip)]
     pub is_embedded: bool,
+    /// That data node. Its `maxclients` replaces the option.
+    #[arg(skip)]
+    pub local_node: Option<Arc<dyn LocalNode>>,
     /// That machine's group is moving in, so its master may keep a change of users to itself.
     #[arg(skip)]
     pub is_moving_in: Arc<AtomicBool>,
@@ -170,6 +194,13 @@ pub fn bind_words(ips: &[IpAddr]) -> Vec<String> {
 
 fn address(text: &str) -> Result<(String, u16), &'static str> {
     stdx::parse_host_port(text.trim()).ok_or("expected HOST:PORT, or [IPv6]:PORT")
+}
+
+fn permissions(text: &str) -> Result<u32, &'static str> {
+    u32::from_str_radix(text, 8)
+        .ok()
+        .filter(|mode| *mode <= 0o777)
+        .ok_or("expected an octal number up to 777")
 }
 
 fn yes_no(text: &str) -> Result<bool, &'static str> {

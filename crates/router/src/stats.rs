@@ -1,4 +1,4 @@
-//! Counters that the event loop writes and the HTTP endpoint reads.
+//! Counters that one event loop writes. The HTTP endpoint adds up those of all loops.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -22,7 +22,6 @@ impl Number {
 
 #[derive(Default)]
 pub struct Stats {
-    pub clients: Number,
     pub buffered_bytes: Number,
     pub requests: Number,
     pub replays: Number,

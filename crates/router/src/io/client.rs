@@ -1,31 +1,25 @@
 //! Moves bytes between one session and its sockets.
 
-use super::credentials::Credentials;
 use super::socket::Socket;
+use super::upstream::{REROUTE, Upstream};
 use crate::buffer::Buffer;
-use crate::session::{Context, Drain, Link, Session};
-use os::mio::event::Event;
-use os::mio::net::TcpStream;
+use crate::session::{Context, Drain, End, Link, Session};
 use os::mio::{Poll, Token};
 use runtime::descriptors::Descriptors;
 use runtime::log::Throttle;
+use runtime::stream::Stream;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsRawFd;
 use stdx::MonoMs;
 
-/// Time for a client to finish its TLS handshake, or to read its last replies.
+/// Time for a client to finish its TLS handshake, or to read some of its last replies.
 const STALL_MS: u64 = 30_000;
-/// Input is discarded for this long before closing. Unread input would cause a reset, which can destroy the last reply.
+/// Input is discarded until none has come for this long. Unread input would cause a reset, which can destroy the last reply.
 const LINGER_MS: u64 = 1000;
 
 /// What the event loop lends to its clients.
 pub struct Shared {
     pub poll: Poll,
-    pub credentials: Credentials,
-    /// Machines that share a host differ by their loopback addresses. A machine's router connects from its own, as its
-    /// data node and sentinel do.
-    pub loopback_source: Option<IpAddr>,
+    pub upstream: Upstream,
     /// Present if other roles share the process, and need descriptors too.
     pub descriptors: Option<Descriptors>,
     pub scratch: Vec<u8>,
@@ -34,8 +28,8 @@ pub struct Shared {
 
 impl Shared {
     /// Whether this socket has a descriptor that clients must leave to the machine.
-    pub fn is_reserved(&self, stream: &TcpStream) -> bool {
-        self.descriptors.is_some_and(|limit| !limit.allows_client(stream.as_raw_fd()))
+    pub fn is_reserved(&self, stream: &Stream) -> bool {
+        self.descriptors.is_some_and(|limit| !limit.allows_client(stream.fd()))
     }
 }
 
@@ -59,19 +53,21 @@ pub enum Next {
 #[derive(Clone, Copy)]
 enum Phase {
     Open { since: MonoMs },
-    Flushing { until: MonoMs },
-    Lingering { until: MonoMs },
+    Flushing { until: MonoMs, unsent: usize },
+    Lingering { since: MonoMs },
 }
 
 pub struct Client {
     pub session: Session,
     index: usize,
-    peer: SocketAddr,
+    peer: String,
     socket: Socket,
     /// The sockets of the session's links, with their IDs and in their order.
     nodes: Vec<(u32, Socket)>,
     phase: Phase,
     has_input: bool,
+    /// When it last sent something.
+    heard_at: MonoMs,
     drain: Option<Drain>,
 }
 
@@ -79,7 +75,7 @@ impl Client {
     pub fn new(
         now: MonoMs,
         index: usize,
-        peer: SocketAddr,
+        peer: String,
         socket: Socket,
         session: Session,
     ) -> Client {
@@ -91,17 +87,30 @@ impl Client {
             nodes: Vec::new(),
             phase: Phase::Open { since: now },
             has_input: true,
+            heard_at: now,
             drain: None,
         }
     }
 
-    pub fn note(&mut self, event: &Event) {
-        let link = event.token().0 as u32;
-        match self.nodes.iter_mut().find(|node| node.0 == link) {
-            Some((_, socket)) => socket.note(event),
-            None if link == 0 => self.socket.note(event),
-            None => {}
+    /// The socket that an event is meant for.
+    pub fn socket(&mut self, token: Token) -> Option<&mut Socket> {
+        match token.0 as u32 {
+            0 => Some(&mut self.socket),
+            link => self.nodes.iter_mut().find(|node| node.0 == link).map(|node| &mut node.1),
         }
+    }
+
+    pub fn is_tcp(&self) -> bool {
+        self.socket.stream().tcp().is_some()
+    }
+
+    /// See [`Session::attach`].
+    pub fn attach(&mut self, cx: &Context) -> bool {
+        !self.socket.is_handshaking() && self.session.attach(cx)
+    }
+
+    pub fn buffered_bytes(&self) -> usize {
+        self.session.buffered_bytes() + self.nodes.iter().map(|node| node.1.unread()).sum::<usize>()
     }
 
     /// Closes between two requests, or else after the replies to those in flight.
@@ -125,6 +134,9 @@ impl Client {
         for ((_, socket), link) in self.nodes.iter_mut().zip(&mut self.session.links) {
             // Reading reports the failure, after the replies that came before it.
             _ = socket.write(&mut link.output);
+            if let Some(end) = link.end.filter(|_| link.output.is_empty() && socket.is_flushed()) {
+                socket.end_output(end);
+            }
         }
         if self.socket.write(&mut self.session.output).is_err() {
             self.session.output = Buffer::default();
@@ -132,6 +144,9 @@ impl Client {
         if let Some(warning) = self.session.warning.take() {
             shared.log.warning(format!("Client {}: {warning}", self.peer));
         }
+        // What came after a shutdown stopped the session must be discarded too.
+        self.has_input |=
+            self.session.is_closed() && self.socket.is_readable && !self.socket.has_hung_up;
         let deadline = self.advance_phase(cx.now);
         if deadline.is_some_and(|deadline| deadline <= cx.now) {
             return Next::Never;
@@ -160,7 +175,11 @@ impl Client {
             return;
         }
         match self.socket.read(&mut shared.scratch) {
-            Ok(bytes) => self.session.input.extend(bytes),
+            Ok([]) => {}
+            Ok(bytes) => {
+                self.session.input.extend(bytes);
+                self.heard_at = cx.now;
+            }
             Err(error) => {
                 if error.kind() == ErrorKind::InvalidData {
                     shared.log.warning(format!(
@@ -185,8 +204,17 @@ impl Client {
                         self.session.receive(cx, at);
                     }
                     Err(error) => {
-                        self.nodes.remove(at);
-                        self.link_failed(cx, shared, at, &error);
+                        let other = match error.kind() {
+                            REROUTE => self.connect(cx, shared, &self.session.links[at]),
+                            _ => Err(error),
+                        };
+                        match other {
+                            Ok(socket) => self.nodes[at].1 = socket,
+                            Err(error) => {
+                                self.nodes.remove(at);
+                                self.link_failed(cx, shared, at, &error);
+                            }
+                        }
                         break;
                     }
                 }
@@ -198,6 +226,9 @@ impl Client {
     }
 
     fn link_failed(&mut self, cx: &Context, shared: &mut Shared, at: usize, error: &io::Error) {
+        if error.kind() == ErrorKind::QuotaExceeded {
+            self.session.exceed(cx, "open file limit");
+        }
         if error.kind() != ErrorKind::UnexpectedEof {
             shared.log.warning(format!(
                 "Node {}: {}",
@@ -220,39 +251,30 @@ impl Client {
         });
         let count = self.session.links.len();
         while let Some(link) = self.session.links.get(self.nodes.len()) {
-            match self.connect(shared, link) {
+            match self.connect(cx, shared, link) {
                 Ok(socket) => self.nodes.push((link.id, socket)),
-                Err(error) => {
-                    if error.kind() == ErrorKind::QuotaExceeded {
-                        self.session.exceed(cx, "open file limit");
-                    }
-                    self.link_failed(cx, shared, self.nodes.len(), &error)
-                }
+                Err(error) => self.link_failed(cx, shared, self.nodes.len(), &error),
             }
         }
         self.nodes.len() == count
     }
 
-    fn connect(&self, shared: &Shared, link: &Link) -> io::Result<Socket> {
-        let source = shared.loopback_source.filter(|_| link.node.ip().is_loopback());
-        let stream = TcpStream::connect_from(link.node, source)?;
-        if shared.is_reserved(&stream) {
+    fn connect(&self, cx: &Context, shared: &mut Shared, link: &Link) -> io::Result<Socket> {
+        let (registry, token) = (shared.poll.registry(), token(self.index, link.id));
+        let socket = shared.upstream.connect(cx, registry, link.node, &self.peer, token)?;
+        if shared.is_reserved(socket.stream()) {
             return Err(io::Error::new(ErrorKind::QuotaExceeded, "too many open files"));
         }
-        Socket::new(
-            stream,
-            shared.credentials.channel_to(link.node)?,
-            shared.poll.registry(),
-            token(self.index, link.id),
-        )
+        Ok(socket)
     }
 
     /// Returns when the client is dropped.
     fn advance_phase(&mut self, now: MonoMs) -> Option<MonoMs> {
+        let left = self.session.output.len();
         loop {
             self.phase = match self.phase {
                 Phase::Open { .. } if self.session.is_closed() => {
-                    Phase::Flushing { until: now + STALL_MS }
+                    Phase::Flushing { until: now + STALL_MS, unsent: left }
                 }
                 Phase::Open { since } => {
                     return self.socket.is_handshaking().then_some(since + STALL_MS);
@@ -260,11 +282,17 @@ impl Client {
                 Phase::Flushing { .. }
                     if self.session.output.is_empty() && self.socket.is_flushed() =>
                 {
-                    self.socket.end_output();
-                    Phase::Lingering { until: now + LINGER_MS }
+                    self.socket.end_output(End::AfterRequests);
+                    Phase::Lingering { since: now }
                 }
                 Phase::Lingering { .. } if !self.has_input => return Some(now),
-                Phase::Flushing { until } | Phase::Lingering { until } => return Some(until),
+                Phase::Lingering { since } => {
+                    return Some((since.max(self.heard_at) + LINGER_MS).min(since + STALL_MS));
+                }
+                Phase::Flushing { unsent, .. } if left < unsent => {
+                    Phase::Flushing { until: now + STALL_MS, unsent: left }
+                }
+                Phase::Flushing { until, .. } => return Some(until),
             };
         }
     }

@@ -1,6 +1,9 @@
-//! What the router's owner asks of it. This is shared state: the owner sets it and wakes the event loop, which then reads it.
+//! What the router's owner asks of it. This is shared state: the owner sets it and wakes the first event loop, which then reads it.
 
+use crate::lock;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use topology::Login;
 
 /// How clients are treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,12 +20,22 @@ pub enum Admission {
 pub struct Controls {
     is_isolated: AtomicBool,
     is_stopping: AtomicBool,
+    login: Mutex<Option<Login>>,
 }
 
 impl Controls {
     /// Returns whether that is a change.
     pub fn set_isolated(&self, is_isolated: bool) -> bool {
         self.is_isolated.swap(is_isolated, SeqCst) != is_isolated
+    }
+
+    pub fn set_login(&self, login: Option<Login>) {
+        *lock(&self.login) = login;
+    }
+
+    /// The router's own login.
+    pub fn login(&self) -> Option<Login> {
+        lock(&self.login).clone()
     }
 
     pub fn stop(&self) {

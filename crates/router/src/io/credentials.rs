@@ -10,7 +10,7 @@ use tls::{Channel, ClientAuth};
 
 #[derive(Clone)]
 pub struct Credentials {
-    /// For discovery. It is never sent on a client's link.
+    /// For discovery and trunks. It is never sent on a client's link.
     pub login: Option<topology::Login>,
     pub tls: Arc<Tls>,
     is_upstream_tls: bool,

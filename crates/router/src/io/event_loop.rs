@@ -1,29 +1,30 @@
-//! The thread that serves all clients, and enforces the limits that they share.
+//! A thread that serves its share of the clients. The first one also accepts them, and logs what concerns all.
 
 use super::client::{self, Client, Next, Shared};
 use super::controls::{Admission, Controls};
 use super::credentials::Credentials;
-use super::socket::Socket;
-use super::{discovery, log, now};
+use super::listeners::{Arrival, LISTENER, Listeners};
+use super::loops::{Inbox, Loops, Message, WAKER};
+use super::socket::{self, Socket};
+use super::upstream::Upstream;
+use super::{log, now};
 use crate::cluster::Layout;
-use crate::options::{Options, bind_words};
-use crate::session::{Context, Session};
-use os::mio::net::{TcpListener, TcpStream};
-use os::mio::{Events, Interest, Poll, Token, Waker};
+use crate::options::Options;
+use crate::session::{Common, Context, Session};
+use os::mio::{Events, Token};
 use os::mpsc;
+use runtime::channel::Selector;
 use runtime::descriptors::Descriptors;
-use runtime::listen;
+use runtime::stream::Stream;
 use slab::Slab;
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind, Write};
-use std::net::SocketAddr;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::MonoMs;
 use topology::{Health, Topology, Watcher};
 
-const WAKER: Token = Token(usize::MAX);
-const LISTENER: Token = Token(usize::MAX - 1);
 const READ_BYTES: usize = 64 << 10;
 const TICK_MS: u64 = 1000;
 /// How long requests in flight may take after SIGTERM.
@@ -31,22 +32,16 @@ const SHUTDOWN_MS: u64 = 3000;
 /// File descriptors that clients must leave to listeners, discovery and HTTP.
 const RESERVED_FILES: u64 = 64;
 
-pub enum Message {
-    Topology(Topology),
-    Layout(Layout),
-    /// The [`Controls`] have changed.
-    Controls,
-}
-
-/// How other threads reach the event loop.
+/// What each loop starts from.
 #[derive(Clone)]
-pub struct Mailbox(mpsc::Sender<Message>, Arc<Waker>);
-
-impl Mailbox {
-    pub fn send(&self, message: Message) {
-        // Both fail only after the loop has ended.
-        _ = (self.0.send(message), self.1.wake());
-    }
+pub struct Parts {
+    pub options: Arc<Options>,
+    pub credentials: Credentials,
+    pub controls: Arc<Controls>,
+    pub discovery: Arc<Watcher>,
+    pub loops: Arc<Loops>,
+    pub common: Arc<Common>,
+    pub descriptors: Descriptors,
 }
 
 struct Entry {
@@ -60,15 +55,17 @@ struct Entry {
 }
 
 pub struct EventLoop {
-    pub cx: Context,
-    pub discovery: Arc<Watcher>,
-    pub controls: Arc<Controls>,
-    /// What this loop has last made of them.
+    index: usize,
+    cx: Context,
+    discovery: Arc<Watcher>,
+    loops: Arc<Loops>,
+    controls: Arc<Controls>,
+    /// What the first loop has last made of them.
     admission: Admission,
     options: Arc<Options>,
     shared: Shared,
     messages: mpsc::Receiver<Message>,
-    listeners: Vec<(TcpListener, bool)>,
+    listeners: Listeners,
     clients: Slab<Entry>,
     ready: Vec<usize>,
     timers: BTreeSet<(MonoMs, usize)>,
@@ -78,34 +75,14 @@ pub struct EventLoop {
     exit_at: Option<MonoMs>,
 }
 
-/// The listeners, each with whether it takes TLS clients.
-fn listen(options: &Options, poll: &Poll) -> io::Result<Vec<(TcpListener, bool)>> {
-    let (bind, mut listeners) = (bind_words(&options.bind), Vec::new());
-    let ports = [(options.port, false), (options.tls_port, true)];
-    for (port, is_tls) in ports.into_iter().filter(|(port, _)| *port != 0) {
-        let opened = listen::open(&bind, port, listen::Options { backlog: 4096, mark: 0 });
-        let opened = opened.map_err(|listen::Error { host, cause }| {
-            let addr = stdx::show_host_port(&host, port);
-            io::Error::other(format!("cannot listen on {addr}: {cause}"))
-        })?;
-        for (mut listener, addr) in opened {
-            poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-            log::notice(&format!("Listening on {addr}"));
-            listeners.push((listener, is_tls));
-        }
-    }
-    Ok(listeners)
-}
-
 impl EventLoop {
-    pub fn new(options: Arc<Options>, credentials: Credentials) -> io::Result<(Self, Mailbox)> {
-        let poll = Poll::new()?;
-        let listeners = listen(&options, &poll)?;
-        let (sender, messages) = mpsc::channel();
-        let mailbox = Mailbox(sender, Arc::new(Waker::new(poll.registry(), WAKER)?));
-        let for_discovery = mailbox.clone();
-        let descriptors = Descriptors::raise();
-        let event_loop = EventLoop {
+    pub fn new(parts: Parts, inbox: Inbox, listeners: Listeners) -> EventLoop {
+        let Parts { options, credentials, controls, discovery, loops, common, descriptors } = parts;
+        let Inbox { index, poll, messages } = inbox;
+        let waker = Arc::clone(&loops.0[index].waker);
+        let selector = Selector::new(move || _ = waker.wake());
+        EventLoop {
+            index,
             cx: Context {
                 now: now(),
                 settings: options.settings(),
@@ -113,25 +90,24 @@ impl EventLoop {
                 layout: if options.cluster.is_empty() { Layout::Agreed } else { Layout::Unknown },
                 failover_at: None,
                 outages: Default::default(),
-                stats: Arc::default(),
-                pool: Default::default(),
-                scripts: Default::default(),
+                stats: Arc::clone(&loops.0[index].stats),
+                common,
             },
             shared: Shared {
                 poll,
-                credentials: credentials.clone(),
-                loopback_source: match options.bind[..] {
-                    [ip] if options.is_embedded && ip.is_loopback() => Some(ip),
-                    _ => None,
-                },
+                upstream: Upstream::new(
+                    selector,
+                    Arc::clone(&options),
+                    credentials,
+                    Arc::clone(&controls),
+                ),
                 descriptors: options.is_embedded.then_some(descriptors),
                 scratch: vec![0; READ_BYTES],
                 log: log::Throttle::default(),
             },
-            discovery: discovery::start(&options, credentials, move |new| {
-                for_discovery.send(Message::Topology(new))
-            })?,
-            controls: Arc::default(),
+            discovery,
+            loops,
+            controls,
             admission: Admission::Open,
             options,
             messages,
@@ -143,26 +119,35 @@ impl EventLoop {
             memory: Default::default(),
             open_files_max: descriptors.0,
             exit_at: None,
-        };
-        Ok((event_loop, mailbox))
+        }
     }
 
-    pub fn run(&mut self) -> io::Result<()> {
+    pub fn run(mut self) -> io::Result<()> {
         let (mut events, mut turns, mut tick_at) = (Events::with_capacity(1024), Vec::new(), now());
+        let selector = Arc::clone(&self.shared.upstream.selector);
+        let (mut channel_events, mut has_more) = (Vec::new(), false);
         while self.exit_at.is_none_or(|exit_at| self.cx.now < exit_at && !self.clients.is_empty()) {
             let wake_at = self.timers.first().map_or(tick_at, |timer| timer.0.min(tick_at));
-            let timeout_ms = if self.ready.is_empty() { wake_at.since(self.cx.now) } else { 0 };
-            match self.shared.poll.poll(&mut events, Some(Duration::from_millis(timeout_ms))) {
+            let result = selector.sleep(|has_events| {
+                let is_busy = has_events || has_more || !self.ready.is_empty();
+                let timeout_ms = if is_busy { 0 } else { wake_at.since(self.cx.now) };
+                self.shared.poll.poll(&mut events, Some(Duration::from_millis(timeout_ms)))
+            });
+            match result {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 result => result?,
             }
             self.cx.now = now();
             for event in &events {
-                let index = client::client_of(event.token());
-                if let Some(entry) = self.clients.get_mut(index) {
-                    entry.client.note(event);
-                    self.schedule(index);
-                }
+                self.note(event.token(), |socket| socket.note(event));
+                self.shared.upstream.note(event);
+            }
+            has_more = self.shared.upstream.receive(self.cx.now, &mut self.shared.log);
+            selector.take(&mut channel_events);
+            // The node works on the new requests while the replies are written.
+            let requests = self.ready.len();
+            for &(token, ready) in &channel_events {
+                self.note(Token(token), |socket| socket.note_channel(ready));
             }
             let has_event = |token| (&events).into_iter().any(|event| event.token() == token);
             if has_event(WAKER) {
@@ -175,9 +160,12 @@ impl EventLoop {
                 self.schedule(index);
             }
             std::mem::swap(&mut turns, &mut self.ready);
+            turns.drain(..requests).for_each(|index| self.turn(index));
+            selector.flush();
             turns.drain(..).for_each(|index| self.turn(index));
+            self.cx.stats.buffered_bytes.set(self.buffered_bytes as u64);
             self.enforce_total();
-            // Last, so that a new client gets no event of one whose index it reuses. The tick retries after an error.
+            // The tick retries after an error.
             if has_event(LISTENER) || tick_at <= self.cx.now {
                 self.accept();
             }
@@ -185,10 +173,20 @@ impl EventLoop {
                 tick_at = self.cx.now + TICK_MS;
                 self.tick();
             }
-            self.cx.stats.clients.set(self.clients.len() as u64);
-            self.cx.stats.buffered_bytes.set(self.buffered_bytes as u64);
+            selector.flush();
         }
+        self.clients.clear();
+        selector.flush();
         Ok(())
+    }
+
+    #[inline]
+    fn note(&mut self, token: Token, note: impl FnOnce(&mut Socket)) {
+        let index = client::client_of(token);
+        if let Some(socket) = self.clients.get_mut(index).and_then(|it| it.client.socket(token)) {
+            note(socket);
+            self.schedule(index);
+        }
     }
 
     fn schedule(&mut self, index: usize) {
@@ -215,13 +213,14 @@ impl EventLoop {
             self.discovery.refresh();
         }
         self.buffered_bytes -= entry.buffered_bytes;
-        entry.buffered_bytes = entry.client.session.buffered_bytes();
+        entry.buffered_bytes = entry.client.buffered_bytes();
         self.buffered_bytes += entry.buffered_bytes;
         match next {
             Next::Now => self.schedule(index),
             Next::Later(time) => self.set_timer(index, time),
             Next::Never => {
                 self.set_timer(index, None);
+                self.loops.0[self.index].clients.fetch_sub(1, Relaxed);
                 self.buffered_bytes -= self.clients.remove(index).buffered_bytes;
             }
         }
@@ -230,10 +229,24 @@ impl EventLoop {
     fn enforce_total(&mut self) {
         let unparsed = self.clients.iter().map(|(_, entry)| entry.client.session.unparsed_bytes());
         let by_memory = self.memory.limit(self.buffered_bytes, || unparsed.max().unwrap_or(0));
-        let (limit, name) = match by_memory {
-            Some(limit) if limit < self.options.max_total_bytes => (limit, "free memory"),
-            _ => (self.options.max_total_bytes, "--max-total-bytes"),
-        };
+        if let Some(limit) = by_memory {
+            self.shed(limit, "free memory");
+        }
+        if self.buffered_bytes > 0
+            && self.loops.total(|it| &it.buffered_bytes) > self.options.max_total_bytes as u64
+        {
+            match self.loops.fullest() {
+                index if index == self.index => {
+                    self.shed(self.buffered_bytes - 1, "--max-total-bytes")
+                }
+                // It checks in its next turn.
+                index => _ = self.loops.0[index].waker.wake(),
+            }
+        }
+    }
+
+    /// Disconnects the largest clients until this loop's buffers are within `limit`.
+    fn shed(&mut self, limit: usize, name: &str) {
         while self.buffered_bytes > limit
             && let Some((index, entry)) =
                 self.clients.iter_mut().max_by_key(|(_, entry)| entry.buffered_bytes)
@@ -246,23 +259,43 @@ impl EventLoop {
 
     fn tick(&mut self) {
         self.shared.log.tick();
-        self.follow_controls();
-        for (_, entry) in &mut self.clients {
+        self.shared.upstream.tick(&self.cx);
+        if self.index == 0 {
+            self.follow_controls();
+        }
+        let mut attached = Vec::new();
+        for (index, entry) in &mut self.clients {
             if !std::mem::take(&mut entry.is_active) {
                 entry.client.session.trim();
+                if self.options.is_embedded && entry.client.attach(&self.cx) {
+                    attached.push(index);
+                }
             }
         }
+        attached.into_iter().for_each(|index| self.schedule(index));
     }
 
     fn take_messages(&mut self) {
         while let Ok(message) = self.messages.try_recv() {
             match message {
-                Message::Topology(topology) => self.set_topology(topology),
+                Message::Topology(topology) => self.set_topology(Arc::unwrap_or_clone(topology)),
                 Message::Layout(layout) => {
                     self.cx.layout = layout;
                     self.for_each_client(|_, _| {});
                 }
                 Message::Controls => self.follow_controls(),
+                Message::Admission(Admission::Open) => {}
+                // A client of the Unix socket has no other address to try.
+                Message::Admission(Admission::Isolated) => self.for_each_client(|client, cx| {
+                    if client.is_tcp() {
+                        client.session.abort(cx);
+                    }
+                }),
+                Message::Admission(Admission::Stopping) => {
+                    self.exit_at = Some(self.cx.now + SHUTDOWN_MS);
+                    self.for_each_client(|client, cx| client.shut_down(cx.now));
+                }
+                Message::Client(arrival) => self.add_client(arrival),
             }
         }
     }
@@ -271,26 +304,25 @@ impl EventLoop {
     fn follow_controls(&mut self) {
         let wanted = self.controls.admission();
         match wanted {
-            _ if wanted == self.admission => {}
-            Admission::Open => match listen(&self.options, &self.shared.poll) {
-                Ok(listeners) => self.listeners = listeners,
-                Err(error) => return self.shared.log.warning(format!("The router {error}")),
-            },
-            Admission::Isolated => {
-                self.listeners.clear();
-                self.for_each_client(|client, cx| client.session.abort(cx));
+            _ if wanted == self.admission => return,
+            Admission::Open => {
+                if let Err(error) =
+                    self.listeners.open_ports(&self.options, self.shared.poll.registry())
+                {
+                    return self.shared.log.warning(format!("The router {error}"));
+                }
             }
+            Admission::Isolated => self.listeners.close_ports(),
             Admission::Stopping => {
                 log::notice("Shutting down after the requests in flight");
                 runtime::process::notify_supervisor("STOPPING=1\n");
-                self.exit_at = Some(self.cx.now + SHUTDOWN_MS);
                 // Closing a listener resets the connections in its queue.
                 self.accept();
-                self.listeners.clear();
-                self.for_each_client(|client, cx| client.shut_down(cx.now));
+                self.listeners = Listeners::default();
             }
         }
         self.admission = wanted;
+        self.loops.broadcast(|| Message::Admission(wanted));
     }
 
     fn for_each_client(&mut self, action: impl Fn(&mut Client, &Context)) {
@@ -303,9 +335,19 @@ impl EventLoop {
     fn set_topology(&mut self, topology: Topology) {
         let old = std::mem::replace(&mut self.cx.topology, topology);
         let new = &self.cx.topology;
+        if old.masters().iter().any(|master| !new.is_master(master.1)) {
+            self.cx.failover_at = Some(self.cx.now);
+        }
+        if self.index == 0 {
+            self.report_change(&old, new);
+        }
+        let has_new_owners = !new.has_same_owners(&old);
+        self.for_each_client(|client, cx| client.session.topology_changed(cx, has_new_owners));
+    }
+
+    fn report_change(&self, old: &Topology, new: &Topology) {
         for (_, node) in old.masters().iter().filter(|master| !new.is_master(master.1)) {
             log::notice(&format!("{node} is no longer a master"));
-            self.cx.failover_at = Some(self.cx.now);
             self.cx.stats.master_changes.increment();
         }
         for &(_, node) in new.masters() {
@@ -318,16 +360,14 @@ impl EventLoop {
         if new.health() == Health::NoSource && old.health() != Health::NoSource {
             log::warning("No sentinel or cluster node answers, so a failover would go unnoticed");
         }
-        let has_new_owners = !new.has_same_owners(&old);
-        self.for_each_client(|client, cx| client.session.topology_changed(cx, has_new_owners));
     }
 
     fn accept(&mut self) {
-        for at in 0..self.listeners.len() {
+        for at in 0..self.listeners.count() {
             loop {
-                match self.listeners[at].0.accept() {
-                    Ok((stream, peer)) => {
-                        if let Err(error) = self.admit(stream, peer, self.listeners[at].1) {
+                match self.listeners.accept(at) {
+                    Ok(arrival) => {
+                        if let Err(error) = self.admit(arrival) {
                             self.shared.log.warning(format!("Refused a client: {error}"));
                         }
                     }
@@ -342,28 +382,49 @@ impl EventLoop {
         }
     }
 
-    fn admit(&mut self, mut stream: TcpStream, peer: SocketAddr, is_tls: bool) -> io::Result<()> {
+    fn admit(&mut self, mut arrival: Arrival) -> io::Result<()> {
+        let (options, clients) = (&self.options, self.loops.clients());
+        let maxclients =
+            options.local_node.as_ref().map_or(options.maxclients, |it| it.maxclients());
         let files_per_client = 1 + self.cx.topology.masters().len().max(1) as u64;
-        let by_files = match self.shared.is_reserved(&stream) {
-            true => self.clients.len() as u64,
+        let by_files = match self.shared.is_reserved(&arrival.stream) {
+            true => clients,
             false => self.open_files_max.saturating_sub(RESERVED_FILES) / files_per_client,
         };
         let (limit, name) =
-            (by_files, "the open file limit").min((self.options.maxclients.into(), "--maxclients"));
-        if self.clients.len() as u64 >= limit {
+            (by_files, "the open file limit").min((maxclients.into(), "--maxclients"));
+        if clients >= limit {
             self.cx.stats.limit_closes.increment();
-            if !is_tls {
-                stream.write_all(b"-ERR max number of clients reached\r\n")?;
+            if !arrival.is_tls {
+                arrival.stream.write(b"-ERR max number of clients reached\r\n")?;
             }
             return Err(io::Error::other(format!("{name} allows {limit} clients")));
         }
+        match self.loops.assign() {
+            index if index == self.index => self.add_client(arrival),
+            index => self.loops.0[index].send(Message::Client(arrival)),
+        }
+        Ok(())
+    }
+
+    fn add_client(&mut self, arrival: Arrival) {
+        if let Err(error) = self.try_add_client(arrival) {
+            self.loops.0[self.index].clients.fetch_sub(1, Relaxed);
+            self.shared.log.warning(format!("Refused a client: {error}"));
+        }
+    }
+
+    fn try_add_client(&mut self, arrival: Arrival) -> io::Result<()> {
         let index = self.clients.vacant_key();
-        let tls = is_tls.then(|| self.shared.credentials.tls.accept()).transpose()?;
-        let socket =
-            Socket::new(stream, tls, self.shared.poll.registry(), client::token(index, 0))?;
-        let session =
-            Session::new(self.options.protected_mode && !peer.ip().to_canonical().is_loopback());
-        let client = Client::new(self.cx.now, index, peer, socket, session);
+        let tls =
+            arrival.is_tls.then(|| self.shared.upstream.credentials.tls.accept()).transpose()?;
+        let stream = match arrival.stream {
+            Stream::Tcp(tcp) => socket::prepare(tcp, tls)?,
+            unix => unix,
+        };
+        let socket = Socket::new(stream, self.shared.poll.registry(), client::token(index, 0))?;
+        let session = Session::new(self.options.protected_mode && !arrival.is_local);
+        let client = Client::new(self.cx.now, index, arrival.address, socket, session);
         self.clients.insert(Entry {
             client,
             is_ready: false,

@@ -1,9 +1,9 @@
 //! The router's metrics and probes. It has no users of its own, so a master checks the logins.
 
 use super::credentials::Credentials;
-use super::lock;
+use super::loops::Loops;
+use crate::lock;
 use crate::options::{Options, bind_words};
-use crate::stats::Stats;
 use std::sync::{Arc, Mutex};
 use topology::{Health, Watcher};
 use web::endpoint::{Denial, Login, Probe, Source, check_login};
@@ -13,7 +13,7 @@ const ACCEPTED_MAX: usize = 16;
 
 pub struct Endpoint {
     discovery: Arc<Watcher>,
-    stats: Arc<Stats>,
+    loops: Arc<Loops>,
     options: Arc<Options>,
     /// The latest accepted logins, each with whether the nodes had to need a password. They stay valid while no master can be asked, which is
     /// when the metrics matter most.
@@ -25,7 +25,7 @@ pub fn start(
     options: &Arc<Options>,
     credentials: &Credentials,
     discovery: Arc<Watcher>,
-    stats: Arc<Stats>,
+    loops: Arc<Loops>,
 ) -> Result<Arc<Endpoint>, String> {
     let tls = Arc::clone(&credentials.tls);
     let listen = web::Listen {
@@ -39,7 +39,7 @@ pub fn start(
         tls: options.http_tls.then(|| Arc::new(move || tls.for_http()) as web::TlsSource),
     };
     let options = Arc::clone(options);
-    let endpoint = Arc::new(Endpoint { discovery, stats, options, accepted: Mutex::default() });
+    let endpoint = Arc::new(Endpoint { discovery, loops, options, accepted: Mutex::default() });
     if listen.port != 0 {
         web::endpoint::start(listen, endpoint.clone())?;
     }
@@ -109,47 +109,67 @@ impl Source for Endpoint {
     }
 
     fn metrics(&self, out: &mut Metrics) {
-        let (stats, health) = (&self.stats, self.discovery.topology().health());
+        let (loops, health) = (&self.loops, self.discovery.topology().health());
         let (is_up, has_source) = (health == Health::Up, health != Health::NoSource);
         for (name, help, value) in [
             ("master_up", "Whether every master is known and none is reported down", is_up.into()),
             ("source_up", "Whether a sentinel or cluster node answers", has_source.into()),
-            ("clients", "Connected clients", stats.clients.get()),
-            ("buffered_bytes", "Requests and replies in the buffers", stats.buffered_bytes.get()),
+            ("clients", "Connected clients", loops.clients()),
+            (
+                "buffered_bytes",
+                "Requests and replies in the buffers",
+                loops.total(|it| &it.buffered_bytes),
+            ),
         ] {
             out.gauge(&format!("redoubt_router_{name}"), help, &[], value as f64);
         }
         for (name, help, number) in [
-            ("requests", "Commands from clients", &stats.requests),
-            ("replays", "Requests that were sent again", &stats.replays),
-            ("timeouts", "Requests that reached the hold timeout", &stats.timeouts),
+            ("requests", "Commands from clients", loops.total(|it| &it.requests)),
+            ("replays", "Requests that were sent again", loops.total(|it| &it.replays)),
+            ("timeouts", "Requests that reached the hold timeout", loops.total(|it| &it.timeouts)),
             (
                 "unknown_outcomes",
                 "Disconnects because a write may have run",
-                &stats.unknown_outcomes,
+                loops.total(|it| &it.unknown_outcomes),
             ),
-            ("resumes", "Sessions resumed after a lost link", &stats.resumes),
+            ("resumes", "Sessions resumed after a lost link", loops.total(|it| &it.resumes)),
             (
                 "recovered_replies",
                 "Requests answered from a resumed session",
-                &stats.recovered_replies,
+                loops.total(|it| &it.recovered_replies),
             ),
             (
                 "unprotected_writes",
                 "Writes sent although their node refused a session",
-                &stats.unprotected_writes,
+                loops.total(|it| &it.unprotected_writes),
             ),
-            ("subscriber_resumes", "Subscribers resumed without a gap", &stats.subscriber_resumes),
+            (
+                "subscriber_resumes",
+                "Subscribers resumed without a gap",
+                loops.total(|it| &it.subscriber_resumes),
+            ),
             (
                 "subscriber_gaps",
                 "Times that a subscriber may have missed a message",
-                &stats.subscriber_gaps,
+                loops.total(|it| &it.subscriber_gaps),
             ),
-            ("limit_closes", "Clients refused or disconnected by a limit", &stats.limit_closes),
-            ("tunnels", "Connections that became tied to one master", &stats.tunnels),
-            ("master_changes", "Masters that were replaced or removed", &stats.master_changes),
+            (
+                "limit_closes",
+                "Clients refused or disconnected by a limit",
+                loops.total(|it| &it.limit_closes),
+            ),
+            (
+                "tunnels",
+                "Connections that became tied to one master",
+                loops.total(|it| &it.tunnels),
+            ),
+            (
+                "master_changes",
+                "Masters that were replaced or removed",
+                loops.total(|it| &it.master_changes),
+            ),
         ] {
-            out.counter(&format!("redoubt_router_{name}_total"), help, &[], number.get() as f64);
+            out.counter(&format!("redoubt_router_{name}_total"), help, &[], number as f64);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The router's driver: startup, the event loop, and the threads that discover masters. It reaches the system only through `os`.
+//! The router's driver: startup, the event loops, and the threads that discover masters. It reaches the system only through `os`.
 
 mod client;
 mod controls;
@@ -7,16 +7,22 @@ mod discovery;
 mod event_loop;
 mod http;
 mod layout;
+mod listeners;
+mod loops;
 mod memory;
 mod socket;
+mod upstream;
 
 use crate::options::Options;
 use controls::Controls;
 use credentials::Credentials;
-use event_loop::{EventLoop, Mailbox, Message};
+use event_loop::{EventLoop, Parts};
+use listeners::Listeners;
+use loops::{Inbox, Loops, Message};
+use runtime::descriptors::Descriptors;
 use runtime::{Handle, Instance, Role, Signal, log};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use stdx::MonoMs;
 
 /// A running router.
@@ -24,7 +30,7 @@ pub struct Router {
     options: Arc<Options>,
     credentials: Credentials,
     controls: Arc<Controls>,
-    mailbox: Mailbox,
+    loops: Arc<Loops>,
     discovery: Arc<topology::Watcher>,
     endpoint: Arc<http::Endpoint>,
 }
@@ -33,35 +39,62 @@ pub struct Router {
 pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, String> {
     instance.start(move || {
         log::set_role(b'R');
-        if options.port == 0 && options.tls_port == 0 {
+        if options.port == 0 && options.tls_port == 0 && options.client_socket.is_none() {
             return Err("--port and --tls-port are both 0, so there is nothing to listen on".into());
         }
         let (credentials, options) = (Credentials::load(&options)?, Arc::new(options));
-        let (mut event_loop, mailbox) = EventLoop::new(Arc::clone(&options), credentials.clone())
-            .map_err(|error| error.to_string())?;
-        let (discovery, stats) = (&event_loop.discovery, &event_loop.cx.stats);
+        let cores = os::thread::available_parallelism().map_or(1, usize::from);
+        let count = options.threads.map_or((cores / 2).clamp(1, 16), usize::from);
+        let (descriptors, explain) =
+            (Descriptors::raise(), |error: std::io::Error| error.to_string());
+        let (loops, inboxes) = Loops::new(count).map_err(explain)?;
+        let listeners = Listeners::open(&options, inboxes[0].poll.registry()).map_err(explain)?;
+        let all = Arc::clone(&loops);
+        let publish = move |topology| {
+            let topology = Arc::new(topology);
+            all.broadcast(|| Message::Topology(Arc::clone(&topology)));
+        };
+        let discovery =
+            discovery::start(&options, credentials.clone(), publish).map_err(explain)?;
         let endpoint =
-            http::start(&options, &credentials, Arc::clone(discovery), Arc::clone(stats))?;
+            http::start(&options, &credentials, Arc::clone(&discovery), Arc::clone(&loops))?;
         if !options.cluster.is_empty() {
-            let mailbox = mailbox.clone();
-            let publish = move |layout| mailbox.send(Message::Layout(layout));
-            layout::start(options.pin_database_0, Arc::clone(discovery), publish)?;
+            let all = Arc::clone(&loops);
+            let publish = move |layout: crate::cluster::Layout| {
+                all.broadcast(|| Message::Layout(layout.clone()))
+            };
+            layout::start(options.pin_database_0, Arc::clone(&discovery), publish)?;
         }
         log::notice("Ready to accept connections");
-        let (is_embedded, discovery) = (options.is_embedded, Arc::clone(discovery));
-        let controls = Arc::clone(&event_loop.controls);
+        let (controls, common) = (Arc::<Controls>::default(), Arc::default());
+        controls.set_login(credentials.login.clone());
+        let parts = Parts { options, credentials, controls, discovery, loops, common, descriptors };
+        spawn_loops(&parts, inboxes, listeners)?;
+        let Parts { options, credentials, controls, discovery, loops, .. } = parts;
+        Instance::current().set_ready();
+        Ok(Router { options, credentials, controls, loops, discovery, endpoint })
+    })
+}
+
+/// The router ends with its last loop, or with the first that fails.
+fn spawn_loops(parts: &Parts, inboxes: Vec<Inbox>, mut listeners: Listeners) -> Result<(), String> {
+    let running = Arc::new(std::sync::atomic::AtomicUsize::new(inboxes.len()));
+    for inbox in inboxes {
+        let (parts, running) = (parts.clone(), Arc::clone(&running));
+        let listeners = std::mem::take(&mut listeners);
         runtime::spawn("router", move || {
-            if is_embedded {
+            if parts.options.is_embedded {
                 os::memory::stop_counting_thread();
             }
-            let result = event_loop.run();
-            drop(event_loop);
-            let result = result.inspect_err(|error| log::warning(&format!("Cannot poll: {error}")));
-            runtime::end(result.is_err().into());
+            if let Err(error) = EventLoop::new(parts, inbox, listeners).run() {
+                log::warning(&format!("Cannot poll: {error}"));
+                runtime::end(1);
+            } else if running.fetch_sub(1, Relaxed) == 1 {
+                runtime::end(0);
+            }
         })?;
-        Instance::current().set_ready();
-        Ok(Router { options, credentials, controls, mailbox, discovery, endpoint })
-    })
+    }
+    Ok(())
 }
 
 impl Router {
@@ -73,12 +106,13 @@ impl Router {
     /// Closes the TCP ports and their clients, so that those try another machine; or opens the ports again.
     pub fn set_isolated(&self, is_isolated: bool) {
         if self.controls.set_isolated(is_isolated) {
-            self.mailbox.send(Message::Controls);
+            self.loops.0[0].send(Message::Controls);
         }
     }
 
-    /// Replaces the login with which it asks the sentinels.
+    /// Replaces the login with which it asks the sentinels, and vouches for its clients' addresses.
     pub fn set_login(&self, login: topology::Login) {
+        self.controls.set_login(Some(login.clone()));
         self.discovery.set_login(login);
     }
 
@@ -93,16 +127,12 @@ impl Role for Router {
         match signal {
             Signal::Terminate | Signal::Interrupt => {
                 self.controls.stop();
-                self.mailbox.send(Message::Controls);
+                self.loops.0[0].send(Message::Controls);
             }
             Signal::Reload => self.credentials.reload(&self.options),
             Signal::ChildExited => {}
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn now() -> MonoMs {

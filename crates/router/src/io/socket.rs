@@ -1,13 +1,14 @@
-//! A non-blocking TCP connection, with or without TLS, that remembers its edge-triggered readiness.
+//! A non-blocking socket or a channel, which remembers its edge-triggered readiness.
 
 use crate::buffer::Buffer;
+use crate::session::End;
 use os::mio::event::Event;
 use os::mio::net::TcpStream;
 use os::mio::{Registry, Token};
+use runtime::channel::{Channel, Ready};
 use runtime::stream::Stream;
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
-use tls::Channel;
 
 /// With the three probes that follow, this detects a vanished peer within 90 seconds. It also keeps NAT entries alive.
 const KEEPALIVE_SECS: u32 = 45;
@@ -18,22 +19,58 @@ pub struct Socket {
     is_writable: bool,
     /// Reading will reach the end of the stream or an error, without another event.
     pub has_hung_up: bool,
+    has_output_ended: bool,
+}
+
+/// Sets a TCP connection's options, and adds TLS if there is any.
+pub fn prepare(tcp: TcpStream, tls: Option<tls::Channel>) -> io::Result<Stream> {
+    tcp.set_client_options(KEEPALIVE_SECS)?;
+    Ok(match tls {
+        Some(tls) => Stream::tls(tcp, tls),
+        None => Stream::Tcp(tcp),
+    })
 }
 
 impl Socket {
-    pub fn new(
-        tcp: TcpStream,
-        tls: Option<Channel>,
-        registry: &Registry,
-        token: Token,
-    ) -> io::Result<Socket> {
-        tcp.set_client_options(KEEPALIVE_SECS)?;
-        let mut stream = match tls {
-            Some(channel) => Stream::tls(tcp, channel),
-            None => Stream::Tcp(tcp),
-        };
+    pub fn new(mut stream: Stream, registry: &Registry, token: Token) -> io::Result<Socket> {
         stream.register(registry, token)?;
-        Ok(Socket { stream, is_readable: false, is_writable: false, has_hung_up: false })
+        Ok(Socket::with(stream, false))
+    }
+
+    /// The channel must be registered.
+    pub fn of_channel(channel: Channel) -> Socket {
+        Socket::with(Stream::Channel(Box::new(channel)), true)
+    }
+
+    fn with(stream: Stream, is_writable: bool) -> Socket {
+        Socket {
+            stream,
+            is_readable: false,
+            is_writable,
+            has_hung_up: false,
+            has_output_ended: false,
+        }
+    }
+
+    pub fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    pub fn into_stream(self) -> Stream {
+        self.stream
+    }
+
+    /// The event may have been meant for an earlier channel with the same token.
+    pub fn note_channel(&mut self, ready: Ready) {
+        let Some(channel) = self.stream.channel() else { return };
+        self.has_hung_up |= ready == Ready::Closed && channel.is_closed();
+        self.is_readable |= ready != Ready::Write;
+        self.is_writable |= ready != Ready::Read;
+    }
+
+    /// Input that waits in this process.
+    pub fn unread(&self) -> usize {
+        self.stream.channel().filter(|_| self.is_readable).map_or(0, Channel::unread)
     }
 
     pub fn note(&mut self, event: &Event) {
@@ -61,7 +98,10 @@ impl Socket {
 
     /// Writes as much as the kernel takes. No byte that remains in `output` has been sent.
     pub fn write(&mut self, output: &mut Buffer) -> io::Result<()> {
-        while self.is_writable && !(output.is_empty() && self.is_flushed()) {
+        while self.is_writable
+            && !self.has_output_ended
+            && !(output.is_empty() && self.is_flushed())
+        {
             match self.stream.write(output) {
                 Ok(count) => output.consume(count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_writable = false,
@@ -86,10 +126,18 @@ impl Socket {
         self.stream.is_handshaking()
     }
 
-    pub fn end_output(&mut self) {
+    /// Later output is not written.
+    pub fn end_output(&mut self, end: End) {
+        if std::mem::replace(&mut self.has_output_ended, true) {
+            return;
+        }
         self.stream.send_close_notify();
         // It fails only if the peer is gone.
-        _ = self.stream.tcp().map(|tcp| tcp.shutdown(Shutdown::Write));
+        match &self.stream {
+            Stream::Channel(channel) => channel.end_output(end == End::Recall),
+            Stream::Unix(unix) => _ = unix.shutdown(Shutdown::Write),
+            stream => _ = stream.tcp().map(|tcp| tcp.shutdown(Shutdown::Write)),
+        }
     }
 
     /// Makes closing discard what the peer has not received. Otherwise the kernel would deliver it when a partition heals.

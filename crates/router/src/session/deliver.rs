@@ -111,6 +111,9 @@ impl Session {
         }
         let needed_login = self.needs_login();
         self.state.apply(kind, args);
+        if kind == Kind::Multi {
+            self.mark_queued();
+        }
         self.needs_restore |= kind == Kind::Tracking;
         if matches!(kind, Kind::Auth | Kind::Hello | Kind::Reset) {
             self.follow_user(cx);

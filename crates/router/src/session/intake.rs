@@ -1,6 +1,7 @@
 //! Takes the client's commands from the input and queues requests for them.
 
 mod cluster;
+mod transaction;
 
 use super::lease::{self, Pool};
 use super::queue::{Completion, Finish, Traits};
@@ -50,7 +51,10 @@ impl Session {
             match decoder.decode(&input, &limits) {
                 Ok(Decoded::Request { .. }) if !self.take(cx, decoder.args(&input)) => break,
                 Ok(Decoded::Request { consumed } | Decoded::Nothing { consumed }) => {
-                    input.consume(consumed)
+                    input.consume(consumed);
+                    if self.is_opening_transaction() {
+                        input.consume(self.take_transaction(cx, &mut decoder, &input));
+                    }
                 }
                 // The limits depend on whether the client has to log in.
                 Ok(Decoded::Incomplete) if self.nodes_need_login.is_none() => {

@@ -3,11 +3,12 @@
 //! A link *leases* a session before its first write. The router pools sessions between links, so a short-lived client costs the
 //! node no record and itself no round trip.
 
+use super::ending::Halt;
 use super::link::{Expected, Link};
 use super::setup::Setup;
 use super::{Context, Session};
 use crate::command::Kind;
-use crate::{frame, replay};
+use crate::{frame, lock, replay};
 use std::collections::{BTreeMap, VecDeque};
 use stdx::MonoMs;
 
@@ -114,7 +115,7 @@ pub struct Pool(BTreeMap<ShardAndUser, VecDeque<(Lease, MonoMs)>>);
 
 impl Pool {
     pub fn put(cx: &Context, lease: Lease) {
-        let Pool(pool) = &mut *cx.pool.borrow_mut();
+        let Pool(pool) = &mut *lock(&cx.common.pool);
         pool.retain(|_, leases| {
             while leases.pop_front_if(|(_, until)| *until <= cx.now).is_some() {}
             !leases.is_empty()
@@ -124,7 +125,7 @@ impl Pool {
     }
 
     fn take(cx: &Context, key: &ShardAndUser) -> Option<Lease> {
-        let (lease, until) = cx.pool.borrow_mut().0.get_mut(key)?.pop_back()?;
+        let (lease, until) = lock(&cx.common.pool).0.get_mut(key)?.pop_back()?;
         (cx.now < until).then_some(lease)
     }
 }
@@ -329,7 +330,7 @@ impl Session {
         }
         link.offer = Some(Box::new(offer));
         if was_broken && frame::integer(was_dismissed) == Some(1) {
-            self.disconnect("the node has closed its connection on purpose");
+            self.halt(cx, Halt::Disconnect("the node has closed its connection on purpose"));
         }
     }
 

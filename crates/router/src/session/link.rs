@@ -1,5 +1,6 @@
 //! A session's connections to nodes: which one a request takes, and when one is given up.
 
+use super::ending::{End, Halt};
 use super::lease::{Lease, Offer};
 use super::resume::Broken;
 use super::setup::{Gate, Setup};
@@ -60,6 +61,8 @@ pub struct Link {
     pub node: SocketAddr,
     pub input: Buffer,
     pub output: Buffer,
+    /// The driver ends the connection's output once it has written this one.
+    pub end: Option<End>,
     pub(super) health: Health,
     /// When the node last sent something, or the health changed.
     pub(super) heard_at: MonoMs,
@@ -175,6 +178,7 @@ impl Session {
             node,
             input: Buffer::default(),
             output: Buffer::default(),
+            end: None,
             health: Health::Connecting,
             heard_at: cx.now,
             expected: VecDeque::new(),
@@ -317,10 +321,11 @@ impl Session {
         }
         self.home.take_if(|node| *node == link.node);
 
-        self.is_closed |= self.is_tunnel || (self.input_ended_at.is_some() && !self.owes_outcome());
+        self.is_closed |= self.is_tunnel;
         if link.is_streaming {
             self.disconnect("the node's connection was lost in the middle of a reply");
         }
+        self.halt_if_input_ended(cx);
         self.forget_state_on(cx, &link);
     }
 
@@ -350,7 +355,8 @@ impl Session {
         if state.tracking.as_ref().is_some_and(|tracking| tracking.is_redirected)
             || state.subscriptions.of(Topic::Channel).contains_key(&b"__redis__:invalidate"[..])
         {
-            self.disconnect("CLIENT TRACKING REDIRECT depends on a client ID of the former master");
+            let reason = "CLIENT TRACKING REDIRECT depends on a client ID of the former master";
+            self.halt(cx, Halt::Disconnect(reason));
         }
         self.invalidate_cache();
     }

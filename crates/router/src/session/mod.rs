@@ -10,7 +10,8 @@
 //!
 //! 1. Requests are sent and delivered in order. Only links that have finished their setup get any.
 //! 2. [`State`] describes the connection as of the last delivered reply. A command that changes it, or may block, ends the queue
-//!    until it is delivered. So a new link that restores `State` is ready for the first request in the queue.
+//!    until it is delivered; only MULTI may have the rest of its transaction after it. So a new link that restores `State` is ready
+//!    for the first request in the queue.
 //! 3. After a refusal, a lost link or a new master, nothing is sent until nothing is in flight. Then [`crate::replay`] decides, and
 //!    the queue proceeds one request at a time.
 //! 4. The numbered requests of a lost link stay in flight until [`resume`] knows what became of them.
@@ -21,8 +22,10 @@
 mod blocking;
 mod deliver;
 mod drain;
+mod ending;
 mod events;
 mod intake;
+mod invariants;
 mod lease;
 mod link;
 mod outage;
@@ -39,6 +42,7 @@ mod tests;
 mod wait;
 
 pub use drain::Drain;
+pub use ending::End;
 pub use lease::Replay;
 pub use link::Link;
 
@@ -46,13 +50,13 @@ use crate::buffer::Buffer;
 use crate::cluster::{Layout, Scope};
 use crate::frame;
 use crate::stats::Stats;
+use ending::Halt;
 use keyspace::Database;
 use queue::Queue;
 use state::State;
-use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use stdx::MonoMs;
 use topology::Topology;
 
@@ -60,8 +64,6 @@ use topology::Topology;
 const HIGH_WATER: usize = 256 << 10;
 /// The most input that a client may accumulate before it has logged in.
 const ANONYMOUS_BYTES_MAX: usize = 1 << 20;
-/// A client that leaves after its request has been held for this long has given up on it.
-const GIVEN_UP_MS: u64 = 1000;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -79,7 +81,14 @@ pub struct Settings {
     pub is_moving_in: Arc<AtomicBool>,
 }
 
-/// What all sessions share.
+/// What the sessions of all event loops share.
+#[derive(Default)]
+pub struct Common {
+    pool: Mutex<lease::Pool>,
+    scripts: Mutex<scripts::Scripts>,
+}
+
+/// What the sessions of one event loop share.
 pub struct Context {
     pub now: MonoMs,
     pub settings: Settings,
@@ -89,8 +98,7 @@ pub struct Context {
     pub failover_at: Option<MonoMs>,
     pub outages: outage::Outages,
     pub stats: Arc<Stats>,
-    pub pool: RefCell<lease::Pool>,
-    pub scripts: RefCell<scripts::Scripts>,
+    pub common: Arc<Common>,
 }
 
 /// How requests in the queue are sent.
@@ -132,6 +140,7 @@ pub struct Session {
     input_ended_at: Option<MonoMs>,
     /// The router is shutting down, and the client still waits for its replies.
     is_stopping: bool,
+    halted: Option<Halt>,
 
     last_link_id: u32,
     /// The cluster node for commands without keys.
@@ -166,14 +175,16 @@ impl Session {
     /// Does all that is possible now. Returns when to call it again if nothing else happens.
     pub fn step(&mut self, cx: &Context) -> Option<MonoMs> {
         self.wake_at = None;
-        self.recall_blocked_write(cx);
-        self.is_closed |= self.input_ended_at.is_some()
-            && !self.owes_outcome()
-            && self.held_since.is_some_and(|since| cx.now.since(since) >= GIVEN_UP_MS)
-            && self.queue.next_unsent().is_some();
+        if self.input_ended_at.is_some() {
+            self.give_up_held_requests(cx);
+        }
         while !self.is_closed {
             self.drop_due_links(cx);
             self.resume(cx);
+            if self.halted.is_some() {
+                self.deliver(cx);
+                break;
+            }
             self.recover(cx);
             self.deliver(cx);
             self.refuse_suspects(cx);
@@ -190,17 +201,15 @@ impl Session {
         self.links.iter_mut().for_each(Link::acknowledge);
         self.check_limits(cx);
         if let Some(ended_at) = self.input_ended_at {
-            let is_done = self.queue.is_empty() && (self.is_starved || self.input.is_empty());
-            // A client that gave up may repeat its requests elsewhere, so held ones must not run later.
-            let is_held = self.backoff.is_active(cx.now) || cx.topology.masters().is_empty();
-            let is_late = self.is_due(cx, ended_at + cx.settings.hold_timeout_ms);
-            let is_waiting = (is_held || self.queue.may_block()) && !self.owes_outcome();
-            self.is_closed |= is_done || is_late || is_waiting;
+            self.wind_down(cx, ended_at);
         }
         if self.is_closed {
             self.return_leases(cx);
             let (output, warning) = (std::mem::take(&mut self.output), self.warning.take());
             *self = Session { output, warning, is_closed: true, ..Session::default() };
+        }
+        if cfg!(debug_assertions) {
+            self.invariants();
         }
         self.links.iter().filter_map(Link::deadline).chain(self.wake_at).min()
     }
@@ -260,14 +269,31 @@ impl Session {
         }
     }
 
-    /// Disconnects the client because of a limit. A second call drops the output that it has not read.
+    /// Disconnects the client because of a limit: after the requests in flight, unless replies are what takes the memory. Further
+    /// calls close it at once, and then drop the output that it has not read.
     pub fn exceed(&mut self, cx: &Context, limit: &str) {
         if self.is_closed {
             self.output = Buffer::default();
-        } else {
-            cx.stats.limit_closes.increment();
-            self.fail(format!("ERR This connection has exceeded the router's {limit}"));
+            return;
         }
+        if !matches!(self.halted, Some(Halt::Fail(_))) {
+            cx.stats.limit_closes.increment();
+        }
+        let error = format!("ERR This connection has exceeded the router's {limit}");
+        match self.halted.is_none() && self.held_bytes() > self.reply_bytes() {
+            true => self.halt(cx, Halt::Fail(error)),
+            false => self.fail(error),
+        }
+    }
+
+    /// Gives an idle client a link, so that its master lists it and applies `timeout`. True if the session needs a step.
+    pub fn attach(&mut self, cx: &Context) -> bool {
+        // A health check that only the router answers must not depend on a node.
+        let is_local = self.nodes_need_login.is_none() && self.queue.numbers().end > 0;
+        self.links.is_empty()
+            && !(is_local || self.is_closed || self.input_ended_at.is_some())
+            && cx.topology.live_masters().next().is_some()
+            && self.link_for(cx, None).is_some()
     }
 
     /// Disconnects the client. It gets the error unless it would take it to mean that a write which may have run did not.

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::ops::{Index, IndexMut, Range};
 
 /// No further command is taken while the queue has this many requests.
-const WINDOW: usize = 1024;
+pub const WINDOW: usize = 1024;
 
 /// What a request inherits from its command.
 #[derive(Clone, Copy)]

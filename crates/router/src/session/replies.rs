@@ -186,6 +186,10 @@ impl Session {
 
     /// Passes a push to the client. It never overtakes a reply that arrived earlier, which it may invalidate.
     pub(super) fn push(&mut self, frame: &[u8]) {
+        if self.halted.is_some() {
+            // Earlier ones may be missing.
+            return;
+        }
         if self.queue.has_undelivered_reply() || self.is_streaming() {
             self.queue.push_reply(Traits::LOCAL, frame, Finish::Relay);
         } else {

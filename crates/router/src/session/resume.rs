@@ -20,7 +20,7 @@ use stdx::MonoMs;
 pub struct Orphan {
     pub lease: Lease,
     node: SocketAddr,
-    requests: Vec<usize>,
+    pub requests: Vec<usize>,
     /// The number of the last command that was answered.
     answered: u64,
     deadline: MonoMs,

@@ -6,7 +6,7 @@
 use super::setup::Setup;
 use super::{Context, Session};
 use crate::command::Command;
-use crate::frame;
+use crate::{frame, lock};
 use resp::Args;
 use sha1::{Digest, Sha1};
 use std::collections::BTreeMap;
@@ -83,21 +83,21 @@ impl Session {
             "evalsha" | "evalsha_ro" => return self.note_hash(cx, &args[1]),
             "script|exists" => return args.tail(2).iter().all(|hash| self.note_hash(cx, hash)),
             "script|flush" => {
-                (self.scripts, *cx.scripts.borrow_mut()) = Default::default();
+                (self.scripts, *lock(&cx.common.scripts)) = Default::default();
                 return true;
             }
             _ => return true,
         };
         if source.len() <= SOURCE_BYTES_MAX / 8 {
             let hash = Sha1::digest(source).into();
-            cx.scripts.borrow_mut().note(hash, is_named, source, SOURCES_MAX);
+            lock(&cx.common.scripts).note(hash, is_named, source, SOURCES_MAX);
             self.scripts.note(hash, is_named, &[], HASHES_MAX);
         }
         true
     }
 
     fn note_hash(&mut self, cx: &Context, text: &[u8]) -> bool {
-        let sources = &mut *cx.scripts.borrow_mut();
+        let sources = &mut *lock(&cx.common.scripts);
         let Some(hash) = parse_hash(text).filter(|hash| sources.entries.contains_key(hash)) else {
             return true;
         };
@@ -130,7 +130,7 @@ impl Session {
 
     /// Part of a link's setup, after the login.
     pub(super) fn load_scripts(&mut self, cx: &Context, at: usize) {
-        let sources = cx.scripts.borrow();
+        let sources = lock(&cx.common.scripts);
         for load in self.scripts.entries.keys().filter_map(|hash| sources.load_command(hash)) {
             self.links[at].send_setup(Setup::Ignore, &load);
         }

@@ -8,7 +8,7 @@ use super::{Context, Pace, Session};
 use crate::cluster::{Layout, UNCONFINED, guard};
 use crate::command::Kind;
 use crate::replay::{self, Attempt, Status};
-use crate::{cluster, frame};
+use crate::{cluster, frame, lock};
 use stdx::MonoMs;
 
 const BACKOFF_MS_MAX: u64 = 200;
@@ -46,9 +46,10 @@ impl Session {
         self.links.iter_mut().for_each(|link| link.needs_header = true);
         while self.pace != Pace::Draining
             && !self.is_closed
+            && self.halted.is_none()
             && let Some(number) = self.queue.next_unsent()
             && !self.must_await_earlier(cx, number)
-            && !(self.is_stopping && self.queue[number].traits.may_block)
+            && !(self.input_ended_at.is_some() && self.queue[number].traits.may_block)
         {
             if let Some(reply) = self.own_answer(cx, number) {
                 if number != self.queue.numbers().start {
@@ -58,6 +59,13 @@ impl Session {
                 return self.queue.settle(number, &reply);
             }
             let link = self.ready_link(cx, number);
+            if link.is_none()
+                && self.is_opening_transaction()
+                && number != self.queue.numbers().start
+            {
+                // What a timeout means for it depends on the reply to MULTI.
+                return;
+            }
             if (link.is_none() || self.queue[number].is_replay)
                 && self.has_held_too_long(cx, number)
             {
@@ -129,11 +137,12 @@ impl Session {
         if let Layout::Refused(why) = self.layout(cx, number) {
             return Some(frame::error_reply(format!("ERR The router refuses database 0: {why}")));
         }
+        let is_opening = self.is_opening_transaction();
         let (request, state) = (&self.queue[number], &mut self.state);
         match request.traits.kind {
-            Kind::Exec if state.transaction.as_ref()?.is_doomed => Some(frame::error_reply(
-                "EXECABORT Transaction discarded because of previous errors.",
-            )),
+            Kind::Exec if !is_opening && state.transaction.as_ref()?.is_doomed => Some(
+                frame::error_reply("EXECABORT Transaction discarded because of previous errors."),
+            ),
             Kind::Exec => {
                 let owner = cx.topology.owner(request.slot.unwrap_or(0));
                 let Watch { node, known_owner, .. } = state.watch?;
@@ -200,7 +209,7 @@ impl Session {
             link.name_database(Setup::Restore, database);
         }
         let changed = if self.queue[number].needs_help && !link.knows_databases {
-            let scripts = cx.scripts.borrow();
+            let scripts = lock(&cx.common.scripts);
             let guarded =
                 guard::rewrite(database, self.queue.bytes(number), |hash| scripts.source(hash));
             if guarded.is_none() {

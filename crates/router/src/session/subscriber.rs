@@ -1,5 +1,6 @@
 //! Keeps a subscriber's place in the messages of a group in sync mode, and reports a gap wherever that is impossible.
 
+use super::ending::Halt;
 use super::events::may_be_notified;
 use super::lease::{Replay, Step, command};
 use super::link::Link;
@@ -67,7 +68,10 @@ impl Session {
             // In sync mode, a connection that stays open has missed nothing.
             (Some(_), None) if reply.starts_with(b"-GAP ") => {
                 cx.stats.subscriber_gaps.increment();
-                self.disconnect("the master no longer has the messages that it missed");
+                self.halt(
+                    cx,
+                    Halt::Disconnect("the master no longer has the messages that it missed"),
+                );
             }
             (Some(_), None) => self.note_gap(cx),
         }
@@ -107,10 +111,10 @@ impl Session {
 
     /// The client may have missed a message.
     pub(super) fn note_gap(&mut self, cx: &Context) {
-        if !self.is_closed {
+        if !self.is_closed && self.halted.is_none() {
             cx.stats.subscriber_gaps.increment();
             if cx.settings.closes_on_gap {
-                self.disconnect("it may have missed a message");
+                self.halt(cx, Halt::Disconnect("it may have missed a message"));
             }
         }
     }

@@ -223,7 +223,7 @@ fn faults_may_close_the_connection_but_never_repeat_or_reorder_a_write() {
 
 #[test]
 fn no_sequence_of_commands_replies_and_faults_panics() {
-    const COMMANDS: &str = "MULTI,EXEC,EXEC x,DISCARD,WATCH a,WATCH,UNWATCH,GET a,MGET a b,MSET a 1 b,DEL a b,SELECT 1,SELECT,\
+    const COMMANDS: &str = "MULTI\nINCR a\nEXEC,MULTI,EXEC,EXEC x,DISCARD,WATCH a,WATCH,UNWATCH,GET a,MGET a b,MSET a 1 b,DEL a b,SELECT 1,SELECT,\
         SCAN 0,SCAN 9 MATCH,FLUSHDB,DBSIZE,KEYS *,RANDOMKEY,INFO,HELLO 3,HELLO 2 AUTH,AUTH x,RESET,SUBSCRIBE a b,UNSUBSCRIBE,\
         SSUBSCRIBE a b,SUNSUBSCRIBE,BLPOP a 0,WAIT 1 0,EVAL s 9,EVAL s 1 a,XREAD STREAMS a,MONITOR,CLIENT,CLIENT REPLY SKIP,\
         CLIENT TRACKING ON BCAST PREFIX,CLIENT CACHING YES,CLIENT SETNAME,SPUBLISH,PUBLISH a b,OBJECT,NOSUCH,ROUTER PING,\
@@ -240,7 +240,7 @@ fn no_sequence_of_commands_replies_and_faults_panics() {
         for _ in 0..60 {
             script += &match pick("c,c,c,c,0,0,1,1,h,i,h,i,o,p,w,fault") {
                 "c" => format!(";c{}\n", pick(COMMANDS)),
-                "fault" => format!(";{}", pick("x,y,t,t,f")),
+                "fault" => format!(";{}", pick("x,y,t,t,f,x,y,t,t,f,e")),
                 event => format!(";{event}{}\r\n", pick(REPLIES)),
             };
         }
@@ -296,4 +296,20 @@ fn a_master_that_has_long_been_down_gets_one_attempt_and_no_login_without_proof(
     assert!(session.output.is_empty());
     assert_eq!(exchange(&mut session, &cx, "-ERR Syntax error\r\n-NOAUTH\r\n"), "");
     assert!(session.output.starts_with(b"-MASTERDOWN"));
+}
+
+#[test]
+fn a_whole_transaction_takes_one_round_trip_and_a_refused_multi_repeats_no_write() {
+    let cx = with_master("ours", topology::Liveness::Up);
+    for (replies, is_closed) in [("+OK\r\n+QUEUED\r\n*1\r\n:1\r\n", false), ("-NOPERM\r\n", true)] {
+        let mut session = Session::new(false);
+        session.input.extend(b"MULTI\r\nINCR n\r\nEXEC\r\n");
+        session.step(&cx);
+        exchange(&mut session, &cx, "");
+        assert_eq!(exchange(&mut session, &cx, &format!("+OK\r\n{HELLO}")), "MULTI INCR n EXEC");
+        assert_eq!(exchange(&mut session, &cx, replies), "");
+        session.link_closed(&cx, 0);
+        session.step(&cx);
+        assert_eq!((&*session.output, session.is_closed), (replies.as_bytes(), is_closed));
+    }
 }

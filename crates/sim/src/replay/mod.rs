@@ -46,7 +46,9 @@ impl Site {
                 }
             });
         }
-        let router = world.add_router("");
+        // Older nodes have no channels, so some seeds use a socket for each client.
+        let ways = ["", "", "--threads 2", "", "--threads 2", "", "--threads 2", "--channels no"];
+        let router = world.add_router(ways[options.seed as usize % ways.len()]);
         links::keep_alive(&mut world, router);
         let ledger = load::start(&mut world, router, &options);
         // Only a node that stands in for itself with a complete file can be elected without the table.

@@ -1,0 +1,308 @@
+//! One event loop's ways to the nodes: in memory, over a trunk, or with a socket for each client.
+//!
+//! The first link to a node starts a trunk, and its handshake shows which way applies. Until then links wait on channels that take no
+//! data. If another way applies, they fail with [`REROUTE`], and their clients connect again without their sessions noticing.
+
+use super::credentials::Credentials;
+use super::socket::Socket;
+use super::{controls::Controls, log};
+use crate::buffer::Buffer;
+use crate::frame;
+use crate::options::Options;
+use crate::session::Context;
+use os::mio::event::Event;
+use os::mio::net::TcpStream;
+use os::mio::{Registry, Token};
+use runtime::channel::handshake::{VERSION, Welcome};
+use runtime::channel::{Channel, SCRATCH_BYTES, Selector, Trunk};
+use slab::Slab;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use stdx::MonoMs;
+use topology::Login;
+
+/// See the module's documentation.
+pub const REROUTE: ErrorKind = ErrorKind::Unsupported;
+/// The tokens of trunks start here.
+const TOKEN_BASE: usize = usize::MAX / 2;
+/// A trunk that owes an answer for this long gets no new channels. A new connection may work long before TCP retransmits.
+const STALE_MS: u64 = 1500;
+/// A server without channels is asked again after this time, because it may have been upgraded.
+const UNSUPPORTED_MS: u64 = 10_000;
+/// The same after another refusal. A socket brings that to its session.
+const REFUSED_MS: u64 = 100;
+/// A trunk frees its buffers after this time without input.
+const QUIET_MS: u64 = 1000;
+/// More than any reply to the handshake.
+const REPLY_BYTES_MAX: usize = 16 << 10;
+
+/// A way to a node that needs no trunk.
+#[derive(Clone, Copy)]
+enum Shortcut {
+    /// A connection would come from this address.
+    InMemory(SocketAddr),
+    Sockets {
+        until: MonoMs,
+    },
+}
+
+struct Handshake {
+    socket: Socket,
+    request: Buffer,
+    reply: Vec<u8>,
+}
+
+struct Outbound {
+    node: SocketAddr,
+    /// The IDs that were expected there.
+    ids: String,
+    trunk: Trunk,
+    handshake: Option<Handshake>,
+    /// The login that the node has, if it is meant to have one.
+    login: Option<Login>,
+    is_readable: bool,
+    has_hung_up: bool,
+}
+
+impl Outbound {
+    fn is_stale(&self, now: MonoMs) -> bool {
+        self.trunk.unanswered_since().is_some_and(|since| now.since(since) >= STALE_MS)
+    }
+}
+
+impl Drop for Outbound {
+    fn drop(&mut self) {
+        // Otherwise the kernel would deliver abandoned requests when a partition heals.
+        self.trunk.with_stream(|stream| stream.tcp().map(TcpStream::discard_unsent_on_close));
+    }
+}
+
+pub struct Upstream {
+    pub selector: Arc<Selector>,
+    pub credentials: Credentials,
+    options: Arc<Options>,
+    controls: Arc<Controls>,
+    trunks: Slab<Outbound>,
+    /// Each holds while the topology expects the same IDs at the address.
+    shortcuts: BTreeMap<SocketAddr, (String, Shortcut)>,
+    scratch: Vec<u8>,
+}
+
+fn ids(cx: &Context, node: SocketAddr) -> String {
+    cx.topology.ids(node).collect::<Vec<_>>().join(",")
+}
+
+fn words(login: &Login) -> (&[u8], &[u8]) {
+    (login.user.as_deref().unwrap_or("default").as_bytes(), &login.password)
+}
+
+impl Upstream {
+    pub fn new(
+        selector: Arc<Selector>,
+        options: Arc<Options>,
+        credentials: Credentials,
+        controls: Arc<Controls>,
+    ) -> Upstream {
+        let (trunks, shortcuts, scratch) = (Slab::new(), BTreeMap::new(), vec![0; SCRATCH_BYTES]);
+        Upstream { selector, credentials, options, controls, trunks, shortcuts, scratch }
+    }
+
+    /// Connects a link of the client with this address. Its events carry `token`.
+    pub fn connect(
+        &mut self,
+        cx: &Context,
+        registry: &Registry,
+        node: SocketAddr,
+        client: &str,
+        token: Token,
+    ) -> io::Result<Socket> {
+        let ids = ids(cx, node);
+        let shortcut =
+            self.shortcuts.get(&node).filter(|known| known.0 == ids).map(|known| known.1);
+        let mut channel = match (shortcut, &self.options.local_node) {
+            _ if !self.options.channels => return self.dial(registry, node, token),
+            (Some(Shortcut::Sockets { until }), _) if cx.now < until => {
+                return self.dial(registry, node, token);
+            }
+            (Some(Shortcut::InMemory(source)), Some(local)) => {
+                Channel::in_memory(&self.selector, |end| local.accept(end, client, source, node))
+            }
+            _ => self.trunk_to(cx.now, registry, node, ids)?.open(cx.now, client),
+        };
+        channel.register(&self.selector, token.0);
+        Ok(Socket::of_channel(channel))
+    }
+
+    fn dial(&self, registry: &Registry, node: SocketAddr, token: Token) -> io::Result<Socket> {
+        // Machines that share a host differ by their loopback addresses. A machine's router connects from its own, as its data node
+        // and sentinel do.
+        let source = match self.options.bind[..] {
+            [ip] if self.options.is_embedded && ip.is_loopback() && node.ip().is_loopback() => {
+                Some(ip)
+            }
+            _ => None,
+        };
+        let tcp = TcpStream::connect_from(node, source)?;
+        Socket::new(
+            super::socket::prepare(tcp, self.credentials.channel_to(node)?)?,
+            registry,
+            token,
+        )
+    }
+
+    fn trunk_to(
+        &mut self,
+        now: MonoMs,
+        registry: &Registry,
+        node: SocketAddr,
+        ids: String,
+    ) -> io::Result<&mut Trunk> {
+        let is_usable = |it: &Outbound| it.node == node && it.ids == ids && !it.is_stale(now);
+        let at = match self.trunks.iter().find(|(_, it)| is_usable(it)) {
+            Some((at, _)) => at,
+            None => {
+                let socket =
+                    self.dial(registry, node, Token(TOKEN_BASE + self.trunks.vacant_key()))?;
+                let (timeout_ms, mut request) =
+                    (self.options.heartbeat_timeout.to_string(), Buffer::default());
+                request.extend(&frame::command(["ROUTER", "CHANNELS", VERSION, &timeout_ms, &ids]));
+                self.trunks.insert(Outbound {
+                    node,
+                    ids,
+                    trunk: Trunk::for_router(&self.selector),
+                    handshake: Some(Handshake { socket, request, reply: Vec::new() }),
+                    login: None,
+                    is_readable: false,
+                    has_hung_up: false,
+                })
+            }
+        };
+        let Outbound { trunk, login, .. } = &mut self.trunks[at];
+        if let Some(sent) = login
+            && let Some(new) = self.controls.login().filter(|new| new != sent)
+        {
+            trunk.log_in(words(&new));
+            *sent = new;
+        }
+        Ok(trunk)
+    }
+
+    /// Takes an event if it is a trunk's.
+    pub fn note(&mut self, event: &Event) {
+        let at = event.token().0.checked_sub(TOKEN_BASE);
+        let Some(outbound) = at.and_then(|at| self.trunks.get_mut(at)) else { return };
+        outbound.has_hung_up |= event.is_read_closed() || event.is_error();
+        outbound.is_readable |= event.is_readable() || outbound.has_hung_up;
+        match &mut outbound.handshake {
+            Some(handshake) => handshake.socket.note(event),
+            None if event.is_writable() => outbound.trunk.flush_later(),
+            None => {}
+        }
+    }
+
+    /// Reads each trunk once, or to its end if that has come. True if one may have more.
+    pub fn receive(&mut self, now: MonoMs, log: &mut log::Throttle) -> bool {
+        let (mut trunks, mut has_more) = (std::mem::take(&mut self.trunks), false);
+        trunks.retain(|_, outbound| {
+            let result = self.read(now, outbound);
+            has_more |= outbound.is_readable;
+            if let Err(error) = &result
+                && ![REROUTE, ErrorKind::UnexpectedEof].contains(&error.kind())
+            {
+                log.warning(format!("Node {}: {}", outbound.node, tls::error_text(error)));
+            }
+            result.is_ok()
+        });
+        self.trunks = trunks;
+        has_more
+    }
+
+    fn read(&mut self, now: MonoMs, outbound: &mut Outbound) -> io::Result<()> {
+        if let Some(mut handshake) = outbound.handshake.take() {
+            if !handshake.advance(&mut self.scratch)? {
+                (outbound.handshake, outbound.is_readable) = (Some(handshake), false);
+                return Ok(());
+            }
+            self.conclude(now, outbound, handshake)?;
+        }
+        while outbound.is_readable {
+            outbound.is_readable =
+                outbound.trunk.receive(now, &mut self.scratch, &mut Vec::new())?;
+            match (outbound.has_hung_up, outbound.is_readable) {
+                (true, false) => return Err(ErrorKind::UnexpectedEof.into()),
+                (true, true) => {}
+                (false, _) => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn conclude(
+        &mut self,
+        now: MonoMs,
+        outbound: &mut Outbound,
+        handshake: Handshake,
+    ) -> io::Result<()> {
+        let (stream, local) = (handshake.socket.into_stream(), self.options.local_node.as_ref());
+        let shortcut = match (Welcome::parse(&handshake.reply), stream.tcp()) {
+            (Some(welcome), Some(tcp)) if local.is_some_and(|it| it.run_id() == welcome.run_id) => {
+                Shortcut::InMemory(tcp.local_addr()?)
+            }
+            (Some(welcome), _) => {
+                let logs_in = welcome.shares_login || self.options.log_in_to_nodes;
+                outbound.login = self.controls.login().filter(|_| logs_in);
+                outbound.trunk.start(now, stream, outbound.login.as_ref().map(words));
+                return Ok(());
+            }
+            (None, _) => {
+                let may_pass = [&b"-WRONGNODE"[..], b"-ERR max number", b"-DENIED"]
+                    .iter()
+                    .any(|code| handshake.reply.starts_with(code));
+                Shortcut::Sockets {
+                    until: now + if may_pass { REFUSED_MS } else { UNSUPPORTED_MS },
+                }
+            }
+        };
+        self.shortcuts.insert(outbound.node, (outbound.ids.clone(), shortcut));
+        outbound.trunk.fail_new_channels(REROUTE);
+        Err(REROUTE.into())
+    }
+
+    /// Call it about once a second.
+    pub fn tick(&mut self, cx: &Context) {
+        self.shortcuts.retain(|node, _| cx.topology.is_master(*node));
+        let mut kept = Vec::new();
+        self.trunks.retain(|_, outbound| {
+            let (Outbound { node, trunk, .. }, is_stale) = (&*outbound, outbound.is_stale(cx.now));
+            if is_stale && outbound.handshake.is_none() {
+                trunk.fail_new_channels(ErrorKind::TimedOut);
+            }
+            if cx.now.since(trunk.heard_at()) >= QUIET_MS {
+                trunk.trim();
+            }
+            let is_current = !is_stale
+                && cx.topology.live_masters().any(|master| master == *node)
+                && outbound.ids == ids(cx, *node)
+                && !kept.contains(node);
+            kept.extend(is_current.then_some(*node));
+            is_current || trunk.is_used()
+        });
+    }
+}
+
+impl Handshake {
+    /// True once the reply is there.
+    fn advance(&mut self, scratch: &mut [u8]) -> io::Result<bool> {
+        while self.socket.is_readable {
+            self.reply.extend_from_slice(self.socket.read(scratch)?);
+            if self.reply.contains(&b'\n') || self.reply.len() > REPLY_BYTES_MAX {
+                return Ok(true);
+            }
+        }
+        // A failure has an event of its own, and a refusal may precede it.
+        _ = self.socket.write(&mut self.request);
+        Ok(false)
+    }
+}

@@ -1,0 +1,95 @@
+//! Ends a session so that its client learns the outcome of every request that has run.
+//!
+//! Whatever the cause, a session first *halts*: it sends nothing more. It closes once nothing is in flight. Only a reply that is
+//! unknown, or too large to hold, closes it sooner.
+//!
+//! A blocked pop may be served at any moment, so closing its link could lose an element. Instead the router *recalls* it, by ending
+//! only the link's output. The node then sends the reply, or refuses the command, or closes the link, which a resume settles.
+
+use super::{Context, Session};
+use crate::buffer::Buffer;
+use stdx::MonoMs;
+
+/// A client that leaves after its request has been held for this long has given up on it.
+const GIVEN_UP_MS: u64 = 1000;
+
+/// Why a session has halted.
+pub enum Halt {
+    /// Its client may repeat the unsent requests elsewhere, so they must not run later.
+    InputEnded,
+    /// The router disconnects the client for this reason.
+    Disconnect(&'static str),
+    /// The same, with this error as the last reply.
+    Fail(String),
+}
+
+/// How a link's output ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    AfterRequests,
+    /// What the node has not read need not run.
+    Recall,
+}
+
+impl Session {
+    pub(super) fn halt(&mut self, cx: &Context, why: Halt) {
+        self.halted.get_or_insert(why);
+        self.end_input(cx.now);
+        self.close_if_settled();
+    }
+
+    fn close_if_settled(&mut self) {
+        match self.halted.take_if(|_| self.queue.in_flight() == 0) {
+            None => {}
+            Some(Halt::InputEnded) => self.is_closed = true,
+            Some(Halt::Disconnect(reason)) => self.disconnect(reason),
+            Some(Halt::Fail(error)) => self.fail(error),
+        }
+    }
+
+    /// Its requests cannot proceed at once. During a shutdown the client still waits, so they go on while others are in flight.
+    pub(super) fn halt_if_input_ended(&mut self, cx: &Context) {
+        if self.input_ended_at.is_some() && !(self.is_stopping && self.queue.in_flight() > 0) {
+            self.halt(cx, Halt::InputEnded);
+        }
+    }
+
+    /// The start of a step after the input has ended.
+    pub(super) fn give_up_held_requests(&mut self, cx: &Context) {
+        if self.held_since.is_some_and(|since| cx.now.since(since) >= GIVEN_UP_MS)
+            && self.queue.next_unsent().is_some()
+        {
+            self.halt_if_input_ended(cx);
+        }
+    }
+
+    /// The end of such a step.
+    pub(super) fn wind_down(&mut self, cx: &Context, ended_at: MonoMs) {
+        if self.queue.may_block() {
+            self.halt(cx, Halt::InputEnded);
+            // A reply that has begun to arrive needs no recall.
+            let blocked = self
+                .links
+                .iter_mut()
+                .filter(|link| !link.is_idle() && !link.is_streaming && link.input.is_empty());
+            for link in blocked {
+                link.end = Some(End::Recall);
+                link.retire(cx);
+            }
+        } else if self.backoff.is_active(cx.now) || cx.topology.masters().is_empty() {
+            self.halt_if_input_ended(cx);
+        }
+        if self.halted.is_some() {
+            self.input = Buffer::default();
+            self.close_if_settled();
+        }
+        if self.queue.is_empty() && (self.is_starved || self.input.is_empty()) {
+            match self.links.first_mut().filter(|_| self.is_tunnel) {
+                Some(link) => link.end = Some(End::AfterRequests),
+                None => self.is_closed = true,
+            }
+        }
+        let progress_at = self.links.iter().map(|link| link.heard_at).fold(ended_at, MonoMs::max);
+        self.is_closed |= self.is_due(cx, progress_at + cx.settings.hold_timeout_ms);
+    }
+}

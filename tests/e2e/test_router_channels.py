@@ -1,0 +1,233 @@
+"""Clients that share a router's trunk, or its process, stay independent and visible."""
+
+import os
+import socket
+import subprocess
+
+import pytest
+
+from harness import PATIENCE, PRODUCT, RELEASES, Raw, encode, text, wait_until
+from node_support import PASSWORD, SETTLE, found, master_of, plan, wait_whole
+from router_support import Router, pipeline
+from sync_support import is_silent
+from test_cluster import address
+from test_router import MIB, lone
+from test_router_replay import Site
+
+pytestmark = pytest.mark.redoubt_only
+
+
+def own_address(connection):
+    return "{}:{}".format(*connection.socket.getsockname())
+
+
+def shown_address(connection):
+    return text(connection.command("CLIENT", "INFO")).split(" addr=")[1].split()[0]
+
+
+def descriptors(process):
+    return len(os.listdir(f"/proc/{process.process.pid}/fd"))
+
+
+def login(machine):
+    connection = Raw(machine.ip, machine.port, SETTLE)
+    assert connection.command("AUTH", PASSWORD) == b"OK"
+    return connection
+
+
+def test_several_loops_and_workers_share_few_sockets(world):
+    group = world.group([PRODUCT], [PRODUCT], quorum=1, down_after=60000, data_lines=["threads 3"])
+    master, router = group.data[0], Router(world, "--sentinel", address(group.sentinels[0]), "--threads", 2)
+    before, clients = descriptors(master), [router.raw() for _ in range(40)]
+    for turn, workers in enumerate([3, 1, 2]):
+        master.cmd("DEBUG", "ACTIVE-WORKERS", workers)
+        for _ in range(25):
+            for at, client in enumerate(clients):
+                client.send(encode("INCR", at))
+            assert len({client.read() for client in clients}) == 1
+        assert clients[0].command("BLPOP", "nothing", 0.2) is None
+        assert master.cmd("GET", 39) == str(25 * turn + 25)
+    assert descriptors(master) < before + 20
+    assert (router.metric("clients"), router.metric("requests_total")) == (40, 3003)
+    assert router.stop() == 0
+
+
+@pytest.mark.parametrize("size", [16, pytest.param(100, marks=pytest.mark.full)])
+def test_a_large_value_a_slow_reader_and_a_long_script_delay_nobody(world, size):
+    master, router = lone(world, "--threads", 1)
+    master.cmd("CONFIG", "SET", "busy-reply-threshold", 600_000)
+    large, script, other = (router.raw() for _ in range(3))
+    value = os.urandom(size * MIB)
+    large.send(encode("SET", "big", value) + encode("GET", "big"))
+    wait_until(lambda: other.command("EXISTS", "big"), "the value is stored")
+    assert large.read() == b"OK"
+    script.send(encode("EVAL", "redis.log(redis.LOG_WARNING, 'spinning') while true do end", 0))
+    master.wait_log("spinning")
+    assert [other.command("ECHO", n) for n in "ab"] == [b"a", b"b"]
+    assert other.command("SCRIPT", "KILL") == b"OK"
+    assert "killed" in script.read()
+    assert other.command("INCR", "n") == 1
+    expected = b"$%d\r\n%s\r\n" % (len(value), value)
+    assert large.buffer + large.socket.makefile("rb").read(len(expected) - len(large.buffer)) == expected
+
+
+def test_only_a_router_with_a_sentinels_rights_names_its_clients(world):
+    master = world.server(PRODUCT, "requirepass data", "user proxy on >pw +replicaof", password="data")
+    lines = [f"sentinel monitor mymaster 127.0.0.1 {master.port} 1", "sentinel auth-pass mymaster data"]
+    source = "--sentinel", address(world.sentinel(PRODUCT, "user proxy on >pw +@all &*", *lines))
+    secrets = {"REDOUBT_ROUTER_USER": "proxy", "REDOUBT_ROUTER_PASSWORD": "pw"}
+    router, anonymous = Router(world, *source, "--log-in-to-nodes", **secrets), Router(world, *source, **secrets)
+    assert router.raw().command("GET", "k").startswith("NOAUTH")
+    known = router.raw(password="data")
+    assert shown_address(known) == own_address(known)
+    master.cmd("ACL", "SETUSER", "proxy", "-replicaof")
+    for way in (router, anonymous):
+        first, second = way.raw(password="data"), way.raw(password="data")
+        assert shown_address(first) != own_address(first)
+        assert second.command("CLIENT", "KILL", "ADDR", shown_address(first)) == 1
+        assert (first.read_all(), second.command("PING")) == (b"", b"PONG")
+    assert master.cmd("ACL", "LOG") == []
+
+
+@pytest.mark.parametrize("replay", ["yes", "no"])
+def test_a_silent_router_gets_no_job_and_waits_again_when_it_returns(world, replay):
+    master, router = lone(world, "--replay", replay)
+    worker = router.raw()
+    worker.send(encode("BLPOP", "jobs", 0))
+    master.wait_blocked(1)
+    router.pause()
+    master.wait_blocked(0)
+    master.cmd("RPUSH", "jobs", "job")
+    assert master.cmd("LLEN", "jobs") == 1
+    router.resume()
+    assert worker.read() == [b"jobs", b"job"]
+
+
+@pytest.mark.parametrize("channels", ["yes", "no"])
+def test_a_request_that_has_run_is_answered_however_its_connection_ends(world, channels):
+    site = Site(world, "--channels", channels, "--max-held-bytes", "1mb")
+    popper, leaver, killed, greedy = (site.connect() for _ in range(4))
+    killed_id, admin = killed.command("CLIENT", "ID"), site.master.raw()
+    popper.command("RPUSH", "jobs", "job")
+    frozen, watched = (node for node in site.group.data if node is not site.master)
+    frozen.pause()
+    popper.send(encode("BLPOP", "jobs", 0))
+    for connection, key in ((leaver, "a"), (killed, "b"), (greedy, "c")):
+        connection.send(encode("INCR", key))
+    wait_until(lambda: watched.cmd("EXISTS", *"abc") == 3 and not watched.cmd("EXISTS", "jobs"), "all have run")
+    for connection in (popper, leaver):
+        connection.socket.shutdown(socket.SHUT_WR)
+    admin.command("CLIENT", "KILL", "ID", killed_id)
+    greedy.send(b"*2\r\n$4\r\nECHO\r\n$9000000\r\n" + bytes(2 * MIB))
+    wait_until(lambda: site.router.metric("limit_closes_total") == 1, "the limit applies")
+    frozen.resume()
+    assert popper.read_all() == encode("jobs", "job")
+    assert leaver.read_all() == killed.read_all() == b":1\r\n"
+    assert greedy.read_all().startswith(b":1\r\n-ERR This connection has exceeded")
+
+
+def test_a_refused_multi_and_a_tunnel_behave_as_on_the_node(world):
+    master, router = lone(world)
+    master.cmd("ACL", "SETUSER", "app", "on", ">pw", "+@all", "-multi", "~*")
+    lines = "AUTH app pw", "MULTI", "INCR n", "EXEC", "GETDEL n"
+    assert pipeline(router.raw(), *lines) == pipeline(master.raw(), *lines)
+    tunnel = router.raw()
+    assert tunnel.command("REPLCONF", "capa", "eof") == b"OK"
+    tunnel.send(encode("INCR", "n"))
+    tunnel.socket.shutdown(socket.SHUT_WR)
+    assert tunnel.read_all() == b":1\r\n"
+
+
+def test_the_client_socket_replaces_only_a_stale_socket(world):
+    path = world.dir / "s"
+    _, router = lone(world, "--client-socket", path, "--client-socket-perm", 600)
+    assert path.stat().st_mode & 0o777 == 0o600
+    router.kill9()
+    assert Router(world, *router.args).stop() == 0 and not path.exists()
+    path.write_text("mine")
+    refused = subprocess.run(router.command(), capture_output=True, text=True, timeout=PATIENCE)
+    assert "cannot listen on --client-socket" in refused.stderr and path.read_text() == "mine"
+
+
+def test_machines_show_their_clients_and_hide_their_own_traffic(world):
+    machines = plan(world)
+    for at, machine in enumerate(machines):
+        machine.args = [*machine.args, "--client-socket", world.dir / str(at)]
+        machine.start()
+    master = master_of(machines)
+    for at, machine in enumerate(machines):
+        client = login(machine)
+        assert shown_address(client) == own_address(client)
+        assert login(master).command("CLIENT", "KILL", "ADDR", own_address(client)) == 1
+        assert client.read_all() == b""
+        client.close()
+        client.socket = socket.socket(socket.AF_UNIX)
+        client.socket.settimeout(SETTLE)
+        client.socket.connect(str(world.dir / str(at)))
+        assert pipeline(client, f"AUTH {PASSWORD}", "INCR n") == [b"OK", at + 1]
+
+    hellos, everything, monitor, client = (login(master) for _ in range(4))
+    everything.command("PSUBSCRIBE", "*")
+    monitor.command("MONITOR")
+    hellos.command("SUBSCRIBE", "__sentinel__:hello")
+    assert hellos.read()[0] == b"message"
+    client.command("PUBLISH", "news", "first")
+    assert everything.read()[2] == b"news"
+    assert own_address(hellos) in text(monitor.read())
+    assert f'{own_address(client)}] "PUBLISH" "news"' in text(monitor.read())
+
+    assert client.command("CONFIG", "SET", "timeout", 1) == b"OK"
+    assert Raw(master.ip, master.port, SETTLE).read_all() == b""
+
+
+@pytest.mark.full
+def test_a_changed_maxclients_applies_and_channels_in_memory_leak_nothing(world):
+    master = master_of(found(world, "--maxclients", 40))
+    admin = login(master)
+
+    def used():
+        return int(text(admin.command("INFO", "memory")).split("used_memory:")[1].split()[0])
+
+    before = used()
+    for _ in range(40):
+        assert len(admin.command("ECHO", bytes(MIB))) == MIB
+        assert admin.command("EXISTS", bytes(MIB)) == 0
+    wait_until(lambda: abs(used() - before) < MIB, "used_memory is as before")
+    assert admin.command("CONFIG", "SET", "maxclients", 200) == b"OK"
+    assert all(client.command("PING") == b"PONG" for client in [login(master) for _ in range(60)])
+
+
+@pytest.mark.full
+@pytest.mark.skipif("e4ff18d" not in RELEASES, reason="needs the released binary")
+def test_failovers_between_a_release_without_channels_and_this_build(world):
+    machines = plan(world)
+    old = machines[2]
+    old.kind = "e4ff18d"
+    for machine in machines:
+        machine.start()
+    wait_whole(machines)
+    count = 0
+    for successor in (old, machines[0], old):
+        if master_of(machines) is successor:
+            continue
+        clients, poppers = ([login(machine) for machine in machines] for _ in range(2))
+        for popper in poppers:
+            popper.send(encode("BLPOP", "jobs", 0))
+        assert is_silent(poppers[-1])
+        machines[0].group("switchover", "--to", successor.address)
+        assert master_of(machines) is successor
+        for client in clients:
+            count += 1
+            assert pipeline(client, "MULTI", "INCR n", "RPUSH jobs job", "EXEC")[-1][0] == count
+        assert [popper.read() for popper in poppers] == [[b"jobs", b"job"]] * 3
+    for _ in range(2):
+        victim = master_of(machines)
+        survivors = [machine for machine in machines if machine is not victim]
+        poppers = [login(machine) for machine in survivors]
+        for popper in poppers:
+            popper.send(encode("BLPOP", "jobs", 0))
+        assert is_silent(poppers[-1])
+        victim.kill9()
+        login(survivors[0]).command("RPUSH", "jobs", "job", "job")
+        assert [popper.read() for popper in poppers] == [[b"jobs", b"job"]] * 2
+        victim.start()
