@@ -62,6 +62,20 @@ impl Node {
         self.set_users(users.collect(), image, 0);
     }
 
+    /// Takes the users and settings of a server that the group moves in from, unless a user would end up disabled.
+    pub fn import_group_settings(&self, image: Image) -> Result<(), String> {
+        if self.group_settings.image().is_some_and(|own| *own == image) {
+            return Ok(());
+        }
+        for (name, rules) in image.users.iter().filter(|(_, rules)| rules.starts_with(b"on ")) {
+            if !read_user(self, name, rules).is_enabled() {
+                return Err(format!("the rules of '{}' are not supported", name.escape_ascii()));
+            }
+        }
+        let _all = self.all_keys();
+        self.group_settings.install(self, image, 0).map(drop)
+    }
+
     /// The users and directives in force are those of this node's files and arguments.
     pub fn note_configured(&self) {
         self.group_settings.drift().note_saved_users(self.access.lines());

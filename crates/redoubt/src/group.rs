@@ -1,6 +1,7 @@
 //! `redoubt group`: shows and steers a group of `redoubt node`. It talks to the Sentinel ports, which answer while the group is blocked.
 
 mod change;
+mod cutover;
 mod loss;
 mod password;
 mod status;
@@ -71,6 +72,15 @@ enum Command {
         /// The next master [default: the best one]
         #[arg(long, value_name = "HOST|ID")]
         to: Option<String>,
+    },
+    /// End a move that began with --from: fence the source, and make a machine the master
+    Cutover {
+        /// The same as --host
+        #[arg(value_name = "HOST")]
+        seed: Option<String>,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
     },
     /// End a block by going on with the machines that answer. Writes that only the others have are lost
     AcceptLoss {
@@ -171,6 +181,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     | Command::Verify { seed }
     | Command::ConfirmLoss { seed }
     | Command::Switchover { seed, .. }
+    | Command::Cutover { seed, .. }
     | Command::AcceptLoss { seed, .. } = &command
     {
         target.host.extend(seed.iter().flat_map(|seed| seed.split(',')).map(String::from));
@@ -179,6 +190,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         let text = match command {
             Command::Status { json, strict, .. } => return Ok(status::show(&group, json, strict)),
             _ if group.doubts_login() => Err(service::message::LOGIN_IN_DOUBT.into()),
+            Command::Cutover { yes, .. } => cutover::run(&mut group, yes),
+            _ if group.roster.source().is_some() && !group.roster.is_established && !matches!(command, Command::Remove { .. }) => {
+                Err("Nothing was changed: the group is still moving in. `redoubt group cutover` ends that.".into())
+            }
             Command::Verify { .. } => return verify::run(&mut group),
             Command::Add { machine } => change::add(&mut group, &machine),
             Command::Remove { machine } => change::remove(&mut group, &machine),

@@ -17,7 +17,7 @@ mod stats;
 #[doc(hidden)]
 pub mod fuzz;
 
-pub use io::{Router, start};
+pub use io::{Detour, Router, Steering, start};
 pub use options::Options;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -5,6 +5,20 @@ use crate::machine::{Sentinel, Touched};
 use crate::{Addr, sync};
 
 impl Sentinel {
+    /// The master has a better address than the loopback one that it had alone. The vote stays, unlike after a new MONITOR.
+    pub fn readdress_master(&mut self, now: Now, name: &str, host: &str, port: u16) {
+        let Some(away) = self.enter(now) else { return };
+        let (to, c) = (self.c.addr(host, port), &mut self.c);
+        if let Some(m) = self.masters.get_mut(name).filter(|m| !m.node.addr.same(&to)) {
+            let old = (m.node.addr.host.clone(), m.node.addr.port);
+            crate::switch::switch_event(c, m, &to);
+            crate::switch::switch_to(c, m, to, None);
+            m.replicas.remove(&old).into_iter().for_each(|node| c.release_link(node.link));
+            c.persist();
+        }
+        self.run(&Touched::All, away);
+    }
+
     /// Starts watching the data nodes at these addresses. If `sentinels` is given, the lists are complete: other members are
     /// forgotten once they are down.
     pub fn follow_roster(

@@ -6,7 +6,9 @@ use crate::file::{self, Local, Saved};
 use crate::formation::{Answer, Formation, Input, Settings};
 use crate::logging::VerdictLog;
 use crate::message::{Card, Health, LOGIN_IN_DOUBT, NO_PASSWORD, Request, User};
+use crate::moving::{self, Moving};
 use crate::observe::{Observer, PeerClock};
+use crate::origin::Source;
 use crate::repair::Repair;
 use crate::response::Response;
 use crate::roles::{self, Roles};
@@ -29,6 +31,8 @@ use topology::{Address, Login};
 /// The pause between two steps while the machine is not a copy, and once it is.
 const BUSY: Duration = Duration::from_millis(50);
 const IDLE: Duration = Duration::from_millis(200);
+/// The same while a cutover holds the clients.
+const URGENT: Duration = Duration::from_millis(5);
 /// A problem is logged once it has lasted this long, and again at this pace.
 const PROBLEM_MS: u64 = 2500;
 const REPEAT_MS: u64 = 60_000;
@@ -38,6 +42,8 @@ const RETRY_MS: u64 = 500;
 pub enum Event {
     Input(Input),
     UsersChanged,
+    /// Another thread has left a result.
+    Wake,
     Clock(roster::Id, PeerClock),
     /// The data node cannot load these files, and waits until it is told that they are gone.
     Damaged(Damage, Sender<()>),
@@ -155,6 +161,9 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
             .map_err(|why| format!("{why} To rejoin as a new machine, empty the directory."))?;
         let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
         saved.local = local(&options);
+        if let Some(copies) = saved.imported.take_if(|_| saved.roster.is_none()) {
+            moving::files::discard(&copies, &options);
+        }
         let (events, inbox) = channel();
         let (roles, board) = Default::default();
         http::start(&options, &tls, &roles, &board)?;
@@ -181,6 +190,9 @@ struct Driver {
     formation: Formation,
     upkeep: Upkeep,
     verifier: Verifier,
+    moving: Moving,
+    /// See [`Input::MemberRefused`].
+    member_refused_at: Option<i64>,
     disk: DiskProbe,
     observer: Observer,
     verdict: Verdict,
@@ -231,7 +243,9 @@ impl Driver {
             seeds: options.peers.clone(),
             expect: options.expect,
             has_fixed_host: options.host().is_some(),
+            source: options.from.clone(),
             has_data: saved.roster.is_none()
+                && !matches!(&options.from, Some(Source::File(path)) if moving::files::is_in_the_way(path, options))
                 && !file::server_files(&options.dir(), &options.config).is_empty(),
         };
         let mut passwords: Vec<Login> =
@@ -262,6 +276,8 @@ impl Driver {
                 .roster
                 .as_ref()
                 .and_then(|_| Repair::of_state_files(now(), options, saved.id)),
+            moving: Moving::new(options, tls, events, saved.roster.as_ref()),
+            member_refused_at: None,
             formation: Formation::new(now(), settings, saved, me),
             upkeep: Upkeep::new(Arc::clone(options), options.connection(tls), events.clone()),
             caller: Arc::new(caller),
@@ -290,7 +306,12 @@ impl Driver {
 
     /// Takes events until the next step is due. In a sound group, a card without news does not hasten that.
     fn wait(&mut self, inbox: &Receiver<Event>) {
-        let (begun, pause) = (os::time::Instant::now(), if self.was_copy { IDLE } else { BUSY });
+        let pause = match &self.moving.follower {
+            Some(follower) if follower.is_urgent(now()) => URGENT,
+            _ if self.was_copy || self.formation.health().follows_source => IDLE,
+            _ => BUSY,
+        };
+        let begun = os::time::Instant::now();
         let version = self.formation.version();
         while let Some(event) =
             pause.checked_sub(begun.elapsed()).and_then(|left| inbox.recv_timeout(left).ok())
@@ -314,6 +335,16 @@ impl Driver {
         match event {
             Event::Input(Input::Request(Request::Set(name, value))) => self.upkeep.set(name, value),
             Event::Input(Input::Request(Request::Verify(ticket))) => self.verifier.request(ticket),
+            Event::Input(Input::Request(Request::Cutover(ticket))) => {
+                self.moving.follower.iter().for_each(|it| it.begin(ticket, &mut self.formation));
+            }
+            Event::Damaged(damage, done) if self.formation.saved().roster.is_none() => {
+                self.moving.intake.note_damage(damage.why);
+                // Before the data node ends, which would hide the cause.
+                self.step_move(now());
+                drop(done);
+            }
+            Event::Wake => {}
             Event::Damaged(damage, done) => {
                 self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
             }
@@ -343,7 +374,10 @@ impl Driver {
 
     fn step(&mut self, now: MonoMs) -> Result<(), String> {
         let roles = lock(&self.roles).clone();
-        let health = self.observer.health(now, &roles, &self.formation);
+        let mut health = self.observer.health(now, &roles, &self.formation);
+        health.needs_no_seat = self.formation.needs_no_seat(&health);
+        self.moving.follower.iter().for_each(|it| it.describe(&mut health));
+        self.listen_for_members(now, &roles);
         if self.durable.as_ref() == Some(self.formation.saved()) && !roles.is_stopping {
             self.formation.renew(|| random_hex(64));
         }
@@ -353,6 +387,7 @@ impl Driver {
         if is_due && !self.disk.hangs() {
             self.save_error = self.save().err().map(|why| (why, now));
         }
+        self.step_move(now);
         if let Some(why) = self.formation.refusal().map(String::from) {
             self.give_up(&why, EXIT_BAD_INPUT);
         }
@@ -367,7 +402,9 @@ impl Driver {
         let (users, is_doubted) = (self.current_users(), self.doubts_logins());
         let roles = lock(&self.roles).clone();
         self.upkeep.set_logins(&roles, self.formation.saved(), users, is_doubted);
-        self.upkeep.step(&roles, &self.formation, &health);
+        if !self.moving.lacks_master(self.formation.saved().roster.as_ref()) {
+            self.upkeep.step(&roles, &self.formation, &health);
+        }
         if let Some(facts) = self.formation.facts() {
             self.verdict = facts.verdict();
             self.response.step(now, &roles, self.formation.me().id, &facts, &self.verdict);
@@ -381,6 +418,28 @@ impl Driver {
     /// See [`Facts::is_isolated`].
     fn is_isolated(&self) -> bool {
         self.formation.facts().is_some_and(|it| Facts::is_isolated(&it, self.formation.me().id))
+    }
+
+    fn listen_for_members(&mut self, now: MonoMs, roles: &Roles) {
+        let at = roles
+            .sentinel
+            .as_ref()
+            .and_then(|it| it.role().machine().node().access().member_refused_at());
+        if std::mem::replace(&mut self.member_refused_at, at) != at {
+            self.formation.handle_input(now, Input::MemberRefused);
+        }
+    }
+
+    fn step_move(&mut self, now: MonoMs) {
+        let roles = lock(&self.roles).clone();
+        if self.durable.as_ref() == Some(self.formation.saved())
+            && !roles.is_stopping
+            && !self.disk.hangs()
+        {
+            let result = self.moving.step(now, &mut self.formation, &roles);
+            self.save_error = self.save().err().map(|why| (why, now));
+            result.unwrap_or_else(|why| self.give_up(&why, EXIT_BAD_INPUT));
+        }
     }
 
     fn verify(&mut self, data: &server::data::Server) {
@@ -402,7 +461,7 @@ impl Driver {
             return Ok(());
         }
         let before = self.durable.as_ref().and_then(|durable| durable.roster.as_ref());
-        if let (None, Some(_)) = (before, &saved.roster) {
+        if let (None, Some(_), None) = (before, &saved.roster, &saved.imported) {
             let files = file::server_files(&dir, &self.options.config);
             if !files.is_empty() {
                 file::set_aside(&dir, &files).map_err(|error| os::sys::reason(&error))?;
@@ -447,17 +506,25 @@ impl Driver {
             return Ok(());
         }
         let (options, saved) = (Arc::clone(&self.options), self.formation.saved().clone());
-        if is_member && roles.data.is_none() {
-            let (master, events) = (self.upkeep.first_guess(&self.formation), self.events.clone());
+        if (is_member || self.moving.intake.is_loading()) && roles.data.is_none() {
+            let master = match self.moving.lacks_master(saved.roster.as_ref()) {
+                // Following its own address, a node just waits.
+                true => Some((options.local(0).host, options.data_port)),
+                false => self.upkeep.first_guess(&self.formation).filter(|_| is_member),
+            };
+            let (masters, events) = (Arc::clone(&self.moving.masters), self.events.clone());
             let repair = move |damage| {
                 let (done, is_done) = channel();
                 events.send(Event::Damaged(damage, done)).is_ok() && is_done.recv().is_ok()
             };
-            let data = roles::start_data(&options, &saved, master, Box::new(repair))?;
+            let data = roles::start_data(&options, &saved, master, masters, Box::new(repair))?;
             let (node, events) = (data.role().node(), self.events.clone());
             node.group_settings()
                 .set_moving_in(saved.roster.as_ref().is_some_and(|it| it.has_guests));
             node.access().become_machine();
+            if saved.roster.as_ref().is_some_and(roster::Roster::awaits_origin) {
+                node.ha().set_mandate(membership::Mandate::Withheld);
+            }
             node.set_member_logins(&logins::of_members(saved.roster.as_ref()));
             node.ha().set_voters(true, 0);
             node.group_settings()
@@ -478,8 +545,8 @@ impl Driver {
             Instance::current().set_ready();
         }
         // One step later, so that its first question finds the group monitored.
-        if roles.router.is_none() && roles.data.is_some() {
-            let router = roles::start_router(&options, &saved)?;
+        if is_member && roles.router.is_none() && roles.data.is_some() {
+            let router = roles::start_router(&options, &saved, roles.data.as_ref())?;
             lock(&self.roles).router = Some(self.supervise(router));
         }
         Ok(())
@@ -516,6 +583,7 @@ impl Driver {
     fn publish(&mut self) {
         let (mut card, saved) = (self.formation.card(), self.formation.saved());
         card.doubts_logins = self.doubts_logins();
+        card.moving = self.moving.follower.as_ref().map(|it| it.progress().clone());
         card.problems.extend(
             logins::ignores_password(&self.options, &self.users.1).then(|| NO_PASSWORD.into()),
         );

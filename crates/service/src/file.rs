@@ -41,6 +41,10 @@ pub struct Saved {
     pub has_served: bool,
     /// The newest comparison of the copies.
     pub verification: Option<crate::verify::Verification>,
+    /// The copies that it has made of its `--from`. They are the group's data once there is a roster, and garbage until then.
+    pub imported: Option<Vec<PathBuf>>,
+    /// It has stopped for an older group, and listens for that before it serves again.
+    pub was_displaced: bool,
     /// How a tool on this machine connects.
     pub local: Local,
 }

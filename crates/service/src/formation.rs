@@ -8,16 +8,20 @@
 //! The driver asks each of [`Formation::contacts`], passes the answers in, calls [`Formation::step`], and shows
 //! [`Formation::card`] to nobody before [`Formation::saved`] is on disk.
 
+mod alone;
 mod copies;
 mod founding;
 mod joining;
 mod renewal;
+mod source;
 #[cfg(test)]
 mod tests;
 
 use crate::file::Saved;
 use crate::message::{Card, Health, Holding, MOST_ARE_DOWN, Offer, Request, absence_remedy};
+use crate::origin::{Found, Origin, Source};
 use crate::roster::{self, Id, Inherited, MACHINES_MIN, Machine, Roster};
+pub use source::Need;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use stdx::MonoMs;
@@ -29,7 +33,7 @@ const FIRST_ANSWER_MS: u64 = 1500;
 const ABSENT_MS: u64 = 2000;
 
 /// What the machine is configured with.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Settings {
     pub name: String,
     pub seeds: Vec<Address>,
@@ -38,6 +42,7 @@ pub struct Settings {
     pub has_fixed_host: bool,
     /// The directory holds another server's data.
     pub has_data: bool,
+    pub source: Option<Source>,
 }
 
 /// A group whose sentinels are not machines.
@@ -77,6 +82,11 @@ pub enum Input {
     Request(Request),
     /// The master has removed the old passwords of the rotation with this serial.
     Retired(u64),
+    /// The Sentinel port has refused a login with a member's name.
+    MemberRefused,
+    /// See [`Need`].
+    Found(Found),
+    Loaded,
 }
 
 #[derive(Debug)]
@@ -115,6 +125,13 @@ pub struct Formation {
     /// A reason to give up, and since when it has held.
     doubt: Option<(String, MonoMs)>,
     refusal: Option<String>,
+    /// See [`Input::MemberRefused`].
+    member_refused_at: Option<MonoMs>,
+    /// The last machine without a group that has called.
+    newcomer: Option<Address>,
+    need: Need,
+    found: Found,
+    is_loaded: bool,
 }
 
 impl Formation {
@@ -127,6 +144,10 @@ impl Formation {
             resolved: literal.map(|seed| (seed.clone(), vec![seed.clone()])).collect(),
             me: Machine { serial, replaces, ..me },
             is_known: saved.has_served,
+            found: match settings.source {
+                Some(_) => Found::Pending("It has not been checked yet.".into()),
+                None => Found::Nothing,
+            },
             settings,
             saved,
             health: Health::default(),
@@ -143,6 +164,10 @@ impl Formation {
             problems: Vec::new(),
             doubt: None,
             refusal: None,
+            member_refused_at: None,
+            newcomer: None,
+            need: Need::Nothing,
+            is_loaded: false,
         };
         formation.show_secrets();
         formation.update_contacts();
@@ -163,6 +188,11 @@ impl Formation {
         &self.me
     }
 
+    /// What the roles reported at the last step.
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
     /// What to tell the others, without the users.
     pub fn card(&self) -> Card {
         let offer = || Offer {
@@ -171,6 +201,8 @@ impl Formation {
             view: self.view.clone(),
             founder: self.saved.promise.as_ref().map(|promise| promise.0),
             has_data: self.settings.has_data,
+            found: Some(self.found.clone()),
+            is_alone: self.settings.expect == Some(1),
         };
         Card {
             me: self.me.clone(),
@@ -181,6 +213,7 @@ impl Formation {
             verification: self.saved.verification.clone(),
             last_held: self.last_held(),
             problems: self.problems.clone(),
+            advice: self.advice(),
             ..Card::default()
         }
     }
@@ -256,8 +289,16 @@ impl Formation {
                     (contact.answer, contact.sent, contact.local) = (Some(answer), sent, local);
                 }
             }
-            Input::Request(Request::Status | Request::Set(..) | Request::Verify(_)) => {}
-            Input::Request(Request::Exchange(card)) => self.take_card(&card),
+            Input::Request(
+                Request::Status | Request::Set(..) | Request::Verify(_) | Request::Cutover(_),
+            ) => {}
+            Input::Request(Request::Exchange(card)) => {
+                self.note_caller(&card);
+                self.take_card(&card);
+            }
+            Input::MemberRefused => self.member_refused_at = Some(now),
+            Input::Found(found) => self.found = found,
+            Input::Loaded => self.is_loaded = true,
             Input::Request(Request::Remove(id)) => {
                 self.saved.roster.iter_mut().for_each(|roster| roster.remove(id))
             }
@@ -368,6 +409,9 @@ impl Formation {
         self.heard.retain(|_, (at, _)| now.since(*at) < ABSENT_MS);
         let mut wanted: Vec<Address> = self.resolved.values().flatten().cloned().collect();
         wanted.extend(self.saved.promise.iter().map(|(_, host, port)| Address::new(host, *port)));
+        wanted.extend(
+            self.newcomer.clone().filter(|_| self.me.host.is_empty() && self.is_lone_founder()),
+        );
         let offered = self.heard.values().filter_map(|(_, card)| card.roster.as_ref());
         let rosters: Vec<&Roster> = match &self.saved.roster {
             Some(roster) => vec![roster],
@@ -421,14 +465,20 @@ impl Formation {
             ));
             return;
         }
-        if !self.has_announced && !self.has_asked_all() {
-            return;
+        if !self.has_announced {
+            if !self.has_asked_all() || (self.saved.was_displaced && !self.has_listened()) {
+                return;
+            }
+            if let Err(why) = self.check_source(roster) {
+                self.refusal = Some(why);
+                return;
+            }
         }
         self.has_announced = true;
         self.settle_shared_place();
         self.follow_health();
         self.note_strangers();
-        if self.me.host.is_empty() {
+        if self.me.host.is_empty() && self.machines().len() > 1 {
             self.problems.push(
                 "This machine cannot tell its own address, because it reaches no peer. If they will not return, set --announce.".into(),
             );
@@ -500,6 +550,19 @@ impl Formation {
                 _ => {}
             }
         }
+        if self.is_lone_founder() && self.machines().len() == 1 && self.hears_unknown_member() {
+            problems.push(
+                "A machine of another group calls this one. If this machine has lost its directory, that group has the older data: \
+                 start again with an empty directory, and with one of its machines in --peers."
+                    .into(),
+            );
+        }
+        if matches!(ours.origin, Some(Origin::File(_)))
+            && !ours.is_established
+            && ours.first_master().is_none()
+        {
+            problems.push("The machine with the file of --from is gone. Start all machines again with empty directories.".into());
+        }
         let absent = |it: &&Machine| it.id != self.me.id && self.card_of(it.id).is_none();
         let lacks_majority = ours.is_established
             && !ours.has_guests
@@ -514,7 +577,9 @@ impl Formation {
                 }
             });
         }
-        let advice = lacks_majority.then(|| MOST_ARE_DOWN.into()).or_else(|| self.health.advice());
+        let advice = lacks_majority.then(|| MOST_ARE_DOWN.into()).or_else(|| {
+            self.health.advice().filter(|_| ours.source().is_none() || ours.is_established)
+        });
         problems.extend(advice.map(|advice| format!("Blocked, {advice}")));
         self.problems = problems;
     }

@@ -94,10 +94,11 @@ impl Endpoint {
                 && health.is_member
                 && self.was_ready.load(Relaxed)
         };
+        let has_source = health.source.is_some();
         match data {
-            Err(why) if !is_changing_role(&why) => Err(why),
+            Err(why) if !is_changing_role(&why) && !has_source => Err(why),
             _ if lock(&self.roles).is_stopping => Err("shutting-down".into()),
-            _ if health.is_sync && !health.is_seated => Err("not-voter".into()),
+            _ if health.is_sync && health.awaits_seat() && !has_source => Err("not-voter".into()),
             _ if is_isolated => Err("isolated".into()),
             _ => Ok(()),
         }

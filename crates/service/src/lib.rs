@@ -10,6 +10,7 @@
 //! | `formation` | Founding, joining and replacing, as a state machine without I/O |
 //! | `driver`, [`contact`] | Its thread, and those that ask the other machines |
 //! | [`vitals`], `disk`, [`verdict`], `response`, `logging` | Measuring health, judging it, acting on it and logging it |
+//! | [`origin`], [`moving`] | `--from`, and the cutover |
 //! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
@@ -24,9 +25,11 @@ mod http;
 mod logging;
 mod logins;
 pub mod message;
+pub mod moving;
 mod observe;
 pub mod options;
 mod orders;
+pub mod origin;
 mod repair;
 mod response;
 mod roles;

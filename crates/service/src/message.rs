@@ -44,6 +44,8 @@ pub enum Request {
     Set(String, String),
     /// Compare the copies, and put this ticket in the result.
     Verify(u64),
+    /// Begin a cutover with this ticket.
+    Cutover(u64),
     /// Stop warning of this possible loss.
     ConfirmLoss(Loss),
 }
@@ -74,6 +76,10 @@ pub struct Card {
     pub users: Option<Vec<User>>,
     /// Neither a master nor most machines confirm its copy, so only a member's login may change anything here.
     pub doubts_logins: bool,
+    /// What should change in its options, in sentences.
+    pub advice: Vec<String>,
+    /// Present while it watches a server that the group moves in from.
+    pub moving: Option<crate::moving::progress::Progress>,
     /// In a reply, its clock in Unix milliseconds.
     pub clock: Option<u64>,
 }
@@ -92,6 +98,10 @@ pub struct Offer {
     pub founder: Option<Id>,
     /// Its directory holds another server's data.
     pub has_data: bool,
+    /// What it has found at its `--from`. Releases before 0.3.0 do not tell.
+    pub found: Option<crate::origin::Found>,
+    /// It is about to found a group alone.
+    pub is_alone: bool,
 }
 
 /// What a machine's data node and sentinel report.
@@ -112,6 +122,14 @@ pub struct Health {
     pub is_member: bool,
     /// The record lists this machine's sentinel as a voter.
     pub is_seated: bool,
+    /// The group has a single voter, and this machine counts without a vote.
+    pub needs_no_seat: bool,
+    /// The number of voters in the data node's record.
+    pub voters: u64,
+    /// The server that the group moves in from, while this machine's router leads there.
+    pub source: Option<(String, u16)>,
+    /// It has that server's data.
+    pub follows_source: bool,
     /// The data node holds a sync record.
     pub has_record: bool,
     /// The sentinel holds one.
@@ -159,19 +177,25 @@ impl Health {
         is_loaded.then_some(Holding { age: 0, keys: self.keys, offset: self.offset })
     }
 
+    /// Whether its vote must be seated before it counts.
+    pub fn awaits_seat(&self) -> bool {
+        !self.is_seated && !self.needs_no_seat
+    }
+
     /// Whether the group could lose another machine thanks to this one.
     pub fn is_copy(&self) -> bool {
         let is_current = (self.is_master || self.is_linked) && !self.is_loading;
-        is_current && (!self.is_sync || (self.is_member && self.is_seated))
+        is_current && (!self.is_sync || (self.is_member && !self.awaits_seat()))
     }
 
     /// What keeps it from counting as a copy.
     pub fn why_no_copy(&self) -> Option<&str> {
         Some(match () {
-            () if self.is_copy() => return None,
+            () if self.is_copy() || self.follows_source => return None,
             () if self.run_id.is_empty() => "starting",
             () if self.is_loading => "loading",
-            () if self.is_sync && !self.is_seated => "its vote is not seated yet",
+            () if self.source.is_some() => "not in step with the source",
+            () if self.is_sync && self.awaits_seat() => "its vote is not seated yet",
             () if self.trouble.reason.is_empty() => "no link to the master",
             () => &self.trouble.reason,
         })
@@ -252,6 +276,7 @@ impl Request {
             Request::Status
             | Request::ConfirmLoss(_)
             | Request::Verify(_)
+            | Request::Cutover(_)
             | Request::Remove(_)
             | Request::Rotate(_) => {}
         }

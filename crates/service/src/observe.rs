@@ -129,6 +129,7 @@ fn of_data(data: &server::data::Server) -> Health {
         has_record: status.has_record,
         copies: sync.map_or(0, |it| it.copies as u64),
         min_copies: sync.map_or(0, |it| it.record.minimum() as u64),
+        voters: sync.map_or(0, |it| it.record.voters.len() as u64),
         keys: Some(node.recent_key_count()),
         digest: data.digest().map(|it| {
             (it.round, it.sum.map_or(Finding::Busy, |(sum, keys)| Finding::Digest { sum, keys }))

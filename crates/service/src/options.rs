@@ -7,6 +7,7 @@ mod sources;
 #[cfg(test)]
 mod tests;
 
+use crate::origin::Source;
 use crate::roster::{self, MACHINES_MAX, MACHINES_MIN};
 use config::{Config, LoadError, Loaded};
 pub use mistakes::refusal;
@@ -33,13 +34,18 @@ Each option is also a variable (REDOUBT_DATA_PORT) or a line of FILE (data-port 
 Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a file without starting.
 
   --peers HOST[:PORT],...       The machines, with their Sentinel ports. Once the group exists, any of them will do
-  --expect N                    The number of machines, if one name stands for all
+  --expect N                    The number of machines, if one name stands for all. 1 founds a group alone, which others join later
+  --from HOST:PORT|URL          Move in from a running Redis, Valkey or Redoubt; `redoubt group cutover` ends the move
+  --from FILE                   Begin with the data of an RDB file or AOF directory
+  --from-ca-cert-file FILE      The CA of a rediss:// source [default: the group's, or the system's]
   --dir DIR                     Holds the data and the machine's identity [default: the working directory]
   --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
   --password-file FILE
   --bind ADDRESS ...            [default: all]
   --announce HOST               The address for other machines and for clients that use Sentinel [default: this machine's]
   --port PORT                   For plain clients; reaches the master from any machine [default: 6379]
+  --client-socket PATH          A Unix socket that does the same, with the permissions of --unixsocketperm
+  --router-threads N            Threads for the clients of both [default: half of the cores, up to 16]
   --data-port PORT              This machine's data node [default: --port + 1]
   --sentinel-port PORT          The Sentinel protocol [default: --port + 20000]
   --http-port PORT              Metrics, probes and the console [default: none]
@@ -66,15 +72,19 @@ Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a fi
 
 const NO_PEERS: &str = "--peers is missing. A group needs three machines, each started as in\n\
     \x20 REDOUBT_PASSWORD=secret redoubt node --peers a,b,c --dir /data\n\
-    To try it on one machine, run `redoubt up --node`. For a single server, run `redoubt server`.";
+    To begin with one machine, use --expect 1. To try three here, run `redoubt up --node`. For a single server, run `redoubt server`.";
 
 /// The options that are no directives of the data node, or mean something else here.
 const OWN: &[&str] = &[
     "peers",
     "expect",
+    "from",
+    "from-ca-cert-file",
     "password",
     "announce",
     "port",
+    "client-socket",
+    "router-threads",
     "data-port",
     "sentinel-port",
     "name",
@@ -120,9 +130,15 @@ pub type Read<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 pub struct Options {
     pub peers: Vec<Address>,
     pub expect: Option<usize>,
+    pub from: Option<Source>,
+    pub from_ca_file: Option<String>,
+    /// The directives that were given.
+    pub(crate) given: Vec<&'static str>,
     pub password: Option<String>,
     pub announce: Option<String>,
     pub port: u16,
+    pub client_socket: Option<PathBuf>,
+    pub router_threads: Option<u16>,
     pub data_port: u16,
     pub sentinel_port: u16,
     pub name: String,
@@ -168,7 +184,15 @@ impl Options {
         let parse =
             |peer: &&str| parse_peer(peer, sentinel_port).map_err(|why| sources.refuse(why)).ok();
         let peers = listed.iter().filter_map(parse).collect();
-        if listed.is_empty() {
+        let expect = match sources.get("expect") {
+            Some("1") => Some(1),
+            Some("2") => {
+                sources.refuse("--expect: expected a number from 3 to 7, or 1. For two machines, start one with --expect 1, and let the other join.");
+                None
+            }
+            _ => sources.number("expect", MACHINES_MIN..=MACHINES_MAX),
+        };
+        if listed.is_empty() && expect != Some(1) {
             sources.refuse(NO_PEERS);
         }
         let loaded = load_directives(&sources)?;
@@ -183,10 +207,19 @@ impl Options {
             .map(|_| loaded.config.requirepass.to_str().into());
         let mut options = Options {
             peers,
-            expect: sources.number("expect", MACHINES_MIN..=MACHINES_MAX),
+            expect,
+            from: sources
+                .get("from")
+                .and_then(|text| Source::parse(text).map_err(|why| sources.refuse(why)).ok()),
+            from_ca_file: sources
+                .get("from-ca-cert-file")
+                .map(|path| os::folder().join(path).to_string_lossy().into()),
+            given: loaded.given.keys().copied().collect(),
             password: text("password").or(requirepass),
             announce: text("announce"),
             port,
+            client_socket: sources.get("client-socket").map(|path| os::folder().join(path)),
+            router_threads: sources.number("router-threads", 1..=64),
             data_port,
             sentinel_port,
             name: text("name").unwrap_or("mymaster".into()),

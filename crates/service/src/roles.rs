@@ -127,6 +127,7 @@ pub fn start_data(
     options: &Options,
     saved: &Saved,
     master: Option<(String, u16)>,
+    masters: Arc<Mutex<server::data::Masters>>,
     repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 ) -> Result<Handle<server::data::Server>, String> {
     let [user, password] = login_words(peer_login(options, saved));
@@ -136,7 +137,7 @@ pub fn start_data(
         masterauth: password.into(),
         replica_announce_ip: options.announce.clone().unwrap_or_default().into(),
         replicaof: master.map(|(host, port)| HostPort { host, port }),
-        replication_mode: if saved.is_sync {
+        replication_mode: if saved.is_sync || saved.roster.is_none() {
             ReplicationMode::Sync
         } else {
             ReplicationMode::Async
@@ -150,7 +151,8 @@ pub fn start_data(
     let mut loaded = Loaded { config, users: options.users.clone(), ..Loaded::default() };
     add_password(options, &mut loaded);
     let server = server::Options::embedded(loaded);
-    let supervisor = Supervisor { saves_at_shutdown: !options.has_save, repair };
+    let masters = Box::new(move || lock(&masters).clone());
+    let supervisor = Supervisor { masters, saves_at_shutdown: !options.has_save, repair };
     server::data::start_in_group(instance(options, options.dir())?, server, supervisor)
         .map_err(explain)
 }
@@ -178,7 +180,11 @@ fn add_password(options: &Options, loaded: &mut Loaded) {
     loaded.users[at].words.push(rule.into_bytes());
 }
 
-pub fn start_router(options: &Options, saved: &Saved) -> Result<Handle<router::Router>, String> {
+pub fn start_router(
+    options: &Options,
+    saved: &Saved,
+    data: Option<&Handle<server::data::Server>>,
+) -> Result<Handle<router::Router>, String> {
     let (config, sentinel) = (&options.config, options.local(options.sentinel_port));
     let mut router = router::Options::embedded((sentinel.host, sentinel.port));
     (router.master, router.bind) = (options.name.clone(), options.bind.clone());
@@ -186,6 +192,12 @@ pub fn start_router(options: &Options, saved: &Saved) -> Result<Handle<router::R
     let Login { user, password } = saved.login();
     (router.user, router.password) = (user, String::from_utf8(password).ok());
     router.port = options.port;
+    router.local_node = data.map(|data| data.role().local_node());
+    (router.threads, router.client_socket) =
+        (options.router_threads, options.client_socket.clone());
+    router.client_socket_perm = Some(config.unixsocketperm).filter(|mode| *mode != 0);
+    router.heartbeat_timeout =
+        router.heartbeat_timeout.min(options.down_after_ms.unwrap_or(u64::MAX));
     if options.has_tls() {
         (router.port, router.tls_port, router.tls_upstream) = (0, options.port, true);
         router.tls = Some(server::io::tls::options(config));

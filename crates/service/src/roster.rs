@@ -3,6 +3,8 @@
 //! It must change while the group is blocked, so it is not in the log or the voters' record. Each machine keeps a copy, and
 //! [`Roster::merge`] gives the same result in any order. No write's safety depends on it.
 
+use crate::moving::cutover::Attempt;
+use crate::origin::{Origin, Server};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use topology::Address;
@@ -10,7 +12,7 @@ use topology::Address;
 /// A random identifier.
 pub type Id = u64;
 
-/// The fewest machines of a group.
+/// The fewest machines that survive the loss of one.
 pub const MACHINES_MIN: usize = 3;
 /// The most.
 pub const MACHINES_MAX: usize = 7;
@@ -154,6 +156,12 @@ pub struct Roster {
     pub inherited: Option<Inherited>,
     /// The latest change of a password.
     pub rotation: Option<Rotation>,
+    /// When one machine founded it alone, in Unix milliseconds.
+    pub alone_since: Option<u64>,
+    /// Present if it was founded with `--from`.
+    pub origin: Option<Origin>,
+    /// The latest attempt to end the move from a server.
+    pub cutover: Option<Attempt>,
     /// The last possible loss that an operator has confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed_loss: Option<crate::vitals::Loss>,
@@ -187,7 +195,36 @@ impl Roster {
 
     /// The master of a group that is not established yet.
     pub(crate) fn first_master(&self) -> Option<&Machine> {
-        self.active().min_by_key(|machine| (machine.id != self.group, machine.id))
+        let holder = match self.origin {
+            None => {
+                return self.active().min_by_key(|machine| (machine.id != self.group, machine.id));
+            }
+            Some(Origin::File(holder)) => holder,
+            Some(Origin::Server(_)) => {
+                self.cutover.as_ref().filter(|it| it.is_committed())?.first.1
+            }
+        };
+        self.active().find(|machine| machine.id == holder)
+    }
+
+    /// The server that the group is moving in from, until the cutover is over.
+    pub fn source(&self) -> Option<&Server> {
+        match &self.origin {
+            Some(Origin::Server(server)) if !self.cutover.as_ref().is_some_and(|it| it.is_over) => {
+                Some(server)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the data nodes still log in to that server.
+    pub(crate) fn follows_source(&self) -> bool {
+        self.source().is_some() && !self.cutover.as_ref().is_some_and(Attempt::is_committed)
+    }
+
+    /// Whether the group began with data that no sync record protects yet.
+    pub(crate) fn awaits_origin(&self) -> bool {
+        self.origin.is_some() && !self.is_established
     }
 
     /// Two machines may move into one group without hearing each other, and then give it two IDs.
@@ -219,6 +256,9 @@ impl Roster {
         self.confirmed_loss = self.confirmed_loss.max(other.confirmed_loss);
         self.inherited = self.inherited.max(other.inherited);
         self.rotation = self.rotation.take().max(other.rotation.clone());
+        self.alone_since = self.alone_since.max(other.alone_since);
+        self.origin = self.origin.take().max(other.origin.clone());
+        other.cutover.iter().for_each(|attempt| _ = attempt.merge_into(&mut self.cutover));
         self.drop_removed();
     }
 
@@ -243,6 +283,7 @@ impl Roster {
 
     pub(crate) fn is_valid(&self) -> bool {
         is_name(&self.name)
+            && self.origin.as_ref().is_none_or(Origin::is_valid)
             && self.machines.iter().all(|(id, machine)| *id == machine.id && machine.is_valid())
             && self.replaced.values().all(|serial| *serial < u64::MAX / 2)
     }

@@ -109,7 +109,7 @@ impl Upkeep {
         }
         if let Some(node) = roles.data.as_ref().map(|data| data.role().node()) {
             node.group_settings().set_moving_in(has_guests);
-            if !has_guests {
+            if !has_guests && !roster.is_some_and(Roster::follows_source) {
                 node.set_own_login(login_name(saved.id).as_bytes(), saved.secret.as_bytes());
             }
         }
@@ -139,16 +139,22 @@ impl Upkeep {
         };
         let (node, sentinel) = (data.role().node(), sentinel.role().machine());
         node.ha().set_voters(
-            !health.is_seated,
+            health.awaits_seat(),
             if roster.has_guests { 0 } else { roster.active().count() },
         );
         // The sentinel would learn a loopback address for this machine's node, and send the replicas there.
-        if formation.me().host.is_empty() {
+        if formation.me().host.is_empty() && roster.active().count() > 1 {
             return;
         }
         let monitored = sentinel.with_machine(|it| it.status()).masters;
         let group = monitored.into_iter().find(|group| group.name == roster.name);
         let master = group.as_ref().map(|group| (&group.addr, group.s_down.is_some()));
+        let ((host, port), local) = (self.own_address(formation), self.options.local(0).host);
+        let was_alone =
+            roster.alone_since.is_some() && self.options.source().is_none() && host != local;
+        if was_alone && master.is_some_and(|(at, _)| at.host == local && at.port == port) {
+            sentinel.act(|it, now| it.readdress_master(now, &roster.name, &host, port));
+        }
         let is_misled = self.is_misled(node, formation, master);
         let guess = || self.first_guess(formation).unwrap_or_else(|| self.own_address(formation));
         let master = (group.is_none() || is_misled).then(guess);
@@ -177,15 +183,17 @@ impl Upkeep {
         formation: &Formation,
         monitored: Option<(&sentinel::Addr, bool)>,
     ) -> bool {
-        let is_wrong =
-            formation.first_master().filter(|_| formation.hears_all()).is_some_and(|first| {
-                let follows =
-                    node.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)));
-                follows != (first.id != formation.me().id).then(|| first.data_address())
-                    || monitored.is_some_and(|(at, is_down)| {
-                        is_down || !at.is(&first.host, first.data_port)
-                    })
-            });
+        let is_elected = formation.saved().roster.as_ref().is_some_and(|it| it.cutover.is_some());
+        let is_known = |first: &&crate::roster::Machine| {
+            !first.host.is_empty() && (is_elected || formation.hears_all())
+        };
+        let is_wrong = formation.first_master().filter(is_known).is_some_and(|first| {
+            let follows =
+                node.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)));
+            follows != (first.id != formation.me().id).then(|| first.data_address())
+                || monitored
+                    .is_some_and(|(at, is_down)| is_down || !at.is(&first.host, first.data_port))
+        });
         self.misled_since = self.misled_since.or(Some(Instant::now())).filter(|_| is_wrong);
         self.misled_since.take_if(|since| since.elapsed() >= RETRY).is_some()
     }
@@ -198,7 +206,13 @@ impl Upkeep {
             0 => ASYNC_DOWN_AFTER_MS,
             ms => ms,
         });
-        let quorum = if roster.has_guests && inherited.quorum > 0 { inherited.quorum } else { 2 };
+        let quorum = match formation.health() {
+            _ if roster.has_guests && inherited.quorum > 0 => inherited.quorum,
+            // Without a record, a failover could promote a node that lacks the data.
+            _ if roster.awaits_origin() => crate::roster::MACHINES_MAX as u64 + 1,
+            Health { voters: 1, is_seated: true, .. } => 1,
+            _ => 2,
+        };
         let login = roles::login_words(roles::peer_login(options, saved));
         let peer_login = match &options.sentinel_password {
             Some(password) if roster.has_guests => [String::new(), password.clone()],

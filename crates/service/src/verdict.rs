@@ -162,7 +162,10 @@ impl<'a> Facts<'a> {
     /// The address of a master that is not a machine, while the group is moving in.
     pub fn guest_master(&self) -> Option<&'a (String, u16)> {
         let is_guest = self.roster.has_guests && self.healths.values().all(|it| !it.is_master);
-        self.healths.values().copied().filter(|_| is_guest).find_map(|it| it.master.as_ref())
+        self.healths
+            .values()
+            .copied()
+            .find_map(|it| it.source.as_ref().or(it.master.as_ref().filter(|_| is_guest)))
     }
 
     /// Whether only the absent machines, or `accept-loss`, can make the group serve again.
@@ -177,6 +180,11 @@ impl<'a> Facts<'a> {
     pub fn why_blocked(&self) -> String {
         if self.lacks_majority() {
             return MOST_ARE_DOWN.into();
+        }
+        if let Some(source) = self.roster.source().filter(|_| !self.roster.is_established) {
+            return format!(
+                "the source {source} does not serve, or a cutover waits for machines. `redoubt group status` says which."
+            );
         }
         let advised = self.healths.values().filter_map(|it| Some((it.is_master, it.advice()?)));
         advised.max().map_or(

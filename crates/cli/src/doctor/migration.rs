@@ -1,138 +1,34 @@
-//! Finds what a Redis or Valkey master holds or uses that Redoubt does not support: arrays, vector sets and modules.
+//! The findings about what a Redis or Valkey master holds or uses that Redoubt does not support.
 
-use std::collections::BTreeMap;
-
-use resp::Value;
-use topology::{Address, Failure, Info, Link, Record, text};
+use topology::{Address, Link};
 
 use super::facts::{Finding, Grade, NodeFacts};
 
-/// Replies of TYPE that need no attention.
-const SUPPORTED_TYPES: &[&str] = &["none", "string", "list", "set", "zset", "hash", "stream"];
-/// Modules that are part of the server: vector sets in Redis 8, scripting in Valkey 9.
-const BUILT_IN_MODULES: &[&str] = &["vectorset", "lua"];
-
 /// What one master has that a migration would not carry over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unsupported {
-    modules: Vec<String>,
-    /// Commands that have been called since the statistics were reset.
-    commands: Vec<String>,
-    /// By type: the number of keys, and one of them with its database.
-    keys: BTreeMap<String, (u64, String)>,
-    /// Search indexes, which are not keys.
-    indexes: usize,
-    /// Why not every key was checked.
-    incomplete: Option<String>,
-}
+pub struct Unsupported(topology::Unsupported);
 
-/// Inspects a master with read-only commands. Checks about `keys_max` keys at most; 0 checks all.
+/// See [`topology::Unsupported::inspect`].
 pub fn inspect(link: &mut Link, node: &NodeFacts, keys_max: u64) -> Unsupported {
-    let mut found = Unsupported::default();
-    if node.is_master() && node.field("redoubt_version").is_empty() {
-        found.incomplete = found.gather(link, node, keys_max).err().map(|why| why.to_string());
-    }
-    found
+    Unsupported(topology::Unsupported::inspect(link, &node.info, keys_max))
 }
 
 impl Unsupported {
-    fn gather(&mut self, link: &mut Link, node: &NodeFacts, keys_max: u64) -> Result<(), Failure> {
-        let modules = link.require(&["MODULE", "LIST"]).ok();
-        self.modules = (modules.iter().flat_map(|list| list.as_array().unwrap_or_default()))
-            .filter_map(|module| Record::from_pairs(module).0.remove("name"))
-            .filter(|name| !BUILT_IN_MODULES.contains(&name.as_str()))
-            .collect();
-        let major = node.field("redis_version").split('.').next().and_then(|n| n.parse().ok());
-        if modules.is_some() && self.modules.is_empty() && major.is_some_and(|n: u32| n < 8) {
-            // Such a server has only the classic types.
-            return Ok(());
-        }
-        let stats = Info::parse(&text(&link.require(&["INFO", "commandstats"])?));
-        self.commands = (stats.0.0.keys().filter_map(|name| name.strip_prefix("cmdstat_")))
-            .map(str::to_ascii_uppercase)
-            .filter(|name| is_unsupported_command(name))
-            .collect();
-        self.commands.sort();
-        if self.modules.iter().any(|name| name == "search")
-            && let Ok(indexes) = link.require(&["FT._LIST"])
-        {
-            self.indexes = indexes.as_array().map_or(0, <[Value]>::len);
-        }
-        let mut budget = if keys_max == 0 { u64::MAX } else { keys_max };
-        for db in node.info.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()) {
-            self.scan(link, db, &mut budget)?;
-        }
-        Ok(())
-    }
-
-    fn scan(&mut self, link: &mut Link, db: u32, budget: &mut u64) -> Result<(), Failure> {
-        link.require(&["SELECT", &db.to_string()])?;
-        let mut cursor = "0".to_owned();
-        while *budget > 0 {
-            let page = link.require(&["SCAN", &cursor, "COUNT", "1000"])?;
-            let Some([next, keys]) = page.as_array() else {
-                return Err(Failure::Unreachable("unexpected reply to SCAN".into()));
-            };
-            let keys: Vec<&[u8]> =
-                keys.as_array().unwrap_or_default().iter().filter_map(Value::as_bytes).collect();
-            let mut requests = Vec::new();
-            keys.iter().for_each(|key| resp::encode_command(&mut requests, &[b"TYPE", *key]));
-            link.client.send_raw(&requests)?;
-            for key in &keys {
-                let kind = text(&Failure::check(link.client.receive()?)?);
-                if !SUPPORTED_TYPES.contains(&kind.as_str()) {
-                    let example = || (0, format!("'{}' in database {db}", key.escape_ascii()));
-                    self.keys.entry(kind).or_insert_with(example).0 += 1;
-                }
-            }
-            *budget = budget.saturating_sub(keys.len() as u64);
-            cursor = text(next);
-            if cursor == "0" {
-                return Ok(());
-            }
-        }
-        Err(Failure::Unreachable("the limit was reached; `--scan-keys 0` checks all keys".into()))
-    }
-
     /// The findings for the master at `addr`.
     pub fn findings(&self, addr: &Address) -> Vec<Finding> {
         let mut found = Vec::new();
         let mut add = |grade, text: String| {
             found.push(Finding { grade, text: format!("The master at {addr} {text}") });
         };
-        for (kind, (count, example)) in &self.keys {
-            let text = format!(
-                "has {count} key(s) of type {kind}, such as {example}. Redoubt cannot load this type: move or delete \
-                 these keys before a migration."
-            );
-            add(Grade::Risk, text);
-        }
-        if self.indexes > 0 {
-            let text = format!("has {} search index(es), which Redoubt would drop.", self.indexes);
-            add(Grade::Risk, text);
-        }
-        if !self.commands.is_empty() {
-            let text = format!(
-                "has run commands that Redoubt does not support: {}. A Redoubt replica stops at the first such write. \
-                 If they are no longer used, CONFIG RESETSTAT clears this finding.",
-                self.commands.join(", ")
-            );
-            add(Grade::Risk, text);
-        }
-        if !self.modules.is_empty() {
-            let names = self.modules.join(", ");
+        self.0.risks().into_iter().for_each(|text| add(Grade::Risk, text));
+        if !self.0.modules.is_empty() {
+            let names = self.0.modules.join(", ");
             add(Grade::Advice, format!("has modules, which Redoubt does not load: {names}."));
         }
-        if let Some(why) = &self.incomplete {
+        if let Some(why) = &self.0.incomplete {
             let text = format!("was not fully checked for types that Redoubt cannot load: {why}.");
             add(Grade::Advice, text);
         }
         found
     }
-}
-
-/// Array commands begin with AR and vector set commands with V, and no classic command does. Module commands have a dot
-/// by convention. `FT._LIST` is the doctor's own call.
-fn is_unsupported_command(name: &str) -> bool {
-    name.starts_with("AR") || name.starts_with('V') || (name.contains('.') && name != "FT._LIST")
 }

@@ -348,26 +348,12 @@ fn leading_number(text: &str) -> i64 {
 
 /// `redis://[[user]:password@]host[:port][/db]`; `rediss` means with TLS.
 fn uri(options: &mut Options, uri: &str) -> Result<(), String> {
-    let rest = if let Some(rest) = uri.strip_prefix("rediss://").or(uri.strip_prefix("valkeys://"))
-    {
-        options.tls = true;
-        rest
-    } else {
-        uri.strip_prefix("redis://")
-            .or(uri.strip_prefix("valkey://"))
-            .ok_or("Invalid URI scheme")?
-    };
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let host = match authority.rsplit_once('@') {
-        Some((credentials, host)) => {
-            let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
-            options.user = (!user.is_empty()).then(|| percent_decoded(user));
-            options.password = Some(percent_decoded(password));
-            options.password_in_arguments = true;
-            host
-        }
-        None => authority,
-    };
+    let topology::Url { is_tls, user, password, address: host, path } =
+        topology::Url::parse(uri).ok_or("Invalid URI scheme")?;
+    options.tls |= is_tls;
+    if password.is_some() {
+        (options.user, options.password, options.password_in_arguments) = (user, password, true);
+    }
     // The port follows the last colon, unless that colon belongs to an IPv6 address in brackets.
     let (host, port) = match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => (name, port),
@@ -383,25 +369,6 @@ fn uri(options: &mut Options, uri: &str) -> Result<(), String> {
         options.db = leading_number(path);
     }
     Ok(())
-}
-
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let bytes = text.as_bytes();
-    let hex = |at: usize| bytes.get(at).and_then(|b| char::from(*b).to_digit(16));
-    let (mut out, mut at) = (Vec::with_capacity(bytes.len()), 0);
-    while at < bytes.len() {
-        match (bytes[at], hex(at + 1), hex(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                out.push((high << 4 | low) as u8);
-                at += 3;
-            }
-            (byte, ..) => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-    out
 }
 
 #[cfg(test)]

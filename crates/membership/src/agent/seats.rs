@@ -37,9 +37,27 @@ impl Agent {
         seats
     }
 
+    /// Whether a group of machines keeps a single voter. Two would stop when either fails, so it waits for three.
+    fn keeps_one_voter(&self, record: &Record, available: usize) -> bool {
+        let count = self.facts.voter_count.filter(|_| !self.in_cluster());
+        count.is_some_and(|count| match record.voters.len() {
+            1 => count.min(available) < VOTERS_MIN,
+            2 => count < VOTERS_MIN,
+            _ => false,
+        })
+    }
+
     /// Lists every available voter. Missing ones keep their seats until others take them.
     pub(super) fn choose_voters(&mut self, record: &mut Record) {
         let mut seats = self.available_seats();
+        if self.keeps_one_voter(record, seats.len()) {
+            seats.retain(|seat| record.voters.iter().any(|old| old.id == seat.id));
+            seats.truncate(1);
+            if seats != record.voters {
+                record.next_voters = seats;
+            }
+            return;
+        }
         // The voter of a machine that has just been replaced still seems to answer. A seat for both would raise the majority.
         let has_surplus = self.facts.voter_count.is_some_and(|count| seats.len() > count);
         self.members.voter_surplus.track(self.now, has_surplus);

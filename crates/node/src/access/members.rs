@@ -40,6 +40,13 @@ impl Access {
         self.is_machine.load(Relaxed)
     }
 
+    /// When a login with a member's name was last refused, in Unix milliseconds.
+    pub fn member_refused_at(&self) -> Option<i64> {
+        let log = lock(&self.log);
+        let incidents = log.entries().map(|entry| &entry.incident);
+        incidents.filter(|it| it.username.starts_with(PREFIX)).map(|it| it.at).max()
+    }
+
     /// Whether no client may read this directive.
     pub(crate) fn hides(&self, name: &[u8]) -> bool {
         self.is_machine() && Directive::find(name).is_some_and(|row| row.name == "masterauth")

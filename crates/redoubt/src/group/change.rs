@@ -60,12 +60,13 @@ pub fn remove(group: &mut Group, text: &str) -> Outcome {
         let count = group.roster.active().count();
         let copies =
             group.live().filter(|(_, card)| card.me.id != id && card.health.is_copy()).count();
-        if count <= MACHINES_MIN {
+        let has_no_vote = health.voters == 1 && !health.is_seated && copies > 0;
+        if count <= MACHINES_MIN && !has_no_vote {
             return Err(format!(
                 "A group needs at least three machines. Add one before you remove {name}."
             ));
         }
-        if health.is_copy() && copies <= count / 2 {
+        if health.is_copy() && copies <= count / 2 && !has_no_vote {
             return Err(format!(
                 "Without {name} too few machines would run. Start or remove those that are down first."
             ));

@@ -21,7 +21,13 @@ fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
 
 /// What is worth knowing beside the verdict.
 fn notes(group: &Group) -> Vec<String> {
-    let (roster, mut notes) = (&group.roster, Vec::new());
+    let (roster, cards) = (&group.roster, Vec::from_iter(group.live().map(|(_, card)| card)));
+    let mut notes = service::moving::progress::notes(roster, &cards);
+    for card in cards {
+        notes.extend(
+            card.advice.iter().map(|text| format!("{}: {}", title(&card.me), printable(text))),
+        );
+    }
     if let Some(rotation) = roster.rotation.as_ref().filter(|it| !it.is_done) {
         let seconds = rotation.until.saturating_sub(service::unix_ms()).div_ceil(1000);
         notes.push(format!(
@@ -73,7 +79,11 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let master = master
         .or(group.guest_master().cloned())
         .map(|(host, port)| stdx::show_host_port(&host, port));
-    let mode = if group.live().any(|(_, card)| card.health.is_sync) { "sync" } else { "async" };
+    let mode = if group.live().any(|(_, card)| card.health.is_sync) && roster.source().is_none() {
+        "sync"
+    } else {
+        "async"
+    };
     let verdict = group.facts().verdict();
     let word = verdict.state.as_str();
     // The table shows which machines are no copies.
@@ -93,7 +103,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
         });
         let status = json!({
             "name": roster.name, "id": roster::show(roster.group), "state": word, "mode": mode, "master": master,
-            "copies": copies, "moving_in": roster.has_guests, "machines": machines.collect::<Vec<_>>(), "notes": notes,
+            "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(), "notes": notes,
             "findings": verdict.findings.iter().map(finding_json).collect::<Vec<_>>(),
         });
         format!("{status:#}\n")

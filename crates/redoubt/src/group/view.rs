@@ -192,6 +192,16 @@ impl Group {
             for (_, card) in self.answers.values().flatten() {
                 card.roster.iter().for_each(|roster| self.roster.merge(roster));
             }
+            // A single machine may not know its own address.
+            for (at, card) in
+                self.answers.values_mut().flatten().filter(|it| it.1.me.host.is_empty())
+            {
+                card.me.host.clone_from(&at.host);
+                self.roster
+                    .machines
+                    .entry(card.me.id)
+                    .and_modify(|it| it.host.clone_from(&at.host));
+            }
             if self.roster.active().map(Machine::address).eq(before) {
                 return;
             }

@@ -14,6 +14,8 @@ pub struct Credentials {
     pub login: Option<topology::Login>,
     pub tls: Arc<Tls>,
     is_upstream_tls: bool,
+    /// A server that it leads to has TLS settings of its own.
+    pub steering: Arc<super::Steering>,
 }
 
 impl Credentials {
@@ -24,7 +26,12 @@ impl Credentials {
         });
         let tls = Arc::default();
         load_tls(&tls, options).transpose()?;
-        Ok(Credentials { login, tls, is_upstream_tls: options.tls_upstream })
+        Ok(Credentials {
+            login,
+            tls,
+            is_upstream_tls: options.tls_upstream,
+            steering: Arc::default(),
+        })
     }
 
     /// Reads the certificates again.
@@ -36,6 +43,9 @@ impl Credentials {
 
     /// The TLS state of a new connection to a node or sentinel, if those use TLS.
     pub fn channel_to(&self, node: SocketAddr) -> io::Result<Option<Channel>> {
+        if let Some((host, tls)) = self.steering.source_at(node) {
+            return tls.map(|tls| tls.connect(&host)).transpose();
+        }
         self.is_upstream_tls.then(|| self.tls.connect(&node.ip().to_string())).transpose()
     }
 }

@@ -22,6 +22,8 @@ pub fn start(
         false => (Target::Cluster, &options.cluster),
     };
     let seeds = seeds.iter().map(|(host, port)| Address::new(host, *port)).collect();
+    let steering = credentials.steering;
+    steering.publish_to(publish);
     let tls: Tls = Arc::new(move |host| credentials.tls.connect(host));
     let connection = topology::Options {
         login: credentials.login,
@@ -31,7 +33,8 @@ pub fn start(
         ..Default::default()
     };
     let watcher = Watcher::start(target, seeds, connection, move |notice| match notice {
-        Notice::Changed(topology) => publish(topology),
+        Notice::Changed(topology) => steering.discover(topology),
+        _ if steering.is_active() => {}
         Notice::Recovered(source) => log::notice(&format!("{source} answers again")),
         Notice::Failed(source, failure) => {
             log::warning(&format!("Cannot learn the master from {source}: {}", explain(&failure)))

@@ -13,6 +13,7 @@ const ACCEPTED_MAX: usize = 16;
 
 pub struct Endpoint {
     discovery: Arc<Watcher>,
+    steering: Arc<super::Steering>,
     loops: Arc<Loops>,
     options: Arc<Options>,
     /// The latest accepted logins, each with whether the nodes had to need a password. They stay valid while no master can be asked, which is
@@ -39,7 +40,9 @@ pub fn start(
         tls: options.http_tls.then(|| Arc::new(move || tls.for_http()) as web::TlsSource),
     };
     let options = Arc::clone(options);
-    let endpoint = Arc::new(Endpoint { discovery, loops, options, accepted: Mutex::default() });
+    let steering = Arc::clone(&credentials.steering);
+    let endpoint =
+        Arc::new(Endpoint { steering, discovery, loops, options, accepted: Mutex::default() });
     if listen.port != 0 {
         web::endpoint::start(listen, endpoint.clone())?;
     }
@@ -49,7 +52,7 @@ pub fn start(
 impl Endpoint {
     /// `if_open` is the verdict if the nodes need no password.
     fn ask_master(&self, login: Option<&Login>, if_open: Option<Denial>) -> Result<(), Denial> {
-        let (topology, options) = (self.discovery.topology(), self.discovery.options());
+        let (topology, options) = (self.steering.topology(), self.discovery.options());
         let unavailable = || Denial::Unavailable("No master could check the login.".into());
         let connect = |master: std::net::SocketAddr| {
             let (mut client, _) = options.connect(&master.into()).ok()?;
@@ -70,7 +73,7 @@ impl Endpoint {
 
 impl Source for Endpoint {
     fn probe(&self, probe: Probe) -> Result<(), String> {
-        let topology = self.discovery.topology();
+        let topology = self.steering.topology();
         match probe {
             // It stays ready during a failover: that is when it holds requests.
             Probe::Ready if !topology.masters().is_empty() => Ok(()),
@@ -109,7 +112,7 @@ impl Source for Endpoint {
     }
 
     fn metrics(&self, out: &mut Metrics) {
-        let (loops, health) = (&self.loops, self.discovery.topology().health());
+        let (loops, health) = (&self.loops, self.steering.topology().health());
         let (is_up, has_source) = (health == Health::Up, health != Health::NoSource);
         for (name, help, value) in [
             ("master_up", "Whether every master is known and none is reported down", is_up.into()),

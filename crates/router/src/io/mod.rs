@@ -11,6 +11,7 @@ mod listeners;
 mod loops;
 mod memory;
 mod socket;
+mod steering;
 mod upstream;
 
 use crate::options::Options;
@@ -24,6 +25,7 @@ use runtime::{Handle, Instance, Role, Signal, log};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::MonoMs;
+pub use steering::{Detour, Steering};
 
 /// A running router.
 pub struct Router {
@@ -108,6 +110,11 @@ impl Router {
         if self.controls.set_isolated(is_isolated) {
             self.loops.0[0].send(Message::Controls);
         }
+    }
+
+    /// How to lead its clients elsewhere.
+    pub fn steering(&self) -> &Steering {
+        &self.credentials.steering
     }
 
     /// Replaces the login with which it asks the sentinels, and vouches for its clients' addresses.

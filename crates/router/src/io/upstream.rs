@@ -122,7 +122,9 @@ impl Upstream {
         let shortcut =
             self.shortcuts.get(&node).filter(|known| known.0 == ids).map(|known| known.1);
         let mut channel = match (shortcut, &self.options.local_node) {
-            _ if !self.options.channels => return self.dial(registry, node, token),
+            _ if !self.options.channels || self.credentials.steering.source_at(node).is_some() => {
+                return self.dial(registry, node, token);
+            }
             (Some(Shortcut::Sockets { until }), _) if cx.now < until => {
                 return self.dial(registry, node, token);
             }
@@ -145,6 +147,7 @@ impl Upstream {
             _ => None,
         };
         let tcp = TcpStream::connect_from(node, source)?;
+        self.credentials.steering.note_link(node, &tcp);
         Socket::new(
             super::socket::prepare(tcp, self.credentials.channel_to(node)?)?,
             registry,

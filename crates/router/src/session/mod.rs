@@ -35,6 +35,7 @@ mod resume;
 mod scripts;
 mod send;
 mod setup;
+mod stage;
 mod state;
 mod subscriber;
 #[cfg(test)]
@@ -165,6 +166,8 @@ pub struct Session {
     blocking: blocking::Blocking,
     scripts: scripts::Scripts,
     has_lost_link: bool,
+    /// The last one that it has complied with.
+    stage: Option<Arc<topology::Stage>>,
 }
 
 impl Session {
@@ -200,6 +203,7 @@ impl Session {
         }
         self.links.iter_mut().for_each(Link::acknowledge);
         self.check_limits(cx);
+        self.follow_stage(cx);
         if let Some(ended_at) = self.input_ended_at {
             self.wind_down(cx, ended_at);
         }

@@ -170,6 +170,9 @@ impl Session {
     }
 
     fn ready_link(&mut self, cx: &Context, number: usize) -> Option<usize> {
+        if cx.topology.is_paused() {
+            return None;
+        }
         let request = &self.queue[number];
         let traits = request.traits;
         let after_failure = request.is_replay.then_some(self.backoff.until);

@@ -94,9 +94,10 @@ impl Session {
     pub(super) fn interrupt_subscriptions(&mut self, cx: &Context, lost: &[(Topic, Vec<u8>)]) {
         // Keyspace notifications are not in the log, so they cannot be resumed.
         let has_notifications = || lost.iter().any(|(topic, name)| may_be_notified(*topic, name));
+        let can_resume = self.place.is_some() || self.moves_without_gap(cx);
         if self.state.subscriptions.is_empty() {
             self.place = None;
-        } else if !lost.is_empty() && (self.place.is_none() || has_notifications()) {
+        } else if !lost.is_empty() && (!can_resume || has_notifications()) {
             self.note_gap(cx);
         }
     }

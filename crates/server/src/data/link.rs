@@ -340,7 +340,9 @@ impl LinkDriver {
         let (helper, waker) = (self.helper.clone(), Arc::clone(&self.waker));
         let shared = Arc::clone(&self.shared);
         let settings = shared.node.shared_settings();
-        let encrypted = settings.config.tls_replication;
+        let masters = self.tools.supervisor.as_ref().map(|it| (it.masters)()).unwrap_or_default();
+        let own_tls = settings.config.tls_replication.then(|| Arc::clone(&shared.tls));
+        let tls = masters.admit(&(host.clone(), port), own_tls);
         let source = settings.config.bind_source_addr.non_empty().map(|text| {
             let text = String::from_utf8_lossy(text);
             text.parse::<std::net::IpAddr>()
@@ -348,26 +350,21 @@ impl LinkDriver {
         });
         let unsent = request.clone();
         let spawned = runtime::spawn("connect", move || {
-            let connected = os::net::resolve(host.as_str(), port).and_then(|addrs| {
+            let connected = tls.and_then(|tls| {
                 let source = source.transpose().map_err(std::io::Error::other)?;
                 let mut last = std::io::Error::other("the host name does not resolve");
-                for addr in addrs {
+                for addr in os::net::resolve(host.as_str(), port)? {
                     match os::sys::connect(&addr, source, CONNECT_PATIENCE) {
-                        Ok(stream) => return Ok(stream),
+                        Ok(stream) => return Ok((stream, tls)),
                         Err(error) => last = error,
                     }
                 }
                 Err(last)
             });
-            let result = connected.and_then(|mut tcp| {
-                let channel = match encrypted {
-                    true => {
-                        let channel =
-                            shared.tls.connect_and_wait(&mut tcp, &host, CONNECT_PATIENCE)?;
-                        Some(Box::new(channel))
-                    }
-                    false => None,
-                };
+            let result = connected.and_then(|(mut tcp, tls)| {
+                let channel =
+                    tls.map(|tls| tls.connect_and_wait(&mut tcp, &host, CONNECT_PATIENCE));
+                let channel = channel.transpose()?.map(Box::new);
                 Ok(Box::new(Connected { tcp, channel }))
             });
             // The driver lives as long as the process.

@@ -13,6 +13,7 @@ mod handover;
 pub mod host;
 mod link;
 pub mod load;
+mod masters;
 pub mod memory;
 mod moved;
 mod oom;
@@ -37,6 +38,7 @@ use config_file::ConfigFile;
 use cores::Work;
 use damage::Damage;
 use host::{ProcessHost, ReplicationDriver, Tools};
+pub use masters::Masters;
 use node::{Node, NodeOptions, Worker, master_options, replica_options};
 use os::mio::{Poll, Waker};
 use os::mpsc::channel;
@@ -99,6 +101,15 @@ impl Server {
         }
     }
 
+    /// Returns when the AOF, if there is one, has the whole log on disk.
+    pub fn flush_aof(&self) -> Result<(), String> {
+        match self.node().aof().state() {
+            node::AofState::Off => Ok(()),
+            node::AofState::On => self.tools.aof.sync_and_wait(),
+            _ => Err("its first rewrite has not ended".into()),
+        }
+    }
+
     /// What it has set aside.
     pub fn set_aside(&self) -> Vec<std::path::PathBuf> {
         self.tools.set_aside.listed()
@@ -109,6 +120,8 @@ impl Server {
 pub struct Supervisor {
     /// Without an AOF, a shutdown saves even if there are no save points.
     pub saves_at_shutdown: bool,
+    /// Is asked before each attempt to reach a master.
+    pub masters: Box<dyn Fn() -> Masters + Send + Sync>,
     /// Is told of data files that do not load, and may wait. True once they are out of the way.
     pub repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 }

@@ -4,27 +4,41 @@
 //! as founder. The founder needs everybody's promise for the same set of machines, in answers to questions that showed its own
 //! promise. So of two machines that list each other, at most one founds a group.
 
-use super::{Answer, Contact, Formation};
+use super::{Answer, Contact, Formation, Need};
 use crate::message::Card;
+use crate::origin::Found;
 use crate::roster::{Id, MACHINES_MAX, MACHINES_MIN, Roster};
 use std::collections::BTreeMap;
+use std::task::Poll;
 use topology::Address;
 
 /// The other machines of the list, with where they answered and the version of the card that they were shown.
-type Peers = BTreeMap<Id, (Address, Card, u64)>;
+pub(super) type Peers = BTreeMap<Id, (Address, Card, u64)>;
 
 impl Formation {
     /// An error is a reason to give up.
     pub(super) fn found(&mut self) -> Result<(), String> {
         let listed = self.settings.expect.unwrap_or(self.settings.seeds.len());
         if self.settings.has_data {
-            return Err("The directory holds data of another server, and no peer has a group. A new group needs empty directories.".into());
+            return Err("The directory holds data of another server, and no peer has a group. To begin with that data, add --from with the path of its RDB file or AOF directory. Otherwise use an empty directory.".into());
         }
-        if !(MACHINES_MIN..=MACHINES_MAX).contains(&listed) {
+        let is_alone = self.settings.expect == Some(1);
+        let founds_alone =
+            |(_, it): &(_, &Answer)| matches!(it, Answer::Machine(card) if card.offer.is_alone);
+        let founder = self.answers().find(founds_alone).map(|it| it.0.clone());
+        if let Some(at) = founder.filter(|_| !is_alone) {
+            self.problems.push(format!("Waiting for {at} to found the group (--expect 1)."));
+            return Ok(());
+        }
+        if !(MACHINES_MIN..=MACHINES_MAX).contains(&listed) && !is_alone {
             return Err(format!(
                 "No peer has a group to join, and a new group needs at least three machines and at most seven, but --peers lists \
-                 {listed}. List them all, or add --expect N if one name stands for all."
+                 {listed}. List them all, or add --expect N if one name stands for all. To begin with one machine, add --expect 1."
             ));
+        }
+        self.need = self.need.max(Need::Check);
+        if let Found::Refused(why) = &self.found {
+            return Err(why.clone());
         }
         let peers = match self.empty_peers() {
             Ok(peers) => peers,
@@ -36,6 +50,12 @@ impl Formation {
         let mut view: Vec<Id> = peers.keys().copied().chain([self.me.id]).collect();
         view.sort_unstable();
         match self.settings.expect {
+            Some(1) if view.len() > 1 => {
+                self.problems.push(
+                    "With other machines in --peers, --expect 1 founds no group. Remove one of the two options.".into(),
+                );
+                return Ok(());
+            }
             Some(expected) if view.len() != expected => {
                 let found = view.len();
                 self.problems.push(format!(
@@ -52,6 +72,10 @@ impl Formation {
             }
             _ => {}
         }
+        if is_alone && !self.may_found_alone() {
+            return Ok(());
+        }
+        let Poll::Ready(origin) = self.agree_on_origin(&peers)? else { return Ok(()) };
         let at = peers.get(&view[0]).map_or(self.me.address(), |peer| peer.0.clone());
         let promise = Some((view[0], at.host, at.port));
         let is_shown = self.saved.promise == promise;
@@ -63,6 +87,8 @@ impl Formation {
                 group: self.me.id,
                 name: self.settings.name.clone(),
                 machines: machines.map(|machine| (machine.id, machine)).collect(),
+                alone_since: is_alone.then_some(self.me.started),
+                origin,
                 ..Roster::default()
             });
         }

@@ -25,8 +25,10 @@ impl Formation {
         let rosters: Vec<Roster> =
             self.heard.values().filter_map(|(_, card)| card.roster.clone()).collect();
         if let Some(roster) = rosters.iter().find(|it| it.machines.contains_key(&self.me.id)) {
-            self.is_known = true;
-            self.become_member(roster.clone());
+            if self.fits_origin(roster)? {
+                self.is_known = true;
+                self.become_member(roster.clone());
+            }
             return Ok(());
         }
         if !self.has_asked_all() {
@@ -76,7 +78,11 @@ impl Formation {
             ));
         }
         if self.settings.has_data && !roster.has_guests {
-            return Err("The directory holds data of another server, which joining would overwrite. Use an empty directory.".into());
+            return Err("The directory holds data of another server, which joining would overwrite. Use an empty directory. Only a new group can begin with that data, through --from.".into());
+        }
+        if !self.fits_origin(&roster)? || !self.is_open_to_newcomers(&roster) {
+            self.problems.push("Waiting for the group's first machine to serve.".into());
+            return Ok(());
         }
         match self.pick_absent(&roster).cloned() {
             Some(absent) => {

@@ -7,7 +7,7 @@ use topology::printable;
 
 /// Directives that this mode sets itself, with what to use instead.
 const MANAGED: [(&str, &str); 8] = [
-    ("replicaof", "the group chooses its master"),
+    ("replicaof", "the group chooses its master, and `from` moves in from another server"),
     ("cluster-enabled", "a group is not a cluster"),
     ("daemonize", "use a service manager"),
     ("pidfile", "use a service manager"),
@@ -60,6 +60,11 @@ pub fn warnings(options: &Options, loaded: &Loaded) -> Vec<String> {
         (
             is_given("appendonly") && !config.appendonly,
             "With `appendonly no`, a crash of all machines loses every write since the last snapshot. Remove it, unless this is a cache.",
+        ),
+        (
+            options.from_ca_file.is_some()
+                && !options.from.iter().filter_map(|it| it.server()).any(|it| it.is_tls),
+            "`from-ca-cert-file` is ignored, because `from` is no rediss:// URL. Change one of them.",
         ),
         (
             has_two_passwords,

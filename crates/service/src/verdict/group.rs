@@ -13,6 +13,12 @@ pub(super) fn single_point_of_failure(facts: &Facts) -> Option<Finding> {
     let master = facts
         .serving()
         .filter(|it| it.is_sync && count >= MACHINES_MIN && !facts.roster.has_guests)?;
+    if master.voters == 1 {
+        return Some(Finding::failure(
+            "no-copy",
+            "Only one machine has a vote so far. Wait a moment.",
+        ));
+    }
     let voters = master.vitals.as_ref().map_or(count, |it| it.voters.max(count));
     if count - 1 <= voters / 2 {
         let text = "A machine that has left still has a vote, so one more failure stops the group. Make sure that it is stopped.";
@@ -48,9 +54,26 @@ fn redundancy(facts: &Facts) -> Option<Finding> {
             "The group is moving in, and still has servers that are not machines.",
         ));
     }
+    if let Some(source) = facts.roster.source() {
+        let text = format!(
+            "The group is moving in from {source}, and does not survive its loss until `redoubt group cutover`."
+        );
+        return Some(Finding::warning("moving-in", &text));
+    }
     let (master, copies) =
         (facts.serving()?, facts.healths.values().filter(|it| it.is_copy()).count());
-    let (code, text) = if copies < MACHINES_MIN {
+    let is_voter = |it: &&Machine| facts.healths.get(&it.id).is_some_and(|health| health.is_seated);
+    let only_voter = facts.roster.active().find(is_voter).filter(|_| master.voters == 1);
+    let (code, text) = if facts.roster.active().count() == 1 {
+        ("few-machines", "The group does not survive the loss of its only machine or disk. Start two more, with this one in --peers.".into())
+    } else if let Some(voter) = only_voter.map(Machine::title) {
+        (
+            "few-machines",
+            format!(
+                "The group does not survive the loss of {voter}, which has the only vote until three machines run."
+            ),
+        )
+    } else if copies < MACHINES_MIN {
         (
             "few-machines",
             format!(

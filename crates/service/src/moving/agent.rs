@@ -1,0 +1,102 @@
+//! The thread that watches the source and runs the cutover's tasks, one at a time and in order.
+
+use super::cutover::{Attempt, Done, Position, Task};
+use super::settings::{self, Carried};
+use super::source::{Connection, Report};
+use crate::Options;
+use crate::driver::Event;
+use node::Node;
+use node::group_settings::Image;
+use os::mpsc::{Receiver, Sender};
+use runtime::Handle;
+use std::sync::Arc;
+
+/// Every machine gives its copy of the source's users this stamp, so that none outranks another.
+const STAMP: [u64; 3] = [0, 0, 1];
+
+pub enum Job {
+    /// Ask for a report, and perhaps copy the users and settings.
+    Look {
+        copies_users: bool,
+    },
+    Run(Task, Box<Attempt>),
+}
+
+pub enum News {
+    Seen(Result<Report, String>, Carried),
+    /// The attempt's ticket, and the task with its result.
+    Done(u64, Task, Result<Done, String>),
+}
+
+pub struct Agent {
+    pub options: Arc<Options>,
+    pub connection: Connection,
+    pub data: Handle<server::data::Server>,
+}
+
+impl Agent {
+    pub fn run(mut self, jobs: &Receiver<Job>, news: &Sender<News>, events: &Sender<Event>) {
+        while let Ok(job) = jobs.recv() {
+            _ = news.send(match job {
+                Job::Look { copies_users } => match self.look(copies_users) {
+                    Ok((report, carried)) => News::Seen(Ok(report), carried),
+                    Err(why) => News::Seen(Err(why), Carried::default()),
+                },
+                Job::Run(task, attempt) => {
+                    News::Done(attempt.ticket, task, self.perform(task, &attempt))
+                }
+            });
+            _ = events.send(Event::Wake);
+        }
+    }
+
+    fn look(&mut self, copies_users: bool) -> Result<(Report, Carried), String> {
+        let mut report =
+            self.connection.report().map_err(|failure| self.connection.explain(&failure))?;
+        let carried = (copies_users && report.obstacle.is_none()).then(|| self.copy_users());
+        let carried =
+            carried.and_then(|result| result.map_err(|why| report.obstacle = Some(why)).ok());
+        Ok((report, carried.unwrap_or_default()))
+    }
+
+    fn copy_users(&mut self) -> Result<Carried, String> {
+        let read = self.connection.with_link(|link| settings::read(link, &self.options));
+        let carried = read.map_err(|failure| self.connection.explain(&failure))??;
+        let (node, mut users) = (self.data.role().node(), carried.users.clone());
+        for name in self.options.users.iter().filter_map(|line| line.words.get(1)) {
+            if let Some(own) = node.access().find(name) {
+                users.entry(name.clone()).or_insert_with(|| own.rules().show());
+            }
+        }
+        let image = Image {
+            stamp: STAMP,
+            users,
+            directives: carried.directives.clone(),
+            ..Image::default()
+        };
+        let installed = self.data.instance().within(|| node.import_group_settings(image));
+        installed
+            .map(|()| carried)
+            .map_err(|why| format!("The source's users cannot be copied: {why}."))
+    }
+
+    fn perform(&mut self, task: Task, attempt: &Attempt) -> Result<Done, String> {
+        if task == Task::Flush {
+            let position = position_of(self.data.role().node());
+            self.data
+                .role()
+                .flush_aof()
+                .map_err(|why| format!("A machine cannot write its AOF: {why}."))?;
+            return Ok(Done { position, is_fence_saved: false });
+        }
+        if task == Task::Prepare {
+            self.look(true)?.0.obstacle.map_or(Ok(()), Err)?;
+        }
+        self.connection.run(task, attempt).map_err(|failure| self.connection.explain(&failure))
+    }
+}
+
+/// How far a data node has applied its log.
+pub fn position_of(node: &Node) -> Position {
+    Position { replid: node.log().ids().replid.to_string(), offset: node.log().offset() }
+}

@@ -1,0 +1,383 @@
+//! Drives the [`Cutover`] of one machine: points its data node and router at the source, and later at the first master.
+
+use super::agent::{Agent, Job, News, position_of};
+use super::cutover::{Attempt, Cutover, Facts, Mark, Route, TIMEOUT_MS};
+use super::progress::{self, Progress};
+use super::source::{self, Access, Connection, Report};
+use crate::Options;
+use crate::driver::Event;
+use crate::formation::Formation;
+use crate::message::Health;
+use crate::orders::{Order, Orders};
+use crate::roster::{Id, MACHINES_MIN};
+use membership::Mandate;
+use node::Node;
+use os::mpsc::{Receiver, Sender, channel};
+use router::{Detour, Steering};
+use runtime::tls::Tls;
+use runtime::{Handle, log};
+use server::data::Masters;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use stdx::MonoMs;
+use topology::{Address, Stage};
+
+/// The pause between two looks at the source, and before an order is repeated.
+const PERIOD_MS: u64 = 1000;
+/// A machine that is further behind would lengthen the cutover's pause.
+const LAG_BYTES_MAX: u64 = 32 << 20;
+/// The most hosts of clients that a card lists.
+const HOSTS_MAX: usize = 50;
+
+/// A master to follow, or none.
+type Upstream = Option<(String, u16)>;
+
+pub struct Follower {
+    options: Arc<Options>,
+    access: Access,
+    data: Handle<server::data::Server>,
+    jobs: Sender<Job>,
+    news: Receiver<News>,
+    /// `None` while a look is under way.
+    look_at: Option<MonoMs>,
+    report: Result<Report, String>,
+    /// The source's process, once most machines have confirmed that no cutover has ended the move.
+    process: Option<(SocketAddr, String)>,
+    /// The ticket of the roster's attempt, and this process's part in it.
+    cutover: Option<(u64, Cutover)>,
+    route: Route,
+    hurries_until: MonoMs,
+    /// Whom the data node should follow, unless that is left to others.
+    wanted: Option<Upstream>,
+    orders: Orders,
+    last_order: Option<(Upstream, MonoMs)>,
+    has_first_master: bool,
+    /// The source answers as a master, or a cutover has only just begun to hold the requests.
+    is_routing: bool,
+    progress: Progress,
+    /// What the others last heard at once.
+    announced: ([bool; 5], u64),
+}
+
+impl Follower {
+    pub fn start(
+        options: &Arc<Options>,
+        tls: &Arc<Tls>,
+        access: Access,
+        data: Handle<server::data::Server>,
+        me: Id,
+        events: &Sender<Event>,
+    ) -> Result<Follower, String> {
+        let ((jobs, inbox), (outbox, news), wake) = (channel(), channel(), events.clone());
+        let connection = Connection::new(Arc::clone(options), access.clone(), me);
+        let agent = Agent { options: Arc::clone(options), connection, data: data.clone() };
+        runtime::spawn("source", move || agent.run(&inbox, &outbox, &wake))?;
+        let unasked = "It has not reached the source yet.".to_owned();
+        Ok(Follower {
+            orders: Orders::new(
+                options.local(options.data_port),
+                options.connection(tls),
+                events.clone(),
+            ),
+            options: Arc::clone(options),
+            access,
+            data,
+            jobs,
+            news,
+            look_at: Some(MonoMs(0)),
+            report: Err(unasked.clone()),
+            process: None,
+            cutover: None,
+            route: Route::Source,
+            hurries_until: MonoMs(0),
+            wanted: None,
+            last_order: None,
+            has_first_master: false,
+            is_routing: false,
+            progress: Progress { obstacle: Some(unasked), ..Progress::default() },
+            announced: Default::default(),
+        })
+    }
+
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Adds what the verdict needs.
+    pub fn describe(&self, health: &mut Health) {
+        health.source =
+            self.is_routing.then(|| (self.access.server.host.clone(), self.access.server.port));
+        health.follows_source = self.route == Route::Source && self.progress.obstacle.is_none();
+    }
+
+    /// Whether the cutover has promoted a machine.
+    pub fn has_first_master(&self) -> bool {
+        self.has_first_master
+    }
+
+    /// Whether clients wait for the next step.
+    pub fn is_urgent(&self, now: MonoMs) -> bool {
+        matches!(self.route, Route::Leaving | Route::Arriving) && now < self.hurries_until
+    }
+
+    fn node(&self) -> &Node {
+        self.data.role().node()
+    }
+
+    fn upstream(&self) -> Upstream {
+        self.node().role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)))
+    }
+
+    /// Begins an attempt, unless one is under way. If a machine is not ready, it is aborted from the start.
+    pub fn begin(&self, ticket: u64, formation: &mut Formation) {
+        let Some(roster) = &formation.saved().roster else { return };
+        if roster.cutover.as_ref().is_some_and(|it| it.failure().is_none() || it.ticket == ticket)
+            || self.route != Route::Source
+        {
+            return;
+        }
+        let obstacle = self.progress.obstacle.clone();
+        let mark = obstacle.map_or(Mark::Asked, Mark::Abort);
+        formation.note_cutover(&Attempt {
+            serial: roster.cutover.as_ref().map_or(1, |it| it.serial.saturating_add(1)),
+            ticket,
+            run_id: self.process.clone().map(|it| it.1).unwrap_or_default(),
+            marks: roster.active().map(|it| (it.id, mark.clone())).collect(),
+            first: (0, formation.me().id),
+            ..Attempt::default()
+        });
+    }
+
+    /// Decides whom the data node may follow, and whether it may write the first record. That must be in force before the step.
+    pub fn prepare(&mut self, now: MonoMs, formation: &Formation) -> (Masters, Mandate) {
+        let Some(roster) = &formation.saved().roster else {
+            return (Masters::None, Mandate::Withheld);
+        };
+        roster.cutover.iter().for_each(|attempt| self.follow_attempt(now, attempt, formation));
+        let source = (self.access.server.host.clone(), self.access.server.port);
+        let (cards, me) = (formation.member_cards(), formation.me().id);
+        let first = formation.first_master().map(|first| first.id);
+        let leads = first == Some(me) && self.progress.is_complete;
+        let master = cards.iter().find(|card| match roster.is_established {
+            true => card.health.is_serving(),
+            false => {
+                Some(card.me.id) == first
+                    && card.health.is_master
+                    && card.moving.as_ref().is_some_and(|it| it.is_complete)
+            }
+        });
+        let master = master.map(|card| card.me.data_address());
+        self.has_first_master = master.is_some() || (leads && self.upstream().is_none());
+        let (wanted, masters, mandate) = if self.route == Route::Source && self.process.is_some() {
+            let [user, password] = crate::roles::login_words(self.access.login.clone());
+            self.node().set_own_login(user.as_bytes(), password.as_bytes());
+            (
+                Some(Some(source.clone())),
+                Masters::Source(source, self.access.tls.clone()),
+                Mandate::Withheld,
+            )
+        } else if roster.is_established && self.upstream() != Some(source) {
+            (None, Masters::Any, Mandate::Usual)
+        } else if leads {
+            let voters = (cards.len() + 1).min(MACHINES_MIN).max(roster.active().count() / 2 + 1);
+            (Some(None), Masters::None, Mandate::Granted { voters })
+        } else {
+            (
+                master.clone().map(Some),
+                master.map_or(Masters::None, Masters::Only),
+                Mandate::Withheld,
+            )
+        };
+        self.wanted = wanted;
+        (masters, mandate)
+    }
+
+    fn follow_attempt(&mut self, now: MonoMs, attempt: &Attempt, formation: &Formation) {
+        if self.cutover.as_ref().is_none_or(|it| it.0 != attempt.ticket) {
+            self.cutover = Some((attempt.ticket, Cutover::new(now, formation.me().id)));
+            self.hurries_until = now + TIMEOUT_MS;
+        }
+        let Some((_, cutover)) = &self.cutover else { return };
+        self.progress.is_complete = cutover.is_complete(attempt, &self.facts(formation, false));
+        let (route, server) = (cutover.route(attempt), &self.access.server);
+        match (std::mem::replace(&mut self.route, route), route) {
+            (Route::Source, Route::Leaving) => {
+                log::notice(&format!("Holding requests for the cutover from {server}"))
+            }
+            (Route::Leaving, Route::Source) => log::warning(&format!(
+                "The cutover was aborted, and requests go to {server} again. {}",
+                topology::printable(attempt.failure().unwrap_or_default())
+            )),
+            (Route::Leaving | Route::Arriving, Route::Group) => {
+                log::notice("The cutover is complete")
+            }
+            _ => {}
+        }
+    }
+
+    fn facts(&self, formation: &Formation, is_settled: bool) -> Facts {
+        let (node, cards, me) = (self.node(), formation.member_cards(), formation.me().id);
+        let views = || cards.iter().filter_map(|card| Some((card.me.id, card.moving.as_ref()?)));
+        let mut healths = cards.iter().map(|card| &card.health).chain([formation.health()]);
+        Facts {
+            heard: cards.iter().map(|card| card.me.id).chain([me]).collect(),
+            complete: views()
+                .chain([(me, &self.progress)])
+                .filter(|it| it.1.is_complete)
+                .map(|it| it.0)
+                .collect(),
+            have_others_arrived: views().all(|(_, view)| view.has_arrived),
+            position: (!node.persistence().is_loading()).then(|| position_of(node)),
+            incarnation: node.repl().link().incarnation(),
+            is_linked: node.repl().is_link_up(),
+            settled: is_settled.then_some(self.route),
+            is_established: formation.saved().roster.as_ref().is_some_and(|it| it.is_established),
+            copies: healths.find(|it| it.is_serving()).map(|it| it.copies as usize),
+        }
+    }
+
+    pub fn step(&mut self, now: MonoMs, formation: &mut Formation, steering: &Steering) {
+        self.take_news(now, formation, steering);
+        steering.set(self.detour(formation));
+        self.order_data_node(now, formation);
+        let attempt = formation.saved().roster.as_ref().and_then(|it| it.cutover.clone());
+        let facts = self.facts(formation, steering.is_settled());
+        if let Some((mut attempt, (_, cutover))) =
+            attempt.filter(|it| !it.is_over).zip(self.cutover.as_mut())
+        {
+            if let Some(task) = cutover.step(now, &mut attempt, &facts) {
+                _ = self.jobs.send(Job::Run(task, attempt.clone().into()));
+            }
+            self.progress.has_arrived = cutover.has_arrived();
+            formation.note_cutover(&attempt);
+        }
+        if !self.is_urgent(now) && self.look_at.take_if(|at| *at <= now).is_some() {
+            _ = self.jobs.send(Job::Look { copies_users: self.route == Route::Source });
+        }
+        let has_source =
+            self.report.as_ref().is_ok_and(|it| it.info.is_master()) && self.process.is_some();
+        self.is_routing = (self.route == Route::Source && has_source) || self.is_urgent(now);
+        self.progress.obstacle = (self.route != Route::Group).then(|| self.obstacle()).flatten();
+        let (Progress { is_complete, has_arrived, obstacle, .. }, health) =
+            (&self.progress, formation.health());
+        let state = (
+            [*is_complete, *has_arrived, obstacle.is_none(), health.is_master, health.is_serving()],
+            health.copies,
+        );
+        if std::mem::replace(&mut self.announced, state) != state {
+            formation.announce();
+        }
+    }
+
+    fn take_news(&mut self, now: MonoMs, formation: &Formation, steering: &Steering) {
+        while let Ok(news) = self.news.try_recv() {
+            match news {
+                News::Done(ticket, task, result) => {
+                    if let Some((_, cutover)) = self.cutover.as_mut().filter(|it| it.0 == ticket) {
+                        cutover.finish(task, result);
+                    }
+                }
+                News::Seen(report, carried) => {
+                    (self.report, self.look_at) = (report, Some(now + PERIOD_MS));
+                    self.progress.users = carried.users.len();
+                    self.progress.settings = carried.directives.into_keys().collect();
+                    self.progress.warnings = carried.warnings;
+                    self.describe_source(formation, steering);
+                }
+            }
+        }
+        if let Ok(report) = &self.report
+            && self.route == Route::Source
+            && (formation.hears_most() || formation.machines().len() < MACHINES_MIN)
+        {
+            self.process = Some((report.peer, report.info.get("run_id").into()));
+        }
+    }
+
+    fn describe_source(&mut self, formation: &Formation, steering: &Steering) {
+        let (offset, progress, server) =
+            (self.node().log().offset(), &mut self.progress, &self.access.server);
+        progress.clients.clear();
+        let Ok(Report { info, clients, .. }) = &self.report else { return };
+        progress.lag = source::position_of(info).offset.saturating_sub(offset);
+        let own = steering.own_links(clients);
+        for client in clients {
+            let counts = progress.clients.entry(client.ip().to_string()).or_default();
+            *counts = (counts.0 + 1, counts.1 + u64::from(own.contains(client)));
+        }
+        while progress.clients.len() > HOSTS_MAX {
+            progress.clients.pop_last();
+        }
+        let attempt = formation.saved().roster.as_ref().and_then(|it| it.cutover.as_ref());
+        let can_save = !info.get("config_file").is_empty();
+        progress.warnings.extend(match attempt.filter(|it| it.is_over) {
+            Some(_) if info.is_master() => {
+                Some(format!("The former source {server} accepts writes again, and the group does not get them. Stop it."))
+            }
+            attempt => (!attempt.map_or(can_save, |it| it.is_fence_saved)).then(|| progress::unsaved_fence(server)),
+        });
+    }
+
+    fn detour(&self, formation: &Formation) -> Detour {
+        let stage = match self.route {
+            Route::Source | Route::Group => Stage::Serving,
+            Route::Leaving => Stage::Leaving,
+            Route::Arriving => Stage::Arriving,
+        };
+        if matches!(self.route, Route::Source | Route::Leaving) {
+            let (host, tls) = (self.access.server.host.clone(), self.access.tls.clone());
+            return Detour { stage, master: self.process.clone(), source: Some((host, tls)) };
+        }
+        let others = formation.member_cards().into_iter().map(|card| (&card.me, &card.health));
+        let master = others
+            .chain([(formation.me(), formation.health())])
+            .find(|(_, health)| health.is_serving());
+        let master = master.and_then(|(it, health)| {
+            Some((Address::new(&it.host, it.data_port).literal()?, health.run_id.clone()))
+        });
+        Detour { stage, master, source: None }
+    }
+
+    fn order_data_node(&mut self, now: MonoMs, formation: &Formation) {
+        let Some(wanted) = self.wanted.clone().filter(|wanted| *wanted != self.upstream()) else {
+            return;
+        };
+        let is_early = self
+            .last_order
+            .as_ref()
+            .is_some_and(|(last, at)| *last == wanted && now.since(*at) < PERIOD_MS);
+        if !is_early && !self.orders.is_busy() && !self.node().persistence().is_loading() {
+            self.last_order = Some((wanted.clone(), now));
+            self.orders.send(formation.saved().login(), Order::Follow(wanted), None);
+        }
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        let (node, info) = match &self.report {
+            Err(why) | Ok(Report { obstacle: Some(why), .. }) => return Some(why.clone()),
+            Ok(report) => (self.node(), &report.info),
+        };
+        let is_synced = node.repl().is_link_up()
+            && position_of(node).replid == source::position_of(info).replid;
+        Some(if self.route != Route::Source {
+            "It takes part in a cutover.".into()
+        } else if let Some(fault) = node.repl().link().fault() {
+            format!("It cannot apply the source's data: {fault}.")
+        } else if !is_synced {
+            let databases = info.0.0.iter().filter(|(name, _)| name.starts_with("db"));
+            let counts = databases
+                .filter_map(|(_, line)| topology::Record::from_list(line).number::<u64>("keys"));
+            let keys = counts.fold(0, u64::saturating_add);
+            format!(
+                "It is syncing, and has {} of {keys} keys. If that stands still, see its log.",
+                node.recent_key_count()
+            )
+        } else if self.options.config.appendonly && node.log().synced_stream_offset().is_none() {
+            "It is writing its first AOF.".into()
+        } else if self.progress.lag > LAG_BYTES_MAX {
+            format!("It is {} MiB behind.", self.progress.lag >> 20)
+        } else {
+            format!("The data {}", super::memory_shortage(node.counted_memory(), &self.options)?)
+        })
+    }
+}

@@ -1,0 +1,164 @@
+//! Which of the source's users and settings become the group's.
+
+use crate::{Options, hash};
+use config::{Config, Directive};
+use std::collections::BTreeMap;
+use topology::{Failure, Link, Record, items, printable};
+
+/// The source's users and settings, as the group takes them.
+#[derive(Debug, Default)]
+pub struct Carried {
+    /// Each user's rules.
+    pub users: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub directives: BTreeMap<String, Vec<u8>>,
+    /// What will differ after the cutover.
+    pub warnings: Vec<String>,
+}
+
+/// The inner error is why the users cannot come along.
+pub fn read(link: &mut Link, options: &Options) -> Result<Result<Carried, String>, Failure> {
+    let (users, config) =
+        (link.require(&["ACL", "LIST"])?, link.optional(&["CONFIG", "GET", "*"])?);
+    let lines = items(&users).iter().filter_map(|line| line.as_bytes());
+    Ok(choose(lines, &Record::from_pairs(&config), options))
+}
+
+fn choose<'a>(
+    lines: impl Iterator<Item = &'a [u8]>,
+    config: &Record,
+    options: &Options,
+) -> Result<Carried, String> {
+    let mut carried = Carried::default();
+    for line in lines {
+        if let [b"user", name, rules] = line.splitn(3, |byte| *byte == b' ').collect::<Vec<_>>()[..]
+        {
+            carried.users.insert(name.into(), rules.into());
+        }
+    }
+    if !carried.users.contains_key(&b"default"[..]) {
+        return Err("The source's reply to ACL LIST lacks the user 'default'.".into());
+    }
+    if let Some(password) = &options.password {
+        carried.add_password(&options.admin_user, password)?;
+    }
+    if config.0.is_empty() {
+        carried.warnings.push("The source refuses CONFIG GET, so its settings do not come along. Set them on the machines.".into());
+    }
+    let defaults = Config::default();
+    for row in config::DIRECTIVES.iter().filter(|row| config.has(row.name)) {
+        let value = config.get(row.name);
+        if !comes_along(row, value, options) || row.show(&defaults) == value.as_bytes() {
+            continue;
+        }
+        match defaults.prepare_set(&[row.name.as_bytes(), value.as_bytes()], Default::default()) {
+            Ok(_) => _ = carried.directives.insert(row.name.into(), value.into()),
+            Err(_) => carried.warnings.push(format!(
+                "The source's `{} {}` is not supported.",
+                row.name,
+                printable(value)
+            )),
+        }
+    }
+    Ok(carried)
+}
+
+/// The machines' own options win. Persistence and replication stay the group's, unless the source's are stricter.
+fn comes_along(row: &Directive, value: &str, options: &Options) -> bool {
+    match row.name {
+        _ if !row.is_shared() || options.given.contains(&row.name) => false,
+        "appendfsync" => value == "always",
+        "maxmemory" => {
+            value.parse().is_ok_and(|bytes| super::memory_shortage(bytes, options).is_none())
+        }
+        name => {
+            !["Snapshots", "Append-only file"].contains(&row.group)
+                && !["repl-", "replica-", "min-replicas-"]
+                    .iter()
+                    .any(|start| name.starts_with(start))
+        }
+    }
+}
+
+impl Carried {
+    /// The group's password stays valid and necessary, and none of the source's gains a right.
+    fn add_password(&mut self, admin: &str, password: &str) -> Result<(), String> {
+        let has = |rules: &[u8], word: &str| {
+            rules.split(|byte| *byte == b' ').any(|it| it == word.as_bytes())
+        };
+        let default = self.users.entry("default".into()).or_default();
+        if has(default, "on") && has(default, "nopass") {
+            *default = "off".into();
+            self.warnings.push(format!(
+                "The source needs no password, but the group does. Clients must log in as '{admin}' after the cutover. \
+                 `AUTH default PASSWORD` is accepted by the source too."
+            ));
+        }
+        let rule = format!("#{}", hash(password.as_bytes()));
+        let rules = self.users.entry(admin.into()).or_default();
+        let limits = ["-@admin", "-@dangerous", "-@slow", "-acl", "-acl|setuser"];
+        if !has(rules, "on") || has(rules, "nopass") {
+            *rules = format!("on {rule} ~* &* +@all").into();
+        } else if !has(rules, "+@all") || limits.iter().any(|limit| has(rules, limit)) {
+            return Err(format!(
+                "The source's user '{admin}' has limited rights, so it cannot administer the group. Give the machines \
+                 --admin-user with another name."
+            ));
+        } else if !has(rules, &rule) {
+            rules.extend(format!(" {rule}").bytes());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn carry(flags: &str, default: &str, config: &[(&str, &str)]) -> Result<Carried, String> {
+        let args: Vec<String> =
+            format!("--expect 1 --password p {flags}").split_whitespace().map(Into::into).collect();
+        let options = Options::parse(&args, &[], &|_| Err("no file".into())).unwrap();
+        choose(
+            [format!("user default {default}").as_bytes()].into_iter(),
+            &config.iter().copied().collect(),
+            &options,
+        )
+    }
+
+    #[test]
+    fn the_groups_password_stays_and_no_other_gains_a_right() {
+        let default = |flags, rules| {
+            let rules = carry(flags, rules, &[]).ok()?.users.remove(&b"default"[..])?;
+            Some(String::from_utf8(rules).ok()?.replace(&hash(b"p"), "own"))
+        };
+        assert_eq!(default("", "on #old ~* +@all").unwrap(), "on #old ~* +@all #own");
+        assert_eq!(default("", "on nopass ~* +@all").unwrap(), "on #own ~* &* +@all");
+        assert_eq!(default("", "off #old ~* +@all").unwrap(), "on #own ~* &* +@all");
+        assert_eq!(default("", "on #old ~* +@all -@dangerous"), None);
+        assert_eq!(default("--admin-user root", "on #old +get").unwrap(), "on #old +get");
+        assert_eq!(default("--admin-user root", "on nopass +@all").unwrap(), "off");
+    }
+
+    #[test]
+    fn settings_come_along_unless_they_weaken_the_group_or_were_given() {
+        let config = [
+            ("appendfsync", "no"),
+            ("appendonly", "no"),
+            ("list-compress-depth", "0"),
+            ("maxmemory", "0"),
+            ("maxmemory-policy", "allkeys-lru"),
+            ("min-replicas-to-write", "3"),
+            ("no-appendfsync-on-rewrite", "yes"),
+            ("port", "1"),
+            ("timeout", "5"),
+        ];
+        let names = |config| {
+            Vec::from_iter(carry("--timeout 0", "off", config).unwrap().directives.into_keys())
+        };
+        assert_eq!(names(&config), ["maxmemory-policy"]);
+        assert_eq!(
+            names(&[("appendfsync", "always"), ("maxmemory", "9000000")]),
+            ["appendfsync", "maxmemory"]
+        );
+    }
+}

@@ -1,0 +1,374 @@
+//! A machine's control connection to the source: the checks, the pause and the fence.
+//!
+//! The fence is REPLICAOF to a closed port on the source's own host. Its offset freezes, and it refuses writes and new syncs.
+
+use super::cutover::{Attempt, Done, Position, TIMEOUT_MS, Task};
+use crate::Options;
+use crate::origin::{Found, Server, Source};
+use crate::roster::{self, Id};
+use os::time::Duration;
+use resp::Value;
+use runtime::tls::Tls;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use topology::{Failure, Info, Link, Login, Member, Record, Unsupported, items, printable, text};
+
+const FENCE_PORT: u16 = 1;
+/// The start of these connections' names.
+const NAME: &str = "redoubt-move-";
+/// How many keys are checked for their types. A full sync finds the rest.
+const KEYS_CHECKED: u64 = 1_000_000;
+/// The modules that Redis 8 loads unasked. They matter only if they are used.
+const BUNDLED_MODULES: [&str; 4] = ["bf", "ReJSON", "search", "timeseries"];
+const BY_FILE: &str = "Or stop the writers, export an RDB file, and use --from FILE.";
+
+/// A loopback address that tells this attempt's fence from any other.
+fn fence_host(attempt: &Attempt) -> String {
+    let [a, b, c, ..] = attempt.ticket.to_le_bytes();
+    format!("127.{}.{b}.{c}", a % 254 + 1)
+}
+
+fn fence_of(info: &Info) -> Option<String> {
+    let master = info.upstream()?;
+    (master.port == FENCE_PORT && master.host.starts_with("127.")).then_some(master.host)
+}
+
+pub fn position_of(info: &Info) -> Position {
+    Position {
+        replid: info.get("master_replid").into(),
+        offset: info.number("master_repl_offset").unwrap_or(0),
+    }
+}
+
+/// How the roles of a machine reach the source.
+#[derive(Clone)]
+pub struct Access {
+    pub server: Server,
+    pub login: Option<Login>,
+    pub tls: Option<Arc<Tls>>,
+}
+
+impl Access {
+    pub fn new(server: &Server, options: &Options, own_tls: &Arc<Tls>) -> Result<Access, String> {
+        let login = match &options.from {
+            Some(Source::Server(own, Some(login))) if own == server => Some(login.clone()),
+            _ => options.guest_login(),
+        };
+        // With a user's name, a server without a password accepts any.
+        let login = login.map(|it| Login { user: it.user.or(Some("default".into())), ..it });
+        let tls = match &options.from_ca_file {
+            _ if !server.is_tls => None,
+            None if options.has_tls() => Some(Arc::clone(own_tls)),
+            file => {
+                let tls = Arc::new(Tls::default());
+                tls.load_client(&tls::ClientOptions {
+                    cacert: file.clone().unwrap_or_default(),
+                    system_trust: topology::args::system_trust(),
+                    with_name: true,
+                    ..Default::default()
+                })?;
+                Some(tls)
+            }
+        };
+        Ok(Access { server: server.clone(), login, tls })
+    }
+}
+
+/// What the source says of itself.
+#[derive(Clone, Debug)]
+pub struct Report {
+    pub peer: SocketAddr,
+    pub info: Info,
+    /// The addresses of its clients, without replicas and control connections.
+    pub clients: Vec<SocketAddr>,
+    /// Why the group cannot take its place.
+    pub obstacle: Option<String>,
+}
+
+pub struct Connection {
+    options: Arc<Options>,
+    access: Access,
+    name: String,
+    link: Option<Link>,
+    /// The run ID of the process whose keys were checked.
+    scanned: String,
+}
+
+impl Connection {
+    pub fn new(options: Arc<Options>, access: Access, me: Id) -> Connection {
+        let name = format!("{NAME}{}", roster::show(me));
+        Connection { options, access, name, link: None, scanned: String::new() }
+    }
+
+    fn open(&self) -> Result<Link, Failure> {
+        let tls = self.access.tls.clone();
+        let options = topology::Options {
+            login: self.access.login.clone(),
+            is_strict: true,
+            tls: tls.map(|tls| Arc::new(move |host: &str| tls.connect(host)) as topology::Tls),
+            timeout: Duration::from_secs(3),
+            source: self.options.source(),
+            ..Default::default()
+        };
+        let mut link = Link::open(&Member::seed(self.access.server.address()), &options)?;
+        // A command that timed out on an earlier connection must not run after those on this one.
+        for client in clients(&mut link)?.iter().filter(|it| it.get("name") == self.name) {
+            link.require(&["CLIENT", "KILL", "ID", client.get("id")])?;
+        }
+        link.require(&["CLIENT", "SETNAME", &self.name])?;
+        Ok(link)
+    }
+
+    /// All of `work` reaches one process. A failure closes the connection.
+    pub fn with_link<T>(
+        &mut self,
+        work: impl FnOnce(&mut Link) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut link = self.link.take().map_or_else(|| self.open(), Ok)?;
+        let result = work(&mut link)?;
+        self.link = Some(link);
+        Ok(result)
+    }
+
+    pub fn explain(&self, failure: &Failure) -> String {
+        let (server, why) = (&self.access.server, printable(&failure.to_string()));
+        let why = why.trim_end_matches('.');
+        match failure {
+            Failure::Denied(_) if why.starts_with("NOPERM") => {
+                format!(
+                    "The source {server} denies a command ({why}). Put a user with all rights in the URL. {BY_FILE}"
+                )
+            }
+            Failure::Denied(_) => format!(
+                "Wrong password for the source {server}. If it is not the group's, use --from redis://USER:PASSWORD@{server}."
+            ),
+            _ if why == "connection closed" && !server.is_tls => {
+                format!(
+                    "The source {server} closes the connection. If it uses TLS, write rediss://{server}."
+                )
+            }
+            _ => format!("The source {server} cannot be used: {why}."),
+        }
+    }
+
+    pub fn report(&mut self) -> Result<Report, Failure> {
+        let (options, server) = (Arc::clone(&self.options), self.access.server.clone());
+        self.with_link(|link| {
+            let (info, all) = (info(link)?, clients(link)?);
+            let is_client = |it: &&Record| {
+                !it.get("flags").contains(['S', 'M']) && !it.get("name").starts_with(NAME)
+            };
+            // A client on a Unix socket has no address.
+            let address = |it: &Record| it.number("addr").unwrap_or(([127, 0, 0, 1], 0).into());
+            let hellos = link.optional(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])?;
+            let is_watched = matches!(items(&hellos), [_, Value::Int(1..)]);
+            let obstacle = why_unfit(&info, is_watched, &options)
+                .map(|why| format!("The source {server} {why}"));
+            Ok(Report {
+                peer: link.peer,
+                clients: all.iter().filter(is_client).map(address).collect(),
+                info,
+                obstacle,
+            })
+        })
+    }
+
+    /// Everything that is checked before a group is founded.
+    pub fn examine(&mut self) -> Found {
+        self.try_examine().unwrap_or_else(|failure| match &failure {
+            Failure::Unreachable(why) if !why.starts_with("ERR unknown") => {
+                Found::Pending(self.explain(&failure))
+            }
+            Failure::Unreachable(_) => {
+                Found::Refused(format!("{} {BY_FILE}", self.explain(&failure)))
+            }
+            _ => Found::Refused(self.explain(&failure)),
+        })
+    }
+
+    fn try_examine(&mut self) -> Result<Found, Failure> {
+        let Report { info, obstacle, .. } = self.report()?;
+        if let Some(why) = obstacle {
+            return Ok(if fence_of(&info).is_some() {
+                Found::Absent(why)
+            } else {
+                Found::Refused(why)
+            });
+        }
+        if info.get("loading") == "1" {
+            return Err(Failure::Unreachable("it is loading its data".into()));
+        }
+        let (options, server) = (Arc::clone(&self.options), self.access.server.clone());
+        if self.scanned != info.get("run_id") {
+            let user = self
+                .access
+                .login
+                .as_ref()
+                .and_then(|it| it.user.clone())
+                .unwrap_or("default".into());
+            let refusal = self.with_link(|link| {
+                let users = super::settings::read(link, &options)?.err();
+                let others = why_too_large(&info, &options).or(why_forbidden(link, &user)?);
+                Ok(others
+                    .or_else(|| why_unsupported(link, &info))
+                    .map(|why| format!("The source {server} {why}"))
+                    .or(users))
+            })?;
+            if let Some(why) = refusal {
+                return Ok(Found::Refused(why));
+            }
+            self.scanned = info.get("run_id").into();
+        }
+        Ok(Found::Server(server, self.scanned.clone()))
+    }
+
+    /// The source's part of a task.
+    pub fn run(&mut self, task: Task, attempt: &Attempt) -> Result<Done, Failure> {
+        let host = fence_host(attempt);
+        self.with_link(|link| {
+            let before = info(link)?;
+            let has_fence = |info: &Info| fence_of(info).as_ref() == Some(&host);
+            let is_ours = before.get("run_id") == attempt.run_id
+                && (before.is_master() || has_fence(&before));
+            let changed = || {
+                Failure::Unreachable(
+                    "it has restarted or changed its role during the cutover".into(),
+                )
+            };
+            match task {
+                Task::Undo if is_ours => {
+                    if has_fence(&before) {
+                        link.require(&["REPLICAOF", "NO", "ONE"])?;
+                        link.client.call(&["CONFIG", "REWRITE"])?;
+                    }
+                    link.client.call(&["CLIENT", "UNPAUSE"])?;
+                }
+                Task::Undo => {}
+                _ if !is_ours => return Err(changed()),
+                Task::Pause if before.is_master() => {
+                    link.require(&["CLIENT", "PAUSE", &TIMEOUT_MS.to_string(), "WRITE"])?;
+                    return Ok(Done { position: position_of(&info(link)?), is_fence_saved: false });
+                }
+                Task::Fence => {
+                    // One write, so that a source that dies next has still told its offset.
+                    let mut requests = Vec::new();
+                    resp::encode_command(
+                        &mut requests,
+                        &["REPLICAOF", &host, &FENCE_PORT.to_string()],
+                    );
+                    resp::encode_command(&mut requests, &["INFO", "replication"]);
+                    link.client.send_raw(&requests)?;
+                    Failure::check(link.client.receive()?)?;
+                    let after = Some(Info::parse(&text(&link.client.receive()?)))
+                        .filter(has_fence)
+                        .ok_or_else(changed)?;
+                    return Ok(Done { position: position_of(&after), is_fence_saved: false });
+                }
+                Task::Prepare | Task::Pause | Task::Flush => {}
+            }
+            Ok(Done { position: position_of(&before), is_fence_saved: false })
+        })
+        .map(|done| Done { is_fence_saved: task == Task::Fence && self.save_fence(), ..done })
+    }
+
+    /// Also lets the paused clients have their refusals.
+    fn save_fence(&mut self) -> bool {
+        let saved = self.with_link(|link| {
+            link.client.call(&["CLIENT", "UNPAUSE"])?;
+            let reply = link.client.call(&["CONFIG", "REWRITE"])?;
+            // Without a file, Redoubt may answer OK too.
+            Ok(!matches!(reply, Value::Error(_)) && !info(link)?.get("config_file").is_empty())
+        });
+        saved == Ok(true)
+    }
+}
+
+fn info(link: &mut Link) -> Result<Info, Failure> {
+    Ok(Info::parse(&text(&link.require(&["INFO"])?)))
+}
+
+fn clients(link: &mut Link) -> Result<Vec<Record>, Failure> {
+    let list = text(&link.require(&["CLIENT", "LIST"])?);
+    Ok(list
+        .lines()
+        .map(|line| line.split(' ').filter_map(|pair| pair.split_once('=')).collect())
+        .collect())
+}
+
+fn why_unfit(info: &Info, is_watched: bool, options: &Options) -> Option<String> {
+    let version: Vec<u32> =
+        info.get("redis_version").split('.').map_while(|it| it.parse().ok()).collect();
+    let last_db =
+        info.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse::<u64>().ok()).max();
+    Some(if info.is_sentinel() || is_watched {
+        "belongs to a Sentinel group, whose sentinels would undo the fence. Move in without --from: put the sentinels in --peers, \
+         and replace one machine at a time (\"Move a Sentinel group in\" in the manual)."
+            .into()
+    } else if info.get("cluster_enabled") == "1" {
+        "is a node of a cluster, and --from takes a single server. See \"Move a cluster\" in the manual.".into()
+    } else if fence_of(info).is_some() {
+        "was fenced by a cutover, so its data may be outdated. Remove --from, or restore a backup. To use it all the same, send it \
+         REPLICAOF NO ONE."
+            .into()
+    } else if let Some(master) = info.upstream() {
+        format!("is a replica. Name its master, {}.", printable(&master.to_string()))
+    } else if version < vec![6, 2] {
+        format!("is older than Redis 6.2, and cannot pause its writes. Upgrade it. {BY_FILE}")
+    } else {
+        let db = last_db.filter(|db| *db >= u64::from(options.config.databases))?;
+        format!(
+            "has keys in database {db}. Start the machines with --databases {} or more.",
+            db.saturating_add(1)
+        )
+    })
+}
+
+fn why_too_large(info: &Info, options: &Options) -> Option<String> {
+    let number = |name| info.number::<u64>(name).unwrap_or(0);
+    let buffers = [
+        "used_memory_startup",
+        "mem_clients_normal",
+        "mem_clients_slaves",
+        "mem_replication_backlog",
+    ];
+    let data = buffers.into_iter().map(number).fold(number("used_memory"), u64::saturating_sub);
+    super::memory_shortage(data, options)
+}
+
+fn why_forbidden(link: &mut Link, user: &str) -> Result<Option<String>, Failure> {
+    for command in [
+        "PSYNC ? -1",
+        "REPLCONF",
+        "REPLICAOF NO ONE",
+        "CLIENT PAUSE 0",
+        "CLIENT UNPAUSE",
+        "CLIENT KILL ID 1",
+    ] {
+        let words: Vec<&str> =
+            ["ACL", "DRYRUN", user].into_iter().chain(command.split(' ')).collect();
+        let reply = link.client.call(&words)?;
+        // Redis 6.2 cannot tell.
+        let is_forbidden = match reply {
+            Value::Error(_) => text(&reply).contains("not found"),
+            _ => text(&reply) != "OK",
+        };
+        if is_forbidden {
+            return Ok(Some(format!(
+                "forbids {} ({}). Allow it. {BY_FILE}",
+                words[3],
+                printable(&text(&reply))
+            )));
+        }
+    }
+    Ok(None)
+}
+
+fn why_unsupported(link: &mut Link, info: &Info) -> Option<String> {
+    let found = Unsupported::inspect(link, info, KEYS_CHECKED);
+    let modules = found.modules.iter().filter(|name| !BUNDLED_MODULES.contains(&name.as_str()));
+    let modules = modules.map(|name| {
+        format!("has the module {name}, which Redoubt does not load. Unload it first.")
+    });
+    let risks: Vec<String> = found.risks().into_iter().chain(modules).collect();
+    (!risks.is_empty()).then(|| printable(&risks.join(" It ")))
+}
