@@ -1,4 +1,4 @@
-# Three identical machines of one group, and a Django project with Celery that uses them as one Redis server.
+# Three identical machines of one group, and a Django project with Celery that uses them through a router, as one Redis server.
 version: "3.8"
 
 x-node: &node
@@ -8,7 +8,7 @@ x-node: &node
     REDOUBT_PASSWORD: ${REDOUBT_PASSWORD:-change-me}
   networks:
     default:
-      # This name leads to every machine that runs.
+      # This name leads to every machine that runs, for clients without a router.
       aliases: [redis]
   restart: unless-stopped
   stop_grace_period: 30s
@@ -18,10 +18,10 @@ x-django: &django
   image: redoubt-django-example
   environment:
     DJANGO_SETTINGS_MODULE: project.router_settings
-    REDIS_URL: redis://:${REDOUBT_PASSWORD:-change-me}@redis:6379
-    CELERY_BROKER_URL: redis://:${REDOUBT_PASSWORD:-change-me}@redis:6379/0
-    CELERY_RESULT_BACKEND: redis://:${REDOUBT_PASSWORD:-change-me}@redis:6379/1
-  depends_on: [node-1, node-2, node-3]
+    REDIS_URL: redis://:${REDOUBT_PASSWORD:-change-me}@router:6400
+    CELERY_BROKER_URL: redis://:${REDOUBT_PASSWORD:-change-me}@router:6400/0
+    CELERY_RESULT_BACKEND: redis://:${REDOUBT_PASSWORD:-change-me}@router:6400/1
+  depends_on: [router]
 
 services:
   node-1:
@@ -34,6 +34,15 @@ services:
     <<: *node
     volumes: ["data-3:/data"]
 
+  # It belongs to the application: run one on each of its hosts.
+  router:
+    image: ${REDOUBT_IMAGE:-redoubt}
+    command: router --sentinel node-1:26379,node-2:26379,node-3:26379
+    environment:
+      REDOUBT_ROUTER_PASSWORD: ${REDOUBT_PASSWORD:-change-me}
+    depends_on: [node-1, node-2, node-3]
+    restart: unless-stopped
+    stop_grace_period: 10s
   web:
     <<: *django
     command: python manage.py runserver --noreload 0.0.0.0:8000
