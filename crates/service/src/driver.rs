@@ -1,9 +1,11 @@
 //! The thread that runs [`Formation`]: it saves the machine's file, shows its card, and starts and stops the roles.
 
+use crate::absence::Absence;
 use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
 use crate::file::{self, Local, Saved};
 use crate::formation::{Answer, Formation, Input, Settings};
+use crate::isolation::Isolation;
 use crate::logging::VerdictLog;
 use crate::message::{Card, Health, LOGIN_IN_DOUBT, NO_PASSWORD, Request, User};
 use crate::moving::{self, Moving};
@@ -48,6 +50,7 @@ pub enum Event {
     /// The data node cannot load these files, and waits until it is told that they are gone.
     Damaged(Damage, Sender<()>),
     Stop(Signal),
+    RoleEnded,
 }
 
 /// What the other threads read.
@@ -141,7 +144,7 @@ fn local(options: &Options) -> Local {
     Local { host, port, tls_args: options.tls_args() }
 }
 
-fn now() -> MonoMs {
+pub(crate) fn now() -> MonoMs {
     MonoMs(os::sys::monotonic_us() / 1000)
 }
 
@@ -197,6 +200,8 @@ struct Driver {
     observer: Observer,
     verdict: Verdict,
     response: Response,
+    isolation: Isolation,
+    absence: Absence,
     verdict_log: VerdictLog,
     repair: Option<Repair>,
     caller: Arc<Caller>,
@@ -269,6 +274,8 @@ impl Driver {
             disk,
             verdict: Verdict::default(),
             response: Response::default(),
+            isolation: Isolation::new(options.isolation_timeout_secs),
+            absence: Absence::default(),
             verdict_log: VerdictLog::default(),
             options: Arc::clone(options),
             verifier: Verifier::new(now(), options.verify_interval_secs * 1000, me.run),
@@ -356,7 +363,16 @@ impl Driver {
             }
             Event::Clock(id, clock) => self.observer.note_clock(id, clock),
             Event::UsersChanged => self.has_new_users = true,
-            Event::Stop(signal) => self.stop(signal, None),
+            Event::Stop(signal) => {
+                let checks = lock(&self.roles).ready_checks;
+                let gives_notice = matches!(signal, Signal::Terminate) && checks.is_polled(now());
+                self.stop(
+                    signal,
+                    if gives_notice { self.options.shutdown_notice_secs } else { 0 },
+                    None,
+                );
+            }
+            Event::RoleEnded => self.stop(Signal::Terminate, 0, None),
         }
     }
 
@@ -408,6 +424,12 @@ impl Driver {
         if let Some(facts) = self.formation.facts() {
             self.verdict = facts.verdict();
             self.response.step(now, &roles, self.formation.me().id, &facts, &self.verdict);
+            if let Some((data, router)) = roles.data.as_ref().zip(roles.router.as_ref()) {
+                self.absence.step(data.role().node(), self.formation.me().id, &facts);
+                let is_cut_off = self.is_isolated();
+                self.isolation.step(now, facts.roster, is_cut_off).inspect(|it| log::warning(it));
+                router.role().set_isolated(self.isolation.is_closed());
+            }
         }
         self.publish();
         self.log_changes(now, &health);
@@ -555,22 +577,28 @@ impl Driver {
     /// The end of one role ends the others.
     fn supervise<R: Role>(&self, role: Handle<R>) -> Handle<R> {
         let events = self.events.clone();
-        role.instance().on_end(move || _ = events.send(Event::Stop(Signal::Terminate)));
+        role.instance().on_end(move || _ = events.send(Event::RoleEnded));
         role
     }
 
     fn give_up(&mut self, why: &str, exit_code: u8) {
-        self.stop(Signal::Terminate, Some((why.to_owned(), exit_code)));
+        self.stop(Signal::Terminate, 0, Some((why.to_owned(), exit_code)));
     }
 
     /// The reason of a `failure` becomes the last line of the log.
-    fn stop(&mut self, signal: Signal, failure: Option<(String, u8)>) {
+    fn stop(&mut self, signal: Signal, notice_secs: u64, failure: Option<(String, u8)>) {
         if std::mem::replace(&mut lock(&self.roles).is_stopping, true) {
             return;
         }
         log::notice("Shutting down this machine");
         let roles = Arc::clone(&self.roles);
         let end = move || {
+            if notice_secs > 0 {
+                log::notice(&format!(
+                    "Serving on for {notice_secs} s, so that load balancers see /readyz fail"
+                ));
+                os::thread::sleep(Duration::from_secs(notice_secs));
+            }
             let exit_code = Roles::stop(&roles, signal);
             failure.iter().for_each(|(why, _)| log::warning(&format!("Fatal error: {why}")));
             runtime::end(failure.map_or(exit_code, |(_, own)| own.max(exit_code)));

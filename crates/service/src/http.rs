@@ -115,6 +115,10 @@ impl Source for Endpoint {
         if matches!(probe, Probe::Ready) {
             answer = self.readiness(answer);
             self.was_ready.store(answer.is_ok(), Relaxed);
+            if answer.is_ok() {
+                let now = crate::driver::now();
+                lock(&self.roles).ready_checks.note_pass(now);
+            }
         }
         answer
     }

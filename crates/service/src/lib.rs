@@ -11,9 +11,11 @@
 //! | `driver`, [`contact`] | Its thread, and those that ask the other machines |
 //! | [`vitals`], `disk`, [`verdict`], `response`, `logging` | Measuring health, judging it, acting on it and logging it |
 //! | [`origin`], [`moving`] | `--from`, and the cutover |
+//! | `isolation`, `notice`, `absence` | Sending clients away, announcing a stop, and keeping the log for a machine that is away |
 //! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
+mod absence;
 pub mod contact;
 mod disk;
 mod driver;
@@ -22,10 +24,12 @@ mod formation;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
+mod isolation;
 mod logging;
 mod logins;
 pub mod message;
 pub mod moving;
+mod notice;
 mod observe;
 pub mod options;
 mod orders;

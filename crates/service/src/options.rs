@@ -56,6 +56,9 @@ Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a fi
   --open-sentinel yes|no        Let clients find the master without a login [default: no]
   --sentinel-password PASSWORD  A further password with which they may do so
   --admin-user NAME             The user that the password belongs to [default: default]
+  --isolation-timeout SECONDS   Close the client port after this long without a master and most machines; 0 for never
+                                [default: 10; in a group founded by 0.2.0, never]
+  --shutdown-notice SECONDS     How long it serves on after SIGTERM, if /readyz is polled [default: 5]
   --verify-interval SECONDS     How often the copies are compared; 0 for never [default: 86400]
   --down-after-milliseconds MS  How long the master may be silent [default: 1000]
   --error-grace MS              How long it may be stuck in a command [default: 30000]
@@ -91,6 +94,8 @@ const OWN: &[&str] = &[
     "open-sentinel",
     "sentinel-password",
     "admin-user",
+    "isolation-timeout",
+    "shutdown-notice",
     "verify-interval",
     "down-after-milliseconds",
     "error-grace",
@@ -145,6 +150,8 @@ pub struct Options {
     pub is_sentinel_open: bool,
     pub sentinel_password: Option<String>,
     pub admin_user: String,
+    pub isolation_timeout_secs: Option<u64>,
+    pub shutdown_notice_secs: u64,
     pub verify_interval_secs: u64,
     /// `save` was given.
     pub has_save: bool,
@@ -226,6 +233,8 @@ impl Options {
             is_sentinel_open: sources.is_yes("open-sentinel"),
             sentinel_password: text("sentinel-password"),
             admin_user: text("admin-user").unwrap_or("default".into()),
+            isolation_timeout_secs: sources.time("isolation-timeout", Seconds, 0),
+            shutdown_notice_secs: sources.time("shutdown-notice", Seconds, 0).unwrap_or(5),
             verify_interval_secs: sources.time("verify-interval", Seconds, 0).unwrap_or(86_400),
             has_save: loaded.given.contains_key("save"),
             down_after_ms: sources.time("down-after-milliseconds", Millis, 1),

@@ -36,6 +36,7 @@ pub struct Roles {
     pub router: Option<Handle<router::Router>>,
     /// The console's, if it is served.
     pub history: Option<Arc<web::console::History>>,
+    pub ready_checks: crate::notice::ReadyChecks,
     pub is_stopping: bool,
 }
 

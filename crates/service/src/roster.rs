@@ -152,6 +152,8 @@ pub struct Roster {
     pub is_established: bool,
     /// The group is moving in, and may still have servers that know nothing of the members' logins.
     pub has_guests: bool,
+    /// `isolation-timeout` has a default, which it lacks in groups that 0.2.0 has founded.
+    pub has_isolation_default: bool,
     /// Present if it has moved in.
     pub inherited: Option<Inherited>,
     /// The latest change of a password.
@@ -252,6 +254,7 @@ impl Roster {
         }
         self.removed.extend(&other.removed);
         self.is_established |= other.is_established;
+        self.has_isolation_default |= other.has_isolation_default;
         self.has_guests &= other.has_guests;
         self.confirmed_loss = self.confirmed_loss.max(other.confirmed_loss);
         self.inherited = self.inherited.max(other.inherited);

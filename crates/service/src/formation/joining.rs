@@ -49,7 +49,8 @@ impl Formation {
         self.found()
     }
 
-    pub(super) fn become_member(&mut self, roster: Roster) {
+    pub(super) fn become_member(&mut self, mut roster: Roster) {
+        roster.has_isolation_default |= roster.group == self.me.id;
         // Its secret has not been used yet.
         self.saved.renewal.round = roster.renewal_round();
         self.show_secrets();
