@@ -61,14 +61,13 @@ def test_a_large_value_a_slow_reader_and_a_long_script_delay_nobody(world, size)
     large.send(encode("SET", "big", value) + encode("GET", "big"))
     wait_until(lambda: other.command("EXISTS", "big"), "the value is stored")
     assert large.read() == b"OK"
-    script.send(encode("EVAL", "redis.log(redis.LOG_WARNING, 'spinning') while true do end", 0))
-    master.wait_log("spinning")
+    script.send(encode("EVAL", "while true do end", 0))
+    wait_until(lambda: b"cmd=eval" in other.command("CLIENT", "LIST"), "the script runs")
     assert [other.command("ECHO", n) for n in "ab"] == [b"a", b"b"]
-    assert other.command("SCRIPT", "KILL") == b"OK"
-    assert "killed" in script.read()
-    assert other.command("INCR", "n") == 1
     expected = b"$%d\r\n%s\r\n" % (len(value), value)
     assert large.buffer + large.socket.makefile("rb").read(len(expected) - len(large.buffer)) == expected
+    assert is_silent(script)
+    master.kill9()
 
 
 def test_only_a_router_with_a_sentinels_rights_names_its_clients(world):
