@@ -95,11 +95,12 @@ pub(super) fn append(node: &Node, targets: Targets, words: &[&[u8]]) {
         let mut command = Vec::new();
         resp::encode_command(&mut command, words);
         crate::backup::mark_time(node, node.now().unix());
-        node.log.append(&AppendRecord::new(&[Part {
+        let end = node.log.append(&AppendRecord::new(&[Part {
             db: None,
             targets,
             ..Part::new(0, &command, 1)
         }]));
+        node.in_sync().stamps().raise_all(end.stream_offset());
         node.wake_streams(usize::MAX);
     }
 }
