@@ -14,6 +14,8 @@ use tls::{Channel, Wire};
 
 /// Longest single wait; a cancellation is noticed after this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The same where only the socket can bring news.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Longer than the kernel tries to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(3600);
 
@@ -175,7 +177,11 @@ impl Stream {
                 return Err(Errno::CANCELED.into());
             }
             let waited = waiting_since.get_or_insert_with(Instant::now).elapsed();
-            let time = timeout.saturating_sub(waited).min(POLL_INTERVAL);
+            let is_shared = self.tls.as_ref().is_some_and(|tls| Arc::strong_count(tls) > 1);
+            // A socket reports free space late, so a writer retries.
+            let polls = self.cancel.is_some() || is_shared || !reads;
+            let time =
+                timeout.saturating_sub(waited).min(if polls { POLL_INTERVAL } else { WAIT_MAX });
             match &self.socket {
                 _ if time.is_zero() => return Err(ErrorKind::TimedOut.into()),
                 Socket::Tcp(tcp, _) if reads => tcp.wait_readable(time),

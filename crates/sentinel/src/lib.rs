@@ -20,7 +20,7 @@
 //!    closes, command lines) before calling `handle_timeout`: what peers said while this process was
 //!    paused must be known before anyone is judged.
 //! 4. **Time.** Call `handle_timeout` when the clock has reached [`Sentinel::poll_timeout`]. That
-//!    instant may move with every call; it is never more than a tenth of a second away. `Now` holds
+//!    instant may move with every call; it is never more than a quarter of a second away. `Now` holds
 //!    a monotonic time and the wall clock; only the monotonic one decides anything.
 //! 5. **Connections.** On [`Output::Connect`] open a non-blocking connection (TLS when
 //!    `tls-replication yes`) and report `Connected`, with the local address, or `ConnectFailed`.

@@ -63,6 +63,8 @@ const ROUND: Duration = Duration::from_millis(25);
 
 /// After this many rounds without a change, only every fourth round runs.
 const QUIET_AFTER: u64 = 80;
+/// Less growth or shrinkage of the memory in use is no change.
+const CHANGE_BYTES: u64 = 1 << 20;
 
 /// Runs until the instance ends.
 pub fn run(shared: &Arc<Shared>, tools: &Tools) {
@@ -71,7 +73,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
     let (mut rated_as_replica, mut was_replica) = (None, false);
     let (mut memory_cron, mut read_notes) = (MemoryCron::new(node), ReadNotes::default());
     rehash(node, 0);
-    let (mut active_in, mut seen, mut has_ttls) = (0, (0, 0, 0), true);
+    let (mut active_in, mut seen, mut has_ttls) = (0, ((0, 0), 0), true);
     loop {
         let rounds = if round > active_in + QUIET_AFTER { 4 - round % 4 } else { 1 };
         os::thread::sleep(ROUND * rounds as u32);
@@ -79,10 +81,10 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
             return;
         }
         round += rounds;
-        // Loading and eviction show only in the memory in use, which is compared in MiB.
-        let state = (node.dirty(), node.settings_version(), memory::allocated() >> 20);
-        if std::mem::replace(&mut seen, state) != state {
-            active_in = round;
+        // Loading and eviction show only in the memory in use.
+        let (state, allocated) = ((node.dirty(), node.settings_version()), memory::allocated());
+        if state != seen.0 || allocated.abs_diff(seen.1) >= CHANGE_BYTES {
+            (seen, active_in) = ((state, allocated), round);
         }
         let is_active = round <= active_in + QUIET_AFTER;
         node.note_awake(node.now());
