@@ -456,8 +456,10 @@ impl EventLoop {
         }
         // As of the last command: a sleep that is a little too long does no harm.
         let now = self.worker.now;
-        let mut ms =
-            self.next_housekeeping.saturating_sub(now.mono().0).min(self.parking.timeout_ms());
+        let mut ms = self
+            .housekeeping_deadline()
+            .saturating_sub(now.mono().0)
+            .min(self.parking.timeout_ms());
         if self.rounds.is_holding() {
             ms = ms.min(Rounds::SLEEP_MS_MAX);
         }

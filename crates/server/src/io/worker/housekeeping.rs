@@ -3,13 +3,41 @@
 //! Connections at rest are skipped in most rounds, so that large idle pools cost little.
 
 use super::{EventLoop, HOUSEKEEPING_MS, secure};
+use crate::io::conn::Conn;
 use runtime::channel::RECALLED;
 use std::sync::atomic::Ordering;
 
 /// Time in which the most bytes that waited to be sent are remembered, ms.
 const PEAK_MS: u64 = 5000;
+/// How much later a round may come while nothing depends on it, ms.
+const REST_MS: u64 = 900;
+/// With more connections to look at, a worker is not idle.
+const RESTING_CONNS_MAX: usize = 8;
+
+fn needs_watching(conn: &Conn) -> bool {
+    conn.is_stopped()
+        || conn.pending_output() > 0
+        || !conn.input.is_empty()
+        || conn.stream.is_handshaking()
+        || conn.session.seat.is_some()
+        || conn.feed.is_some()
+}
 
 impl EventLoop {
+    /// When the loop has to wake up for housekeeping. An earlier turn runs it too, if it is due.
+    pub(super) fn housekeeping_deadline(&self) -> u64 {
+        let node = &self.shared.node;
+        // A master's first worker keeps time for the balancer and for routers' sessions.
+        let keeps_time = self.worker.index == 0
+            && !node.is_replica()
+            && (self.watcher.is_some() || node.replay().is_in_use());
+        let may_rest = !keeps_time
+            && self.worker.settings.config.timeout == 0
+            && self.watched.len() <= RESTING_CONNS_MAX
+            && !self.watched.iter().filter_map(|at| self.conns.get(*at)).any(needs_watching);
+        self.next_housekeeping + if may_rest { REST_MS } else { 0 }
+    }
+
     /// Has housekeeping look at a connection until it is at rest again.
     #[inline]
     pub(super) fn watch(&mut self, at: usize) {
@@ -27,12 +55,12 @@ impl EventLoop {
         if now.mono().0 < self.next_housekeeping {
             return;
         }
-        self.next_housekeeping = now.mono().0 + HOUSEKEEPING_MS;
+        let due_at = std::mem::replace(&mut self.next_housekeeping, now.mono().0 + HOUSEKEEPING_MS);
         let settings = self.shared.node.shared_settings();
         let idle_ms = u64::from(settings.config.timeout) * 1000;
         let mut close = Vec::new();
         let mut resume = false;
-        let forget_peaks = self.next_housekeeping / PEAK_MS != now.mono().0 / PEAK_MS;
+        let forget_peaks = self.next_housekeeping / PEAK_MS != due_at / PEAK_MS;
         // Clients that give up and come again would use up `maxclients`.
         let aof = self.shared.node.aof();
         let gate_is_stuck = aof.error().is_some() || aof.hangs();
@@ -45,12 +73,7 @@ impl EventLoop {
         due.dedup();
         for at in due {
             let Some(conn) = self.conns.get_mut(at) else { continue };
-            conn.is_watched = conn.is_stopped()
-                || conn.pending_output() > 0
-                || !conn.input.is_empty()
-                || conn.stream.is_handshaking()
-                || conn.session.seat.is_some()
-                || conn.feed.is_some();
+            conn.is_watched = needs_watching(conn);
             if conn.is_watched {
                 self.watched.push(at);
             }
