@@ -61,7 +61,9 @@ def switch_over(machines):
 
 def test_walks_and_waits_outlast_a_switchover(world):
     machines = found(world)
+    earlier = machines[0].cmd("CLIENT", "ID")
     assert pipeline(switch_over(machines), "WAITAOF 1 2 0", "WAIT 2 0") == [[1, 2], 2]
+    assert abs(machines[0].cmd("CLIENT", "ID") - earlier) > 100, "an ID from the old master may name a stranger"
 
 
 @pytest.mark.full

@@ -402,6 +402,13 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// IDs start at a random number below 2^28. A router hides failovers, and an ID that a client got from the former master should
+    /// not name a stranger in CLIENT KILL, UNBLOCK or TRACKING.
+    pub(crate) fn with_distinct_ids(run_id: &str) -> Clients {
+        let first = run_id.get(..7).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        Clients { next_id: AtomicU64::new(first.unwrap_or(0)), ..Clients::default() }
+    }
+
     /// The next number.
     pub fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Relaxed) + 1

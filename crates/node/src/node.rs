@@ -181,6 +181,10 @@ impl Node {
         let databases = databases as usize;
         let ha = ha::State::new(now.mono(), &options.config, Arc::clone(&options.log));
         let access = Access::new(&options.config);
+        let clients = match options.config.replication_mode {
+            config::ReplicationMode::Sync => Clients::with_distinct_ids(&options.run_id),
+            _ => Clients::default(),
+        };
         let group_settings =
             crate::group_settings::GroupSettings::new(&options.config, options.data_host.is_some());
         let settings = derive_settings(options.config, 1 << 30, crate::MemoryLimit::default());
@@ -189,7 +193,7 @@ impl Node {
             keyspace: Keyspace::new(databases, options.stripes, by),
             access,
             group_settings,
-            clients: Clients::default(),
+            clients,
             pubsub: PubSub::default(),
             router_events: PubSub::default(),
             replay: Default::default(),
