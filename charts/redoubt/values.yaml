@@ -37,8 +37,12 @@ cluster:
   protectBus: true
 
 node:
-  # Data nodes of a group, the master included. The topology node takes three to seven.
+  # Data nodes of a group, the master included. The topology node takes three to seven, or with shards three for each and any spares.
   count: 3
+  # In the topology node, the shards to found; 0 for a group without. Afterwards `redoubt group shards` changes their number.
+  shards: 0
+  # With shards, the databases that are spread over all of them, such as [0]. Fixed after installation.
+  spread: []
   # Any directive, such as `maxmemory: 1gb`.
   config:
     appendonly: true

@@ -151,7 +151,7 @@ class Pod:
         for entry in self.container["env"]:
             match entry:
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
-                    values[entry["name"]] = fields[path]
+                    values[entry["name"]] = "" if path.startswith("metadata.labels[") else fields[path]
                 case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
                     values[entry["name"]] = self.release.secrets[name][key]
                 case _:

@@ -38,6 +38,10 @@ REDOUBT_ANNOUNCE: $(POD_NAME).{{ $domain }}
 REDOUBT_NAME: {{ .Values.sentinel.masterName | quote }}
 REDOUBT_PORT: 6379
 REDOUBT_HTTP_PORT: 9121
+{{- with int .Values.node.shards }}
+REDOUBT_SHARDS: {{ . }}
+REDOUBT_SPREAD: {{ $.Values.node.spread | join "," | default "none" | quote }}
+{{- end }}
 {{- if eq .Values.replicationMode "async" }}
 {{- fail "the topology node begins in sync mode: leave replicationMode empty, and use `redoubt group set` to change the mode" }}
 {{- end }}
@@ -114,6 +118,11 @@ REDOUBT_HTTP_TLS: true
 {{- if include "redoubt.isMachine" . }}
 {{- $secrets = list "REDOUBT_PASSWORD" "REDISCLI_AUTH" }}
 {{- $variables = include "redoubt.machine.variables" $root | fromYaml }}
+{{- if $root.Values.node.shards }}
+{{- /* Where Kubernetes does not copy this label from the host, it is empty. */}}
+- name: REDOUBT_AVAILABILITY_ZONE
+  valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+{{- end }}
 {{- else }}
 {{- $variables = include "redoubt.variables" . | fromYaml }}
 {{- end }}

@@ -3,7 +3,15 @@
 {{- if $isCluster }}
 {{- $layout = printf "topology=cluster, cluster.replicasPerShard=%v" .Values.cluster.replicasPerShard }}
 {{- end }}
-{{- if and (eq .Values.topology "node") (or (lt (int .Values.node.count) 3) (gt (int .Values.node.count) 7)) }}
+{{- $shards := int .Values.node.shards }}
+{{- if or (and $shards (ne .Values.topology "node")) (and .Values.node.spread (not $shards)) }}
+{{- fail "node.spread needs node.shards, which needs the topology node" }}
+{{- else if $shards }}
+{{- $layout = printf "%s, node.shards, node.spread=[%s]" $layout (.Values.node.spread | sortAlpha | join ",") }}
+{{- if or (lt (int .Values.node.count) (mul 3 $shards)) (gt (int .Values.node.count) 33) }}
+{{- fail (printf "node.count must be %d to 33 for %d shards" (mul 3 $shards) $shards) }}
+{{- end }}
+{{- else if and (eq .Values.topology "node") (or (lt (int .Values.node.count) 3) (gt (int .Values.node.count) 7)) }}
 {{- fail "node.count must be 3 to 7 in the topology node" }}
 {{- end }}
 {{- range $component := include "redoubt.sets" . | fromJsonArray }}

@@ -4,6 +4,7 @@ mod change;
 mod cutover;
 mod loss;
 mod password;
+mod shards;
 mod status;
 mod verify;
 mod view;
@@ -63,6 +64,15 @@ enum Command {
         /// Its address or ID
         #[arg(value_name = "HOST|ID")]
         machine: String,
+    },
+    /// Change the number of shards, beside the load. Shows its plan and asks
+    Shards {
+        /// The new number
+        #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=service::shards::SHARDS_MAX as i64))]
+        count: u8,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Make another machine the master, without losing a write
     Switchover {
@@ -187,6 +197,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         target.host.extend(seed.iter().flat_map(|seed| seed.split(',')).map(String::from));
     }
     let run = |mut group: Group| {
+        let has_shards = group.roster.sharding.is_some();
         let text = match command {
             Command::Status { json, strict, .. } => return Ok(status::show(&group, json, strict)),
             _ if group.doubts_login() => Err(service::message::LOGIN_IN_DOUBT.into()),
@@ -194,7 +205,13 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             _ if group.roster.source().is_some() && !group.roster.is_established && !matches!(command, Command::Remove { .. }) => {
                 Err("Nothing was changed: the group is still moving in. `redoubt group cutover` ends that.".into())
             }
-            Command::Verify { .. } => return verify::run(&mut group),
+            Command::Shards { count, yes } => shards::resize::run(&mut group, count.into(), yes),
+Command::Verify { .. } if has_shards => return shards::verify(&mut group),
+Command::Remove { machine } if has_shards => shards::remove(&mut group, &machine),
+Command::Switchover { to, .. } if has_shards => shards::switchover(&mut group, to.as_deref()),
+Command::AcceptLoss { yes, .. } if has_shards => shards::loss::accept(&mut group, yes),
+Command::Set { name, value } if has_shards => shards::set(&mut group, &name, &value),
+Command::Verify { .. } => return verify::run(&mut group),
             Command::Add { machine } => change::add(&mut group, &machine),
             Command::Remove { machine } => change::remove(&mut group, &machine),
             Command::Switchover { to, .. } => change::switchover(&mut group, to.as_deref()),

@@ -1,5 +1,7 @@
 //! `redoubt node`: the process around the crate `service`, and its backup.
 
+mod fill;
+
 use crate::container::{env, privileges};
 use runtime::{Handle, log};
 use service::file::Saved;
@@ -87,6 +89,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let result = runtime::process::run(|| {
         let service = service::start(options.clone())?;
         service.instance().within(|| options.warnings.iter().for_each(|line| log::warning(line)));
+        fill::spawn(&options, &service)?;
         if options.backup_to.is_some() {
             let service = service.clone();
             backup = Some(std::thread::spawn(move || keep_backup(&options, &service, &stopped)));

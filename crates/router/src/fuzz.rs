@@ -17,6 +17,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         is_cluster: ports.len() > 1,
         splits_transactions: true,
         pins_database_0: false,
+        spread: None,
         allows_unconfined_scripts: false,
         databases: 2,
         hold_timeout_ms: 10_000,

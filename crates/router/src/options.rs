@@ -33,6 +33,9 @@ pub struct Options {
     /// On a cluster, keep database 0 on one shard like the others, so that every command works there
     #[arg(long = "pin-database-0")]
     pub pin_database_0: bool,
+    /// Over `redoubt node --shards`: its spread databases, such as 0,2 or none. Implies --split-transactions
+    #[arg(long, value_name = "DATABASES", conflicts_with_all = ["sentinel", "pin_database_0"], value_parser = topology::spread::parse)]
+    pub spread: Option<std::collections::BTreeSet<u16>>,
     /// Run scripts in a numbered database also on cluster nodes that cannot keep them inside it
     #[arg(long)]
     pub allow_unconfined_scripts: bool,
@@ -169,8 +172,12 @@ impl Options {
     pub(crate) fn settings(&self) -> Settings {
         Settings {
             is_cluster: !self.cluster.is_empty(),
-            splits_transactions: self.split_transactions,
-            pins_database_0: self.pin_database_0,
+            splits_transactions: self.split_transactions || self.spread.is_some(),
+            pins_database_0: self
+                .spread
+                .as_ref()
+                .map_or(self.pin_database_0, |it| !it.contains(&0)),
+            spread: self.spread.clone(),
             allows_unconfined_scripts: self.allow_unconfined_scripts,
             databases: self.databases,
             hold_timeout_ms: self.hold_timeout,

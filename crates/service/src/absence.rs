@@ -16,7 +16,10 @@ impl Absence {
                 !health.is_copy() || health.vitals.as_ref().is_some_and(|it| it.is_stopping)
             })
         };
-        let is_wanted = facts.roster.active().any(|it| it.id != me && is_away(it.id));
+        let shard = facts.roster.machines.get(&me).and_then(|it| it.shard());
+        let is_spare = shard.is_none() && facts.roster.sharding.is_some();
+        let is_wanted = !is_spare
+            && facts.roster.active().any(|it| it.id != me && it.shard() == shard && is_away(it.id));
         if std::mem::replace(&mut self.is_extended, is_wanted) != is_wanted {
             node.extend_backlog(is_wanted);
             let line = match is_wanted {

@@ -57,6 +57,9 @@ pub fn ask(client: &mut Client, request: &Request) -> Result<Option<Card>, Failu
     let error = text(&reply).to_ascii_lowercase();
     match &reply {
         Value::Error(_) if error.contains("unknown") && error.contains("subcommand") => Ok(None),
+        Value::Error(_) if error.contains("shardexchange") => {
+            Err(Failure::Unreachable("its release has no shards".into()))
+        }
         Value::Error(_) if error.contains("unknown command") => {
             Err(Failure::Unreachable("that is not a Sentinel port".into()))
         }
@@ -158,7 +161,7 @@ impl Caller {
             }
         };
         let asked = boot_ms();
-        match ask(client, &Request::Exchange(Box::new(card.clone())))? {
+        match ask(client, &Request::exchange(card))? {
             Some(card) => {
                 if let Some(clock) = card.clock.and_then(|told| PeerClock::read(asked, told)) {
                     let _ = self.events.send(Event::Clock(card.me.id, clock));

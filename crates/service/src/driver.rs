@@ -15,6 +15,7 @@ use crate::repair::Repair;
 use crate::response::Response;
 use crate::roles::{self, Roles};
 use crate::roster::{self, Machine};
+use crate::shards::{self, setup};
 use crate::upkeep::{self, Upkeep};
 use crate::verdict::{Facts, State, Verdict};
 use crate::verify::{Action, Verifier};
@@ -115,6 +116,15 @@ impl Service {
         lock(&self.roles).data.as_ref().map(|data| Arc::clone(data.role().node()))
     }
 
+    /// Notes that the file of `--from` has been written into the shards.
+    pub fn note_filled(&self) {
+        let change =
+            self.options.sharding.clone().map(|it| shards::Sharding { is_filled: true, ..it });
+        change
+            .into_iter()
+            .for_each(|it| _ = self.events.send(Event::Input(Input::Request(Request::Amend(it)))));
+    }
+
     /// How a tool of this machine reaches the whole group, once there is one.
     pub fn access(&self) -> Option<(Local, Option<Login>)> {
         Some((local(&self.options), lock(&self.board).login.clone()?))
@@ -192,6 +202,8 @@ struct Driver {
     options: Arc<Options>,
     formation: Formation,
     upkeep: Upkeep,
+    /// Present with `--shards`.
+    shards: Option<shards::agent::Agent>,
     verifier: Verifier,
     moving: Moving,
     /// See [`Input::MemberRefused`].
@@ -241,12 +253,14 @@ impl Driver {
             port: options.port,
             data_port: options.data_port,
             sentinel_port: options.sentinel_port,
+            place: setup::place(options, &saved),
             ..Machine::default()
         };
         let settings = Settings {
             name: options.name.clone(),
             seeds: options.peers.clone(),
             expect: options.expect,
+            sharding: options.sharding.clone(),
             has_fixed_host: options.host().is_some(),
             source: options.from.clone(),
             has_data: saved.roster.is_none()
@@ -287,6 +301,9 @@ impl Driver {
             member_refused_at: None,
             formation: Formation::new(now(), settings, saved, me),
             upkeep: Upkeep::new(Arc::clone(options), options.connection(tls), events.clone()),
+            shards: options.sharding.clone().map(|it| {
+                shards::agent::Agent::new(it.databases, options.replace_after_secs * 1000)
+            }),
             caller: Arc::new(caller),
             roles: Arc::clone(roles),
             board: Arc::clone(board),
@@ -315,10 +332,16 @@ impl Driver {
     fn wait(&mut self, inbox: &Receiver<Event>) {
         let pause = match &self.moving.follower {
             Some(follower) if follower.is_urgent(now()) => URGENT,
+            _ if self.formation.is_resizing() => BUSY,
+            _ if self.formation.health().is_spare() => IDLE,
             _ if self.was_copy || self.formation.health().follows_source => IDLE,
             _ => BUSY,
         };
         let begun = os::time::Instant::now();
+        if self.shards.is_some() {
+            // So many cards arrive that each must not cost a step.
+            os::thread::sleep(BUSY);
+        }
         let version = self.formation.version();
         while let Some(event) =
             pause.checked_sub(begun.elapsed()).and_then(|left| inbox.recv_timeout(left).ok())
@@ -352,6 +375,14 @@ impl Driver {
                 drop(done);
             }
             Event::Wake => {}
+            Event::Input(Input::Request(Request::Order(order))) => {
+                let data = lock(&self.roles).data.clone().filter(|_| self.shards.is_some());
+                if let Some(Err(why)) =
+                    data.map(|data| shards::agent::obey(data.role().node(), &order))
+                {
+                    log::warning(&format!("An operator's order was refused: {why}"));
+                }
+            }
             Event::Damaged(damage, done) => {
                 self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
             }
@@ -391,6 +422,9 @@ impl Driver {
     fn step(&mut self, now: MonoMs) -> Result<(), String> {
         let roles = lock(&self.roles).clone();
         let mut health = self.observer.health(now, &roles, &self.formation);
+        if let Some((agent, data)) = self.shards.as_mut().zip(roles.data.as_ref()) {
+            agent.observe(now, data.role().node(), &self.formation, &mut health);
+        }
         health.needs_no_seat = self.formation.needs_no_seat(&health);
         self.moving.follower.iter().for_each(|it| it.describe(&mut health));
         self.listen_for_members(now, &roles);
@@ -398,6 +432,11 @@ impl Driver {
             self.formation.renew(|| random_hex(64));
         }
         self.formation.step(now, health.clone());
+        if let Some((agent, data)) =
+            self.shards.as_mut().zip(roles.data.as_ref()).filter(|_| !roles.is_stopping)
+        {
+            agent.step(now, data.role().node(), &mut self.formation);
+        }
         roles.data.iter().for_each(|data| self.verify(data.role()));
         let is_due = self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS);
         if is_due && !self.disk.hangs() {
@@ -539,7 +578,10 @@ impl Driver {
                 let (done, is_done) = channel();
                 events.send(Event::Damaged(damage, done)).is_ok() && is_done.recv().is_ok()
             };
-            let data = roles::start_data(&options, &saved, master, masters, Box::new(repair))?;
+            let cluster =
+                self.shards.as_ref().and_then(|it| setup::managed(&options, &saved, &it.logins));
+            let data =
+                roles::start_data(&options, &saved, master, masters, cluster, Box::new(repair))?;
             let (node, events) = (data.role().node(), self.events.clone());
             node.group_settings()
                 .set_moving_in(saved.roster.as_ref().is_some_and(|it| it.has_guests));
@@ -567,7 +609,11 @@ impl Driver {
             Instance::current().set_ready();
         }
         // One step later, so that its first question finds the group monitored.
-        if is_member && roles.router.is_none() && roles.data.is_some() {
+        if is_member
+            && roles.router.is_none()
+            && roles.data.is_some()
+            && saved.roster.as_ref().is_none_or(|it| it.file_holder().is_none())
+        {
             let router = roles::start_router(&options, &saved, roles.data.as_ref())?;
             lock(&self.roles).router = Some(self.supervise(router));
         }
@@ -714,6 +760,12 @@ fn answer(
     let board = lock(board);
     if board.card.doubts_logins && !roster::is_login_name(user) && request != Request::Status {
         return Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"));
+    }
+    // An older machine would join as if there were no shards.
+    if board.card.me.place.is_some()
+        && matches!(&request, Request::Exchange(asker) if asker.roster.is_none() && asker.offer.found.is_none())
+    {
+        return Err("ERR This group has shards, which need Redoubt 0.3.0 or later".into());
     }
     let mut card = Arc::unwrap_or_clone(board.current_card());
     card.clock = Some(crate::unix_ms());

@@ -16,6 +16,8 @@ pub(crate) const SENTINEL_DIR: &str = "redoubt-sentinel";
 /// Where the files of the server that had the directory go when a machine moves in.
 pub(crate) const EARLIER_DIR: &str = "redoubt-before-node";
 const FORMAT: u32 = 1;
+/// That of a machine with shards, which releases before 0.3.0 must refuse.
+pub(crate) const SHARDS_FORMAT: u32 = 2;
 
 /// The file's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,8 +104,11 @@ impl Saved {
     /// Reads the file's text.
     pub fn parse(text: &[u8]) -> Result<Saved, String> {
         let saved: Saved = membership::decode(text)?;
-        if saved.format != FORMAT {
-            return Err(format!("it has format {}, and this release reads {FORMAT}", saved.format));
+        if !(FORMAT..=SHARDS_FORMAT).contains(&saved.format) {
+            return Err(format!(
+                "it has format {}, and this release reads {FORMAT} and {SHARDS_FORMAT}",
+                saved.format
+            ));
         }
         let is_valid = saved.roster.as_ref().is_none_or(Roster::is_valid)
             && saved.master.as_ref().is_none_or(|(host, _)| roster::is_host(host))
@@ -170,9 +175,15 @@ pub(crate) fn claim(dir: &Path) -> Result<File, String> {
 pub(crate) fn server_files(dir: &Path, config: &Config) -> Vec<PathBuf> {
     let is_data = |name: &str| {
         let is_own = [NAME, SENTINEL_DIR, EARLIER_DIR].iter().any(|own| name.starts_with(own));
-        let is_state = ["redoubt-sync", "redoubt-settings", "redoubt-role", "redoubt-id"]
-            .iter()
-            .any(|start| name.starts_with(start));
+        let is_state = [
+            "redoubt-sync",
+            "redoubt-settings",
+            "redoubt-role",
+            "redoubt-id",
+            crate::shards::setup::NODES_FILE,
+        ]
+        .iter()
+        .any(|start| name.starts_with(start));
         let files = [&config.dbfilename, &config.appenddirname, &config.appendfilename];
         !is_own && (is_state || files.iter().any(|file| file.to_str() == name))
     };

@@ -13,6 +13,7 @@ mod copies;
 mod founding;
 mod joining;
 mod renewal;
+mod sharding;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ pub struct Settings {
     pub name: String,
     pub seeds: Vec<Address>,
     pub expect: Option<usize>,
+    pub sharding: Option<crate::shards::Sharding>,
     /// Its address is given, and not learned from its connections.
     pub has_fixed_host: bool,
     /// The directory holds another server's data.
@@ -201,6 +203,7 @@ impl Formation {
             view: self.view.clone(),
             founder: self.saved.promise.as_ref().map(|promise| promise.0),
             has_data: self.settings.has_data,
+            sharding: self.settings.sharding.clone(),
             found: Some(self.found.clone()),
             is_alone: self.settings.expect == Some(1),
         };
@@ -299,6 +302,8 @@ impl Formation {
             Input::MemberRefused => self.member_refused_at = Some(now),
             Input::Found(found) => self.found = found,
             Input::Loaded => self.is_loaded = true,
+            Input::Request(Request::ShardExchange(_) | Request::Order(_)) => {}
+            Input::Request(Request::Amend(change)) => self.amend(&change),
             Input::Request(Request::Remove(id)) => {
                 self.saved.roster.iter_mut().for_each(|roster| roster.remove(id))
             }
@@ -310,6 +315,7 @@ impl Formation {
             Input::Request(Request::ConfirmLoss(loss)) => {
                 if let Some(roster) = &mut self.saved.roster {
                     roster.confirmed_loss = roster.confirmed_loss.max(Some(loss));
+                    roster.sharding.iter_mut().for_each(|it| it.confirmed_losses.extend([loss]));
                 }
             }
             Input::Retired(serial) => {
@@ -364,6 +370,7 @@ impl Formation {
 
     /// Does what is due.
     pub fn step(&mut self, now: MonoMs, health: Health) {
+        self.follow_shards(&health);
         (self.now, self.health) = (now, health);
         let (before, view) =
             ((self.saved.promise.clone(), self.saved.roster.clone()), self.view.clone());
@@ -456,6 +463,10 @@ impl Formation {
                 "Machine {} was removed from the group. To add it again, start it with an empty directory.",
                 roster::show(self.me.id)
             ));
+            return;
+        }
+        if let Err(why) = sharding::check_group(roster, self.settings.sharding.as_ref()) {
+            self.refusal = Some(why);
             return;
         }
         if roster.name != self.settings.name {
@@ -565,6 +576,7 @@ impl Formation {
         }
         let absent = |it: &&Machine| it.id != self.me.id && self.card_of(it.id).is_none();
         let lacks_majority = ours.is_established
+            && ours.sharding.is_none()
             && !ours.has_guests
             && !self.hears_most()
             && !self.health.is_serving();

@@ -19,7 +19,12 @@ pub fn run(bytes: &[u8]) {
     let saved = saved.unwrap_or_else(|_| Saved::new(1, "secret".into()));
     let seeds: Vec<Address> = (1..=3).map(|port| Address::new("::1", port)).collect();
     let me = Machine { id: saved.id, login_hash: crate::hash(b""), ..Machine::default() };
-    let settings = Settings { name: "g".into(), seeds: seeds.clone(), ..Settings::default() };
+    let settings = Settings {
+        sharding: saved.roster.as_ref().and_then(|it| it.sharding.clone()),
+        name: "g".into(),
+        seeds: seeds.clone(),
+        ..Settings::default()
+    };
     let mut formation = Formation::new(MonoMs(0), settings, saved, me);
     for (number, line) in lines.enumerate() {
         let (now, at) = (MonoMs(400 * number as u64), seeds[number % 3].clone());
@@ -27,5 +32,6 @@ pub fn run(bytes: &[u8]) {
         let answered = Input::Answered { at, answer, sent: u64::MAX, local: None };
         formation.handle_input(now, Request::parse(line).map_or(answered, Input::Request));
         formation.step(now, Health::default());
+        formation.shard_state().iter().for_each(|state| drop(crate::shards::planner::plan(state)));
     }
 }

@@ -45,7 +45,11 @@ pub fn start(
         lock(roles).history = Some(Arc::clone(&history));
         let (for_login, for_routers) = (Arc::clone(board), Arc::clone(board));
         web::console::Target {
-            seeds: vec![options.local(options.sentinel_port)],
+            seeds: vec![options.local(if options.sharding.is_some() {
+                options.data_port
+            } else {
+                options.sentinel_port
+            })],
             tls: options.connection(tls).tls,
             protected_mode: config.protected_mode || certificate_is_login,
             doctor,
@@ -80,6 +84,34 @@ fn verdict_metrics(verdict: &Verdict, out: &mut Metrics) {
     }
 }
 
+fn shard_metrics(card: &Card, out: &mut Metrics) {
+    let goal = card.roster.as_ref().and_then(|it| Some(it.sharding.as_ref()?.goal));
+    let Some((goal, report)) = goal.zip(card.health.shards.as_ref()) else { return };
+    out.gauge(
+        "redoubt_group_shards",
+        "The number of shards that was asked for.",
+        &[],
+        goal.shards as f64,
+    );
+    out.flag(
+        "redoubt_group_resizing",
+        "Whether the group is still on its way there.",
+        &[],
+        !goal.is_reached,
+    );
+    let number = report.shard.unwrap_or_default().number();
+    out.gauge("redoubt_group_shard", "This machine's shard; 0 for a spare.", &[], number.into());
+    for (number, bytes) in &report.load.whole {
+        let help = "The sampled size of a whole database on its master.";
+        out.gauge(
+            "redoubt_group_database_bytes",
+            help,
+            &[("db", &format!("db{number}"))],
+            *bytes as f64,
+        );
+    }
+}
+
 impl Endpoint {
     fn data(&self) -> Option<Arc<dyn Source>> {
         lock(&self.roles).data.as_ref().map(|data| data.role().endpoint())
@@ -96,7 +128,14 @@ impl Endpoint {
         };
         let has_source = health.source.is_some();
         match data {
-            Err(why) if !is_changing_role(&why) && !has_source => Err(why),
+            Err(why) if !is_changing_role(&why) && !has_source && !health.is_spare() => Err(why),
+            _ if health
+                .shards
+                .as_ref()
+                .is_some_and(|it| !it.has_routes || lock(&self.roles).router.is_none()) =>
+            {
+                Err("no-shards".into())
+            }
             _ if lock(&self.roles).is_stopping => Err("shutting-down".into()),
             _ if health.is_sync && health.awaits_seat() && !has_source => Err("not-voter".into()),
             _ if is_isolated => Err("isolated".into()),
@@ -143,6 +182,7 @@ impl Source for Endpoint {
         let help = "Whether this machine has the data and, in sync mode, a vote.";
         out.flag("redoubt_group_copy", help, &[], card.health.is_copy());
         verdict_metrics(&lock(&self.board).current_verdict(), out);
+        shard_metrics(&card, out);
         let verified = card.verification.clone().unwrap_or_default();
         let help = "Machines whose data differed from the master's when they were last compared.";
         out.gauge("redoubt_group_differing_copies", help, &[], verified.differing.len() as f64);

@@ -12,6 +12,7 @@
 //! | [`vitals`], `disk`, [`verdict`], `response`, `logging` | Measuring health, judging it, acting on it and logging it |
 //! | [`origin`], [`moving`] | `--from`, and the cutover |
 //! | `isolation`, `notice`, `absence` | Sending clients away, announcing a stop, and keeping the log for a machine that is away |
+//! | [`shards`] | What `--shards` adds |
 //! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
@@ -38,6 +39,7 @@ mod repair;
 mod response;
 mod roles;
 pub mod roster;
+pub mod shards;
 mod upkeep;
 pub mod verdict;
 pub mod verify;

@@ -1,6 +1,7 @@
 //! The argument and the reply of SENTINEL GROUP, as JSON. Both carry whole states, so they may be lost or repeated.
 
 use crate::roster::{self, Id, Machine, Roster, Rotation};
+use crate::shards::{Order, Report, Sharding};
 use crate::verify::{Finding, Verification};
 use crate::vitals::{Loss, Vitals};
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,12 @@ pub enum Request {
     Status,
     /// Here is another machine's card.
     Exchange(Box<Card>),
+    /// The same from a machine with shards. Releases before 0.3.0 refuse it, and so never join such a group.
+    ShardExchange(Box<Card>),
+    /// Add this to what the roster says of shards.
+    Amend(Sharding),
+    /// Pass this to the data node of a machine with shards.
+    Order(Order),
     /// Take this machine out of the group.
     Remove(Id),
     /// Retire these passwords when their time is up.
@@ -98,6 +105,9 @@ pub struct Offer {
     pub founder: Option<Id>,
     /// Its directory holds another server's data.
     pub has_data: bool,
+    /// Its `--shards`, and what goes with that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sharding: Option<Sharding>,
     /// What it has found at its `--from`. Releases before 0.3.0 do not tell.
     pub found: Option<crate::origin::Found>,
     /// It is about to found a group alone.
@@ -154,6 +164,9 @@ pub struct Health {
     pub digest: Option<(u64, Finding)>,
     /// The paths of what it has set aside.
     pub set_aside: Vec<String>,
+    /// Present with `--shards`, once the data node runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<Box<Report>>,
     /// `None` from 0.2.0.
     pub vitals: Option<Vitals>,
 }
@@ -188,10 +201,18 @@ impl Health {
         is_current && (!self.is_sync || (self.is_member && !self.awaits_seat()))
     }
 
+    /// Whether it routes for a group with shards, and is in none of them.
+    pub fn is_spare(&self) -> bool {
+        self.shards.as_ref().is_some_and(|it| it.shard.is_none() && it.has_routes)
+    }
+
     /// What keeps it from counting as a copy.
     pub fn why_no_copy(&self) -> Option<&str> {
         Some(match () {
-            () if self.is_copy() || self.follows_source => return None,
+            () if self.is_copy() || self.follows_source || self.is_spare() => return None,
+            () if self.shards.is_some() && self.is_master && self.trouble.reason.is_empty() => {
+                "waiting for a shard to form"
+            }
             () if self.run_id.is_empty() => "starting",
             () if self.is_loading => "loading",
             () if self.source.is_some() => "not in step with the source",
@@ -252,6 +273,7 @@ impl Card {
 
     fn check(&self) -> Result<(), String> {
         let is_valid = self.me.is_valid()
+            && self.health.shards.as_ref().is_none_or(|it| it.is_valid(self.me.id))
             && self.roster.as_ref().is_none_or(Roster::is_valid)
             && self.health.master.as_ref().is_none_or(|(host, _)| roster::is_host(host))
             && self.users.iter().flatten().flat_map(|it| &it.hashes).all(|it| roster::is_hash(it));
@@ -260,11 +282,24 @@ impl Card {
 }
 
 impl Request {
+    /// The request that carries a card.
+    pub fn exchange(card: &Card) -> Request {
+        let kind = if card.me.place.is_some() { Request::ShardExchange } else { Request::Exchange };
+        kind(Box::new(card.clone()))
+    }
+
     /// Reads the argument.
     pub fn parse(text: &[u8]) -> Result<Request, String> {
-        let request = membership::decode(text)?;
+        let request = match membership::decode(text)? {
+            Request::ShardExchange(card) => Request::Exchange(card),
+            request => request,
+        };
         match &request {
-            Request::Exchange(card) => card.check()?,
+            Request::Exchange(card) | Request::ShardExchange(card) => card.check()?,
+            Request::Amend(sharding) if !sharding.is_valid() => {
+                return Err("it has an invalid number of shards or databases".into());
+            }
+            Request::Amend(_) | Request::Order(_) => {}
             Request::Set(name, value) => {
                 if !RECORD_SETTINGS.contains(&name.as_str()) {
                     return Err(format!("only {} can be set", RECORD_SETTINGS.join(" and ")));

@@ -85,7 +85,7 @@ impl Moving {
         };
         let mut rules = match &roster.origin {
             None => return Ok(()),
-            Some(Origin::File(_)) if !roster.is_established => match formation.first_master() {
+            Some(Origin::File(_)) if roster.awaits_origin() => match formation.first_master() {
                 Some(first) if first.id == formation.me().id => (Masters::None, Mandate::Usual),
                 _ => (Masters::Any, Mandate::Withheld),
             },

@@ -3,12 +3,13 @@
 //! Whatever is not listed here is a directive of the data node, and goes through its loader.
 
 mod mistakes;
+mod sharding;
 mod sources;
 #[cfg(test)]
 mod tests;
 
 use crate::origin::Source;
-use crate::roster::{self, MACHINES_MAX, MACHINES_MIN};
+use crate::roster::{self, MACHINES_MIN};
 use config::{Config, LoadError, Loaded};
 pub use mistakes::refusal;
 use runtime::tls::Tls;
@@ -38,6 +39,10 @@ Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a fi
   --from HOST:PORT|URL          Move in from a running Redis, Valkey or Redoubt; `redoubt group cutover` ends the move
   --from FILE                   Begin with the data of an RDB file or AOF directory
   --from-ca-cert-file FILE      The CA of a rediss:// source [default: the group's, or the system's]
+  --shards N                    Found N shards of three machines each. Further machines are spares
+  --spread DB,...               With shards: the databases whose keys are spread over all. Each other one stays whole [default: none]
+  --replace-after SECONDS       With shards: how long a machine may be silent before a spare takes its place [default: 300]
+  --availability-zone ZONE      With shards: each has its copies in different zones [default: the host]
   --dir DIR                     Holds the data and the machine's identity [default: the working directory]
   --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
   --password-file FILE
@@ -81,6 +86,9 @@ const NO_PEERS: &str = "--peers is missing. A group needs three machines, each s
 const OWN: &[&str] = &[
     "peers",
     "expect",
+    "shards",
+    "spread",
+    "replace-after",
     "from",
     "from-ca-cert-file",
     "password",
@@ -135,6 +143,8 @@ pub type Read<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 pub struct Options {
     pub peers: Vec<Address>,
     pub expect: Option<usize>,
+    pub sharding: Option<crate::shards::Sharding>,
+    pub replace_after_secs: u64,
     pub from: Option<Source>,
     pub from_ca_file: Option<String>,
     /// The directives that were given.
@@ -197,7 +207,10 @@ impl Options {
                 sources.refuse("--expect: expected a number from 3 to 7, or 1. For two machines, start one with --expect 1, and let the other join.");
                 None
             }
-            _ => sources.number("expect", MACHINES_MIN..=MACHINES_MAX),
+            _ => sources.number(
+                "expect",
+                MACHINES_MIN..=roster::machines_max(sources.get("shards").is_some()),
+            ),
         };
         if listed.is_empty() && expect != Some(1) {
             sources.refuse(NO_PEERS);
@@ -222,6 +235,8 @@ impl Options {
                 .get("from-ca-cert-file")
                 .map(|path| os::folder().join(path).to_string_lossy().into()),
             given: loaded.given.keys().copied().collect(),
+            sharding: sharding::parse(&sources, &loaded),
+            replace_after_secs: sources.time("replace-after", Seconds, 1).unwrap_or(300),
             password: text("password").or(requirepass),
             announce: text("announce"),
             port,
@@ -262,6 +277,19 @@ impl Options {
         let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
         let tls_parts = [!config.tls_cert_file.is_empty(), !config.tls_key_file.is_empty(), has_ca];
         let complaints = [
+            (
+                self.sharding.is_some()
+                    && matches!(&self.from, Some(Source::File(path)) if crate::moving::files::is_in_the_way(path, self)),
+                "With shards, the file of `from` must be outside `dir`.",
+            ),
+            (
+                self.sharding.is_some() && self.bus_port().is_none_or(|port| ports.contains(&port)),
+                "The cluster bus needs a port of its own: data-port + 10000, or cluster-port.",
+            ),
+            (
+                self.sharding.is_some() && matches!(self.from, Some(Source::Server(..))),
+                "With shards, `from` takes only a file. Stop the writers, and fetch one with `redoubt cli --rdb FILE`.",
+            ),
             (
                 self.password.is_none() && config.protected_mode && !is_local,
                 "A password is missing. Set REDOUBT_PASSWORD, the same on each machine. To run without one, set ALLOW_EMPTY_PASSWORD=yes.",

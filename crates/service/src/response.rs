@@ -1,7 +1,7 @@
 //! What a machine does about the verdict: it shows it, steps back in elections, and gives up the master's role.
 
 use crate::roles::Roles;
-use crate::roster::Id;
+use crate::roster::{Id, Machine};
 use crate::verdict::{Facts, Severity, Verdict};
 use runtime::log;
 use stdx::MonoMs;
@@ -22,6 +22,10 @@ impl Response {
         };
         let (sentinel, name) = (sentinel.role().machine(), &facts.roster.name);
         let fields = fields(facts, verdict);
+        if facts.roster.sharding.is_some() {
+            // The bus itself replaces a master whose disk has failed.
+            return show_in_info(roles, facts.roster.machines.get(&me), fields);
+        }
         sentinel.with_machine(|it| it.show_fields(fields));
 
         let is_wanted = facts.should_hand_over(me) && !roles.is_stopping;
@@ -35,6 +39,24 @@ impl Response {
             );
         }
     }
+}
+
+/// With shards the sentinel monitors nothing. It leads tools to the data node, which shows the verdict.
+fn show_in_info(roles: &Roles, me: Option<&Machine>, mut fields: Vec<(&'static str, String)>) {
+    let Some(((data, sentinel), me)) = roles.data.as_ref().zip(roles.sentinel.as_ref()).zip(me)
+    else {
+        return;
+    };
+    let ip =
+        me.place.as_ref().and_then(|place| place.ip).map_or(me.host.clone(), |ip| ip.to_string());
+    sentinel
+        .role()
+        .machine()
+        .node()
+        .managed()
+        .show(vec![("group-data-node", stdx::show_host_port(&ip, me.data_port))]);
+    fields.push(("group-shard", me.shard().unwrap_or_default().to_string()));
+    data.role().node().managed().show(fields);
 }
 
 /// The verdict in SENTINEL MASTER. Tabs separate the findings, because scripts read that reply by lines.

@@ -2,6 +2,7 @@
 
 use crate::file::{SENTINEL_DIR, Saved};
 use crate::roster::sentinel_id;
+use crate::shards::setup;
 use crate::{Options, hash, lock};
 use config::{Config, Directive, HostPort, Loaded, ReplicationMode};
 use runtime::{Handle, Instance, Signal};
@@ -129,6 +130,7 @@ pub fn start_data(
     saved: &Saved,
     master: Option<(String, u16)>,
     masters: Arc<Mutex<server::data::Masters>>,
+    cluster: Option<server::bus::Managed>,
     repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 ) -> Result<Handle<server::data::Server>, String> {
     let [user, password] = login_words(peer_login(options, saved));
@@ -151,9 +153,10 @@ pub fn start_data(
     };
     let mut loaded = Loaded { config, users: options.users.clone(), ..Loaded::default() };
     add_password(options, &mut loaded);
+    options.sharding.iter().for_each(|it| setup::configure(options, it, &mut loaded.config));
     let server = server::Options::embedded(loaded);
     let masters = Box::new(move || lock(&masters).clone());
-    let supervisor = Supervisor { masters, saves_at_shutdown: !options.has_save, repair };
+    let supervisor = Supervisor { masters, cluster, saves_at_shutdown: !options.has_save, repair };
     server::data::start_in_group(instance(options, options.dir())?, server, supervisor)
         .map_err(explain)
 }
@@ -193,6 +196,7 @@ pub fn start_router(
     let Login { user, password } = saved.login();
     (router.user, router.password) = (user, String::from_utf8(password).ok());
     router.port = options.port;
+    options.sharding.iter().for_each(|it| setup::configure_router(options, it, &mut router));
     router.local_node = data.map(|data| data.role().local_node());
     (router.threads, router.client_socket) =
         (options.router_threads, options.client_socket.clone());
@@ -208,11 +212,14 @@ pub fn start_router(
 
 /// Finds a port that is in use before the machine joins anything.
 pub fn check_ports(options: &Options) -> Result<(), String> {
-    for (name, port) in [
+    let ports = [
         ("port", options.port),
         ("data-port", options.data_port),
         ("sentinel-port", options.sentinel_port),
-    ] {
+    ];
+    for (name, port) in
+        ports.into_iter().chain(options.bus_port().map(|port| ("cluster-port", port)))
+    {
         let listen = runtime::listen::Options { backlog: 1, mark: 0 };
         runtime::listen::open(&options.config.bind, port, listen).map_err(|error| {
             let (at, why) =

@@ -5,6 +5,7 @@
 
 use crate::moving::cutover::Attempt;
 use crate::origin::{Origin, Server};
+use crate::shards::{self, Place, ShardId, Sharding};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use topology::Address;
@@ -18,6 +19,11 @@ pub const MACHINES_MIN: usize = 3;
 pub const MACHINES_MAX: usize = 7;
 /// Replaced machines that may still return. Older ones are removed.
 const REPLACED_MAX: usize = 8;
+
+/// The most machines of a group with shards, or of one without.
+pub fn machines_max(has_shards: bool) -> usize {
+    if has_shards { shards::MACHINES_MAX } else { MACHINES_MAX }
+}
 
 /// One machine. Only it changes its entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,12 +53,25 @@ pub struct Machine {
     pub sentinel_port: u16,
     /// The absent machine whose place it took.
     pub replaces: Option<Id>,
+    /// Present with `--shards`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub place: Option<Place>,
 }
 
 impl Machine {
     /// How it is named in messages.
     pub fn title(&self) -> String {
         format!("{} ({})", stdx::show_host_port(&self.host, self.port), show(self.id))
+    }
+
+    /// `None` for a spare, and in a group without shards.
+    pub fn shard(&self) -> Option<ShardId> {
+        self.place.as_ref()?.shard
+    }
+
+    /// Its `availability-zone`, in a group with shards.
+    pub fn zone(&self) -> Option<&str> {
+        Some(self.place.as_ref()?.zone.as_str()).filter(|zone| !zone.is_empty())
     }
 
     /// Where it takes messages.
@@ -158,6 +177,9 @@ pub struct Roster {
     pub inherited: Option<Inherited>,
     /// The latest change of a password.
     pub rotation: Option<Rotation>,
+    /// Present if it was founded with `--shards`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sharding: Option<Sharding>,
     /// When one machine founded it alone, in Unix milliseconds.
     pub alone_since: Option<u64>,
     /// Present if it was founded with `--from`.
@@ -226,7 +248,15 @@ impl Roster {
 
     /// Whether the group began with data that no sync record protects yet.
     pub(crate) fn awaits_origin(&self) -> bool {
-        self.origin.is_some() && !self.is_established
+        self.origin.is_some() && !self.is_established && self.sharding.is_none()
+    }
+
+    /// The machine that has yet to write the file of `--from` into the shards.
+    pub fn file_holder(&self) -> Option<Id> {
+        match self.origin {
+            Some(Origin::File(holder)) if !self.sharding.as_ref()?.is_filled => Some(holder),
+            _ => None,
+        }
     }
 
     /// Two machines may move into one group without hearing each other, and then give it two IDs.
@@ -256,6 +286,9 @@ impl Roster {
         self.is_established |= other.is_established;
         self.has_isolation_default |= other.has_isolation_default;
         self.has_guests &= other.has_guests;
+        if let Some((ours, theirs)) = self.sharding.as_mut().zip(other.sharding.as_ref()) {
+            ours.merge(theirs);
+        }
         self.confirmed_loss = self.confirmed_loss.max(other.confirmed_loss);
         self.inherited = self.inherited.max(other.inherited);
         self.rotation = self.rotation.take().max(other.rotation.clone());
@@ -274,7 +307,8 @@ impl Roster {
         self.replaced.insert(absent.id, absent.serial);
         let replaced = || self.machines.values().filter(|machine| self.is_replaced(machine));
         let oldest = replaced().filter(|it| it.id != absent.id).min_by_key(|it| it.started);
-        if let Some(id) = oldest.filter(|_| replaced().count() > REPLACED_MAX).map(|it| it.id) {
+        let most = if self.sharding.is_some() { shards::MACHINES_MAX } else { REPLACED_MAX };
+        if let Some(id) = oldest.filter(|_| replaced().count() > most).map(|it| it.id) {
             self.remove(id);
         }
     }
@@ -286,6 +320,7 @@ impl Roster {
 
     pub(crate) fn is_valid(&self) -> bool {
         is_name(&self.name)
+            && self.sharding.as_ref().is_none_or(Sharding::is_valid)
             && self.origin.as_ref().is_none_or(Origin::is_valid)
             && self.machines.iter().all(|(id, machine)| *id == machine.id && machine.is_valid())
             && self.replaced.values().all(|serial| *serial < u64::MAX / 2)

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The default of `down-after-milliseconds` in sync mode, where a needless failover loses nothing, and otherwise.
-const DOWN_AFTER_MS: u64 = 1000;
+pub const DOWN_AFTER_MS: u64 = 1000;
 const ASYNC_DOWN_AFTER_MS: u64 = 5000;
 const FAILOVER_TIMEOUT_MS: u64 = 10_000;
 /// The pause before an order is repeated, and how long a group without a record may have the wrong master.
@@ -138,6 +138,16 @@ impl Upkeep {
             return;
         };
         let (node, sentinel) = (data.role().node(), sentinel.role().machine());
+        if roster.sharding.is_some() {
+            // Any node of the cluster may vote, and only the root shard changes users.
+            node.ha().set_voters(false, 0);
+            let lead = health.shards.as_ref().and_then(|it| it.lead.as_ref());
+            let is_root = lead.is_some_and(|it| crate::shards::balance::contains(&it.slots, 0));
+            if !roles.is_stopping && (is_root || self.requested.is_some()) {
+                self.order_data_node(node, formation, roster, health, false);
+            }
+            return;
+        }
         node.ha().set_voters(
             health.awaits_seat(),
             if roster.has_guests { 0 } else { roster.active().count() },
@@ -298,7 +308,7 @@ impl Upkeep {
                 hashes: old.cloned().collect(),
             };
             (order, Some(Input::Retired(rotation.serial)))
-        } else if users_stamp(node).is_empty() {
+        } else if users_stamp(node).is_empty() && roster.sharding.is_none() {
             // Until the users are stored, a master that restarts with another password would impose that.
             (Order::StoreUsers, None)
         } else {

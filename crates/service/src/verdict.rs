@@ -8,6 +8,7 @@
 
 mod group;
 mod machine;
+mod shards;
 #[cfg(test)]
 mod tests;
 
@@ -109,6 +110,9 @@ pub struct Verdict {
 impl<'a> Facts<'a> {
     /// Judges the group.
     pub fn verdict(&self) -> Verdict {
+        if let Some(state) = self.shards() {
+            return shards::verdict(self, &state);
+        }
         let has_master = self.serving().is_some() || self.guest_master().is_some();
         let blocked = || Finding::failure("blocked", &format!("Blocked, {}", self.why_blocked()));
         let mut findings = Vec::from_iter((!has_master).then(blocked));
@@ -140,7 +144,10 @@ impl<'a> Facts<'a> {
 
     /// Whether a machine should become master only if no other can.
     pub fn is_impaired(&self, id: Id) -> bool {
-        self.roster.machines.get(&id).is_some_and(|it| machine::is_impaired(self, it))
+        self.roster
+            .machines
+            .get(&id)
+            .is_some_and(|it| machine::is_impaired(&self.of_shard(it.shard()), it))
     }
 
     /// Whether `me` is a master whose disk has failed, and the others can elect a better one without its vote.
@@ -171,6 +178,7 @@ impl<'a> Facts<'a> {
     /// Whether only the absent machines, or `accept-loss`, can make the group serve again.
     pub fn lacks_majority(&self) -> bool {
         self.roster.is_established
+            && self.roster.sharding.is_none()
             && !self.roster.has_guests
             && self.serving().is_none()
             && !self.is_majority(self.healths.len())
@@ -195,6 +203,12 @@ impl<'a> Facts<'a> {
 
     /// The last possible loss, unless an operator has confirmed it.
     pub fn unconfirmed_loss(&self) -> Option<crate::vitals::Loss> {
+        if let Some(sharding) = &self.roster.sharding {
+            return self
+                .all_vitals()
+                .filter_map(|it| it.loss)
+                .find(|it| !sharding.confirmed_losses.contains(it));
+        }
         let loss = self.all_vitals().filter_map(|it| it.loss).max();
         loss.filter(|_| loss > self.roster.confirmed_loss)
     }

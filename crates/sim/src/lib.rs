@@ -26,6 +26,7 @@
 //! | [`replay`] | the same behind a router, held to exactly-once replay |
 //! | [`settings`] | changes of users and settings, and the check that a revoked login never returns |
 //! | [`machines`] | groups of `redoubt node`, from their founding on |
+//! | [`shards`] | the same with `--shards`: resizing, spares and zones |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -38,6 +39,7 @@ pub mod machines;
 pub mod replay;
 mod report;
 pub mod settings;
+pub mod shards;
 pub mod storage;
 pub mod sync;
 pub mod traffic;

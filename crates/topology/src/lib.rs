@@ -25,6 +25,7 @@ mod link;
 mod map;
 mod record;
 mod report;
+pub mod spread;
 mod survey;
 mod sync;
 mod unsupported;

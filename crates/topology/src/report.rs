@@ -78,6 +78,11 @@ impl Report {
         self.views.iter().find(|view| view.name() == group)
     }
 
+    /// The data node beside a sentinel of `redoubt node --shards`, which monitors nothing.
+    pub fn own_data_node(&self) -> Option<crate::Address> {
+        Some(self.info.get("group_data_node")).filter(|text| !text.is_empty())?.parse().ok()
+    }
+
     /// A cluster node's own line.
     pub fn myself(&self) -> Option<&ClusterNode> {
         self.cluster.iter().find(|node| node.is_myself)
@@ -89,6 +94,7 @@ impl Report {
         let node = |address| Member { address, kind: Some(Kind::Node), trust: trust.for_node() };
         let cluster = self.cluster.iter().filter(|node| node.is_member());
         let mut found: Vec<_> = cluster.map(ClusterNode::address).map(node).collect();
+        found.extend(self.own_data_node().map(node));
         for view in &self.views {
             found.extend(view.nodes().map(|listed| node(listed.address())));
             found.extend(view.sentinels.iter().map(|peer| Member {

@@ -118,7 +118,7 @@ pub fn masters_among(found: &[Found<()>], group: Option<&str>) -> Result<Vec<Mas
 
     let views = reports().flat_map(|(_, report)| &report.views);
     let names: BTreeSet<_> = views.clone().map(|view| view.name()).collect();
-    if reports().any(|(_, report)| report.info.is_sentinel()) {
+    if reports().any(|(_, report)| report.info.is_sentinel() && report.own_data_node().is_none()) {
         let name = group.or(names.first().copied().filter(|_| names.len() == 1));
         let views: Vec<_> = views.filter(|view| Some(view.name()) == name).collect();
         let newest = views.iter().max_by_key(|view| view.master.config_epoch());

@@ -46,7 +46,7 @@ function modeOf(state, group) {
 
 /**
  * The verdict of `redoubt node`, from the machine that sees the most failures. Other groups have none.
- * @param {Group} group
+ * @param {{ views: Pick<Group["views"][number], "fields">[] }} group
  */
 function verdictOf(group) {
   const texts = (list = "") => list.split("\t").filter(Boolean).map((finding) => finding.replace(/^\S+ /, ""));
@@ -61,6 +61,22 @@ function verdictOf(group) {
   // A machine that is cut off calls a group blocked that serves.
   return verdicts.sort((a, b) => Number(a.isBlocked) - Number(b.isBlocked) || b.failures.length - a.failures.length).at(0);
 }
+
+/**
+ * With shards, the data nodes have the verdict on the whole group in INFO.
+ * @param {State} state
+ */
+function shardsVerdict(state) {
+  const infos = Object.values(state.members).flatMap((member) => (member && !trouble(member) ? [member.info] : []));
+  const rename = (/** @type {[string, string | undefined]} */ [name, value]) => [name.replace("_", "-"), value];
+  return verdictOf({ views: infos.map((info) => ({ fields: Object.fromEntries(Object.entries(info).map(rename)) })) });
+}
+
+/**
+ * @param {State} state
+ * @param {Group} group
+ */
+const isSpare = (state, group) => state.members[group.master]?.info.group_shard === "0";
 
 /** @param {State} state */
 const servingGroups = (state) =>
@@ -91,7 +107,7 @@ export function health(state) {
   if (state.layout === "cluster" && slotCount(serving) < SLOTS) return ["bad", "Slots unassigned"];
   if (masters.some((master) => master?.info.cluster_state === "fail")) return ["bad", "Cluster down"];
   if (serving.some((group) => modeOf(state, group).tone === "bad")) return ["bad", "Writes blocked"];
-  const isDegraded = state.groups.some(
+  const isDegraded = shardsVerdict(state)?.failures.length ?? state.groups.some(
     (group) =>
       verdictOf(group)?.failures.length ||
       trouble(state.members[group.master]) ||
@@ -147,10 +163,13 @@ export function overview(state, failovers, redraw) {
     sentinel: new Set(state.groups.flatMap((group) => group.views.map((view) => view.sentinel))).size,
     router: state.routers.length,
   });
-  const machines = state.groups.reduce((sum, group) => sum + (verdictOf(group)?.machines ?? 0), 0);
+  const sharded = shardsVerdict(state);
+  const spares = state.groups.filter((group) => isSpare(state, group)).map((group) => nameOf(state, group.master));
+  const machines = sharded?.machines ?? state.groups.reduce((sum, group) => sum + (verdictOf(group)?.machines ?? 0), 0);
   const parts = totals.filter(([, total]) => total).map(([noun, total]) => plural(total, noun));
   const [title, summary] = machines ? ["Group", [plural(machines, "machine")]] : [TITLES[state.layout], parts];
   const groups = state.groups.map((group, index) => {
+    if (isSpare(state, group)) return null;
     const nodes = groupPanel(state, group, index);
     if (!group.views.length || verdictOf(group)) return nodes;
     const quorum = group.views.find((view) => view.is_up)?.fields.quorum;
@@ -160,7 +179,7 @@ export function overview(state, failovers, redraw) {
   const problems = state.groups.flatMap((group) => {
     const failed = group.nodes.filter((node) => trouble(state.members[node]));
     const notes = failed.map((node) => `${nameOf(state, node)} ${trouble(state.members[node])}`);
-    if (modeOf(state, group).tone === "bad") notes.push("writes blocked");
+    if (modeOf(state, group).tone === "bad" && !isSpare(state, group)) notes.push("writes blocked");
     if (notes.length && lastCopyBanner(state, group)) notes.push("no replica left");
     return notes.length ? [h("p", {}, h("b", {}, `${group.name}: `), notes.join(", "))] : [];
   });
@@ -170,8 +189,11 @@ export function overview(state, failovers, redraw) {
     state.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of members. Some are not polled."),
     state.history_problem && h("p.banner.warn", {}, state.history_problem),
     groups.length > 3 && problems.length > 0 && h("div.banner.warn", {}, problems),
+    ...(sharded?.failures ?? []).map((text) => h("p.banner.bad", {}, text)),
+    ...(sharded?.warnings ?? []).map((text) => h("p.banner.warn", {}, text)),
     charts(state, redraw),
     ...(state.layout === "cluster" ? [slotPanel(state), h("div.shards", {}, groups)] : groups),
+    spares.length > 0 && panel("Spares", [], h("p", {}, spares.join(", "))),
     latestFailover(failovers),
     servicePanels(state, servingGroups(state), machines ? "Client ports" : "Routers"),
     h("small.muted", {}, `Select a member to see its details${hasControl ? ", or to kill, pause or start it" : ""}.`),

@@ -168,7 +168,7 @@ impl Restore {
             ensure!(target.naming.is_cluster, "--pin-database-0 needs a cluster as the target");
             target.naming.zero = Some(keyspace::Database::Pinned(0));
         }
-        let state = self.rebuild(Some(target.naming), target.limits)?;
+        let state = self.rebuild(Some(target.naming.clone()), target.limits)?;
         let settings = self.settings(&state)?;
         let number = |name: &[u8]| stdx::parse_u64(settings.as_ref()?.directives.get(name)?);
         if let Some(depth) = number(b"list-compress-depth") {

@@ -39,20 +39,26 @@ impl Place {
 }
 
 /// How a target stores databases.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub struct Naming {
     pub is_cluster: bool,
     /// It is a cluster with real databases, as Valkey's can be.
     pub can_select: bool,
     /// The layout of database 0, if the cluster has settled on one.
     pub zero: Option<Database>,
+    /// The spread databases of `redoubt node --shards`. Its others are pinned.
+    pub spread: Option<std::collections::BTreeSet<u16>>,
 }
 
 impl Naming {
     /// Where keys from `source` go to appear in database `number`.
-    pub fn place(self, source: Place, number: usize) -> Place {
+    pub fn place(&self, source: Place, number: usize) -> Place {
         let range = match u16::try_from(number) {
             _ if !self.is_cluster => return Place::real(number),
+            Ok(it) if self.spread.as_ref().is_some_and(|all| all.contains(&it)) => {
+                return Place::real(number);
+            }
+            Ok(number) if self.spread.is_some() => Database::Pinned(number),
             Ok(0) => self.zero.unwrap_or(if source.number() == 0 {
                 source.range
             } else {

@@ -80,7 +80,8 @@ impl State {
         }
         let is_cluster =
             rebuilt.is_cluster.unwrap_or(shards.iter().flatten().all(|(db, _)| *db == 0));
-        let mut target = target.unwrap_or(Naming { is_cluster, can_select: true, zero: None });
+        let mut target =
+            target.unwrap_or(Naming { is_cluster, can_select: true, ..Naming::default() });
         let mut sizes = BTreeMap::<Place, usize>::new();
         for (&db, table) in shards.iter().flatten() {
             if is_cluster {

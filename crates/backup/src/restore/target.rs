@@ -6,7 +6,7 @@ use persistence::dump::dump_payload;
 use persistence::rdb::EncodeOptions;
 use resp::Value;
 use structures::{Entry, Limits, List, ListNode, ValueRef};
-use topology::{Options, Record, items};
+use topology::{Options, Record, items, spread};
 
 use super::naming::Naming;
 use super::pipeline::Pipeline;
@@ -48,10 +48,13 @@ impl Target {
             config.number("list-compress-depth").unwrap_or(info.has("group_settings").into());
         let (is_redoubt, is_cluster) =
             (info.has("redoubt_version"), info.get("cluster_enabled") == "1");
+        let spread = spread::parse(info.get(spread::INFO_FIELD))
+            .ok()
+            .filter(|_| info.has(spread::INFO_FIELD));
         let can_select = is_cluster && lane.select(1).is_ok();
         let zero =
             if is_cluster && is_redoubt { layout_of_database_0(pipeline, options) } else { None };
-        Ok(Target { naming: Naming { is_cluster, can_select, zero }, limits, is_redoubt })
+        Ok(Target { naming: Naming { is_cluster, can_select, zero, spread }, limits, is_redoubt })
     }
 
     /// The memory that an entry takes there. Here, every list is compressed.

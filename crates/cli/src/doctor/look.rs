@@ -95,15 +95,16 @@ fn ask_sentinel(link: &mut Link, report: &Report) -> Result<Vec<SentinelFacts>, 
 
 /// One group for each shard of a cluster. A node that did not answer goes where the others list it.
 fn group_by_shard(nodes: &[NodeFacts]) -> Vec<Group> {
+    let is_spare = |node: &NodeFacts| node.field("group_shard") == "0";
     let mut shards: BTreeMap<String, Vec<NodeFacts>> = BTreeMap::new();
-    for node in nodes {
+    for node in nodes.iter().filter(|node| !is_spare(node)) {
         let mut tables = nodes.iter().flat_map(|other| &other.cluster);
         let own = node.cluster.iter().find(|line| line.is_myself);
         let line = own.or_else(|| tables.find(|line| line.address() == node.addr));
         let name = line.map(|line| format!("Shard of {}", line.shard()));
         shards.entry(name.unwrap_or_default()).or_default().push(node.clone());
     }
-    let first = nodes.iter().find(|node| node.is_master());
+    let first = nodes.iter().find(|node| node.is_master() && !is_spare(node));
     let place = |node: &NodeFacts| {
         let own = node.cluster.iter().find(|line| line.is_myself)?;
         Some(Placed::new(own, !own.slots.is_empty(), &node.info))

@@ -11,6 +11,7 @@ mod migration;
 mod queues;
 mod reported;
 mod settings;
+mod sharding;
 mod sync;
 mod verdict;
 
@@ -40,6 +41,9 @@ struct Options {
     /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load, and of each evictable database for job queues; 0 checks all
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     scan_keys: u64,
+    /// Instead, list what the applications use that `redoubt node --shards` lacks
+    #[arg(long)]
+    for_shards: bool,
     #[command(flatten)]
     connection: ConnectArgs,
 }
@@ -50,6 +54,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let options: Options = topology::args::parse(words);
     let seeds: Vec<_> = options.addresses.into_iter().map(Member::seed).collect();
     let groups = match options.connection.load() {
+        Ok(connection) if options.for_shards => {
+            println!("With --shards:");
+            return exit_code(list(&sharding::findings(&seeds, &connection)));
+        }
         Ok(connection) => look::look(&seeds, &connection, options.scan_keys),
         Err(why) => {
             eprintln!("redoubt doctor: {why}");
@@ -67,6 +75,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     if !groups.iter().any(answered) {
         return ExitCode::from(2);
     }
+    exit_code(worst)
+}
+
+fn exit_code(worst: Option<Grade>) -> ExitCode {
     match worst {
         None | Some(Grade::Advice) => ExitCode::SUCCESS,
         Some(Grade::Risk | Grade::Broken) => ExitCode::FAILURE,
@@ -105,8 +117,12 @@ fn report(group: &Group) -> Option<Grade> {
         group.sentinels.len(),
         printable(&mode)
     );
-    let findings = judge::findings(group);
-    for finding in &findings {
+    list(&judge::findings(group))
+}
+
+/// Prints findings; returns the worst grade.
+fn list(findings: &[facts::Finding]) -> Option<Grade> {
+    for finding in findings {
         let grade = match finding.grade {
             Grade::Broken => "BROKEN",
             Grade::Risk => "RISK",
@@ -117,5 +133,5 @@ fn report(group: &Group) -> Option<Grade> {
     if findings.is_empty() {
         println!("  nothing is wrong");
     }
-    findings.first().map(|finding| finding.grade)
+    findings.iter().map(|finding| finding.grade).max()
 }

@@ -16,9 +16,16 @@ pub fn entry(group: &Group) -> Option<&Instance> {
 
 /// Warnings are advice, which leaves the exit status alone.
 pub fn findings(group: &Group) -> Vec<Finding> {
-    let Some(entry) = entry(group) else { return Vec::new() };
-    let read = |name, grade| {
-        let all = entry.get(name).split('\t').filter_map(|it| it.split_once(": "));
+    // With shards the verdict is in INFO, and is listed with one of them.
+    let first = group
+        .first_master
+        .as_ref()
+        .filter(|first| group.nodes.iter().any(|it| it.addr == first.addr));
+    let read = |name: &str, grade| {
+        let text = entry(group)
+            .map(|it| it.get(name))
+            .or(first.map(|it| it.field(&name.replace('-', "_"))));
+        let all = text.unwrap_or("").split('\t').filter_map(|it| it.split_once(": "));
         all.filter(|(code, _)| !KNOWN.contains(code))
             .map(move |(_, text)| Finding { grade, text: text.into() })
     };

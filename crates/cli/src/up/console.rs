@@ -61,7 +61,7 @@ impl Control for Members {
             let address = format!("{host}:{}", ports.sentinel_port);
             process(MemberStatus { address, ..node.member.clone() }, true)
         });
-        let voters: Vec<Process> = voters.collect();
+        let voters: Vec<Process> = voters.filter(|_| !snapshot.cluster).collect();
         let nodes =
             snapshot.nodes.into_iter().map(|node| process(node.member, false)).chain(voters);
         nodes

@@ -9,7 +9,7 @@ use super::state::MachinePorts;
 
 /// What to type, one line each, without indentation.
 pub fn lines(snapshot: &Snapshot) -> Vec<String> {
-    if snapshot.cluster {
+    if snapshot.cluster && snapshot.machines.is_empty() {
         return cluster_lines(snapshot);
     }
     if !snapshot.machines.is_empty() {
@@ -47,14 +47,20 @@ pub fn lines(snapshot: &Snapshot) -> Vec<String> {
 /// The same for machines of `redoubt node`.
 fn machine_lines(snapshot: &Snapshot) -> Vec<String> {
     let (program, dir) = (program(), dir_option(&snapshot.dir));
-    let master = snapshot.master.as_deref().unwrap_or("node-1");
+    let leading = snapshot.nodes.iter().find(|node| snapshot.cluster && node.follows.is_none());
+    let master = snapshot
+        .master
+        .as_ref()
+        .or(leading.map(|node| &node.member.name))
+        .map_or("node-1", String::as_str);
+    let victim = if snapshot.cluster { master } else { "master" };
     let spared = snapshot.nodes.iter().position(|node| node.member.name != master).unwrap_or(0);
     let MachinePorts { port, sentinel_port } = snapshot.machines[spared];
     let login = "export REDISCLI_AUTH='the password'   # for all lines below";
     let lines = [
         format!("redis-cli -p {port} incr visits   # any machine's port reaches the master"),
         format!("{program} group status 127.0.0.1:{sentinel_port}"),
-        format!("{program} kill{dir} master   # a replica takes over"),
+        format!("{program} kill{dir} {victim}   # a replica takes over"),
         format!("{program} start{dir} {master}   # the old master comes back as a replica"),
         format!("{program} down{dir}   # stop everything, keep the data"),
     ];

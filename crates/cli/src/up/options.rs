@@ -37,6 +37,13 @@ pub struct UpOptions {
     #[arg(long, conflicts_with_all = ["cluster", "sentinels", "quorum", "failover_timeout"])]
     #[serde(default)]
     pub node: bool,
+    /// With --node: start this many shards of three machines
+    #[arg(long, value_name = "N", requires = "node", conflicts_with = "replicas")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=10))]
+    pub shards: Option<u16>,
+    /// The databases that are spread over the shards, such as 0,2 [default: none]
+    #[arg(long, value_name = "DATABASES", requires = "shards", value_parser = topology::spread::parse)]
+    pub spread: Option<std::collections::BTreeSet<u16>>,
     /// Use `replication-mode sync`, which loses no acknowledged write. The directory keeps the mode
     #[arg(long)]
     pub sync: bool,
@@ -120,6 +127,7 @@ const UP_EXAMPLES: &str = "\
 Examples:
   redoubt up                                       master, 2 replicas, 3 sentinels, live view
   redoubt up --node                                3 machines of `redoubt node`, as in production
+  redoubt up --node --shards 2 --spread 0          6 machines that share database 0
   redoubt up --down-after 500 --detach             in the background, with quick failovers
   redoubt up --cluster                             3 masters that share the keys, 3 replicas
   redoubt up --sync --router                       no lost writes, behind one address

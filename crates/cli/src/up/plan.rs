@@ -44,7 +44,7 @@ pub struct Plan {
     /// Password of all members.
     pub password: Option<String>,
     /// Options that the router is given.
-    pub router_flags: Vec<&'static str>,
+    pub router_flags: Vec<String>,
     /// Things that the user should know, such as ports that were taken.
     pub notes: Vec<String>,
 }
@@ -105,7 +105,7 @@ pub fn prepare(layout: Layout, options: &UpOptions) -> Result<Plan, String> {
         ("--pin-database-0", options.pin_database_0),
         ("--split-transactions", options.split_transactions),
     ];
-    let router_flags = flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
+    let router_flags = flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0.into()).collect();
     Ok(Plan { layout, state, master, cluster_replicas, password, router_flags, notes })
 }
 

@@ -69,7 +69,9 @@ fn spawn_router(mut command: Command, plan: &Plan, port: u16) -> io::Result<Chil
     let (flag, kind) =
         if plan.state.cluster { ("--cluster", Kind::Node) } else { ("--sentinel", Kind::Sentinel) };
     let seeds = plan.state.members.iter().filter(|member| member.kind == kind).map(|it| it.port);
-    for port in seeds.chain(plan.state.machines.iter().map(|it| it.sentinel_port)) {
+    for port in seeds.chain(
+        plan.state.machines.iter().filter(|_| !plan.state.cluster).map(|it| it.sentinel_port),
+    ) {
         command.args([flag, &format!("127.0.0.1:{port}")]);
     }
     command.env("REDOUBT_ROUTER_PASSWORD", plan.password.as_deref().unwrap_or_default()).spawn()

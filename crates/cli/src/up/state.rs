@@ -135,7 +135,7 @@ pub struct MachinePorts {
 /// The whole file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Format of the file: 1, or 2 with `machines`.
+    /// Format of the file: 1, 2 with `machines`, or 3 if those have shards.
     pub version: u32,
     /// The running `up`.
     pub supervisor: Option<ProcessId>,
@@ -164,7 +164,7 @@ impl State {
         };
         let state: State = serde_json::from_str(&text).map_err(|error| named(&path, &error))?;
         match state.version {
-            1 | 2 => Ok(Some(state)),
+            1..=3 => Ok(Some(state)),
             other => Err(io::Error::other(format!(
                 "{} has format {other}, written by a newer redoubt",
                 path.display()

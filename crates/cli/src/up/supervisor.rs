@@ -284,7 +284,9 @@ impl Supervisor {
     fn advance(&mut self) {
         let master = self.model.plan.master;
         match self.phase {
-            Phase::Begin if self.model.plan.state.cluster => {
+            Phase::Begin
+                if self.model.plan.state.cluster && self.model.plan.state.machines.is_empty() =>
+            {
                 (0..self.model.members.len()).for_each(|index| self.spawn_or_fail(index));
                 self.phase = Phase::Nodes;
             }
@@ -365,6 +367,17 @@ impl Supervisor {
         let ports = |ports: Vec<u16>| -> String {
             ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ")
         };
+        if snapshot.cluster && !snapshot.machines.is_empty() {
+            let line = format!(
+                "ready: shards, clients at {}",
+                ports(snapshot.machines.iter().map(|it| it.port).collect())
+            );
+            return self.announce_ready(
+                snapshot,
+                Event::now("up", "ready: everything is up, the shards serve"),
+                &line,
+            );
+        }
         if snapshot.cluster {
             return self.announce_cluster(snapshot);
         }

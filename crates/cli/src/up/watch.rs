@@ -48,6 +48,8 @@ pub struct NodeFacts {
     pub replicas: Vec<Replica>,
     /// What it says of its cluster, if it is in one.
     pub cluster: Option<ClusterFacts>,
+    /// On a machine with shards, its verdict on the group.
+    pub group_state: String,
     /// Its report on sync mode.
     pub sync: Option<SyncStatus>,
 }
@@ -155,7 +157,10 @@ pub fn connect(port: u16, password: Option<&str>) -> Result<Link, Failure> {
 /// Watches a data node until the sink is closed.
 pub fn watch_node(target: &Target, sink: impl Sink) {
     let ask = |link: &mut Link| {
-        Ok(node_facts(&Report::collect(link, &["replication", "persistence", "cluster"])?))
+        Ok(node_facts(&Report::collect(
+            link,
+            &["server", "replication", "persistence", "cluster"],
+        )?))
     };
     poll(target, ask, |facts| sink(Update::Node { member: target.member, facts }));
 }
@@ -271,6 +276,7 @@ fn node_facts(report: &Report) -> NodeFacts {
             down: flagged("fail"),
         }),
         sync: info.sync(),
+        group_state: info.get("group_state").into(),
     }
 }
 

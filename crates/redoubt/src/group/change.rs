@@ -2,7 +2,7 @@
 
 use super::view::{Group, explain, parse_address, title};
 use service::message::{RECORD_SETTINGS, Request};
-use service::roster::{MACHINES_MAX, MACHINES_MIN};
+use service::roster::{MACHINES_MIN, machines_max};
 use std::time::{Duration, Instant};
 use topology::{Failure, printable};
 
@@ -32,19 +32,28 @@ pub fn add(group: &mut Group, text: &str) -> Outcome {
                 "{at} belongs to another group. Two groups never merge: give it an empty directory."
             ));
         }
-        if card.roster.is_none() && group.live().count() >= MACHINES_MAX {
-            return Err(format!("The group has {MACHINES_MAX} machines, which is the limit."));
+        let most = machines_max(group.roster.sharding.is_some());
+        if card.roster.is_none() && group.live().count() >= most {
+            return Err(format!("The group has {most} machines, which is the limit."));
         }
         for (_, member) in group.live() {
-            access.ask(&at, &Request::Exchange(member.clone().into())).map_err(unreachable)?;
+            access.ask(&at, &Request::exchange(member)).map_err(unreachable)?;
         }
         known = Some(card.me.id);
     }
     let machine = group.wait("the machine counts as a copy", |group| {
-        group.card(known?).filter(|card| card.health.is_copy()).map(|card| card.me.clone())
+        group
+            .card(known?)
+            .filter(|card| card.health.is_copy() || card.health.is_spare())
+            .map(|card| card.me.clone())
     })?;
+    let what = if machine.place.is_some() && machine.shard().is_none() {
+        "is a spare"
+    } else {
+        "counts as a copy"
+    };
     Ok(format!(
-        "{} counts as a copy. The group has {} machines.",
+        "{} {what}. The group has {} machines.",
         title(&machine),
         group.roster.active().count()
     ))

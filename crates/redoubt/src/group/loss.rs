@@ -15,7 +15,7 @@ fn amount(Holding { keys, offset, .. }: Holding) -> String {
 }
 
 /// What a machine is known to hold.
-fn holding(group: &Group, machine: &Machine) -> String {
+pub fn holding(group: &Group, machine: &Machine) -> String {
     if let Some(card) = group.card(machine.id) {
         let holding = card.health.holding();
         return holding
@@ -66,7 +66,9 @@ pub fn confirm(group: &mut Group) -> Result<String, String> {
     };
     group.tell_all(&Request::ConfirmLoss(loss))?;
     group.wait("the confirmation is saved", |group| {
-        (group.roster.confirmed_loss >= Some(loss)).then_some(())
+        let is_listed =
+            group.roster.sharding.as_ref().is_none_or(|it| it.confirmed_losses.contains(&loss));
+        (is_listed && group.roster.confirmed_loss >= Some(loss)).then_some(())
     })?;
     Ok(format!("The status no longer warns of the possible loss in epoch {epoch}."))
 }

@@ -16,6 +16,9 @@ fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
         None => return ("down", Some("not asked".into())),
     };
     let why = health.why_no_copy().map(printable);
+    if machine.place.is_some() && machine.shard().is_none() {
+        return ("spare", why);
+    }
     (if health.is_master { "master" } else { "replica" }, why)
 }
 
@@ -44,8 +47,12 @@ fn notes(group: &Group) -> Vec<String> {
     if group.live().any(|(_, card)| card.problems.iter().any(|text| text == NO_PASSWORD)) {
         notes.push(NO_PASSWORD.into());
     }
-    let verified = group.live().filter_map(|(_, card)| card.verification.as_ref());
-    if let Some(result) = verified.max_by_key(|result| result.serial) {
+    let mut verified: Vec<_> = group
+        .live()
+        .filter_map(|(_, card)| Some((card.me.shard(), card.verification.as_ref()?)))
+        .collect();
+    verified.sort_by_key(|(_, result)| result.serial);
+    for result in std::collections::BTreeMap::from_iter(verified).into_values() {
         notes.extend(
             super::verify::advice(result).map(|advice| format!("{} {advice}", result.summary())),
         );
@@ -73,8 +80,11 @@ fn finding_json(it: &Finding) -> serde_json::Value {
 pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let roster = &group.roster;
     let mut machines: Vec<_> = roster.active().map(|it| (it, state(group, it))).collect();
-    machines.sort_by_key(|(machine, _)| machine.address());
-    let copies = machines.iter().filter(|(_, (_, why))| why.is_none()).count();
+    machines
+        .sort_by_key(|(it, _)| (it.shard().map_or(u8::MAX, |shard| shard.number()), it.address()));
+    let shards = group.facts().shards();
+    let copies =
+        machines.iter().filter(|(_, (role, why))| why.is_none() && *role != "spare").count();
     let master = group.serving().map(|(_, card)| (card.me.host.clone(), card.me.data_port));
     let master = master
         .or(group.guest_master().cloned())
@@ -98,19 +108,23 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
         let machines = machines.iter().map(|(it, (role, why))| {
             json!({
                 "id": roster::show(it.id), "host": it.host, "port": it.port, "data_port": it.data_port,
-                "sentinel_port": it.sentinel_port, "role": role, "copy": why.is_none(), "problem": why, "offset": offset(it.id),
+                "sentinel_port": it.sentinel_port, "role": role, "copy": why.is_none() && *role != "spare", "problem": why, "offset": offset(it.id),
             })
         });
-        let status = json!({
+        let mut status = json!({
             "name": roster.name, "id": roster::show(roster.group), "state": word, "mode": mode, "master": master,
             "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(), "notes": notes,
             "findings": verdict.findings.iter().map(finding_json).collect::<Vec<_>>(),
         });
+        shards.iter().for_each(|it| super::shards::status::extend_json(group, it, &mut status));
         format!("{status:#}\n")
     } else {
         let mut rows = vec![["ADDRESS", "ID", "ROLE", "OFFSET", "COPY"].map(String::from)];
         rows.extend(machines.iter().map(|(it, (role, why))| {
-            let copy = why.as_ref().map_or("yes".into(), |why| format!("no: {why}"));
+            let copy =
+                why.as_ref().map_or(if *role == "spare" { "-" } else { "yes" }.into(), |why| {
+                    format!("no: {why}")
+                });
             let offset = offset(it.id).map(|offset| offset.to_string()).unwrap_or_default();
             [
                 stdx::show_host_port(&it.host, it.port),
@@ -124,13 +138,16 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
         let (name, count) = (&roster.name, machines.len());
         let mut text =
             format!("{name}: {word}, {mode} mode, {copies} copies on {count} machines\n\n");
+        let mut places = super::shards::status::columns(machines.iter().map(|it| it.0));
         for [address, id, role, offset, copy] in &rows {
+            text.extend(places.next().filter(|_| shards.is_some()));
             text += &format!(
                 "{address:0$}  {id:16}  {role:7}  {offset:>1$}  {copy}\n",
                 width(0),
                 width(3)
             );
         }
+        text.extend(shards.as_ref().map(super::shards::status::summary));
         text + if notes.is_empty() { "" } else { "\n" }
             + &notes.iter().map(|note| format!("{note}\n")).collect::<String>()
     };

@@ -23,7 +23,9 @@ pub struct Group {
     /// The addresses at which machines were first reached. Their own may be valid only inside their network.
     reached: BTreeMap<Id, Address>,
     pub access: Access,
-    timeout: Duration,
+    pub timeout: Duration,
+    /// Limits [`Group::live`] to one shard.
+    pub scope: Option<service::shards::ShardId>,
 }
 
 /// How to connect and log in.
@@ -153,8 +155,14 @@ impl Group {
                 Ok(Card { roster: Some(roster), me, .. }) => {
                     let (reached, timeout) =
                         ([(me.id, at)].into(), Duration::from_secs(target.timeout.into()));
-                    let mut group =
-                        Group { roster, answers: BTreeMap::new(), reached, access, timeout };
+                    let mut group = Group {
+                        roster,
+                        answers: BTreeMap::new(),
+                        reached,
+                        access,
+                        timeout,
+                        scope: None,
+                    };
                     group.refresh();
                     return Ok(group);
                 }
@@ -210,7 +218,10 @@ impl Group {
 
     /// The machines that answer.
     pub fn live(&self) -> impl Iterator<Item = &(Address, Card)> {
-        self.answers.values().flatten()
+        self.answers
+            .values()
+            .flatten()
+            .filter(|(_, card)| self.scope.is_none() || card.me.shard() == self.scope)
     }
 
     pub fn card(&self, id: Id) -> Option<&Card> {

@@ -87,7 +87,11 @@ impl EventLoop {
                 now: now(),
                 settings: options.settings(),
                 topology: Topology::default(),
-                layout: if options.cluster.is_empty() { Layout::Agreed } else { Layout::Unknown },
+                layout: if options.cluster.is_empty() || options.spread.is_some() {
+                    Layout::Agreed
+                } else {
+                    Layout::Unknown
+                },
                 failover_at: None,
                 outages: Default::default(),
                 stats: Arc::clone(&loops.0[index].stats),

@@ -92,6 +92,8 @@ pub struct Link {
     pub(super) is_subscriber: bool,
     /// What a cluster node was last told, and whether it understands that.
     pub(super) database: Database,
+    /// Its number, or `None` if the node has to be told again.
+    pub(super) database_number: Option<u16>,
     pub(super) knows_databases: bool,
     /// A busy node has refused a part of the setup, so the link is only good for ending the script.
     pub(super) lacks_state: bool,
@@ -197,6 +199,7 @@ impl Session {
             needs_header: true,
             is_subscriber: false,
             database: self.database(cx),
+            database_number: None,
             knows_databases: false,
             lacks_state: false,
         });

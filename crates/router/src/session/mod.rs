@@ -71,6 +71,8 @@ pub struct Settings {
     pub is_cluster: bool,
     pub splits_transactions: bool,
     pub pins_database_0: bool,
+    /// `--spread`. The nodes then check the layout of each database.
+    pub spread: Option<std::collections::BTreeSet<u16>>,
     pub allows_unconfined_scripts: bool,
     pub databases: u16,
     pub hold_timeout_ms: u64,
@@ -349,6 +351,9 @@ impl Session {
     fn database(&self, cx: &Context) -> Database {
         match self.state.database {
             0 if !cx.settings.pins_database_0 => Database::Spread,
+            number if cx.settings.spread.as_ref().is_some_and(|it| it.contains(&number)) => {
+                Database::Spread
+            }
             number => Database::Pinned(number),
         }
     }

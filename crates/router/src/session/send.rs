@@ -208,9 +208,11 @@ impl Session {
             self.before_subscribing(cx, at);
         }
         let (database, link) = (self.database(cx), &mut self.links[at]);
-        if link.knows_databases && link.database != database {
-            link.name_database(Setup::Restore, database);
+        if link.knows_databases && link.database_number != Some(self.state.database) {
+            link.name_database(cx, Setup::Restore, database, self.state.database);
         }
+        link.database_number
+            .take_if(|_| traits.kind == Kind::Reset && cx.settings.spread.is_some());
         let changed = if self.queue[number].needs_help && !link.knows_databases {
             let scripts = lock(&cx.common.scripts);
             let guarded =

@@ -93,12 +93,20 @@ impl Link {
         true
     }
 
-    pub(super) fn name_database(&mut self, setup: Setup, database: Database) {
+    pub(super) fn name_database(
+        &mut self,
+        cx: &Context,
+        setup: Setup,
+        database: Database,
+        number: u16,
+    ) {
         let name = match database {
+            Database::Spread if cx.settings.spread.is_some() => format!("SPREAD:{number}"),
+            _ if cx.settings.spread.is_some() => format!("WHOLE:{number}"),
             Database::Spread => "SPREAD".into(),
             Database::Pinned(number) => number.to_string(),
         };
-        self.database = database;
+        (self.database, self.database_number) = (database, Some(number));
         self.send_setup(setup, &frame::command(["ROUTER", "DATABASE", &name]));
     }
 
@@ -119,7 +127,7 @@ impl Session {
             &frame::command(["HELLO", "2", "ROUTER"].into_iter().chain(expected)),
         );
         if cx.settings.is_cluster {
-            link.name_database(Setup::Database, link.database);
+            link.name_database(cx, Setup::Database, link.database, self.state.database);
         }
         self.ask_for_offer(cx, at);
         let (link, state) = (&mut self.links[at], &self.state);
@@ -208,6 +216,18 @@ impl Session {
         let mut is_usable = true;
         match (setup, error.as_deref()) {
             (Setup::Ignore, _) => {}
+            (Setup::Database, Some(error)) if error.starts_with("LAYOUT") => {
+                self.fail(error.to_owned())
+            }
+            (Setup::Database, Some(error))
+                if cx.settings.spread.is_some() && is_transient(error) =>
+            {
+                is_usable = false
+            }
+            (Setup::Database, Some(_)) if cx.settings.spread.is_some() => self.fail(
+                "ERR The router has --spread, which needs the nodes of `redoubt node --shards`"
+                    .into(),
+            ),
             (Setup::Database, _) => self.links[at].knows_databases = error.is_none(),
             (Setup::Identify | Setup::Restore, Some(error))
                 if error.starts_with("BUSY ") && cx.settings.is_cluster && self.queue.kills() =>

@@ -5,6 +5,7 @@
 //! machine is never called from within its own outputs.
 
 use super::data::Order;
+use super::login::{Logins, Received};
 use super::watch::Watch;
 use crate::io::addr::plain_ip;
 use crate::io::worker::Shared;
@@ -57,6 +58,8 @@ pub struct Driver {
     /// As last told to the machine.
     facts: Facts,
     watch: Watch,
+    /// Present where the bus needs a login.
+    logins: Option<Logins>,
     settings_version: u64,
     routes: u64,
     buffer: Vec<u8>,
@@ -68,7 +71,7 @@ impl Driver {
         shared: Arc<Shared>,
         poll: Poll,
         mut listeners: Vec<TcpListener>,
-        links: Links,
+        managed: Option<super::Managed>,
         disk: Arc<Writer<PersistToken>>,
         news: Receiver<News>,
         orders: Sender<Order>,
@@ -79,11 +82,12 @@ impl Driver {
                 .map_err(|error| format!("epoll: {error}"))?;
         }
         Ok(Driver {
-            watch: Watch::spawn(&shared)?,
+            watch: Watch::spawn(&shared, managed.as_ref().map_or(0, |it| it.error_grace_ms))?,
+            logins: managed.map(|it| Logins::new(it.members)),
             shared,
             poll,
             listeners,
-            links,
+            links: Links::default(),
             disk,
             news,
             orders,
@@ -146,12 +150,58 @@ impl Driver {
                 let error = result.err().map(|error| error.to_string());
                 node.cluster_saved(token, error.as_deref());
             }
+            for conn in
+                self.logins.as_mut().map(|it| it.expired(node.now().mono())).unwrap_or_default()
+            {
+                self.turn_away(&node, conn);
+            }
             self.let_time_pass(&node);
             node.tend_exports(node.now().mono());
         }
     }
 
+    /// Closes a connection that has no valid login.
+    fn turn_away(&mut self, node: &Node, conn: u64) {
+        crate::log::write(
+            crate::log::VERBOSE,
+            "Closing a cluster bus link without a member's login",
+        );
+        self.close(conn);
+        self.input(node, Input::Closed { conn: ConnId(conn) });
+    }
+
+    /// Lets the logins follow an input. Returns what the machine may see of it.
+    fn check_login<'a>(&mut self, node: &Node, input: Input<'a>) -> Option<Input<'a>> {
+        let Some(logins) = &mut self.logins else { return Some(input) };
+        match input {
+            Input::Accepted { conn, .. } => logins.opened(node.now().mono(), conn.0),
+            Input::Connected { conn } => {
+                logins.opened(node.now().mono(), conn.0);
+                self.links.send(conn.0, &logins.greeting());
+            }
+            Input::Closed { conn } => logins.closed(conn.0),
+            Input::Received { conn, bytes } => {
+                let bytes = match logins.receive(conn.0, bytes) {
+                    Received::Admitted(bytes) if conn.0 % 2 == 1 => {
+                        self.links.send(conn.0, &logins.greeting());
+                        bytes
+                    }
+                    Received::Admitted(bytes) | Received::Messages(bytes) => bytes,
+                    Received::Incomplete => return None,
+                    Received::Refused => {
+                        self.turn_away(node, conn.0);
+                        return None;
+                    }
+                };
+                return Some(Input::Received { conn, bytes });
+            }
+            _ => {}
+        }
+        Some(input)
+    }
+
     fn input(&mut self, node: &Node, input: Input<'_>) {
+        let Some(input) = self.check_login(node, input) else { return };
         node.drive_cluster(|machine, now| machine.handle_input(now, input));
         self.carry_out(node);
     }
@@ -330,6 +380,7 @@ impl Driver {
     }
 
     fn close(&mut self, conn: u64) {
+        self.logins.iter_mut().for_each(|logins| logins.closed(conn));
         self.links.close(self.poll.registry(), conn);
         self.happened.retain(
             |h| !matches!(h, Happened::Failed(of, _) | Happened::Closed(of) if *of == conn),

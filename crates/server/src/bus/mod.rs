@@ -9,6 +9,7 @@ mod data;
 mod driver;
 mod file;
 mod import;
+mod login;
 pub(crate) mod settings;
 mod watch;
 
@@ -20,13 +21,31 @@ use cluster::{Cluster, NodeId, Now, PersistToken};
 use config::{Config, HostPort};
 use driver::{Driver, News};
 use file::NodesFile;
+pub use login::Members;
 use node::Node;
 use os::mio::net::TcpListener;
 use os::mio::{Poll, Waker};
 use os::mpsc::channel;
-use runtime::links::Links;
+
 use runtime::state_file::Writer;
 use std::sync::Arc;
+
+/// What `redoubt node --shards` decides for its cluster node.
+#[derive(Clone)]
+pub struct Managed {
+    /// The node's ID, unless its file has one.
+    pub id: NodeId,
+    /// The same for its shard.
+    pub shard: NodeId,
+    /// The databases that routers spread.
+    pub spread: std::collections::BTreeSet<u16>,
+    /// The same as `--spread` takes it.
+    pub spread_text: String,
+    /// How long a master may be stuck in a command.
+    pub error_grace_ms: u64,
+    /// Who may use the bus.
+    pub members: Arc<dyn Members>,
+}
 
 /// What is ready before the data are loaded.
 pub struct Bus {
@@ -35,19 +54,27 @@ pub struct Bus {
     file: NodesFile,
     listeners: Vec<TcpListener>,
     master: Option<HostPort>,
+    managed: Option<Managed>,
 }
 
 impl Bus {
     /// Locks and reads `nodes.conf`, opens the port of the bus, and makes the node one of a cluster.
-    pub fn open(node: &Node, config: &Config) -> Result<Bus, String> {
+    pub fn open(node: &Node, config: &Config, managed: Option<Managed>) -> Result<Bus, String> {
         let (poll, waker) = crate::io::poll_and_waker(driver::WAKE)?;
         let port = port(config)?;
         let (file, conf) = NodesFile::open(config.cluster_config_file.as_path())?;
         let listeners = listen::bus(config, port)?;
-        let options = node::cluster_options(config, random_seed(), random_id()?, random_id()?);
+        let mut options = node::cluster_options(config, random_seed(), random_id()?, random_id()?);
+        if let Some(managed) = &managed {
+            (options.myid, options.shard) = (managed.id, managed.shard);
+            node.managed().start(managed.spread.clone(), managed.spread_text.clone());
+        }
         let now = node.now();
         let now = Now { mono: now.mono(), unix: now.unix() };
-        let machine = Cluster::new(now, conf.as_ref(), options);
+        let mut machine = Cluster::new(now, conf.as_ref(), options);
+        if managed.is_some() {
+            machine.manage();
+        }
         let master = machine.master_address().map(|(host, port)| HostPort { host, port });
         node.cluster().install(machine, {
             let waker = Arc::clone(&waker);
@@ -56,7 +83,7 @@ impl Bus {
                 let _ = waker.wake();
             })
         });
-        Ok(Bus { poll, waker, file, listeners, master })
+        Ok(Bus { poll, waker, file, listeners, master, managed })
     }
 
     /// Whom this node followed when it last ran.
@@ -66,7 +93,7 @@ impl Bus {
 
     /// Starts the threads.
     pub fn spawn(self, shared: &Arc<Shared>) -> Result<(), String> {
-        let Bus { poll, waker, file, listeners, .. } = self;
+        let Bus { poll, waker, file, listeners, managed, .. } = self;
         let (news, wait_news) = channel::<News>();
         let disk: Arc<Writer<PersistToken>> = Writer::new(file.path().to_path_buf());
         disk.spawn(|_| false, {
@@ -84,9 +111,9 @@ impl Bus {
             move || data::run(&shared, &wait_orders, &waker)
         })?;
         settings::spawn(shared)?;
-        let links = Links::default();
+
         let driver =
-            Driver::new(Arc::clone(shared), poll, listeners, links, disk, wait_news, orders)?;
+            Driver::new(Arc::clone(shared), poll, listeners, managed, disk, wait_news, orders)?;
         runtime::spawn("cluster", move || driver.run())?;
         crate::log::write(NOTICE, "The cluster bus is listening");
         Ok(())

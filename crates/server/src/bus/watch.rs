@@ -18,17 +18,20 @@ pub struct Watch {
     /// Grows before and after each wait for a stripe, so it is odd during one.
     steps: Arc<AtomicU64>,
     seen: u64,
+    /// How long a command may run, if that is longer than `cluster-node-timeout`.
+    error_grace_ms: u64,
+    busy_since: Option<stdx::MonoMs>,
 }
 
 impl Watch {
     /// Starts the threads, which run until the instance ends.
-    pub fn spawn(shared: &Shared) -> Result<Watch, String> {
+    pub fn spawn(shared: &Shared, error_grace_ms: u64) -> Result<Watch, String> {
         let steps = Arc::new(AtomicU64::new(0));
         let (node, counter) = (Arc::clone(&shared.node), Arc::clone(&steps));
         runtime::spawn("cluster-probe", move || probe_stripes(&node, &counter))?;
         let node = Arc::clone(&shared.node);
         runtime::spawn("cluster-names", move || resolve_names(&node))?;
-        Ok(Watch { steps, seen: 0 })
+        Ok(Watch { steps, seen: 0, error_grace_ms, busy_since: None })
     }
 
     /// Why this node cannot serve now. A pause, `maxmemory` and `min-replicas-to-write` do not count: the operator
@@ -38,6 +41,12 @@ impl Watch {
         let config = &node.settings().config;
         let steps = self.steps.load(Relaxed);
         let is_stuck = std::mem::replace(&mut self.seen, steps) == steps && steps % 2 == 1;
+        let is_busy = is_stuck
+            || node.scripts().is_busy()
+            || shared.sleep_until_us.load(Relaxed) > node.host().mono_us();
+        let (now, grace_ms) =
+            (node.now().mono(), self.error_grace_ms.saturating_sub(config.cluster_node_timeout));
+        self.busy_since = self.busy_since.or(Some(now)).filter(|_| is_busy);
         let needs_rdb = config.stop_writes_on_bgsave_error && !config.save.is_empty();
         if node.persistence().is_loading() {
             Some("it is loading its data")
@@ -47,10 +56,7 @@ impl Watch {
             Some("the RDB cannot be written")
         } else if node.in_sync().is_on() && node.drive_cluster(|it, _| it.has_unsaved_slots()) {
             Some("nodes.conf cannot be written")
-        } else if is_stuck
-            || node.scripts().is_busy()
-            || shared.sleep_until_us.load(Relaxed) > node.host().mono_us()
-        {
+        } else if self.busy_since.is_some_and(|since| now.since(since) >= grace_ms) {
             Some("a script or command does not end")
         } else {
             None

@@ -120,6 +120,8 @@ impl Server {
 pub struct Supervisor {
     /// Without an AOF, a shutdown saves even if there are no save points.
     pub saves_at_shutdown: bool,
+    /// Present with `--shards`.
+    pub cluster: Option<crate::bus::Managed>,
     /// Is asked before each attempt to reach a master.
     pub masters: Box<dyn Fn() -> Masters + Send + Sync>,
     /// Is told of data files that do not load, and may wait. True once they are out of the way.
@@ -223,7 +225,8 @@ fn build(
 
     let listeners = listen::all(&config)?;
     shared.listening.note(&listeners);
-    let bus = config.cluster_enabled.then(|| Bus::open(&node, &config)).transpose()?;
+    let managed = tools.supervisor.as_ref().and_then(|it| it.cluster.clone());
+    let bus = config.cluster_enabled.then(|| Bus::open(&node, &config, managed)).transpose()?;
     if let Some(bus) = &bus {
         // Not a directive, but from here on the same: whom this node follows when it starts.
         config.replicaof = bus.master();

@@ -103,7 +103,8 @@ impl Formation {
             (
                 self.settings.source.is_some()
                     && roster.is_established
-                    && roster.source().is_none(),
+                    && roster.source().is_none()
+                    && roster.file_holder().is_none(),
                 "Remove its --from, which has no effect in an existing group.",
             ),
         ];

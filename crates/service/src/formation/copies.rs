@@ -2,7 +2,7 @@
 
 use super::Formation;
 use crate::message::{Card, Health, Holding};
-use crate::roster::Id;
+use crate::roster::{Id, Machine};
 use crate::verdict::Facts;
 use crate::verify::{Verification, View};
 use std::collections::BTreeMap;
@@ -11,7 +11,9 @@ impl Formation {
     /// Takes the card of a machine of this group.
     pub(super) fn note_data(&mut self, card: &Card) {
         self.held.extend(card.health.holding().map(|holding| (card.me.id, (self.now, holding))));
-        card.verification.iter().for_each(|result| self.note_verification(result));
+        if self.is_sibling(&card.me) {
+            card.verification.iter().for_each(|result| self.note_verification(result));
+        }
     }
 
     pub fn note_verification(&mut self, result: &Verification) {
@@ -33,7 +35,9 @@ impl Formation {
 
     /// Whether another machine is the master, and serves or waits only for more copies.
     pub fn hears_master(&self) -> bool {
-        self.machines().iter().filter_map(|it| self.card_of(it.id)).any(
+        // A spare has nothing to lose.
+        let has_its_data = |it: &&Machine| self.me.shard().is_none() || self.is_sibling(it);
+        self.machines().into_iter().filter(has_its_data).filter_map(|it| self.card_of(it.id)).any(
             |Card { health, .. }| {
                 health.is_serving()
                     || (health.is_master
@@ -58,11 +62,16 @@ impl Formation {
     }
 
     pub(crate) fn copies(&self, unix_ms: u64) -> View<'_> {
+        let mut machines = self.healths();
+        self.machines()
+            .iter()
+            .filter(|it| !self.is_sibling(it))
+            .for_each(|it| _ = machines.remove(&it.id));
         View {
             now: self.now,
             unix_ms,
             me: self.me.id,
-            machines: self.healths(),
+            machines,
             latest: self.saved.verification.as_ref(),
         }
     }

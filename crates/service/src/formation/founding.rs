@@ -7,7 +7,7 @@
 use super::{Answer, Contact, Formation, Need};
 use crate::message::Card;
 use crate::origin::Found;
-use crate::roster::{Id, MACHINES_MAX, MACHINES_MIN, Roster};
+use crate::roster::{Id, MACHINES_MIN, Roster};
 use std::collections::BTreeMap;
 use std::task::Poll;
 use topology::Address;
@@ -22,6 +22,7 @@ impl Formation {
         if self.settings.has_data {
             return Err("The directory holds data of another server, and no peer has a group. To begin with that data, add --from with the path of its RDB file or AOF directory. Otherwise use an empty directory.".into());
         }
+        self.check_shard_count(listed)?;
         let is_alone = self.settings.expect == Some(1);
         let founds_alone =
             |(_, it): &(_, &Answer)| matches!(it, Answer::Machine(card) if card.offer.is_alone);
@@ -30,7 +31,7 @@ impl Formation {
             self.problems.push(format!("Waiting for {at} to found the group (--expect 1)."));
             return Ok(());
         }
-        if !(MACHINES_MIN..=MACHINES_MAX).contains(&listed) && !is_alone {
+        if !(MACHINES_MIN..=self.machines_max()).contains(&listed) && !is_alone {
             return Err(format!(
                 "No peer has a group to join, and a new group needs at least three machines and at most seven, but --peers lists \
                  {listed}. List them all, or add --expect N if one name stands for all. To begin with one machine, add --expect 1."
@@ -63,7 +64,7 @@ impl Formation {
                 ));
                 return Ok(());
             }
-            None if view.len() < listed || view.len() > MACHINES_MAX => {
+            None if view.len() < listed || view.len() > self.machines_max() => {
                 return Err(format!(
                     "--peers lists {listed} machines, but they are {} with this one. A new group needs at least three, each \
                      listed once.",
@@ -86,6 +87,7 @@ impl Formation {
             self.become_member(Roster {
                 group: self.me.id,
                 name: self.settings.name.clone(),
+                sharding: self.settings.sharding.clone(),
                 machines: machines.map(|machine| (machine.id, machine)).collect(),
                 alone_since: is_alone.then_some(self.me.started),
                 origin,
@@ -137,7 +139,7 @@ impl Formation {
         } else if card.offer.name != self.settings.name {
             Some(format!("its --name is '{}'", topology::printable(&card.offer.name)))
         } else {
-            None
+            self.why_other_shards(card)
         }
     }
 

@@ -1,7 +1,7 @@
 //! How a machine without a group enters one that exists.
 
 use super::{Answer, Formation, PlainGroup};
-use crate::roster::{self, MACHINES_MAX, Machine, Roster};
+use crate::roster::{self, Machine, Roster};
 
 /// How long a reason to give up must hold. A machine that has just started may be wrong about the others.
 const DOUBT_MS: u64 = 2000;
@@ -42,6 +42,9 @@ impl Formation {
             _ => None,
         });
         if let Some(group) = plain.max_by_key(|group| group.master.is_some()) {
+            if self.settings.sharding.is_some() {
+                return Err("A Sentinel group cannot move in with --shards. Found a new group, and restore a backup into it.".into());
+            }
             self.move_in(group);
             return Ok(());
         }
@@ -55,6 +58,9 @@ impl Formation {
         self.saved.renewal.round = roster.renewal_round();
         self.show_secrets();
         self.saved.is_sync |= roster.inherited.is_none();
+        if roster.sharding.is_some() {
+            self.saved.format = crate::file::SHARDS_FORMAT;
+        }
         (self.saved.roster, self.saved.promise) = (Some(roster), None);
         self.has_announced = true;
         self.view.clear();
@@ -78,6 +84,8 @@ impl Formation {
                 "The peers' group is named '{name}'. To join it, add --name {name}."
             ));
         }
+        super::sharding::check_group(&roster, self.settings.sharding.as_ref())?;
+        let most = self.machines_max();
         if self.settings.has_data && !roster.has_guests {
             return Err("The directory holds data of another server, which joining would overwrite. Use an empty directory. Only a new group can begin with that data, through --from.".into());
         }
@@ -90,9 +98,9 @@ impl Formation {
                 roster.replace(&absent);
                 self.me.replaces = Some(absent.id);
             }
-            None if roster.active().count() >= MACHINES_MAX => {
+            None if roster.active().count() >= most => {
                 return Err(format!(
-                    "The group has {MACHINES_MAX} machines, which is the limit. Run `redoubt group remove` first."
+                    "The group has {most} machines, which is the limit. Run `redoubt group remove` first."
                 ));
             }
             None => {}
@@ -105,7 +113,10 @@ impl Formation {
     fn pick_absent<'a>(&self, roster: &'a Roster) -> Option<&'a Machine> {
         let absent =
             roster.active().filter(|it| it.id != self.me.id && self.card_of(it.id).is_none());
-        absent.max_by_key(|machine| machine.address() == self.me.address())
+        let absent = absent.filter(|machine| machine.zone() == self.me.zone());
+        absent.max_by_key(|machine| {
+            (machine.address() == self.me.address(), machine.shard().is_some())
+        })
     }
 
     /// Two machines that join together may take the same place. The one with the higher ID takes another. So does one whose

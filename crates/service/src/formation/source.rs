@@ -107,6 +107,10 @@ impl Formation {
 
     /// Asks for the file to be loaded, unless it is.
     fn has_loaded_file(&mut self) -> bool {
+        // Shards get the file once they are formed.
+        if self.settings.sharding.is_some() {
+            return true;
+        }
         self.need = Need::Load;
         self.problems.extend((!self.is_loaded).then(|| "Loading the file of --from.".into()));
         self.is_loaded

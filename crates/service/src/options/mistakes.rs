@@ -8,7 +8,7 @@ use topology::printable;
 /// Directives that this mode sets itself, with what to use instead.
 const MANAGED: [(&str, &str); 8] = [
     ("replicaof", "the group chooses its master, and `from` moves in from another server"),
-    ("cluster-enabled", "a group is not a cluster"),
+    ("cluster-enabled", "a group is not a cluster, unless it has `shards`"),
     ("daemonize", "use a service manager"),
     ("pidfile", "use a service manager"),
     ("tls-port", "with tls-cert-file, every port uses TLS"),
@@ -89,10 +89,9 @@ pub fn warnings(options: &Options, loaded: &Loaded) -> Vec<String> {
             options.sentinel_port
         )
     }));
-    let for_clusters = config
-        .changed()
-        .into_iter()
-        .filter(|row| row.name.starts_with("cluster-") && !config.cluster_enabled);
+    let for_clusters = config.changed().into_iter().filter(|row| {
+        row.name.starts_with("cluster-") && !config.cluster_enabled && options.sharding.is_none()
+    });
     all.extend(
         for_clusters
             .map(|row| format!("`{}` is ignored: a group is not a cluster. Remove it.", row.name)),

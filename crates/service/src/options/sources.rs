@@ -180,7 +180,7 @@ impl Sources {
                 self.origins.push(origin.into());
                 return Ok(());
             }
-            (Some("peers"), _, [_, ..]) => ("peers", values.join(",")),
+            (Some(name @ ("peers" | "spread")), _, [_, ..]) => (name, values.join(",")),
             (Some(name), _, [value]) => (name, value.clone()),
             (Some(name), None, _)
                 if !SECRETS.contains(&name)

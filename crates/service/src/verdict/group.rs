@@ -95,7 +95,7 @@ fn redundancy(facts: &Facts) -> Option<Finding> {
     Some(Finding::warning(code, &text))
 }
 
-fn possible_loss(facts: &Facts) -> Option<Finding> {
+pub(super) fn possible_loss(facts: &Facts) -> Option<Finding> {
     let [_, epoch] = facts.unconfirmed_loss()?;
     let text = format!(
         "Epoch {epoch} began with a possible loss of acknowledged writes. Check the data, and then run `redoubt group confirm-loss`."
@@ -103,7 +103,7 @@ fn possible_loss(facts: &Facts) -> Option<Finding> {
     Some(Finding::warning("possible-loss", &text))
 }
 
-fn backup(facts: &Facts) -> Option<Finding> {
+pub(super) fn backup(facts: &Facts) -> Option<Finding> {
     let vitals = facts.serving()?.vitals.as_ref()?;
     let state = match vitals.backup_age? {
         age if vitals.is_backup_empty && age > FIRST_BACKUP_SECS => {

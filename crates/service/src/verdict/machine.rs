@@ -51,7 +51,7 @@ pub(super) fn is_impaired(facts: &Facts, machine: &Machine) -> bool {
         || !facts.cut_off_from(machine, machine.data_port).is_empty()
 }
 
-fn megabytes(bytes: u64) -> String {
+pub(super) fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / f64::from(1 << 20))
 }
 

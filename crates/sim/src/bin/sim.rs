@@ -40,6 +40,9 @@ struct Arguments {
     /// Run groups of `redoubt node`: founding, machine faults, and changes of users and settings.
     #[arg(long, group = "setup")]
     node: bool,
+    /// Run groups of `redoubt node --shards`: founding, resizing, spares, and faults of machines and zones.
+    #[arg(long, group = "setup")]
+    shards: bool,
     /// Print all traffic of an idle cluster of whole nodes, in both replication modes.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u8).range(6..))]
     sync_traffic: Option<u8>,
@@ -80,6 +83,7 @@ fn main() -> ExitCode {
     let (flag, run): (&str, Run) = match arguments {
         Arguments { cluster: true, .. } => (" --cluster", &cluster::chaos::run),
         Arguments { node: true, .. } => (" --node", &sim::machines::run),
+        Arguments { shards: true, .. } => (" --shards", &sim::shards::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),
         Arguments { data: true, .. } => (" --data", &storage::chaos::run),
         Arguments { sync: Some(topology), is_async, settings: shares_settings, .. } => {

@@ -33,7 +33,7 @@ const SHOWN_FIELDS: [&str; 20] = [
     "sync_",
     "users_",
     "settings_",
-    "group_settings",
+    "group_",
 ];
 /// Left out of the latency, which they would dominate on a quiet node.
 const HOUSEKEEPING: [&str; 9] =
@@ -206,8 +206,12 @@ impl<'a> Directory<'a> {
         masters.sort_by_key(|master| *master.slots[0].start());
         let shard = |(index, master): (usize, &&ClusterNode)| {
             let nodes = table.iter().filter(|node| node.shard() == master.id);
+            // `redoubt node` numbers its shards itself.
+            let mut members =
+                nodes.clone().filter_map(|node| self.members.get(&node.address().to_string()));
+            let number = members.find_map(|member| member.report.info.number("group_shard"));
             Group {
-                name: format!("Shard {}", index + 1),
+                name: format!("Shard {}", number.unwrap_or(index + 1)),
                 master: self.name(master.address()),
                 nodes: nodes.map(|node| self.name(node.address())).collect(),
                 slots: master.slots.iter().map(|run| run.clone().into_inner()).collect(),

@@ -239,7 +239,8 @@ impl Metrics {
         }
         let [state, reason, remedy] =
             ["sync_state", "sync_reason", "sync_remedy"].map(|field| info.text(field));
-        if state.is_empty() {
+        // A spare has no copies to watch.
+        if state.is_empty() || info.text("group_shard") == "0" {
             return;
         }
         for known in ["ok", "degraded", "blocked"] {

@@ -32,6 +32,9 @@ impl Model {
 
     /// What is not as it should be.
     pub(super) fn missing(&self, master: Option<usize>) -> Vec<String> {
+        if self.plan.state.cluster && !self.plan.state.machines.is_empty() {
+            return self.members.iter().filter_map(missing_with_shards).collect();
+        }
         let mut missing = if self.plan.state.cluster {
             self.missing_in_cluster()
         } else {
@@ -119,6 +122,17 @@ impl Model {
             (!facts.link_up).then(|| format!("{name}: link to the master"))
         }
     }
+}
+
+/// The machines judge their group themselves.
+fn missing_with_shards(member: &Member) -> Option<String> {
+    let lack = match &member.node {
+        _ if member.state() != MemberState::Running => member.state().word(),
+        Some(node) if node.group_state != "ok" => "the shards are not complete",
+        _ if member.routes == Some(false) => "knows no master",
+        _ => return None,
+    };
+    Some(format!("{}: {lack}", member.record.name))
 }
 
 fn others(count: u64) -> String {

@@ -1,0 +1,165 @@
+//! The subcommands in a group with shards. The machines do the work, so it goes on if a command is interrupted.
+
+pub mod loss;
+pub mod resize;
+pub mod status;
+
+use super::view::{Group, explain, title};
+use service::message::Request;
+use service::roster::Id;
+use service::shards::state::{Member, Presence, State};
+use service::shards::{COPIES, Order, ShardId, Sharding, planner};
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
+type Outcome = Result<String, String>;
+
+fn state(group: &Group) -> State {
+    group.facts().shards().unwrap_or_default()
+}
+
+/// Returns once every machine that answers has saved the change.
+fn amend(group: &mut Group, change: &Sharding) -> Result<(), String> {
+    group.wait("every machine has saved the request", |group| {
+        let has_it = |known: &Sharding| {
+            known.goal >= change.goal && known.leaving.is_superset(&change.leaving)
+        };
+        let mut known =
+            group.live().filter_map(|(_, card)| card.roster.as_ref()?.sharding.as_ref()).peekable();
+        let is_saved = known.peek().is_some() && known.all(has_it);
+        _ = is_saved || group.tell_all(&Request::Amend(change.clone())).is_ok();
+        is_saved.then_some(())
+    })
+}
+
+fn order(group: &Group, id: Id, order: Order) -> Result<(), String> {
+    let (at, _) =
+        group.live().find(|(_, card)| card.me.id == id).ok_or("The machine does not answer.")?;
+    group
+        .access
+        .ask(at, &Request::Order(order))
+        .map(drop)
+        .map_err(|failure| format!("{at}: {}", explain(&failure)))
+}
+
+fn confirm(is_confirmed: bool) -> Result<(), String> {
+    if is_confirmed {
+        return Ok(());
+    }
+    if !std::io::stdin().is_terminal() {
+        return Err("Nothing was changed. To go ahead, add --yes.".into());
+    }
+    eprint!("Type yes to go on: ");
+    let mut answer = String::new();
+    let agrees = std::io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes";
+    if agrees { Ok(()) } else { Err("Nothing was changed.".into()) }
+}
+
+/// Runs a subcommand of a group without shards on each shard, even if it fails on one.
+fn each<T>(
+    group: &mut Group,
+    run: impl Fn(&mut Group, ShardId) -> Result<T, String>,
+) -> Result<Vec<T>, String> {
+    let state = state(group);
+    let mut shards = group.facts().blocked_shards(&state);
+    shards.extend(state.leads.keys());
+    let (mut shards, mut results) = (Vec::from_iter(shards), Vec::new());
+    shards.sort_by_key(|shard| shard.number());
+    for shard in shards {
+        group.scope = Some(shard);
+        results.push(run(group, shard).map_err(|why| format!("Shard {shard}: {why}")));
+    }
+    group.scope = None;
+    if results.is_empty() {
+        Err("The group has no shard yet.".into())
+    } else {
+        results.into_iter().collect()
+    }
+}
+
+pub fn verify(group: &mut Group) -> Result<ExitCode, String> {
+    let codes = each(group, |group, shard| {
+        crate::subcommands::print(format!("Shard {shard}\n").as_bytes());
+        super::verify::run(group)
+    })?;
+    Ok(codes.into_iter().find(|code| *code != ExitCode::SUCCESS).unwrap_or(ExitCode::SUCCESS))
+}
+
+pub fn set(group: &mut Group, name: &str, value: &str) -> Outcome {
+    if name.eq_ignore_ascii_case("replication-mode") && !value.eq_ignore_ascii_case("sync") {
+        return Err("Nothing was changed. A group with shards is always in sync mode.".into());
+    }
+    let set = |group: &mut Group, shard| {
+        Ok(format!("Shard {shard}: {}", super::change::set(group, name.into(), value.into())?))
+    };
+    Ok(each(group, set)?.join("\n"))
+}
+
+pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
+    let before = state(group);
+    let is_master = |state: &State, id| state.leads.values().any(|lead| lead.master == id);
+    let target = match to {
+        Some(text) => group.resolve(text)?,
+        None if before.shards().len() > 1 => {
+            return Err(
+                "Each shard has its own master. Name the next one of a shard with --to.".into()
+            );
+        }
+        None => {
+            let replica =
+                before.machines.iter().find(|it| it.is_copy && !is_master(&before, it.id));
+            group.roster.machines[&replica.ok_or("No replica counts as a copy.")?.id].clone()
+        }
+    };
+    let (id, name) = (target.id, title(&target));
+    let shard = before.machine(id).filter(|it| it.is_copy).and_then(|it| it.shard);
+    let shard = shard.ok_or(format!("{name} does not count as a copy, so it cannot take over."))?;
+    if !is_master(&before, id) {
+        order(group, id, Order::Promote)?;
+    }
+    group.wait("the machine serves as master", |group| {
+        group
+            .card(id)?
+            .health
+            .is_serving()
+            .then(|| format!("{name} is the master of shard {shard} now."))
+    })
+}
+
+/// A running member leaves once a spare has its data. A spare or a silent machine is removed at once.
+pub fn remove(group: &mut Group, text: &str) -> Outcome {
+    let (machine, state) = (group.resolve(text)?, state(group));
+    let (id, name) = (machine.id, title(&machine));
+    match machine.shard() {
+        Some(shard) if !state.leads.contains_key(&shard) && !state.is_accounted_for() => {
+            let why = group.facts().why_shard_is_blocked(shard);
+            return Err(format!(
+                "Nothing was changed. {name} may have writes that no other machine has. Blocked, {why}"
+            ));
+        }
+        Some(shard) if group.card(id).is_some() => {
+            let can_step_in =
+                |it: &&Member| it.presence == Presence::Heard && planner::fits(&state, it, shard);
+            let spares = state.staying(None).into_iter().filter(can_step_in);
+            if spares.chain(state.staying(Some(shard))).filter(|it| it.id != id).count() < COPIES {
+                return Err(format!(
+                    "Nothing was changed. Shard {shard} needs three machines, and no spare can take the place of {name}. Start another \
+                     machine first, or free three with `redoubt group shards`."
+                ));
+            }
+            amend(group, &Sharding { leaving: [id].into(), ..state.sharding })?;
+        }
+        _ => group.tell_all(&Request::Remove(id))?,
+    }
+    group.wait("the machine has left", |group| has_removed(group, id).then_some(()))?;
+    Ok(format!(
+        "Removed {name}, and revoked its login. The group has {} machines.",
+        group.roster.active().count()
+    ))
+}
+
+/// Whether every machine that answers has saved a removal.
+fn has_removed(group: &Group, id: Id) -> bool {
+    let mut rosters = group.live().filter_map(|(_, card)| card.roster.as_ref());
+    group.roster.removed.contains(&id) && rosters.all(|roster| roster.removed.contains(&id))
+}

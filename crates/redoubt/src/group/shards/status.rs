@@ -1,0 +1,84 @@
+//! What `redoubt group status` adds for shards.
+
+use crate::group::view::Group;
+use serde_json::{Value, json};
+use service::roster::Machine;
+use service::shards::state::State;
+use service::shards::{Lead, balance};
+
+pub fn size(bytes: u64) -> String {
+    indicatif::HumanBytes(bytes).to_string()
+}
+
+/// The whole databases that a shard has the slots of.
+fn databases(state: &State, lead: &Lead) -> Vec<u16> {
+    let whole = state.sharding.databases.whole();
+    whole
+        .filter(|(_, slot)| balance::contains(&lead.slots, *slot))
+        .map(|(number, _)| number)
+        .collect()
+}
+
+/// The first columns of the table: their heading, and then each machine's.
+pub fn columns<'a>(machines: impl Iterator<Item = &'a Machine>) -> impl Iterator<Item = String> {
+    let mut rows = vec![("SHARD".to_owned(), "ZONE".to_owned())];
+    rows.extend(machines.map(|it| {
+        (
+            it.shard().map_or("-".into(), |it| it.to_string()),
+            topology::printable(it.zone().unwrap_or("-")),
+        )
+    }));
+    let width = rows.iter().map(|row| row.1.chars().count()).max().unwrap_or(0);
+    rows.into_iter().map(move |(shard, zone)| format!("{shard:5}  {zone:width$}  "))
+}
+
+/// One line for each shard, and one about the spread databases.
+pub fn summary(state: &State) -> String {
+    let mut text = String::from("\n");
+    for shard in state.shards() {
+        let Some((lead, load)) = state.leads.get(&shard).zip(state.load(shard)) else {
+            text += &format!("Shard {shard}: no master\n");
+            continue;
+        };
+        let limit = load.limit.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
+        let whole: String = load
+            .whole
+            .iter()
+            .map(|(number, bytes)| format!(", database {number} ({})", size(*bytes)))
+            .collect();
+        text += &format!(
+            "Shard {shard}: {} slots, {}{limit}{whole}\n",
+            balance::count(&lead.slots),
+            size(load.used)
+        );
+    }
+    text + &format!(
+        "Spread databases: {}\n",
+        topology::spread::show(&state.sharding.databases.spread)
+    )
+}
+
+/// Adds the same to the JSON of a group.
+pub fn extend_json(group: &Group, state: &State, status: &mut Value) {
+    let shards = state.shards().into_iter().map(|shard| {
+        let (lead, load) = (state.leads.get(&shard), state.load(shard));
+        let master = lead.and_then(|lead| group.roster.machines.get(&lead.master));
+        json!({
+            "number": shard.number(), "copies": state.copies(shard),
+            "master": master.map(|it| stdx::show_host_port(&it.host, it.data_port)),
+            "slots": lead.map(|it| balance::count(&it.slots)), "migrating": lead.is_some_and(|it| it.is_migrating),
+            "databases": lead.map(|it| databases(state, it)),
+            "memory_used": load.map(|it| it.used), "memory_limit": load.and_then(|it| it.limit),
+        })
+    });
+    status["master"] = Value::Null;
+    status["shards"] = shards.collect();
+    status["shards_wanted"] = state.sharding.goal.shards.into();
+    status["resizing"] = (!state.sharding.goal.is_reached).into();
+    status["spread"] = json!(state.sharding.databases.spread);
+    for entry in status["machines"].as_array_mut().into_iter().flatten() {
+        let machine = group.roster.active().find(|it| entry["id"] == service::roster::show(it.id));
+        entry["shard"] = json!(machine.and_then(|it| Some(it.shard()?.number())));
+        entry["zone"] = json!(machine.and_then(|it| it.zone()));
+    }
+}

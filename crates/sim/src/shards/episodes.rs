@@ -1,0 +1,242 @@
+//! What happens to a group with shards. Nothing here destroys every copy of a write.
+
+use super::{Scene, ZONES, card, look};
+use crate::chaos::pick;
+use crate::{HostId, Program, SENTINEL_PORT, World};
+use service::message::{Card, Request};
+use service::roster::Rotation;
+use service::shards::{COPIES, Goal, Sharding};
+use std::net::Ipv4Addr;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Episode {
+    /// One shard more or less, mostly with a fault on the way.
+    Resize,
+    /// A machine returns with an empty disk.
+    Wipe,
+    /// A machine stays down until a spare has its place, and may then return.
+    Lose,
+    /// A running member is removed.
+    Retire,
+    /// All shards must serve without one zone.
+    ZoneOutage,
+    /// All stop, and most return at new addresses.
+    Recreate,
+    /// A fault hits while the machines renew the secrets with which they log in to the bus.
+    Renew,
+}
+
+use Episode::*;
+pub const ALL: [Episode; 7] = [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, Renew];
+
+impl Scene {
+    fn all(&self) -> Vec<HostId> {
+        self.hosts.iter().map(|it| it.0).collect()
+    }
+
+    /// A random machine, if possible one of this kind.
+    fn choose(&mut self, fits: impl Fn(&Card) -> bool) -> (HostId, usize) {
+        let fitting: Vec<_> = self
+            .hosts
+            .iter()
+            .copied()
+            .filter(|it| card(&self.world, it.0).is_some_and(|it| fits(&it)))
+            .collect();
+        pick(&mut self.world.prng, if fitting.is_empty() { &self.hosts } else { &fitting })
+    }
+
+    fn pause(&mut self, most_ms: u64) {
+        let ms = self.world.prng.between(0, most_ms);
+        self.world.run_ms(ms);
+    }
+
+    fn crash(&mut self, host: HostId) {
+        if self.world.prng.chance(50) { self.world.kill(host) } else { self.world.power_off(host) }
+    }
+
+    fn restart(&mut self, host: HostId, move_percent: u64) {
+        if self.world.prng.chance(move_percent) {
+            self.next_address += 1;
+            self.world.set_address(host, Ipv4Addr::new(10, 0, 6, self.next_address).into());
+        }
+        self.world.start(host);
+    }
+
+    fn wait_for_exit(&mut self, hosts: &[HostId]) -> Result<(), String> {
+        self.wait("the machines have exited", |world| {
+            hosts.iter().all(|host| !world.sim.is_alive(*host))
+        })
+    }
+
+    /// A short fault, mostly of the planner or of a master that is migrating.
+    fn disturb(&mut self) -> Result<(), String> {
+        let lowest =
+            self.all().into_iter().filter_map(|host| Some(card(&self.world, host)?.me.id)).min();
+        let (host, _) = match self.world.prng.below(4) {
+            0 => self.choose(|card| Some(card.me.id) == lowest),
+            1 => self.choose(|_| true),
+            _ => self.choose(|card| {
+                card.health.shards.iter().flat_map(|it| &it.lead).any(|it| it.is_migrating)
+            }),
+        };
+        let others: Vec<HostId> = self.all().into_iter().filter(|other| *other != host).collect();
+        match self.world.prng.below(7) {
+            0 => self.world.stall(host),
+            1 => self.world.partition(&[host], &others),
+            2 => self.world.cut(&[host], &others[..others.len() / 2]),
+            3 => {
+                self.world.terminate(host);
+                self.wait_for_exit(&[host])?;
+            }
+            _ => self.crash(host),
+        }
+        self.pause(3000);
+        self.world.heal_all();
+        if self.world.sim.is_alive(host) {
+            self.world.resume(host)
+        } else {
+            self.restart(host, 30)
+        }
+        Ok(())
+    }
+
+    /// Starts the machines in any order. In half of the runs one fails while the shards form.
+    pub(super) fn found(&mut self) -> Result<(), String> {
+        for host in self.all() {
+            let ms = self.world.prng.between(0, 400);
+            self.world.after(ms, move |world| world.start(host));
+        }
+        self.world.run_ms(500);
+        if self.world.prng.chance(50) {
+            self.pause(4000);
+            self.disturb()?;
+        }
+        Ok(())
+    }
+
+    /// Starts machines until each of these zones has so many.
+    fn provide(
+        &mut self,
+        zones: impl IntoIterator<Item = usize>,
+        count: usize,
+    ) -> Result<(), String> {
+        for zone in zones {
+            while self.hosts.iter().filter(|it| it.1 == zone).count() < count {
+                let host = self.world.add(Program::Machine, "");
+                self.configure(host, zone);
+                self.world.start(host);
+            }
+        }
+        self.settle()
+    }
+
+    /// Tells two machines, so that one fault does not lose the request.
+    fn request(&mut self, request: &Request) -> Result<(), String> {
+        let words = ["SENTINEL", "GROUP", &membership::encode(request)];
+        self.all()
+            .into_iter()
+            .take(2)
+            .try_for_each(|host| self.call((host, SENTINEL_PORT), 0, &words).map(drop))
+    }
+
+    fn amend(&mut self, change: impl FnOnce(&mut Sharding)) -> Result<(), String> {
+        let mut sharding =
+            look(&self.world, |_, state| state.sharding).ok_or("there is no group")?;
+        change(&mut sharding);
+        self.request(&Request::Amend(sharding))
+    }
+
+    fn ask_for(&mut self, shards: usize) -> Result<(), String> {
+        self.shards = shards;
+        self.amend(|it| it.goal = Goal { serial: it.goal.serial + 1, shards, is_reached: false })
+    }
+
+    fn resize(&mut self) -> Result<(), String> {
+        let before = self.shards;
+        let has_spares = self.hosts.len() >= COPIES * (before + 1);
+        let grows = before == 1 || has_spares || (before == 2 && self.world.prng.chance(25));
+        let after = if grows { before + 1 } else { before - 1 };
+        self.provide(0..ZONES, after)?;
+        self.ask_for(after)?;
+        // A migration of so few keys is over before a card shows it.
+        let is_moving = |world: &World, host: HostId| {
+            let node = world.sim.inspect(host, service::Service::node).flatten();
+            node.is_some_and(|node| node.moves().list(None).iter().any(|it| it.ended.is_none()))
+        };
+        let hosts = self.all();
+        if self.world.prng.chance(30) {
+            self.pause(3000);
+        } else if self
+            .world
+            .run_until(10_000, |world| hosts.iter().any(|host| is_moving(world, *host)))
+        {
+            self.pause(40);
+            let moving: Vec<HostId> =
+                hosts.into_iter().filter(|host| is_moving(&self.world, *host)).collect();
+            if let Some(host) = self.world.pick(&moving).filter(|_| self.world.prng.chance(60)) {
+                self.world.report.count("crashes in a migration", 1);
+                self.crash(host);
+                self.pause(2000);
+                self.restart(host, 30);
+                return Ok(());
+            }
+        }
+        if self.world.prng.chance(20) { self.ask_for(before) } else { self.disturb() }
+    }
+
+    pub(super) fn perform(&mut self, episode: Episode) -> Result<(), String> {
+        let (host, zone) = self.choose(|card| card.health.is_copy());
+        let id = card(&self.world, host).ok_or("a machine has ended")?.me.id;
+        match episode {
+            Resize => self.resize()?,
+            Wipe => {
+                self.crash(host);
+                self.world.wipe(host);
+                self.pause(2000);
+                self.restart(host, 50);
+            }
+            Lose => {
+                self.provide([zone], self.shards + 1)?;
+                self.crash(host);
+                self.hosts.retain(|it| it.0 != host);
+                if self.world.prng.chance(50) {
+                    self.settle()?;
+                    self.hosts.push((host, zone));
+                    self.restart(host, 30);
+                }
+            }
+            Retire => {
+                self.provide([zone], self.shards + 1)?;
+                self.world.allow_exit(host, service::EXIT_BAD_INPUT.into());
+                self.amend(|it| it.leaving.extend([id]))?;
+                self.hosts.retain(|it| it.0 != host);
+                self.wait_for_exit(&[host])?;
+            }
+            ZoneOutage => {
+                let (lost, left): (Vec<_>, Vec<_>) =
+                    self.hosts.iter().copied().partition(|it| it.1 == zone);
+                lost.iter().for_each(|it| self.crash(it.0));
+                self.read_all(left[0].0)?;
+                lost.iter().for_each(|it| self.restart(it.0, 30));
+            }
+            Recreate => {
+                let (hosts, crashes) = (self.all(), self.is_durable && self.world.prng.chance(50));
+                hosts.iter().for_each(|host| {
+                    if crashes { self.crash(*host) } else { self.world.terminate(*host) }
+                });
+                self.wait_for_exit(&hosts)?;
+                hosts.into_iter().for_each(|host| self.restart(host, 70));
+            }
+            Renew => {
+                self.request(&Request::Rotate(Rotation {
+                    serial: 1,
+                    is_done: true,
+                    ..Rotation::default()
+                }))?;
+                self.pause(2000);
+                self.disturb()?;
+            }
+        }
+        Ok(())
+    }
+}

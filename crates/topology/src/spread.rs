@@ -1,0 +1,23 @@
+//! The list of databases that a group with shards spreads, as `--spread` and INFO write it.
+
+use std::collections::BTreeSet;
+
+/// The field of INFO server. Only the nodes of such a group have it.
+pub const INFO_FIELD: &str = "spread_databases";
+
+/// Reads `0,2` or `none`.
+pub fn parse(text: &str) -> Result<BTreeSet<u16>, String> {
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(BTreeSet::new());
+    }
+    let numbers = text.split([',', ' ']).filter(|word| !word.is_empty()).map(str::parse);
+    numbers
+        .collect::<Result<_, _>>()
+        .map_err(|_| "expected database numbers such as 0,2, or none".into())
+}
+
+/// The reverse.
+pub fn show(spread: &BTreeSet<u16>) -> String {
+    let numbers: Vec<String> = spread.iter().map(u16::to_string).collect();
+    if numbers.is_empty() { "none".into() } else { numbers.join(",") }
+}
