@@ -149,6 +149,20 @@ groups:
         annotations:
           summary: "The copies in the group of {{ $labels.instance }} differed. Run redoubt group verify."
 
+      - alert: RedoubtGroupNotOk
+        expr: redoubt_group_ok == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The group of {{ $labels.instance }} may not survive a failure. redoubt group status says why."
+
+      - alert: RedoubtGroupWarning
+        expr: max by (job, code, machine) (redoubt_group_finding{level="warning"}) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The group has the warning {{ $labels.code }}. redoubt group status names the remedy."
+
       - alert: RedoubtMemoryNearLimit
         expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9 and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m

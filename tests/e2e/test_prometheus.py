@@ -42,6 +42,8 @@ FAULTS = {
     "SettingsDiffer": {f'redoubt_settings_digest{{shard="s",instance="{n}"}}': (5, 5 + n) for n in (0, 1)},
     "ChangesUnsaved": {"redoubt_users_unsaved": (0, 0), "redoubt_settings_unsaved": (0, 2)},
     "CopiesDiffer": {"redoubt_group_differing_copies": (0, 1)},
+    "GroupNotOk": {"redoubt_group_ok": (1, 0)},
+    "GroupWarning": {'redoubt_group_finding{level="warning",code="clock"}': (0, 1)},
     "MemoryNearLimit": {
         "redis_memory_used_bytes": (95, 95),
         "redis_memory_max_bytes": (0, 100),
@@ -88,7 +90,7 @@ class Prometheus:
         panels = json.loads((MONITORING / "grafana-dashboard.json").read_text())["panels"]
         queries = [target["expr"] for panel in panels for target in panel["targets"]]
         queries = [re.sub(r"\$\w+", ".+", re.sub(r"\$__\w+", "5m", query)) for query in queries]
-        metric = r"\b(?:redis|redoubt)_(?!router|backup|sentinel_sync|group_differing)\w+"
+        metric = r"\b(?:redis|redoubt)_(?!router|backup|sentinel_sync|group_)\w+"
         names = set(re.findall(metric, RULES.read_text()))
         for query in [*queries, *names]:
             if ("redoubt_sync" in query) == sync:

@@ -46,7 +46,7 @@ def _save(folder, name, certificate, key, password=None):
     return SimpleNamespace(cert=str(cert_path), key=str(key_path), certificate=certificate, private=key)
 
 
-def make(folder, name, issuer=None, kind="ec", password=None, key=None):
+def make(folder, name, issuer=None, kind="ec", password=None, key=None, days=30):
     """A certificate of `issuer`, or of its own."""
     key = key or _key(kind)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -58,7 +58,7 @@ def make(folder, name, issuer=None, kind="ec", password=None, key=None):
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - datetime.timedelta(days=1))
-        .not_valid_after(now + datetime.timedelta(days=30))
+        .not_valid_after(now + datetime.timedelta(days=days))
         .add_extension(x509.BasicConstraints(ca=issuer is None, path_length=None), critical=True)
     )
     if issuer:
