@@ -101,6 +101,7 @@ pub(crate) struct SyncSide {
     resets_minimum: AtomicBool,
     /// See [`Ha::set_voters`].
     awaits_seat: AtomicBool,
+    is_impaired: AtomicBool,
     voter_count: AtomicUsize,
     mandate: Mutex<membership::Mandate>,
     /// The incarnation for which the AOF is called complete; 0 for none.
@@ -206,6 +207,13 @@ impl Ha<'_> {
     pub fn wake_sync(&self) {
         if self.in_sync().is_on() {
             self.sync.wake();
+        }
+    }
+
+    /// An impaired node becomes master only if no other member does.
+    pub fn set_impaired(&self, is_impaired: bool) {
+        if self.sync.is_impaired.swap(is_impaired, SeqCst) != is_impaired {
+            self.wake_sync();
         }
     }
 

@@ -58,6 +58,9 @@ pub(crate) struct Progress {
     unappointed_since: Option<MonoMs>,
     /// The run ID of the process at the master's address, if that may be named to clients.
     confirmed: Option<String>,
+    /// The run IDs of the processes that were seen with the `followed` tenure, and with the one before.
+    leader_run: Option<String>,
+    former_leader_run: Option<String>,
     blocked: Option<String>,
     blocked_since: Option<MonoMs>,
     /// The group has been seen serving.
@@ -243,6 +246,9 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
     }
     if leads(c, m, &m.node) {
         (m.sync.unappointed_since, m.sync.confirmed) = (None, Some(m.node.runid.clone()));
+        m.sync.leader_run.clone_from(&m.sync.confirmed);
+    } else if m.sync.followed == Some(record.ballot) && has_restarted(c, m) {
+        m.sync.unappointed_since = Some(MonoMs(c.now().0.saturating_sub(UNAPPOINTED_MS)));
     } else if has_had_its_say(c, &m.node) {
         m.sync.unappointed_since.get_or_insert(c.now());
     }
@@ -250,6 +256,11 @@ pub(crate) fn observe(c: &mut Core, m: &mut Master) {
     if c.link(m.node.link).proof.is_some() || is_unappointed(c, m) {
         m.sync.confirmed = None;
     }
+}
+
+/// Whether a new process is loading at the master's address. A tenure ends with its process, and this one cannot say so yet.
+fn has_restarted(c: &Core, m: &Master) -> bool {
+    is_loading(c, &m.node) && m.sync.leader_run.as_ref().is_some_and(|run| *run != m.node.runid)
 }
 
 /// A node with a record follows only an appointed master.
@@ -275,6 +286,7 @@ fn has_had_its_say(c: &Core, node: &Node) -> bool {
 
 fn follow(c: &mut Core, m: &mut Master, which: &Which, tenure: Ballot) {
     (m.sync.followed, m.sync.unappointed_since) = (Some(tenure), None);
+    m.sync.former_leader_run = m.sync.leader_run.take();
     let Some(node) = which.node(m).filter(|node| !node.addr.same(&m.node.addr)) else { return };
     let (to, link) = (node.addr.clone(), node.link);
     // Epochs of the configuration go on, for a return to asynchronous mode.
@@ -459,7 +471,10 @@ pub(crate) fn repoint(c: &mut Core, m: &mut Master) {
         let follows = node.role == Role::Replica
             && node.master_host.as_deref().is_some_and(|host| to.is(host, node.master_port));
         // A master that has handed over waits for the order before it sends its clients away.
+        // A machine that has restarted since has no such clients, and no configuration file to rewrite.
         let awaits_order = node.told_at.is_none()
+            && (c.machine_fields.is_empty()
+                || m.sync.former_leader_run.as_ref() == Some(&node.runid))
             && m.previous.as_ref().is_some_and(|(old, _)| old.same(&node.addr));
         let is_wrong = !follows
             || awaits_order

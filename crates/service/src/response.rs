@@ -17,10 +17,11 @@ pub struct Response {
 
 impl Response {
     pub fn step(&mut self, now: MonoMs, roles: &Roles, me: Id, facts: &Facts, verdict: &Verdict) {
-        let Some((_, sentinel)) = roles.data.as_ref().zip(roles.sentinel.as_ref()) else {
+        let Some((data, sentinel)) = roles.data.as_ref().zip(roles.sentinel.as_ref()) else {
             return;
         };
         let (sentinel, name) = (sentinel.role().machine(), &facts.roster.name);
+        data.role().node().ha().set_impaired(facts.is_impaired(me));
         let fields = fields(facts, verdict);
         if facts.roster.sharding.is_some() {
             // The bus itself replaces a master whose disk has failed.

@@ -4,7 +4,7 @@ use super::facts::{Finding, Grade, Group};
 use topology::Instance;
 
 /// `doctor` finds these by itself, in any kind of group.
-const KNOWN: [&str; 4] = ["blocked", "no-copy", "min-copies", "backup"];
+const KNOWN: [&str; 6] = ["blocked", "absent", "few-machines", "no-copy", "min-copies", "backup"];
 
 /// The entry of the machine that sees the most failures.
 pub fn entry(group: &Group) -> Option<&Instance> {

@@ -89,9 +89,10 @@ impl Agent {
         let members = self.roster.values().filter(|node| {
             is_member(node.member.incarnation) && !self.members.is_late(&node.member)
         });
-        let ranked: BTreeSet<(u32, Id)> =
-            members.filter_map(|node| Some((node.priority?, node.member.incarnation))).collect();
-        ranked.into_iter().map(|(_, id)| id).filter(|_| self.has_quorum()).collect()
+        let ranked: BTreeSet<(bool, u32, Id)> = members
+            .filter_map(|node| Some((node.is_impaired, node.priority?, node.member.incarnation)))
+            .collect();
+        ranked.into_iter().map(|(.., id)| id).filter(|_| self.has_quorum()).collect()
     }
 
     pub(super) fn tend_members(&mut self, pause_ms: u64) {

@@ -71,6 +71,7 @@ impl SyncDriver {
             is_volatile: !config.appendonly && config.save.is_empty(),
             is_unsaved: !self.is_journal_saved() || self.completing.is_some(),
             awaits_seat: ha.sync.awaits_seat.load(SeqCst),
+            is_impaired: ha.sync.is_impaired.load(SeqCst),
             voter_count: Some(ha.sync.voter_count.load(SeqCst)).filter(|count| *count > 0),
             mandate,
             is_master: !ha.is_replica(),
