@@ -5,6 +5,7 @@
 
 mod clients;
 mod faults;
+mod promise;
 #[cfg(test)]
 mod tests;
 
@@ -205,6 +206,8 @@ impl Scene {
         for _ in 0..self.world.prng.between(2, 3) {
             self.disturb()?;
         }
+        self.wait_until_whole()?;
+        self.test_promise()?;
         self.wait_until_whole()?;
         self.audit()
     }
