@@ -79,17 +79,16 @@ def test_a_master_with_a_full_disk_hands_over_and_every_tool_says_why(world):
 
 @pytest.mark.full
 def test_a_machine_that_is_too_small_fails_the_status_and_is_passed_over(world):
-    machines = plan(world)
-    small, other = machines[2], machines[0]
-    small.args += ["--maxmemory", "40mb", "--replica-priority", 1]
-    wait_whole(start_with_http(machines))
-    other.group("switchover", "--to", other.address)
-    wait_whole(machines)
-    assert other.at(other.port, "SETRANGE", "big", 50 << 20, "x") > 50 << 20
-    wait_verdict(other, "degraded", "memory")
-    small.wait_log("has memory for 40.0 MB")
-    assert f":{machines[1].port} " in other.group("switchover")
-    assert other.at(other.port, "DEL", "big") == 1
+    machines = found(world)
+    master = master_of(machines)
+    small, large = others(machines, master)
+    small.stop()
+    # Even an empty server takes more.
+    small.args += ["--maxmemory", "100kb", "--replica-priority", 1]
+    small.start().wait_log("has memory for 0.1 MB", timeout=SETTLE)
+    wait_until(lambda: wait_verdict(master, "degraded", "memory")["copies"] == 3, "all are copies", SETTLE, 0.2)
+    assert f":{large.port} " in master.group("switchover")
+    assert large.at(large.port, "CONFIG", "SET", "maxmemory", "100mb") == "OK"
     wait_whole(machines)
 
 
