@@ -283,7 +283,9 @@ impl Cutover {
         let mut next = mark.clone();
         let task =
             if mark < Mark::Commit { self.advance(now, attempt, facts, &mut next) } else { None };
-        if next == Mark::Commit && facts.position.is_some() {
+        // A node that has restarted without its files is at offset 0, where an idle source may be too.
+        let has_data = |own: &Position| own.offset > 0 || attempt.end.as_ref() == Some(own);
+        if next == Mark::Commit && facts.position.as_ref().is_some_and(has_data) {
             self.incarnation.get_or_insert(facts.incarnation);
         }
         attempt.marks.insert(self.me, next);

@@ -107,7 +107,10 @@ impl Follower {
     pub fn describe(&self, health: &mut Health) {
         health.source =
             self.is_routing.then(|| (self.access.server.host.clone(), self.access.server.port));
-        health.follows_source = self.route == Route::Source && self.progress.obstacle.is_none();
+        health.follows_source = match self.route {
+            Route::Source => self.progress.obstacle.is_none(),
+            _ => self.is_routing,
+        };
     }
 
     /// Whether the cutover has promoted a machine.
@@ -180,7 +183,12 @@ impl Follower {
             (None, Masters::Any, Mandate::Usual)
         } else if leads {
             let voters = (cards.len() + 1).min(MACHINES_MIN).max(roster.active().count() / 2 + 1);
-            (Some(None), Masters::None, Mandate::Granted { voters })
+            let is_monitored = formation.health().master.is_some();
+            (
+                Some(None),
+                Masters::None,
+                if is_monitored { Mandate::Granted { voters } } else { Mandate::Withheld },
+            )
         } else {
             (
                 master.clone().map(Some),

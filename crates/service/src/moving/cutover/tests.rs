@@ -249,3 +249,22 @@ fn a_source_that_returns_empty_after_the_fence_stops_nothing() {
         assert!(model.run_until(Model::is_over), "seed {seed}");
     }
 }
+
+#[test]
+fn a_machine_that_has_lost_its_data_since_its_vote_is_not_complete() {
+    let at = |replid: &str, offset| Some(Position { replid: replid.into(), offset });
+    for (end, own, is_complete) in [
+        (9, at("s", 9), true),
+        (9, at("s", 8), false),
+        (0, at("s", 0), true),
+        (0, at("new", 0), false),
+    ] {
+        let mut attempt =
+            Attempt { marks: [(1, Mark::Commit)].into(), end: at("s", end), ..Attempt::default() };
+        let (mut cutover, facts) =
+            (Cutover::new(MonoMs(0), 1), Facts { position: own, ..Facts::default() });
+        cutover.step(MonoMs(0), &mut attempt, &facts);
+        assert_eq!(cutover.is_complete(&attempt, &facts), is_complete, "{facts:?}");
+        assert!(!cutover.is_complete(&attempt, &Facts { incarnation: 1, ..facts }));
+    }
+}
