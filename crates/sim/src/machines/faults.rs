@@ -32,7 +32,7 @@ pub enum Fault {
 }
 
 impl Scene {
-    fn any_host(&mut self) -> HostId {
+    pub(super) fn any_host(&mut self) -> HostId {
         let master = self.master().filter(|_| self.world.prng.chance(50));
         master.unwrap_or_else(|| pick(&mut self.world.prng, &self.hosts))
     }
@@ -42,12 +42,12 @@ impl Scene {
         pick(&mut self.world.prng, &others)
     }
 
-    fn pause(&mut self, most_ms: u64) {
+    pub(super) fn pause(&mut self, most_ms: u64) {
         let ms = self.world.prng.between(0, most_ms);
         self.world.run_ms(ms);
     }
 
-    fn crash(&mut self, host: HostId) {
+    pub(super) fn crash(&mut self, host: HostId) {
         if self.world.prng.chance(50) { self.world.kill(host) } else { self.world.power_off(host) }
     }
 
@@ -58,7 +58,7 @@ impl Scene {
         }
     }
 
-    fn wait_for_exit(&mut self, hosts: &[HostId]) -> Result<(), String> {
+    pub(super) fn wait_for_exit(&mut self, hosts: &[HostId]) -> Result<(), String> {
         let has_ended = self
             .world
             .run_until(12_000, |world| hosts.iter().all(|host| !world.sim.is_alive(*host)));
@@ -250,7 +250,7 @@ impl Scene {
         self.wait_until_whole()
     }
 
-    fn change_password(&mut self, host: HostId) -> Result<(), String> {
+    pub(super) fn change_password(&mut self, host: HostId) -> Result<(), String> {
         let new = format!("{}x", self.password);
         match self.call(
             host,

@@ -1,8 +1,9 @@
-//! Random runs of `redoubt node`: a founding, faults of whole machines, and changes of users and settings.
+//! Random runs of `redoubt node`: a founding, growth from one machine or a move, faults of whole machines, and changes of users and settings.
 //!
 //! No operator helps. There must never be a second group, the clients' history must be linearizable, every acknowledged change must
 //! hold on every machine, and no revoked login may return.
 
+mod beginnings;
 mod clients;
 mod faults;
 mod promise;
@@ -201,7 +202,11 @@ impl Scene {
 
     fn play(&mut self) -> Result<(), String> {
         self.add_clients();
-        self.found();
+        match self.world.prng.below(10) {
+            0..=2 => self.grow()?,
+            3..=4 => self.move_in()?,
+            _ => self.found(),
+        }
         self.wait_until_whole()?;
         for _ in 0..self.world.prng.between(2, 3) {
             self.disturb()?;
