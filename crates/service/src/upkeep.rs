@@ -148,9 +148,11 @@ impl Upkeep {
             }
             return;
         }
+        // A machine with 0.2.0 counts only with a vote. Without the count, a second one gets that.
+        let seats_all = !roster.can_renew() && (1..=2).contains(&health.voters);
         node.ha().set_voters(
             health.awaits_seat(),
-            if roster.has_guests { 0 } else { roster.active().count() },
+            if roster.has_guests || seats_all { 0 } else { roster.active().count() },
         );
         // The sentinel would learn a loopback address for this machine's node, and send the replicas there.
         if formation.me().host.is_empty() && roster.active().count() > 1 {
