@@ -193,6 +193,9 @@ impl Agent {
         let standing = node.drive_cluster(|machine, _| machine.standing());
         let shard = shard_of(&standing);
         let own = steps.into_iter().find(|step| step.machine == me && step.shard == shard);
+        // The first master takes writes a moment before its record lists the slots.
+        let has_early_writes = !state.is_established && formation.health().keys > Some(0);
+        let own = own.filter(|step| !has_early_writes || step.action != Action::Abandon);
         // A replica has its master's shard ID, so one that was away may find that it follows a spare.
         let action = if shard.is_none() && standing.is_replica {
             Some(Action::Release)
