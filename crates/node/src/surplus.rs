@@ -81,7 +81,9 @@ impl Seat {
             "auth" | "hello" | "ping" | "client|setname" | "quit" => true,
             // `redoubt doctor` samples keys.
             "select" | "scan" => self.deadline_ms.is_none(),
-            _ if login != Login::Admin || !is_operating => false,
+            _ if !is_operating => false,
+            // Tools log in only after they have got NOAUTH.
+            _ if login != Login::Admin => login == Login::Nobody,
             _ => {
                 let mut all = lock(&self.all);
                 if all.unknown.remove(&self.id) {
@@ -114,7 +116,7 @@ mod tests {
     fn idle_connections_displace_each_other_and_no_operator() {
         let seats = Seats::default();
         let mut operator = seats.take(1, 0, 2).0;
-        assert!(!operator.allows(Login::Nobody, &spec("info")));
+        assert!(operator.allows(Login::Nobody, &spec("info")) && operator.is_overdue(UNKNOWN_MS));
         assert!(operator.allows(Login::Admin, &spec("info")));
         assert!(!operator.allows(Login::Admin, &spec("get")));
         let (idle, displaced): (Vec<_>, Vec<_>) = (2..6).map(|id| seats.take(id, 0, 2)).unzip();

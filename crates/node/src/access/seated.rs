@@ -22,8 +22,7 @@ impl Node {
         let mark = reply.mark();
         let login = self.seated_login(session);
         // Tools also try commands that this port lacks.
-        let is_allowed =
-            prepared.command.map_or(login == Login::Admin, |it| seat.allows(login, it.spec));
+        let is_allowed = prepared.command.is_none_or(|it| seat.allows(login, it.spec));
         let next = is_allowed.then(|| self.handle_prepared(worker, session, prepared, args, reply));
         let login = self.seated_login(session);
         session.seat = (login != Login::Peer).then_some(seat);
