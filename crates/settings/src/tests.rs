@@ -36,8 +36,7 @@ impl Host for Fake {
 
 impl Fake {
     fn start(saved: Option<Image>) -> Fake {
-        let mut config = Config::default();
-        config.group_settings = true;
+        let config = Config { group_settings: true, ..Config::default() };
         let fake = Fake {
             settings: GroupSettings::new(&config, true),
             catalog: Catalog::new(Vec::new()),

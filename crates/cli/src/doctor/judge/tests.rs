@@ -45,6 +45,7 @@ fn healthy() -> Group {
         ..SentinelFacts::default()
     };
     Group {
+        placement_risks: Vec::new(),
         first_master: None,
         name: "mymaster".into(),
         nodes: vec![
