@@ -122,7 +122,10 @@ def test_celery_and_django_redis_move_under_load(world, kind):
     machines = follow(world, address(source(world, kind=kind)))
 
     def start(name, machine, *words):
-        return Aside(["-m", *words], world, name, E2E_REDIS_URL=f"redis://:{PASSWORD}@{address(machine)}")
+        # On a loaded machine the pause can outlast redis-py's default timeout of 5 s.
+        path = f"/3?socket_timeout={SETTLE}" if name == "django_redis" else "/1"
+        url = f"redis://:{PASSWORD}@{address(machine)}"
+        return Aside(["-m", *words], world, name, E2E_REDIS_URL=url, E2E_REDIS_PATH=path)
 
     workers = {"worker": start("worker", machines[0], "celery", "-A", "replay_work", "worker", "--concurrency", 2)}
     names = zip(("celery", "django_redis"), machines[1:], strict=True)
