@@ -36,7 +36,7 @@ def field(machine, name):
     return int(next(line for line in lines if line.startswith(f"{name}:")).partition(":")[2])
 
 
-@pytest.mark.parametrize("role", ["master", pytest.param("replica", marks=pytest.mark.full)])
+@pytest.mark.parametrize("role", ["replica", pytest.param("master", marks=pytest.mark.full)])
 def test_an_isolated_machine_closes_its_client_port_until_it_has_contact(world, role):
     machines = found_with_http(world, "--isolation-timeout", 2)
     master = master_of(machines)
@@ -110,7 +110,8 @@ def fill(machine, port, leaked):
     pytest.fail("no client was refused")
 
 
-@pytest.mark.parametrize("limit", ["maxclients", pytest.param("descriptors", marks=pytest.mark.full)])
+@pytest.mark.full
+@pytest.mark.parametrize("limit", ["maxclients", "descriptors"])
 def test_leaked_connections_lock_out_neither_machines_nor_operators(world, limit):
     machines = plan(world, *["--maxclients", 40] * (limit == "maxclients"))
     for machine in machines * (limit == "descriptors"):
