@@ -8,7 +8,7 @@ from harness import PATIENCE, wait_until
 from kubernetes import Release, chart, helm
 from test_helm import Application
 
-pytestmark = pytest.mark.redoubt_only
+pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,6 @@ def test_bad_values_are_named(values, error):
     assert done.returncode != 0 and error in done.stderr, done.stderr
 
 
-@pytest.mark.full
 @pytest.mark.root
 def test_pods_with_names_and_tls_grow_to_two_shards_and_restart(world):
     release = Release(world, "topology=node,node.shards=1,node.spread={0},downAfterMs=5000", tls=True)

@@ -117,6 +117,8 @@ def test_spares_and_empty_machines_take_places_by_zone(world):
     assert "was removed" in members[2].fails()
     assert set(shards.members(1)) == {members[0], same, other}
     same.kill9()
+    (same.data / "redoubt-cluster").unlink()
+    assert "is missing or empty" in same.start().fails(1)
     same.wipe()
     same.start()
     assert same in shards.members(1) and contents(shards.client()) == KEYS

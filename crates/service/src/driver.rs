@@ -173,6 +173,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         let stored = Saved::read(&dir)
             .map_err(|why| format!("{why} To rejoin as a new machine, empty the directory."))?;
         let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
+        setup::check_nodes_file(&options, &saved)?;
         saved.local = local(&options);
         if let Some(copies) = saved.imported.take_if(|_| saved.roster.is_none()) {
             moving::files::discard(&copies, &options);

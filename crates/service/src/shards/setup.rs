@@ -39,6 +39,19 @@ pub fn place(options: &Options, saved: &Saved) -> Option<Place> {
     })
 }
 
+/// Refuses a shard's machine that has lost [`NODES_FILE`]. It would return as a spare under its old name, and its replicas would
+/// follow it out of the shard.
+pub fn check_nodes_file(options: &Options, saved: &Saved) -> Result<(), String> {
+    let path = options.dir().join(NODES_FILE);
+    match place(options, saved).and_then(|place| place.shard) {
+        Some(shard) if !os::fs::metadata(&path).is_ok_and(|file| file.len() > 0) => Err(format!(
+            "{} is missing or empty, but this machine is in shard {shard}. To rejoin as a new machine, empty the directory.",
+            path.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Makes a data node's configuration that of a cluster node.
 pub fn configure(options: &Options, sharding: &Sharding, config: &mut Config) {
     (config.cluster_enabled, config.tls_cluster, config.replicaof) =
