@@ -83,6 +83,7 @@ fn names_defaults_and_mutability() {
         "announce-view",
         "aof-load-unsupported",
         "aof-rewrite-cpulist",
+        "availability-zone",
         "bgsave-cpulist",
         "bio-cpulist",
         "cluster-announce-human-nodename",
