@@ -1,3 +1,5 @@
+//! The verdict on groups with each kind of flaw.
+
 use super::*;
 
 const MB: u64 = 1 << 20;
