@@ -230,3 +230,16 @@ def test_failovers_between_a_release_without_channels_and_this_build(world):
         login(survivors[0]).command("RPUSH", "jobs", "job", "job")
         assert [popper.read() for popper in poppers] == [[b"jobs", b"job"]] * 2
         victim.start()
+
+
+@pytest.mark.full
+def test_monitor_and_client_kill_pass_over_the_groups_own_connections(world):
+    master = master_of(found(world))
+    monitor = login(master)
+    monitor.command("MONITOR")
+    client = login(master)
+    client.command("ECHO", "last")
+    while b'"last"' not in (line := monitor.read()):
+        assert own_address(client) not in text(line) or b'"AUTH"' in line
+    assert b"user=__member-" in client.command("CLIENT", "LIST", "TYPE", "pubsub")
+    assert client.command("CLIENT", "KILL", "TYPE", "pubsub") == 0

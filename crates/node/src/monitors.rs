@@ -24,10 +24,9 @@ impl Monitors {
         self.any.store(!clients.is_empty(), Relaxed);
     }
 
-    /// The commands of a machine's own login are kept from clients behind a router, to whom the group is one server.
-    pub fn send(&self, node: &Node, line: &str, is_from_member: bool) {
-        let is_shown =
-            |client: &&Arc<ClientInfo>| !(is_from_member && client.is_router.load(Relaxed));
+    /// The machines' own commands are kept from clients behind a router, to whom the group is one server.
+    pub fn send(&self, node: &Node, line: &str, is_internal: bool) {
+        let is_shown = |client: &&Arc<ClientInfo>| !(is_internal && client.is_router.load(Relaxed));
         for client in lock(&self.clients).iter().filter(is_shown) {
             node.tell_worker(
                 client.worker(),

@@ -231,6 +231,10 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         if client.killed.load(Relaxed) || !filter.matches(&client, own, now) {
             continue;
         }
+        // Behind a router, the group is one server.
+        if cx.session.info.is_router.load(Relaxed) && filter.spares_member(cx.node, &client) {
+            continue;
+        }
         killed += 1;
         if spares && client.id != own {
             continue;

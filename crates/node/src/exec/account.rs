@@ -186,7 +186,12 @@ impl Node {
         } else {
             session.user.name()
         };
-        self.monitors.send(self, &line, self.access.is_member(user));
+        // A router greets and checks the node on each client's connection.
+        let is_setup = command.spec.name == "hello"
+            && args.is(1, "2")
+            && (args.is(2, "router") || (args.len() == 2 && session.info.via.is_some()));
+        let is_internal = self.access.is_member(user) || (is_setup && self.access.is_machine());
+        self.monitors.send(self, &line, is_internal);
     }
 }
 

@@ -32,12 +32,20 @@ pub fn start(
         timeout: TIMEOUT,
         ..Default::default()
     };
+    let is_embedded = options.is_embedded;
     let watcher = Watcher::start(target, seeds, connection, move |notice| match notice {
         Notice::Changed(topology) => steering.discover(topology),
         _ if steering.is_active() => {}
         Notice::Recovered(source) => log::notice(&format!("{source} answers again")),
         Notice::Failed(source, failure) => {
-            log::warning(&format!("Cannot learn the master from {source}: {}", explain(&failure)))
+            // The machines learn each other's logins while one joins, and the group's status reports a lasting refusal.
+            let is_routine =
+                is_embedded && matches!(failure, Failure::Denied(_) | Failure::Untrusted);
+            let level = if is_routine { log::VERBOSE } else { log::WARNING };
+            log::write(
+                level,
+                &format!("Cannot learn the master from {source}: {}", explain(&failure)),
+            )
         }
     })?;
     let own = Arc::clone(&watcher);

@@ -201,6 +201,19 @@ impl<'a> Filter<'a> {
         named.unwrap_or_else(|| node.clients.all())
     }
 
+    /// Whether it passes over a connection of the group's own machines, which it neither names nor selects as a replica.
+    pub(super) fn spares_member(&self, node: &Node, client: &ClientInfo) -> bool {
+        use Condition::{Addr, Ids, Name, User};
+        let is_named = self
+            .conditions
+            .iter()
+            .any(|it| matches!(it, (false, Ids(_) | Addr(_) | User(_) | Name(_))));
+        let user = lock(&client.names).user.clone();
+        !is_named
+            && matches!(client.kind(), ClientKind::Normal | ClientKind::Pubsub)
+            && node.access.is_member(&user)
+    }
+
     pub(super) fn matches(&self, client: &ClientInfo, own: u64, now: u64) -> bool {
         !(self.skips_me && client.id == own)
             && self.conditions.iter().all(|(is_negated, it)| it.holds(client, now) != *is_negated)
