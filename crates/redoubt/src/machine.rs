@@ -86,19 +86,26 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
     crate::program::report_crashes();
     let ((stop, stopped), mut backup) = (channel::<()>(), None);
+    let mut started = None;
     let result = runtime::process::run(|| {
         let service = service::start(options.clone())?;
         service.instance().within(|| options.warnings.iter().for_each(|line| log::warning(line)));
         fill::spawn(&options, &service)?;
         if options.backup_to.is_some() {
-            let service = service.clone();
+            let (options, service) = (options.clone(), service.clone());
             backup = Some(std::thread::spawn(move || keep_backup(&options, &service, &stopped)));
         }
+        started = Some(service.clone());
         Ok::<_, String>(service)
     });
     drop(stop);
     backup.into_iter().for_each(|thread| _ = thread.join());
-    result.map_or_else(|why| fail(why, 1), ExitCode::from)
+    match (result, started.and_then(|service| service.role().failure())) {
+        (Err(why), _) => fail(why, 1),
+        // Without a log file, the reason is already the last line of the output.
+        (Ok(code), Some(why)) if !options.config.logfile.is_empty() => fail(why, code),
+        (Ok(code), _) => ExitCode::from(code),
+    }
 }
 
 /// Runs `redoubt backup`. The follower of a machine reads its login from the directory, where the machine renews it.

@@ -111,6 +111,11 @@ impl Service {
         lock(&self.board).current_verdict()
     }
 
+    /// Why it has given up, if it has.
+    pub fn failure(&self) -> Option<String> {
+        lock(&self.roles).failure.clone()
+    }
+
     /// Its data node, once it has a group.
     pub fn node(&self) -> Option<Arc<node::Node>> {
         lock(&self.roles).data.as_ref().map(|data| Arc::clone(data.role().node()))
@@ -396,6 +401,8 @@ impl Driver {
             Event::Clock(id, clock) => self.observer.note_clock(id, clock),
             Event::UsersChanged => self.has_new_users = true,
             Event::Stop(signal) => {
+                let name = if matches!(signal, Signal::Interrupt) { "SIGINT" } else { "SIGTERM" };
+                log::warning(&format!("Received {name} scheduling shutdown..."));
                 let checks = lock(&self.roles).ready_checks;
                 let gives_notice = matches!(signal, Signal::Terminate) && checks.is_polled(now());
                 self.stop(
@@ -637,6 +644,7 @@ impl Driver {
         if std::mem::replace(&mut lock(&self.roles).is_stopping, true) {
             return;
         }
+        lock(&self.roles).failure = failure.as_ref().map(|(why, _)| why.clone());
         log::notice("Shutting down this machine");
         let roles = Arc::clone(&self.roles);
         let end = move || {

@@ -27,6 +27,9 @@ const ROUTINE: &[&str] = &[
     "This sentinel's state is kept",
     "Sentinel new configuration saved",
     "Sentinel is now ready to exit",
+    // The machine stops its roles this way whatever the cause, and logs a real signal itself.
+    "Received SIGTERM",
+    "Received SIGINT",
     "User requested shutdown",
     "REPLICAOF would result",
     "Sync state no-record",

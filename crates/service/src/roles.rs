@@ -39,6 +39,8 @@ pub struct Roles {
     pub history: Option<Arc<web::console::History>>,
     pub ready_checks: crate::notice::ReadyChecks,
     pub is_stopping: bool,
+    /// Why the machine has given up.
+    pub failure: Option<String>,
 }
 
 impl Roles {

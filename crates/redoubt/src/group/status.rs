@@ -136,8 +136,13 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
         }));
         let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
         let (name, count) = (&roster.name, machines.len());
-        let mut text =
-            format!("{name}: {word}, {mode} mode, {copies} copies on {count} machines\n\n");
+        let size = match (copies, count) {
+            (1, 1) => "1 copy on 1 machine".to_owned(),
+            (_, 1) => format!("{copies} copies on 1 machine"),
+            // Scripts match these words, also for one copy.
+            _ => format!("{copies} copies on {count} machines"),
+        };
+        let mut text = format!("{name}: {word}, {mode} mode, {size}\n\n");
         let mut places = super::shards::status::columns(machines.iter().map(|it| it.0));
         for [address, id, role, offset, copy] in &rows {
             text.extend(places.next().filter(|_| shards.is_some()));

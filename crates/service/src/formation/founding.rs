@@ -32,10 +32,7 @@ impl Formation {
             return Ok(());
         }
         if !(MACHINES_MIN..=self.machines_max()).contains(&listed) && !is_alone {
-            return Err(format!(
-                "No peer has a group to join, and a new group needs at least three machines and at most seven, but --peers lists \
-                 {listed}. List them all, or add --expect N if one name stands for all. To begin with one machine, add --expect 1."
-            ));
+            return Err(self.why_wrong_count(listed));
         }
         self.need = self.need.max(Need::Check);
         if let Found::Refused(why) = &self.found {
@@ -95,6 +92,26 @@ impl Formation {
             });
         }
         Ok(())
+    }
+
+    /// A peer that does not answer may have a group, so founding alone is no remedy then.
+    fn why_wrong_count(&self, listed: usize) -> String {
+        let rule = format!(
+            "No peer has a group to join, and a new group needs at least three machines and at most seven, but --peers lists \
+             {listed}. List them all, or add --expect N if one name stands for all."
+        );
+        let answers = |at: &Address| {
+            self.contacts.get(at).is_some_and(|it| matches!(it.answer, Some(Answer::Machine(_))))
+        };
+        let is_silent =
+            |seed: &&Address| !self.resolved.get(*seed).is_some_and(|all| all.iter().any(answers));
+        match self.settings.seeds.iter().find(is_silent) {
+            Some(seed) => format!(
+                "No machine answers at {seed}. To join its group, start it and try again. Do not use --expect 1 for that: it \
+                 would found a second group. {rule}"
+            ),
+            None => format!("{rule} To begin with one machine, add --expect 1."),
+        }
     }
 
     /// The error says who is missing.
