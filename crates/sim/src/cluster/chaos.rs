@@ -123,7 +123,7 @@ pub(crate) fn rejoin_empty_nodes(world: &mut World) {
     else {
         return;
     };
-    for host in world.nodes() {
+    for (host, own) in world.nodes().into_iter().zip(&ids) {
         let view = world.cluster(host, Cluster::status).unwrap_or_default();
         for gone in
             view.iter().filter(|node| !ids.contains(&node.id) && !node.flags.has(Flags::HANDSHAKE))
@@ -132,7 +132,7 @@ pub(crate) fn rejoin_empty_nodes(world: &mut World) {
         }
         if !view
             .iter()
-            .any(|node| node.id == ids[host] && node.master.is_none() && node.slots.is_empty())
+            .any(|node| node.id == *own && node.master.is_none() && node.slots.is_empty())
         {
             continue;
         }
