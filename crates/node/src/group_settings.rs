@@ -96,10 +96,12 @@ impl Node {
     /// Adds the fields of INFO replication.
     pub(crate) fn group_settings_info(&self, out: &mut Fields) {
         if self.group_settings.is_on() {
-            out.add(
-                "group_settings",
-                if self.has_group_settings() { "current" } else { "waiting" },
-            );
+            let state = match self.has_group_settings() {
+                false => "waiting",
+                true if self.group_settings.has_forced_users() => "unsaved",
+                true => "current",
+            };
+            out.add("group_settings", state);
             out.add("group_settings_version", self.group_settings.stamp()[2]);
             if self.cluster.is_on() {
                 out.add("group_settings_root", shards::is_root(self));

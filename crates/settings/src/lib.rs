@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //!
-//! 1. The image changes only under all stripes, and is on disk before it is in force.
+//! 1. The image changes only under all stripes, and is on disk before it is in force. Only the users of a cluster's root
+//!    may be [ahead](GroupSettings::force_users) of it.
 //! 2. A replica acknowledges an offset only when it has saved an image at least as new as the last one logged before it.
 //! 3. A client is served only after its login was checked while the node had the group's image.
 //!
@@ -58,6 +59,8 @@ pub struct GroupSettings {
     /// The directives at the start, if the feature is on. They count where the image has no value.
     configured: Option<Box<Config>>,
     image: ArcSwapOption<Image>,
+    /// The image whose users are in force instead, because it could not be saved.
+    unsaved: Mutex<Option<Version>>,
     /// After a stall, a replica may have missed a change until then. Monotonic milliseconds.
     doubts_until: AtomicU64,
     is_moving_in: AtomicBool,
@@ -72,6 +75,7 @@ impl GroupSettings {
         GroupSettings {
             configured: (config.group_settings && has_data).then(|| Box::new(config.clone())),
             image: ArcSwapOption::empty(),
+            unsaved: Mutex::default(),
             doubts_until: AtomicU64::new(0),
             is_moving_in: AtomicBool::new(false),
             listeners: Mutex::default(),
@@ -179,13 +183,35 @@ impl GroupSettings {
         Ok(self.put_image(host, image, own))
     }
 
+    /// Puts in force the users of an image that the root has committed and this node cannot save, so that a full disk keeps no
+    /// revoked login alive. The stamp stays, so the change is not confirmed. False if that was done before. All stripes are held.
+    pub fn force_users(&self, host: &impl Host, image: &Image) -> bool {
+        let is_new = lock(&self.unsaved).replace(image.version()) != Some(image.version());
+        if is_new {
+            let users = image
+                .users
+                .iter()
+                .map(|(name, rules)| (name.clone(), read_user(host, name, rules)));
+            host.set_users(users.collect(), image, 0);
+        }
+        is_new
+    }
+
+    /// Whether the users are those of [`GroupSettings::force_users`].
+    pub fn has_forced_users(&self) -> bool {
+        lock(&self.unsaved).is_some()
+    }
+
     fn put_image(&self, host: &impl Host, image: Image, own: u64) -> bool {
         let image = Arc::new(image);
         let old = self.image().unwrap_or_default();
         if image.directives != old.directives {
             self.put_directives(host, &old.directives, &image.directives);
         }
-        let is_new = |(name, rules): &(&Vec<u8>, &Vec<u8>)| old.users.get(*name) != Some(*rules);
+        let was_forced = lock(&self.unsaved).take().is_some();
+        let is_new = |(name, rules): &(&Vec<u8>, &Vec<u8>)| {
+            was_forced || old.users.get(*name) != Some(*rules)
+        };
         let changed = image.users.iter().filter(is_new);
         let changed = changed.map(|(name, rules)| (name.clone(), read_user(host, name, rules)));
         let ends_own = host.set_users(changed.collect(), &image, own);

@@ -275,7 +275,7 @@ fn chained(group: &Group) -> bool {
 }
 
 fn quorum(group: &Group, found: &mut Found) {
-    if group.nodes.iter().any(|node| !node.cluster.is_empty()) {
+    if group.first_master.is_some() || group.nodes.iter().any(|node| !node.cluster.is_empty()) {
         return;
     }
     if group.sentinels.is_empty() {

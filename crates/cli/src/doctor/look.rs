@@ -101,7 +101,13 @@ fn group_by_shard(nodes: &[NodeFacts]) -> Vec<Group> {
         let mut tables = nodes.iter().flat_map(|other| &other.cluster);
         let own = node.cluster.iter().find(|line| line.is_myself);
         let line = own.or_else(|| tables.find(|line| line.address() == node.addr));
-        let name = line.map(|line| format!("Shard of {}", line.shard()));
+        // CLUSTER NODES does not tell which shard a replaced master was in.
+        let name = line.map(|line| {
+            match own.is_none() && line.master.is_none() && line.slots.is_empty() {
+                true => "Unreachable former masters".to_owned(),
+                false => format!("Shard of {}", line.shard()),
+            }
+        });
         shards.entry(name.unwrap_or_default()).or_default().push(node.clone());
     }
     let first = nodes.iter().find(|node| node.is_master() && !is_spare(node));

@@ -82,6 +82,9 @@ fn compare(node: &NodeFacts, model: &NodeFacts, is_own_master: bool, found: &mut
     let (addr, other) = (&node.addr, &model.addr);
     let is_cluster = node.field("cluster_enabled") == "1";
     let remedy = |command: &str| match model.field("group_settings") {
+        _ if [node, model].iter().any(|it| it.field("group_settings") == "unsaved") => {
+            "Repair the disk first.".to_owned()
+        }
         "" if is_cluster => format!("Run the same {command} on every node."),
         "" => {
             format!("Run the same {command} on every node, or use Redoubt's `group-settings yes`.")
@@ -175,6 +178,12 @@ pub fn findings(group: &Group) -> Vec<Finding> {
         let text = format!(
             "Some nodes have `group-settings yes`, but not {}: a failover there would undo changes to users and settings.",
             list(&without)
+        );
+        found.push(Finding { grade: Grade::Risk, text });
+    }
+    for addr in having("unsaved") {
+        let text = format!(
+            "{addr} cannot save the cluster's settings, and has only their users, in memory. Free or repair its disk."
         );
         found.push(Finding { grade: Grade::Risk, text });
     }

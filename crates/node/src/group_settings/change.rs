@@ -189,7 +189,15 @@ pub(super) fn commit(
     let (node, settings) = (cx.node, &cx.node.group_settings);
     let change =
         settings.commit(node, image, shards::ballot(node), node.log.offset(), cx.session.id());
-    let change = change.map_err(CommandError::owned)?;
+    let change = change.map_err(|why| {
+        // The client may have asked any node.
+        let names_root = node.cluster.is_on() && why.starts_with("MISCONF");
+        let root = names_root.then(|| shards::root_master(node)).flatten();
+        CommandError::owned(match root.map(|root| root.address) {
+            Some((host, port)) => format!("{why}, on the root shard's master {host}:{port}"),
+            None => why,
+        })
+    })?;
     match &change {
         None => cx.session.last_write = node.log.position(),
         Some(Committed { record, .. }) if node.log.wants_stream() => {

@@ -76,8 +76,11 @@ pub fn adopt(node: &Node, old: Version, image: &Image, founds: bool) -> Result<(
     if founds {
         functions::load(node, image)?;
         settings.commit(node, image.clone(), ballot(node), node.log.offset(), 0)?;
-    } else {
-        settings.install(node, image.clone(), 0)?;
+    } else if let Err(why) = settings.install(node, image.clone(), 0) {
+        if settings.force_users(node, image) && image.stamp > old.stamp {
+            append(node, Targets::REPLICAS, &[b"PING", &[MAGIC, &image.to_line()].concat()]);
+        }
+        return Err(why);
     }
     let image = settings.image().unwrap_or_default();
     if image.stamp > old.stamp {

@@ -211,3 +211,20 @@ fn info_tells_what_a_restart_would_undo() {
     assert_eq!(kit.line("config rewrite"), "+OK");
     assert_eq!(fields(&mut kit), [&changed[..2], &before[2..]].concat());
 }
+
+#[test]
+#[ignore = "full tier"]
+fn forced_users_apply_without_a_stamp_until_the_next_image() {
+    let mut kit = start(None, |_| {});
+    assert_eq!(kit.line("acl setuser a on"), "+OK");
+    let mut kept = Image::clone(&kit.node.group_settings.image().unwrap());
+    let mut revoked = kept.clone();
+    revoked.users.remove(&b"a"[..]);
+    revoked.stamp[2] += 1;
+    let node = &kit.node;
+    assert!(node.group_settings.force_users(node, &revoked));
+    assert!(node.access.find(b"a").is_none() && node.group_settings.stamp() == kept.stamp);
+    kept.stamp[2] += 2;
+    node.group_settings.install(node, kept, 0).unwrap();
+    assert!(node.access.find(b"a").is_some() && !node.group_settings.has_forced_users());
+}
