@@ -213,7 +213,6 @@ fn info_tells_what_a_restart_would_undo() {
 }
 
 #[test]
-#[ignore = "full tier"]
 fn forced_users_apply_without_a_stamp_until_the_next_image() {
     let mut kit = start(None, |_| {});
     assert_eq!(kit.line("acl setuser a on"), "+OK");

@@ -89,7 +89,8 @@ fn requests_outlive_two_failovers_in_a_row() {
 fn late_originals(seed: u64, flaw: Option<Flaw>) -> Site {
     let mut site = Site::of_three(seed, Persistence::Off, flaw);
     let (master, router) = (site.master(), site.router);
-    for _ in 0..3 {
+    // Not every cut catches a write on its way.
+    for _ in 0..8 {
         site.world.cut(&[router], &[master]);
         site.world.run_ms(60);
         links::abandon(&mut site.world, router, master, 300);

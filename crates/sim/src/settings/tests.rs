@@ -35,7 +35,9 @@ fn login(world: &mut World, node: HostId, name: &str) -> String {
 fn expect_everywhere(world: &mut World, options: &Options, name: &str, reply: &str) {
     world.expect(30_000, "a whole group", |world| is_whole(world, options).is_ok());
     for node in world.nodes() {
-        assert_eq!(login(world, node, name), reply, "node{node}\n{}", world.log_text());
+        // Each of the three sentinels may still disconnect the clients of a node that has changed its role.
+        let answer = (0..4).map(|_| login(world, node, name)).find(|answer| answer != "IOERR");
+        assert_eq!(answer.as_deref(), Some(reply), "node{node}\n{}", world.log_text());
     }
 }
 
