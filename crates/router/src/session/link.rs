@@ -213,7 +213,12 @@ impl Session {
             return self.home;
         }
         let serving = || self.links.iter().find(|link| link.health == Health::Serving);
-        match self.database(cx).slot() {
+        // Each connection begins in database 0, whose lost shard must not keep it from logging in and selecting another.
+        let is_usable = |slot: &u16| {
+            cx.settings.spread.is_none()
+                || cx.topology.owner(*slot).is_some_and(|node| !cx.topology.is_down(node))
+        };
+        match self.database(cx).slot().filter(is_usable) {
             Some(slot) => {
                 let at = self.link_to(cx, cx.topology.owner(slot)?)?;
                 self.home = Some(self.links[at].node);
