@@ -320,8 +320,10 @@ impl World {
     pub(crate) fn master_of(&self, key: &str) -> Option<HostId> {
         let named =
             || self.sentinels().into_iter().find_map(|host| crate::group::named_master(self, host));
-        let owner = crate::cluster::serving(self, stdx::key_hash_slot(key.as_bytes())).pop();
-        owner.or_else(named).or_else(|| self.masters().pop())
+        let mut owners = crate::cluster::serving(self, stdx::key_hash_slot(key.as_bytes()));
+        // A master that is stuck on its disk never hears of its successor, and answers nobody.
+        owners.sort_by_key(|node| !crate::sync::recovery::field(self, *node, "role").is_empty());
+        owners.pop().or_else(named).or_else(|| self.masters().pop())
     }
 
     /// Like [`Self::audit`], with data that the caller has read.
