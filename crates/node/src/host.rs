@@ -79,6 +79,10 @@ pub trait Host: Send + Sync {
     fn resident_memory(&self) -> u64 {
         self.used_memory()
     }
+    /// What INFO reports for Lua interpreters that use so many bytes.
+    fn interpreter_memory(&self, bytes: u64) -> u64 {
+        bytes
+    }
     /// Returns unused memory to the system (MEMORY PURGE).
     fn purge_memory(&self);
     /// The text of the ACL file, or the operating system's reason.

@@ -196,3 +196,9 @@ fn meminfo(field: &str) -> u64 {
     });
     kb.unwrap_or(0) * 1024
 }
+
+/// The size of a Lua heap. It depends on addresses, so a simulated one has a fixed size.
+pub fn of_interpreter(bytes: u64) -> u64 {
+    if_simulated!(bytes.min(1) * (SIMULATED_BYTES / 4));
+    bytes
+}

@@ -141,6 +141,10 @@ impl Host for System {
         memory::resident_anonymous()
     }
 
+    fn interpreter_memory(&self, bytes: u64) -> u64 {
+        memory::of_interpreter(bytes)
+    }
+
     fn purge_memory(&self) {
         memory::purge();
     }

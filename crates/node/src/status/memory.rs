@@ -120,7 +120,10 @@ pub(super) fn section(src: &Source<'_>, out: &mut Fields) {
     if let Some(limit) = src.node.memory.limit().container {
         with_human(out, "container_memory_limit", limit);
     }
-    let scripts = src.node.scripts.memory();
+    let mut scripts = src.node.scripts.memory();
+    for bytes in [&mut scripts.vm_eval, &mut scripts.vm_functions] {
+        *bytes = src.node.host.interpreter_memory(*bytes);
+    }
     out.integers(&[("used_memory_lua", scripts.vm_eval), ("used_memory_vm_eval", scripts.vm_eval)]);
     out.add("used_memory_lua_human", human_bytes(scripts.vm_eval));
     out.integers(&[
