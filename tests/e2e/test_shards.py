@@ -144,7 +144,7 @@ def test_only_the_operator_gives_up_a_shard(world):
     shards.group("shards", 1, "--yes")
     assert second[0].at(second[0].port, "ACL", "SETUSER", "shop") == "OK"
 
-    for machine in shards.members(1)[:2]:
+    for machine in second[:2]:
         machine.kill9()
     shards.until("the shard is blocked", lambda now: "accept-loss" in " ".join(now["notes"]))
     shards.group("accept-loss")
