@@ -74,7 +74,7 @@ def test_a_shutdown_in_async_mode_recalls_blocked_pops(world):
     connection.send(b"BLPOP jobs 0\r\n")
     wait_until(lambda: master.info("clients")["blocked_clients"] == "1", "it blocks")
     assert leaving.stop() == 0
-    assert master.info("everything")["replay_resumes"] != "0"
+    assert master.info("clients")["blocked_clients"] == "0"
     assert master.cmd("RPUSH", "jobs", 1) == master.cmd("LLEN", "jobs") == 1
 
 
