@@ -126,9 +126,9 @@ def test_a_request_that_has_run_is_answered_however_its_connection_ends(world, c
 
 
 def test_a_refused_multi_and_a_tunnel_behave_as_on_the_node(world):
-    master, router = lone(world)
+    master, router = lone(world, "--replay", "yes")
     master.cmd("ACL", "SETUSER", "app", "on", ">pw", "+@all", "-multi", "~*")
-    lines = "AUTH app pw", "MULTI", "INCR n", "EXEC", "GETDEL n"
+    lines = "AUTH app pw", "SET n 0", "MULTI", "INCR n", "EXEC", "GETDEL n"
     assert pipeline(router.raw(), *lines) == pipeline(master.raw(), *lines)
     tunnel = router.raw()
     assert tunnel.command("REPLCONF", "capa", "eof") == b"OK"

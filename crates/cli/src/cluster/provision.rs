@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::group::{Group, Member, Stop, stop};
+use super::group::{Group, Member, Stop};
 use super::{say, sync};
 use crate::shell::answer::Answer;
 
@@ -25,7 +25,7 @@ pub fn prepare(group: &mut Group, from: usize, to: usize) -> Result<(), Stop> {
     sync::wait_for_master(group, to)?;
     let blocked = group.members[to].sync.as_ref().filter(|sync| sync.blocks_writes());
     if let Some(why) = blocked.and_then(|sync| sync.warning()) {
-        return Err(stop(format!("[ERR] {} gets no slots, because it {why}", group.address(to))));
+        say::warning(&format!("[WARNING] {} {why}", group.address(to)));
     }
     if group.members[to].shares_settings() {
         return Ok(());

@@ -299,17 +299,24 @@ fn a_master_that_has_long_been_down_gets_one_attempt_and_no_login_without_proof(
 }
 
 #[test]
-fn a_whole_transaction_takes_one_round_trip_and_a_refused_multi_repeats_no_write() {
-    let cx = with_master("ours", topology::Liveness::Up);
-    for (replies, is_closed) in [("+OK\r\n+QUEUED\r\n*1\r\n:1\r\n", false), ("-NOPERM\r\n", true)] {
+fn a_whole_transaction_takes_one_round_trip_in_a_replay_session() {
+    let mut cx = with_master("ours", topology::Liveness::Up);
+    cx.settings.replay = super::Replay::Auto;
+    for (mode, expected) in [("sync", "ROUTER BATCH 2 1 MULTI INCR n EXEC"), ("async", "MULTI")] {
         let mut session = Session::new(false);
-        session.input.extend(b"MULTI\r\nINCR n\r\nEXEC\r\n");
+        session.input.extend(b"INCR n\r\n");
         session.step(&cx);
         exchange(&mut session, &cx, "");
-        assert_eq!(exchange(&mut session, &cx, &format!("+OK\r\n{HELLO}")), "MULTI INCR n EXEC");
-        assert_eq!(exchange(&mut session, &cx, replies), "");
-        session.link_closed(&cx, 0);
-        session.step(&cx);
-        assert_eq!((&*session.output, session.is_closed), (replies.as_bytes(), is_closed));
+        let offer = String::from_utf8(frame::command([mode, "", "1", "0"])).unwrap();
+        exchange(&mut session, &cx, &format!("+OK\r\n{offer}{HELLO}"));
+        if mode == "sync" {
+            assert_eq!(
+                exchange(&mut session, &cx, ":7\r\n"),
+                "ROUTER USE 7 0 ROUTER BATCH 1 0 INCR n"
+            );
+        }
+        assert_eq!(exchange(&mut session, &cx, ":1\r\n"), "");
+        session.input.extend(b"MULTI\r\nINCR n\r\nEXEC\r\n");
+        assert_eq!(exchange(&mut session, &cx, ""), expected);
     }
 }

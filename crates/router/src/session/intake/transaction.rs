@@ -1,5 +1,8 @@
 //! Sends MULTI to EXEC in one round trip when all of it has arrived, over a Sentinel group.
 //!
+//! That needs a replay session. Without one, MULTI goes alone: if the master has already failed, the transaction is then known not to
+//! have run, and can be sent to the next.
+//!
 //! A node that refuses MULTI runs the following commands one by one, as it would for a direct client. So each counts as what it is,
 //! perhaps a write, until MULTI has succeeded. From then on the session is in the same state as if MULTI had gone alone.
 
@@ -56,7 +59,7 @@ impl Session {
         input: &[u8],
     ) -> usize {
         let is_plain = !cx.settings.is_cluster
-            && !self.needs_login()
+            && self.links.first().is_some_and(|link| link.lease.is_some())
             && self.state.reply_mode == ReplyMode::On
             && self.state.caching.is_none();
         let mut exec = Traits { kind: Kind::Exec, uses_database: true, ..Traits::LOCAL };
