@@ -46,6 +46,7 @@ pub struct Logins {
 }
 
 impl Logins {
+    /// Without connections.
     pub fn new(members: Arc<dyn Members>) -> Logins {
         Logins {
             version: members.version(),
@@ -60,15 +61,18 @@ impl Logins {
         [PREFIX, &self.members.own_login(), b"\n"].concat()
     }
 
+    /// A connection begins.
     pub fn opened(&mut self, now: MonoMs, conn: u64) {
         self.waiting.insert(conn, (now + LOGIN_MS, Vec::new()));
     }
 
+    /// A connection has ended.
     pub fn closed(&mut self, conn: u64) {
         self.waiting.remove(&conn);
         self.admitted.remove(&conn);
     }
 
+    /// Takes a connection's next bytes.
     pub fn receive<'a>(&mut self, conn: u64, bytes: &'a [u8]) -> Received<'a> {
         if self.admitted.contains_key(&conn) {
             return Received::Messages(bytes);

@@ -21,7 +21,7 @@ use cluster::{Cluster, NodeId, Now, PersistToken};
 use config::{Config, HostPort};
 use driver::{Driver, News};
 use file::NodesFile;
-pub use login::Members;
+pub use login::{Logins, Members, Received};
 use node::Node;
 use os::mio::net::TcpListener;
 use os::mio::{Poll, Waker};
