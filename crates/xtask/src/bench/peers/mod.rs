@@ -3,6 +3,7 @@
 mod applications;
 mod node;
 mod scenarios;
+mod shards;
 mod table;
 
 use std::path::PathBuf;
@@ -48,6 +49,7 @@ const PARTS: &[(&str, Part)] = &[
     ("applications", |bench, table| applications::run(bench, table, Shape::Alone)),
     ("sync", |bench, table| applications::run(bench, table, Shape::Sync)),
     ("node", node::run),
+    ("shards", shards::run),
     ("connections", scenarios::connections),
     ("idle", scenarios::idle),
     ("collections", scenarios::collections),
