@@ -4,16 +4,20 @@
 //! and any other process starts the walk again. Direct connections get plain positions: their clients see a change of server, and a
 //! walk that alternates between replicas would never end.
 //!
+//! In sync mode the mark also counts the group's elections, so that two masters do not share one by chance.
+//!
 //! The position's bits are reversed, below the mark. Releases before 0.3.0 read only the low bits, which are then zero in tables of up
 //! to 2^15 buckets, so they start again too.
 
-use crate::CommandError;
 use crate::args::cursor;
+use crate::{CommandError, Env};
 
 /// Enough for about ten billion elements.
 const POSITION_BITS: u32 = 31;
 /// Cursors have at most 14 digits, which even Lua's `tostring` keeps.
 const MARKS: u64 = (10_u64.pow(14) >> POSITION_BITS) - 1;
+/// The marks that one tenure chooses from.
+const MARKS_PER_TENURE: u64 = 16;
 
 /// How a connection's cursors stand for positions.
 #[derive(Clone, Copy)]
@@ -26,9 +30,17 @@ fn reverse(bits: u64) -> u64 {
     bits.reverse_bits() >> (u64::BITS - POSITION_BITS)
 }
 
+fn mark(secret: u64, tenure: u64) -> u64 {
+    match tenure {
+        0 => 1 + secret % MARKS,
+        _ => 1 + (tenure % MARKS * MARKS_PER_TENURE + secret % MARKS_PER_TENURE) % MARKS,
+    }
+}
+
 impl Cursors {
-    pub fn new(is_marked: bool) -> Cursors {
-        Cursors { mark: 1 + structures::hash::hash_bytes(b"cursor") % MARKS, is_marked }
+    pub fn new(env: &Env) -> Cursors {
+        let secret = structures::hash::hash_bytes(b"cursor");
+        Cursors { mark: mark(secret, env.tenure), is_marked: env.marks_cursors }
     }
 
     /// Where the walk continues for this argument.
@@ -52,6 +64,16 @@ impl Cursors {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn successive_tenures_never_share_a_mark() {
+        let mut owners = std::collections::BTreeMap::new();
+        for tenure in (1 << 62..).take(2900) {
+            for secret in 0..2 * MARKS_PER_TENURE {
+                assert_eq!(*owners.entry(mark(secret, tenure)).or_insert(tenure), tenure);
+            }
+        }
+    }
 
     #[test]
     fn a_marked_cursor_continues_only_in_its_own_process() {

@@ -538,6 +538,7 @@ impl Node {
                 // Older routers scale a cluster node's SCAN cursor, and restart it themselves.
                 env.marks_cursors = session.info.is_router.load(Relaxed)
                     && !(worker.routes.is_some() && command.spec.name == "scan");
+                env.tenure = self.in_sync().tenure();
                 env.may_block = !in_exec && !from_master;
                 env.recorded = self.records(from_master);
                 env.reads_every_key = from_master

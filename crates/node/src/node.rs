@@ -404,6 +404,7 @@ fn derive_settings(
         may_block: true,
         in_script: false,
         marks_cursors: false,
+        tenure: 0,
         from_master: false,
         recorded: true,
         lazy_user_del: config.lazyfree_lazy_user_del,

@@ -384,6 +384,10 @@ impl SyncDriver {
         if self.agent.record().is_some_and(|record| record.loss_epoch == record.ballot.epoch) {
             ha.plane.note(Change::HistoryLost);
         }
+        if let Some((record, ballot)) = self.agent.record().zip(self.agent.proposer().tenure()) {
+            let first = Prng::new(record.group ^ ballot.generation).next_u64() >> 1;
+            ha.in_sync().set_tenure(first.wrapping_add(ballot.epoch));
+        }
         if !ha.log.backlog_active() {
             ha.plane.note(Change::BacklogNeeded);
         }

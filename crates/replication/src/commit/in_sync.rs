@@ -88,6 +88,7 @@ pub struct InSync {
     /// This node's own fsync counts like a member's acknowledgement.
     awaits_fsync: AtomicBool,
     discards: AtomicU64,
+    tenure: AtomicU64,
     /// Offsets below this one are committed.
     frontier: AtomicU64,
     lease_until: AtomicU64,
@@ -119,6 +120,17 @@ impl InSync {
         self.frontier.store(u64::MAX, SeqCst);
         self.lease_until.store(if is_on { 0 } else { u64::MAX }, SeqCst);
         self.is_on.store(is_on, SeqCst);
+    }
+
+    /// A number for the last election that this node has won, or 0. Each later one in its group has a slightly higher number.
+    #[inline]
+    pub fn tenure(&self) -> u64 {
+        self.tenure.load(SeqCst)
+    }
+
+    /// Sets that, before the node serves.
+    pub fn set_tenure(&self, number: u64) {
+        self.tenure.store(number, SeqCst);
     }
 
     /// Whether only fsynced writes count on this node.

@@ -67,7 +67,7 @@ pub const SCAN: Command<DataFn> = Command::new(
 /// The position is the stripe's table cursor times the number of stripes, plus the stripe's index: 0
 /// at the start and the end only, and no state here between two calls.
 fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let cursors = Cursors::new(ctx.env);
     let start = cursors.position(args.at(1))?;
     let options = ScanOptions::parse(args, 2, ScanKind::Keys)?;
     let (db, visible) = (ctx.keys.db, visible(ctx.keys));

@@ -80,7 +80,7 @@ pub const HSCAN: Command<DataFn> = Command::new(
 );
 
 fn hscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let cursors = Cursors::new(ctx.env);
     let start = cursors.position(args.at(2))?;
     let now = ctx.keys.fields_now();
     let Some(hash) = ctx.keys.hash(args.at(1))? else {

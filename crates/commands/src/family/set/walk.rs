@@ -36,7 +36,7 @@ pub const SSCAN: Command<DataFn> = Command::new(
 );
 
 fn sscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let cursors = Cursors::new(ctx.env);
     let start = cursors.position(args.at(2))?;
     let Some(set) = ctx.keys.set(args.at(1))? else {
         scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);

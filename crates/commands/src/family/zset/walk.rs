@@ -18,7 +18,7 @@ pub const ZSCAN: Command<DataFn> = Command::new(
 );
 
 fn zscan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
-    let cursors = Cursors::new(ctx.env.marks_cursors);
+    let cursors = Cursors::new(ctx.env);
     let start = cursors.position(args.at(2))?;
     let Some(zset) = ctx.keys.zset(args.at(1))? else {
         scan_reply(ctx.reply, ctx.reply.mark(), 0, 0);
