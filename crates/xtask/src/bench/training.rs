@@ -31,6 +31,7 @@ const PARTS: &[(&str, Part)] = &[
     ("TLS", tls),
     ("a group of machines", group),
     ("a cluster", cluster),
+    ("shards", shards),
 ];
 
 /// Runs them on the product's binary.
@@ -132,4 +133,11 @@ fn group(_: &Program) -> Result<()> {
 fn cluster(_: &Program) -> Result<()> {
     let up = start_group(&["--cluster", "--router", "--router-port", &free_port()?.to_string()])?;
     send(up.router_ports()?[0], &[Kind::Set, Kind::Get])
+}
+
+fn shards(_: &Program) -> Result<()> {
+    let up = start_group(&["--node", "--shards", "1"])?;
+    let port = up.router_ports()?[0];
+    send(port, &[Kind::Set, Kind::Get])?;
+    applications(port)
 }
