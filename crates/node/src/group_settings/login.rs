@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// How long a command waits for the image before it is refused.
 const HOLD_MS: u64 = 2000;
 
+/// A replica recognises this error by its end.
 pub(super) const WAITING: CommandError = CommandError::new(
     "LOADING This node is waiting for its group's users and settings. Until then it serves only group-settings-peers.",
 );

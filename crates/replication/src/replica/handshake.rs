@@ -274,6 +274,10 @@ impl ReplicaLink {
     fn ping_answered(&mut self, now: MonoMs, line: &[u8], shown: &str) {
         // A master that wants a password first is alive, too.
         let fine: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
+        // A new shard's master serves only its peers, and this one has not logged in yet.
+        let wants_login = self.options.masterauth.is_some()
+            && line.starts_with(b"-LOADING")
+            && line.ends_with(b"group-settings-peers.");
         // So is one that came back empty and was told so, for who is to obey it.
         let is_named = self.named == super::Named::OnPurpose;
         // And for who has nothing to lose: sentinels find a new replica only by its master.
@@ -281,8 +285,8 @@ impl ReplicaLink {
         let is_obeyed = (is_named && line.starts_with(b"-READONLY"))
             || (is_blank && says_came_back_empty(line));
         self.was_answered = true;
-        self.note_loading(now, line.starts_with(b"-LOADING"));
-        if !is_obeyed && !fine.iter().any(|start| line.starts_with(start)) {
+        self.note_loading(now, line.starts_with(b"-LOADING") && !wants_login);
+        if !is_obeyed && !wants_login && !fine.iter().any(|start| line.starts_with(start)) {
             if self.holds_copy && says_came_back_empty(line) {
                 // Another replica has found that out; this one may have more to offer.
                 self.empty_refused = self.empty_refused.max(1);
