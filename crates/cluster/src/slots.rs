@@ -107,7 +107,7 @@ impl SlotSet {
     }
 
     /// Adds slots that follow each other, both ends included.
-    fn insert_range(&mut self, first: u16, last: u16) {
+    pub(crate) fn insert_range(&mut self, first: u16, last: u16) {
         let (from, to) = (usize::from(first / 8), usize::from(last / 8));
         if from == to {
             return (first..=last).for_each(|slot| self.insert(slot));

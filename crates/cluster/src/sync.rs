@@ -96,7 +96,10 @@ pub(crate) struct SyncShard {
 }
 
 pub(crate) fn set_of(slots: &Slots) -> SlotSet {
-    slots.0.iter().flat_map(|(from, to)| *from..=(*to).min(SLOTS - 1)).collect()
+    let mut set = SlotSet::new();
+    let ranges = slots.0.iter().map(|(from, to)| (*from, (*to).min(SLOTS - 1)));
+    ranges.filter(|(from, to)| from <= to).for_each(|(from, to)| set.insert_range(from, to));
+    set
 }
 
 fn shard_of(node: &Node) -> String {

@@ -60,7 +60,14 @@ impl Node {
         bytes: &[u8],
         out: &mut Vec<Prepared>,
     ) {
-        self.prepare_batch_except(session, batch, bytes, out, |_| false);
+        if session.info.is_router.load(Relaxed) {
+            // Each batch has a header, whose failed lookup would also spoil the guess at the next command.
+            self.prepare_batch_except(session, batch, bytes, out, |args| {
+                args.get(0) == Some(b"ROUTER")
+            });
+        } else {
+            self.prepare_batch_except(session, batch, bytes, out, |_| false);
+        }
     }
 
     /// The same, but requests that `is_left` picks get no command.

@@ -17,6 +17,14 @@ impl Buffer {
         self.bytes.extend_from_slice(bytes);
     }
 
+    /// Lets `append` add bytes, and returns their number.
+    #[inline]
+    pub fn extend_with(&mut self, append: impl FnOnce(&mut Vec<u8>)) -> usize {
+        let before = self.bytes.len();
+        append(&mut self.bytes);
+        self.bytes.len() - before
+    }
+
     /// Drops bytes from the front.
     #[inline]
     pub fn consume(&mut self, count: usize) {

@@ -148,8 +148,9 @@ pub fn error_reply(text: impl AsRef<[u8]>) -> Vec<u8> {
 
 /// Encodes a command.
 pub fn command<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    resp::encode_command(&mut bytes, &words.into_iter().collect::<Vec<_>>());
+    let words = Vec::from_iter(words);
+    let mut bytes = Vec::with_capacity(words.iter().map(|word| word.as_ref().len() + 16).sum());
+    resp::encode_command(&mut bytes, &words);
     bytes
 }
 

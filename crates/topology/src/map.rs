@@ -129,19 +129,19 @@ pub struct Topology {
 pub(crate) fn runs<'a, T: Copy + PartialEq>(
     claims: impl Iterator<Item = (&'a [RangeInclusive<u16>], Option<T>)>,
 ) -> Vec<(RangeInclusive<u16>, T)> {
-    let mut owners = vec![None; SLOTS.into()];
+    // Each owner has the slots up to the next entry.
+    let mut starts = BTreeMap::from([(0, None), (SLOTS, None)]);
     for (slots, owner) in claims {
         for run in slots {
-            owners[usize::from(*run.start())..=usize::from(*run.end())].fill(owner);
+            let (first, next) = (*run.start(), run.end() + 1);
+            let after = starts.range(..=next).next_back().and_then(|(_, owner)| *owner);
+            starts.extract_if(first..next, |_, _| true).for_each(drop);
+            starts.extend([(first, owner), (next, after)]);
         }
     }
-    let (mut runs, mut first) = (Vec::new(), 0);
-    for run in owners.chunk_by(|a, b| a == b) {
-        let next = first + run.len() as u16;
-        runs.extend(run[0].map(|owner| (first..=next - 1, owner)));
-        first = next;
-    }
-    runs
+    let mut starts = Vec::from_iter(starts);
+    starts.dedup_by_key(|(_, owner)| *owner);
+    starts.windows(2).filter_map(|pair| Some((pair[0].0..=pair[1].0 - 1, pair[0].1?))).collect()
 }
 
 impl Topology {
@@ -264,5 +264,29 @@ impl Topology {
         new.down =
             down.into_iter().map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
         new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_give_each_slot_to_its_last_claim() {
+        let ends = [0, 1, 2, 3, 4, 5, SLOTS - 2, SLOTS - 1];
+        for seed in 0..300 {
+            let mut prng = stdx::Prng::new(seed);
+            let claim = |_| {
+                let [a, b] = [(); 2].map(|()| ends[prng.below(8) as usize]);
+                ([a.min(b)..=a.max(b)], prng.below(3).checked_sub(1))
+            };
+            let claims: Vec<_> = (0..seed % 7).map(claim).collect();
+            let runs = runs(claims.iter().map(|(slots, owner)| (&slots[..], *owner)));
+            for slot in ends.into_iter().chain([6]) {
+                let last = claims.iter().rfind(|it| it.0[0].contains(&slot)).and_then(|it| it.1);
+                assert_eq!(runs.iter().find(|it| it.0.contains(&slot)).map(|it| it.1), last);
+            }
+            assert!(runs.is_sorted_by(|a, b| a.0.end() + u16::from(a.1 == b.1) < *b.0.start()));
+        }
     }
 }

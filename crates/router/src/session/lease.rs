@@ -90,16 +90,23 @@ impl Lease {
 
 /// Encodes one of the router's own commands.
 pub fn command(name: &str, numbers: &[u64]) -> Vec<u8> {
-    let (mut out, mut digits) = (Vec::with_capacity(96), Vec::with_capacity(20));
-    resp::push_array_len(&mut out, 2 + numbers.len());
-    resp::push_bulk(&mut out, b"ROUTER");
-    resp::push_bulk(&mut out, name.as_bytes());
-    for number in numbers {
-        digits.clear();
-        stdx::push_u64(&mut digits, *number);
-        resp::push_bulk(&mut out, &digits);
-    }
+    let mut out = Vec::new();
+    push_command(&mut out, name, numbers);
     out
+}
+
+#[inline]
+fn push_command(out: &mut Vec<u8>, name: &str, numbers: &[u64]) {
+    resp::push_array_len(out, 2 + numbers.len());
+    resp::push_bulk(out, b"ROUTER");
+    resp::push_bulk(out, name.as_bytes());
+    for number in numbers {
+        out.push(b'$');
+        stdx::push_u64(out, u64::from(number.checked_ilog10().unwrap_or(0)) + 1);
+        out.extend_from_slice(b"\r\n");
+        stdx::push_u64(out, *number);
+        out.extend_from_slice(b"\r\n");
+    }
 }
 
 /// How long a node keeps a session without a connection: well beyond the time for which the router tries to resume it.
@@ -150,9 +157,10 @@ impl Link {
             Expected::Setup(_) => None,
         });
         (lease.has_written, lease.received) = (lease.has_written && oldest.is_some(), 0);
-        let header = command("BATCH", &[lease.next, oldest.unwrap_or(lease.next) - 1]);
+        let numbers = [lease.next, oldest.unwrap_or(lease.next) - 1];
         self.needs_header = false;
-        self.write(&header);
+        self.output_end +=
+            self.output.extend_with(|out| push_command(out, "BATCH", &numbers)) as u64;
     }
 
     /// Lets the node free large replies that would otherwise wait for the next request.

@@ -97,7 +97,10 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         {
             active_in = round;
         }
-        if std::mem::replace(&mut was_replica, node.is_replica()) || was_replica {
+        let has_new_role = std::mem::replace(&mut was_replica, node.is_replica()) != was_replica;
+        // This locks every stripe, and a read-only replica has such TTLs only from before it became one.
+        let is_due = round.is_multiple_of(40) || !node.settings().config.replica_read_only;
+        if has_new_role || (was_replica && is_due) {
             node.expire_own_times();
         }
         if schedule.flush_save_is_due(node) {
