@@ -253,3 +253,38 @@ def test_up_starts_shards(world):
     up.on_dir("down")
     up.on_dir("up", "--detach")
     assert up.tool("cli", "-p", up.status()["machines"][5]["port"], "-n", 1, "mget", "a", "b").stdout == "1\n2\n"
+
+
+def test_shards_form_without_a_password(world):
+    shards = Shards(world, 1)
+    for machine in shards.machines:
+        machine.password = None
+    master, replica, _ = shards.start().members(1)
+    client = shards.client(0, replica)
+    assert client.incr("n") == 1
+    master.kill9()
+    assert client.incr("n") == 2
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("spread", ["none", 0])
+def test_a_worker_starts_while_another_shard_is_blocked(world, spread):
+    shards = Shards(world, 2, "--spread", spread, "--close-on-gap", "no", "--sync-min-copies", 2).start()
+    databases = {shard["number"]: shard["databases"] for shard in shards.settle()["shards"]}
+    # The shard that a new connection asks first.
+    blocked, healthy = (2, 1) if 0 in databases[2] else (1, 2)
+    (_, successor, _), entrance = shards.members(blocked), shards.members(healthy)[0]
+    queue = shards.client(databases[healthy][0], entrance)
+    subscriber = Raw(entrance.ip, entrance.port)
+    for words in ["AUTH", PASSWORD], ["SELECT", databases[healthy][0]], ["SUBSCRIBE", "news"]:
+        assert not isinstance(subscriber.command(*words), RespError)
+    shards.group("switchover", "--to", successor.address)
+    for machine in shards.members(blocked)[:2]:
+        machine.stop()
+    shards.until("the shard is blocked", lambda now: now["state"] == "blocked")
+
+    assert queue.info()["loading"] == 0
+    script = queue.script_load("return redis.call('incr', 'n')")
+    assert (queue.script_exists(script), queue.evalsha(script, 0)) == ([True], 1)
+    queue.publish("news", "still here")
+    assert subscriber.read()[2] == b"still here"

@@ -42,6 +42,7 @@ Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a fi
   --shards N                    Found N shards of three machines each. Further machines are spares
   --spread DB,...               With shards: the databases whose keys are spread over all. Each other one stays whole [default: none]
   --replace-after SECONDS       With shards: how long a machine may be silent before a spare takes its place [default: 300]
+  --close-on-gap yes|no         With shards: disconnect subscribers that may have missed a message [default: yes]
   --availability-zone ZONE      With shards: each has its copies in different zones [default: the host]
   --dir DIR                     Holds the data and the machine's identity [default: the working directory]
   --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
@@ -89,6 +90,7 @@ const OWN: &[&str] = &[
     "shards",
     "spread",
     "replace-after",
+    "close-on-gap",
     "from",
     "from-ca-cert-file",
     "password",
@@ -158,6 +160,8 @@ pub struct Options {
     pub sentinel_port: u16,
     pub name: String,
     pub is_sentinel_open: bool,
+    /// `close-on-gap`
+    pub closes_on_gap: bool,
     pub sentinel_password: Option<String>,
     pub admin_user: String,
     pub isolation_timeout_secs: Option<u64>,
@@ -245,7 +249,8 @@ impl Options {
             data_port,
             sentinel_port,
             name: text("name").unwrap_or("mymaster".into()),
-            is_sentinel_open: sources.is_yes("open-sentinel"),
+            is_sentinel_open: sources.yes_or_no("open-sentinel").unwrap_or(false),
+            closes_on_gap: sources.yes_or_no("close-on-gap").unwrap_or(true),
             sentinel_password: text("sentinel-password"),
             admin_user: text("admin-user").unwrap_or("default".into()),
             isolation_timeout_secs: sources.time("isolation-timeout", Seconds, 0),

@@ -23,6 +23,7 @@ struct Usage {
     /// The hosts of the applications that are connected to a sentinel.
     sentinel_clients: BTreeSet<String>,
     redirects_tracking: bool,
+    has_subscribers: bool,
 }
 
 fn inspect(link: &mut Link) -> Result<Usage, Failure> {
@@ -45,6 +46,8 @@ fn inspect(link: &mut Link) -> Result<Usage, Failure> {
         {
             usage.sentinel_clients.extend(field("addr=").rsplit_once(':').map(|it| it.0.into()));
         }
+        usage.has_subscribers |=
+            link.kind == Kind::Node && !is_server && field("flags=").contains('P');
         usage.redirects_tracking |= field("redir=").parse().is_ok_and(|id: i64| id > 0);
     }
     Ok(usage)
@@ -59,6 +62,7 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
             Ok((_, usage)) => {
                 all.commands.extend(usage.commands);
                 all.sentinel_clients.extend(usage.sentinel_clients);
+                all.has_subscribers |= usage.has_subscribers;
                 all.redirects_tracking |= usage.redirects_tracking;
             }
             Err(why) => {
@@ -90,6 +94,13 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
         add(
             Grade::Risk,
             "A client uses CLIENT TRACKING with REDIRECT, which would be refused. Use RESP3.",
+        );
+    }
+    if all.has_subscribers {
+        add(
+            Grade::Advice,
+            "Pub/Sub is in use. With shards, port 6379 disconnects subscribers when any master changes, so Celery with acks_late may \
+             repeat a task. See --close-on-gap.",
         );
     }
     if all.commands.contains("copy") {

@@ -40,7 +40,7 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
     let (words, database): (Vec<_>, _) = (args.iter().collect(), scope.database);
     let (name, is_pinned) = (command.spec.name, database != Database::Spread);
     let everywhere = || to_each(Scope { database: Database::Spread, ..scope }, &words);
-    let (parts, merge) = match name {
+    let (mut parts, merge) = match name {
         "info" if info::adds_up(args) => {
             let parts = to_live(scope, &words);
             let missing = scope.topology.masters().len().saturating_sub(parts.len());
@@ -74,6 +74,12 @@ pub fn plan(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Plan
         "pubsub|numpat" | "pubsub|numsub" | "pubsub|shardnumsub" => (everywhere(), Merge::Sum),
         _ => (everywhere(), Merge::First),
     };
+    // Queue workers send these when they start, and need only their own shard. A later link loads the scripts that it lacks.
+    if matches!(name, "info" | "script|load" | "script|exists") {
+        let owner = |slot: Option<u16>| scope.topology.owner(slot?);
+        parts.sort_by_key(|part| owner(part.slot) != owner(database.slot()));
+        parts.iter_mut().skip(1).for_each(|part| part.is_optional = true);
+    }
     Ok(Plan { parts, merge })
 }
 

@@ -3,7 +3,7 @@
 use super::scan::{Purpose, Scan};
 use super::sweep::{Goal, Sweeper};
 use super::transaction::{self, Placement};
-use super::{Part, Plan, SYNTAX, Scope, UNCONFINED, global, info};
+use super::{Part, Plan, SKIPPED, SYNTAX, Scope, UNCONFINED, global, info};
 use crate::frame::{self, map_strings};
 use commands::numbered::KeyNames;
 use keyspace::Database;
@@ -72,12 +72,16 @@ impl Merge {
 
     /// `replies` has one entry for each part.
     pub fn apply(
-        self,
+        mut self,
         scope: Scope<'_>,
         mut replies: Vec<Vec<u8>>,
         is_write: bool,
         random: u64,
     ) -> Merged {
+        let skipped = replies.extract_if(1.., |reply| reply == SKIPPED).count();
+        if let Merge::Info { missing } = &mut self {
+            *missing += skipped;
+        }
         let first = frame::error(&replies[0]).unwrap_or_default();
         let is_unhelped = first == UNCONFINED.as_bytes();
         match self {

@@ -23,6 +23,7 @@ use stdx::key_hash_slot;
 use topology::Topology;
 
 pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+pub const SKIPPED: &[u8] = b"-SKIPPED\r\n";
 const SYNTAX: &str = "ERR syntax error";
 /// The reply to a part that [needs its node's help](Part::needs_help) and does not get it.
 pub const UNCONFINED: &str = "ERR Only a node of Redoubt 0.2.0 or later can keep this command inside the selected database. \
@@ -59,6 +60,8 @@ pub struct Part {
     pub needs_help: bool,
     /// Only other servers are asked. For a node that knows the router's databases, the reply is an empty list.
     pub is_correction: bool,
+    /// With `--spread`, the command does without this shard if it is not serving. The part's reply is then [`SKIPPED`].
+    pub is_optional: bool,
 }
 
 impl Part {
@@ -69,6 +72,7 @@ impl Part {
             replies: 1,
             needs_help: false,
             is_correction: false,
+            is_optional: false,
         }
     }
 

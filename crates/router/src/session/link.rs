@@ -209,14 +209,22 @@ impl Session {
 
     /// A pinned database uses its own shard. Otherwise the first master that answers will do, so a dead one delays nobody.
     fn find_home(&mut self, cx: &Context) -> Option<SocketAddr> {
+        if self.queue.in_flight() == 0 && self.state.subscriptions.is_empty() {
+            self.home.take_if(|node| cx.avoids(*node));
+        }
         if self.home.is_some() {
             return self.home;
         }
-        let serving = || self.links.iter().find(|link| link.health == Health::Serving);
+        let serving = || {
+            self.links.iter().find(|link| link.health == Health::Serving && !cx.avoids(link.node))
+        };
         // Each connection begins in database 0, whose lost shard must not keep it from logging in and selecting another.
         let is_usable = |slot: &u16| {
             cx.settings.spread.is_none()
-                || cx.topology.owner(*slot).is_some_and(|node| !cx.topology.is_down(node))
+                || cx
+                    .topology
+                    .owner(*slot)
+                    .is_some_and(|node| !cx.topology.is_down(node) && !cx.avoids(node))
         };
         match self.database(cx).slot().filter(is_usable) {
             Some(slot) => {
@@ -227,7 +235,9 @@ impl Session {
         }
         let hedge_at = self.links.last().map_or(cx.now, |link| link.heard_at + HEDGE_MS);
         if self.home.is_none() && self.is_due(cx, hedge_at) {
-            let is_untried = |node: &SocketAddr| self.links.iter().all(|link| link.node != *node);
+            let is_untried = |node: &SocketAddr| {
+                !cx.avoids(*node) && self.links.iter().all(|link| link.node != *node)
+            };
             let untried: Vec<_> = cx.topology.live_masters().filter(is_untried).collect();
             self.link_to(cx, untried[(self.backoff.failures as usize).checked_rem(untried.len())?]);
             self.is_due(cx, cx.now + HEDGE_MS);

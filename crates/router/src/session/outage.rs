@@ -14,6 +14,9 @@ const ATTEMPT_MS: u64 = 250;
 /// An outage in which no request was held for this long may have ended unseen.
 const GAP_MS: u64 = 10_000;
 
+/// How long an optional part is held. That outlasts the failover after a crash.
+const OPTIONAL_MS: u64 = 1000;
+
 /// The master, if one is known, and whether the requests write. A master may refuse only writes.
 type Key = (Option<SocketAddr>, bool);
 
@@ -47,10 +50,28 @@ impl Outages {
     }
 }
 
+impl Context {
+    /// Whether commands without keys should go to another master. A blocked shard of `redoubt node` is up, but accepts no login.
+    pub(super) fn avoids(&self, node: SocketAddr) -> bool {
+        let is_out = |node| {
+            let all = self.outages.0.borrow();
+            all.get(&(Some(node), false))
+                .is_some_and(|(_, latest)| self.now.since(*latest) < GAP_MS)
+        };
+        self.settings.spread.is_some() && is_out(node) && !self.topology.live_masters().all(is_out)
+    }
+}
+
 impl Session {
+    pub(super) fn may_skip(&self, cx: &Context, number: usize) -> bool {
+        self.queue[number].is_optional && cx.settings.spread.is_some()
+    }
+
     /// Whether this request, which cannot be sent or was refused, has been held long enough.
     pub(super) fn has_held_too_long(&mut self, cx: &Context, number: usize) -> bool {
         let (request, timeout_ms) = (&self.queue[number], cx.settings.hold_timeout_ms);
+        let timeout_ms =
+            if self.may_skip(cx, number) { timeout_ms.min(OPTIONAL_MS) } else { timeout_ms };
         let held_since = *self.held_since.get_or_insert(cx.now);
         let slot = request.slot.or((!cx.settings.is_cluster).then_some(0));
         let node = slot.map_or(self.home, |slot| cx.topology.owner(slot));

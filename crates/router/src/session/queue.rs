@@ -76,6 +76,8 @@ pub struct Request {
     pub needs_help: bool,
     /// See [`Part::is_correction`].
     pub is_correction: bool,
+    /// See [`Part::is_optional`].
+    pub is_optional: bool,
     pub is_replay: bool,
     /// It is a script whose link was lost once.
     pub was_lost: bool,
@@ -190,6 +192,7 @@ impl Queue {
             finish,
             needs_help: false,
             is_correction: false,
+            is_optional: false,
             is_replay: false,
             was_lost: false,
             redirect: None,
@@ -203,6 +206,7 @@ impl Queue {
         self.push(traits, part.slot, &part.bytes, part.replies, finish);
         let last = self.numbers().end - 1;
         (self[last].needs_help, self[last].is_correction) = (part.needs_help, part.is_correction);
+        self[last].is_optional = part.is_optional;
     }
 
     /// Queues a reply that needs no node.

@@ -243,6 +243,9 @@ impl Session {
     }
 
     fn time_out(&mut self, cx: &Context, number: usize) {
+        if self.may_skip(cx, number) {
+            return self.queue.settle(number, cluster::SKIPPED);
+        }
         cx.stats.timeouts.increment();
         let request = &mut self.queue[number];
         let mut text = format!(

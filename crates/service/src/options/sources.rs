@@ -231,13 +231,13 @@ impl Sources {
         self.value(name, |value| unit.parse(value, min..=u32::MAX.into()))
     }
 
-    pub fn is_yes(&self, name: &str) -> bool {
+    pub fn yes_or_no(&self, name: &str) -> Option<bool> {
         let parse = |value: &str| match &*value.to_ascii_lowercase() {
             "yes" => Ok(true),
             "no" => Ok(false),
             _ => Err("expected yes or no".into()),
         };
-        self.value(name, parse).unwrap_or(false)
+        self.value(name, parse)
     }
 
     /// Says where a wrong directive was given.

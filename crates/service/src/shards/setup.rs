@@ -91,6 +91,7 @@ pub fn managed(options: &Options, saved: &Saved, logins: &Arc<BusLogins>) -> Opt
 pub fn configure_router(options: &Options, sharding: &Sharding, router: &mut router::Options) {
     let seed = options.local(options.data_port);
     (router.sentinel, router.cluster) = (Vec::new(), vec![(seed.host, seed.port)]);
+    router.close_on_gap = options.closes_on_gap;
     (router.databases, router.spread) =
         (sharding.databases.count, Some(sharding.databases.spread.clone()));
 }
