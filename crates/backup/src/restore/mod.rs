@@ -273,7 +273,9 @@ fn describe(plan: &Plan, state: &State, settings: Option<&Settings>) {
         say!("Merge:   {} lists that it has", plan.merged);
     }
     if let routed @ [_, ..] = &state.routed()[..] {
-        say!("Router:  clients reach the databases {routed:?} through `redoubt router`");
+        say!(
+            "Router:  clients reach the databases {routed:?} through `redoubt router` or the client port of `redoubt node`"
+        );
     }
     if let Some(Settings { users, directives }) = settings {
         say!(

@@ -70,5 +70,11 @@ pub fn confirm(group: &mut Group) -> Result<String, String> {
             group.roster.sharding.as_ref().is_none_or(|it| it.confirmed_losses.contains(&loss));
         (is_listed && group.roster.confirmed_loss >= Some(loss)).then_some(())
     })?;
-    Ok(format!("The status no longer warns of the possible loss in epoch {epoch}."))
+    let more = match group.facts().unconfirmed_loss() {
+        Some([_, next]) => {
+            format!(" Another shard has one in epoch {next}. Check its data, and run this again.")
+        }
+        None => String::new(),
+    };
+    Ok(format!("The status no longer warns of the possible loss in epoch {epoch}.{more}"))
 }

@@ -6,7 +6,7 @@ pub mod status;
 
 use super::view::{Group, explain, title};
 use service::message::Request;
-use service::roster::Id;
+use service::roster::{Id, Roster};
 use service::shards::state::{Member, Presence, State};
 use service::shards::{COPIES, Order, ShardId, Sharding, planner};
 use std::io::IsTerminal;
@@ -18,14 +18,21 @@ fn state(group: &Group) -> State {
     group.facts().shards().unwrap_or_default()
 }
 
-/// Returns once every machine that answers has saved the change.
+/// The saved rosters of the machines that answer. One with a failing disk is left out: it saves what it has heard once it can.
+fn rosters(group: &Group) -> impl Iterator<Item = &Roster> {
+    let cards = group.live().map(|(_, card)| card);
+    cards
+        .filter(|card| card.health.vitals.as_ref().is_none_or(|it| it.disk_error.is_none()))
+        .filter_map(|card| card.roster.as_ref())
+}
+
+/// Returns once those have the change.
 fn amend(group: &mut Group, change: &Sharding) -> Result<(), String> {
     group.wait("every machine has saved the request", |group| {
         let has_it = |known: &Sharding| {
             known.goal >= change.goal && known.leaving.is_superset(&change.leaving)
         };
-        let mut known =
-            group.live().filter_map(|(_, card)| card.roster.as_ref()?.sharding.as_ref()).peekable();
+        let mut known = rosters(group).filter_map(|roster| roster.sharding.as_ref()).peekable();
         let is_saved = known.peek().is_some() && known.all(has_it);
         _ = is_saved || group.tell_all(&Request::Amend(change.clone())).is_ok();
         is_saved.then_some(())
@@ -158,8 +165,7 @@ pub fn remove(group: &mut Group, text: &str) -> Outcome {
     ))
 }
 
-/// Whether every machine that answers has saved a removal.
+/// Whether every machine that can has saved a removal.
 fn has_removed(group: &Group, id: Id) -> bool {
-    let mut rosters = group.live().filter_map(|(_, card)| card.roster.as_ref());
-    group.roster.removed.contains(&id) && rosters.all(|roster| roster.removed.contains(&id))
+    group.roster.removed.contains(&id) && rosters(group).all(|roster| roster.removed.contains(&id))
 }
