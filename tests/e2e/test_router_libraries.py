@@ -19,6 +19,9 @@ pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 KILLS_PER_STALL = 6
 STALLS = int(os.environ.get("E2E_REPLAY_STALLS", "5"))
 
+# A failover aborts a WATCH, and RQ then leaves a dependent job to its maintenance, by default for ten minutes.
+RQ_MAINTENANCE = "--maintenance-interval", 5, "--worker-ttl", 30
+
 
 def start_libraries(world, url, **environment):
     """Returns the programs that work in rounds, and the workers that run their jobs."""
@@ -31,7 +34,7 @@ def start_libraries(world, url, **environment):
     rq_url = url + environment.get("E2E_REDIS_PATH", "/2")
     workers = {
         "Celery's worker": start("celery-worker", "-m", "celery", "-A", "replay_work", "worker", "--concurrency", 2),
-        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", rq_url),
+        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", rq_url, *RQ_MAINTENANCE),
     }
     programs = {name: start(name, "-m", "replay_work", name) for name in ("celery", "rq")}
     # These take longest to start, and the others keep the machine busy.

@@ -12,7 +12,7 @@ from programs import LIBS, Aside
 from router_support import Router
 from shards_support import Shards
 from test_lib_node import packages
-from test_router_libraries import finish, wait_rounds
+from test_router_libraries import RQ_MAINTENANCE, finish, wait_rounds
 
 pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 
@@ -30,7 +30,7 @@ def start_libraries(world, url):
 
     workers = {
         "Celery's worker": start("celery-worker", "-m", "celery", "-A", "replay_work", "worker", "--concurrency", 2),
-        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{url}/2"),
+        "RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{url}/2", *RQ_MAINTENANCE),
     }
     programs = {name: start(name, "-m", "replay_work", name) for name in ("celery", "rq")}
     wait_rounds(programs, workers)
@@ -62,9 +62,9 @@ def resize_with_a_kill(shards, count, side):
         finally:
             command.kill()
     victim.kill9()
+    slow_down(0)
     victim.start()
     assert len(shards.settle()["shards"]) == count
-    slow_down(0)
 
 
 def test_no_job_is_lost_or_doubled(world):
