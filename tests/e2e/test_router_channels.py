@@ -3,6 +3,7 @@
 import os
 import socket
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -50,6 +51,21 @@ def test_several_loops_and_workers_share_few_sockets(world):
     assert descriptors(master) < before + 20
     assert (router.metric("clients"), router.metric("requests_total")) == (40, 3003)
     assert router.stop() == 0
+
+
+@pytest.mark.full
+def test_one_loop_gives_work_to_every_worker(world):
+    group = world.group([PRODUCT], [PRODUCT], quorum=1, down_after=60000, data_lines=["threads 3"])
+    master, router = group.data[0], Router(world, "--sentinel", address(group.sentinels[0]), "--threads", 1)
+    master.cmd("DEBUG", "ACTIVE-WORKERS", 3)
+    clients = [router.raw() for _ in range(30)]
+    for _ in range(100):
+        for at, client in enumerate(clients):
+            client.send(encode("EVAL", "for n = 1, 30000 do end return 1", 1, at))
+        assert [client.read() for client in clients] == [1] * len(clients)
+    workers = [it for it in Path(f"/proc/{master.pid}/task").iterdir() if (it / "comm").read_text() == "worker\n"]
+    used = sorted(int((worker / "schedstat").read_text().split()[0]) for worker in workers)
+    assert used[-3] > sum(used) / 10
 
 
 @pytest.mark.parametrize("size", [16, pytest.param(100, marks=pytest.mark.full)])
