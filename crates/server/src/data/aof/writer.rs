@@ -294,8 +294,7 @@ impl Writer {
             }
             AofTask::Rewritten { result: Err(why), .. } => self.rewrite_failed(&why),
             AofTask::Sync(answer) => {
-                self.appender().tell_history();
-                self.turn();
+                self.drain();
                 let idle = self.appender().is_idle();
                 let synced = if idle { self.sync() } else { Ok(()) };
                 self.appender().close_off();
@@ -312,6 +311,15 @@ impl Writer {
                 let _ = answer.send(result);
             }
         }
+    }
+
+    /// Writes all that the log has, unless the disk fails. A turn that repeats a failed batch takes nothing new.
+    fn drain(&mut self) {
+        if !self.appender().is_idle() {
+            self.turn();
+        }
+        self.appender().tell_history();
+        self.turn();
     }
 
     /// Does what is to be done with what the log has, and syncs if it is time. True if something was
@@ -567,7 +575,7 @@ impl Writer {
 
     /// `appendonly no`: what was recorded is written, then nothing more.
     fn stop(&mut self) {
-        self.turn();
+        self.drain();
         if let Err(error) = self.sync() {
             crate::log::write(
                 WARNING,
