@@ -101,9 +101,8 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
     }
     report_replicas(tools);
     let stopped = super::sync::Stopped::note(node);
-    let has_aof = has_whole_aof(node);
     let follows = node.is_replica() && node.repl().is_link_up();
-    let has_other_copy = handed_over || has_aof || follows;
+    let has_other_copy = handed_over || has_whole_aof(node) || follows;
     if !finish_files(tools, number, how, plan.save_until(has_other_copy)) {
         crate::log::write(
             WARNING,
@@ -119,8 +118,11 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
         return;
     }
     if let Some(stopped) = stopped {
+        // The last fsync may have repaired the AOF. A faulty one gives way only to an RDB that was saved in its place.
+        let is_in_aof = has_whole_aof(node)
+            || (node.aof().state() == node::AofState::On && !wants_save(tools, how));
         // The state file now says that this process has acknowledged its last write.
-        stopped.record(node, has_aof);
+        stopped.record(node, is_in_aof);
     }
     if let Some(path) = config.pidfile.non_empty_path() {
         crate::log::write(NOTICE, "Removing the pid file.");
