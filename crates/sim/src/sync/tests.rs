@@ -242,8 +242,8 @@ fn an_aof_that_the_shutdown_repairs_counts_as_complete() {
         fail_over(world, 0);
         world.disk_faults(1, |faults| faults.free_bytes = Some(0));
         // More than the space that the AOF has in advance.
-        world.send(1, &["SET", "large", &"x".repeat(2 << 20)]);
-        world.expect(5000, "the error", |world| !world.lines(Some(1), "Error writing").is_empty());
+        world.send(1, &["EVAL", "redis.call('set', 'large', string.rep('x', 2^21))", "0"]);
+        world.expect(5000, "the error", |world| field(world, 1, "sync_reason") == "disk-error");
         world.disk_faults(1, |faults| faults.free_bytes = None);
         world.terminate(1);
         world.expect(20_000, "the exit", |world| !world.sim.is_alive(1));
