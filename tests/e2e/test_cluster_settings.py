@@ -146,8 +146,8 @@ def test_a_new_shard_gets_slots_only_with_its_copies_users_and_functions(world, 
         "--cluster-slots",
         "10",
     ]
-    assert "too-few-copies" in redoubt("cli", "--cluster", *reshard, "--cluster-yes").stdout
     if shared == "yes":
+        assert "too-few-copies" in redoubt("cli", "--cluster", *reshard, "--cluster-yes").stdout
         name = wait_until(lambda: new.cmd("CLUSTER", "MIGRATION", "IMPORT", 0, 0), "the import starts")
         assert "too few copies" in wait_over(new, name, "failed")["last_error"]
     manage("add-node", address(replica), entry, "--cluster-slave")
@@ -155,6 +155,16 @@ def test_a_new_shard_gets_slots_only_with_its_copies_users_and_functions(world, 
     for node in (new, replica):
         assert admits(node) and node.cmd("FCALL_RO", "one", 0) == 1
         assert node.cmd("ACL", "LIST") == nodes[1].cmd("ACL", "LIST")
+
+
+@pytest.mark.full
+def test_without_shared_settings_a_target_with_too_few_copies_is_only_a_warning(world):
+    lines = [STEADY, "sync-min-copies 2"]
+    source, (new,) = sync_cluster(world, *lines)[1], members(world, PRODUCT, lines=[SYNC, *lines])
+    manage("add-node", address(new), address(source))
+    ends = "--cluster-from", node_id(source), "--cluster-to", node_id(new)
+    output = manage("reshard", address(source), *ends, "--cluster-slots", "10")
+    assert f"[WARNING] {address(new)}" in output and "too-few-copies" in output
 
 
 @pytest.mark.full

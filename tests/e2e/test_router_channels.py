@@ -61,8 +61,8 @@ def test_one_loop_gives_work_to_every_worker(world):
     clients = [router.raw() for _ in range(30)]
     for _ in range(100):
         for at, client in enumerate(clients):
-            client.send(encode("EVAL", "for n = 1, 30000 do end return 1", 1, at))
-        assert [client.read() for client in clients] == [1] * len(clients)
+            client.send(encode("INCR", at) * 20)
+        assert len({tuple(client.read() for _ in range(20)) for client in clients}) == 1
     workers = [it for it in Path(f"/proc/{master.pid}/task").iterdir() if (it / "comm").read_text() == "worker\n"]
     used = sorted(int((worker / "schedstat").read_text().split()[0]) for worker in workers)
     assert used[-3] > sum(used) / 10

@@ -142,11 +142,10 @@ def test_a_flush_that_stops_halfway_says_so(world):
     cluster = OverCluster(world, "--hold-timeout", "2000")
     connection = select(cluster.router, 0)
     first = min(KEYS, key=lambda key: key_slot(key.encode()))
-    assert key_slot(first.encode()) < SLOT and connection.command("SET", first, 1) == b"OK"
-    assert select(cluster.router, 1).command("SET", "k", 1) == b"OK"
-    open_slot(SLOT, cluster.master, others(cluster.masters, cluster.master)[0])
+    assert connection.command("SET", first, 1) == b"OK"
+    cluster.masters[-1].cmd("ACL", "SETUSER", "default", "-scan")
     assert str(connection.command("FLUSHDB")).startswith("PARTIAL")
-    assert str(connection.command("FLUSHDB")).startswith("MASTERDOWN")
+    assert str(connection.command("FLUSHDB")).startswith("NOPERM")
 
 
 def test_a_script_follows_its_database_to_another_shard(world):
