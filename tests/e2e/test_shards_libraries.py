@@ -44,8 +44,9 @@ def resize_with_a_kill(shards, count, side):
     """Kills the command, and one side of the first migration."""
 
     def slow_down(microseconds):
+        words = "CONFIG", "SET", "rdb-key-save-delay", microseconds
         for machine in shards.running():
-            assert machine.at(machine.data_port, "CONFIG", "SET", "rdb-key-save-delay", microseconds) == "OK"
+            wait_until(lambda: machine.at(machine.data_port, *words) == "OK", "its shard has a master", SETTLE)
 
     def is_on_that_side(machine):
         reply = machine.at(machine.data_port, "CLUSTER", "MIGRATION", "STATUS", "ALL")
@@ -62,8 +63,8 @@ def resize_with_a_kill(shards, count, side):
         finally:
             command.kill()
     victim.kill9()
-    slow_down(0)
     victim.start()
+    slow_down(0)
     assert len(shards.settle()["shards"]) == count
 
 
