@@ -108,6 +108,7 @@ fn restore_errors(session: &mut Session, random: &mut Gen) -> Result<()> {
     let steps: Vec<Step> = commands.iter().map(|command| Step::exact(command)).collect();
     session.pipeline(&steps)?;
     let name = random.one_of(&["RESTORE", "RESTORE-ASKING"]);
+    let name = if session.cluster.is_some() { b"RESTORE".to_vec() } else { name };
     let past: &[&[u8]] = &[&name, &key, b"1", &good, b"REPLACE", b"ABSTTL"];
     session.pipeline(&[Step::exact(past), Step::exact(&[b"EXISTS", &key[..]])])
 }

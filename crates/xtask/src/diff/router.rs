@@ -144,6 +144,9 @@ pub fn is_left_out(args: &[Vec<u8>], in_transaction: bool) -> bool {
         "copy" => (3..args.len()).any(|at| word(at).as_deref() == Some("db")),
         _ => word(1).is_some_and(|source| source.contains("redis.call('select'")),
     };
+    // The router cannot route a key without a value, so it refuses that before EXEC.
+    let is_odd_mset = in_transaction && names[1] == "mset" && args.len().is_multiple_of(2);
     names_another_database
+        || is_odd_mset
         || rows.flat_map(|row| row.0.split(' ')).any(|it| names.iter().any(|name| name == it))
 }
