@@ -16,12 +16,14 @@ from files import rewrite
 from harness import Raw, World, encode, library, wait_until
 from machine import unshare
 from network import sh
-from node_support import SETTLE, master_of
+from node_support import PASSWORD as GROUP_PASSWORD, SETTLE, master_of
 from stored import (
-    FIXTURES, PLACEHOLDER, Node, cluster_state, contents, machines_at, pairs, replace_path, sentinel_state,
+    FIXTURES, PLACEHOLDER, Node, cluster_state, contents, machines_at, machines_from, pairs, replace_path,
+    sentinel_state, shard_layout, shards_at,
 )
 from sync_support import SYNC, replication, wait_in_sync as wait_members
 from test_cluster import build, key_slot, node_id, wait_whole
+from test_node_from import wait_note
 from test_up import Up
 
 YEAR_2200 = 7_258_118_400_000
@@ -422,16 +424,94 @@ def up_with_machines(scene):
     return facts
 
 
-def pinned_database(scene):
-    node = scene.with_options("node", f"--cluster-enabled yes --cluster-port {scene.next_port + 5}")
+def cluster_of_one(scene, name):
+    node = scene.with_options(name, f"--cluster-enabled yes --cluster-port {scene.next_port + 5}")
     node.cmd("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     wait_whole([node])
+    return node
+
+
+def pinned_database(scene):
+    node = cluster_of_one(scene, "node")
     words = f"router --port {scene.next_port} --cluster 127.0.0.1:{node.port} --pin-database-0"
     router = scene._node("router", words.split()).start()
     fill(router)
     facts = {"contents": contents(router)}
     assert node.stop() == 0
     return facts
+
+
+def stop_all(nodes):
+    for node in nodes:
+        assert node.stop() == 0
+
+
+def fill_group(scene, machine):
+    fill(machine)
+    return change_settings(machine) | {"first_port": scene.first_port, "contents": contents(machine)}
+
+
+def machine_alone(scene):
+    machine = master_of([machines_at(scene.world, scene.first_port, count=1)[0].start()])
+    facts = fill_group(scene, machine)
+    stop_all([machine])
+    return facts
+
+
+def move(scene, is_cut_over):
+    """Three machines with a copy of their source. After the cutover they have writes that the fenced source lacks."""
+    lines = [f"requirepass {GROUP_PASSWORD}", "repl-diskless-sync-delay 0"]
+    source = scene.with_file("source", *lines, password=GROUP_PASSWORD)
+    facts = fill_group(scene, source)
+    source.cmd("CONFIG", "REWRITE")
+    group = first, *_ = [machine.start() for machine in machines_from(source)]
+    wait_note(first, "Every machine has the data")
+    if is_cut_over:
+        first.group("cutover", "--yes")
+        master_of(group).cmd("SET", "after the cutover", 1)
+        facts |= {"contents": contents(first), "users": first.cmd("ACL", "LIST")}
+    stop_all([*group, source])
+    return facts
+
+
+def shards_with_spare(scene):
+    """Whole databases on both shards and a spread one, after a switchover."""
+    shards = shards_at(scene.world, scene.first_port).start()
+    shards.client(2).mset({f"spread:{number}": number for number in range(20)})
+    for shard in shards.settle()["shards"]:
+        shards.client(shard["databases"][-1]).set("shard", shard["number"])
+    shards.group("switchover", "--to", shards.members(2)[1].address)
+    facts = {"layout": shard_layout(shards)} | fill_group(scene, shards.machines[0])
+    stop_all(shards.machines)
+    return facts
+
+
+def password_overlap(scene, count, seconds):
+    """The group stops while the user `app` has its old and its new password."""
+    group = [machine.start() for machine in machines_at(scene.world, scene.first_port, count=count)]
+    master = master_of(group)
+    change_settings(master)
+    master.group("password", "--of", "app", "--overlap", seconds, REDOUBT_NEW_PASSWORD="newer")
+    stop_all(group)
+    for machine in group:
+        rotation = json.loads((machine.data / "redoubt-machine").read_text())["roster"]["rotation"]
+        assert not rotation["is_done"]
+    return {"first_port": scene.first_port, "until": rotation["until"]}
+
+
+def archive_with_series(scene):
+    """Three clusters have written one archive in turn, each a key in its snapshot and one in its log."""
+    archive, series = Archive(scene.world, scene.world.dir / "data" / "archive"), []
+    for name in "first", "second", "third":
+        node = cluster_of_one(scene, name)
+        node.cmd("SET", f"{name} snapshot", 1)
+        follower = archive.follow(node, "--keep", "5000w")
+        node.cmd("SET", f"{name} log", 1)
+        series.append({"contents": contents(node), "at": moment()})
+        archive.wait_current()
+        follower.stop()
+        stop_all([node])
+    return {"series": series}
 
 
 # A fixture's ports follow from its position: add new ones at the end.
@@ -458,13 +538,21 @@ SCENES = {
     "archives": archives,
     "up-with-machines": up_with_machines,
     "pinned-database": pinned_database,
+    "machine-alone": machine_alone,
+    "move-in-progress": lambda scene: move(scene, is_cut_over=False),
+    "move-cut-over": lambda scene: move(scene, is_cut_over=True),
+    "shards-with-spare": shards_with_spare,
+    "password-overlap": lambda scene: password_overlap(scene, count=3, seconds=100 * 365 * 86_400),
+    "password-overlap-ended": lambda scene: password_overlap(scene, count=1, seconds=45),
+    "archive-with-series": archive_with_series,
 }
-SINCE_0_2 = {"group-settings", "machines-stopped", "machines-killed", "archives", "up-with-machines", "pinned-database"}
+SINCE_0_2, SINCE_0_3 = (list(SCENES)[list(SCENES).index(first):] for first in ("group-settings", "machine-alone"))
 # What a release cannot write.
 LACKS = {
     "2eb4707": {"rdb-14", "sync-group", "sync-cluster", "up-with-router", *SINCE_0_2},
     "65ccdb6": {"aof-with-failed-commands", *SINCE_0_2},
-    "e4ff18d": {"aof-with-failed-commands"},
+    "e4ff18d": {"aof-with-failed-commands", *SINCE_0_3},
+    "d7ef6f0": {"aof-with-failed-commands"},
 }
 
 

@@ -41,7 +41,8 @@ RUNS = Path(os.environ.get("E2E_RUNS", ROOT / "target" / "e2e-runs"))
 NEWER = os.environ.get("E2E_NEWER")
 # The binaries of the releases. Each commit is a kind (crates/xtask/src/release.rs).
 RELEASES = {
-    commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}") for commit in ("2eb4707", "65ccdb6", "e4ff18d")
+    commit: os.environ.get(f"REDOUBT_RELEASE_BIN_{commit.upper()}")
+    for commit in ("2eb4707", "65ccdb6", "e4ff18d", "d7ef6f0")
 }
 
 # For tests that compare histories: a keepalive PING would move the offset of the master alone.

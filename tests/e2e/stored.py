@@ -15,6 +15,7 @@ import redis
 
 from harness import ROOT, RespError, SentinelNode, Server, redoubt_binary, text, wait_until
 from node_support import plan
+from shards_support import Shards
 
 FIXTURES = ROOT / "tests" / "fixtures"
 PLACEHOLDER = "/FIXTURE"
@@ -35,14 +36,40 @@ class Node(Server, SentinelNode):
         return [redoubt_binary(), *self.args]
 
 
-def machines_at(world, first_port):
-    """Three machines of `redoubt node` on ten fixed ports. The last port is the first machine's console."""
-    machines = plan(world)
+def machines_at(world, first_port, *args, count=3, has_console=True):
+    """Up to three machines of `redoubt node` on nine fixed ports. A tenth is the first machine's console."""
+    machines = plan(world, *args, *["--expect", 1] * (count == 1), count=count)
     for number, machine in enumerate(machines):
         machine.port, machine.data_port, machine.sentinel_port = range(first_port + number, first_port + 9, 3)
         machine.data = world.dir / "data" / f"machine-{number}"
-    machines[0].args += ["--http-port", first_port + 9]
+    if has_console:
+        machines[0].args += ["--http-port", first_port + 9]
     return machines
+
+
+def machines_from(source):
+    """Three machines that move in from this node, on the nine ports after its own."""
+    return machines_at(source.world, source.port + 1, "--from", f"{source.ip}:{source.port}", has_console=False)
+
+
+def shards_at(world, first_port):
+    """Two shards and a spare, with database 2 spread. All but their client ports lie below the other fixtures'."""
+    shards = Shards(world, 2, "--spread", 2, count=7)
+    for number, machine in enumerate(shards.machines):
+        ports = [first_port + number - distance for distance in (0, 500, 1000, 1500)]
+        machine.port, machine.data_port, machine.sentinel_port, machine.bus_port = ports
+        machine.args[machine.args.index("--cluster-port") + 1] = machine.bus_port
+        machine.data = world.dir / "data" / f"machine-{number}"
+    return shards
+
+
+def shard_layout(shards):
+    """What a group with shards must remember: each machine's shard, and each shard's whole databases."""
+    status = shards.settle()
+    return {
+        "machines": {str(entry["port"]): entry["shard"] for entry in status["machines"]},
+        "databases": {str(shard["number"]): shard["databases"] for shard in status["shards"]},
+    }
 
 
 def releases_with(name):

@@ -7,11 +7,14 @@ import itertools
 import threading
 
 import pytest
+from redis.backoff import NoBackoff
 from redis.exceptions import RedisClusterException, RedisError
+from redis.retry import Retry
 
 from backup_support import Archive
 from harness import PATIENCE, PRODUCT, RELEASES, Writer, fill_with_everything, same_data, wait_until
 from node_support import Jobs, master_of, plan
+from shards_support import Shards
 from stored import contents
 from sync_support import SYNC, Ledger, others, replication, wait_healthy, wait_in_sync
 from test_cluster import build, cluster_client, members, node_id, wait_whole
@@ -23,7 +26,7 @@ pytestmark = [
     pytest.mark.upgrade,
     pytest.mark.redoubt_only,
 ]
-WITH_SYNC, WITH_MACHINES = list(RELEASES)[1:], list(RELEASES)[2:]
+WITH_SYNC, WITH_MACHINES, WITH_SHARDS = (list(RELEASES)[first:] for first in (1, 2, 3))
 
 
 @pytest.fixture(autouse=True)
@@ -234,3 +237,46 @@ def test_machines(world, release, master_first):
         assert contents(machine) == data
         assert machine.cmd("CONFIG", "GET", "maxmemory")[1] == str(200 << 20)
     assert_no_loss_was_announced(others(machines, crashed))
+
+
+@pytest.mark.parametrize("release", WITH_SHARDS)
+def test_shards(world, release):
+    """The first shard gets a new master over old replicas, and the second keeps an old master over new replicas."""
+    archive = Archive(world)
+    shards = Shards(world, 2, "--spread", 2, "--backup-to", archive.location, count=7)
+    machines = shards.machines
+    for machine in machines:
+        machine.kind = release
+    first, second, [spare] = (shards.start().members(1), shards.members(2), shards.members(None))
+    keys = {f"key:{number}": str(number) for number in range(100)}
+    shards.client(2).mset(keys)
+    archive.wait_current()
+
+    def jobs_in(db):
+        return Jobs(world, lambda turn: machines[turn % len(machines)].client(db=db, retry=Retry(NoBackoff(), 0)))
+
+    queues = {shard["databases"][0]: jobs_in(shard["databases"][0]) for shard in shards.settle()["shards"]}
+    for number, machine in enumerate([first[0], second[1], spare, second[2], *first[1:], second[0]], 1):
+        stop(machine)
+        for jobs in queues.values():
+            jobs.wait_progress()
+        start_upgraded(machine)
+        if shards.members(1)[0] is not first[0]:
+            machine.group("switchover", "--to", first[0].address)
+            shards.settle()
+        machine.cmd("ACL", "SETUSER", "shop", "on", "resetpass", f">secret-{number}", "+@all")
+        wait_logins(machines, ACCEPTED, "shop", f"secret-{number}")
+        wait_logins(machines, REFUSED, "shop", f"secret-{number - 1}")
+
+    for db, jobs in queues.items():
+        assert jobs.finish(shards.client(db)) == list(range(jobs.pushed))
+    assert shards.members(None) == [spare]
+    assert "possible-loss" not in [finding["code"] for finding in shards.settle()["findings"]]
+    assert shards.client(2).mget(keys) == list(keys.values())
+    shards.group("verify")
+    data, target = contents(spare), world.server(PRODUCT)
+    archive.wait_current()
+    archive.restore(target)
+    assert contents(target) == data
+    shards.members(2)[0].kill9()
+    assert shards.client(2).mget(keys) == list(keys.values())
