@@ -97,7 +97,7 @@ impl Ha<'_> {
             _ => "ok",
         };
         out.add("sync_state", state);
-        out.add("sync_reason", trouble.reason);
+        out.add("sync_reason", trouble.reason.to_string());
         out.add("sync_detail", trouble.detail);
         out.add("sync_remedy", trouble.remedy);
         out.add("sync_member", u64::from(is_member));

@@ -17,7 +17,7 @@ pub use file::{DataFile, SyncFile};
 
 use crate::{Ha, State, lock};
 use config::{Config, ReplicationMode};
-use membership::{Id, Poll, Report, Trouble};
+use membership::{Id, Poll, Reason, Report, Trouble};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
@@ -291,7 +291,11 @@ impl Ha<'_> {
         };
         let is_blocked = !is_ok || !is_member;
         let starting = || {
-            Trouble::new("catching-up", "This node is starting or taking over.", "Wait a moment.")
+            Trouble::new(
+                Reason::CatchingUp,
+                "This node is starting or taking over.",
+                "Wait a moment.",
+            )
         };
         SyncStatus {
             is_blocked,

@@ -45,6 +45,6 @@ pub use ledger::{Export, Import, Ledger, Moves, Slots};
 pub use message::{Order, Poll, Report, Summary, decode, encode};
 pub use proposer::{Journal, Proposer};
 pub use record::{Ballot, Id, Member, Record, Seat, Stamp, VOTERS_MIN};
-pub use trouble::Trouble;
+pub use trouble::{Reason, Trouble};
 pub use vote::{Request, Vote};
 pub use voters::{Voter, Voters};

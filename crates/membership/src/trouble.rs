@@ -2,11 +2,39 @@
 
 use serde::{Deserialize, Serialize};
 
+stdx::word_enum! {
+    /// The kind of a [`Trouble`]. `docs/reference/sync.md` explains each.
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(from = "String", into = "String")]
+    pub enum Reason {
+        #[default]
+        None = "",
+        CatchingUp = "catching-up",
+        DiskError = "disk-error",
+        DiskStalled = "disk-stalled",
+        ForeignNode = "foreign-node",
+        ForeignSentinel = "foreign-sentinel",
+        Loading = "loading",
+        MissingMember = "missing-member",
+        MixedModes = "mixed-modes",
+        NoCandidate = "no-candidate",
+        NoRecord = "no-record",
+        NoVoterMajority = "no-voter-majority",
+        NotAppointed = "not-appointed",
+        NotMember = "not-member",
+        OtherGroup = "other-group",
+        SplitGroup = "split-group",
+        TooFewCopies = "too-few-copies",
+        TooFewReplicas = "too-few-replicas",
+        TooFewVoters = "too-few-voters",
+    }
+}
+
 /// The INFO fields `sync_reason`, `sync_detail` and `sync_remedy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     /// A fixed code.
-    pub reason: String,
+    pub reason: Reason,
     /// One sentence about the cause.
     pub detail: String,
     /// What the operator can do.
@@ -15,17 +43,39 @@ pub struct Trouble {
 
 impl Trouble {
     /// The texts may quote peers, so control characters are replaced.
-    pub fn new(reason: &str, detail: &str, remedy: &str) -> Trouble {
-        let [reason, detail, remedy] =
-            [reason, detail, remedy].map(|text| text.replace(char::is_control, "?"));
+    pub fn new(reason: Reason, detail: &str, remedy: &str) -> Trouble {
+        let [detail, remedy] = [detail, remedy].map(|text| text.replace(char::is_control, "?"));
         Trouble { reason, detail, remedy }
     }
 
     /// Whether giving up writes could end this.
     pub fn may_need_loss(&self) -> bool {
         !matches!(
-            &*self.reason,
-            "catching-up" | "not-member" | "loading" | "too-few-replicas" | "disk-stalled"
+            self.reason,
+            Reason::CatchingUp
+                | Reason::NotMember
+                | Reason::Loading
+                | Reason::TooFewReplicas
+                | Reason::DiskStalled
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{decode, encode};
+
+    #[test]
+    fn a_reason_keeps_its_spelling_even_if_it_is_unknown() {
+        for (word, reason) in [
+            ("", Reason::None),
+            ("too-few-copies", Reason::TooFewCopies),
+            ("later", Reason::Other("later".into())),
+        ] {
+            let text = format!(r#"{{"reason":"{word}","detail":"","remedy":""}}"#);
+            let trouble: Trouble = decode(text.as_bytes()).unwrap();
+            assert_eq!((encode(&trouble), trouble.reason), (text, reason));
+        }
     }
 }

@@ -15,7 +15,9 @@ use crate::link::{Channel, Pending};
 use crate::model::{Master, Node, Role};
 use crate::timing::EPOCH_MAX;
 use crate::{Sentinel, hello, identity, order, switch};
-use membership::{Ballot, Order, Poll, Record, Report, Stamp, Summary, Trouble, Voter, Voters};
+use membership::{
+    Ballot, Order, Poll, Reason, Record, Report, Stamp, Summary, Trouble, Voter, Voters,
+};
 use resp::Value;
 use role::{Endpoint, Message};
 use stdx::MonoMs;
@@ -61,7 +63,7 @@ pub(crate) struct Progress {
     /// The run IDs of the processes that were seen with the `followed` tenure, and with the one before.
     leader_run: Option<String>,
     former_leader_run: Option<String>,
-    blocked: Option<String>,
+    blocked: Option<Reason>,
     blocked_since: Option<MonoMs>,
     /// The group has been seen serving.
     has_served: bool,
@@ -359,8 +361,8 @@ fn announce(c: &mut Core, m: &mut Master) {
     }
     let trouble = trouble(c, m);
     m.sync.has_served |= trouble.is_none() && leads(c, m, &m.node);
-    let trouble =
-        trouble.filter(|trouble| !matches!(&*trouble.reason, "not-appointed" | "no-record"));
+    let trouble = trouble
+        .filter(|trouble| !matches!(trouble.reason, Reason::NotAppointed | Reason::NoRecord));
     m.sync.blocked_since = m.sync.blocked_since.or(Some(c.now())).filter(|_| trouble.is_some());
     let patience = if m.sync.has_served { BLOCKED_MS } else { STARTING_MS };
     let trouble =
@@ -378,9 +380,9 @@ fn trouble(c: &Core, m: &Master) -> Option<Trouble> {
     let nodes = m.nodes().take(if leads(c, m, &m.node) { 1 } else { usize::MAX });
     let mut troubles = nodes
         .filter_map(|node| report_of(c, node).or(node.sync.foreign.as_ref())?.trouble.as_ref());
-    let trouble =
-        troubles.find(|trouble| !matches!(&*trouble.reason, "catching-up" | "not-member"))?;
-    Some(Trouble::new(&trouble.reason, &trouble.detail, &trouble.remedy))
+    let trouble = troubles
+        .find(|trouble| !matches!(trouble.reason, Reason::CatchingUp | Reason::NotMember))?;
+    Some(Trouble::new(trouble.reason.clone(), &trouble.detail, &trouble.remedy))
 }
 
 /// Polls the nodes that have news, or for which there is some.
@@ -530,7 +532,7 @@ pub(crate) fn fields(c: &Core, m: &Master) -> Vec<(&'static str, String)> {
         ("sync-voter", u8::from(is_voter).to_string()),
         ("sync-epoch", epoch.to_string()),
         ("sync-copies", copies.to_string()),
-        ("sync-reason", trouble.reason),
+        ("sync-reason", trouble.reason.into()),
         ("sync-detail", trouble.detail),
         ("sync-remedy", trouble.remedy),
     ]

@@ -14,7 +14,7 @@ use resp::Value;
 use std::net::IpAddr;
 use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex};
-use topology::{Address, Failure, Instance, Login, text};
+use topology::{Address, Cause, Failure, Instance, Login, text};
 
 /// The pause between two questions of a machine that has no group, and of a member.
 const SEEKING: Duration = Duration::from_millis(100);
@@ -58,14 +58,14 @@ pub fn ask(client: &mut Client, request: &Request) -> Result<Option<Card>, Failu
     match &reply {
         Value::Error(_) if error.contains("unknown") && error.contains("subcommand") => Ok(None),
         Value::Error(_) if error.contains("shardexchange") => {
-            Err(Failure::Unreachable("its release has no shards".into()))
+            Err(Failure::other("its release has no shards"))
         }
         Value::Error(_) if error.contains("unknown command") => {
-            Err(Failure::Unreachable("that is not a Sentinel port".into()))
+            Err(Failure::other("that is not a Sentinel port"))
         }
         _ => Card::parse(Failure::check(reply)?.as_bytes().unwrap_or_default())
             .map(Some)
-            .map_err(|why| Failure::Unreachable(format!("its reply is malformed: {why}"))),
+            .map_err(|why| Failure::other(format!("its reply is malformed: {why}"))),
     }
 }
 
@@ -117,7 +117,7 @@ impl Caller {
                 let answer = match result {
                     Ok(answer) => answer,
                     // The peer may have restarted since the last question.
-                    Err(Failure::Unreachable(why)) if was_open && why == "connection closed" => {
+                    Err(Failure::Unreachable(Cause::Closed)) if was_open => {
                         continue;
                     }
                     Err(Failure::Denied(_)) => Answer::Refused,

@@ -78,8 +78,11 @@ fn verdict_metrics(verdict: &Verdict, out: &mut Metrics) {
     out.flag("redoubt_group_ok", help, &[], verdict.state == State::Ok);
     for finding in &verdict.findings {
         let machine = finding.machine.map(crate::roster::show).unwrap_or_default();
-        let labels =
-            [("level", finding.severity.as_str()), ("code", finding.code), ("machine", &machine)];
+        let labels = [
+            ("level", finding.severity.as_str()),
+            ("code", finding.code.as_str()),
+            ("machine", &machine),
+        ];
         out.flag("redoubt_group_finding", "A finding of `redoubt group status`.", &labels, true);
     }
 }

@@ -17,6 +17,7 @@
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
 mod absence;
+pub mod code;
 pub mod contact;
 mod disk;
 mod driver;

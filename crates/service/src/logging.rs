@@ -2,6 +2,7 @@
 //!
 //! Lines are demoted by name, so an unforeseen one always shows.
 
+use crate::code::Code;
 use crate::roles::Roles;
 use crate::roster::Id;
 use crate::verdict::{Severity, State, Verdict};
@@ -100,7 +101,7 @@ pub struct VerdictLog {
     roles_since: Option<MonoMs>,
     has_started: bool,
     /// When each finding is to be logged next.
-    due: BTreeMap<(&'static str, Option<Id>), MonoMs>,
+    due: BTreeMap<(Code, Option<Id>), MonoMs>,
     /// No failure has lasted since the log called the group ok.
     has_said_ok: bool,
 }
@@ -123,9 +124,12 @@ impl VerdictLog {
         if is_ok && !std::mem::replace(&mut self.has_said_ok, true) {
             log::notice("The group is ok");
         }
-        self.due.retain(|key, _| verdict.findings.iter().any(|it| (it.code, it.machine) == *key));
+        self.due.retain(|key, _| {
+            verdict.findings.iter().any(|it| (it.code.clone(), it.machine) == *key)
+        });
         for finding in verdict.findings.iter().filter(|_| self.has_started) {
-            let due = self.due.entry((finding.code, finding.machine)).or_insert(now + LASTING_MS);
+            let due =
+                self.due.entry((finding.code.clone(), finding.machine)).or_insert(now + LASTING_MS);
             if now < *due {
                 continue;
             }
@@ -133,7 +137,7 @@ impl VerdictLog {
             *due = now + if is_failure { FAILURE_MS } else { WARNING_MS };
             self.has_said_ok &= !is_failure;
             // These are among the card's problems, which are logged even before the roles run.
-            if !["blocked", "absent"].contains(&finding.code) {
+            if ![Code::Blocked, Code::Absent].contains(&finding.code) {
                 log::warning(&finding.text);
             }
         }

@@ -4,6 +4,7 @@ use crate::roster::{self, Id, Machine, Roster, Rotation};
 use crate::shards::{Order, Report, Sharding};
 use crate::verify::{Finding, Verification};
 use crate::vitals::{Loss, Vitals};
+use membership::Reason;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -210,38 +211,41 @@ impl Health {
     pub fn why_no_copy(&self) -> Option<&str> {
         Some(match () {
             () if self.is_copy() || self.follows_source || self.is_spare() => return None,
-            () if self.shards.is_some() && self.is_master && self.trouble.reason.is_empty() => {
+            () if self.shards.is_some()
+                && self.is_master
+                && self.trouble.reason == Reason::None =>
+            {
                 "waiting for a shard to form"
             }
             () if self.run_id.is_empty() => "starting",
             () if self.is_loading => "loading",
             () if self.source.is_some() => "not in step with the source",
             () if self.is_sync && self.awaits_seat() => "its vote is not seated yet",
-            () if self.trouble.reason.is_empty() => "no link to the master",
-            () => &self.trouble.reason,
+            () if self.trouble.reason == Reason::None => "no link to the master",
+            () => self.trouble.reason.as_str(),
         })
     }
 
     /// Whether this is the master, and it accepts writes.
     pub fn is_serving(&self) -> bool {
         let is_named = self.is_sync || self.master.is_some();
-        self.is_master && self.is_copy() && self.trouble.reason.is_empty() && is_named
+        self.is_master && self.is_copy() && self.trouble.reason == Reason::None && is_named
     }
 
     /// Why the group may be blocked for good, and the commands that end it.
     pub fn advice(&self) -> Option<String> {
         let membership::Trouble { reason, detail, remedy } = &self.trouble;
-        let remedy = match reason.as_str() {
-            "" | "catching-up" | "not-appointed" => return None,
-            "too-few-copies" => {
+        let remedy = match reason {
+            Reason::None | Reason::CatchingUp | Reason::NotAppointed => return None,
+            Reason::TooFewCopies => {
                 "Start the missing machines. If most machines run, `redoubt group set sync-min-copies 1` accepts fewer copies. If \
                  most are lost, make sure that they stay down, and run `redoubt group accept-loss` with --dir."
             }
-            "no-voter-majority" | "missing-member" => {
+            Reason::NoVoterMajority | Reason::MissingMember => {
                 "Start the missing machines with their directories. If those are lost, make sure that the machines stay down, and \
                  run `redoubt group accept-loss` with --dir."
             }
-            "too-few-voters" | "no-record" => {
+            Reason::TooFewVoters | Reason::NoRecord => {
                 "Start the missing machines; `redoubt group status` lists them."
             }
             _ => remedy,

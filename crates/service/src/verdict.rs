@@ -12,6 +12,7 @@ mod shards;
 #[cfg(test)]
 mod tests;
 
+use crate::code::Code;
 use crate::message::{Health, MOST_ARE_DOWN};
 use crate::roster::{Id, Machine, Roster};
 use crate::vitals::Vitals;
@@ -72,7 +73,7 @@ pub struct Finding {
     /// How bad it is.
     pub severity: Severity,
     /// Its kind, for scripts and alerts. `docs/guide/health.md` lists them.
-    pub code: &'static str,
+    pub code: Code,
     /// The machine that it is about.
     pub machine: Option<Id>,
     /// The cause and the remedy, without control characters.
@@ -80,11 +81,11 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn failure(code: &'static str, text: &str) -> Finding {
+    fn failure(code: Code, text: &str) -> Finding {
         Finding { severity: Severity::Failure, code, machine: None, text: printable(text) }
     }
 
-    fn warning(code: &'static str, text: &str) -> Finding {
+    fn warning(code: Code, text: &str) -> Finding {
         Finding { severity: Severity::Warning, ..Finding::failure(code, text) }
     }
 
@@ -114,7 +115,8 @@ impl<'a> Facts<'a> {
             return shards::verdict(self, &state);
         }
         let has_master = self.serving().is_some() || self.guest_master().is_some();
-        let blocked = || Finding::failure("blocked", &format!("Blocked, {}", self.why_blocked()));
+        let blocked =
+            || Finding::failure(Code::Blocked, &format!("Blocked, {}", self.why_blocked()));
         let mut findings = Vec::from_iter((!has_master).then(blocked));
         findings.extend(self.roster.active().flat_map(|it| machine::findings(self, it)));
         let has_failure = |all: &[Finding]| all.iter().any(|it| it.severity == Severity::Failure);

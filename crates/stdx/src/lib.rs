@@ -12,6 +12,7 @@ mod size;
 mod slot;
 mod time;
 mod views;
+mod words;
 
 pub use draft::{Draft, Relieve};
 pub use glob::glob_match;

@@ -40,5 +40,13 @@ pub fn error_text(error: &std::io::Error) -> String {
     }
 }
 
+/// Whether the peer has sent bytes that are not TLS.
+pub fn is_other_protocol(error: &std::io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|inner| inner.downcast_ref()),
+        Some(rustls::Error::InvalidMessage(_))
+    )
+}
+
 #[cfg(test)]
 mod tests;

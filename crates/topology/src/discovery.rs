@@ -228,7 +228,7 @@ impl Discovery {
         }
         if std::mem::replace(&mut name.error, error.clone()).is_some() != error.is_some() {
             self.is_outdated = true;
-            let failed = |why| Notice::Failed(host.into(), Failure::Unreachable(why));
+            let failed = |why: String| Notice::Failed(host.into(), Failure::other(why));
             self.outputs.extend(error.map(failed).map(Output::Notify));
         }
     }

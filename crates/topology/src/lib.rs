@@ -35,7 +35,7 @@ mod watcher;
 pub use address::Address;
 pub use cluster::{ClusterNode, SLOTS};
 pub use discovery::{Answer, Discovery, Input, Notice, Output, Source, Target};
-pub use link::{Failure, Kind, Link, Login, Member, Options, Tls, Trust, is_denial};
+pub use link::{Cause, Failure, Kind, Link, Login, Member, Options, Tls, Trust, is_denial};
 pub use map::{Claim, Health, Liveness, Stage, Topology};
 pub use record::{Info, Instance, Record, Replica, items, printable, records, text};
 pub use report::{Report, View};

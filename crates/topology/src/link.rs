@@ -184,7 +184,34 @@ pub enum Failure {
     /// Its protected mode keeps us out.
     Protected,
     /// It does not answer, or answers with another error.
-    Unreachable(String),
+    Unreachable(Cause),
+}
+
+/// Why a member is [unreachable](Failure::Unreachable).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// Nothing listens at its address.
+    Refused,
+    /// It has not answered in time.
+    Silent,
+    /// It has closed the connection, as a TLS port does for a plain client.
+    Closed,
+    /// It has answered a TLS handshake with something else.
+    NotTls(String),
+    /// Its error reply, or any other error.
+    Other(String),
+}
+
+impl Cause {
+    /// The cause in words.
+    pub fn as_str(&self) -> &str {
+        match self {
+            Cause::Refused => "connection refused",
+            Cause::Silent => "no answer",
+            Cause::Closed => "connection closed",
+            Cause::NotTls(text) | Cause::Other(text) => text,
+        }
+    }
 }
 
 impl Failure {
@@ -193,20 +220,22 @@ impl Failure {
         match reply {
             _ if is_denial(&reply) => Err(Failure::Denied(text(&reply))),
             _ if reply.is_error("DENIED") => Err(Failure::Protected),
-            Value::Error(_) => Err(Failure::Unreachable(text(&reply))),
+            Value::Error(_) => Err(Failure::other(text(&reply))),
             _ => Ok(reply),
         }
     }
 
-    pub(crate) fn other(why: impl Into<String>) -> Failure {
-        Failure::Unreachable(why.into())
+    /// A failure that no caller needs to tell from others.
+    pub fn other(why: impl Into<String>) -> Failure {
+        Failure::Unreachable(Cause::Other(why.into()))
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Failure::Denied(text) | Failure::Unreachable(text) => text,
+            Failure::Denied(text) => text,
+Failure::Unreachable(cause) => cause.as_str(),
             Failure::Untrusted => {
                 "it asks for a login, but no trusted member names it; pass its address to allow that"
             }
@@ -221,10 +250,11 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         use io::ErrorKind::*;
         Failure::Unreachable(match error.kind() {
-            ConnectionRefused => "connection refused".into(),
-            TimedOut | WouldBlock => "no answer".into(),
-            UnexpectedEof | ConnectionReset | BrokenPipe => "connection closed".into(),
-            _ => tls::error_text(&error),
+            ConnectionRefused => Cause::Refused,
+            TimedOut | WouldBlock => Cause::Silent,
+            UnexpectedEof | ConnectionReset | BrokenPipe => Cause::Closed,
+            _ if tls::is_other_protocol(&error) => Cause::NotTls(tls::error_text(&error)),
+            _ => Cause::Other(tls::error_text(&error)),
         })
     }
 }

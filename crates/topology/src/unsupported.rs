@@ -70,7 +70,7 @@ impl Unsupported {
         while *budget > 0 {
             let page = link.require(&["SCAN", &cursor, "COUNT", "1000"])?;
             let Some([next, keys]) = page.as_array() else {
-                return Err(Failure::Unreachable("unexpected reply to SCAN".into()));
+                return Err(Failure::other("unexpected reply to SCAN"));
             };
             let keys: Vec<&[u8]> =
                 keys.as_array().unwrap_or_default().iter().filter_map(Value::as_bytes).collect();
@@ -90,7 +90,7 @@ impl Unsupported {
                 return Ok(());
             }
         }
-        Err(Failure::Unreachable("the limit was reached; `--scan-keys 0` checks all keys".into()))
+        Err(Failure::other("the limit was reached; `--scan-keys 0` checks all keys"))
     }
 
     /// What would be lost, each as the rest of a sentence about the master.

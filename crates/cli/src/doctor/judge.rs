@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use topology::{Address, Failure, Instance};
+use topology::{Address, Cause, Failure, Instance};
 
 use super::facts::{Finding, Grade, Group, NodeFacts, SentinelFacts};
 
@@ -51,7 +51,7 @@ fn reachability(group: &Group, found: &mut Found) {
             None => {}
             Some(Failure::Unreachable(why)) => found.add(
                 Grade::Broken,
-                format!("The {kind} at {addr} can't be reached from here ({why}). {}", where_is(group, addr, why)),
+                format!("The {kind} at {addr} can't be reached from here ({}). {}", why.as_str(), where_is(group, addr, why)),
             ),
             Some(Failure::Denied(why)) => found.add(
                 Grade::Risk,
@@ -73,13 +73,13 @@ fn reachability(group: &Group, found: &mut Found) {
 }
 
 /// What may be the matter with a member that we can't reach, by what the sentinels say of it.
-fn where_is(group: &Group, addr: &Address, why: &str) -> &'static str {
+fn where_is(group: &Group, addr: &Address, why: &Cause) -> &'static str {
     let views = heard(group).flat_map(|sentinel| sentinel.view.instances());
     let lost: Vec<bool> =
         views.filter(|listed| listed.address() == *addr).map(Instance::is_lost).collect();
-    if lost.is_empty() && why == "connection closed" {
+    if lost.is_empty() && *why == Cause::Closed {
         "If it uses TLS, pass --tls and the certificates."
-    } else if why.contains("CertificateRequired") {
+    } else if why.as_str().contains("CertificateRequired") {
         "It asks for a client certificate: pass --cert and --key."
     } else if lost.is_empty() {
         "Is it running?"

@@ -226,7 +226,7 @@ mod tests {
     fn who_is_named_is_looked_at() {
         let named = ["localhost:1", "localhost:6", "second:6"].map(at);
         let mut gone = node("s2:1", "");
-        gone.trouble = Some(Failure::Unreachable("refused".into()));
+        gone.trouble = Some(Failure::other("refused"));
         let found = vec![
             node("localhost:6", "m"),
             node("second:6", "o"),

@@ -117,7 +117,7 @@ impl Ha<'_> {
             return Err("ERR ACCEPT-LOSS applies only in sync mode");
         }
         let trouble = lock(&self.sync.published).trouble.clone();
-        if trouble.as_ref().is_some_and(|trouble| trouble.reason == "loading") {
+        if trouble.as_ref().is_some_and(|trouble| trouble.reason == membership::Reason::Loading) {
             return Err("ERR A member is loading its data. Wait for it, or stop it first.");
         }
         if !trouble.is_some_and(|trouble| trouble.may_need_loss()) {

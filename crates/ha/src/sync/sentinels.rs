@@ -5,7 +5,7 @@
 
 use super::{Event, SyncDriver};
 use crate::{Ha, lock};
-use membership::{Order, Poll, Trouble};
+use membership::{Order, Poll, Reason, Trouble};
 use replication::{ConnId, FailoverRequest};
 use stdx::MonoMs;
 
@@ -100,7 +100,7 @@ impl SyncDriver {
             lock(&ha.sync.callers).iter().find(|(_, (_, has_record))| *has_record)
         {
             return Some(Trouble::new(
-                "no-record",
+                Reason::NoRecord,
                 &format!("This node has no sync record, but {address} has one."),
                 "Check that the sentinels can reach that node. If it is gone for good, restart this one.",
             ));
@@ -114,12 +114,12 @@ impl SyncDriver {
         self.unpolled = clients.iter().map(|client| (client.id, since(client.id))).collect();
         if self.unpolled.values().all(|at| now.since(*at) < FIRST_POLL_MS) {
             return (!clients.is_empty()).then(|| {
-                Trouble::new("no-record", "A sentinel has just connected.", "Wait a moment.")
+                Trouble::new(Reason::NoRecord, "A sentinel has just connected.", "Wait a moment.")
             });
         }
         let addresses: Vec<&str> = clients.iter().map(|client| client.addr.as_str()).collect();
         Some(Trouble::new(
-            "foreign-sentinel",
+            Reason::ForeignSentinel,
             &format!(
                 "The sentinels connected from {} do not support sync mode.",
                 addresses.join(", ")

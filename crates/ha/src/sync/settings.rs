@@ -4,7 +4,7 @@
 use super::SyncDriver;
 use crate::{Ha, master_options};
 use config::{Config, MinCopies, ReplicationMode};
-use membership::{Record, Trouble};
+use membership::{Reason, Record, Trouble};
 
 /// The record's settings that were copied last.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct Adopted {
 
 pub(super) fn overruled() -> Trouble {
     Trouble::new(
-        "mixed-modes",
+        Reason::MixedModes,
         "This node is configured for sync mode, but the group has been switched to async.",
         "Run CONFIG SET replication-mode sync on the master, or correct this node's configuration.",
     )

@@ -4,7 +4,7 @@ use super::driver::is_stopping_replica;
 use super::{Event, SyncDisk, SyncDriver, SyncStore};
 use crate::{Ha, lock};
 use cluster::{MasterHealth, ShardState};
-use membership::{Envelope, Facts, Report, Trouble};
+use membership::{Envelope, Facts, Reason, Report, Trouble};
 use replication::commit::Dependency;
 use stdx::MonoMs;
 
@@ -113,12 +113,12 @@ impl SyncDriver {
             let detail =
                 format!("These cluster nodes do not support sync mode: {}.", foreign.join(", "));
             Some(Trouble::new(
-                "foreign-node",
+                Reason::ForeignNode,
                 &detail,
                 "Replace them with Redoubt nodes, or CONFIG SET replication-mode async.",
             ))
         } else if silent == [exchange.me()] {
-            Some(Trouble::new("no-record", "This node has just started.", "Wait a moment."))
+            Some(Trouble::new(Reason::NoRecord, "This node has just started.", "Wait a moment."))
         } else if !silent.is_empty() {
             let silent: Vec<_> = silent.into_iter().filter(|name| *name != exchange.me()).collect();
             let detail = format!(
@@ -126,13 +126,17 @@ impl SyncDriver {
                 silent.join(", ")
             );
             Some(Trouble::new(
-                "no-record",
+                Reason::NoRecord,
                 &detail,
                 "Start or upgrade them, or remove them with CLUSTER FORGET.",
             ))
         } else {
             view.is_migrating.then(|| {
-                Trouble::new("no-record", "Slots are migrating.", "Finish or cancel the migration.")
+                Trouble::new(
+                    Reason::NoRecord,
+                    "Slots are migrating.",
+                    "Finish or cancel the migration.",
+                )
             })
         };
     }

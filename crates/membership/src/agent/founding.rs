@@ -7,7 +7,7 @@
 use super::election::{GATHER_MS, TURN_MS};
 use super::{Agent, Since};
 use crate::call::LISTEN_MS;
-use crate::{Record, Trouble, VOTERS_MIN};
+use crate::{Reason, Record, Trouble, VOTERS_MIN};
 use stdx::MonoMs;
 
 /// What a supervisor knows about the first master of a group that begins with data.
@@ -96,7 +96,7 @@ impl Agent {
         let mut unheard = self.polls.values().flat_map(|poll| &poll.unheard);
         let unheard = unheard.next().filter(|_| self.is_empty_founder()).map(|address| {
             Trouble::new(
-                "no-record",
+                Reason::NoRecord,
                 &format!("The sentinels know the node {address}, which may hold a sync record and has not answered."),
                 "Start it. If it is gone for good, run SENTINEL RESET on each sentinel.",
             )
@@ -142,7 +142,7 @@ impl Agent {
             (None, None) => return None,
         };
         Some(Trouble::new(
-            "split-group",
+            Reason::SplitGroup,
             &detail,
             "To keep the older data, stop the new group's nodes and sentinels, delete their redoubt-*, RDB and AOF files, and start them. To keep the new data, do that to the older group's nodes.",
         ))

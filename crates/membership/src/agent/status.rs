@@ -1,7 +1,7 @@
 //! Whether a master serves, and what an operator is told if it does not.
 
 use super::Agent;
-use crate::{Id, Member, Record, Trouble, VOTERS_MIN};
+use crate::{Id, Member, Reason, Record, Trouble, VOTERS_MIN};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a master waits for the voters to remove a member before it refuses commands.
@@ -86,7 +86,7 @@ impl Agent {
         }?;
         Some(self.facts.disk_error.as_ref().map_or(trouble, |error| {
             Trouble::new(
-                "disk-error",
+                Reason::DiskError,
                 &format!("The sync state file cannot be saved: {error}."),
                 "Free space in `dir`, make it writable, or repair its disk.",
             )
@@ -113,22 +113,24 @@ impl Agent {
         match self.obstacle() {
             Some(obstacle) => obstacle,
             None if self.facts.mandate == super::Mandate::Withheld => Trouble::new(
-                "no-record",
+                Reason::NoRecord,
                 "The group is moving in, and has no sync record yet.",
                 "`redoubt group status` shows the next step.",
             ),
-            None if self.is_gathering() => {
-                Trouble::new("no-record", "The group has no sync record yet.", "Wait a moment.")
-            }
+            None if self.is_gathering() => Trouble::new(
+                Reason::NoRecord,
+                "The group has no sync record yet.",
+                "Wait a moment.",
+            ),
             None if is_alone => Trouble::new(
-                "too-few-voters",
+                Reason::TooFewVoters,
                 "No Redoubt sentinel monitors this replica. A replica of a replica is not monitored.",
                 &format!(
                     "Run at least {VOTERS_MIN} {kind}, and point this replica at their master with REPLICAOF."
                 ),
             ),
             None if voters < self.first_voters() => Trouble::new(
-                "too-few-voters",
+                Reason::TooFewVoters,
                 &format!("Sync mode needs {VOTERS_MIN} {kind} as voters, and has {voters}."),
                 &format!(
                     "Run at least {VOTERS_MIN} {kind} with a writable `dir`, or CONFIG SET replication-mode async."
@@ -138,13 +140,13 @@ impl Agent {
                 && !self.roster.values().any(|node| node.is_master && node.wants_sync) =>
             {
                 Trouble::new(
-                    "mixed-modes",
+                    Reason::MixedModes,
                     "This replica is configured for sync mode, but its master is not.",
                     "Run CONFIG SET replication-mode sync on the master, and add it to its configuration.",
                 )
             }
             None => Trouble::new(
-                "no-record",
+                Reason::NoRecord,
                 "The group has no sync record yet.",
                 "Wait a moment, and check that the master runs and that all voters know it.",
             ),
@@ -176,7 +178,7 @@ impl Agent {
             remedy = self.or_accept_loss(&remedy, &absent);
         }
         Trouble::new(
-            "no-voter-majority",
+            Reason::NoVoterMajority,
             &format!(
                 "The sync record cannot be changed: {heard} of {} voters answer.",
                 record.voters.len()
@@ -206,13 +208,13 @@ impl Agent {
                     format!("{remedy} {}", refusal.remedy),
                 );
             }
-            return Some(Trouble::new("too-few-copies", &detail, &remedy));
+            return Some(Trouble::new(Reason::TooFewCopies, &detail, &remedy));
         }
         if self.service() == Some(Service::Full) && self.facts.wants_sync {
             return self.facts.refusal.clone();
         }
         Some(if self.has_quorum() {
-            Trouble::new("catching-up", "The sync record is being changed.", "Wait a moment.")
+            Trouble::new(Reason::CatchingUp, "The sync record is being changed.", "Wait a moment.")
         } else {
             self.why_no_quorum(record)
         })
@@ -226,7 +228,7 @@ impl Agent {
         let is_vacant = self.election.vacant.0.is_some();
         Some(if self.polls.is_empty() && !self.foreign.is_empty() {
             Trouble::new(
-                "other-group",
+                Reason::OtherGroup,
                 "This node's data belongs to another sync group than its voters' record.",
                 "To discard the data and join, stop this node and delete its redoubt-sync file.",
             )
@@ -236,7 +238,7 @@ impl Agent {
             trouble
         } else if !self.has_quorum() && self.is_gathering() {
             Trouble::new(
-                "not-appointed",
+                Reason::NotAppointed,
                 "This node or its voters have just started.",
                 "Wait for the voters to connect.",
             )
@@ -245,26 +247,26 @@ impl Agent {
         } else if is_vacant || self.facts.is_master {
             self.why_vacant(record).filter(|_| is_vacant).unwrap_or_else(|| {
                 Trouble::new(
-                    "not-appointed",
+                    Reason::NotAppointed,
                     "The sync record does not name this process as master.",
                     "Wait for the failover to end.",
                 )
             })
         } else if let Some((why, remedy)) = self.facts.unfit {
             Trouble::new(
-                "not-member",
+                Reason::NotMember,
                 &format!("This replica does not count as a copy: {why}."),
                 remedy,
             )
         } else if self.leader().is_some_and(|leader| leader.cannot_save) {
             Trouble::new(
-                "not-member",
+                Reason::NotMember,
                 "This replica cannot be added, because the master cannot save its sync state.",
                 "Free space in the master's `dir`, make it writable, or repair its disk.",
             )
         } else {
             Trouble::new(
-                "catching-up",
+                Reason::CatchingUp,
                 "This replica is not in the in-sync set yet.",
                 "Wait for its sync, and check master_link_status.",
             )
@@ -276,7 +278,7 @@ impl Agent {
         let failing = names(record.members.iter().filter(|member| self.cannot_save(member)));
         (self.proposer.is_sealed() && !failing.is_empty()).then(|| {
             Trouble::new(
-                "missing-member",
+                Reason::MissingMember,
                 &format!(
                     "The sync record is moving to new voters, and {failing} cannot save that."
                 ),
@@ -297,14 +299,14 @@ impl Agent {
         if !missing.is_empty() && (holders().next().is_none() || self.proposer.is_sealed()) {
             return Some(match self.loading(record) {
                 Some(names) => Trouble::new(
-                    "loading",
+                    Reason::Loading,
                     &format!(
                         "Acknowledged writes may exist only on {missing}, and {names} is loading its data."
                     ),
                     "Wait until it has loaded.",
                 ),
                 None => Trouble::new(
-                    "missing-member",
+                    Reason::MissingMember,
                     &format!("Acknowledged writes may exist only on {missing}."),
                     &self.or_accept_loss("Start the missing members with their data.", "them"),
                 ),
@@ -323,7 +325,7 @@ impl Agent {
                 "replica-priority 100"
             };
             Trouble::new(
-                "no-candidate",
+                Reason::NoCandidate,
                 "The settings of the nodes that could take over forbid their promotion.",
                 &format!("Start the master, or run CONFIG SET {setting} on a member."),
             )

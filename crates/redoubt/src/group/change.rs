@@ -1,6 +1,7 @@
 //! The subcommands that change the machines or the master. Each returns once its result holds, with a sentence about it.
 
 use super::view::{Group, explain, parse_address, title};
+use membership::Reason;
 use service::message::{RECORD_SETTINGS, Request};
 use service::roster::{MACHINES_MIN, machines_max};
 use std::time::{Duration, Instant};
@@ -84,7 +85,7 @@ pub fn remove(group: &mut Group, text: &str) -> Outcome {
             switchover(group, None)?;
         }
     } else if group.serving().is_none()
-        && group.live().any(|(_, card)| card.health.trouble.reason == "missing-member")
+        && group.live().any(|(_, card)| card.health.trouble.reason == Reason::MissingMember)
     {
         return Err(format!(
             "{name} may have writes that no other machine has. Start it, or run `redoubt group accept-loss` first."

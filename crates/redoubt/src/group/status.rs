@@ -98,9 +98,11 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let word = verdict.state.as_str();
     // The table shows which machines are no copies.
     let findings =
-        verdict.findings.iter().filter(|it| it.code != "no-copy").map(|it| match it.severity {
-            Severity::Warning if !as_json => format!("Warning: {}", it.text),
-            _ => it.text.clone(),
+        verdict.findings.iter().filter(|it| it.code != service::code::Code::NoCopy).map(|it| {
+            match it.severity {
+                Severity::Warning if !as_json => format!("Warning: {}", it.text),
+                _ => it.text.clone(),
+            }
         });
     let notes: Vec<String> = findings.chain(notes(group)).collect();
     let offset = |id| group.card(id).map(|card| card.health.offset);

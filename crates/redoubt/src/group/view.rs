@@ -12,7 +12,7 @@ use service::verdict::Facts;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use topology::{Address, Failure, Login, Options, printable};
+use topology::{Address, Cause, Failure, Login, Options, printable};
 
 const SENTINEL_PORT: u16 = 26379;
 
@@ -60,7 +60,7 @@ impl Access {
 
     pub fn ask(&self, at: &Address, request: &Request) -> Result<Card, Failure> {
         let card = contact::ask(&mut self.open(at)?, request)?;
-        card.ok_or(Failure::Unreachable("it is a sentinel, but not one of `redoubt node`".into()))
+        card.ok_or(Failure::other("it is a sentinel, but not one of `redoubt node`"))
     }
 
     /// A connection to a data node.
@@ -73,8 +73,8 @@ impl Access {
 pub fn explain(failure: &Failure) -> String {
     match failure {
         Failure::Denied(_) => "it refuses the login. Set REDOUBT_PASSWORD to the group's password, or use --dir on a machine".into(),
-        other if other.to_string() == "connection closed" => "connection closed; if it uses TLS, add --cacert".into(),
-        other if other.to_string().contains("wrong version number") => "it does not use TLS".into(),
+        Failure::Unreachable(Cause::Closed) => "connection closed; if it uses TLS, add --cacert".into(),
+        Failure::Unreachable(Cause::NotTls(_)) => "it does not use TLS".into(),
         other => printable(&other.to_string()),
     }
 }
@@ -184,9 +184,7 @@ impl Group {
                 let at = self.reached.get(&machine.id).cloned().unwrap_or(machine.address());
                 let card = self.access.ask(&at, &Request::Status)?;
                 let is_it = card.me.id == machine.id;
-                is_it
-                    .then_some((at, card))
-                    .ok_or(Failure::Unreachable("another machine has its address".into()))
+                is_it.then_some((at, card)).ok_or(Failure::other("another machine has its address"))
             };
             let answers = std::thread::scope(|scope| {
                 let threads: Vec<_> =

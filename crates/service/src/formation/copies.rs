@@ -5,6 +5,7 @@ use crate::message::{Card, Health, Holding};
 use crate::roster::{Id, Machine};
 use crate::verdict::Facts;
 use crate::verify::{Verification, View};
+use membership::Reason;
 use std::collections::BTreeMap;
 
 impl Formation {
@@ -42,7 +43,7 @@ impl Formation {
                 health.is_serving()
                     || (health.is_master
                         && health.is_member
-                        && health.trouble.reason == "too-few-copies")
+                        && health.trouble.reason == Reason::TooFewCopies)
             },
         )
     }

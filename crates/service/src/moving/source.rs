@@ -11,7 +11,9 @@ use resp::Value;
 use runtime::tls::Tls;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use topology::{Failure, Info, Link, Login, Member, Record, Unsupported, items, printable, text};
+use topology::{
+    Cause, Failure, Info, Link, Login, Member, Record, Unsupported, items, printable, text,
+};
 
 const FENCE_PORT: u16 = 1;
 /// The start of these connections' names.
@@ -142,7 +144,7 @@ impl Connection {
             Failure::Denied(_) => format!(
                 "Wrong password for the source {server}. If it is not the group's, use --from redis://USER:PASSWORD@{server}."
             ),
-            _ if why == "connection closed" && !server.is_tls => {
+            Failure::Unreachable(Cause::Closed) if !server.is_tls => {
                 format!(
                     "The source {server} closes the connection. If it uses TLS, write rediss://{server}."
                 )
@@ -176,7 +178,7 @@ impl Connection {
     /// Everything that is checked before a group is founded.
     pub fn examine(&mut self) -> Found {
         self.try_examine().unwrap_or_else(|failure| match &failure {
-            Failure::Unreachable(why) if !why.starts_with("ERR unknown") => {
+            Failure::Unreachable(why) if !why.as_str().starts_with("ERR unknown") => {
                 Found::Pending(self.explain(&failure))
             }
             Failure::Unreachable(_) => {
@@ -196,7 +198,7 @@ impl Connection {
             });
         }
         if info.get("loading") == "1" {
-            return Err(Failure::Unreachable("it is loading its data".into()));
+            return Err(Failure::other("it is loading its data"));
         }
         let (options, server) = (Arc::clone(&self.options), self.access.server.clone());
         if self.scanned != info.get("run_id") {
@@ -230,11 +232,8 @@ impl Connection {
             let has_fence = |info: &Info| fence_of(info).as_ref() == Some(&host);
             let is_ours = before.get("run_id") == attempt.run_id
                 && (before.is_master() || has_fence(&before));
-            let changed = || {
-                Failure::Unreachable(
-                    "it has restarted or changed its role during the cutover".into(),
-                )
-            };
+            let changed =
+                || Failure::other("it has restarted or changed its role during the cutover");
             match task {
                 Task::Undo if is_ours => {
                     if has_fence(&before) {

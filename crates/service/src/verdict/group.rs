@@ -1,6 +1,7 @@
 //! The findings about the group as a whole.
 
 use super::{Facts, Finding};
+use crate::code::Code;
 use crate::roster::{MACHINES_MIN, Machine};
 
 /// A working backup is a few seconds behind. The second limit is for its first point.
@@ -15,14 +16,14 @@ pub(super) fn single_point_of_failure(facts: &Facts) -> Option<Finding> {
         .filter(|it| it.is_sync && count >= MACHINES_MIN && !facts.roster.has_guests)?;
     if master.voters == 1 {
         return Some(Finding::failure(
-            "no-copy",
+            Code::NoCopy,
             "Only one machine has a vote so far. Wait a moment.",
         ));
     }
     let voters = master.vitals.as_ref().map_or(count, |it| it.voters.max(count));
     if count - 1 <= voters / 2 {
         let text = "A machine that has left still has a vote, so one more failure stops the group. Make sure that it is stopped.";
-        return Some(Finding::failure("stale-vote", text));
+        return Some(Finding::failure(Code::StaleVote, text));
     }
     let is_master =
         |machine: &Machine| facts.healths.get(&machine.id).is_some_and(|it| it.is_serving());
@@ -39,7 +40,11 @@ pub(super) fn single_point_of_failure(facts: &Facts) -> Option<Finding> {
             .any(has_votes)
     };
     let text = "must not fail, because the other machines cannot reach each other. Repair the network between them.";
-    facts.roster.active().find(is_needed).map(|it| Finding::failure("partition", text).about(it))
+    facts
+        .roster
+        .active()
+        .find(is_needed)
+        .map(|it| Finding::failure(Code::Partition, text).about(it))
 }
 
 pub(super) fn warnings(facts: &Facts) -> impl Iterator<Item = Finding> {
@@ -50,7 +55,7 @@ pub(super) fn warnings(facts: &Facts) -> impl Iterator<Item = Finding> {
 fn redundancy(facts: &Facts) -> Option<Finding> {
     if facts.roster.has_guests {
         return Some(Finding::warning(
-            "moving-in",
+            Code::MovingIn,
             "The group is moving in, and still has servers that are not machines.",
         ));
     }
@@ -58,33 +63,33 @@ fn redundancy(facts: &Facts) -> Option<Finding> {
         let text = format!(
             "The group is moving in from {source}, and does not survive its loss until `redoubt group cutover`."
         );
-        return Some(Finding::warning("moving-in", &text));
+        return Some(Finding::warning(Code::MovingIn, &text));
     }
     let (master, copies) =
         (facts.serving()?, facts.healths.values().filter(|it| it.is_copy()).count());
     let is_voter = |it: &&Machine| facts.healths.get(&it.id).is_some_and(|health| health.is_seated);
     let only_voter = facts.roster.active().find(is_voter).filter(|_| master.voters == 1);
     let (code, text) = if facts.roster.active().count() == 1 {
-        ("few-machines", "The group does not survive the loss of its only machine or disk. Start two more, with this one in --peers.".into())
+        (Code::FewMachines, "The group does not survive the loss of its only machine or disk. Start two more, with this one in --peers.".into())
     } else if let Some(voter) = only_voter.map(Machine::title) {
         (
-            "few-machines",
+            Code::FewMachines,
             format!(
                 "The group does not survive the loss of {voter}, which has the only vote until three machines run."
             ),
         )
     } else if copies < MACHINES_MIN {
         (
-            "few-machines",
+            Code::FewMachines,
             format!(
                 "With {copies} of at least {MACHINES_MIN} machines, one more failure stops the group."
             ),
         )
     } else if !master.is_sync {
-        ("async", "Replication is asynchronous, so a failover can lose writes. `redoubt group set replication-mode sync` ends that.".into())
+        (Code::Async, "Replication is asynchronous, so a failover can lose writes. `redoubt group set replication-mode sync` ends that.".into())
     } else if master.min_copies >= copies as u64 {
         (
-            "min-copies",
+            Code::MinCopies,
             format!(
                 "Writes need all {copies} copies, so one failure stops them. Add a machine, or run `redoubt group set sync-min-copies auto`."
             ),
@@ -100,7 +105,7 @@ pub(super) fn possible_loss(facts: &Facts) -> Option<Finding> {
     let text = format!(
         "Epoch {epoch} began with a possible loss of acknowledged writes. Check the data, and then run `redoubt group confirm-loss`."
     );
-    Some(Finding::warning("possible-loss", &text))
+    Some(Finding::warning(Code::PossibleLoss, &text))
 }
 
 pub(super) fn backup(facts: &Facts) -> Option<Finding> {
@@ -115,5 +120,5 @@ pub(super) fn backup(facts: &Facts) -> Option<Finding> {
     let text = format!(
         "The backup {state}. Check that the archive can be written: the logs of the machines or the follower say why not."
     );
-    Some(Finding::warning("backup", &text))
+    Some(Finding::warning(Code::Backup, &text))
 }

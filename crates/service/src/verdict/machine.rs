@@ -1,6 +1,7 @@
 //! The findings about one machine. Each text follows its name.
 
 use super::{Facts, Finding};
+use crate::code::Code;
 use crate::message::absence_remedy;
 use crate::roster::Machine;
 use crate::vitals::Vitals;
@@ -15,13 +16,14 @@ pub(super) fn findings(facts: &Facts, machine: &Machine) -> Vec<Finding> {
         let remedy =
             if facts.lacks_majority() { String::new() } else { absence_remedy(machine.id) };
         let text = format!("does not answer. {remedy}");
-        return vec![Finding::failure("absent", text.trim_end()).about(machine)];
+        return vec![Finding::failure(Code::Absent, text.trim_end()).about(machine)];
     };
-    let no_copy = |why| Finding::failure("no-copy", &format!("does not count as a copy: {why}."));
+    let no_copy =
+        |why| Finding::failure(Code::NoCopy, &format!("does not count as a copy: {why}."));
     let mut found = Vec::from_iter(health.why_no_copy().map(no_copy));
     found.extend(health.vitals.as_ref().and_then(disk_error));
     let is_stopping = health.vitals.as_ref().is_some_and(|it| it.is_stopping);
-    found.extend(is_stopping.then(|| Finding::failure("stopping", "is shutting down.")));
+    found.extend(is_stopping.then(|| Finding::failure(Code::Stopping, "is shutting down.")));
     // Each of these also keeps a port from answering.
     if found.is_empty() {
         found.extend(ports(facts, machine));
@@ -33,7 +35,7 @@ pub(super) fn findings(facts: &Facts, machine: &Machine) -> Vec<Finding> {
                 .flatten(),
         ),
         None => found.push(Finding::warning(
-            "older-release",
+            Code::OlderRelease,
             "runs an older release, which does not report its disk, memory and clock. Upgrade it.",
         )),
     }
@@ -60,7 +62,7 @@ fn disk_error(vitals: &Vitals) -> Option<Finding> {
     let text = format!(
         "cannot write to its disk ({why}), so it can neither vote nor take over. Free space in its directory, or repair the disk."
     );
-    Some(Finding::failure("disk", &text))
+    Some(Finding::failure(Code::Disk, &text))
 }
 
 fn disk_space(vitals: &Vitals) -> Option<Finding> {
@@ -71,7 +73,7 @@ fn disk_space(vitals: &Vitals) -> Option<Finding> {
     let text = format!(
         "has {free} free on its disk, and an AOF rewrite needs about {needed}. Free space in its directory."
     );
-    Some(Finding::warning("disk-space", &text))
+    Some(Finding::warning(Code::DiskSpace, &text))
 }
 
 /// Only a machine that is smaller than another can lack memory: where all are equally full, a failover changes nothing.
@@ -91,8 +93,8 @@ fn memory(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
         let [limit, needed] = [limit, needed].map(megabytes);
         let text = |effect| format!("has memory for {limit} and the data takes {needed}, so as master it would {effect}. Give it more memory, or raise its maxmemory.");
         match vitals.evicts {
-            true => Finding::warning("memory", &text("evict keys")),
-            false => Finding::failure("memory", &text("refuse writes")),
+            true => Finding::warning(Code::Memory, &text("evict keys")),
+            false => Finding::failure(Code::Memory, &text("refuse writes")),
         }
     })
 }
@@ -107,7 +109,7 @@ fn clock(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
     let text = format!(
         "has a clock that is {secs} s {side} the others', so as master it would expire keys {when}. Synchronize it with NTP."
     );
-    Some(Finding::warning("clock", &text))
+    Some(Finding::warning(Code::Clock, &text))
 }
 
 fn certificate(vitals: &Vitals) -> Option<Finding> {
@@ -120,7 +122,7 @@ fn certificate(vitals: &Vitals) -> Option<Finding> {
         _ => return None,
     };
     let text = format!("has a TLS certificate that {when}. Replace the files, and send it SIGHUP.");
-    Some(Finding::warning("certificate", &text))
+    Some(Finding::warning(Code::Certificate, &text))
 }
 
 fn ports(facts: &Facts, machine: &Machine) -> Option<Finding> {
@@ -137,5 +139,5 @@ fn ports(facts: &Facts, machine: &Machine) -> Option<Finding> {
             cuts.join(", nor ")
         )
     };
-    (!cuts.is_empty()).then(|| Finding::warning("port", &text()))
+    (!cuts.is_empty()).then(|| Finding::warning(Code::Port, &text()))
 }

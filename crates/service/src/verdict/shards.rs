@@ -2,6 +2,7 @@
 
 use super::machine::{self, megabytes};
 use super::{Facts, Finding, Severity, State as Summary, Verdict, group};
+use crate::code::Code;
 use crate::roster::Machine;
 use crate::shards::state::{State, zone_count};
 use crate::shards::{COPIES, Lead, ShardId, balance};
@@ -49,7 +50,7 @@ impl<'a> Facts<'a> {
 
 pub(super) fn verdict(facts: &Facts, state: &State) -> Verdict {
     let blocked = why_blocked(facts, state)
-        .map(|why| Finding::failure("blocked", &format!("Blocked, {why}")));
+        .map(|why| Finding::failure(Code::Blocked, &format!("Blocked, {why}")));
     let mut findings = Vec::from_iter(blocked.clone());
     for machine in facts.roster.active() {
         findings.extend(machine::findings(&facts.of_shard(machine.shard()), machine));
@@ -112,7 +113,7 @@ fn bus(facts: &Facts, machine: &Machine) -> Option<Finding> {
             "cannot be reached on port {port}, the cluster bus, from {count} of the machines. Check the firewall."
         )
     };
-    (count > 0).then(|| Finding::failure("partition", &text()).about(machine))
+    (count > 0).then(|| Finding::failure(Code::Partition, &text()).about(machine))
 }
 
 fn redundancy(facts: &Facts, state: &State, shard: ShardId, lead: &Lead) -> Option<Finding> {
@@ -127,19 +128,19 @@ fn redundancy(facts: &Facts, state: &State, shard: ShardId, lead: &Lead) -> Opti
             ""
         };
         Finding::failure(
-            "few-copies",
+            Code::FewCopies,
             &format!("Shard {shard} has {copies} of its {COPIES} copies.{remedy}"),
         )
     } else if voting <= lead.voters.len() / 2 + 1 {
         let text = format!(
             "Only {voting} of the voters of shard {shard} answer. Others take their seats within seconds."
         );
-        Finding::failure("stale-vote", &text)
+        Finding::failure(Code::StaleVote, &text)
     } else if facts.healths[&lead.master].min_copies >= copies as u64 {
         let text = format!(
             "Writes to shard {shard} need all its copies. Run `redoubt group set sync-min-copies auto`."
         );
-        Finding::warning("min-copies", &text)
+        Finding::warning(Code::MinCopies, &text)
     } else {
         return None;
     })
@@ -154,7 +155,7 @@ fn zones(state: &State, shard: ShardId) -> Option<Finding> {
         "Shard {shard} would stop without the zone or host {}. Start a machine in a zone that it lacks, and it moves a copy there.",
         shared.zone
     );
-    (zone_count(&machines) < COPIES).then(|| Finding::warning("zone", &text))
+    (zone_count(&machines) < COPIES).then(|| Finding::warning(Code::Zone, &text))
 }
 
 fn large_database(state: &State, shard: ShardId) -> Option<Finding> {
@@ -166,7 +167,7 @@ fn large_database(state: &State, shard: ShardId) -> Option<Finding> {
         megabytes(*bytes),
         megabytes(limit)
     );
-    (bytes * 100 >= limit * LARGE_PERCENT).then(|| Finding::warning("large-database", &text))
+    (bytes * 100 >= limit * LARGE_PERCENT).then(|| Finding::warning(Code::LargeDatabase, &text))
 }
 
 fn resizing(facts: &Facts, state: &State) -> Option<Finding> {
@@ -183,9 +184,9 @@ fn resizing(facts: &Facts, state: &State) -> Option<Finding> {
     };
     let text = format!("The number of shards is changing to {}.{obstacle}", goal.shards);
     Some(if goal.serial == 0 {
-        Finding::failure("resizing", &text)
+        Finding::failure(Code::Resizing, &text)
     } else {
-        Finding::warning("resizing", &text)
+        Finding::warning(Code::Resizing, &text)
     })
 }
 
@@ -196,5 +197,5 @@ fn strays(state: &State) -> Option<Finding> {
         "Cluster clients have {count} keys in a database that is not spread, where plain clients do not see them. Give cluster clients \
          a database that `spread` names."
     );
-    (count > 0).then(|| Finding::warning("stray-keys", &text))
+    (count > 0).then(|| Finding::warning(Code::StrayKeys, &text))
 }

@@ -58,7 +58,7 @@ impl Group {
     fn summary(&self) -> String {
         let Verdict { state, findings } = self.facts().verdict();
         let mut words = vec![state.as_str().to_owned()];
-        words.extend(findings.iter().map(|it| it.code.to_owned()));
+        words.extend(findings.iter().map(|it| it.code.to_string()));
         words.extend((0..3).filter(|id| self.facts().is_impaired(*id)).map(|id| id.to_string()));
         words.join(" ")
     }

@@ -43,7 +43,7 @@ fn may_run(watch: &Watch, node: &str, command: &str) -> Result<bool, Failure> {
         return Ok(false);
     }
     let reply = text(&reply);
-    if reply.starts_with("ERR syntax") { Ok(true) } else { Err(Failure::Unreachable(reply)) }
+    if reply.starts_with("ERR syntax") { Ok(true) } else { Err(Failure::other(reply)) }
 }
 
 fn master_changed() -> Error {

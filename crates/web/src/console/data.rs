@@ -103,7 +103,7 @@ impl Asker<'_> {
         let words = ["SCAN", &position].into_iter().chain(options.iter().copied());
         let page = Failure::check(self.all(&[words.map(str::as_bytes).collect()])?.remove(0))?;
         let [next, names] = items(&page) else {
-            return Err(Failure::Unreachable("its reply to SCAN is malformed".into()));
+            return Err(Failure::other("its reply to SCAN is malformed"));
         };
         *cursor = text(next).parse().unwrap_or(0);
         Ok(items(names).iter().filter_map(Value::as_bytes).map(Vec::from).collect())

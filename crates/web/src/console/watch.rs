@@ -157,10 +157,7 @@ impl Watch {
     /// Connects to a listed member.
     pub fn connect(&self, address: &str) -> Result<Link, Failure> {
         let who = lock(&self.state).members.get(address).map(|member| member.who.clone());
-        Link::open(
-            &who.ok_or(Failure::Unreachable("it is no longer a member".into()))?,
-            &self.options,
-        )
+        Link::open(&who.ok_or(Failure::other("it is no longer a member"))?, &self.options)
     }
 
     /// Notes that a member belongs to the group, and has it polled.

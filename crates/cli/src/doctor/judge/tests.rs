@@ -99,13 +99,13 @@ type Case = (fn(&mut Group), Grade, &'static str);
 fn each_trouble_has_its_words() {
     let cases: &[Case] = &[
         (
-            |g| g.nodes[1].trouble = Some(Failure::Unreachable("timed out".into())),
+            |g| g.nodes[1].trouble = Some(Failure::other("timed out")),
             Grade::Broken,
             "can't be reached from here (timed out)",
         ),
         (
             |g| {
-                g.nodes[1].trouble = Some(Failure::Unreachable("refused".into()));
+                g.nodes[1].trouble = Some(Failure::other("refused"));
                 g.sentinels
                     .iter_mut()
                     .for_each(|s| set(&mut s.view.replicas[0], "flags", "s_down,slave"));
@@ -115,7 +115,7 @@ fn each_trouble_has_its_words() {
         ),
         (
             |g| {
-                g.nodes[1].trouble = Some(Failure::Unreachable("timed out".into()));
+                g.nodes[1].trouble = Some(Failure::other("timed out"));
                 set(&mut g.sentinels[0].view.replicas[0], "flags", "s_down,slave");
             },
             Grade::Broken,
@@ -224,7 +224,7 @@ fn each_trouble_has_its_words() {
         ),
         (
             |g| {
-                let gone = || Some(Failure::Unreachable("refused".into()));
+                let gone = || Some(Failure::other("refused"));
                 g.sentinels[0].trouble = gone();
                 g.sentinels[1].trouble = gone();
             },

@@ -31,7 +31,7 @@ fn refusal(ha: &Ha<'_>, config: &Config) -> Option<Trouble> {
             "Start a replica, or run CONFIG SET min-replicas-to-write 0 on the master: sync mode does not need it.",
         ),
     };
-    Some(Trouble::new(fault.reason(), detail, remedy))
+    Some(Trouble::new(fault.reason().into(), detail, remedy))
 }
 
 impl SyncDriver {

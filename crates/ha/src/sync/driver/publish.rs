@@ -4,7 +4,7 @@ use super::{SyncDisk, SyncDriver, appointment};
 use crate::sync::Published;
 use crate::sync::settings::overruled;
 use crate::{Ha, lock};
-use membership::{Record, Report, Request, Trouble};
+use membership::{Reason, Record, Report, Request, Trouble};
 use stdx::MonoMs;
 
 impl SyncDriver {
@@ -63,7 +63,7 @@ impl SyncDriver {
 
 fn not_joined() -> Trouble {
     Trouble::new(
-        "not-member",
+        Reason::NotMember,
         "This node has not joined a shard.",
         "Give it slots or a replica, or run CLUSTER REPLICATE on it.",
     )

@@ -97,7 +97,8 @@ fn describe(state: &State) -> Vec<String> {
 
 fn obstacles(group: &Group) -> String {
     let findings = group.facts().verdict().findings.into_iter();
-    let findings = findings.filter(|it| it.severity == Severity::Failure || it.code == "resizing");
+    let findings = findings
+        .filter(|it| it.severity == Severity::Failure || it.code == service::code::Code::Resizing);
     findings.map(|it| it.text).collect::<Vec<_>>().join(" ")
 }
 

@@ -1,0 +1,35 @@
+//! The kinds of findings. Scripts and alerts match their spelling, and `docs/guide/health.md` explains each.
+
+use serde::{Deserialize, Serialize};
+
+stdx::word_enum! {
+    /// The kind of a finding.
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "String", into = "String")]
+    pub enum Code {
+        Blocked = "blocked",
+        Absent = "absent",
+        Stopping = "stopping",
+        NoCopy = "no-copy",
+        Disk = "disk",
+        Memory = "memory",
+        Partition = "partition",
+        StaleVote = "stale-vote",
+        FewCopies = "few-copies",
+        Async = "async",
+        FewMachines = "few-machines",
+        MinCopies = "min-copies",
+        MovingIn = "moving-in",
+        OlderRelease = "older-release",
+        PossibleLoss = "possible-loss",
+        Backup = "backup",
+        Certificate = "certificate",
+        Clock = "clock",
+        Port = "port",
+        DiskSpace = "disk-space",
+        Zone = "zone",
+        LargeDatabase = "large-database",
+        Resizing = "resizing",
+        StrayKeys = "stray-keys",
+    }
+}
