@@ -15,6 +15,10 @@ pub trait DataPlane {
     fn mono_us(&self) -> u64;
     /// Writes a log line: level 0 debug, 1 verbose, 2 notice, 3 warning.
     fn log(&self, level: u8, line: &str);
+    /// Writes a log line that a machine may demote.
+    fn log_routine(&self, level: u8, _routine: stdx::Routine, line: &str) {
+        self.log(level, line);
+    }
     /// The configuration in force.
     fn config(&self) -> SharedConfig;
     /// Edits it under its lock, and passes the result to [`Ha::set_config`].

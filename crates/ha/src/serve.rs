@@ -273,6 +273,6 @@ impl Ha<'_> {
 
     /// Writes a machine's line to the log.
     pub fn log_line(&self, line: &LogLine) {
-        self.plane.log(line.level as u8, &line.text);
+        self.plane.log_routine(line.level as u8, line.routine, &line.text);
     }
 }

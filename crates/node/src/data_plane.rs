@@ -57,6 +57,10 @@ impl DataPlane for Node {
         self.host.log(level, line);
     }
 
+    fn log_routine(&self, level: u8, routine: stdx::Routine, line: &str) {
+        self.host.log_routine(level, routine, line);
+    }
+
     fn config(&self) -> SharedConfig {
         SharedConfig(self.shared_settings())
     }

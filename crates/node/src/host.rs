@@ -59,6 +59,10 @@ pub trait Host: Send + Sync {
     fn mono_us(&self) -> u64;
     /// Writes a log line: level 0 debug, 1 verbose, 2 notice, 3 warning.
     fn log(&self, level: u8, line: &str);
+    /// Writes a log line that a machine may demote.
+    fn log_routine(&self, level: u8, _routine: stdx::Routine, line: &str) {
+        self.log(level, line);
+    }
     /// Random lower-case hexadecimal digits from the system's secure source.
     fn random_hex(&self, digits: usize) -> String;
     /// The addresses of the machine's default gateways, as they are now.

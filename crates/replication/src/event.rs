@@ -1,5 +1,7 @@
 //! What both machines tell the operator, and how connections are named to them.
 
+use stdx::Routine;
+
 /// How loud a log line is; Redis's four levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
@@ -18,6 +20,8 @@ pub enum LogLevel {
 pub struct LogLine {
     /// How loud.
     pub level: LogLevel,
+    /// Whether a machine shows it.
+    pub routine: Routine,
     /// The text, without time stamp and line end. May hold bytes that a peer chose, made printable.
     pub text: String,
 }
@@ -25,12 +29,12 @@ pub struct LogLine {
 impl LogLine {
     /// A line at level notice.
     pub fn notice(text: impl Into<String>) -> LogLine {
-        LogLine { level: LogLevel::Notice, text: text.into() }
+        LogLine { level: LogLevel::Notice, routine: Routine::Never, text: text.into() }
     }
 
     /// A line at level warning.
     pub fn warning(text: impl Into<String>) -> LogLine {
-        LogLine { level: LogLevel::Warning, text: text.into() }
+        LogLine { level: LogLevel::Warning, routine: Routine::Never, text: text.into() }
     }
 }
 

@@ -15,6 +15,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{LazyLock, Mutex, OnceLock, PoisonError};
+use stdx::Routine;
 use system::SystemLog;
 
 /// Levels of `loglevel`.
@@ -31,11 +32,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines that a [`Throttle`] passes per second.
 const BURST: u32 = 5;
 
-/// Picks lines by their text.
-pub type Filter = fn(&str) -> bool;
-
 pub(crate) struct Log {
-    demoted: Mutex<Option<Filter>>,
+    demoted: Mutex<Option<Routine>>,
     level: AtomicU8,
     role: AtomicU8,
     file: Mutex<Option<(PathBuf, File)>>,
@@ -69,9 +67,9 @@ pub fn set_level(level: u8) {
     with_log(|log| log.level.store(level, Ordering::Relaxed));
 }
 
-/// Writes the lines that `filter` picks at [`VERBOSE`] at most.
-pub fn demote(filter: Filter) {
-    with_log(|log| *log.demoted.lock().unwrap_or_else(PoisonError::into_inner) = Some(filter));
+/// Writes the lines that are at least as routine as `from` at [`VERBOSE`] at most.
+pub fn demote(from: Routine) {
+    with_log(|log| *log.demoted.lock().unwrap_or_else(PoisonError::into_inner) = Some(from));
 }
 
 /// Sets the letter of the role: `M` master, `S` replica, `X` sentinel, `R` router; `C` before that is known.
@@ -108,12 +106,17 @@ pub fn warning(text: &str) {
 
 /// Writes one line, if its level is high enough. Line ends become spaces, and control characters that a terminal would obey `?`.
 pub fn write(level: u8, text: &str) {
+    routine(level, Routine::Never, text);
+}
+
+/// Writes a line that [`demote`] may apply to.
+pub fn routine(level: u8, routine: Routine, text: &str) {
     if os::process::log_to_simulation(level, text) {
         return;
     }
     with_log(|log| {
         let demoted = || *log.demoted.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_demoted = level > VERBOSE && demoted().is_some_and(|filter| filter(text));
+        let is_demoted = level > VERBOSE && demoted().is_some_and(|from| routine >= from);
         let level = if is_demoted { VERBOSE } else { level };
         if level < log.level.load(Ordering::Relaxed) {
             return;

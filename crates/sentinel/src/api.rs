@@ -207,6 +207,8 @@ pub enum Output {
     Log {
         /// Its level.
         level: LogLevel,
+        /// Whether a machine shows it.
+        routine: stdx::Routine,
         /// The line, without prefix.
         line: String,
     },

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use stdx::{MonoMs, Prng, ViewAddrs};
+use stdx::{MonoMs, Prng, Routine, ViewAddrs};
 
 use crate::addr::Addr;
 use crate::api::{LogLevel, Now, Options, Output, PersistToken, ViewPayload};
@@ -179,7 +179,12 @@ impl Core {
     }
 
     pub fn log(&mut self, level: LogLevel, line: impl Into<String>) {
-        self.io.out.push_back(Output::Log { level, line: line.into() });
+        self.log_routine(level, Routine::Never, line);
+    }
+
+    /// Writes a log line that a machine may demote.
+    pub fn log_routine(&mut self, level: LogLevel, routine: Routine, line: impl Into<String>) {
+        self.io.out.push_back(Output::Log { level, routine, line: line.into() });
     }
 
     /// Raises an event: a log line, a message to subscribers, and for warnings the master's
@@ -197,7 +202,10 @@ impl Core {
         views: Vec<ViewPayload>,
         script: Option<&str>,
     ) {
-        self.log(level, format!("{name} {payload}"));
+        let is_discovery =
+            matches!(name, "+monitor" | "+set" | "+slave" | "+sentinel" | "+sync-record");
+        let routine = if is_discovery { Routine::AtStart } else { Routine::Never };
+        self.log_routine(level, routine, format!("{name} {payload}"));
         if level != LogLevel::Debug {
             let (channel, payload) = (name.into(), payload.into());
             self.io.out.push_back(Output::Publish { channel, payload, views });

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use resp::Value;
-use stdx::MonoMs;
+use stdx::{MonoMs, Routine};
 
 use crate::addr::Addr;
 use crate::api::{CloseReason, ConnId, ConnectError, LinkPurpose, LogLevel, PersistToken};
@@ -79,7 +79,9 @@ impl Sentinel {
                 ConnectError::TimedOut => "timed out",
                 ConnectError::Unreachable => "failed: it was reset, or the host is unreachable",
             };
-            refusals::log(&mut self.c, id, refusals::CONNECTION, outcome);
+            let routine =
+                if error == ConnectError::Refused { Routine::AtStart } else { Routine::Never };
+            refusals::log(&mut self.c, id, refusals::CONNECTION, routine, outcome);
         }
         let level = LogLevel::Debug;
         let name = if purpose == LinkPurpose::Command {
@@ -368,7 +370,11 @@ impl Sentinel {
                 hello::force(m);
             }
         }
-        self.c.log(LogLevel::Notice, "Sentinel new configuration saved on disk");
+        self.c.log_routine(
+            LogLevel::Notice,
+            Routine::Always,
+            "Sentinel new configuration saved on disk",
+        );
         Touched::All
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stdx::MonoMs;
+use stdx::{MonoMs, Routine};
 
 use crate::addr::Addr;
 use crate::api::{CommandOutcome, Input, LinkPurpose, LogLevel, Now, Options, Output};
@@ -52,7 +52,7 @@ impl Sentinel {
             next_tick: now.mono,
         };
         let id = format!("Sentinel ID is {}", sentinel.c.myid);
-        sentinel.c.log(LogLevel::Warning, id);
+        sentinel.c.log_routine(LogLevel::Warning, Routine::Always, id);
         for conf in masters.into_values() {
             sentinel.add_master(conf);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use resp::Value;
-use stdx::MonoMs;
+use stdx::{MonoMs, Routine};
 
 use crate::api::LogLevel;
 use crate::core::Core;
@@ -81,17 +81,26 @@ pub(crate) fn note(c: &mut Core, id: LinkId, request: &'static str, reply: &Valu
     let cause = text.split(", with args beginning").next().unwrap_or_default();
     let cause: String =
         cause.chars().take(200).map(|c| if c.is_control() { '?' } else { c }).collect();
-    log(c, id, request, &format!("was refused: {cause}"));
+    // A node without a file has recorded its role all the same. The reply is Redis's.
+    let has_no_file = cause == "ERR The server is running without a config file";
+    let routine = if has_no_file { Routine::Always } else { Routine::Never };
+    log(c, id, request, routine, &format!("was refused: {cause}"));
     c.link_mut(id).refusals.open.insert(request, cause);
 }
 
 /// Logs the outcome of a request, unless the same was logged lately.
-pub(crate) fn log(c: &mut Core, id: LinkId, request: &'static str, outcome: &str) {
+pub(crate) fn log(
+    c: &mut Core,
+    id: LinkId,
+    request: &'static str,
+    routine: Routine,
+    outcome: &str,
+) {
     let (now, link) = (c.now(), c.link_mut(id));
     let last = link.refusals.logged.get(request);
     if last.is_none_or(|(said, at)| said != outcome || now.since(*at) >= LOG_PERIOD_MS) {
         link.refusals.logged.insert(request, (outcome.to_owned(), now));
         let line = format!("At {}:{}: {request} {outcome}", link.addr.host, link.addr.port);
-        c.log(LogLevel::Warning, line);
+        c.log_routine(LogLevel::Warning, routine, line);
     }
 }

@@ -81,6 +81,10 @@ impl Host for System {
         crate::log::write(level, line);
     }
 
+    fn log_routine(&self, level: u8, routine: stdx::Routine, line: &str) {
+        crate::log::routine(level, routine, line);
+    }
+
     fn random_hex(&self, digits: usize) -> String {
         crate::data::random_hex(digits)
     }

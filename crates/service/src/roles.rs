@@ -69,7 +69,7 @@ impl Roles {
 /// An instance that writes to the machine's log.
 fn instance(options: &Options, dir: PathBuf) -> Result<Instance, String> {
     let instance = Instance::new(dir);
-    instance.within(|| runtime::log::demote(crate::logging::is_routine_at_start));
+    instance.within(|| runtime::log::demote(stdx::Routine::AtStart));
     instance.within(|| open_log(options)).map(|()| instance)
 }
 

@@ -8,6 +8,7 @@ mod draft;
 mod glob;
 mod num;
 mod prng;
+mod routine;
 mod size;
 mod slot;
 mod time;
@@ -21,6 +22,7 @@ pub use num::{
     push_i64, push_u64,
 };
 pub use prng::Prng;
+pub use routine::Routine;
 pub use size::class_size;
 pub use slot::key_hash_slot;
 pub use time::{MonoMs, UnixMs};

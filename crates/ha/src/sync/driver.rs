@@ -18,7 +18,7 @@ use replication::commit::InSync;
 use role::{Appointment, Input, RoleMachine};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
-use stdx::{MonoMs, Prng};
+use stdx::{MonoMs, Prng, Routine};
 
 /// The pause between two steps, and the same while a change is under way.
 const IDLE_MS: u64 = 100;
@@ -304,8 +304,9 @@ impl SyncDriver {
         ha.role_input(Input::Appointed(is_on.then_some(false)));
         ha.role.next_era();
         ha.plane.order_clients(ClientOrder::Resume);
-        ha.plane.log(
+        ha.plane.log_routine(
             2,
+            if is_on { Routine::AtStart } else { Routine::Never },
             if is_on { "Replication is synchronous." } else { "Replication is asynchronous." },
         );
     }

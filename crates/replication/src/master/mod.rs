@@ -533,6 +533,10 @@ impl MasterSide {
         self.outputs.push_back(MasterOutput::Log(LogLine::notice(text)));
     }
 
+    fn routine(&mut self, routine: stdx::Routine, line: LogLine) {
+        self.outputs.push_back(MasterOutput::Log(LogLine { routine, ..line }));
+    }
+
     fn warning(&mut self, text: impl Into<String>) {
         self.outputs.push_back(MasterOutput::Log(LogLine::warning(text)));
     }

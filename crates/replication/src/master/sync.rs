@@ -4,8 +4,9 @@
 //! Source: redis 7.0 `replication.c:syncCommand`, `masterTryPartialResync`,
 //! `startBgsaveForReplication`, `updateSlavesWaitingBgsave`, `replicaPutOnline`.
 
+use crate::LogLine;
 use resp::Args;
-use stdx::{MonoMs, parse_i64};
+use stdx::{MonoMs, Routine, parse_i64};
 
 use super::cron::CRON_PERIOD_MS;
 use super::{
@@ -41,7 +42,10 @@ impl MasterSide {
         if (filtered.exclude_data || filtered.exclude_functions) && !capa_eof {
             return self.reply_error(id, b"ERR Filtered replica requires EOF capability");
         }
-        self.notice(format!("Replica {name} asks for synchronization"));
+        self.routine(
+            Routine::AtStart,
+            LogLine::notice(format!("Replica {name} asks for synchronization")),
+        );
         if is_psync {
             let Some(argument) = parse_i64(args.at(2)) else {
                 self.warning(format!(
@@ -216,15 +220,23 @@ impl MasterSide {
         if self.upstream == Upstream::None {
             let fresh = self.fresh_id();
             if let Some(ids) = self.log.create_backlog(fresh) {
-                self.notice(format!(
-                    "Replication backlog created, my new replication IDs are '{}' and '{}'",
-                    ids.replid, ids.replid2
-                ));
+                self.routine(
+                    Routine::AtStart,
+                    LogLine::notice(format!(
+                        "Replication backlog created, my new replication IDs are '{}' and '{}'",
+                        ids.replid, ids.replid2
+                    )),
+                );
             }
         }
         match &self.job {
             Some(job) if job.transport == Transport::Diskless => {
-                self.notice("Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC");
+                self.routine(
+                    Routine::AtStart,
+                    LogLine::notice(
+                        "Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC",
+                    ),
+                );
             }
             Some(_) => {
                 if self.attach_to_job(id) {
@@ -390,11 +402,17 @@ impl MasterSide {
             }
             Some(_) => {
                 // Each transfer reports its own end.
-                self.warning(format!(
-                    "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
-                    members.len()
-                ));
-                self.notice("Background RDB transfer terminated with success");
+                self.routine(
+                    Routine::AtStart,
+                    LogLine::warning(format!(
+                        "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
+                        members.len()
+                    )),
+                );
+                self.routine(
+                    Routine::AtStart,
+                    LogLine::notice("Background RDB transfer terminated with success"),
+                );
             }
         }
         self.start_due_snapshot(now);
@@ -462,10 +480,13 @@ impl MasterSide {
         if let Some(job) = diskless {
             // All of it was sent, so the snapshot has ended, though its own word may come later.
             self.snapshot_ended(now, job, Some(0));
-            self.notice(format!(
-                "Streamed RDB transfer with replica {name} succeeded (socket). \
+            self.routine(
+                Routine::AtStart,
+                LogLine::notice(format!(
+                    "Streamed RDB transfer with replica {name} succeeded (socket). \
                  Waiting for REPLCONF ACK from slave to enable streaming"
-            ));
+                )),
+            );
         }
         let Some(cursor) = cursor else {
             if self.find(id).is_some_and(|conn| conn.stream_is_beside) {

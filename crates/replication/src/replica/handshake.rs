@@ -6,9 +6,10 @@
 //!
 //! Source: redis 7.0 `replication.c:syncWithMaster`, `slaveTryPartialResynchronization`.
 
+use crate::LogLine;
 use std::collections::VecDeque;
 
-use stdx::{MonoMs, ViewAddrs, parse_u64};
+use stdx::{MonoMs, Routine, ViewAddrs, parse_u64};
 
 use super::transfer::Transfer;
 use super::{How, LinkId, RETRY_MS, ReplicaLink, ReplicaOutput, State};
@@ -295,7 +296,10 @@ impl ReplicaLink {
             self.handshake_failed(now);
             return self.handover_stuck(now);
         }
-        self.notice("Master replied to PING, replication can continue...");
+        self.routine(
+            Routine::AtStart,
+            LogLine::notice("Master replied to PING, replication can continue..."),
+        );
         self.own_ip = None;
         let mut expected = VecDeque::new();
         if let Some(password) = self.options.masterauth.clone() {
@@ -385,9 +389,17 @@ impl ReplicaLink {
             ("?".to_owned(), "-1".to_owned())
         };
         if self.offers_history() {
-            self.notice(format!("Trying a partial resynchronization (request {id}:{argument})."));
+            self.routine(
+                Routine::AtStart,
+                LogLine::notice(format!(
+                    "Trying a partial resynchronization (request {id}:{argument})."
+                )),
+            );
         } else {
-            self.notice("Partial resynchronization not possible (no cached master)");
+            self.routine(
+                Routine::AtStart,
+                LogLine::notice("Partial resynchronization not possible (no cached master)"),
+            );
         }
         if let Some(handover) = &mut self.failover {
             handover.asked = true;
@@ -497,10 +509,18 @@ impl ReplicaLink {
         let changed = self.log.resume(id);
         if changed {
             let replid = self.log.ids().replid;
-            self.warning(format!("Master replication ID changed to {replid}"));
+            self.routine(
+                Routine::AtStart,
+                LogLine::warning(format!("Master replication ID changed to {replid}")),
+            );
             self.outputs.push_back(ReplicaOutput::DropReplicas);
         }
-        self.notice("MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.");
+        self.routine(
+            Routine::AtStart,
+            LogLine::notice(
+                "MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.",
+            ),
+        );
         self.keeps_data = false;
         self.become_connected(now, false);
     }
@@ -554,7 +574,10 @@ impl ReplicaLink {
     /// The own history cannot be offered any more.
     pub(super) fn forget_history(&mut self) {
         if self.can_continue {
-            self.notice("Discarding previously cached master state.");
+            self.routine(
+                Routine::AtStart,
+                LogLine::notice("Discarding previously cached master state."),
+            );
             self.can_continue = false;
         }
     }

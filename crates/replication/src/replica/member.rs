@@ -1,7 +1,8 @@
 //! The link of a replica in a group under `replication-mode sync`.
 
 use super::{How, Named, ReplicaLink, State};
-use stdx::MonoMs;
+use crate::LogLine;
+use stdx::{MonoMs, Routine};
 
 /// The capability by which a replica says that it holds a sync record.
 pub const MEMBER_CAPA: &str = "redoubt-sync";
@@ -55,7 +56,7 @@ impl ReplicaLink {
         // The target of a switchover has this node's whole log, and campaigns once it has taken over.
         if !is_appointed && self.failover.is_none() {
             let address = self.address();
-            self.notice(format!("The node at {address} is not the master in this replica's sync record: keeping the data here"));
+            self.routine(Routine::AtStart, LogLine::notice(format!("The node at {address} is not the master in this replica's sync record: keeping the data here")));
             return false;
         }
         (self.named, self.refuses_stranger, self.ahead_until) = (Named::OnPurpose, false, None);

@@ -40,7 +40,7 @@ mod transfer;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use stdx::{MonoMs, Prng, ViewAddrs};
+use stdx::{MonoMs, Prng, Routine, ViewAddrs};
 
 pub use activity::Activity;
 pub use api::{
@@ -330,9 +330,12 @@ impl ReplicaLink {
                 self.connect(now, How::AfterFailure);
                 return ReplicaOfOutcome::Started;
             }
-            self.notice(
-                "REPLICAOF would result into synchronization with the master we are already \
+            self.routine(
+                Routine::Always,
+                LogLine::notice(
+                    "REPLICAOF would result into synchronization with the master we are already \
                  connected with. No operation performed.",
+                ),
             );
             return ReplicaOfOutcome::AlreadyConnected;
         }
@@ -452,7 +455,10 @@ impl ReplicaLink {
         self.failover = None;
         (self.keeps_data, self.master_lacks) = (false, false);
         if self.can_continue {
-            self.notice("Discarding previously cached master state.");
+            self.routine(
+                Routine::AtStart,
+                LogLine::notice("Discarding previously cached master state."),
+            );
         }
         self.master = None;
         self.faults.note_promoted();
@@ -462,11 +468,11 @@ impl ReplicaLink {
         self.down_since = None;
         let fresh = ReplId::generate(&mut self.prng);
         let ids = self.log.promote(fresh);
-        self.warning(format!(
+        self.routine(Routine::AtStart, LogLine::warning(format!(
             "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID \
              is {}",
             ids.replid2, ids.second_repl_offset, ids.replid
-        ));
+        )));
         // Our replicas learn the new id by coming again.
         self.outputs.push_back(ReplicaOutput::DropReplicas);
         true
@@ -644,6 +650,10 @@ impl ReplicaLink {
         self.outputs.push_back(ReplicaOutput::Log(LogLine::notice(text)));
     }
 
+    fn routine(&mut self, routine: stdx::Routine, line: LogLine) {
+        self.outputs.push_back(ReplicaOutput::Log(LogLine { routine, ..line }));
+    }
+
     fn warning(&mut self, text: impl Into<String>) {
         self.outputs.push_back(ReplicaOutput::Log(LogLine::warning(text)));
     }
@@ -663,18 +673,24 @@ impl ReplicaLink {
         self.link = LinkId(self.link.0 + 1);
         self.state = State::Connecting { since: now };
         let address = self.address();
-        self.notice(match how {
-            How::First => format!("Connecting to MASTER {address}"),
-            How::Again => format!("Reconnecting to MASTER {address}"),
-            How::AfterFailure => format!("Reconnecting to MASTER {address} after failure"),
-        });
-        self.notice("MASTER <-> REPLICA sync started");
+        self.routine(
+            Routine::AtStart,
+            LogLine::notice(match how {
+                How::First => format!("Connecting to MASTER {address}"),
+                How::Again => format!("Reconnecting to MASTER {address}"),
+                How::AfterFailure => format!("Reconnecting to MASTER {address} after failure"),
+            }),
+        );
+        self.routine(Routine::AtStart, LogLine::notice("MASTER <-> REPLICA sync started"));
         self.outputs.push_back(ReplicaOutput::Connect { link: self.link, host, port });
     }
 
     fn connected(&mut self, now: MonoMs) {
         if matches!(self.state, State::Connecting { .. }) {
-            self.notice("Non blocking connect for SYNC fired the event.");
+            self.routine(
+                Routine::AtStart,
+                LogLine::notice("Non blocking connect for SYNC fired the event."),
+            );
             self.become_handshake(now);
         }
     }

@@ -356,7 +356,11 @@ impl EventLoop {
         }
         for &(_, node) in new.masters() {
             if !old.is_master(node) {
-                log::notice(&format!("Routing to the master {node}"));
+                log::routine(
+                    log::NOTICE,
+                    stdx::Routine::AtStart,
+                    &format!("Routing to the master {node}"),
+                );
             } else if new.is_down(node) && !old.is_down(node) {
                 log::warning(&format!("The master {node} is reported down"));
             }

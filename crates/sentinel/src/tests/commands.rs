@@ -345,11 +345,11 @@ fn scripts() {
     let event = ["/bin/notify", "+monitor", "master mymaster 10.0.0.1 6379 quorum 2"];
     assert_eq!(first, [(ScriptId(1), event.map(String::from).to_vec())]);
     bench.input(Input::ScriptStarted { id: ScriptId(1), pid: 77 });
-    assert!(
-        bench
-            .outputs
-            .contains(&Output::Log { level: LogLevel::Debug, line: "+script-child 77".into() })
-    );
+    assert!(bench.outputs.contains(&Output::Log {
+        level: LogLevel::Debug,
+        routine: stdx::Routine::Never,
+        line: "+script-child 77".into()
+    }));
     assert!(
         bench
             .command(&["sentinel", "pending-scripts"])

@@ -9,6 +9,7 @@ use persistence::rdb::DecodeOptions;
 use persistence::rdb::{Event, Loaded, RdbReader, ReadOptions};
 use pool::{Found, Store, store_beside};
 use std::io::Read;
+use stdx::Routine;
 use structures::Entry;
 
 /// The access counter of a new key. Source: redis 7.0 `server.h:LFU_INIT_VAL`.
@@ -264,7 +265,7 @@ fn say_loaded(report: &LoadReport) {
         let text = format!("{text}, empty keys skipped: {empty}.");
         crate::log::write(crate::log::WARNING, &text);
     } else {
-        crate::log::write(crate::log::NOTICE, &format!("{text}."));
+        crate::log::routine(crate::log::NOTICE, Routine::AtStart, &format!("{text}."));
     }
 }
 

@@ -51,7 +51,7 @@ use snapshot::digest::Digests;
 use startup::Found;
 use std::path::Path;
 use std::sync::Arc;
-use stdx::Prng;
+use stdx::{Prng, Routine};
 use web::endpoint::Source;
 
 /// Number of lock stripes. More than any sensible number of cores, so that two workers seldom meet.
@@ -235,7 +235,7 @@ fn build(
     let sync = sync::SyncThread::open(&node, &file_suffix(&config, &tools.file))?;
     crate::log::set_role(if config.replicaof.is_some() { b'S' } else { b'M' });
     announce_mode(&config, if bus.is_some() { "cluster" } else { "standalone" });
-    crate::log::write(NOTICE, "Server initialized");
+    crate::log::routine(NOTICE, Routine::Always, "Server initialized");
 
     node.load_users_at_start(&users)?;
     node.settle_password(loaded.password_wins);
@@ -389,9 +389,10 @@ pub fn note_directives(config: &Config) {
 
 /// The first lines of the log.
 pub fn greet(file: &ConfigFile) {
-    crate::log::write(WARNING, "oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo");
-    crate::log::write(
+    crate::log::routine(WARNING, Routine::Always, "oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo");
+    crate::log::routine(
         WARNING,
+        Routine::Always,
         &format!(
             "Redis version={}, bits=64, commit=00000000, modified=0, pid={}, just started (Redoubt {})",
             node::command::REDIS_VERSION,
@@ -405,14 +406,15 @@ pub fn greet(file: &ConfigFile) {
             "Warning: no config file specified, using the default config. In order to specify a config file use redis-server /path/to/redis.conf",
         );
     } else {
-        crate::log::write(WARNING, "Configuration loaded");
+        crate::log::routine(WARNING, Routine::Always, "Configuration loaded");
     }
 }
 
 /// The line from which scripts read the process id, once the server listens.
 pub fn announce_mode(config: &Config, mode: &str) {
-    crate::log::write(
+    crate::log::routine(
         NOTICE,
+        Routine::Always,
         &format!("Running mode={mode}, port={}, PID: {}", shown_port(config), os::process::id()),
     );
 }

@@ -14,7 +14,7 @@ use os::time::{Duration, Instant};
 use role::{Cause, ShutdownFacts, ShutdownPlan};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use stdx::MonoMs;
+use stdx::{MonoMs, Routine};
 
 /// How often it looks whether the replicas have everything.
 const LOOK: Duration = Duration::from_millis(10);
@@ -54,7 +54,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
     if !node.shutdown().is_wanted(number) {
         return;
     }
-    crate::log::write(WARNING, "User requested shutdown...");
+    crate::log::routine(WARNING, Routine::Always, "User requested shutdown...");
     runtime::process::notify_supervisor("STOPPING=1\n");
     let config = node.shared_settings().config.clone();
     let mono = || node.now().mono();
@@ -292,7 +292,11 @@ pub fn on_signal(tools: &Arc<Tools>, by: Cause) {
         Cause::Interrupt => ("SIGINT", config.shutdown_on_sigint),
         _ => ("SIGTERM", config.shutdown_on_sigterm),
     };
-    crate::log::write(WARNING, &format!("Received {name} scheduling shutdown..."));
+    crate::log::routine(
+        WARNING,
+        Routine::Always,
+        &format!("Received {name} scheduling shutdown..."),
+    );
     if node.persistence().is_loading() {
         crate::log::write(WARNING, "Received shutdown signal during loading, scheduling shutdown.");
     }

@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use stdx::Routine;
 use structures::crc64::Crc64;
 use walk::{abandon, walk};
 
@@ -271,8 +272,9 @@ fn rewrite(node: &Node, control: &AofControl, generation: u64) {
     due.note_begun(node);
     let result = match result {
         Ok(()) => {
-            crate::log::write(
+            crate::log::routine(
                 NOTICE,
+                Routine::AtStart,
                 &format!(
                     "Successfully created the temporary AOF base file {} ({:.3} seconds)",
                     temp.display(),

@@ -15,6 +15,7 @@ use os::time::Instant;
 use persistence::aof::link::{self, Chain};
 use persistence::aof::{History, Manifest, history};
 use replication::ReplId;
+use stdx::Routine;
 
 /// What was loaded.
 #[derive(Default)]
@@ -178,11 +179,15 @@ fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option
     let replid = ReplId::parse(&history.id)?;
     let restored = Restored { replid, offset: history.offset, stream_db: history.db, is_torn };
     if !is_torn {
-        crate::log::notice(&format!(
-            "The AOF ends at offset {} of replication ID {replid} and provides {} bytes of backlog",
-            history.offset,
-            tail.len()
-        ));
+        crate::log::routine(
+            crate::log::NOTICE,
+            Routine::AtStart,
+            &format!(
+                "The AOF ends at offset {} of replication ID {replid} and provides {} bytes of backlog",
+                history.offset,
+                tail.len()
+            ),
+        );
     }
     if config.replicaof.is_none() {
         restored.apply(node, false, &tail);

@@ -135,7 +135,11 @@ fn state_in_dir(
         ))
     })?;
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-    note(&format!("This sentinel's state is kept in {}{why}.", path.display()));
+    crate::log::routine(
+        crate::log::NOTICE,
+        stdx::Routine::Always,
+        &format!("This sentinel's state is kept in {}{why}.", path.display()),
+    );
     Ok(Source { path, text, composed: file.composed.clone(), _lock: None })
 }
 

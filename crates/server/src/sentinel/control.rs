@@ -12,6 +12,7 @@ use sentinel::PersistToken;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use stdx::Routine;
 
 /// How long a shutdown waits for the driver, and for the disk.
 const LAST_WRITE: Duration = Duration::from_secs(3);
@@ -52,12 +53,16 @@ impl Control {
             Signal::Interrupt => "SIGINT",
             Signal::Terminate => "SIGTERM",
         };
-        log::warning(&format!("Received {name} scheduling shutdown..."));
+        log::routine(
+            log::WARNING,
+            Routine::Always,
+            &format!("Received {name} scheduling shutdown..."),
+        );
         self.shutdown(ShutdownHow::default());
     }
 
     fn finish(&self) {
-        log::warning("User requested shutdown...");
+        log::routine(log::WARNING, Routine::Always, "User requested shutdown...");
         runtime::process::notify_supervisor("STOPPING=1\n");
         // A vote is on disk before it leaves, but clients hear of a new master before the driver has asked for that write.
         let (done, is_done) = channel();
@@ -71,7 +76,7 @@ impl Control {
                 let _ = os::fs::remove_file(path);
             }
         }
-        log::warning("Sentinel is now ready to exit, bye bye...");
+        log::routine(log::WARNING, Routine::Always, "Sentinel is now ready to exit, bye bye...");
         runtime::end(0);
     }
 }

@@ -237,7 +237,9 @@ impl Driver {
             Output::Publish { channel, payload, views } => {
                 self.machine.publish(&channel, &payload, &views);
             }
-            Output::Log { level, line } => crate::log::write(log_level(level), &line),
+            Output::Log { level, routine, line } => {
+                crate::log::routine(log_level(level), routine, &line)
+            }
             Output::RunScript { id, argv } => {
                 let pid = self.scripts.start(id, &argv);
                 self.happened.push_back(Happened::ScriptStarted(id, pid));

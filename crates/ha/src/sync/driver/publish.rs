@@ -5,7 +5,7 @@ use crate::sync::Published;
 use crate::sync::settings::overruled;
 use crate::{Ha, lock};
 use membership::{Reason, Record, Report, Request, Trouble};
-use stdx::MonoMs;
+use stdx::{MonoMs, Routine};
 
 impl SyncDriver {
     /// True if another step should follow at once.
@@ -84,7 +84,7 @@ fn describe(record: &Record) -> String {
 fn log_changes(ha: &Ha<'_>, before: &Report, report: &Report) {
     if let Some(record) = report.committed.as_ref().filter(|_| report.committed != before.committed)
     {
-        ha.plane.log(2, &format!("Sync record: {}", describe(record)));
+        ha.plane.log_routine(2, Routine::AtStart, &format!("Sync record: {}", describe(record)));
         let is_news = match &before.committed {
             Some(old) => old.loss_epoch != record.loss_epoch,
             None => report.summary.tenure.is_some(),
@@ -100,9 +100,11 @@ fn log_changes(ha: &Ha<'_>, before: &Report, report: &Report) {
         }
     }
     match report.request.as_ref().filter(|_| report.request != before.request) {
-        Some(Request::Promise(ballot)) => {
-            ha.plane.log(2, &format!("Asking the voters for epoch {}", ballot.epoch))
-        }
+        Some(Request::Promise(ballot)) => ha.plane.log_routine(
+            2,
+            Routine::AtStart,
+            &format!("Asking the voters for epoch {}", ballot.epoch),
+        ),
         Some(Request::Accept(record)) => {
             ha.plane.log(1, &format!("Proposing {}", describe(record)))
         }
@@ -115,8 +117,14 @@ fn log_changes(ha: &Ha<'_>, before: &Report, report: &Report) {
         );
     }
     if let Some(trouble) = report.trouble.as_ref().filter(|_| report.trouble != before.trouble) {
-        ha.plane.log(
+        let routine = match trouble.reason {
+            Reason::NoRecord => Routine::Always,
+            Reason::CatchingUp | Reason::NotAppointed => Routine::AtStart,
+            _ => Routine::Never,
+        };
+        ha.plane.log_routine(
             2,
+            routine,
             &format!("Sync state {}: {} {}", trouble.reason, trouble.detail, trouble.remedy),
         );
     }

@@ -9,6 +9,7 @@ use persistence::aof::Manifest;
 use std::io::{ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use stdx::Routine;
 
 /// Names of the append-only file.
 #[derive(Clone, Debug)]
@@ -167,8 +168,9 @@ impl Files {
         }
         manifest.history.retain(|info| {
             let name = String::from_utf8_lossy(&info.name).into_owned();
-            crate::log::write(
+            crate::log::routine(
                 NOTICE,
+                Routine::AtStart,
                 &format!("Removing the history file {name} in the background"),
             );
             match crate::data::delete::remove(&self.part(&info.name)) {

@@ -17,6 +17,7 @@ use persistence::aof::{AofError, AofEvent, AofReader, FileInfo, Manifest, paddin
 use persistence::rdb::begins_rdb;
 use std::cell::Cell;
 use std::io::{Read, Seek};
+use stdx::Routine;
 
 /// What else looks like damage; see docs/guide/backups.md.
 const NO_DAMAGE: &str = "If this is a copy of a live AOF, those bytes hold only writes made \
@@ -92,8 +93,9 @@ fn load_parts(
         let end = part.load(worker, &mut tail)?;
         let kind = if index == 0 && manifest.base.is_some() { "base" } else { "incr" };
         if end > 0 {
-            crate::log::write(
+            crate::log::routine(
                 NOTICE,
+                Routine::AtStart,
                 &format!(
                     "DB loaded from {kind} file {}: {:.3} seconds",
                     part.name(),
@@ -152,7 +154,7 @@ impl Part<'_> {
         }
         let size = file.metadata().map_err(open)?.len();
         let file = ReadOnce::buffered(file);
-        crate::log::write(NOTICE, "Reading RDB base file on AOF loading...");
+        crate::log::routine(NOTICE, Routine::AtStart, "Reading RDB base file on AOF loading...");
         let how = LoadHow {
             expired: Expired::Keep,
             replace: false,

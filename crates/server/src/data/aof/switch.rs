@@ -7,6 +7,7 @@ use crate::log::{NOTICE, WARNING};
 use node::{AofState, ShutdownHow};
 use os::mpsc::{Receiver, channel};
 use std::sync::MutexGuard;
+use stdx::Routine;
 
 const REWRITE_FAILED: &str = "ERR Can't execute an AOF background rewriting. Please check the server logs for more information.";
 const REWRITING: &str = "ERR Background append only file rewriting already in progress";
@@ -50,7 +51,11 @@ impl Tools {
         if !aof.begin_rewrite(node.now().unix()) {
             return false;
         }
-        crate::log::write(NOTICE, "Background append only file rewriting started");
+        crate::log::routine(
+            NOTICE,
+            Routine::AtStart,
+            "Background append only file rewriting started",
+        );
         if aof.state() == AofState::Off {
             node.persistence().due_rewrite().set();
         }

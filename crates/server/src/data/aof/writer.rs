@@ -23,6 +23,7 @@ use persistence::aof::{FileInfo, Link, Manifest};
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
+use stdx::Routine;
 
 /// How long it sleeps with nothing to do, at most: workers write without waking it, and what they
 /// have written has to be synced.
@@ -147,7 +148,11 @@ impl Writer {
             let rdb = self.node.settings().config.aof_use_rdb_preamble;
             let base = self.manifest.replace_base(&self.files.filename, rdb, 0);
             let name = String::from_utf8_lossy(&base.name).into_owned();
-            crate::log::write(NOTICE, &format!("Creating AOF base file {name} on server start"));
+            crate::log::routine(
+                NOTICE,
+                Routine::AtStart,
+                &format!("Creating AOF base file {name} on server start"),
+            );
             crate::data::snapshot::write_base(
                 &self.node,
                 &self.files.temp_base(),
@@ -170,8 +175,9 @@ impl Writer {
             None => {
                 let info = self.manifest.next_incr(&self.files.filename);
                 let name = String::from_utf8_lossy(&info.name).into_owned();
-                crate::log::write(
+                crate::log::routine(
                     NOTICE,
+                    Routine::AtStart,
                     &format!("Creating AOF incr file {name} on server start"),
                 );
                 let path = self.files.part(&info.name);
@@ -437,7 +443,11 @@ impl Writer {
         let before = self.manifest.clone();
         let info: FileInfo = before.next_incr(&self.files.filename);
         let text = String::from_utf8_lossy(&info.name);
-        crate::log::write(NOTICE, &format!("Creating AOF incr file {text} on background rewrite"));
+        crate::log::routine(
+            NOTICE,
+            Routine::AtStart,
+            &format!("Creating AOF incr file {text} on background rewrite"),
+        );
         let path = self.files.part(&info.name);
         let folder = self.files.open_dir()?;
         let part = Part::open(&path, true)?;
@@ -486,7 +496,11 @@ impl Writer {
                 self.appender().trim();
                 let size = self.files.size(&self.manifest).unwrap_or(0);
                 self.node.aof().set_sizes(size, size);
-                crate::log::write(NOTICE, "Background AOF rewrite finished successfully");
+                crate::log::routine(
+                    NOTICE,
+                    Routine::AtStart,
+                    "Background AOF rewrite finished successfully",
+                );
                 self.appender().rewritten();
                 self.rewrite_ended(Some(true));
                 self.node.set_file_gate();
@@ -503,7 +517,11 @@ impl Writer {
     }
 
     fn replace(&mut self, base: &NewBase) -> std::io::Result<()> {
-        crate::log::write(NOTICE, "Background AOF rewrite terminated with success");
+        crate::log::routine(
+            NOTICE,
+            Routine::AtStart,
+            "Background AOF rewrite terminated with success",
+        );
         self.sync()?;
         let state = self.node.aof().state();
         if !self.tools.aof.is_current(base.generation) {
@@ -590,8 +608,9 @@ impl Writer {
 
 fn rename(from: &Path, to: &Path, what: &str) -> std::io::Result<()> {
     os::fs::rename(from, to)?;
-    crate::log::write(
+    crate::log::routine(
         NOTICE,
+        Routine::AtStart,
         &format!(
             "Successfully renamed the temporary AOF {what} file {} into {}",
             file_name(from),
