@@ -22,6 +22,21 @@ pub struct Committed {
     pub ends_own: bool,
 }
 
+/// Functions get the space that users and directives leave. They take none from those, so an application cannot keep an operator
+/// from changing a password. A part that does not grow is never refused.
+fn outgrows_limit(old: &Image, new: &Image) -> bool {
+    let sizes = |image: &Image| {
+        let mut image = Image { stamp: [0; 3], offset: 0, ..image.clone() };
+        let whole = image.to_file().len();
+        image.libraries.clear();
+        let settings = image.to_file().len();
+        (settings, whole - settings)
+    };
+    let ((old_settings, old_functions), (settings, functions)) = (sizes(old), sizes(new));
+    settings > old_settings.max(IMAGE_BYTES_MAX)
+        || (functions > old_functions && settings + functions > IMAGE_BYTES_MAX)
+}
+
 impl GroupSettings {
     /// Stamps, saves and applies an image that the connection `own` has edited; `None` if that changes nothing. `ballot` is the master's
     /// generation and epoch, and `offset` the end of its log. All stripes are held.
@@ -52,7 +67,7 @@ impl GroupSettings {
         let [generation, epoch] = ballot.max([generation, epoch]);
         (image.stamp, image.offset) = ([generation, epoch, count + 1], offset);
         let record = [MAGIC, &image.to_line()].concat();
-        if record.len() > IMAGE_BYTES_MAX && record.len() > old.to_line().len() {
+        if record.len() > IMAGE_BYTES_MAX && outgrows_limit(&old, &image) {
             return Err(TOO_LARGE.into());
         }
         let ends_own = self.install(host, image, own).map_err(|why| {
@@ -60,5 +75,28 @@ impl GroupSettings {
             format!("MISCONF Nothing was changed: {why}")
         })?;
         Ok(Some(Committed { record, ends_own }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn functions_never_keep_a_user_from_changing() {
+        let image = |(rules, code): (usize, usize)| Image {
+            users: [(b"u".to_vec(), vec![b'r'; rules << 10])].into(),
+            libraries: [(b"l".to_vec(), vec![b'c'; code << 10])].into(),
+            ..Image::default()
+        };
+        for (old, new, is_refused) in [
+            ((1, 1022), (5, 1022), false),
+            ((1, 1022), (1, 1024), true),
+            ((5, 1022), (5, 1021), false),
+            ((1023, 0), (1025, 0), true),
+            ((1025, 0), (1025, 0), false),
+        ] {
+            assert_eq!(outgrows_limit(&image(old), &image(new)), is_refused, "{old:?} to {new:?}");
+        }
     }
 }
