@@ -5,7 +5,7 @@
 
 use super::{Agent, Since};
 use crate::call::LISTEN_MS;
-use crate::{Ballot, Member, Record, Request, Summary, VOTERS_MIN};
+use crate::{Ballot, Member, Record, Request, Summary};
 use std::cmp::Reverse;
 use stdx::MonoMs;
 
@@ -106,7 +106,7 @@ impl Agent {
         let is_vacant = !leads && self.lacks_master();
         let is_present = |member: &Member| self.nodes().any(|node| node.member.node == member.node);
         let is_sealable = (self.proposer.is_sealed() || !self.has_quorum())
-            && self.available_seats().len() >= VOTERS_MIN
+            && self.available_seats().len() >= self.fewest_voters()
             && record.members.iter().all(|member| is_present(member) && !self.cannot_save(member));
         let is_lost = record.members.iter().all(|member| self.is_lost(record, member));
         let (highest, election) = (self.proposer.highest(), &mut self.election);

@@ -7,7 +7,7 @@
 use super::election::{GATHER_MS, TURN_MS};
 use super::{Agent, Since};
 use crate::call::LISTEN_MS;
-use crate::{Reason, Record, Trouble, VOTERS_MIN};
+use crate::{Reason, Record, Trouble};
 use stdx::MonoMs;
 
 /// What a supervisor knows about the first master of a group that begins with data.
@@ -64,7 +64,7 @@ impl Agent {
     pub(super) fn first_voters(&self) -> usize {
         match self.facts.mandate {
             Mandate::Granted { voters } => voters,
-            _ => self.facts.voter_count.map_or(VOTERS_MIN, |count| count.min(VOTERS_MIN)),
+            _ => self.fewest_voters(),
         }
     }
 

@@ -37,6 +37,11 @@ impl Agent {
         seats
     }
 
+    /// How many voters a list needs that owes nothing to an earlier one. A group of one or two machines has no more than those.
+    pub(super) fn fewest_voters(&self) -> usize {
+        self.facts.voter_count.map_or(VOTERS_MIN, |count| count.min(VOTERS_MIN))
+    }
+
     /// Whether a group of machines keeps a single voter. Two would stop when either fails, so it waits for three.
     fn keeps_one_voter(&self, record: &Record, available: usize) -> bool {
         let count = self.facts.voter_count.filter(|_| !self.in_cluster());
