@@ -165,6 +165,11 @@ impl Source for Endpoint {
         answer
     }
 
+    /// A scrape is no load balancer's check, so it does not delay a planned stop.
+    fn is_ready(&self) -> Option<bool> {
+        Some(self.data().is_some_and(|data| self.readiness(data.probe(Probe::Ready)).is_ok()))
+    }
+
     fn authorize(&self, peer: web::Peer, login: Option<&Login>) -> Result<(), Denial> {
         let unavailable = || Denial::Unavailable("This machine has no group yet.".into());
         self.data().ok_or_else(unavailable)?.authorize(peer, login)

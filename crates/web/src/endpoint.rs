@@ -59,6 +59,11 @@ pub trait Source: Send + Sync {
 
     /// Adds the current samples.
     fn metrics(&self, out: &mut Metrics);
+
+    /// What `/readyz` would answer, if this kind of process exports that.
+    fn is_ready(&self) -> Option<bool> {
+        None
+    }
 }
 
 struct Endpoint {
@@ -137,6 +142,9 @@ async fn metrics(
         source.authorize(peer, login.as_ref())?;
         let mut metrics = Metrics::default();
         source.metrics(&mut metrics);
+        if let Some(is_ready) = source.is_ready() {
+            metrics.flag("redoubt_ready", "Whether /readyz succeeds.", &[], is_ready);
+        }
         Ok(metrics.finish())
     });
     let text = scrape.await.unwrap_or_else(|| Err(Denial::Unavailable("timeout".into())))?;

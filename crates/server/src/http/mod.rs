@@ -94,11 +94,9 @@ impl Source for Process {
                 sentinel::metrics(machine, out);
             }
         }
-        out.flag(
-            "redoubt_ready",
-            "Whether /readyz succeeds.",
-            &[],
-            self.probe(Probe::Ready).is_ok(),
-        );
+    }
+
+    fn is_ready(&self) -> Option<bool> {
+        Some(self.probe(Probe::Ready).is_ok())
     }
 }
