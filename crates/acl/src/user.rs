@@ -4,6 +4,7 @@ use crate::selector::allows_channel;
 use crate::{Catalog, RuleError, Selector, has_spaces};
 use commands::CommandSpec;
 use resp::Args;
+pub use stdx::password_hash as hash;
 
 /// Why a request is not allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -303,17 +304,6 @@ impl User {
 /// The line of a user in ACL LIST and in files, without a line end.
 pub(crate) fn line(name: &[u8], user: &User) -> Vec<u8> {
     [b"user ", name, b" ", user.show().as_slice()].concat()
-}
-
-/// SHA-256 in hexadecimal digits, as rules have it.
-pub fn hash(password: &[u8]) -> String {
-    use sha2::Digest;
-    use std::fmt::Write;
-    sha2::Sha256::digest(password).iter().fold(String::with_capacity(64), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 fn checked_hash(digits: &[u8]) -> Result<String, RuleError> {

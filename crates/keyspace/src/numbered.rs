@@ -6,9 +6,7 @@
 
 use crate::DbStripe;
 use std::collections::BTreeMap;
-
-const NUMBERED_PREFIX: &str = "{redoubt-db";
-const PINNED_0_PREFIX: &str = "{redoubt-pin0}";
+use stdx::{NUMBERED_PREFIX, PINNED_0_PREFIX};
 
 /// One of the router's databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

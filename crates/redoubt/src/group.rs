@@ -10,6 +10,7 @@ mod verify;
 mod view;
 
 use clap::{Args, Parser, Subcommand};
+use group::wire::{LOGIN_IN_DOUBT, SHARDS_MAX};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -68,7 +69,7 @@ enum Command {
     /// Change the number of shards, beside the load. Shows its plan and asks
     Shards {
         /// The new number
-        #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=service::shards::SHARDS_MAX as i64))]
+        #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=SHARDS_MAX as i64))]
         count: u8,
         /// Do not ask
         #[arg(short, long)]
@@ -200,7 +201,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         let has_shards = group.roster.sharding.is_some();
         let text = match command {
             Command::Status { json, strict, .. } => return Ok(status::show(&group, json, strict)),
-            _ if group.doubts_login() => Err(service::message::LOGIN_IN_DOUBT.into()),
+            _ if group.doubts_login() => Err(LOGIN_IN_DOUBT.into()),
             Command::Cutover { yes, .. } => cutover::run(&mut group, yes),
             _ if group.roster.source().is_some() && !group.roster.is_established && !matches!(command, Command::Remove { .. }) => {
                 Err("Nothing was changed: the group is still moving in. `redoubt group cutover` ends that.".into())

@@ -3,8 +3,8 @@
 mod fill;
 
 use crate::container::{env, privileges};
+use group::wire::Saved;
 use runtime::{Handle, log};
-use service::file::Saved;
 use service::{EXIT_BAD_INPUT, Options, Service};
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader};
@@ -113,7 +113,7 @@ pub fn backup_main(args: Vec<OsString>) -> ExitCode {
     backup::main(args, |dir| {
         let saved = Saved::parse(&std::fs::read(dir.join(service::file::NAME)).ok()?).ok()?;
         // The servers of a group that is moving in know only the login with which the follower was started.
-        (!saved.roster.as_ref()?.has_guests).then(|| saved.login())
+        (!saved.roster.as_ref()?.has_guests).then(|| service::file::login(&saved))
     })
 }
 

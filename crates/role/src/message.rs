@@ -108,9 +108,7 @@ impl Endpoint {
     /// Reads `host:port`. An IPv6 address has no brackets.
     pub fn parse(text: &str) -> Option<Endpoint> {
         let (host, port) = text.rsplit_once(':')?;
-        let is_host = (1..=255).contains(&host.len())
-            && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:-_%".contains(&byte));
-        is_host.then_some(Endpoint { host: host.to_owned(), port: port.parse().ok()? })
+        stdx::is_host(host).then_some(Endpoint { host: host.to_owned(), port: port.parse().ok()? })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Extends the backlog while another machine is away. Every machine does so, because any may be master when that one returns.
 
-use crate::roster::Id;
-use crate::verdict::Facts;
+use group::verdict::Facts;
+use group::wire::Id;
 use runtime::log;
 
 #[derive(Default)]

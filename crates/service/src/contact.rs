@@ -1,12 +1,11 @@
 //! Asking another machine, and the threads that do so. Each address has its own, so that a silent one delays no other.
 
 use crate::driver::{Board, Event};
-use crate::formation::{Answer, Input, PlainGroup};
 use crate::lock;
 use crate::logins::PASSWORD_USER;
-use crate::message::{Card, Request};
 use crate::observe::{PeerClock, boot_ms};
-use crate::roster::{Inherited, is_host};
+use group::formation::{Answer, Input, PlainGroup};
+use group::wire::{Card, Inherited, Request};
 use net::Client;
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
@@ -14,7 +13,8 @@ use resp::Value;
 use std::net::IpAddr;
 use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex};
-use topology::{Address, Cause, Failure, Instance, Login, text};
+use stdx::is_host;
+use topology::{Address, Cause, Failure, Instance, Login, Resolve, text};
 
 /// The pause between two questions of a machine that has no group, and of a member.
 const SEEKING: Duration = Duration::from_millis(100);
@@ -195,4 +195,15 @@ impl Caller {
             }
         })
     }
+}
+
+/// Reads a request, and checks the value of a directive in it.
+pub fn parse_request(text: &[u8]) -> Result<Request, String> {
+    let request = Request::parse(text)?;
+    if let Request::Set(name, value) = &request {
+        let words = [name.as_bytes(), value.as_bytes()];
+        let prepared = config::Config::default().prepare_set(&words, Default::default());
+        prepared.map_err(|error| error.to_string().replacen("ERR ", "", 1))?;
+    }
+    Ok(request)
 }

@@ -3,23 +3,25 @@
 use crate::absence::Absence;
 use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
-use crate::file::{self, Local, Saved};
-use crate::formation::{Answer, Formation, Input, Settings};
+use crate::file::{self};
 use crate::isolation::Isolation;
 use crate::logging::VerdictLog;
-use crate::message::{Card, Health, LOGIN_IN_DOUBT, NO_PASSWORD, Request, User};
 use crate::moving::{self, Moving};
 use crate::observe::{Observer, PeerClock};
 use crate::origin::Source;
 use crate::repair::Repair;
 use crate::response::Response;
 use crate::roles::{self, Roles};
-use crate::roster::{self, Machine};
 use crate::shards::{self, setup};
 use crate::upkeep::{self, Upkeep};
-use crate::verdict::{Facts, State, Verdict};
-use crate::verify::{Action, Verifier};
 use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
+use group::formation::{Answer, Formation, Input, Settings};
+use group::verdict::{Facts, State, Verdict};
+use group::verify::{Action, Verifier};
+use group::wire::{
+    Card, Health, Id, LOGIN_IN_DOUBT, Local, Machine, NO_PASSWORD, Request, Roster, Saved,
+    Sharding, User, is_login_name, show_id,
+};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
@@ -47,7 +49,7 @@ pub enum Event {
     UsersChanged,
     /// Another thread has left a result.
     Wake,
-    Clock(roster::Id, PeerClock),
+    Clock(Id, PeerClock),
     /// The data node cannot load these files, and waits until it is told that they are gone.
     Damaged(Damage, Sender<()>),
     Stop(Signal),
@@ -123,8 +125,7 @@ impl Service {
 
     /// Notes that the file of `--from` has been written into the shards.
     pub fn note_filled(&self) {
-        let change =
-            self.options.sharding.clone().map(|it| shards::Sharding { is_filled: true, ..it });
+        let change = self.options.sharding.clone().map(|it| Sharding { is_filled: true, ..it });
         change
             .into_iter()
             .for_each(|it| _ = self.events.send(Event::Input(Input::Request(Request::Amend(it)))));
@@ -175,7 +176,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         let claim = file::claim(&dir)?;
         roles::open_log(&options)?;
         roles::check_ports(&options)?;
-        let stored = Saved::read(&dir)
+        let stored = crate::file::read(&dir)
             .map_err(|why| format!("{why} To rejoin as a new machine, empty the directory."))?;
         let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
         setup::check_nodes_file(&options, &saved)?;
@@ -268,7 +269,7 @@ impl Driver {
             expect: options.expect,
             sharding: options.sharding.clone(),
             has_fixed_host: options.host().is_some(),
-            source: options.from.clone(),
+            source: options.from.as_ref().map(Source::kind),
             has_data: saved.roster.is_none()
                 && !matches!(&options.from, Some(Source::File(path)) if moving::files::is_in_the_way(path, options))
                 && !file::server_files(&options.dir(), &options.config).is_empty(),
@@ -286,7 +287,7 @@ impl Driver {
         log::notice(&format!(
             "Redoubt {} starts machine {}",
             env!("CARGO_PKG_VERSION"),
-            roster::show(saved.id)
+            show_id(saved.id)
         ));
         let disk = DiskProbe::default();
         Driver {
@@ -540,7 +541,7 @@ impl Driver {
                 ));
             }
         }
-        saved.write(&dir).map_err(|error| os::sys::reason(&error))?;
+        file::write(saved, &dir).map_err(|error| os::sys::reason(&error))?;
         saved.roster.iter().for_each(|roster| log_roster(before, roster, saved.id));
         self.durable = Some(saved.clone());
         Ok(())
@@ -594,7 +595,7 @@ impl Driver {
             node.group_settings()
                 .set_moving_in(saved.roster.as_ref().is_some_and(|it| it.has_guests));
             node.access().become_machine();
-            if saved.roster.as_ref().is_some_and(roster::Roster::awaits_origin) {
+            if saved.roster.as_ref().is_some_and(Roster::awaits_origin) {
                 node.ha().set_mandate(membership::Mandate::Withheld);
             }
             node.set_member_logins(&logins::of_members(saved.roster.as_ref()));
@@ -686,7 +687,7 @@ impl Driver {
             is_isolated: self.is_isolated(),
             verdict: self.verdict.clone(),
             disk: self.disk.clone(),
-            own_logins: saved.logins(),
+            own_logins: file::logins(saved),
             login: is_running.then(|| roles::peer_login(&self.options, saved)),
         };
         drop(board);
@@ -732,12 +733,12 @@ impl Driver {
     }
 }
 
-fn log_roster(before: Option<&roster::Roster>, after: &roster::Roster, own: roster::Id) {
-    let list = |roster: &roster::Roster| {
-        let show = |it: &Machine| format!("{} at {}", roster::show(it.id), it.address());
+fn log_roster(before: Option<&Roster>, after: &Roster, own: Id) {
+    let list = |roster: &Roster| {
+        let show = |it: &Machine| format!("{} at {}", show_id(it.id), it.address());
         roster.active().map(show).collect::<Vec<_>>().join(", ")
     };
-    let (group, machines) = (roster::show(after.group), list(after));
+    let (group, machines) = (show_id(after.group), list(after));
     match before {
         None if after.has_guests => log::notice(&format!(
             "Moving into the group '{}'. Its machines: {machines}",
@@ -764,10 +765,10 @@ fn answer(
     board: &Mutex<Board>,
     events: &Sender<Event>,
 ) -> Result<String, String> {
-    let request = Request::parse(text)
+    let request = contact::parse_request(text)
         .map_err(|why| format!("ERR Invalid message: {}", topology::printable(&why)))?;
     let board = lock(board);
-    if board.card.doubts_logins && !roster::is_login_name(user) && request != Request::Status {
+    if board.card.doubts_logins && !is_login_name(user) && request != Request::Status {
         return Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"));
     }
     // An older machine would join as if there were no shards.

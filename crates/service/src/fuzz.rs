@@ -1,10 +1,8 @@
 //! The entry point of the fuzzer.
 
 use crate::Options;
-use crate::file::Saved;
-use crate::formation::{Answer, Formation, Input, Settings};
-use crate::message::{Card, Health, Request};
-use crate::roster::Machine;
+use group::formation::{Answer, Formation, Input, Settings};
+use group::wire::{Card, Health, Machine, Saved};
 use stdx::MonoMs;
 use topology::Address;
 
@@ -30,8 +28,11 @@ pub fn run(bytes: &[u8]) {
         let (now, at) = (MonoMs(400 * number as u64), seeds[number % 3].clone());
         let answer = Card::parse(line).map_or(Answer::Refused, |card| Answer::Machine(card.into()));
         let answered = Input::Answered { at, answer, sent: u64::MAX, local: None };
-        formation.handle_input(now, Request::parse(line).map_or(answered, Input::Request));
+        formation.handle_input(
+            now,
+            crate::contact::parse_request(line).map_or(answered, Input::Request),
+        );
         formation.step(now, Health::default());
-        formation.shard_state().iter().for_each(|state| drop(crate::shards::planner::plan(state)));
+        formation.shard_state().iter().for_each(|state| drop(group::planner::plan(state)));
     }
 }

@@ -1,10 +1,10 @@
 //! One HTTP endpoint for the three roles and the console.
 
 use crate::driver::Board;
-use crate::message::Card;
 use crate::roles::Roles;
-use crate::verdict::{State, Verdict};
 use crate::{Options, lock};
+use group::verdict::{State, Verdict};
+use group::wire::{Card, show_id};
 use runtime::tls::Tls;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -77,7 +77,7 @@ fn verdict_metrics(verdict: &Verdict, out: &mut Metrics) {
     let help = "Whether any one machine may fail now, as far as this one can tell.";
     out.flag("redoubt_group_ok", help, &[], verdict.state == State::Ok);
     for finding in &verdict.findings {
-        let machine = finding.machine.map(crate::roster::show).unwrap_or_default();
+        let machine = finding.machine.map(show_id).unwrap_or_default();
         let labels = [
             ("level", finding.severity.as_str()),
             ("code", finding.code.as_str()),

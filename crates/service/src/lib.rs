@@ -17,19 +17,16 @@
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
 mod absence;
-pub mod code;
 pub mod contact;
 mod disk;
 mod driver;
 pub mod file;
-mod formation;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
 mod isolation;
 mod logging;
 mod logins;
-pub mod message;
 pub mod moving;
 mod notice;
 mod observe;
@@ -39,12 +36,8 @@ pub mod origin;
 mod repair;
 mod response;
 mod roles;
-pub mod roster;
 pub mod shards;
 mod upkeep;
-pub mod verdict;
-pub mod verify;
-pub mod vitals;
 
 pub use acl::hash;
 pub use driver::{Service, start};

@@ -1,9 +1,8 @@
 //! One log for the three roles: the verdict's changes go in, and the roles' routine goes to `verbose`.
 
-use crate::code::Code;
 use crate::roles::Roles;
-use crate::roster::Id;
-use crate::verdict::{Severity, State, Verdict};
+use group::verdict::{Severity, State, Verdict};
+use group::wire::{Code, Id};
 use runtime::log;
 use std::collections::BTreeMap;
 use stdx::MonoMs;

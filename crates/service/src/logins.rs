@@ -4,9 +4,8 @@
 //!
 //! A machine that cannot know whether a login has been revoked lets it change nothing.
 
-use crate::message::User;
-use crate::roster::{self, Roster};
 use crate::{Options, hash};
+use group::wire::{Roster, User, login_name};
 use std::collections::BTreeMap;
 
 /// Has the passwords and rights of the group's `default`, which on this port may be open or have the sentinels' password.
@@ -55,10 +54,10 @@ pub fn ignores_password(options: &Options, users: &[User]) -> bool {
 /// The machines' names and hashes.
 pub fn of_members(roster: Option<&Roster>) -> BTreeMap<String, Vec<String>> {
     let machines = roster.into_iter().flat_map(|roster| roster.machines.values());
-    machines.map(|it| (roster::login_name(it.id), it.hashes().cloned().collect())).collect()
+    machines.map(|it| (login_name(it.id), it.hashes().cloned().collect())).collect()
 }
 
-/// The `user` lines of the sentinel. `is_doubted`: see [`crate::message::Card::doubts_logins`].
+/// The `user` lines of the sentinel. `is_doubted`: see [`Card::doubts_logins`].
 pub fn lines(
     options: &Options,
     users: &[User],

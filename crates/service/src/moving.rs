@@ -12,21 +12,19 @@
 //! | [`progress`] | What the status shows |
 
 mod agent;
-pub mod cutover;
 pub(crate) mod files;
 mod follower;
 mod intake;
-pub mod progress;
 mod settings;
 mod source;
 
 use crate::driver::Event;
-use crate::formation::Formation;
-use crate::origin::{Origin, Source};
+use crate::origin::Source;
 use crate::roles::Roles;
-use crate::roster::Roster;
 use crate::{Options, lock};
 use follower::Follower;
+use group::formation::Formation;
+use group::wire::{Origin, Roster};
 use intake::Intake;
 use membership::Mandate;
 use os::mpsc::Sender;

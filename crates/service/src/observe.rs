@@ -1,13 +1,10 @@
 //! Reads the state of this machine and its roles.
 
 use crate::disk::DiskProbe;
-use crate::formation::Formation;
-use crate::message::{Health, RECORD_SETTINGS};
 use crate::roles::Roles;
-use crate::roster::{Id, Machine};
-use crate::verify::Finding;
-use crate::vitals::Vitals;
 use config::MaxmemoryPolicy;
+use group::formation::Formation;
+use group::wire::{Health, Id, Machine, RECORD_SETTINGS, Sample, Vitals};
 use node::Node;
 use runtime::tls::Tls;
 use sentinel::{GroupReport, MasterStatus};
@@ -132,7 +129,7 @@ fn of_data(data: &server::data::Server) -> Health {
         voters: sync.map_or(0, |it| it.record.voters.len() as u64),
         keys: Some(node.recent_key_count()),
         digest: data.digest().map(|it| {
-            (it.round, it.sum.map_or(Finding::Busy, |(sum, keys)| Finding::Digest { sum, keys }))
+            (it.round, it.sum.map_or(Sample::Busy, |(sum, keys)| Sample::Digest { sum, keys }))
         }),
         set_aside: data.set_aside().iter().map(|path| path.display().to_string()).collect(),
         settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),

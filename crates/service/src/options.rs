@@ -9,8 +9,8 @@ mod sources;
 mod tests;
 
 use crate::origin::Source;
-use crate::roster::{self, MACHINES_MIN};
 use config::{Config, LoadError, Loaded};
+use group::wire::{MACHINES_MIN, Sharding, is_name, machines_max};
 pub use mistakes::refusal;
 use runtime::tls::Tls;
 use server::data::config_file;
@@ -145,7 +145,7 @@ pub type Read<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 pub struct Options {
     pub peers: Vec<Address>,
     pub expect: Option<usize>,
-    pub sharding: Option<crate::shards::Sharding>,
+    pub sharding: Option<Sharding>,
     pub replace_after_secs: u64,
     pub from: Option<Source>,
     pub from_ca_file: Option<String>,
@@ -211,10 +211,8 @@ impl Options {
                 sources.refuse("--expect: expected a number from 3 to 7, or 1. For two machines, start one with --expect 1, and let the other join.");
                 None
             }
-            _ => sources.number(
-                "expect",
-                MACHINES_MIN..=roster::machines_max(sources.get("shards").is_some()),
-            ),
+            _ => sources
+                .number("expect", MACHINES_MIN..=machines_max(sources.get("shards").is_some())),
         };
         if listed.is_empty() && expect != Some(1) {
             sources.refuse(NO_PEERS);
@@ -311,9 +309,9 @@ impl Options {
                 tls_parts.contains(&true) && tls_parts.contains(&false),
                 "TLS needs all of tls-cert-file, tls-key-file and tls-ca-cert-file.",
             ),
-            (!roster::is_name(&self.name), "name may have only letters, digits and . - _ :"),
+            (!is_name(&self.name), "name may have only letters, digits and . - _ :"),
             (
-                !roster::is_name(&self.admin_user) || self.admin_user.starts_with("__"),
+                !is_name(&self.admin_user) || self.admin_user.starts_with("__"),
                 "admin-user may have only letters, digits and . - _ : and must not begin with __.",
             ),
             (
@@ -412,7 +410,7 @@ impl Options {
 }
 
 fn is_bare_host(text: &str) -> bool {
-    roster::is_host(text) && (!text.contains(':') || text.parse::<IpAddr>().is_ok())
+    stdx::is_host(text) && (!text.contains(':') || text.parse::<IpAddr>().is_ok())
 }
 
 /// Reads `HOST`, `HOST:PORT` or `[IPv6]:PORT`.

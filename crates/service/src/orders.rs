@@ -4,7 +4,7 @@
 //! once the in-sync set has the change.
 
 use crate::driver::Event;
-use crate::formation::Input;
+use group::formation::Input;
 use os::mpsc::Sender;
 use os::time::Duration;
 use runtime::log;

@@ -1,34 +1,9 @@
-//! Where a group's first data comes from: `--from` as it is written, as machines compare it, and as the roster keeps it.
+//! `--from`, as it is written.
 
-use crate::roster::{self, Id};
-use serde::{Deserialize, Serialize};
-use std::fmt;
+use group::formation::SourceKind;
+use group::wire::Server;
 use std::path::PathBuf;
-use topology::{Address, Login, printable};
-
-/// A running server to move in from.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Server {
-    /// A name or an IP address.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-    /// It uses TLS, whether or not the group does.
-    pub is_tls: bool,
-}
-
-impl Server {
-    /// Its host and port.
-    pub fn address(&self) -> Address {
-        Address::new(&self.host, self.port)
-    }
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&stdx::show_host_port(&self.host, self.port))
-    }
-}
+use topology::{Address, Login};
 
 /// The value of `--from`.
 #[derive(Clone, PartialEq, Eq)]
@@ -63,60 +38,16 @@ impl Source {
         Ok(Source::Server(server(url.address, url.is_tls)?, login))
     }
 
+    /// What a founding needs to know of it.
+    pub(crate) fn kind(&self) -> SourceKind {
+        self.server().cloned().map_or(SourceKind::File, SourceKind::Server)
+    }
+
     /// The server, if it is one.
     pub fn server(&self) -> Option<&Server> {
         match self {
             Source::Server(server, _) => Some(server),
             Source::File(_) => None,
-        }
-    }
-}
-
-/// What a machine without a group has found at its `--from`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Found {
-    /// It has no such option.
-    #[default]
-    Nothing,
-    /// Why it does not know yet.
-    Pending(String),
-    /// Why the source is unusable.
-    Refused(String),
-    /// The same, where that is normal in a group that exists: the file is not on this machine, or a cutover has fenced the server.
-    Absent(String),
-    /// A usable server, and its run ID.
-    Server(Server, String),
-    /// Files with this checksum.
-    File(u64),
-}
-
-impl Found {
-    /// A usable source, in words.
-    pub(crate) fn describe(&self) -> Option<String> {
-        match self {
-            Found::Server(server, run_id) => {
-                Some(printable(&format!("{server} (run ID {run_id})")))
-            }
-            Found::File(checksum) => Some(format!("a file with the checksum {checksum:016x}")),
-            _ => None,
-        }
-    }
-}
-
-/// What a group was founded from. It never changes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Origin {
-    /// The machines follow this server until the cutover.
-    Server(Server),
-    /// This machine has loaded a file, and only it may be the first master.
-    File(Id),
-}
-
-impl Origin {
-    pub(crate) fn is_valid(&self) -> bool {
-        match self {
-            Origin::Server(server) => roster::is_host(&server.host),
-            Origin::File(_) => true,
         }
     }
 }

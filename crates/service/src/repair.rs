@@ -5,7 +5,7 @@
 
 use crate::Options;
 use crate::file::SENTINEL_DIR;
-use crate::roster::{Id, sentinel_id};
+use group::wire::{Id, sentinel_id};
 use os::mpsc::Sender;
 use runtime::log;
 use server::data::damage::{self, Damage};

@@ -1,8 +1,8 @@
 //! What a machine does about the verdict: it shows it, steps back in elections, and gives up the master's role.
 
 use crate::roles::Roles;
-use crate::roster::{Id, Machine};
-use crate::verdict::{Facts, Severity, Verdict};
+use group::verdict::{Facts, Severity, Verdict};
+use group::wire::{Id, Machine};
 use runtime::log;
 use stdx::MonoMs;
 

@@ -1,10 +1,10 @@
 //! Configures, starts and stops the data node, the sentinel and the router.
 
-use crate::file::{SENTINEL_DIR, Saved};
-use crate::roster::sentinel_id;
+use crate::file::SENTINEL_DIR;
 use crate::shards::setup;
 use crate::{Options, hash, lock};
 use config::{Config, Directive, HostPort, Loaded, ReplicationMode};
+use group::wire::{Saved, sentinel_id};
 use runtime::{Handle, Instance, Signal};
 use server::Refusal;
 use server::data::Supervisor;
@@ -115,7 +115,7 @@ pub fn start_sentinel(
 pub fn peer_login(options: &Options, saved: &Saved) -> Option<Login> {
     match saved.roster.as_ref().is_some_and(|roster| roster.has_guests) {
         true => options.guest_login(),
-        false => Some(saved.login()),
+        false => Some(crate::file::login(saved)),
     }
 }
 
@@ -195,7 +195,7 @@ pub fn start_router(
     let mut router = router::Options::embedded((sentinel.host, sentinel.port));
     (router.master, router.bind) = (options.name.clone(), options.bind.clone());
     (router.protected_mode, router.maxclients) = (config.protected_mode, config.maxclients);
-    let Login { user, password } = saved.login();
+    let Login { user, password } = crate::file::login(saved);
     (router.user, router.password) = (user, String::from_utf8(password).ok());
     router.port = options.port;
     options.sharding.iter().for_each(|it| setup::configure_router(options, it, &mut router));

@@ -1,13 +1,11 @@
 //! Keeps the data node and the sentinel in step with the roster.
 
 use crate::driver::Event;
-use crate::file::Saved;
-use crate::formation::{Formation, Input};
-use crate::message::{Health, User};
 use crate::orders::{Order, Orders};
 use crate::roles::{self, Roles};
-use crate::roster::{Roster, login_name};
 use crate::{Options, logins};
+use group::formation::{Formation, Input};
+use group::wire::{Health, MACHINES_MAX, Machine, Roster, Saved, User, login_name};
 use node::Node;
 use os::mpsc::Sender;
 use os::time::{Duration, Instant};
@@ -65,7 +63,7 @@ impl Upkeep {
         }
     }
 
-    /// See [`Request::Set`](crate::message::Request::Set).
+    /// See [`Request::Set`](Request::Set).
     pub fn set(&mut self, name: String, value: String) {
         self.requested = Some(Order::Set { name, value });
     }
@@ -114,7 +112,7 @@ impl Upkeep {
             }
         }
         if let Some(router) = &roles.router {
-            router.role().set_login(saved.login());
+            router.role().set_login(crate::file::login(saved));
             router.role().set_moving_in(has_guests);
         }
         let sources = (users, members, [has_guests, is_doubted]);
@@ -142,7 +140,7 @@ impl Upkeep {
             // Any node of the cluster may vote, and only the root shard changes users.
             node.ha().set_voters(false, 0);
             let lead = health.shards.as_ref().and_then(|it| it.lead.as_ref());
-            let is_root = lead.is_some_and(|it| crate::shards::balance::contains(&it.slots, 0));
+            let is_root = lead.is_some_and(|it| group::view::balance::contains(&it.slots, 0));
             if !roles.is_stopping && (is_root || self.requested.is_some()) {
                 self.order_data_node(node, formation, roster, health, false);
             }
@@ -196,9 +194,8 @@ impl Upkeep {
         monitored: Option<(&sentinel::Addr, bool)>,
     ) -> bool {
         let is_elected = formation.saved().roster.as_ref().is_some_and(|it| it.cutover.is_some());
-        let is_known = |first: &&crate::roster::Machine| {
-            !first.host.is_empty() && (is_elected || formation.hears_all())
-        };
+        let is_known =
+            |first: &&Machine| !first.host.is_empty() && (is_elected || formation.hears_all());
         let is_wrong = formation.first_master().filter(is_known).is_some_and(|first| {
             let follows =
                 node.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)));
@@ -221,7 +218,7 @@ impl Upkeep {
         let quorum = match formation.health() {
             _ if roster.has_guests && inherited.quorum > 0 => inherited.quorum,
             // Without a record, a failover could promote a node that lacks the data.
-            _ if roster.awaits_origin() => crate::roster::MACHINES_MAX as u64 + 1,
+            _ if roster.awaits_origin() => MACHINES_MAX as u64 + 1,
             Health { voters: 1, is_seated: true, .. } => 1,
             _ => 2,
         };
@@ -317,7 +314,7 @@ impl Upkeep {
             return;
         };
         self.last_order = Some(Instant::now());
-        self.orders.send(saved.login(), order, done);
+        self.orders.send(crate::file::login(saved), order, done);
     }
 }
 

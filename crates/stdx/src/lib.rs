@@ -4,6 +4,7 @@
 //! Nothing here reads a clock or the operating system's random source; both come in from outside,
 //! so that everything built on top can be replayed from a seed.
 
+mod address;
 mod draft;
 mod glob;
 mod num;
@@ -11,10 +12,12 @@ mod prng;
 mod routine;
 mod size;
 mod slot;
+mod text;
 mod time;
 mod views;
 mod words;
 
+pub use address::{Address, is_host};
 pub use draft::{Draft, Relieve};
 pub use glob::glob_match;
 pub use num::{
@@ -24,6 +27,7 @@ pub use num::{
 pub use prng::Prng;
 pub use routine::Routine;
 pub use size::class_size;
-pub use slot::key_hash_slot;
+pub use slot::{NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, key_hash_slot, pinned_slot};
+pub use text::{password_hash, printable, show_spread};
 pub use time::{MonoMs, UnixMs};
 pub use views::{CANONICAL_VIEW, ViewAddrs, is_view_name, parse_host_port, show_host_port};

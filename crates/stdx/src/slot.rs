@@ -1,5 +1,20 @@
 //! The hash slot of a key: a checksum that servers and clients of a cluster must agree on.
 
+/// The number of hash slots.
+pub const SLOTS: u16 = 16384;
+/// How the stored keys of a pinned database begin. Its number and `}` follow.
+pub const NUMBERED_PREFIX: &str = "{redoubt-db";
+/// The whole prefix for database 0.
+pub const PINNED_0_PREFIX: &str = "{redoubt-pin0}";
+
+/// The slot that holds all keys of a pinned database.
+pub fn pinned_slot(database: u16) -> u16 {
+    match database {
+        0 => key_hash_slot(PINNED_0_PREFIX.as_bytes()),
+        _ => key_hash_slot(format!("{NUMBERED_PREFIX}{database}}}").as_bytes()),
+    }
+}
+
 /// The cluster slot of a key, below 16384: CRC16 of it, or of the part between the first `{` and
 /// the next `}`. Source: Redis Cluster specification, "Hash tags".
 pub fn key_hash_slot(key: &[u8]) -> u16 {

@@ -17,7 +17,6 @@
 //!
 //! Clocks, sockets and threads come from `os`, so [`Watcher`] runs in the simulator.
 
-mod address;
 pub mod args;
 mod cluster;
 mod discovery;
@@ -25,6 +24,7 @@ mod link;
 mod map;
 mod record;
 mod report;
+mod resolve;
 pub mod spread;
 mod survey;
 mod sync;
@@ -32,13 +32,14 @@ mod unsupported;
 mod url;
 mod watcher;
 
-pub use address::Address;
 pub use cluster::{ClusterNode, SLOTS};
 pub use discovery::{Answer, Discovery, Input, Notice, Output, Source, Target};
 pub use link::{Cause, Failure, Kind, Link, Login, Member, Options, Tls, Trust, is_denial};
 pub use map::{Claim, Health, Liveness, Stage, Topology};
-pub use record::{Info, Instance, Record, Replica, items, printable, records, text};
+pub use record::{Info, Instance, Record, Replica, items, records, text};
 pub use report::{Report, View};
+pub use resolve::Resolve;
+pub use stdx::{Address, printable};
 pub use survey::{Found, Master, ask_all, find_masters, masters_among, survey};
 pub use sync::{Problem, SyncStatus, VoterStatus};
 pub use unsupported::Unsupported;

@@ -8,7 +8,7 @@ use std::{fmt, io};
 use net::{Client, Stream};
 use resp::Value;
 
-use crate::{Address, Info, Instance, text};
+use crate::{Address, Info, Instance, Resolve, text};
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 

@@ -188,15 +188,6 @@ pub fn records(reply: &Value) -> Vec<Record> {
     items(reply).iter().map(Record::from_pairs).collect()
 }
 
-/// Text from a peer as one line that is safe for a terminal: control characters are escaped.
-pub fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) }
-    }
-    shown
-}
-
 /// The elements of an array; none for any other reply.
 pub fn items(reply: &Value) -> &[Value] {
     reply.as_array().unwrap_or_default()
@@ -229,6 +220,6 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(printable("é\x1b[2J\u{9b}\n"), "é\\u{1b}[2J\\u{9b}\\n");
+        assert_eq!(stdx::printable("é\x1b[2J\u{9b}\n"), "é\\u{1b}[2J\\u{9b}\\n");
     }
 }

@@ -1,6 +1,7 @@
 //! The list of databases that a group with shards spreads, as `--spread` and INFO write it.
 
 use std::collections::BTreeSet;
+pub use stdx::show_spread as show;
 
 /// The field of INFO server. Only the nodes of such a group have it.
 pub const INFO_FIELD: &str = "spread_databases";
@@ -14,10 +15,4 @@ pub fn parse(text: &str) -> Result<BTreeSet<u16>, String> {
     numbers
         .collect::<Result<_, _>>()
         .map_err(|_| "expected database numbers such as 0,2, or none".into())
-}
-
-/// The reverse.
-pub fn show(spread: &BTreeSet<u16>) -> String {
-    let numbers: Vec<String> = spread.iter().map(u16::to_string).collect();
-    if numbers.is_empty() { "none".into() } else { numbers.join(",") }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::map::runs;
-use crate::{Address, Failure, Kind, Link, Member, Options, Report, SLOTS, Trust};
+use crate::{Address, Failure, Kind, Link, Member, Options, Report, Resolve, SLOTS, Trust};
 
 const MEMBERS_MAX: usize = 2000;
 const THREADS_MAX: usize = 32;

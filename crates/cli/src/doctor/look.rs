@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use topology::{Address, Failure, Found, Kind, Link, Member, Options, Report, items, text};
+use topology::{
+    Address, Failure, Found, Kind, Link, Member, Options, Report, Resolve, items, text,
+};
 
 use super::facts::{Group, NodeFacts, SentinelFacts};
 use crate::cluster::placement::{self, Placed};

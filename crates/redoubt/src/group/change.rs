@@ -1,9 +1,8 @@
 //! The subcommands that change the machines or the master. Each returns once its result holds, with a sentence about it.
 
 use super::view::{Group, explain, parse_address, title};
+use group::wire::{MACHINES_MIN, RECORD_SETTINGS, Request, machines_max};
 use membership::Reason;
-use service::message::{RECORD_SETTINGS, Request};
-use service::roster::{MACHINES_MIN, machines_max};
 use std::time::{Duration, Instant};
 use topology::{Failure, printable};
 
@@ -182,7 +181,9 @@ pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
 pub fn set(group: &mut Group, name: String, value: String) -> Outcome {
     let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
     let request = Request::Set(name.clone(), value.clone());
-    Request::parse(serde_json::to_string(&request).unwrap_or_default().as_bytes())?;
+    service::contact::parse_request(
+        serde_json::to_string(&request).unwrap_or_default().as_bytes(),
+    )?;
     let index = RECORD_SETTINGS.iter().position(|known| *known == name).unwrap_or(0);
     let masters = group.live().filter(|(_, card)| card.health.is_master);
     let (at, master) = masters

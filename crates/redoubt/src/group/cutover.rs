@@ -1,9 +1,8 @@
 //! `redoubt group cutover`. The machines carry it out, so it goes on if this command is interrupted.
 
 use super::view::{Group, explain, title};
-use service::message::{Card, Request};
-use service::moving::progress;
-use service::origin::{Origin, Server};
+use group::verdict::progress;
+use group::wire::{Card, Origin, Request, Server};
 use std::io::IsTerminal;
 use topology::printable;
 

@@ -2,8 +2,7 @@
 
 use super::change::order_failover;
 use super::view::{Group, title};
-use service::message::{Holding, Request};
-use service::roster::Machine;
+use group::wire::{Holding, Machine, Request};
 use std::io::IsTerminal;
 
 fn amount(Holding { keys, offset, .. }: Holding) -> String {

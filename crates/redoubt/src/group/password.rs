@@ -3,9 +3,8 @@
 
 use super::secret;
 use super::view::{Group, title};
+use group::wire::{Machine, Request, Roster, Rotation, show_id};
 use rustix::termios::{self, LocalModes, OptionalActions};
-use service::message::Request;
-use service::roster::{self, Machine, Roster, Rotation};
 use std::io::stdin;
 use std::time::Duration;
 use topology::{Login, items, printable, text};
@@ -152,7 +151,7 @@ pub fn renewal_notes(group: &Group) -> Vec<String> {
         None => format!(
             "{} keeps its old secret until it returns, or until `redoubt group remove {}`.",
             title(machine),
-            roster::show(machine.id)
+            show_id(machine.id)
         ),
     };
     late.map(note).collect()

@@ -5,16 +5,15 @@ pub mod resize;
 pub mod status;
 
 use super::view::{Group, explain, title};
-use service::message::Request;
-use service::roster::{Id, Roster};
-use service::shards::state::{Member, Presence, State};
-use service::shards::{COPIES, Order, ShardId, Sharding, planner};
+use group::planner;
+use group::view::{Layout, Member, Presence};
+use group::wire::{COPIES, Id, Order, Request, Roster, ShardId, Sharding};
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
 type Outcome = Result<String, String>;
 
-fn state(group: &Group) -> State {
+fn state(group: &Group) -> Layout {
     group.facts().shards().unwrap_or_default()
 }
 
@@ -104,7 +103,7 @@ pub fn set(group: &mut Group, name: &str, value: &str) -> Outcome {
 
 pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
     let before = state(group);
-    let is_master = |state: &State, id| state.leads.values().any(|lead| lead.master == id);
+    let is_master = |state: &Layout, id| state.leads.values().any(|lead| lead.master == id);
     let target = match to {
         Some(text) => group.resolve(text)?,
         None if before.shards().len() > 1 => {

@@ -1,10 +1,9 @@
 //! `redoubt group status`
 
 use super::view::{Group, explain, title};
+use group::verdict::{Finding, Severity, State};
+use group::wire::{Code, Machine, NO_PASSWORD, show_id};
 use serde_json::json;
-use service::message::NO_PASSWORD;
-use service::roster::{self, Machine};
-use service::verdict::{Finding, Severity, State};
 use std::process::ExitCode;
 use topology::printable;
 
@@ -25,7 +24,7 @@ fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
 /// What is worth knowing beside the verdict.
 fn notes(group: &Group) -> Vec<String> {
     let (roster, cards) = (&group.roster, Vec::from_iter(group.live().map(|(_, card)| card)));
-    let mut notes = service::moving::progress::notes(roster, &cards);
+    let mut notes = group::verdict::progress::notes(roster, &cards);
     for card in cards {
         notes.extend(
             card.advice.iter().map(|text| format!("{}: {}", title(&card.me), printable(text))),
@@ -38,8 +37,7 @@ fn notes(group: &Group) -> Vec<String> {
             printable(&rotation.user)
         ));
     }
-    for id in
-        roster.machines.values().filter(|it| roster.is_replaced(it)).map(|it| roster::show(it.id))
+    for id in roster.machines.values().filter(|it| roster.is_replaced(it)).map(|it| show_id(it.id))
     {
         notes.push(format!("Machine {id} was replaced, and may still return. `redoubt group remove {id}` revokes its login."));
     }
@@ -74,7 +72,7 @@ fn notes(group: &Group) -> Vec<String> {
 }
 
 fn finding_json(it: &Finding) -> serde_json::Value {
-    json!({ "level": it.severity.as_str(), "code": it.code, "machine": it.machine.map(roster::show), "text": it.text })
+    json!({ "level": it.severity.as_str(), "code": it.code, "machine": it.machine.map(show_id), "text": it.text })
 }
 
 pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
@@ -98,23 +96,21 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let word = verdict.state.as_str();
     // The table shows which machines are no copies.
     let findings =
-        verdict.findings.iter().filter(|it| it.code != service::code::Code::NoCopy).map(|it| {
-            match it.severity {
-                Severity::Warning if !as_json => format!("Warning: {}", it.text),
-                _ => it.text.clone(),
-            }
+        verdict.findings.iter().filter(|it| it.code != Code::NoCopy).map(|it| match it.severity {
+            Severity::Warning if !as_json => format!("Warning: {}", it.text),
+            _ => it.text.clone(),
         });
     let notes: Vec<String> = findings.chain(notes(group)).collect();
     let offset = |id| group.card(id).map(|card| card.health.offset);
     let text = if as_json {
         let machines = machines.iter().map(|(it, (role, why))| {
             json!({
-                "id": roster::show(it.id), "host": it.host, "port": it.port, "data_port": it.data_port,
+                "id": show_id(it.id), "host": it.host, "port": it.port, "data_port": it.data_port,
                 "sentinel_port": it.sentinel_port, "role": role, "copy": why.is_none() && *role != "spare", "problem": why, "offset": offset(it.id),
             })
         });
         let mut status = json!({
-            "name": roster.name, "id": roster::show(roster.group), "state": word, "mode": mode, "master": master,
+            "name": roster.name, "id": show_id(roster.group), "state": word, "mode": mode, "master": master,
             "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(), "notes": notes,
             "findings": verdict.findings.iter().map(finding_json).collect::<Vec<_>>(),
         });
@@ -130,7 +126,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
             let offset = offset(it.id).map(|offset| offset.to_string()).unwrap_or_default();
             [
                 stdx::show_host_port(&it.host, it.port),
-                roster::show(it.id),
+                show_id(it.id),
                 role.to_string(),
                 offset,
                 copy,

@@ -1,9 +1,7 @@
 //! `redoubt group verify`
 
 use super::view::{Group, title};
-use service::message::Request;
-use service::roster::{self, Id};
-use service::verify::{Finding, Verification};
+use group::wire::{Id, Request, Sample, Verification, show_id};
 use std::process::ExitCode;
 
 pub fn run(group: &mut Group) -> Result<ExitCode, String> {
@@ -26,8 +24,8 @@ pub fn run(group: &mut Group) -> Result<ExitCode, String> {
             return None;
         };
         (ticket, last) = (ticket.wrapping_add(1), Some(result.clone()));
-        let may_answer_next = |(id, finding): (&Id, &Finding)| {
-            matches!(finding, Finding::Busy | Finding::NoCopy)
+        let may_answer_next = |(id, finding): (&Id, &Sample)| {
+            matches!(finding, Sample::Busy | Sample::NoCopy)
                 && group.card(*id).is_some_and(|card| card.health.is_copy())
         };
         let is_final =
@@ -49,8 +47,8 @@ pub fn run(group: &mut Group) -> Result<ExitCode, String> {
     })
 }
 
-fn row(group: &Group, result: &Verification, id: Id, finding: Finding) -> String {
-    let name = group.roster.machines.get(&id).map_or(roster::show(id), title);
+fn row(group: &Group, result: &Verification, id: Id, finding: Sample) -> String {
+    let name = group.roster.machines.get(&id).map_or(show_id(id), title);
     let verdict = match result.agrees(id) {
         _ if id == result.master => "master",
         Some(true) => "equal",
@@ -58,12 +56,12 @@ fn row(group: &Group, result: &Verification, id: Id, finding: Finding) -> String
         None => "not compared",
     };
     match finding {
-        Finding::Digest { sum, keys } => format!("{name}  {sum:016x}  {keys} keys  {verdict}"),
-        Finding::Busy => {
+        Sample::Digest { sum, keys } => format!("{name}  {sum:016x}  {keys} keys  {verdict}"),
+        Sample::Busy => {
             format!("{name}  not compared: it or the master was saving, syncing or paused")
         }
-        Finding::NoCopy => format!("{name}  not compared: it does not count as a copy"),
-        Finding::Older => format!("{name}  not compared: it needs Redoubt 0.3.0 or later"),
+        Sample::NoCopy => format!("{name}  not compared: it does not count as a copy"),
+        Sample::Older => format!("{name}  not compared: it needs Redoubt 0.3.0 or later"),
     }
 }
 

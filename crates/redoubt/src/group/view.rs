@@ -2,17 +2,15 @@
 
 use super::{Target, Tls, secret, variable};
 use clap::Parser;
+use group::verdict::Facts;
+use group::wire::{Card, Id, Machine, Request, Roster, ShardId, is_login_name, show_id};
 use net::Client;
 use service::contact;
-use service::file::Saved;
-use service::message::{Card, Request};
 use service::options::parse_peer;
-use service::roster::{self, Id, Machine, Roster};
-use service::verdict::Facts;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use topology::{Address, Cause, Failure, Login, Options, printable};
+use topology::{Address, Cause, Failure, Login, Options, Resolve, printable};
 
 const SENTINEL_PORT: u16 = 26379;
 
@@ -25,7 +23,7 @@ pub struct Group {
     pub access: Access,
     pub timeout: Duration,
     /// Limits [`Group::live`] to one shard.
-    pub scope: Option<service::shards::ShardId>,
+    pub scope: Option<ShardId>,
 }
 
 /// How to connect and log in.
@@ -47,8 +45,8 @@ impl Access {
 
     /// A machine may renew its secret while a command runs.
     fn current_login(&self) -> Option<Login> {
-        let saved = self.dir.as_ref().and_then(|dir| Saved::read(dir).ok().flatten());
-        saved.map(|saved| saved.login()).or(self.login.clone())
+        let saved = self.dir.as_ref().and_then(|dir| service::file::read(dir).ok().flatten());
+        saved.map(|saved| service::file::login(&saved)).or(self.login.clone())
     }
 
     /// A connection to a Sentinel port.
@@ -84,11 +82,11 @@ fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     let default_dir = || variable("REDOUBT_DIR").map_or(PathBuf::from("."), PathBuf::from);
     let saved = match &target.dir {
         Some(dir) => Some(
-            Saved::read(dir)?
+            service::file::read(dir)?
                 .ok_or(format!("{} is not the directory of a machine.", dir.display()))?,
         ),
         None if target.host.is_empty() && target.pass.is_none() => {
-            Saved::read(&default_dir()).ok().flatten()
+            service::file::read(&default_dir()).ok().flatten()
         }
         None => None,
     };
@@ -111,7 +109,7 @@ fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
         // A machine has its login once it has a group. The others know it too, in case this one is down.
         if let Some(roster) = &saved.roster {
             seeds.extend(roster.active().filter(|it| it.id != saved.id).map(Machine::address));
-            login = Some(saved.login());
+            login = Some(service::file::login(&saved));
             dir = Some(target.dir.clone().unwrap_or_else(default_dir));
         }
         tls_args = saved.local.tls_args;
@@ -229,7 +227,7 @@ impl Group {
     /// Whether no machine would let this login change anything.
     pub fn doubts_login(&self) -> bool {
         let user = self.access.login.as_ref().and_then(|login| login.user.as_deref());
-        !user.is_some_and(|user| roster::is_login_name(user.as_bytes()))
+        !user.is_some_and(|user| is_login_name(user.as_bytes()))
             && self.live().all(|(_, card)| card.doubts_logins)
     }
 
@@ -265,7 +263,7 @@ impl Group {
     pub fn resolve(&self, text: &str) -> Result<Machine, String> {
         let all = || self.roster.machines.values();
         let mut found: Vec<&Machine> =
-            all().filter(|it| text.len() >= 6 && roster::show(it.id).starts_with(text)).collect();
+            all().filter(|it| text.len() >= 6 && show_id(it.id).starts_with(text)).collect();
         if found.is_empty() {
             let asked = parse_peer(text, 0)?;
             let hosts: Vec<String> =

@@ -1,8 +1,8 @@
 //! `--from FILE` with shards. Once those are formed, the machine that has the file restores it into them, which gives each database
 //! its layout. The client ports open only afterwards. A restore adds only missing keys, so it can be repeated.
 
+use group::wire::login_name;
 use runtime::{Handle, log};
-use service::file::Saved;
 use service::origin::Source;
 use service::{Options, Service};
 use std::path::Path;
@@ -45,12 +45,12 @@ fn run(options: &Options, path: &Path, service: &Service) {
 
 /// It is a process of its own, so that its memory does not count toward `maxmemory`.
 fn restore(options: &Options, path: &Path) -> Result<(), String> {
-    let saved = Saved::read(&options.dir())?.ok_or("the machine's file is missing")?;
+    let saved = service::file::read(&options.dir())?.ok_or("the machine's file is missing")?;
     let (program, target) = (cli::up::own_program(), options.local(options.data_port));
     let mut command = Command::new(&program);
     command.args([cli::up::CHILD_SUBCOMMAND, &std::process::id().to_string()]).arg(&program);
     command.args(["backup", "restore"]).arg(path).args(["--yes", "--to", &target.to_string()]);
-    command.args(["--user", &service::roster::login_name(saved.id)]).args(saved.local.tls_args);
+    command.args(["--user", &login_name(saved.id)]).args(saved.local.tls_args);
     command
         .env("REDISCLI_AUTH", saved.secret)
         .env_remove("REDOUBT_PASSWORD")

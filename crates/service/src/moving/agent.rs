@@ -1,10 +1,11 @@
 //! The thread that watches the source and runs the cutover's tasks, one at a time and in order.
 
-use super::cutover::{Attempt, Done, Position, Task};
 use super::settings::{self, Carried};
 use super::source::{Connection, Report};
 use crate::Options;
 use crate::driver::Event;
+use group::cutover::{Done, Task};
+use group::wire::{Attempt, Position};
 use node::Node;
 use node::group_settings::Image;
 use os::mpsc::{Receiver, Sender};

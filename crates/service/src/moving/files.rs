@@ -2,7 +2,7 @@
 
 use crate::Options;
 use crate::file::{self, EARLIER_DIR};
-use crate::origin::Found;
+use group::wire::Found;
 use os::fs::{self, File};
 use persistence::aof::Manifest;
 use runtime::state_file;

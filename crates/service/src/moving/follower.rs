@@ -1,15 +1,14 @@
 //! Drives the [`Cutover`] of one machine: points its data node and router at the source, and later at the first master.
 
 use super::agent::{Agent, Job, News, position_of};
-use super::cutover::{Attempt, Cutover, Facts, Mark, Route, TIMEOUT_MS};
-use super::progress::{self, Progress};
 use super::source::{self, Access, Connection, Report};
 use crate::Options;
 use crate::driver::Event;
-use crate::formation::Formation;
-use crate::message::Health;
 use crate::orders::{Order, Orders};
-use crate::roster::{Id, MACHINES_MIN};
+use group::cutover::{Cutover, Facts, Route, TIMEOUT_MS};
+use group::formation::Formation;
+use group::verdict::progress;
+use group::wire::{Attempt, Health, Id, MACHINES_MIN, Mark, Progress};
 use membership::Mandate;
 use node::Node;
 use os::mpsc::{Receiver, Sender, channel};
@@ -356,7 +355,7 @@ impl Follower {
             .is_some_and(|(last, at)| *last == wanted && now.since(*at) < PERIOD_MS);
         if !is_early && !self.orders.is_busy() && !self.node().persistence().is_loading() {
             self.last_order = Some((wanted.clone(), now));
-            self.orders.send(formation.saved().login(), Order::Follow(wanted), None);
+            self.orders.send(crate::file::login(formation.saved()), Order::Follow(wanted), None);
         }
     }
 

@@ -2,10 +2,10 @@
 //!
 //! The fence is REPLICAOF to a closed port on the source's own host. Its offset freezes, and it refuses writes and new syncs.
 
-use super::cutover::{Attempt, Done, Position, TIMEOUT_MS, Task};
 use crate::Options;
-use crate::origin::{Found, Server, Source};
-use crate::roster::{self, Id};
+use crate::origin::Source;
+use group::cutover::{Done, TIMEOUT_MS, Task};
+use group::wire::{Attempt, Found, Id, Position, Server, show_id};
 use os::time::Duration;
 use resp::Value;
 use runtime::tls::Tls;
@@ -98,7 +98,7 @@ pub struct Connection {
 
 impl Connection {
     pub fn new(options: Arc<Options>, access: Access, me: Id) -> Connection {
-        let name = format!("{NAME}{}", roster::show(me));
+        let name = format!("{NAME}{}", show_id(me));
         Connection { options, access, name, link: None, scanned: String::new() }
     }
 

@@ -2,8 +2,8 @@
 
 use super::Options;
 use super::sources::Sources;
-use crate::shards::{DATABASES_MAX, Databases, Goal, SHARDS_MAX, Sharding};
 use config::Loaded;
+use group::wire::{DATABASES_MAX, Databases, Goal, SHARDS_MAX, Sharding};
 
 /// The directives for clusters that the machines leave to their operator.
 const FREE: [&str; 4] = [

@@ -1,15 +1,14 @@
 //! Reports on this machine's cluster node, keeps it in step with the roster, and takes the steps that name it. The machine with the
 //! lowest ID also plans them.
 
-use super::pacing::Pacing;
-use super::planner::{self, Action};
 use super::setup::{BusLogins, bus_name, id_of, new_shard};
-use super::state::State;
-use super::{Databases, Lead, Load, Order, Report, ShardId, balance};
-use crate::formation::Formation;
-use crate::message::Health;
-use crate::roster::{self, Id, Roster};
 use cluster::{FailoverKind, Listed, NodeId, Standing};
+use group::formation::Formation;
+use group::planner::{self, Pacing};
+use group::view::{Layout, balance};
+use group::wire::{
+    Action, Databases, Health, Id, Lead, Load, Order, Report, Roster, ShardId, show_id,
+};
 use membership::Slots;
 use node::Node;
 use node::managed::Sizes;
@@ -222,7 +221,7 @@ impl Agent {
     fn take(
         &mut self,
         node: &Node,
-        state: &State,
+        state: &Layout,
         me: Id,
         action: &Action,
     ) -> Result<String, String> {
@@ -238,10 +237,7 @@ impl Agent {
             }
             Action::Join(shard, master) => node.call_cluster(|machine, now| {
                 if machine.shard_of(&bus_name(*master)) != Some(bus_name(shard.0)) {
-                    return Err(format!(
-                        "the bus does not know the shard of {}",
-                        roster::show(*master)
-                    ));
+                    return Err(format!("the bus does not know the shard of {}", show_id(*master)));
                 }
                 machine
                     .replicate(now, &bus_name(*master), true)

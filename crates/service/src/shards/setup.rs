@@ -1,11 +1,9 @@
 //! What `--shards` changes in the configuration of a machine's roles.
 
-use super::{Place, ShardId, Sharding};
-use crate::file::Saved;
-use crate::roster::{login_name, sentinel_id};
 use crate::{Options, hash, lock, logins};
 use cluster::NodeId;
 use config::{ClusterEndpointType, Config};
+use group::wire::{Place, Saved, ShardId, Sharding, login_name, sentinel_id};
 use server::bus::{Managed, Members};
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -3,9 +3,8 @@
 use super::clients::APP;
 use super::{CLIENT_PORT, RECOVERY_MS, Scene, card};
 use crate::{HostId, Program, SENTINEL_PORT, World};
+use group::wire::{Attempt, Request};
 use resp::Value;
-use service::message::Request;
-use service::moving::cutover::Attempt;
 
 fn attempt(world: &World, host: HostId) -> Option<Attempt> {
     card(world, host)?.roster.as_ref()?.cutover.clone()

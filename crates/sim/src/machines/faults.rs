@@ -4,9 +4,8 @@ use super::clients::APP;
 use super::{CLIENT_PORT, Scene, card, stored_roster};
 use crate::chaos::pick;
 use crate::{HostId, Program, SENTINEL_PORT};
+use group::wire::{Request, Rotation};
 use resp::Value;
-use service::message::Request;
-use service::roster::Rotation;
 use std::net::Ipv4Addr;
 
 /// Voters listen for two seconds before the first record, whose only member may be the founder.

@@ -6,9 +6,9 @@ use super::clients::APP;
 use super::{CLIENT_PORT, RECOVERY_MS, Scene};
 use crate::chaos::pick;
 use crate::{HostId, World};
+use group::verdict::State;
 use resp::Value;
 use service::Service;
-use service::verdict::State;
 
 /// How long the verdict may take to notice a flaw. A hung disk takes longest.
 const NOTICE_MS: u64 = 7500;

@@ -3,9 +3,7 @@
 use super::{Scene, ZONES, card, look};
 use crate::chaos::pick;
 use crate::{HostId, Program, SENTINEL_PORT, World};
-use service::message::{Card, Request};
-use service::roster::Rotation;
-use service::shards::{COPIES, Goal, Sharding};
+use group::wire::{COPIES, Card, Goal, Request, Rotation, Sharding};
 use std::net::Ipv4Addr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

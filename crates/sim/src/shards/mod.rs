@@ -8,11 +8,11 @@ mod episodes;
 
 use crate::chaos::{hardware, pick};
 use crate::{Hardware, HostId, Program, World};
+use group::planner;
+use group::verdict::{self, Facts};
+use group::view::{Layout, balance, zone_count};
+use group::wire::{COPIES, Card, ShardId};
 use service::Service;
-use service::message::Card;
-use service::shards::state::{State, zone_count};
-use service::shards::{COPIES, ShardId, balance, planner};
-use service::verdict::{self, Facts};
 use std::sync::Arc;
 use stdx::Prng;
 
@@ -26,7 +26,7 @@ fn card(world: &World, host: HostId) -> Option<Arc<Card>> {
 }
 
 /// What `redoubt group status` would see.
-fn look<T>(world: &World, judge: impl FnOnce(&Facts, State) -> T) -> Option<T> {
+fn look<T>(world: &World, judge: impl FnOnce(&Facts, Layout) -> T) -> Option<T> {
     let cards: Vec<_> =
         world.hosts(Program::Machine).into_iter().filter_map(|host| card(world, host)).collect();
     let mut rosters = cards.iter().filter_map(|card| card.roster.as_ref());
@@ -99,7 +99,7 @@ impl Scene {
     /// Waits until the group has been at its goal for longer than a card can be out of date.
     fn settle(&mut self) -> Result<(), String> {
         let (machines, shards, mut looks) = (self.hosts.len(), self.shards, 0);
-        let is_settled = |facts: &Facts, state: State| {
+        let is_settled = |facts: &Facts, state: Layout| {
             let is_placed = |shard: ShardId| {
                 let members = Vec::from_iter(state.members(Some(shard)));
                 (members.len(), zone_count(&members)) == (COPIES, ZONES)

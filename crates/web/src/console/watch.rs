@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use topology::{Failure, Kind, Link, Options, Trust};
+use topology::{Failure, Kind, Link, Options, Resolve, Trust};
 
 use super::report::{Report, overhear_sentinel};
 use super::{Process, Target, lock, unix_ms};

@@ -6,7 +6,7 @@
 use super::{connection, retry};
 use config::{Config, HostPort};
 use server::log::{self, NOTICE};
-use topology::{Address, Failure, ask_all};
+use topology::{Address, Failure, Resolve, ask_all};
 
 pub const VARIABLE: &str = "REDOUBT_SENTINELS";
 

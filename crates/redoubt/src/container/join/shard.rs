@@ -11,7 +11,7 @@
 use super::{connection, retry};
 use config::Config;
 use server::log::{self, NOTICE};
-use topology::{Address, ClusterNode, Liveness, Options, SLOTS, ask_all};
+use topology::{Address, ClusterNode, Liveness, Options, Resolve, SLOTS, ask_all};
 
 pub const VARIABLE: &str = "REDOUBT_CLUSTER_JOIN";
 

@@ -3,9 +3,7 @@
 use super::{Outcome, confirm, has_removed, order, state};
 use crate::group::loss::holding;
 use crate::group::view::{Group, title};
-use service::message::Request;
-use service::roster::Id;
-use service::shards::Order;
+use group::wire::{Id, Order, Request};
 use std::io::IsTerminal;
 
 pub fn accept(group: &mut Group, is_confirmed: bool) -> Outcome {

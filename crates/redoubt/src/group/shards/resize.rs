@@ -3,11 +3,11 @@
 use super::status::size;
 use super::{Outcome, amend, confirm, state};
 use crate::group::view::Group;
+use group::verdict::Severity;
+use group::view::balance::{Move, count};
+use group::view::{Layout, Presence};
+use group::wire::{COPIES, Code, Goal};
 use indicatif::{ProgressBar, ProgressStyle};
-use service::shards::balance::{Move, count};
-use service::shards::state::{Presence, State};
-use service::shards::{COPIES, Goal};
-use service::verdict::Severity;
 use std::time::{Duration, Instant};
 
 fn shards(count: usize) -> String {
@@ -39,7 +39,7 @@ pub fn run(group: &mut Group, wanted: usize, is_confirmed: bool) -> Outcome {
     follow(group, wanted)
 }
 
-fn check(state: &State) -> Result<(), String> {
+fn check(state: &Layout) -> Result<(), String> {
     let wanted = state.sharding.goal.shards;
     let usable = state
         .machines
@@ -64,7 +64,7 @@ fn check(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-fn describe(state: &State) -> Vec<String> {
+fn describe(state: &Layout) -> Vec<String> {
     let (wanted, present) = (state.sharding.goal.shards, state.shards());
     let mut lines = vec![format!("From {} to {wanted}:", shards(present.len()))];
     lines.extend(
@@ -97,8 +97,8 @@ fn describe(state: &State) -> Vec<String> {
 
 fn obstacles(group: &Group) -> String {
     let findings = group.facts().verdict().findings.into_iter();
-    let findings = findings
-        .filter(|it| it.severity == Severity::Failure || it.code == service::code::Code::Resizing);
+    let findings =
+        findings.filter(|it| it.severity == Severity::Failure || it.code == Code::Resizing);
     findings.map(|it| it.text).collect::<Vec<_>>().join(" ")
 }
 

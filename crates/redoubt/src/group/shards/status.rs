@@ -1,17 +1,16 @@
 //! What `redoubt group status` adds for shards.
 
 use crate::group::view::Group;
+use group::view::{Layout, balance};
+use group::wire::{Lead, Machine, show_id};
 use serde_json::{Value, json};
-use service::roster::Machine;
-use service::shards::state::State;
-use service::shards::{Lead, balance};
 
 pub fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }
 
 /// The whole databases that a shard has the slots of.
-fn databases(state: &State, lead: &Lead) -> Vec<u16> {
+fn databases(state: &Layout, lead: &Lead) -> Vec<u16> {
     let whole = state.sharding.databases.whole();
     whole
         .filter(|(_, slot)| balance::contains(&lead.slots, *slot))
@@ -33,7 +32,7 @@ pub fn columns<'a>(machines: impl Iterator<Item = &'a Machine>) -> impl Iterator
 }
 
 /// One line for each shard, and one about the spread databases.
-pub fn summary(state: &State) -> String {
+pub fn summary(state: &Layout) -> String {
     let mut text = String::from("\n");
     for shard in state.shards() {
         let Some((lead, load)) = state.leads.get(&shard).zip(state.load(shard)) else {
@@ -59,7 +58,7 @@ pub fn summary(state: &State) -> String {
 }
 
 /// Adds the same to the JSON of a group.
-pub fn extend_json(group: &Group, state: &State, status: &mut Value) {
+pub fn extend_json(group: &Group, state: &Layout, status: &mut Value) {
     let shards = state.shards().into_iter().map(|shard| {
         let (lead, load) = (state.leads.get(&shard), state.load(shard));
         let master = lead.and_then(|lead| group.roster.machines.get(&lead.master));
@@ -77,7 +76,7 @@ pub fn extend_json(group: &Group, state: &State, status: &mut Value) {
     status["resizing"] = (!state.sharding.goal.is_reached).into();
     status["spread"] = json!(state.sharding.databases.spread);
     for entry in status["machines"].as_array_mut().into_iter().flatten() {
-        let machine = group.roster.active().find(|it| entry["id"] == service::roster::show(it.id));
+        let machine = group.roster.active().find(|it| entry["id"] == show_id(it.id));
         entry["shard"] = json!(machine.and_then(|it| Some(it.shard()?.number())));
         entry["zone"] = json!(machine.and_then(|it| it.zone()));
     }

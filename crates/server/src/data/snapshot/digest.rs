@@ -25,7 +25,7 @@ pub struct Digest {
     /// The checksum and the number of keys; `None` if the node was busy.
     pub sum: Option<(u64, u64)>,
     /// The incarnation whose data it describes.
-    pub(crate) incarnation: u64,
+    pub incarnation: u64,
 }
 
 /// A request to the snapshot thread.

@@ -1,0 +1,80 @@
+//! What the other machines' cards say of the data.
+
+use super::Formation;
+use crate::verdict::Facts;
+use crate::verify::View;
+use crate::wire::{Card, Health, Holding, Id, Machine, Verification};
+use membership::Reason;
+use std::collections::BTreeMap;
+
+impl Formation {
+    /// Takes the card of a machine of this group.
+    pub(super) fn note_data(&mut self, card: &Card) {
+        self.held.extend(card.health.holding().map(|holding| (card.me.id, (self.now, holding))));
+        if self.is_sibling(&card.me) {
+            card.verification.iter().for_each(|result| self.note_verification(result));
+        }
+    }
+
+    /// Keeps a comparison, if it is the newest.
+    pub fn note_verification(&mut self, result: &Verification) {
+        if result.is_after(self.saved.verification.as_ref()) {
+            self.saved.verification = Some(result.clone());
+            self.version += 1;
+        }
+    }
+
+    /// See [`Card::last_held`].
+    pub(super) fn last_held(&self) -> BTreeMap<Id, Holding> {
+        let listed = self.saved.roster.iter().flat_map(|roster| roster.machines.keys());
+        let aged = |id: &Id| {
+            let (at, holding) = self.held.get(id)?;
+            Some((*id, Holding { age: self.now.since(*at) / 1000, ..*holding }))
+        };
+        listed.filter_map(aged).collect()
+    }
+
+    /// Whether another machine is the master, and serves or waits only for more copies.
+    pub fn hears_master(&self) -> bool {
+        // A spare has nothing to lose.
+        let has_its_data = |it: &&Machine| self.me.shard().is_none() || self.is_sibling(it);
+        self.machines().into_iter().filter(has_its_data).filter_map(|it| self.card_of(it.id)).any(
+            |Card { health, .. }| {
+                health.is_serving()
+                    || (health.is_master
+                        && health.is_member
+                        && health.trouble.reason == Reason::TooFewCopies)
+            },
+        )
+    }
+
+    /// `None` until this machine has a group.
+    pub fn facts(&self) -> Option<Facts<'_>> {
+        let healths = self.healths().into_iter().filter_map(|(id, it)| Some((id, it?))).collect();
+        Some(Facts { roster: self.saved.roster.as_ref()?, healths })
+    }
+
+    /// The active machines, with the health of those that answer.
+    fn healths(&self) -> BTreeMap<Id, Option<&Health>> {
+        let health = |id| {
+            if id == self.me.id { Some(&self.health) } else { Some(&self.card_of(id)?.health) }
+        };
+        self.machines().iter().map(|it| (it.id, health(it.id))).collect()
+    }
+
+    /// What the verifier sees.
+    pub fn copies(&self, unix_ms: u64) -> View<'_> {
+        let mut machines = self.healths();
+        self.machines()
+            .iter()
+            .filter(|it| !self.is_sibling(it))
+            .for_each(|it| _ = machines.remove(&it.id));
+        View {
+            now: self.now,
+            unix_ms,
+            me: self.me.id,
+            machines,
+            latest: self.saved.verification.as_ref(),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! What `--from` adds to founding and joining. A machine promises only once all sources are checked and equal, and the machine that
+//! holds a file only once it has loaded that.
+
+use super::Formation;
+use super::founding::Peers;
+use crate::wire::{Attempt, Card, Found, Id, Origin, Roster, Server};
+use std::task::Poll;
+
+/// What a machine without a group needs done about its source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// Nothing yet.
+    #[default]
+    Nothing,
+    /// Answer with [`Input::Found`](super::Input::Found).
+    Check,
+    /// Answer with [`Input::Loaded`](super::Input::Loaded).
+    Load,
+}
+
+/// What a machine's `--from` names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceKind {
+    /// A running server.
+    Server(Server),
+    /// A file or directory.
+    File,
+}
+
+impl Formation {
+    /// What the driver must do about `--from`.
+    pub fn need(&self) -> Need {
+        self.need
+    }
+
+    /// See [`Saved::imported`](Saved::imported).
+    pub fn set_imported(&mut self, files: Vec<std::path::PathBuf>) {
+        self.saved.imported = Some(files);
+    }
+
+    /// Adds this machine's part of a cutover to the roster.
+    pub fn note_cutover(&mut self, attempt: &Attempt) {
+        if let Some(roster) = &mut self.saved.roster {
+            self.version += u64::from(attempt.merge_into(&mut roster.cutover));
+        }
+    }
+
+    /// Has the other machines hear of this one's card at once.
+    pub fn announce(&mut self) {
+        self.version += 1;
+    }
+
+    /// The cards of the other active machines that answer.
+    pub fn member_cards(&self) -> Vec<&Card> {
+        self.machines().iter().filter_map(|it| self.card_of(it.id)).collect()
+    }
+
+    /// The origin of the group that these machines would found. An error is a reason to give up.
+    pub(super) fn agree_on_origin(
+        &mut self,
+        peers: &Peers,
+    ) -> Result<Poll<Option<Origin>>, String> {
+        let theirs =
+            peers.iter().map(|(id, (at, card, _))| (*id, at.to_string(), card.offer.found.clone()));
+        let own = (self.me.id, "this machine".to_owned(), Some(self.found.clone()));
+        let mut all: Vec<(Id, String, Option<Found>)> = theirs.chain([own]).collect();
+        all.sort_by_key(|it| it.0);
+        if all.iter().all(|it| matches!(it.2, None | Some(Found::Nothing))) {
+            return Ok(Poll::Ready(None));
+        }
+        let (mut chosen, mut is_pending) = (None::<(Id, &str, &Found)>, false);
+        for (id, name, found) in &all {
+            match found {
+                None => {
+                    return Err(format!(
+                        "--from needs 0.3.0 or later on every machine, and {name} is older."
+                    ));
+                }
+                Some(Found::Nothing | Found::Absent(_)) => {}
+                Some(Found::Pending(why) | Found::Refused(why)) => {
+                    self.problems.push(format!(
+                        "Waiting for the source of {name}: {}",
+                        stdx::printable(why)
+                    ));
+                    is_pending = true;
+                }
+                Some(found) => {
+                    let (_, first_name, first) = *chosen.get_or_insert((*id, name, found));
+                    if let Some((one, other)) =
+                        first.describe().zip(found.describe()).filter(|_| first != found)
+                    {
+                        return Err(format!(
+                            "The machines have different sources: {first_name} has {one}, and {name} has {other}. Give all the same --from."
+                        ));
+                    }
+                }
+            }
+        }
+        let has_file = matches!(chosen, Some((_, _, Found::File(_))))
+            && matches!(self.settings.source, Some(SourceKind::File));
+        Ok(match (chosen, &self.found) {
+            _ if is_pending => Poll::Pending,
+            (_, Found::Absent(why)) if !has_file => return Err(why.clone()),
+            (Some((_, _, Found::Server(server, _))), _) => {
+                Poll::Ready(Some(Origin::Server(server.clone())))
+            }
+            (Some((holder, ..)), _) => match holder != self.me.id || self.has_loaded_file() {
+                true => Poll::Ready(Some(Origin::File(holder))),
+                false => Poll::Pending,
+            },
+            // A peer's source is absent, and it is about to say so.
+            (None, _) => Poll::Pending,
+        })
+    }
+
+    /// Asks for the file to be loaded, unless it is.
+    fn has_loaded_file(&mut self) -> bool {
+        // Shards get the file once they are formed.
+        if self.settings.sharding.is_some() {
+            return true;
+        }
+        self.need = Need::Load;
+        self.problems.extend((!self.is_loaded).then(|| "Loading the file of --from.".into()));
+        self.is_loaded
+    }
+
+    /// Whether this machine may enter a group with what it has loaded. An error is a reason to give up.
+    pub(super) fn fits_origin(&mut self, roster: &Roster) -> Result<bool, String> {
+        self.check_source(roster)?;
+        let is_holder = roster.origin == Some(Origin::File(self.me.id));
+        match &self.settings.source {
+            Some(SourceKind::File) if is_holder => Ok(self.has_loaded_file()),
+            _ if is_holder => Err("The new group waits for this machine's file. Start it with its --from again.".into()),
+            _ if self.need == Need::Load => {
+                Err("The peers' group was founded without this machine's file. To join it, start again.".into())
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// Refuses another `--from` than the one that the group still follows.
+    pub(super) fn check_source(&self, roster: &Roster) -> Result<(), String> {
+        match roster.source().zip(self.settings.source.as_ref()) {
+            Some((server, own)) if *own != SourceKind::Server(server.clone()) => Err(format!(
+                "The machines have different sources: the group is moving in from {server}. Give this machine the same --from. To \
+                 start over with another, empty all directories."
+            )),
+            _ => Ok(()),
+        }
+    }
+}

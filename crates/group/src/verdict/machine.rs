@@ -1,0 +1,140 @@
+//! The findings about one machine. Each text follows its name.
+
+use super::{Facts, Finding};
+use crate::wire::{Code, Machine, Vitals, absence_remedy};
+
+/// A clock that differs from most others by more is wrong.
+const CLOCK_SECS: u64 = 5;
+const DAY_SECS: u64 = 86_400;
+const CERTIFICATE_SECS: u64 = 14 * DAY_SECS;
+
+pub(super) fn findings(facts: &Facts, machine: &Machine) -> Vec<Finding> {
+    let Some(health) = facts.healths.get(&machine.id) else {
+        let remedy =
+            if facts.lacks_majority() { String::new() } else { absence_remedy(machine.id) };
+        let text = format!("does not answer. {remedy}");
+        return vec![Finding::failure(Code::Absent, text.trim_end()).about(machine)];
+    };
+    let no_copy =
+        |why| Finding::failure(Code::NoCopy, &format!("does not count as a copy: {why}."));
+    let mut found = Vec::from_iter(health.why_no_copy().map(no_copy));
+    found.extend(health.vitals.as_ref().and_then(disk_error));
+    let is_stopping = health.vitals.as_ref().is_some_and(|it| it.is_stopping);
+    found.extend(is_stopping.then(|| Finding::failure(Code::Stopping, "is shutting down.")));
+    // Each of these also keeps a port from answering.
+    if found.is_empty() {
+        found.extend(ports(facts, machine));
+    }
+    match &health.vitals {
+        Some(it) => found.extend(
+            [disk_space(it), memory(facts, it), clock(facts, it), certificate(it)]
+                .into_iter()
+                .flatten(),
+        ),
+        None => found.push(Finding::warning(
+            Code::OlderRelease,
+            "runs an older release, which does not report its disk, memory and clock. Upgrade it.",
+        )),
+    }
+    found.into_iter().map(|it| it.about(machine)).collect()
+}
+
+pub(super) fn is_impaired(facts: &Facts, machine: &Machine) -> bool {
+    let is_unfit = |it: &Vitals| {
+        it.is_stopping
+            || it.disk_error.is_some()
+            || memory(facts, it).is_some()
+            || clock(facts, it).is_some()
+    };
+    facts.vitals(machine.id).is_some_and(is_unfit)
+        || !facts.cut_off_from(machine, machine.data_port).is_empty()
+}
+
+pub(super) fn megabytes(bytes: u64) -> String {
+    format!("{:.1} MB", bytes as f64 / f64::from(1 << 20))
+}
+
+fn disk_error(vitals: &Vitals) -> Option<Finding> {
+    let why = vitals.disk_error.as_ref()?;
+    let text = format!(
+        "cannot write to its disk ({why}), so it can neither vote nor take over. Free space in its directory, or repair the disk."
+    );
+    Some(Finding::failure(Code::Disk, &text))
+}
+
+fn disk_space(vitals: &Vitals) -> Option<Finding> {
+    let free = vitals
+        .disk_free
+        .filter(|free| *free < vitals.rewrite_bytes && vitals.disk_error.is_none())?;
+    let [free, needed] = [free, vitals.rewrite_bytes].map(megabytes);
+    let text = format!(
+        "has {free} free on its disk, and an AOF rewrite needs about {needed}. Free space in its directory."
+    );
+    Some(Finding::warning(Code::DiskSpace, &text))
+}
+
+/// Only a machine that is smaller than another can lack memory: where all are equally full, a failover changes nothing.
+fn memory(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
+    let limit = vitals.memory_limit?;
+    let is_larger = |other: &Vitals| other.memory_limit.is_none_or(|its| its - its / 50 > limit);
+    let copies = || {
+        facts
+            .healths
+            .values()
+            .filter(|it| it.is_member || it.is_copy())
+            .filter_map(|it| it.vitals.as_ref())
+    };
+    // The smallest figure has the fewest buffers in it.
+    let needed = copies().map(|it| it.memory_used).min()?;
+    (needed > limit && copies().any(is_larger)).then(|| {
+        let [limit, needed] = [limit, needed].map(megabytes);
+        let text = |effect| format!("has memory for {limit} and the data takes {needed}, so as master it would {effect}. Give it more memory, or raise its maxmemory.");
+        match vitals.evicts {
+            true => Finding::warning(Code::Memory, &text("evict keys")),
+            false => Finding::failure(Code::Memory, &text("refuse writes")),
+        }
+    })
+}
+
+fn clock(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
+    let wrong = || vitals.clock_ahead.values().filter(|secs| secs.unsigned_abs() > CLOCK_SECS);
+    let ahead = wrong()
+        .min_by_key(|secs| secs.unsigned_abs())
+        .filter(|_| facts.is_majority(wrong().count()))?;
+    let (side, when) = if *ahead > 0 { ("ahead of", "early") } else { ("behind", "late") };
+    let secs = ahead.unsigned_abs();
+    let text = format!(
+        "has a clock that is {secs} s {side} the others', so as master it would expire keys {when}. Synchronize it with NTP."
+    );
+    Some(Finding::warning(Code::Clock, &text))
+}
+
+fn certificate(vitals: &Vitals) -> Option<Finding> {
+    let when = match vitals.certificate_left? {
+        0 => "has expired".into(),
+        1..=DAY_SECS => "expires within a day".into(),
+        secs if secs <= CERTIFICATE_SECS => {
+            format!("expires within {} days", secs.div_ceil(DAY_SECS))
+        }
+        _ => return None,
+    };
+    let text = format!("has a TLS certificate that {when}. Replace the files, and send it SIGHUP.");
+    Some(Finding::warning(Code::Certificate, &text))
+}
+
+fn ports(facts: &Facts, machine: &Machine) -> Option<Finding> {
+    let describe = |port| {
+        let names: Vec<String> =
+            facts.cut_off_from(machine, port).into_iter().map(Machine::title).collect();
+        (!names.is_empty()).then(|| format!("on port {port} from {}", names.join(" and ")))
+    };
+    let cuts: Vec<String> =
+        [machine.data_port, machine.sentinel_port].into_iter().filter_map(describe).collect();
+    let text = || {
+        format!(
+            "cannot be reached {}. Check the firewall, and its `bind` and `announce`.",
+            cuts.join(", nor ")
+        )
+    };
+    (!cuts.is_empty()).then(|| Finding::warning(Code::Port, &text()))
+}

@@ -1,0 +1,95 @@
+//! What the machines tell each other and the operator about a move.
+
+use crate::wire::{Card, Machine, Progress, Roster, Server, show_id};
+use std::collections::BTreeSet;
+use stdx::printable;
+
+/// The warning about a source that cannot rewrite its configuration file.
+pub fn unsaved_fence(source: &Server) -> String {
+    format!(
+        "{source} cannot save the fence, so its restart would lift it. Stop it for good after the cutover."
+    )
+}
+
+/// The hosts with connections to the source that pass no router.
+fn direct_clients(views: &[&Progress]) -> Vec<String> {
+    let hosts: BTreeSet<&String> = views.iter().flat_map(|it| it.clients.keys()).collect();
+    let direct = |host: &String| {
+        let counts = || views.iter().map(|it| it.clients.get(host).copied().unwrap_or_default());
+        // The machines count at different moments. The one that has connections from this host knows best.
+        let (all, _) = counts().min_by_key(|(all, own)| (*own == 0, *all))?;
+        let count = counts().map(|(_, own)| own).fold(all, u64::saturating_sub);
+        (count > 0).then(|| format!("{} ({count})", printable(host)))
+    };
+    hosts.into_iter().filter_map(direct).collect()
+}
+
+/// Why no cutover can begin, given the cards of the machines that answer.
+pub fn obstacles(roster: &Roster, cards: &[&Card]) -> Vec<String> {
+    let obstacle = |machine: &Machine| {
+        let why = match cards.iter().find(|card| card.me.id == machine.id).map(|card| &card.moving)
+        {
+            None => "It does not answer.".into(),
+            Some(None) => "It is starting.".into(),
+            Some(Some(progress)) => printable(progress.obstacle.as_ref()?),
+        };
+        Some(format!("Machine {} is not ready for the cutover. {why}", show_id(machine.id)))
+    };
+    roster.active().filter_map(obstacle).collect()
+}
+
+/// What the operator should know of the source, before and after the cutover.
+pub fn warnings(cards: &[&Card]) -> Vec<String> {
+    let views: Vec<&Progress> = cards.iter().filter_map(|card| card.moving.as_ref()).collect();
+    let mut all: BTreeSet<String> =
+        views.iter().flat_map(|it| &it.warnings).map(|it| printable(it)).collect();
+    let direct = direct_clients(&views);
+    if !direct.is_empty() {
+        all.insert(format!(
+            "Clients still connect to the source directly, from {}. After the cutover it refuses their writes, and their reads are \
+             outdated.",
+            direct.join(", ")
+        ));
+    }
+    all.into_iter().collect()
+}
+
+/// The state of a move, in sentences.
+pub fn notes(roster: &Roster, cards: &[&Card]) -> Vec<String> {
+    let mut notes = Vec::new();
+    match (roster.source(), roster.cutover.as_ref().filter(|it| it.failure().is_none())) {
+        (None, _) => {}
+        (Some(source), Some(attempt)) => notes.push(format!(
+            "The cutover from {source} is {}, and requests are held. If that lasts, start the missing machines.",
+            if attempt.is_committed() { "waiting for the first master" } else { "waiting for the machines' votes" }
+        )),
+        (Some(_), None) => {
+            let failure = roster.cutover.as_ref().and_then(|it| it.failure());
+            notes.extend(failure.map(|why| format!("The last cutover was aborted. {}", printable(why))));
+            let (obstacles, lags) = (obstacles(roster, cards), cards.iter().filter_map(|it| Some(it.moving.as_ref()?.lag)));
+            if obstacles.is_empty() {
+                let lag = lags.max().unwrap_or(0);
+                notes.push(format!("Every machine has the data, at most {lag} bytes behind. `redoubt group cutover` ends the move."));
+            }
+            notes.extend(obstacles);
+        }
+    }
+    notes.extend(warnings(cards));
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_routers_own_connections_are_no_direct_clients() {
+        let view = |clients: [(&str, (u64, u64)); 3]| Progress {
+            clients: clients.map(|(host, counts)| (host.into(), counts)).into(),
+            ..Progress::default()
+        };
+        let a = view([("a", (5, 5)), ("b", (2, 0)), ("app", (3, 0))]);
+        let b = view([("a", (6, 0)), ("b", (4, 3)), ("app", (3, 0))]);
+        assert_eq!(direct_clients(&[&a, &b]), ["app (3)", "b (1)"]);
+    }
+}

@@ -1,0 +1,178 @@
+//! The argument and the reply of SENTINEL GROUP, as JSON. Both carry whole states, so they may be lost or repeated.
+
+use super::{
+    Found, Health, Holding, Id, Loss, Machine, Order, Progress, RECORD_SETTINGS, Roster, Rotation,
+    Sharding, Verification, is_hash, show_id,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Why a password may change nothing; see [`Card::doubts_logins`].
+pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password may have been revoked. Run the command on a machine, \
+     with --dir instead of --host.";
+
+/// Why a group without a majority is blocked, and what ends that.
+pub const MOST_ARE_DOWN: &str = "most machines do not answer. Start them with their directories. If those are lost, make sure that the \
+     machines stay down, and run `redoubt group accept-loss` with --dir on one that runs.";
+
+/// What a machine with a password says in a group without one.
+pub const NO_PASSWORD: &str = "The group has no password, and its users outrank REDOUBT_PASSWORD. To set one, run \
+     `redoubt group password` with --dir on a machine.";
+
+/// What to do about a machine that does not answer, while most do.
+pub fn absence_remedy(id: Id) -> String {
+    format!(
+        "Start it, or a machine with an empty directory in its place. To go on without one, run `redoubt group remove {}`.",
+        show_id(id)
+    )
+}
+
+/// What a machine or an operator asks. The reply is always the callee's [`Card`], from before the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Nothing but the card.
+    Status,
+    /// Here is another machine's card.
+    Exchange(Box<Card>),
+    /// The same from a machine with shards. Releases before 0.3.0 refuse it, and so never join such a group.
+    ShardExchange(Box<Card>),
+    /// Add this to what the roster says of shards.
+    Amend(Sharding),
+    /// Pass this to the data node of a machine with shards.
+    Order(Order),
+    /// Take this machine out of the group.
+    Remove(Id),
+    /// Retire these passwords when their time is up.
+    Rotate(Rotation),
+    /// Set one of [`RECORD_SETTINGS`] on the data node, which admits no client while it is blocked.
+    Set(String, String),
+    /// Compare the copies, and put this ticket in the result.
+    Verify(u64),
+    /// Begin a cutover with this ticket.
+    Cutover(u64),
+    /// Stop warning of this possible loss.
+    ConfirmLoss(Loss),
+}
+
+/// What a machine says of itself. Its promise and its roster are on its disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Card {
+    /// Who it is.
+    pub me: Machine,
+    /// Grows within a process whenever the others should hear of it at once.
+    pub version: u64,
+    /// `None` until it is a member.
+    pub roster: Option<Roster>,
+    /// What it offers towards founding a group, until then.
+    pub offer: Offer,
+    /// The state of its roles.
+    pub health: Health,
+    /// The newest comparison of the copies that it knows.
+    pub verification: Option<Verification>,
+    /// What the other machines held when it last heard them.
+    pub last_held: BTreeMap<Id, Holding>,
+    /// What it is waiting for, in sentences.
+    pub problems: Vec<String>,
+    /// Orders its copy of the group's users among those of other machines.
+    pub users_stamp: Vec<u64>,
+    /// That copy, in a reply to a machine with an older one.
+    pub users: Option<Vec<User>>,
+    /// Neither a master nor most machines confirm its copy, so only a member's login may change anything here.
+    pub doubts_logins: bool,
+    /// What should change in its options, in sentences.
+    pub advice: Vec<String>,
+    /// Present while it watches a server that the group moves in from.
+    pub moving: Option<Progress>,
+    /// In a reply, its clock in Unix milliseconds.
+    pub clock: Option<u64>,
+}
+
+/// A machine's part in a founding.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Offer {
+    /// The name that it is configured with.
+    pub name: String,
+    /// Its `--peers`, for messages.
+    pub peers: String,
+    /// The machines of that list, once all have answered that they are empty.
+    pub view: Vec<Id>,
+    /// The founder that it has accepted.
+    pub founder: Option<Id>,
+    /// Its directory holds another server's data.
+    pub has_data: bool,
+    /// Its `--shards`, and what goes with that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sharding: Option<Sharding>,
+    /// What it has found at its `--from`. Releases before 0.3.0 do not tell.
+    pub found: Option<Found>,
+    /// It is about to found a group alone.
+    pub is_alone: bool,
+}
+
+/// One of the group's users, as far as the Sentinel port needs it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct User {
+    /// Its name.
+    pub name: String,
+    /// The hashes of its passwords.
+    pub hashes: Vec<String>,
+    /// Any password will do.
+    pub is_open: bool,
+    /// It may change users.
+    pub is_admin: bool,
+}
+
+impl Card {
+    /// Reads a reply.
+    pub fn parse(text: &[u8]) -> Result<Card, String> {
+        let card: Card = membership::decode(text)?;
+        card.check().map(|()| card)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let is_valid = self.me.is_valid()
+            && self.health.shards.as_ref().is_none_or(|it| it.is_valid(self.me.id))
+            && self.roster.as_ref().is_none_or(Roster::is_valid)
+            && self.health.master.as_ref().is_none_or(|(host, _)| stdx::is_host(host))
+            && self.users.iter().flatten().flat_map(|it| &it.hashes).all(|it| is_hash(it));
+        if is_valid { Ok(()) } else { Err("it has an invalid name, address or hash".into()) }
+    }
+}
+
+impl Request {
+    /// The request that carries a card.
+    pub fn exchange(card: &Card) -> Request {
+        let kind = if card.me.place.is_some() { Request::ShardExchange } else { Request::Exchange };
+        kind(Box::new(card.clone()))
+    }
+
+    /// Reads the argument.
+    pub fn parse(text: &[u8]) -> Result<Request, String> {
+        let request = match membership::decode(text)? {
+            Request::ShardExchange(card) => Request::Exchange(card),
+            request => request,
+        };
+        match &request {
+            Request::Exchange(card) | Request::ShardExchange(card) => card.check()?,
+            Request::Amend(sharding) if !sharding.is_valid() => {
+                return Err("it has an invalid number of shards or databases".into());
+            }
+            Request::Amend(_) | Request::Order(_) => {}
+            Request::Set(name, _) => {
+                if !RECORD_SETTINGS.contains(&name.as_str()) {
+                    return Err(format!("only {} can be set", RECORD_SETTINGS.join(" and ")));
+                }
+            }
+            Request::Status
+            | Request::ConfirmLoss(_)
+            | Request::Verify(_)
+            | Request::Cutover(_)
+            | Request::Remove(_)
+            | Request::Rotate(_) => {}
+        }
+        Ok(request)
+    }
+}

@@ -1,0 +1,42 @@
+//! What a machine measures for the [verdict](crate::verdict), beyond its place in the replication.
+
+use super::Id;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The generation and epoch that began without a complete copy.
+pub type Loss = [u64; 2];
+
+/// Facts only: the verdict decides what they mean.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vitals {
+    /// It is shutting down.
+    pub is_stopping: bool,
+    /// Why its disk stores nothing.
+    pub disk_error: Option<String>,
+    /// The bytes that are free there.
+    pub disk_free: Option<u64>,
+    /// The size of the AOF after its last rewrite.
+    pub rewrite_bytes: u64,
+    /// The bytes that count toward `maxmemory`.
+    pub memory_used: u64,
+    /// How many it could hold as master.
+    pub memory_limit: Option<u64>,
+    /// Beyond that, it may evict any key.
+    pub evicts: bool,
+    /// How many seconds its clock is ahead of each other machine's.
+    pub clock_ahead: BTreeMap<Id, i64>,
+    /// The ports of other machines that have not answered it for some seconds.
+    pub silent_ports: BTreeSet<(Id, u16)>,
+    /// The number of voters in the sync record.
+    pub voters: usize,
+    /// The last possible loss in that record.
+    pub loss: Option<Loss>,
+    /// The seconds for which a continuous backup has had no new restorable point.
+    pub backup_age: Option<u64>,
+    /// That backup has none at all.
+    pub is_backup_empty: bool,
+    /// The seconds until its TLS certificate expires.
+    pub certificate_left: Option<u64>,
+}

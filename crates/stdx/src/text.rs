@@ -1,0 +1,29 @@
+//! Texts that several crates must write in the same way.
+
+use std::collections::BTreeSet;
+
+/// Text from a peer as one line that is safe for a terminal: control characters are escaped.
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) }
+    }
+    shown
+}
+
+/// SHA-256 in hexadecimal digits, as ACL rules have it.
+pub fn password_hash(password: &[u8]) -> String {
+    use sha2::Digest;
+    use std::fmt::Write;
+    sha2::Sha256::digest(password).iter().fold(String::with_capacity(64), |mut text, byte| {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+/// Database numbers as `--spread` takes them: `0,2` or `none`.
+pub fn show_spread(spread: &BTreeSet<u16>) -> String {
+    let numbers: Vec<String> = spread.iter().map(u16::to_string).collect();
+    if numbers.is_empty() { "none".into() } else { numbers.join(",") }
+}
