@@ -202,6 +202,20 @@ class Network:
         for host in hosts:
             sh("ip", "link", "set", host.outer, "master", self.bridges[1])
 
+    @contextlib.contextmanager
+    def severed(self, host, others):
+        """Silently drops the packets between a host and these others. The test itself still reaches them all."""
+        directions = [pair for other in others for pair in ((host, other), (other, host))]
+
+        def neighbours(verb, *words):
+            for source, target in directions:
+                sh("ip", "-n", source.namespace, "neigh", verb, target.ip, "dev", f"{source.outer}i", *words)
+
+        # No device has this address.
+        neighbours("replace", "lladdr", "02:00:00:00:00:01", "nud", "permanent")
+        yield
+        neighbours("del")
+
     def heal(self):
         for host in self.hosts:
             sh("ip", "link", "set", host.outer, "master", self.bridges[0])

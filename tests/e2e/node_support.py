@@ -51,9 +51,12 @@ class Machine(Process):
         self.process = None
         return self.log()
 
+    def connect(self, port):
+        return Raw(self.ip, port)
+
     def at(self, port, *words, login=None):
         """One command on one of its ports. An error reply, of the login too, is returned."""
-        connection = Raw(self.ip, port)
+        connection = self.connect(port)
         try:
             login = [self.password] if login is None else login
             reply = connection.command("AUTH", *login) if login else None

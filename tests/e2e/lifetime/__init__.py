@@ -1,0 +1,19 @@
+"""The life of a group: random operations and faults on real machines (see docs/internals/testing.md).
+
+| Module         | Job                                                         |
+|----------------|-------------------------------------------------------------|
+| `plan`         | Steps, their choices and their text; the table of actions   |
+| `known_faults` | What the product gets wrong, and the test avoids or excuses |
+| `fleet`        | The machines and the operator's tools                       |
+| `clients`      | The load, which checks every reply                          |
+| `backups`      | Recorded moments, and their restores                        |
+| `life`         | What the group must hold, and the checks after each step    |
+| `changes`      | Actions on users, settings and data                         |
+| `faults`       | Actions that break machines                                 |
+| `operations`   | Actions that change the machines on purpose                 |
+| `runner`       | The loop over the steps                                     |
+"""
+
+import pytest
+
+pytest.register_assert_rewrite(*(f"lifetime.{name}" for name in ("backups", "life", "changes", "faults", "operations")))

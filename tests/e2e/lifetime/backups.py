@@ -1,0 +1,86 @@
+"""The group's archive, and moments whose data a restore must bring back."""
+
+import contextlib
+import os
+from dataclasses import dataclass
+
+from backup_support import RECOVERY, Archive, contents, moment
+from harness import PRODUCT, wait_until
+from lifetime.known_faults import is_known
+
+
+def read_data(node):
+    """The keys of the databases 0 and 1, and the version of the application's function."""
+    return contents([node], (0, 1)) | {"function": node.cmd("FCALL", "version", 1, "key")}
+
+
+@dataclass
+class Moment:
+    series: int
+    time: int
+    data: dict
+    promotions: int
+    was_restored: bool = False
+
+
+class Backups:
+    def __init__(self, fleet):
+        self.fleet, self.archive = fleet, Archive(fleet.world, fleet.archive)
+        self.series, self.moments = 0, []
+        self.reader = fleet.world.server(PRODUCT, name="restored", start=False)
+
+    def record(self, data):
+        """The load must be paused."""
+        self.moments.append(Moment(self.series, moment(), data, self._promotions()))
+
+    def _promotions(self):
+        return sum(process.log().count("MASTER MODE enabled") for process in self.fleet.world.processes)
+
+    def _may_be_in_gap(self, recorded):
+        """The archive was last seen to be current two moments earlier."""
+        index = self.moments.index(recorded)
+        around = self.moments[max(index - 2, 0):index + 2]
+        promotions = around[-1].promotions - around[0].promotions
+        return is_known("backup-gap") and promotions >= 2 and not recorded.was_restored
+
+    def wait_past(self, time):
+        def is_past():
+            listing = self.archive.list()
+            assert listing["number"] <= self.series, "the archive takes the group for another"
+            return listing["number"] == self.series and (listing["newest"] or 0) >= time
+        wait_until(is_past, f"series {self.series} of the archive reaches {time}", RECOVERY, 0.2)
+
+    def wait_recorded(self):
+        """For a crash of all machines, which may cost the archive its last interval."""
+        self.wait_past(self.moments[-1].time)
+
+    def writers(self):
+        """The machine whose child process writes the archive, unless that is changing."""
+        if follower := self.archive.list()["follower"]:
+            with contextlib.suppress(ProcessLookupError):
+                return [machine for machine in self.fleet.machines if machine.pid == os.getpgid(follower["pid"])]
+        return []
+
+    def _restore(self, series, *words):
+        self.archive.run("restore", "--yes", *["--series", series] * (self.series > 1), *words)
+
+    def restore_into(self, machine, series, *words):
+        self.archive.environment["REDISCLI_AUTH"] = self.fleet.passwords["default"]
+        self._restore(series, "--to", machine.address, *self.fleet.tool_options(), *words)
+
+    def rehearse(self, recorded):
+        """Restores a moment to a file, and reads that with a single server."""
+        self.wait_past(recorded.time)
+        file, layout = self.reader.dir / "dump.rdb", ["--real-databases"] if self.fleet.shards else []
+        try:
+            self._restore(recorded.series, "--until", f"@{recorded.time / 1000:.3f}", "--output", file, *layout)
+        except AssertionError as error:
+            if "is in a gap" not in str(error) or not self._may_be_in_gap(recorded):
+                raise
+            print(f"      excused as backup-gap: {error}")
+            return
+        recorded.was_restored = True
+        restored = read_data(self.reader.start())
+        assert restored == recorded.data, f"the restore of the moment {recorded.time} differs"
+        self.reader.kill9()
+        file.unlink()
