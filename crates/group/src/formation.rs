@@ -12,6 +12,7 @@ mod alone;
 mod copies;
 mod founding;
 mod joining;
+mod remarks;
 mod renewal;
 mod sharding;
 mod source;
@@ -19,8 +20,8 @@ mod source;
 mod tests;
 
 use crate::wire::{
-    Card, Found, Health, Holding, Id, Inherited, MACHINES_MIN, MOST_ARE_DOWN, Machine, Offer,
-    Origin, Request, Roster, Saved, Sharding, absence_remedy, sentinel_id, show_id,
+    Card, Found, Health, Holding, Id, Inherited, MACHINES_MIN, Machine, Offer, REVISION, Request,
+    Roster, Saved, Sharding, sentinel_id, show_id,
 };
 pub use source::{Need, SourceKind};
 use std::collections::BTreeMap;
@@ -224,7 +225,7 @@ impl Formation {
             found: Some(self.found.clone()),
             is_alone: self.settings.expect == Some(1),
         };
-        Card {
+        let mut card = Card {
             me: self.me.clone(),
             version: self.version,
             roster: self.saved.roster.clone(),
@@ -233,9 +234,11 @@ impl Formation {
             verification: self.saved.verification.clone(),
             last_held: self.last_held(),
             problems: self.problems.clone(),
-            advice: self.advice(),
+            revision: REVISION,
             ..Card::default()
-        }
+        };
+        self.add_remarks(&mut card);
+        card
     }
 
     /// Whom to ask, and whether the group's password may go there. An address that a member has left may be anybody's.
@@ -506,12 +509,7 @@ impl Formation {
         self.has_announced = true;
         self.settle_shared_place();
         self.follow_health();
-        self.note_strangers();
-        if self.me.host.is_empty() && self.machines().len() > 1 {
-            self.problems.push(
-                "This machine cannot tell its own address, because it reaches no peer. If they will not return, set --announce.".into(),
-            );
-        }
+
         let has_only_members = self.has_only_members();
         let Some(roster) = &mut self.saved.roster else { return };
         roster.is_established |= self.health.has_record || self.health.has_voted;
@@ -556,61 +554,5 @@ impl Formation {
             && healths.iter().all(|health| {
                 health.is_copy() && !health.seen.is_empty() && health.seen.iter().all(is_member)
             })
-    }
-
-    fn note_strangers(&mut self) {
-        let Some(ours) = &self.saved.roster else { return };
-        let mut problems = Vec::new();
-        for (at, answer) in self.answers() {
-            match answer {
-                Answer::Machine(card) => {
-                    let other = card.roster.as_ref().filter(|theirs| !ours.is_same_group(theirs));
-                    problems.extend(other.map(|theirs| format!(
-                        "{at} belongs to another group ({}, and this one is {}), and is ignored. Two groups never merge: correct \
-                         --peers, or give the machines of one group empty directories.",
-                        show_id(theirs.group),
-                        show_id(ours.group)
-                    )));
-                }
-                Answer::Refused if !ours.has_guests => problems.push(format!(
-                    "{at} refuses this machine's login and its password. It belongs to another group, or is new and has a wrong \
-                     password, or this machine was removed."
-                )),
-                _ => {}
-            }
-        }
-        if self.is_lone_founder() && self.machines().len() == 1 && self.hears_unknown_member() {
-            problems.push(
-                "A machine of another group calls this one. If this machine has lost its directory, that group has the older data: \
-                 start again with an empty directory, and with one of its machines in --peers."
-                    .into(),
-            );
-        }
-        if matches!(ours.origin, Some(Origin::File(_)))
-            && !ours.is_established
-            && ours.first_master().is_none()
-        {
-            problems.push("The machine with the file of --from is gone. Start all machines again with empty directories.".into());
-        }
-        let absent = |it: &&Machine| it.id != self.me.id && self.card_of(it.id).is_none();
-        let lacks_majority = ours.is_established
-            && ours.sharding.is_none()
-            && !ours.has_guests
-            && !self.hears_most()
-            && !self.health.is_serving();
-        for machine in self.machines().into_iter().filter(absent) {
-            let (id, at) = (show_id(machine.id), machine.address());
-            problems.push(match lacks_majority {
-                true => format!("Machine {id} at {at} does not answer."),
-                false => {
-                    format!("Machine {id} at {at} does not answer. {}", absence_remedy(machine.id))
-                }
-            });
-        }
-        let advice = lacks_majority.then(|| MOST_ARE_DOWN.into()).or_else(|| {
-            self.health.advice().filter(|_| ours.source().is_none() || ours.is_established)
-        });
-        problems.extend(advice.map(|advice| format!("Blocked, {advice}")));
-        self.problems = problems;
     }
 }

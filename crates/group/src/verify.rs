@@ -3,6 +3,7 @@
 //! The master's machine begins a round, reads each copy's digest from its card, and publishes a [`Verification`]. Every machine
 //! stores the newest one, so the schedule and the metrics outlast failovers and restarts.
 
+use crate::formation::Formation;
 use crate::wire::{Health, Id, Sample, Verification};
 use std::collections::BTreeMap;
 use stdx::MonoMs;
@@ -12,11 +13,13 @@ const RETRY_MS: u64 = 3_600_000;
 /// A replica gets this long, and [`SLOWER`] times the master's own time.
 const GRACE_MS: u64 = 30_000;
 const SLOWER: u64 = 4;
+/// The pause before a difference is checked again. It grows fourfold each time, since a round may cause a full sync.
+const RECHECK_MS: u64 = 1000;
 /// By then every machine that answers has shown a card from after the round began.
 const CARDS_MS: u64 = 2000;
 
 /// What a step sees.
-pub struct View<'a> {
+pub struct Copies<'a> {
     /// The monotonic clock.
     pub now: MonoMs,
     /// The wall clock.
@@ -27,6 +30,34 @@ pub struct View<'a> {
     pub machines: BTreeMap<Id, Option<&'a Health>>,
     /// The newest result.
     pub latest: Option<&'a Verification>,
+}
+
+impl Copies<'_> {
+    /// What a machine knows now.
+    pub fn of(formation: &Formation, now: MonoMs, unix_ms: u64) -> Copies<'_> {
+        Copies {
+            now,
+            unix_ms,
+            me: formation.me().id,
+            machines: formation.siblings(),
+            latest: formation.saved().verification.as_ref(),
+        }
+    }
+
+    /// Whether a difference may have ended: the master has changed, or a machine no longer has the data that differed.
+    fn may_be_repaired(&self) -> bool {
+        let Some(latest) = self.latest else { return false };
+        let has_changed = |id: &Id| {
+            self.machines.get(id).is_some_and(|health| {
+                let digest = health.and_then(|it| it.digest).filter(|it| it.1.is_digest());
+                latest.master != self.me
+                    || !latest.is_complete()
+                    || digest.is_none_or(|it| it.0 != latest.round)
+            })
+        };
+        self.machines.values().all(|it| it.is_some_and(Health::is_copy))
+            && latest.differing.iter().any(has_changed)
+    }
 }
 
 /// What a step asks for.
@@ -55,6 +86,8 @@ pub struct Verifier {
     next_round: u64,
     requested: Option<u64>,
     running: Option<Round>,
+    /// The rounds that this master has begun by itself since the copies were last equal.
+    rechecks: u32,
 }
 
 impl Verifier {
@@ -66,6 +99,7 @@ impl Verifier {
             next_round: seed >> 2,
             requested: None,
             running: None,
+            rechecks: 0,
         }
     }
 
@@ -75,7 +109,7 @@ impl Verifier {
     }
 
     /// Does what is due.
-    pub fn step(&mut self, view: &View) -> Option<Action> {
+    pub fn step(&mut self, view: &Copies) -> Option<Action> {
         let is_new = |ticket: &u64| view.latest.is_none_or(|latest| latest.ticket != *ticket);
         let requested = self.requested.take().filter(is_new);
         if !view.machines.get(&view.me)?.is_some_and(Health::is_serving) {
@@ -93,6 +127,9 @@ impl Verifier {
         }
         let ticket = requested.or(self.is_due(view).then_some(0))?;
         self.next_round += 1;
+        let differs = view.latest.is_some_and(|it| !it.differing.is_empty());
+        self.rechecks =
+            if differs { self.rechecks.saturating_add((ticket == 0).into()) } else { 0 };
         let result = Verification {
             round: self.next_round,
             ticket,
@@ -103,19 +140,20 @@ impl Verifier {
         Some(Action::Begin(self.next_round))
     }
 
-    fn is_due(&self, view: &View) -> bool {
+    fn is_due(&self, view: &Copies) -> bool {
         let is_complete = view.latest.is_some_and(Verification::is_complete);
         let pause = if is_complete { self.interval_ms } else { self.interval_ms.min(RETRY_MS) };
         // A time far in the future is from a wrong clock.
         let age =
             view.latest.map_or(view.now.since(self.started), |it| it.ended.abs_diff(view.unix_ms));
-        pause > 0 && age >= pause
+        (pause > 0 && age >= pause)
+            || (view.may_be_repaired() && age >= RECHECK_MS << (2 * self.rechecks.min(8)))
     }
 }
 
 impl Round {
     /// True once there is a finding for every machine.
-    fn collect(&mut self, view: &View) -> bool {
+    fn collect(&mut self, view: &Copies) -> bool {
         let Verification { findings, round, .. } = &mut self.result;
         if let Some(own) = findings.get(&view.me) {
             let wait =
@@ -137,7 +175,7 @@ impl Round {
         view.machines.keys().all(|id| findings.contains_key(id))
     }
 
-    fn finish(self, view: &View) -> Verification {
+    fn finish(self, view: &Copies) -> Verification {
         let (result, before) = (self.result, view.latest.cloned().unwrap_or_default());
         // The master agrees with itself, which clears it only if it was compared with all the others.
         let differs = |id: &Id| match result.agrees(*id) {

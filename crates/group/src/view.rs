@@ -1,6 +1,161 @@
-//! The group as its roster and cards show it.
+//! The group as its roster and cards show it: machines, spares and replica sets.
+//!
+//! A machine builds it from the cards that it hears, and a tool from those that it fetches. It states facts, and judges nothing.
 
 pub mod balance;
+#[cfg(test)]
+pub(crate) mod example;
 mod layout;
+mod replica_set;
 
 pub use layout::{Layout, Member, Presence, zone_count};
+pub use replica_set::{ReplicaSet, Votes};
+
+use crate::wire::{Card, Id, Loss, Machine, Roster, Server, ShardId, Vitals};
+use std::collections::BTreeMap;
+
+/// How far a group has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase<'a> {
+    /// It has no sync record yet.
+    Forming,
+    /// It follows the server of `--from`, and no machine has been master yet.
+    Following(&'a Server),
+    /// It was a Sentinel group, and still has servers that are not machines.
+    WithGuests,
+    /// Its machines alone hold the data.
+    Established,
+}
+
+impl Phase<'_> {
+    /// The phase that a roster records.
+    pub fn of(roster: &Roster) -> Phase<'_> {
+        match roster.source() {
+            _ if roster.has_guests => Phase::WithGuests,
+            _ if roster.is_established => Phase::Established,
+            Some(source) => Phase::Following(source),
+            None => Phase::Forming,
+        }
+    }
+}
+
+/// One look at a group.
+pub struct View<'a> {
+    /// The machines.
+    pub roster: &'a Roster,
+    /// The time of the look.
+    pub unix_ms: u64,
+    cards: BTreeMap<Id, &'a Card>,
+    layout: Option<Layout>,
+}
+
+impl<'a> View<'a> {
+    /// `cards` are those of the machines that answer.
+    pub fn new(
+        roster: &'a Roster,
+        cards: impl IntoIterator<Item = &'a Card>,
+        unix_ms: u64,
+    ) -> View<'a> {
+        let mut cards: BTreeMap<Id, &Card> = cards.into_iter().map(|it| (it.me.id, it)).collect();
+        cards.retain(|id, _| roster.machines.get(id).is_some_and(|it| !roster.is_replaced(it)));
+        let layout = Layout::of(roster, |id| Some(&cards.get(&id)?.health));
+        View { roster, unix_ms, cards, layout }
+    }
+
+    /// How far the group has come.
+    pub fn phase(&self) -> Phase<'a> {
+        Phase::of(self.roster)
+    }
+
+    /// Where the slots are; `None` without shards.
+    pub fn layout(&self) -> Option<&Layout> {
+        self.layout.as_ref()
+    }
+
+    /// The cards of the active machines that answer.
+    pub fn cards(&self) -> impl Iterator<Item = &'a Card> {
+        self.cards.values().copied()
+    }
+
+    /// One of those.
+    pub fn card(&self, id: Id) -> Option<&'a Card> {
+        self.cards.get(&id).copied()
+    }
+
+    /// What a machine measures, if it answers and its release tells that.
+    pub fn vitals(&self, id: Id) -> Option<&'a Vitals> {
+        self.card(id)?.health.vitals.as_ref()
+    }
+
+    /// The number of machines that the group counts on.
+    pub fn size(&self) -> usize {
+        self.roster.active().count()
+    }
+
+    /// Whether so many are most of those.
+    pub fn is_majority(&self, count: usize) -> bool {
+        count > self.size() / 2
+    }
+
+    /// The replica sets that have a master or lack one. A plain group is one replica set that owns everything.
+    pub fn sets(&self) -> Vec<ReplicaSet<'_>> {
+        let Some(layout) = &self.layout else { return vec![self.set(None)] };
+        let listed = self.roster.machines.values().filter_map(Machine::shard);
+        let mut shards: Vec<ShardId> = listed.chain(layout.leads.keys().copied()).collect();
+        shards.sort_by_key(|shard| (shard.number(), *shard));
+        shards.dedup();
+        let sets = shards.into_iter().map(|shard| self.set(Some(shard)));
+        sets.filter(|set| set.lead().is_some() || set.is_blocked()).collect()
+    }
+
+    /// The machines with this [`Machine::shard`]. With shards, `None` gives the spares, which own nothing.
+    pub fn set(&self, shard: Option<ShardId>) -> ReplicaSet<'_> {
+        ReplicaSet { view: self, shard }
+    }
+
+    /// The serving master that changes users and settings.
+    pub fn root_master(&self) -> Option<&Card> {
+        match &self.layout {
+            Some(layout) => self.set(Some(layout.root()?)).serving(),
+            None => self.set(None).serving(),
+        }
+    }
+
+    /// The address of a master that is not a machine, while the group is moving in.
+    pub fn guest_master(&self) -> Option<&'a (String, u16)> {
+        let healths = || self.cards().map(|card| &card.health);
+        let is_guest = self.phase() == Phase::WithGuests && healths().all(|it| !it.is_master);
+        healths().find_map(|it| it.source.as_ref().or(it.master.as_ref().filter(|_| is_guest)))
+    }
+
+    /// Whether the machine `me`, whose view this is, is cut off from every master and from most machines.
+    pub fn is_isolated(&self, me: Id) -> bool {
+        // A master's data port may answer although its card does not arrive.
+        let follows =
+            self.card(me).is_some_and(|it| it.health.is_linked && it.health.master.is_some())
+                && self.cards().all(|it| !it.health.is_master);
+        self.roster.is_established
+            && !self.is_majority(self.cards.len())
+            && self.cards().all(|it| !it.health.is_serving())
+            && !follows
+    }
+
+    /// The machines that get no answer from this port.
+    pub fn cut_off_from(&self, machine: &Machine, port: u16) -> Vec<&'a Machine> {
+        let is_cut = |it: &Vitals| it.silent_ports.contains(&(machine.id, port));
+        self.roster.active().filter(|it| self.vitals(it.id).is_some_and(is_cut)).collect()
+    }
+
+    /// A possible loss that no operator has confirmed.
+    pub fn unconfirmed_loss(&self) -> Option<Loss> {
+        let losses = self.cards().filter_map(|card| card.health.vitals.as_ref()?.loss);
+        losses.filter(|loss| !self.roster.has_confirmed(*loss)).max()
+    }
+
+    /// Whether a machine that answers still accepts this one's secret from before the last change of a password.
+    pub fn accepts_old_secret(&self, machine: &Machine) -> bool {
+        let entries =
+            self.cards().filter_map(|card| card.roster.as_ref()?.machines.get(&machine.id));
+        entries.chain([machine]).any(|entry| self.roster.owes_renewal(entry))
+    }
+}

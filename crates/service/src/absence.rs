@@ -1,7 +1,7 @@
 //! Extends the backlog while another machine is away. Every machine does so, because any may be master when that one returns.
 
-use group::verdict::Facts;
-use group::wire::Id;
+use group::view::View;
+use group::wire::{Card, Id};
 use runtime::log;
 
 #[derive(Default)]
@@ -10,16 +10,16 @@ pub struct Absence {
 }
 
 impl Absence {
-    pub fn step(&mut self, node: &node::Node, me: Id, facts: &Facts<'_>) {
+    pub fn step(&mut self, node: &node::Node, me: Id, view: &View<'_>) {
         let is_away = |id: Id| {
-            facts.healths.get(&id).is_none_or(|health| {
+            view.card(id).is_none_or(|Card { health, .. }| {
                 !health.is_copy() || health.vitals.as_ref().is_some_and(|it| it.is_stopping)
             })
         };
-        let shard = facts.roster.machines.get(&me).and_then(|it| it.shard());
-        let is_spare = shard.is_none() && facts.roster.sharding.is_some();
+        let shard = view.roster.machines.get(&me).and_then(|it| it.shard());
+        let is_spare = shard.is_none() && view.roster.sharding.is_some();
         let is_wanted = !is_spare
-            && facts.roster.active().any(|it| it.id != me && it.shard() == shard && is_away(it.id));
+            && view.roster.active().any(|it| it.id != me && it.shard() == shard && is_away(it.id));
         if std::mem::replace(&mut self.is_extended, is_wanted) != is_wanted {
             node.extend_backlog(is_wanted);
             let line = match is_wanted {

@@ -16,10 +16,10 @@ use crate::shards::{self, setup};
 use crate::upkeep::{self, Upkeep};
 use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
 use group::formation::{Answer, Formation, Input, Settings};
-use group::verdict::{Facts, State, Verdict};
+use group::verdict::{self, State, Status};
 use group::verify::{Action, Verifier};
 use group::wire::{
-    Card, Health, Id, LOGIN_IN_DOUBT, Local, Machine, NO_PASSWORD, Request, Roster, Saved,
+    Card, Code, Health, Id, LOGIN_IN_DOUBT, Local, Machine, NO_PASSWORD, Request, Roster, Saved,
     Sharding, User, is_login_name, show_id,
 };
 use os::mpsc::{Receiver, Sender, channel};
@@ -67,9 +67,9 @@ pub struct Board {
     pub own_logins: Vec<Login>,
     /// How a tool logs in, once the roles run.
     pub login: Option<Option<Login>>,
-    /// See [`Facts::is_isolated`].
+    /// See [`View::is_isolated`].
     pub is_isolated: bool,
-    verdict: Verdict,
+    verdict: Status,
     disk: DiskProbe,
 }
 
@@ -84,12 +84,8 @@ impl Board {
         card
     }
 
-    pub fn current_verdict(&self) -> Verdict {
-        let mut verdict = self.verdict.clone();
-        if verdict.state == State::Ok && self.disk.hangs() {
-            verdict.state = State::Degraded;
-        }
-        verdict
+    pub fn current_verdict(&self) -> Status {
+        verdict::with_disk_error(self.verdict.clone(), &self.current_card())
     }
 }
 
@@ -109,7 +105,7 @@ impl Service {
     }
 
     /// How the group stands, as far as this machine can tell.
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Status {
         lock(&self.board).current_verdict()
     }
 
@@ -217,7 +213,7 @@ struct Driver {
     member_refused_at: Option<i64>,
     disk: DiskProbe,
     observer: Observer,
-    verdict: Verdict,
+    verdict: Status,
     response: Response,
     isolation: Isolation,
     absence: Absence,
@@ -293,7 +289,7 @@ impl Driver {
         Driver {
             observer: Observer::new(disk.clone(), Arc::clone(tls)),
             disk,
-            verdict: Verdict::default(),
+            verdict: Status::default(),
             response: Response::default(),
             isolation: Isolation::new(options.isolation_timeout_secs),
             absence: Absence::default(),
@@ -469,13 +465,14 @@ impl Driver {
         if !self.moving.lacks_master(self.formation.saved().roster.as_ref()) {
             self.upkeep.step(&roles, &self.formation, &health);
         }
-        if let Some(facts) = self.formation.facts() {
-            self.verdict = facts.verdict();
-            self.response.step(now, &roles, self.formation.me().id, &facts, &self.verdict);
+        let card = self.card();
+        if let Some(view) = self.formation.view(&card, crate::unix_ms()) {
+            self.verdict = verdict::judge(&view);
+            self.response.step(now, &roles, self.formation.me().id, &view, &self.verdict);
             if let Some((data, router)) = roles.data.as_ref().zip(roles.router.as_ref()) {
-                self.absence.step(data.role().node(), self.formation.me().id, &facts);
+                self.absence.step(data.role().node(), self.formation.me().id, &view);
                 let is_cut_off = self.is_isolated();
-                self.isolation.step(now, facts.roster, is_cut_off).inspect(|it| log::warning(it));
+                self.isolation.step(now, view.roster, is_cut_off).inspect(|it| log::warning(it));
                 router.role().set_isolated(self.isolation.is_closed());
             }
         }
@@ -485,9 +482,11 @@ impl Driver {
         self.watch_contacts()
     }
 
-    /// See [`Facts::is_isolated`].
+    /// See [`View::is_isolated`].
     fn is_isolated(&self) -> bool {
-        self.formation.facts().is_some_and(|it| Facts::is_isolated(&it, self.formation.me().id))
+        self.formation
+            .view(&self.card(), 0)
+            .is_some_and(|it| it.is_isolated(self.formation.me().id))
     }
 
     fn listen_for_members(&mut self, now: MonoMs, roles: &Roles) {
@@ -513,7 +512,11 @@ impl Driver {
     }
 
     fn verify(&mut self, data: &server::data::Server) {
-        match self.verifier.step(&self.formation.copies(crate::unix_ms())) {
+        match self.verifier.step(&group::verify::Copies::of(
+            &self.formation,
+            now(),
+            crate::unix_ms(),
+        )) {
             Some(Action::Begin(round)) => data.begin_digest(round),
             Some(Action::Resync(round)) => data.replace_data_of(round),
             Some(Action::Publish(result)) => {
@@ -664,13 +667,24 @@ impl Driver {
         }
     }
 
-    fn publish(&mut self) {
-        let (mut card, saved) = (self.formation.card(), self.formation.saved());
+    fn card(&self) -> Card {
+        let mut card = self.formation.card();
         card.doubts_logins = self.doubts_logins();
         card.moving = self.moving.follower.as_ref().map(|it| it.progress().clone());
-        card.problems.extend(
-            logins::ignores_password(&self.options, &self.users.1).then(|| NO_PASSWORD.into()),
-        );
+        if logins::ignores_password(&self.options, &self.users.1) {
+            card.add_remark(Code::NoPassword, NO_PASSWORD.into());
+        }
+        card
+    }
+
+    fn publish(&mut self) {
+        let (mut card, saved) = (self.card(), self.formation.saved());
+        let lacking = self
+            .verdict
+            .findings
+            .iter()
+            .filter(|it| matches!(it.code, Code::Absent | Code::Blocked));
+        card.problems.extend(lacking.map(|it| it.text.clone()));
         let is_running = lock(&self.roles).router.is_some();
         let mut board = lock(&self.board);
         if let Some(durable) = self.durable.as_ref().filter(|durable| *durable != saved) {

@@ -3,9 +3,10 @@
 use crate::driver::Board;
 use crate::roles::Roles;
 use crate::{Options, lock};
-use group::verdict::{State, Verdict};
+use group::verdict::{Severity, State, Status};
 use group::wire::{Card, show_id};
 use runtime::tls::Tls;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use topology::Address;
@@ -73,18 +74,45 @@ fn routers(card: &Card) -> Vec<Router> {
     addresses.map(|address| Router { name: None, address }).collect()
 }
 
-fn verdict_metrics(verdict: &Verdict, out: &mut Metrics) {
+fn verdict_metrics(status: &Status, out: &mut Metrics) {
+    out.gauge(
+        "redoubt_group_machines",
+        "Machines that the group counts on.",
+        &[],
+        status.machines as f64,
+    );
     let help = "Whether any one machine may fail now, as far as this one can tell.";
-    out.flag("redoubt_group_ok", help, &[], verdict.state == State::Ok);
-    for finding in &verdict.findings {
-        let machine = finding.machine.map(show_id).unwrap_or_default();
-        let labels = [
-            ("level", finding.severity.as_str()),
-            ("code", finding.code.as_str()),
-            ("machine", &machine),
-        ];
-        out.flag("redoubt_group_finding", "A finding of `redoubt group status`.", &labels, true);
+    out.flag("redoubt_group_ok", help, &[], status.state == State::Ok);
+    let series: BTreeSet<_> =
+        status.findings.iter().map(|it| (it.severity, &it.code, it.machine)).collect();
+    for (severity, code, machine) in series {
+        let machine = machine.map(show_id).unwrap_or_default();
+        let labels = [("level", severity.as_str()), ("code", code.as_str()), ("machine", &machine)];
+        match severity {
+            // Rules that take any finding for a fault must stay silent.
+            Severity::Note => out.flag(
+                "redoubt_group_note",
+                "A note of `redoubt group status`.",
+                &labels[1..],
+                true,
+            ),
+            _ => out.flag(
+                "redoubt_group_finding",
+                "A finding of `redoubt group status`.",
+                &labels,
+                true,
+            ),
+        }
     }
+    let help = "Machines whose data differed from the master's when they were last compared.";
+    out.gauge("redoubt_group_differing_copies", help, &[], status.differing_copies as f64);
+    let help = "When all copies were last compared; 0 for never.";
+    out.gauge(
+        "redoubt_group_verified_timestamp_seconds",
+        help,
+        &[],
+        (status.verified_at / 1000) as f64,
+    );
 }
 
 fn shard_metrics(card: &Card, out: &mut Metrics) {
@@ -180,26 +208,10 @@ impl Source for Endpoint {
         roles.data.iter().for_each(|data| data.role().endpoint().metrics(out));
         roles.sentinel.iter().for_each(|sentinel| sentinel.role().group_metrics(out));
         roles.router.iter().for_each(|router| router.role().endpoint().metrics(out));
-        let machines = card.roster.iter().flat_map(|roster| roster.active()).count();
-        out.gauge(
-            "redoubt_group_machines",
-            "Machines that the group counts on.",
-            &[],
-            machines as f64,
-        );
+
         let help = "Whether this machine has the data and, in sync mode, a vote.";
         out.flag("redoubt_group_copy", help, &[], card.health.is_copy());
         verdict_metrics(&lock(&self.board).current_verdict(), out);
         shard_metrics(&card, out);
-        let verified = card.verification.clone().unwrap_or_default();
-        let help = "Machines whose data differed from the master's when they were last compared.";
-        out.gauge("redoubt_group_differing_copies", help, &[], verified.differing.len() as f64);
-        let help = "When all copies were last compared; 0 for never.";
-        out.gauge(
-            "redoubt_group_verified_timestamp_seconds",
-            help,
-            &[],
-            (verified.completed / 1000) as f64,
-        );
     }
 }

@@ -1,7 +1,7 @@
 //! One log for the three roles: the verdict's changes go in, and the roles' routine goes to `verbose`.
 
 use crate::roles::Roles;
-use group::verdict::{Severity, State, Verdict};
+use group::verdict::{Severity, State, Status};
 use group::wire::{Code, Id};
 use runtime::log;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub struct VerdictLog {
 }
 
 impl VerdictLog {
-    pub fn step(&mut self, now: MonoMs, roles: &Roles, verdict: &Verdict) {
+    pub fn step(&mut self, now: MonoMs, roles: &Roles, verdict: &Status) {
         if roles.router.is_none() || roles.is_stopping {
             return;
         }
@@ -45,7 +45,9 @@ impl VerdictLog {
         self.due.retain(|key, _| {
             verdict.findings.iter().any(|it| (it.code.clone(), it.machine) == *key)
         });
-        for finding in verdict.findings.iter().filter(|_| self.has_started) {
+        for finding in
+            verdict.findings.iter().filter(|it| self.has_started && it.severity != Severity::Note)
+        {
             let due =
                 self.due.entry((finding.code.clone(), finding.machine)).or_insert(now + LASTING_MS);
             if now < *due {

@@ -128,9 +128,12 @@ fn of_data(data: &server::data::Server) -> Health {
         min_copies: sync.map_or(0, |it| it.record.minimum() as u64),
         voters: sync.map_or(0, |it| it.record.voters.len() as u64),
         keys: Some(node.recent_key_count()),
-        digest: data.digest().map(|it| {
-            (it.round, it.sum.map_or(Sample::Busy, |(sum, keys)| Sample::Digest { sum, keys }))
-        }),
+        digest: data
+            .digest()
+            .filter(|it| it.sum.is_none() || it.incarnation == node.repl().link().incarnation())
+            .map(|it| {
+                (it.round, it.sum.map_or(Sample::Busy, |(sum, keys)| Sample::Digest { sum, keys }))
+            }),
         set_aside: data.set_aside().iter().map(|path| path.display().to_string()).collect(),
         settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
         offset: status.offset,

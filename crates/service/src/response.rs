@@ -1,8 +1,9 @@
 //! What a machine does about the verdict: it shows it, steps back in elections, and gives up the master's role.
 
 use crate::roles::Roles;
-use group::verdict::{Facts, Severity, Verdict};
-use group::wire::{Id, Machine};
+use group::verdict::{Status, is_impaired};
+use group::view::View;
+use group::wire::{Health, Id, Machine};
 use runtime::log;
 use stdx::MonoMs;
 
@@ -16,20 +17,23 @@ pub struct Response {
 }
 
 impl Response {
-    pub fn step(&mut self, now: MonoMs, roles: &Roles, me: Id, facts: &Facts, verdict: &Verdict) {
+    pub fn step(&mut self, now: MonoMs, roles: &Roles, me: Id, view: &View, verdict: &Status) {
         let Some((data, sentinel)) = roles.data.as_ref().zip(roles.sentinel.as_ref()) else {
             return;
         };
-        let (sentinel, name) = (sentinel.role().machine(), &facts.roster.name);
-        data.role().node().ha().set_impaired(facts.is_impaired(me));
-        let fields = fields(facts, verdict);
-        if facts.roster.sharding.is_some() {
+        let (sentinel, name) = (sentinel.role().machine(), &view.roster.name);
+        data.role()
+            .node()
+            .ha()
+            .set_impaired(view.card(me).is_some_and(|it| is_impaired(view, &it.me)));
+        let fields = verdict.to_fields();
+        if view.roster.sharding.is_some() {
             // The bus itself replaces a master whose disk has failed.
-            return show_in_info(roles, facts.roster.machines.get(&me), fields);
+            return show_in_info(roles, view.roster.machines.get(&me), fields);
         }
         sentinel.with_machine(|it| it.show_fields(fields));
 
-        let is_wanted = facts.should_hand_over(me) && !roles.is_stopping;
+        let is_wanted = should_hand_over(view, me) && !roles.is_stopping;
         self.hands_over_at = self.hands_over_at.or(Some(now + HAND_OVER_MS)).filter(|_| is_wanted);
         if self.hands_over_at.is_some_and(|at| now >= at)
             && sentinel.act(|it, now| it.replace_master(now, name))
@@ -60,16 +64,12 @@ fn show_in_info(roles: &Roles, me: Option<&Machine>, mut fields: Vec<(&'static s
     data.role().node().managed().show(fields);
 }
 
-/// The verdict in SENTINEL MASTER. Tabs separate the findings, because scripts read that reply by lines.
-fn fields(facts: &Facts, verdict: &Verdict) -> Vec<(&'static str, String)> {
-    let list = |severity| {
-        let found = verdict.findings.iter().filter(|it| it.severity == severity);
-        found.map(|it| format!("{}: {}", it.code, it.text)).collect::<Vec<_>>().join("\t")
-    };
-    vec![
-        ("group-state", verdict.state.as_str().into()),
-        ("group-machines", facts.roster.active().count().to_string()),
-        ("group-failures", list(Severity::Failure)),
-        ("group-warnings", list(Severity::Warning)),
-    ]
+/// Whether `me` is a master whose disk has failed, and the others can elect a better one without its vote.
+fn should_hand_over(view: &View, me: Id) -> bool {
+    let voters = || view.cards().filter(|it| it.health.is_seated && it.health.can_save());
+    let has_failed = |it: &Health| it.is_master && it.is_sync && it.is_member && !it.can_save();
+    view.card(me).is_some_and(|card| has_failed(&card.health))
+        && view.is_majority(voters().count())
+        && voters().all(|it| !it.health.is_master)
+        && voters().any(|it| it.health.is_copy() && !is_impaired(view, &it.me))
 }

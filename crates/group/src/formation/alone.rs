@@ -78,35 +78,4 @@ impl Formation {
             && (roster.is_established || roster.source().is_some())
             && master.is_none_or(|(host, _)| *host == only.host || !is_loopback(host))
     }
-
-    /// What the operator should change in this machine's options.
-    pub(super) fn advice(&self) -> Vec<String> {
-        let Some(roster) = &self.saved.roster else { return Vec::new() };
-        let is_own = |at: &stdx::Address| {
-            *at == self.me.address()
-                || matches!(self.contacts.get(at).and_then(|it| it.answer.as_ref()),
-                    Some(super::Answer::Machine(card)) if card.me.id == self.me.id)
-        };
-        let (count, names_others) =
-            (roster.active().count(), !self.resolved.values().flatten().all(is_own));
-        let advice = [
-            (
-                self.settings.expect == Some(1) && count > 1 && !names_others,
-                "List the other machines in its --peers, and remove --expect 1. Otherwise it could found a second group after \
-                 losing its directory.",
-            ),
-            (
-                count == 1 && self.me.host.is_empty(),
-                "It tells Sentinel clients a loopback address until another machine joins. For remote ones, set --announce.",
-            ),
-            (
-                self.settings.source.is_some()
-                    && roster.is_established
-                    && roster.source().is_none()
-                    && roster.file_holder().is_none(),
-                "Remove its --from, which has no effect in an existing group.",
-            ),
-        ];
-        advice.into_iter().filter(|it| it.0).map(|it| it.1.into()).collect()
-    }
 }

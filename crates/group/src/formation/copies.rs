@@ -1,8 +1,7 @@
 //! What the other machines' cards say of the data.
 
 use super::Formation;
-use crate::verdict::Facts;
-use crate::verify::View;
+use crate::view::View;
 use crate::wire::{Card, Health, Holding, Id, Machine, Verification};
 use membership::Reason;
 use std::collections::BTreeMap;
@@ -48,33 +47,21 @@ impl Formation {
         )
     }
 
-    /// `None` until this machine has a group.
-    pub fn facts(&self) -> Option<Facts<'_>> {
-        let healths = self.healths().into_iter().filter_map(|(id, it)| Some((id, it?))).collect();
-        Some(Facts { roster: self.saved.roster.as_ref()?, healths })
-    }
-
-    /// The active machines, with the health of those that answer.
-    fn healths(&self) -> BTreeMap<Id, Option<&Health>> {
-        let health = |id| {
-            if id == self.me.id { Some(&self.health) } else { Some(&self.card_of(id)?.health) }
-        };
-        self.machines().iter().map(|it| (it.id, health(it.id))).collect()
-    }
-
-    /// What the verifier sees.
-    pub fn copies(&self, unix_ms: u64) -> View<'_> {
-        let mut machines = self.healths();
+    /// The machines that should have this one's data, with the health of those that answer.
+    pub fn siblings(&self) -> BTreeMap<Id, Option<&Health>> {
         self.machines()
-            .iter()
-            .filter(|it| !self.is_sibling(it))
-            .for_each(|it| _ = machines.remove(&it.id));
-        View {
-            now: self.now,
+            .into_iter()
+            .filter(|it| self.is_sibling(it))
+            .map(|it| (it.id, self.health_of(it.id)))
+            .collect()
+    }
+
+    /// The group as this machine sees it, with `own` as its card. `None` until it has a group.
+    pub fn view<'a>(&'a self, own: &'a Card, unix_ms: u64) -> Option<View<'a>> {
+        Some(View::new(
+            self.saved.roster.as_ref()?,
+            self.member_cards().into_iter().chain([own]),
             unix_ms,
-            me: self.me.id,
-            machines,
-            latest: self.saved.verification.as_ref(),
-        }
+        ))
     }
 }

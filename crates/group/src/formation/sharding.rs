@@ -13,7 +13,7 @@ fn describe(sharding: Option<&Sharding>) -> String {
 }
 
 impl Formation {
-    fn health_of(&self, id: Id) -> Option<&Health> {
+    pub(super) fn health_of(&self, id: Id) -> Option<&Health> {
         if id == self.me.id { Some(&self.health) } else { Some(&self.card_of(id)?.health) }
     }
 

@@ -1,18 +1,23 @@
 //! The findings about one machine. Each text follows its name.
 
-use super::{Facts, Finding};
-use crate::wire::{Code, Machine, Vitals, absence_remedy};
+use super::{Finding, State, Status};
+use crate::view::{ReplicaSet, View};
+use crate::wire::{Card, Code, Machine, Vitals, show_id};
 
 /// A clock that differs from most others by more is wrong.
 const CLOCK_SECS: u64 = 5;
 const DAY_SECS: u64 = 86_400;
 const CERTIFICATE_SECS: u64 = 14 * DAY_SECS;
 
-pub(super) fn findings(facts: &Facts, machine: &Machine) -> Vec<Finding> {
-    let Some(health) = facts.healths.get(&machine.id) else {
-        let remedy =
-            if facts.lacks_majority() { String::new() } else { absence_remedy(machine.id) };
-        let text = format!("does not answer. {remedy}");
+pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
+    let set = view.set(machine.shard());
+    let Some(Card { health, .. }) = view.card(machine.id) else {
+        let remedy = format!(
+            "Start it, or a machine with an empty directory in its place. To go on without one, run `redoubt group remove {}`.",
+            show_id(machine.id)
+        );
+        let text =
+            format!("does not answer. {}", if set.needs_absent_machines() { "" } else { &remedy });
         return vec![Finding::failure(Code::Absent, text.trim_end()).about(machine)];
     };
     let no_copy =
@@ -23,11 +28,11 @@ pub(super) fn findings(facts: &Facts, machine: &Machine) -> Vec<Finding> {
     found.extend(is_stopping.then(|| Finding::failure(Code::Stopping, "is shutting down.")));
     // Each of these also keeps a port from answering.
     if found.is_empty() {
-        found.extend(ports(facts, machine));
+        found.extend(ports(view, machine));
     }
     match &health.vitals {
         Some(it) => found.extend(
-            [disk_space(it), memory(facts, it), clock(facts, it), certificate(it)]
+            [disk_space(it), memory(set, it), clock(view, it), certificate(it)]
                 .into_iter()
                 .flatten(),
         ),
@@ -36,18 +41,32 @@ pub(super) fn findings(facts: &Facts, machine: &Machine) -> Vec<Finding> {
             "runs an older release, which does not report its disk, memory and clock. Upgrade it.",
         )),
     }
+    found.extend(bus(view, machine));
     found.into_iter().map(|it| it.about(machine)).collect()
 }
 
-pub(super) fn is_impaired(facts: &Facts, machine: &Machine) -> bool {
+/// Adds a hung disk to a machine's last verdict, since that disk may keep the machine from judging again.
+pub fn with_disk_error(status: Status, card: &Card) -> Status {
+    let finding =
+        card.health.vitals.as_ref().and_then(disk_error).filter(|_| status.state == State::Ok);
+    match finding {
+        Some(finding) => status.with([finding.about(&card.me)]),
+        None => status,
+    }
+}
+
+/// Whether a machine should become master only if no other can.
+pub fn is_impaired(view: &View, machine: &Machine) -> bool {
+    let set = view.set(machine.shard());
     let is_unfit = |it: &Vitals| {
         it.is_stopping
             || it.disk_error.is_some()
-            || memory(facts, it).is_some()
-            || clock(facts, it).is_some()
+            || memory(set, it).is_some()
+            || clock(view, it).is_some()
     };
-    facts.vitals(machine.id).is_some_and(is_unfit)
-        || !facts.cut_off_from(machine, machine.data_port).is_empty()
+    view.vitals(machine.id).is_some_and(is_unfit)
+        || !view.cut_off_from(machine, machine.data_port).is_empty()
+        || set.verification().is_some_and(|it| it.minority().contains(&machine.id))
 }
 
 pub(super) fn megabytes(bytes: u64) -> String {
@@ -74,13 +93,12 @@ fn disk_space(vitals: &Vitals) -> Option<Finding> {
 }
 
 /// Only a machine that is smaller than another can lack memory: where all are equally full, a failover changes nothing.
-fn memory(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
+fn memory(set: ReplicaSet, vitals: &Vitals) -> Option<Finding> {
     let limit = vitals.memory_limit?;
     let is_larger = |other: &Vitals| other.memory_limit.is_none_or(|its| its - its / 50 > limit);
     let copies = || {
-        facts
-            .healths
-            .values()
+        set.cards()
+            .map(|card| &card.health)
             .filter(|it| it.is_member || it.is_copy())
             .filter_map(|it| it.vitals.as_ref())
     };
@@ -96,11 +114,11 @@ fn memory(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
     })
 }
 
-fn clock(facts: &Facts, vitals: &Vitals) -> Option<Finding> {
+fn clock(view: &View, vitals: &Vitals) -> Option<Finding> {
     let wrong = || vitals.clock_ahead.values().filter(|secs| secs.unsigned_abs() > CLOCK_SECS);
     let ahead = wrong()
         .min_by_key(|secs| secs.unsigned_abs())
-        .filter(|_| facts.is_majority(wrong().count()))?;
+        .filter(|_| view.is_majority(wrong().count()))?;
     let (side, when) = if *ahead > 0 { ("ahead of", "early") } else { ("behind", "late") };
     let secs = ahead.unsigned_abs();
     let text = format!(
@@ -122,10 +140,10 @@ fn certificate(vitals: &Vitals) -> Option<Finding> {
     Some(Finding::warning(Code::Certificate, &text))
 }
 
-fn ports(facts: &Facts, machine: &Machine) -> Option<Finding> {
+fn ports(view: &View, machine: &Machine) -> Option<Finding> {
     let describe = |port| {
         let names: Vec<String> =
-            facts.cut_off_from(machine, port).into_iter().map(Machine::title).collect();
+            view.cut_off_from(machine, port).into_iter().map(Machine::title).collect();
         (!names.is_empty()).then(|| format!("on port {port} from {}", names.join(" and ")))
     };
     let cuts: Vec<String> =
@@ -137,4 +155,18 @@ fn ports(facts: &Facts, machine: &Machine) -> Option<Finding> {
         )
     };
     (!cuts.is_empty()).then(|| Finding::warning(Code::Port, &text()))
+}
+
+fn bus(view: &View, machine: &Machine) -> Option<Finding> {
+    let reports = view.cards().filter_map(|it| it.health.shards.as_ref());
+    let (count, port) = (
+        reports.filter(|it| it.cut_off.contains(&machine.id)).count(),
+        machine.place.as_ref()?.bus_port,
+    );
+    let text = || {
+        format!(
+            "cannot be reached on port {port}, the cluster bus, from {count} of the machines. Check the firewall."
+        )
+    };
+    (count > 0).then(|| Finding::failure(Code::Partition, &text()))
 }

@@ -1,6 +1,7 @@
-//! What the machines tell each other and the operator about a move.
+//! What the operator is told about a move from a server.
 
-use crate::wire::{Card, Machine, Progress, Roster, Server, show_id};
+use crate::view::View;
+use crate::wire::{Machine, Progress, Server, show_id};
 use std::collections::BTreeSet;
 use stdx::printable;
 
@@ -24,23 +25,22 @@ fn direct_clients(views: &[&Progress]) -> Vec<String> {
     hosts.into_iter().filter_map(direct).collect()
 }
 
-/// Why no cutover can begin, given the cards of the machines that answer.
-pub fn obstacles(roster: &Roster, cards: &[&Card]) -> Vec<String> {
+/// Why no cutover can begin.
+pub fn obstacles(view: &View) -> Vec<String> {
     let obstacle = |machine: &Machine| {
-        let why = match cards.iter().find(|card| card.me.id == machine.id).map(|card| &card.moving)
-        {
+        let why = match view.card(machine.id).map(|card| &card.moving) {
             None => "It does not answer.".into(),
             Some(None) => "It is starting.".into(),
             Some(Some(progress)) => printable(progress.obstacle.as_ref()?),
         };
         Some(format!("Machine {} is not ready for the cutover. {why}", show_id(machine.id)))
     };
-    roster.active().filter_map(obstacle).collect()
+    view.roster.active().filter_map(obstacle).collect()
 }
 
 /// What the operator should know of the source, before and after the cutover.
-pub fn warnings(cards: &[&Card]) -> Vec<String> {
-    let views: Vec<&Progress> = cards.iter().filter_map(|card| card.moving.as_ref()).collect();
+pub fn warnings(view: &View) -> Vec<String> {
+    let views: Vec<&Progress> = view.cards().filter_map(|card| card.moving.as_ref()).collect();
     let mut all: BTreeSet<String> =
         views.iter().flat_map(|it| &it.warnings).map(|it| printable(it)).collect();
     let direct = direct_clients(&views);
@@ -55,7 +55,8 @@ pub fn warnings(cards: &[&Card]) -> Vec<String> {
 }
 
 /// The state of a move, in sentences.
-pub fn notes(roster: &Roster, cards: &[&Card]) -> Vec<String> {
+pub(super) fn notes(view: &View) -> Vec<String> {
+    let roster = view.roster;
     let mut notes = Vec::new();
     match (roster.source(), roster.cutover.as_ref().filter(|it| it.failure().is_none())) {
         (None, _) => {}
@@ -66,7 +67,7 @@ pub fn notes(roster: &Roster, cards: &[&Card]) -> Vec<String> {
         (Some(_), None) => {
             let failure = roster.cutover.as_ref().and_then(|it| it.failure());
             notes.extend(failure.map(|why| format!("The last cutover was aborted. {}", printable(why))));
-            let (obstacles, lags) = (obstacles(roster, cards), cards.iter().filter_map(|it| Some(it.moving.as_ref()?.lag)));
+            let (obstacles, lags) = (obstacles(view), view.cards().filter_map(|it| Some(it.moving.as_ref()?.lag)));
             if obstacles.is_empty() {
                 let lag = lags.max().unwrap_or(0);
                 notes.push(format!("Every machine has the data, at most {lag} bytes behind. `redoubt group cutover` ends the move."));
@@ -74,7 +75,7 @@ pub fn notes(roster: &Roster, cards: &[&Card]) -> Vec<String> {
             notes.extend(obstacles);
         }
     }
-    notes.extend(warnings(cards));
+
     notes
 }
 

@@ -1,72 +1,35 @@
 //! The verdict on groups with each kind of flaw.
 
 use super::*;
-
-const MB: u64 = 1 << 20;
-
-/// Three sound machines, of which 0 is the master.
-struct Group {
-    roster: Roster,
-    healths: BTreeMap<Id, Health>,
-}
+use crate::view::example::{Group, MB};
+use crate::wire::{NO_PASSWORD, Roster, Sample, Verification, show_id};
 
 impl Group {
-    fn new() -> Group {
-        let machine =
-            |id| Machine { id, data_port: 6380, sentinel_port: 26379, ..Machine::default() };
-        let vitals = Vitals {
-            memory_used: 50 * MB,
-            memory_limit: Some(100 * MB),
-            voters: 3,
-            ..Vitals::default()
-        };
-        let health = |id| Health {
-            run_id: "run".into(),
-            is_master: id == 0,
-            is_linked: id != 0,
-            is_sync: true,
-            is_member: true,
-            is_seated: true,
-            min_copies: 2,
-            master: Some(("a".into(), 6380)),
-            vitals: Some(vitals.clone()),
-            ..Health::default()
-        };
-        let machines = (0..3).map(|id| (id, machine(id))).collect();
-        Group {
-            roster: Roster { machines, is_established: true, ..Roster::default() },
-            healths: (0..3).map(|id| (id, health(id))).collect(),
-        }
-    }
-
-    fn facts(&self) -> Facts<'_> {
-        Facts {
-            roster: &self.roster,
-            healths: self.healths.iter().map(|(id, it)| (*id, it)).collect(),
-        }
-    }
-
-    fn health(&mut self, id: Id) -> &mut Health {
-        self.healths.get_mut(&id).unwrap()
-    }
-
-    fn vitals(&mut self, id: Id) -> &mut Vitals {
-        self.health(id).vitals.as_mut().unwrap()
-    }
-
     /// The state, the codes, and the impaired machines.
     fn summary(&self) -> String {
-        let Verdict { state, findings } = self.facts().verdict();
+        let Status { state, findings, .. } = judge(&self.view());
         let mut words = vec![state.as_str().to_owned()];
         words.extend(findings.iter().map(|it| it.code.to_string()));
-        words.extend((0..3).filter(|id| self.facts().is_impaired(*id)).map(|id| id.to_string()));
+        words.extend(
+            self.roster
+                .active()
+                .filter(|it| is_impaired(&self.view(), it))
+                .map(|it| it.id.to_string()),
+        );
         words.join(" ")
+    }
+
+    fn compare(&mut self, sums: [u64; 3]) {
+        let findings = (0..).zip(sums.map(|sum| Sample::Digest { sum, keys: 1 })).collect();
+        let differing = (0..3).filter(|id| sums[*id as usize] != sums[0]).collect();
+        self.card(1).verification =
+            Some(Verification { findings, differing, ..Verification::default() });
     }
 }
 
 #[track_caller]
 fn check(expected: &str, change: impl FnOnce(&mut Group)) -> Group {
-    let mut group = Group::new();
+    let mut group = Group::plain(3);
     change(&mut group);
     assert_eq!(group.summary(), expected);
     group
@@ -77,9 +40,9 @@ fn a_machine_that_cannot_vote_or_take_over_is_a_failure() {
     check("ok", |_| {});
     check("degraded disk 1", |it| it.vitals(1).disk_error = Some("full".into()));
     check("degraded no-copy few-machines", |it| it.health(1).is_seated = false);
-    check("degraded absent few-machines", |it| _ = it.healths.remove(&1));
+    check("degraded absent few-machines", |it| _ = it.cards.remove(&1));
     check("degraded stale-vote", |it| it.vitals(0).voters = 4);
-    check("blocked blocked absent", |it| _ = it.healths.remove(&0));
+    check("blocked blocked absent", |it| _ = it.cards.remove(&0));
 }
 
 #[test]
@@ -103,9 +66,12 @@ fn only_a_smaller_machine_lacks_memory() {
     let mut group = check("degraded memory 2", |it| it.vitals(2).memory_limit = Some(40 * MB));
     group.vitals(2).evicts = true;
     assert_eq!(group.summary(), "ok memory 2");
-    group.healths.remove(&0);
+    group.cards.remove(&0);
     group.health(1).is_linked = false;
-    assert!(group.facts().is_impaired(2), "it must hold during the election");
+    assert!(
+        is_impaired(&group.view(), &group.roster.machines[&2]),
+        "it must hold during the election"
+    );
 }
 
 #[test]
@@ -136,25 +102,111 @@ fn a_confirmation_covers_no_later_loss() {
 }
 
 #[test]
-fn a_master_hands_over_only_if_the_others_can_elect() {
-    let mut group = Group::new();
-    for (id, expected) in [(0, true), (1, false)] {
-        group.vitals(id).disk_error = Some("full".into());
-        assert_eq!(group.facts().should_hand_over(0), expected);
-    }
-}
-
-#[test]
 fn isolation_needs_the_loss_of_the_master_and_of_most_machines() {
     let is_isolated = |heard: &[Id], has_master: bool| {
-        let mut group = Group::new();
+        let mut group = Group::plain(3);
         if !has_master {
             group.health(0).trouble.reason = "no-voter-majority".into();
             group.health(1).master = None;
         }
-        group.healths.retain(|id, _| heard.contains(id));
-        group.facts().is_isolated(heard[0])
+        group.cards.retain(|id, _| heard.contains(id));
+        group.view().is_isolated(heard[0])
     };
     assert!(is_isolated(&[0], false) && is_isolated(&[1], false));
     assert!(!is_isolated(&[0], true) && !is_isolated(&[1], true) && !is_isolated(&[1, 2], false));
+}
+
+#[test]
+fn both_shapes_get_the_same_findings_and_publish_them_whole() {
+    type Fault = fn(&mut Group);
+    let faults: [(&str, Fault); 9] = [
+        ("ok", |_| {}),
+        ("degraded disk 1", |it| it.vitals(1).disk_error = Some("a\tb: c".into())),
+        ("degraded memory 2", |it| it.vitals(2).memory_limit = Some(MB)),
+        ("degraded differing 0", |it| it.compare([2, 1, 1])),
+        ("blocked blocked absent", |it| _ = it.cards.remove(&0)),
+        ("ok min-copies", |it| it.health(0).min_copies = 3),
+        ("ok backup", |it| it.vitals(0).backup_age = Some(61)),
+        ("ok set-aside", |it| it.health(2).set_aside = vec!["x".into()]),
+        ("ok later", |it| it.card(2).add_remark("later".into(), "From a later release.".into())),
+    ];
+    for (expected, fault) in faults {
+        for mut group in Group::both(3) {
+            fault(&mut group);
+            assert_eq!(group.summary(), expected);
+            let status = judge(&group.view());
+            let info =
+                status.to_fields().into_iter().map(|(name, it)| (name.replace('-', "_"), it));
+            let read = Status::from_fields(&info.collect()).unwrap();
+            assert_eq!(
+                (read.to_fields(), read.findings.len()),
+                (status.to_fields(), status.findings.len())
+            );
+        }
+    }
+    assert_eq!(Group::sharded(5).summary(), "ok");
+}
+
+#[test]
+fn each_kind_of_difference_has_its_remedy() {
+    let switchover = format!("switchover --to {}`", show_id(1));
+    for (sums, min_copies, remedy) in [
+        ([1, 1, 2], 2, "once more"),
+        ([1, 1, 2], 3, "sync-min-copies 2`"),
+        ([2, 1, 1], 2, &switchover),
+        ([1, 2, 3], 2, "move its directory away"),
+    ] {
+        for mut group in Group::both(3) {
+            group.compare(sums);
+            group.health(0).min_copies = min_copies;
+            assert!(judge(&group.view()).findings[0].text.contains(remedy), "{sums:?}");
+        }
+    }
+}
+
+#[test]
+fn a_small_group_that_would_not_survive_a_restart_is_not_ok() {
+    let mut group = Group::plain(1);
+    assert_eq!(group.summary(), "ok few-machines");
+    group.vitals(0).voters = 3;
+    assert_eq!(group.summary(), "degraded stale-vote few-machines");
+}
+
+#[test]
+fn nobody_is_told_to_remove_a_machine_that_may_have_the_only_copy() {
+    for mut group in Group::both(3) {
+        group.cards.retain(|id, _| *id == 2);
+        group.roster.replaced.insert(0, 0);
+        assert!(judge(&group.view()).findings.iter().all(|it| !it.text.contains("group remove")));
+    }
+}
+
+#[test]
+fn the_sentences_of_an_older_card_become_notes() {
+    check("ok options no-password other-group", |it| {
+        let card = it.card(1);
+        (card.revision, card.advice) = (0, vec!["Remove its --from.".into()]);
+        card.problems = [NO_PASSWORD, "x belongs to another group", "Machine 2 does not answer."]
+            .map(String::from)
+            .into();
+    });
+}
+
+#[test]
+fn tools_believe_the_machine_that_hears_the_most_others() {
+    let seen_by = |ids: &[Id]| {
+        let mut group = Group::plain(3);
+        group.cards.retain(|id, _| ids.contains(id));
+        judge(&group.view())
+    };
+    assert_eq!(
+        Status::best_informed([seen_by(&[0, 1]), seen_by(&[2])]).unwrap().state,
+        State::Degraded
+    );
+}
+
+#[test]
+fn the_manual_lists_every_code() {
+    let manual = include_str!("../../../../docs/guide/health.md");
+    Code::WORDS.iter().for_each(|code| assert!(manual.contains(&format!("`{code}`")), "{code}"));
 }

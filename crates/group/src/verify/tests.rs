@@ -22,8 +22,8 @@ fn machines(count: u64) -> Vec<Health> {
     (0..count).map(health).collect()
 }
 
-fn view<'a>(ms: u64, me: Id, all: &'a [Health], latest: Option<&'a Verification>) -> View<'a> {
-    View {
+fn view<'a>(ms: u64, me: Id, all: &'a [Health], latest: Option<&'a Verification>) -> Copies<'a> {
+    Copies {
         now: MonoMs(ms),
         unix_ms: ms,
         me,
@@ -91,4 +91,20 @@ fn rounds_are_daily_and_an_incomplete_one_is_repeated_in_an_hour() {
         };
         assert_eq!([begins(DAY, due - 1), begins(DAY, due), begins(0, due)], [false, true, false]);
     }
+}
+
+#[test]
+fn a_difference_is_checked_again_once_the_data_or_the_master_has_changed() {
+    let (result, mut all) = (compare(&[2, 1, 1], None), machines(3));
+    (0..3).for_each(|id| all[id].digest = Some((result.round, result.findings[&(id as Id)])));
+    let begins = |me, all: &[Health]| {
+        Verifier::new(MonoMs(0), 0, 0).step(&view(DAY, me, all, Some(&result))).is_some()
+    };
+    assert!(!begins(0, &all));
+    all[1].is_master = true;
+    assert!(begins(1, &all));
+    all[2].digest = None;
+    assert!(begins(0, &all));
+    all[2].is_linked = false;
+    assert!(!begins(0, &all));
 }

@@ -1,8 +1,8 @@
 //! The argument and the reply of SENTINEL GROUP, as JSON. Both carry whole states, so they may be lost or repeated.
 
 use super::{
-    Found, Health, Holding, Id, Loss, Machine, Order, Progress, RECORD_SETTINGS, Roster, Rotation,
-    Sharding, Verification, is_hash, show_id,
+    Code, Found, Health, Holding, Id, Loss, Machine, Order, Progress, RECORD_SETTINGS, Roster,
+    Rotation, Sharding, Verification, is_hash,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,20 +11,23 @@ use std::collections::BTreeMap;
 pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password may have been revoked. Run the command on a machine, \
      with --dir instead of --host.";
 
-/// Why a group without a majority is blocked, and what ends that.
-pub const MOST_ARE_DOWN: &str = "most machines do not answer. Start them with their directories. If those are lost, make sure that the \
-     machines stay down, and run `redoubt group accept-loss` with --dir on one that runs.";
-
 /// What a machine with a password says in a group without one.
 pub const NO_PASSWORD: &str = "The group has no password, and its users outrank REDOUBT_PASSWORD. To set one, run \
      `redoubt group password` with --dir on a machine.";
 
-/// What to do about a machine that does not answer, while most do.
-pub fn absence_remedy(id: Id) -> String {
-    format!(
-        "Start it, or a machine with an empty directory in its place. To go on without one, run `redoubt group remove {}`.",
-        show_id(id)
-    )
+/// The tool of 0.3.0 shows those of [`Card::problems`] that contain these words.
+pub const ANOTHER_GROUP: &str = "another group";
+
+/// See [`Card::revision`].
+pub const REVISION: u32 = 1;
+
+/// Something that only one machine knows, for the verdict.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remark {
+    /// Its kind.
+    pub code: Code,
+    /// The cause and the remedy.
+    pub text: String,
 }
 
 /// What a machine or an operator asks. The reply is always the callee's [`Card`], from before the request.
@@ -86,6 +89,10 @@ pub struct Card {
     pub moving: Option<Progress>,
     /// In a reply, its clock in Unix milliseconds.
     pub clock: Option<u64>,
+    /// What its release understands: 0 up to 0.3.0, and 1 from 0.4.0 on.
+    pub revision: u32,
+    /// See [`Card::add_remark`].
+    pub remarks: Vec<Remark>,
 }
 
 /// A machine's part in a founding.
@@ -130,6 +137,26 @@ impl Card {
     pub fn parse(text: &[u8]) -> Result<Card, String> {
         let card: Card = membership::decode(text)?;
         card.check().map(|()| card)
+    }
+
+    /// Adds a remark, also where 0.3.0 looks for it.
+    pub fn add_remark(&mut self, code: Code, text: String) {
+        let older = if code == Code::Options { &mut self.advice } else { &mut self.problems };
+        older.push(text.clone());
+        self.remarks.push(Remark { code, text });
+    }
+
+    /// Its remarks, whatever its release.
+    pub fn all_remarks(&self) -> Vec<Remark> {
+        if self.revision > 0 {
+            return self.remarks.clone();
+        }
+        let problems = self.problems.iter().filter_map(|text| match text.as_str() {
+            NO_PASSWORD => Some((Code::NoPassword, text)),
+            _ => text.contains(ANOTHER_GROUP).then_some((Code::OtherGroup, text)),
+        });
+        let advice = self.advice.iter().map(|text| (Code::Options, text));
+        advice.chain(problems).map(|(code, text)| Remark { code, text: text.clone() }).collect()
     }
 
     fn check(&self) -> Result<(), String> {

@@ -31,5 +31,15 @@ stdx::word_enum! {
         LargeDatabase = "large-database",
         Resizing = "resizing",
         StrayKeys = "stray-keys",
+        Differing = "differing",
+        Cutover = "cutover",
+        Source = "source",
+        Options = "options",
+        OldPassword = "old-password",
+        OldSecret = "old-secret",
+        NoPassword = "no-password",
+        Replaced = "replaced",
+        SetAside = "set-aside",
+        OtherGroup = "other-group",
     }
 }

@@ -53,7 +53,7 @@ pub struct Health {
     pub min_copies: u64,
     /// The number of keys. Releases that compute no digests do not tell it.
     pub keys: Option<u64>,
-    /// The data node's latest digest, with its round.
+    /// The data node's latest digest, with its round, until a full sync replaces that data.
     pub digest: Option<(u64, Sample)>,
     /// The paths of what it has set aside.
     pub set_aside: Vec<String>,
@@ -81,6 +81,11 @@ impl Health {
     pub fn holding(&self) -> Option<Holding> {
         let is_loaded = !self.run_id.is_empty() && !self.is_loading;
         is_loaded.then_some(Holding { age: 0, keys: self.keys, offset: self.offset })
+    }
+
+    /// False while its disk stores nothing.
+    pub fn can_save(&self) -> bool {
+        self.vitals.as_ref().is_none_or(|it| it.disk_error.is_none())
     }
 
     /// Whether its vote must be seated before it counts.
@@ -122,27 +127,6 @@ impl Health {
     pub fn is_serving(&self) -> bool {
         let is_named = self.is_sync || self.master.is_some();
         self.is_master && self.is_copy() && self.trouble.reason == Reason::None && is_named
-    }
-
-    /// Why the group may be blocked for good, and the commands that end it.
-    pub fn advice(&self) -> Option<String> {
-        let membership::Trouble { reason, detail, remedy } = &self.trouble;
-        let remedy = match reason {
-            Reason::None | Reason::CatchingUp | Reason::NotAppointed => return None,
-            Reason::TooFewCopies => {
-                "Start the missing machines. If most machines run, `redoubt group set sync-min-copies 1` accepts fewer copies. If \
-                 most are lost, make sure that they stay down, and run `redoubt group accept-loss` with --dir."
-            }
-            Reason::NoVoterMajority | Reason::MissingMember => {
-                "Start the missing machines with their directories. If those are lost, make sure that the machines stay down, and \
-                 run `redoubt group accept-loss` with --dir."
-            }
-            Reason::TooFewVoters | Reason::NoRecord => {
-                "Start the missing machines; `redoubt group status` lists them."
-            }
-            _ => remedy,
-        };
-        Some(format!("{reason}: {detail} {remedy}"))
     }
 }
 

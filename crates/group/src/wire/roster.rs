@@ -170,6 +170,14 @@ impl Roster {
         self.active().all(|machine| machine.renewed.is_some())
     }
 
+    /// Whether an operator has confirmed this possible loss. Only in a plain group does a later confirmation cover it.
+    pub fn has_confirmed(&self, loss: Loss) -> bool {
+        match &self.sharding {
+            Some(sharding) => sharding.confirmed_losses.contains(&loss),
+            None => Some(loss) <= self.confirmed_loss,
+        }
+    }
+
     /// The master of a group that is not established yet.
     pub(crate) fn first_master(&self) -> Option<&Machine> {
         let holder = match self.origin {

@@ -43,16 +43,25 @@ impl Verification {
         Some(digest(id)? == digest(self.master)?)
     }
 
-    /// The replicas that differ from a majority of the machines that includes the master.
-    pub fn outvoted(&self) -> Vec<Id> {
-        let with = |agrees| {
-            self.findings.keys().copied().filter(move |id| self.agrees(*id) == Some(agrees))
+    /// The machines that have the digest which most machines have; none if there is no such digest.
+    pub fn majority(&self) -> Vec<Id> {
+        let with = |digest: &Sample| {
+            Vec::from_iter(self.findings.iter().filter(|it| it.1 == digest).map(|it| *it.0))
         };
-        if with(true).count() > self.findings.len() / 2 {
-            with(false).collect()
-        } else {
-            Vec::new()
-        }
+        let mut parties = self.findings.values().filter(|it| it.is_digest()).map(with);
+        parties.find(|party| party.len() > self.findings.len() / 2).unwrap_or_default()
+    }
+
+    /// The machines that were compared, and differ from a majority.
+    pub fn minority(&self) -> Vec<Id> {
+        let majority = self.majority();
+        let compared = self.findings.iter().filter(|it| it.1.is_digest()).map(|it| *it.0);
+        compared.filter(|id| !majority.is_empty() && !majority.contains(id)).collect()
+    }
+
+    /// The same, if that majority includes the master.
+    pub fn outvoted(&self) -> Vec<Id> {
+        if self.majority().contains(&self.master) { self.minority() } else { Vec::new() }
     }
 
     /// The result in a sentence.

@@ -62,7 +62,7 @@ pub fn add(group: &mut Group, text: &str) -> Outcome {
 pub fn remove(group: &mut Group, text: &str) -> Outcome {
     let machine = group.resolve(text)?;
     let (id, name) = (machine.id, title(&machine));
-    if group.facts().lacks_majority() {
+    if group.view().set(None).lacks_majority() {
         return Err(format!("Nothing was changed. The group is blocked, {}", group.why_blocked()));
     }
     if let Some(health) = group.card(id).map(|card| card.health.clone()) {

@@ -6,10 +6,6 @@ use group::wire::{Card, Origin, Request, Server};
 use std::io::IsTerminal;
 use topology::printable;
 
-fn cards(group: &Group) -> Vec<&Card> {
-    group.live().map(|(_, card)| card).collect()
-}
-
 fn has_begun(group: &Group) -> bool {
     group.roster.cutover.as_ref().is_some_and(|attempt| attempt.failure().is_none())
 }
@@ -19,7 +15,7 @@ fn plan(group: &Group, source: &Server, first: &Card) -> String {
     let settings =
         if view.settings.is_empty() { "none".into() } else { printable(&view.settings.join(", ")) };
     let warnings: String =
-        progress::warnings(&cards(group)).iter().map(|text| format!("Warning: {text}\n")).collect();
+        progress::warnings(&group.view()).iter().map(|text| format!("Warning: {text}\n")).collect();
     format!(
         "The cutover from {source} will:\n\
          1. Hold the requests on every machine's client port.\n\
@@ -33,8 +29,7 @@ fn plan(group: &Group, source: &Server, first: &Card) -> String {
 
 /// Waits until the machines are ready, shows the plan, and asks one of them to begin.
 fn begin(group: &mut Group, source: &Server, is_confirmed: bool) -> Result<(), String> {
-    let (obstacles, mut has_told) =
-        (|group: &Group| progress::obstacles(&group.roster, &cards(group)), false);
+    let (obstacles, mut has_told) = (|group: &Group| progress::obstacles(&group.view()), false);
     let waited = group.wait("the machines are ready", |group| {
         let is_ready = obstacles(group).is_empty() || has_begun(group);
         if !is_ready && !std::mem::replace(&mut has_told, true) {

@@ -60,7 +60,7 @@ pub fn accept(group: &mut Group, is_confirmed: bool) -> Result<String, String> {
 }
 
 pub fn confirm(group: &mut Group) -> Result<String, String> {
-    let Some(loss @ [_, epoch]) = group.facts().unconfirmed_loss() else {
+    let Some(loss @ [_, epoch]) = group.view().unconfirmed_loss() else {
         return Ok("There is no possible loss to confirm.".into());
     };
     group.tell_all(&Request::ConfirmLoss(loss))?;
@@ -69,7 +69,7 @@ pub fn confirm(group: &mut Group) -> Result<String, String> {
             group.roster.sharding.as_ref().is_none_or(|it| it.confirmed_losses.contains(&loss));
         (is_listed && group.roster.confirmed_loss >= Some(loss)).then_some(())
     })?;
-    let more = match group.facts().unconfirmed_loss() {
+    let more = match group.view().unconfirmed_loss() {
         Some([_, next]) => {
             format!(" Another shard has one in epoch {next}. Check its data, and run this again.")
         }

@@ -2,8 +2,8 @@
 //! The machines renew their secrets when they hear of it.
 
 use super::secret;
-use super::view::{Group, title};
-use group::wire::{Machine, Request, Roster, Rotation, show_id};
+use super::view::Group;
+use group::wire::{Request, Roster, Rotation};
 use rustix::termios::{self, LocalModes, OptionalActions};
 use std::io::stdin;
 use std::time::Duration;
@@ -109,7 +109,8 @@ pub fn change(group: &mut Group, user: &str, overlap: Duration) -> Result<String
         .map_err(both_valid)?;
     // The password has changed whatever comes of this, and the notes name each secret that is left.
     _ = group.wait("the machines have new secrets", |group| has_renewed(group).then_some(()));
-    let mut notes = renewal_notes(group);
+    let mut notes =
+        Vec::from_iter(group::verdict::old_secrets(&group.view()).into_iter().map(|it| it.text));
     if notes.is_empty() {
         notes.push("Every machine has a new secret.".into());
     }
@@ -124,35 +125,8 @@ pub fn change(group: &mut Group, user: &str, overlap: Duration) -> Result<String
     ))
 }
 
-/// Whether a machine that answers still accepts this one's old secret.
-fn has_old_secret(group: &Group, machine: &Machine) -> bool {
-    let rosters = group.live().filter_map(|(_, card)| card.roster.as_ref());
-    let entries = rosters.filter_map(|roster| roster.machines.get(&machine.id));
-    entries.chain([machine]).any(|entry| group.roster.owes_renewal(entry))
-}
-
 /// Whether every machine has renewed its secret that can do so now.
 fn has_renewed(group: &Group) -> bool {
-    !group.roster.can_renew() || group.live().all(|(_, card)| !has_old_secret(group, &card.me))
-}
-
-/// Sentences about the secrets from before the last change of a password that are still valid.
-pub fn renewal_notes(group: &Group) -> Vec<String> {
-    let mut late = group.roster.machines.values().filter(|it| has_old_secret(group, it)).peekable();
-    if late.peek().is_some() && !group.roster.can_renew() {
-        let older = group.roster.active().filter(|it| it.renewed.is_none());
-        let older = older.map(title).collect::<Vec<_>>().join(", ");
-        return vec![format!(
-            "The machines keep their old secrets until these are upgraded or removed: {older}."
-        )];
-    }
-    let note = |machine: &Machine| match group.card(machine.id) {
-        Some(_) => format!("{} has not finished renewing its secret.", title(machine)),
-        None => format!(
-            "{} keeps its old secret until it returns, or until `redoubt group remove {}`.",
-            title(machine),
-            show_id(machine.id)
-        ),
-    };
-    late.map(note).collect()
+    !group.roster.can_renew()
+        || group.live().all(|(_, card)| !group.view().accepts_old_secret(&card.me))
 }

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 type Outcome = Result<String, String>;
 
 fn state(group: &Group) -> Layout {
-    group.facts().shards().unwrap_or_default()
+    group.view().layout().cloned().unwrap_or_default()
 }
 
 /// The saved rosters of the machines that answer. One with a failing disk is left out: it saves what it has heard once it can.
@@ -67,7 +67,7 @@ fn each<T>(
     run: impl Fn(&mut Group, ShardId) -> Result<T, String>,
 ) -> Result<Vec<T>, String> {
     let state = state(group);
-    let mut shards = group.facts().blocked_shards(&state);
+    let mut shards = group.blocked_shards();
     shards.extend(state.leads.keys());
     let (mut shards, mut results) = (Vec::from_iter(shards), Vec::new());
     shards.sort_by_key(|shard| shard.number());
@@ -138,7 +138,7 @@ pub fn remove(group: &mut Group, text: &str) -> Outcome {
     let (id, name) = (machine.id, title(&machine));
     match machine.shard() {
         Some(shard) if !state.leads.contains_key(&shard) && !state.is_accounted_for() => {
-            let why = group.facts().why_shard_is_blocked(shard);
+            let why = group::verdict::why_set_is_blocked(group.view().set(Some(shard)));
             return Err(format!(
                 "Nothing was changed. {name} may have writes that no other machine has. Blocked, {why}"
             ));

@@ -1,8 +1,8 @@
 //! `redoubt group status`
 
-use super::view::{Group, explain, title};
-use group::verdict::{Finding, Severity, State};
-use group::wire::{Code, Machine, NO_PASSWORD, show_id};
+use super::view::{Group, explain};
+use group::verdict::{Severity, State};
+use group::wire::{Code, Machine, show_id};
 use serde_json::json;
 use std::process::ExitCode;
 use topology::printable;
@@ -21,66 +21,12 @@ fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
     (if health.is_master { "master" } else { "replica" }, why)
 }
 
-/// What is worth knowing beside the verdict.
-fn notes(group: &Group) -> Vec<String> {
-    let (roster, cards) = (&group.roster, Vec::from_iter(group.live().map(|(_, card)| card)));
-    let mut notes = group::verdict::progress::notes(roster, &cards);
-    for card in cards {
-        notes.extend(
-            card.advice.iter().map(|text| format!("{}: {}", title(&card.me), printable(text))),
-        );
-    }
-    if let Some(rotation) = roster.rotation.as_ref().filter(|it| !it.is_done) {
-        let seconds = rotation.until.saturating_sub(service::unix_ms()).div_ceil(1000);
-        notes.push(format!(
-            "The old password of '{}' stays valid for {seconds} s more.",
-            printable(&rotation.user)
-        ));
-    }
-    for id in roster.machines.values().filter(|it| roster.is_replaced(it)).map(|it| show_id(it.id))
-    {
-        notes.push(format!("Machine {id} was replaced, and may still return. `redoubt group remove {id}` revokes its login."));
-    }
-    notes.extend(super::password::renewal_notes(group));
-    if group.live().any(|(_, card)| card.problems.iter().any(|text| text == NO_PASSWORD)) {
-        notes.push(NO_PASSWORD.into());
-    }
-    let mut verified: Vec<_> = group
-        .live()
-        .filter_map(|(_, card)| Some((card.me.shard(), card.verification.as_ref()?)))
-        .collect();
-    verified.sort_by_key(|(_, result)| result.serial);
-    for result in std::collections::BTreeMap::from_iter(verified).into_values() {
-        notes.extend(
-            super::verify::advice(result).map(|advice| format!("{} {advice}", result.summary())),
-        );
-    }
-    for (_, card) in group.live().filter(|(_, card)| !card.health.set_aside.is_empty()) {
-        notes.push(format!(
-            "{} has set aside {}. `redoubt backup restore` reads an intact RDB or AOF. Delete what you do not need.",
-            title(&card.me),
-            printable(&card.health.set_aside.join(", "))
-        ));
-    }
-    let problems =
-        group.live().flat_map(|(_, card)| card.problems.iter().map(move |text| (&card.me, text)));
-    let strangers = problems.filter(|(_, text)| text.contains("another group"));
-    notes.extend(
-        strangers.map(|(machine, text)| format!("{}: {}", title(machine), printable(text))),
-    );
-    notes
-}
-
-fn finding_json(it: &Finding) -> serde_json::Value {
-    json!({ "level": it.severity.as_str(), "code": it.code, "machine": it.machine.map(show_id), "text": it.text })
-}
-
 pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let roster = &group.roster;
     let mut machines: Vec<_> = roster.active().map(|it| (it, state(group, it))).collect();
     machines
         .sort_by_key(|(it, _)| (it.shard().map_or(u8::MAX, |shard| shard.number()), it.address()));
-    let shards = group.facts().shards();
+    let shards = group.view().layout().cloned();
     let copies =
         machines.iter().filter(|(_, (role, why))| why.is_none() && *role != "spare").count();
     let master = group.serving().map(|(_, card)| (card.me.host.clone(), card.me.data_port));
@@ -92,15 +38,19 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     } else {
         "async"
     };
-    let verdict = group.facts().verdict();
+    let verdict = group::verdict::judge(&group.view());
     let word = verdict.state.as_str();
     // The table shows which machines are no copies.
     let findings =
-        verdict.findings.iter().filter(|it| it.code != Code::NoCopy).map(|it| match it.severity {
-            Severity::Warning if !as_json => format!("Warning: {}", it.text),
-            _ => it.text.clone(),
-        });
-    let notes: Vec<String> = findings.chain(notes(group)).collect();
+        verdict.findings.iter().filter(|it| it.code != Code::NoCopy || it.machine.is_none()).map(
+            |it| match it.severity {
+                Severity::Warning if !as_json => format!("Warning: {}", it.text),
+                _ => it.text.clone(),
+            },
+        );
+    let notes: Vec<String> = findings.collect();
+    let (notices, faults): (Vec<_>, Vec<_>) =
+        verdict.findings.iter().partition(|it| it.severity == Severity::Note);
     let offset = |id| group.card(id).map(|card| card.health.offset);
     let text = if as_json {
         let machines = machines.iter().map(|(it, (role, why))| {
@@ -112,7 +62,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
         let mut status = json!({
             "name": roster.name, "id": show_id(roster.group), "state": word, "mode": mode, "master": master,
             "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(), "notes": notes,
-            "findings": verdict.findings.iter().map(finding_json).collect::<Vec<_>>(),
+            "findings": faults, "notices": notices,
         });
         shards.iter().for_each(|it| super::shards::status::extend_json(group, it, &mut status));
         format!("{status:#}\n")
@@ -155,6 +105,6 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
             + &notes.iter().map(|note| format!("{note}\n")).collect::<String>()
     };
     let printed = crate::subcommands::print(text.as_bytes());
-    let passes = if is_strict { verdict.findings.is_empty() } else { verdict.state == State::Ok };
+    let passes = if is_strict { faults.is_empty() } else { verdict.state == State::Ok };
     if passes { printed } else { ExitCode::FAILURE }
 }

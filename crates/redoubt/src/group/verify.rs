@@ -38,7 +38,7 @@ pub fn run(group: &mut Group) -> Result<ExitCode, String> {
         result.findings.iter().map(|(id, it)| row(group, &result, *id, *it)).collect();
     lines.sort();
     lines.extend([String::new(), result.summary()]);
-    lines.extend(advice(&result).map(String::from));
+    lines.extend(group::verdict::difference_remedy(group.view().set(group.scope)));
     let printed = crate::subcommands::print((lines.join("\n") + "\n").as_bytes());
     Ok(if result.is_complete() && result.differing.is_empty() {
         printed
@@ -63,18 +63,4 @@ fn row(group: &Group, result: &Verification, id: Id, finding: Sample) -> String 
         Sample::NoCopy => format!("{name}  not compared: it does not count as a copy"),
         Sample::Older => format!("{name}  not compared: it needs Redoubt 0.3.0 or later"),
     }
-}
-
-/// What follows from a difference.
-pub fn advice(result: &Verification) -> Option<&'static str> {
-    let text = if !result.outvoted().is_empty() {
-        "Such a replica sets its data aside and syncs again, as soon as sync-min-copies holds without it. Afterwards run \
-         `redoubt group verify`."
-    } else if result.is_complete() {
-        "No majority agrees with the master, so nothing was changed. If most replicas agree with each other, switch over to one \
-         of them, and run `redoubt group verify`."
-    } else {
-        "Nothing was changed. Run `redoubt group verify` when every machine counts as a copy."
-    };
-    (!result.differing.is_empty()).then_some(text)
 }

@@ -2,12 +2,12 @@
 
 use super::{Target, Tls, secret, variable};
 use clap::Parser;
-use group::verdict::Facts;
+use group::view::View;
 use group::wire::{Card, Id, Machine, Request, Roster, ShardId, is_login_name, show_id};
 use net::Client;
 use service::contact;
 use service::options::parse_peer;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use topology::{Address, Cause, Failure, Login, Options, Resolve, printable};
@@ -243,20 +243,25 @@ impl Group {
     }
 
     /// What the verdict is made from.
-    pub fn facts(&self) -> Facts<'_> {
-        let healths =
-            self.roster.active().filter_map(|it| Some((it.id, &self.card(it.id)?.health)));
-        Facts { roster: &self.roster, healths: healths.collect() }
+    pub fn view(&self) -> View<'_> {
+        View::new(&self.roster, self.answers.values().flatten().map(|it| &it.1), service::unix_ms())
     }
 
-    /// See [`Facts::guest_master`].
+    pub fn blocked_shards(&self) -> BTreeSet<ShardId> {
+        self.view()
+            .sets()
+            .into_iter()
+            .filter(|set| set.is_blocked())
+            .filter_map(|set| set.shard)
+            .collect()
+    }
+
     pub fn guest_master(&self) -> Option<&(String, u16)> {
-        self.facts().guest_master()
+        self.view().guest_master()
     }
 
-    /// See [`Facts::why_blocked`].
     pub fn why_blocked(&self) -> String {
-        self.facts().why_blocked()
+        group::verdict::why_set_is_blocked(self.view().set(self.scope))
     }
 
     /// The machine with this ID, the start of one, or this address.

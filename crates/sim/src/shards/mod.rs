@@ -9,8 +9,8 @@ mod episodes;
 use crate::chaos::{hardware, pick};
 use crate::{Hardware, HostId, Program, World};
 use group::planner;
-use group::verdict::{self, Facts};
-use group::view::{Layout, balance, zone_count};
+use group::verdict;
+use group::view::{Layout, View, balance, zone_count};
 use group::wire::{COPIES, Card, ShardId};
 use service::Service;
 use std::sync::Arc;
@@ -26,17 +26,14 @@ fn card(world: &World, host: HostId) -> Option<Arc<Card>> {
 }
 
 /// What `redoubt group status` would see.
-fn look<T>(world: &World, judge: impl FnOnce(&Facts, Layout) -> T) -> Option<T> {
+fn look<T>(world: &World, judge: impl FnOnce(&View, Layout) -> T) -> Option<T> {
     let cards: Vec<_> =
         world.hosts(Program::Machine).into_iter().filter_map(|host| card(world, host)).collect();
     let mut rosters = cards.iter().filter_map(|card| card.roster.as_ref());
     let mut roster = rosters.next()?.clone();
     rosters.for_each(|other| roster.merge(other));
-    let facts = Facts {
-        roster: &roster,
-        healths: cards.iter().map(|card| (card.me.id, &card.health)).collect(),
-    };
-    Some(judge(&facts, facts.shards()?))
+    let view = View::new(&roster, cards.iter().map(|card| &**card), 0);
+    Some(judge(&view, view.layout()?.clone()))
 }
 
 struct Scene {
@@ -89,8 +86,8 @@ impl Scene {
             }
             self.world.run_ms(100);
         }
-        let seen = look(&self.world, |facts, state| {
-            format!("{:?} {:x?} {state:x?}", facts.verdict(), planner::plan(&state))
+        let seen = look(&self.world, |view, state| {
+            format!("{:?} {:x?} {state:x?}", verdict::judge(view), planner::plan(&state))
         });
         self.world.note(seen.unwrap_or_default());
         Err(format!("still waiting until {what}"))
@@ -99,7 +96,7 @@ impl Scene {
     /// Waits until the group has been at its goal for longer than a card can be out of date.
     fn settle(&mut self) -> Result<(), String> {
         let (machines, shards, mut looks) = (self.hosts.len(), self.shards, 0);
-        let is_settled = |facts: &Facts, state: Layout| {
+        let is_settled = |view: &View, state: Layout| {
             let is_placed = |shard: ShardId| {
                 let members = Vec::from_iter(state.members(Some(shard)));
                 (members.len(), zone_count(&members)) == (COPIES, ZONES)
@@ -109,7 +106,7 @@ impl Scene {
                 && state.sharding.goal.is_reached
                 && state.is_whole()
                 && state.shards().into_iter().all(is_placed)
-                && facts.verdict().state == verdict::State::Ok
+                && verdict::judge(view).state == verdict::State::Ok
         };
         self.wait("the group has settled", |world| {
             looks = if look(world, is_settled) == Some(true) { looks + 1 } else { 0 };

@@ -8,13 +8,13 @@ use std::io::IsTerminal;
 
 pub fn accept(group: &mut Group, is_confirmed: bool) -> Outcome {
     let before = state(group);
-    let blocked = group.facts().blocked_shards(&before);
+    let blocked = group.blocked_shards();
     if !before.is_established || (blocked.is_empty() && before.missing_slots().is_empty()) {
         return Err("No shard is blocked. Nothing was changed.".into());
     }
     let (mut survivors, mut lost) = (Vec::new(), Vec::new());
     for shard in blocked {
-        eprintln!("Blocked, {}", group.facts().why_shard_is_blocked(shard));
+        eprintln!("Blocked, {}", group::verdict::why_set_is_blocked(group.view().set(Some(shard))));
         let machines = || group.roster.machines.values().filter(|it| it.shard() == Some(shard));
         machines()
             .for_each(|machine| eprintln!("  {} {}.", title(machine), holding(group, machine)));
@@ -56,7 +56,7 @@ fn give_up(group: &mut Group, machines: &[Id]) -> Result<(), String> {
     group.wait("the lost slots have a new owner", |group| {
         let state = state(group);
         let is_settled = machines.iter().all(|id| has_removed(group, *id))
-            && group.facts().blocked_shards(&state).is_empty()
+            && group.blocked_shards().is_empty()
             && state.leads.values().all(|lead| !lead.is_migrating);
         let missing = is_settled.then(|| state.missing_slots())?;
         if missing.is_empty() {

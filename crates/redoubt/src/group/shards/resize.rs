@@ -15,16 +15,14 @@ fn shards(count: usize) -> String {
 }
 
 pub fn run(group: &mut Group, wanted: usize, is_confirmed: bool) -> Outcome {
-    let mut state = group.facts().shards().ok_or(
+    let mut state = group.view().layout().cloned().ok_or(
         "This group was founded without --shards. To move to one with shards, restore its backup there. `redoubt doctor --for-shards` \
          lists what would change.",
     )?;
     let before = state.sharding.goal;
     if before.shards != wanted {
         // A resize that is stuck can be turned back.
-        if !group.facts().blocked_shards(&state).is_empty()
-            || (before.is_reached && !state.is_whole())
-        {
+        if !group.blocked_shards().is_empty() || (before.is_reached && !state.is_whole()) {
             return Err(format!(
                 "Nothing was changed, because slots move only while every shard has its copies. {}",
                 obstacles(group)
@@ -96,7 +94,7 @@ fn describe(state: &Layout) -> Vec<String> {
 }
 
 fn obstacles(group: &Group) -> String {
-    let findings = group.facts().verdict().findings.into_iter();
+    let findings = group::verdict::judge(&group.view()).findings.into_iter();
     let findings =
         findings.filter(|it| it.severity == Severity::Failure || it.code == Code::Resizing);
     findings.map(|it| it.text).collect::<Vec<_>>().join(" ")

@@ -1,0 +1,84 @@
+//! What a member adds to the verdict: flaws in its own options, and the other groups that it meets.
+
+use super::{Answer, Formation};
+use crate::wire::{ANOTHER_GROUP, Card, Code, Origin, Roster, show_id};
+use stdx::Address;
+
+impl Formation {
+    pub(super) fn add_remarks(&self, card: &mut Card) {
+        let Some(roster) = self.saved.roster.as_ref().filter(|_| self.has_announced) else {
+            return;
+        };
+        self.advice().into_iter().for_each(|text| card.add_remark(Code::Options, text));
+        self.strangers(roster).into_iter().for_each(|text| card.add_remark(Code::OtherGroup, text));
+    }
+
+    fn strangers(&self, ours: &Roster) -> Vec<String> {
+        let describe = |(at, answer): (&Address, &Answer)| match answer {
+            Answer::Machine(card) => {
+                let theirs = card.roster.as_ref().filter(|theirs| !ours.is_same_group(theirs))?;
+                let [theirs, ours] = [theirs.group, ours.group].map(show_id);
+                Some(format!(
+                    "{at} belongs to {ANOTHER_GROUP} ({theirs}, and this one is {ours}), and is ignored. Two groups never merge: \
+                     correct --peers."
+                ))
+            }
+            Answer::Refused if !ours.has_guests => Some(format!(
+                "{at} refuses this machine's login and its password. It belongs to {ANOTHER_GROUP}, or is new and has a wrong \
+                 password, or this machine was removed."
+            )),
+            _ => None,
+        };
+        let mut all: Vec<String> = self.answers().filter_map(describe).collect();
+        // Once a machine has been removed, the caller is most likely that one.
+        let was_always_alone = ours.machines.len() == 1 && ours.removed.is_empty();
+        if self.is_lone_founder() && was_always_alone && self.hears_unknown_member() {
+            all.push(format!(
+                "A machine of {ANOTHER_GROUP} calls this one. If this machine has lost its directory, that group has the older data: \
+                 to rejoin it, move this directory away, and start again with one of its machines in --peers."
+            ));
+        }
+        all
+    }
+
+    /// What the operator should change in this machine's options.
+    fn advice(&self) -> Vec<String> {
+        let Some(roster) = &self.saved.roster else { return Vec::new() };
+        let is_own = |at: &stdx::Address| {
+            *at == self.me.address()
+                || matches!(self.contacts.get(at).and_then(|it| it.answer.as_ref()),
+                    Some(Answer::Machine(card)) if card.me.id == self.me.id)
+        };
+        let (count, names_others) =
+            (roster.active().count(), !self.resolved.values().flatten().all(is_own));
+        let advice = [
+            (
+                count > 1 && self.me.host.is_empty(),
+                "This machine cannot tell its own address, because it reaches no peer. If they will not return, set --announce.",
+            ),
+            (
+                matches!(roster.origin, Some(Origin::File(_)))
+                    && !roster.is_established
+                    && roster.first_master().is_none(),
+                "The machine with the file of --from is gone. Move all machines' directories away, and start them again.",
+            ),
+            (
+                self.settings.expect == Some(1) && count > 1 && !names_others,
+                "List the other machines in its --peers, and remove --expect 1. Otherwise it could found a second group after \
+                 losing its directory.",
+            ),
+            (
+                count == 1 && self.me.host.is_empty(),
+                "It tells Sentinel clients a loopback address until another machine joins. For remote ones, set --announce.",
+            ),
+            (
+                self.settings.source.is_some()
+                    && roster.is_established
+                    && roster.source().is_none()
+                    && roster.file_holder().is_none(),
+                "Remove its --from, which has no effect in an existing group.",
+            ),
+        ];
+        advice.into_iter().filter(|it| it.0).map(|it| it.1.into()).collect()
+    }
+}

@@ -1,0 +1,73 @@
+//! Why writes are refused, and what ends that. Each text follows "Blocked, ".
+
+use crate::view::{Phase, ReplicaSet, View, balance};
+use crate::wire::{Health, show_id};
+use membership::Reason;
+use stdx::printable;
+
+/// Why a group without a majority is blocked, and what ends that.
+const MOST_ARE_DOWN: &str = "most machines do not answer. Start them with their directories. If those are lost, make sure that the \
+     machines stay down, and run `redoubt group accept-loss` with --dir on one that runs.";
+
+/// `None` if every key can be written.
+pub fn why_blocked(view: &View) -> Option<String> {
+    let blocked = view.sets().into_iter().filter(|set| set.is_blocked());
+    let reasons: Vec<String> = blocked.map(why_set_is_blocked).collect();
+    if !reasons.is_empty() {
+        return Some(reasons.join(" Blocked, "));
+    }
+    let layout = view.layout()?;
+    let missing = balance::count(&layout.missing_slots());
+    Some(if !layout.is_established {
+        "the shards are being formed, which takes every machine.".into()
+    } else if missing > 0 && layout.leads.values().all(|lead| !lead.is_migrating) {
+        format!(
+            "no shard has {missing} of the slots. If that lasts, `redoubt group accept-loss` goes on without their data."
+        )
+    } else {
+        let holder = show_id(view.roster.file_holder()?);
+        format!("machine {holder} is loading the file of --from. Its log shows how far it is.")
+    })
+}
+
+/// Why a replica set does not serve, in the words of the machine that knows best.
+pub fn why_set_is_blocked(set: ReplicaSet) -> String {
+    let advised = set.cards().filter_map(|it| Some((it.health.is_master, advice(&it.health)?)));
+    let why = if set.lacks_majority() {
+        MOST_ARE_DOWN.into()
+    } else if let Phase::Following(source) = set.view.phase() {
+        format!(
+            "the source {source} does not serve, or a cutover waits for machines. `redoubt group status` says which."
+        )
+    } else if set.cards().next().is_none() {
+        "none of its machines answers. Start them with their directories. If those are lost, `redoubt group accept-loss` goes on \
+         without its data."
+            .into()
+    } else if let Some((_, advice)) = advised.max() {
+        printable(&advice)
+    } else {
+        "no master is appointed. A start or a failover may be in progress.".into()
+    };
+    set.shard.map(|shard| format!("shard {shard}: {why}")).unwrap_or(why)
+}
+
+/// Why a replica set may be blocked for good, and the commands that end it.
+fn advice(health: &Health) -> Option<String> {
+    let membership::Trouble { reason, detail, remedy } = &health.trouble;
+    let remedy = match reason {
+        Reason::None | Reason::CatchingUp | Reason::NotAppointed => return None,
+        Reason::TooFewCopies => {
+            "Start the missing machines. If most machines run, `redoubt group set sync-min-copies 1` accepts fewer copies. If \
+             most are lost, make sure that they stay down, and run `redoubt group accept-loss` with --dir."
+        }
+        Reason::NoVoterMajority | Reason::MissingMember => {
+            "Start the missing machines with their directories. If those are lost, make sure that the machines stay down, and \
+             run `redoubt group accept-loss` with --dir."
+        }
+        Reason::TooFewVoters | Reason::NoRecord => {
+            "Start the missing machines; `redoubt group status` lists them."
+        }
+        _ => remedy,
+    };
+    Some(format!("{reason}: {detail} {remedy}"))
+}

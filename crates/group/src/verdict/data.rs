@@ -1,0 +1,73 @@
+//! The findings about the data: copies that differ, a possible loss, and the backup.
+
+use super::Finding;
+use crate::view::{ReplicaSet, View};
+use crate::wire::{Code, show_id};
+
+/// A working backup is a few seconds behind. The second limit is for its first point.
+const BACKUP_SECS: u64 = 60;
+const FIRST_BACKUP_SECS: u64 = 10;
+
+pub(super) fn possible_loss(view: &View) -> Option<Finding> {
+    let [_, epoch] = view.unconfirmed_loss()?;
+    let text = format!(
+        "Epoch {epoch} began with a possible loss of acknowledged writes. Check the data, and then run `redoubt group confirm-loss`."
+    );
+    Some(Finding::warning(Code::PossibleLoss, &text))
+}
+
+pub(super) fn backup(set: ReplicaSet) -> Option<Finding> {
+    let vitals = set.serving()?.health.vitals.as_ref()?;
+    let state = match vitals.backup_age? {
+        age if vitals.is_backup_empty && age > FIRST_BACKUP_SECS => {
+            "has no restorable point".into()
+        }
+        age if age > BACKUP_SECS => format!("has had no new restorable point for {age} s"),
+        _ => return None,
+    };
+    let text = format!(
+        "The backup {state}. Check that the archive can be written: the logs of the machines or the follower say why not."
+    );
+    Some(Finding::warning(Code::Backup, &text))
+}
+
+pub(super) fn difference(set: ReplicaSet) -> Option<Finding> {
+    let remedy = difference_remedy(set)?;
+    Some(Finding::failure(Code::Differing, &format!("{} {remedy}", set.verification()?.summary())))
+}
+
+/// What ends a difference between a set's copies; `None` if there is none.
+pub fn difference_remedy(set: ReplicaSet) -> Option<String> {
+    let result = set.verification().filter(|_| !set.differing().is_empty())?;
+    let (outvoted, master) = (result.outvoted(), set.serving());
+    let is_needed = master.is_some_and(|it| !result.can_spare_outvoted(&it.health))
+        && set.machines().all(|it| set.is_copy(it.id));
+    Some(if !outvoted.is_empty() && is_needed {
+        let others = result.findings.len() - outvoted.len();
+        format!(
+            "Such a replica sets its data aside and syncs again, but writes need its copy. Run \
+             `redoubt group set sync-min-copies {others}`, and undo that once the group is ok."
+        )
+    } else if !outvoted.is_empty() {
+        "Such a replica sets its data aside and syncs again. The group then compares the copies once more.".into()
+    } else if master.is_none_or(|it| it.me.id != result.master) {
+        "The master has changed since. Run `redoubt group verify`.".into()
+    } else if let Some(right) = result
+        .majority()
+        .into_iter()
+        .find(|id| set.is_copy(*id) && result.agrees(*id) == Some(false))
+    {
+        format!(
+            "No majority agrees with the master, and clients read its data. Run `redoubt group switchover --to {}`. The former \
+             master then sets its data aside and syncs again.",
+            show_id(right)
+        )
+    } else if result.is_complete() && result.majority().is_empty() {
+        "No majority agrees with the master, or with any other copy. Make the machine that you trust the master. Then, one at a time, \
+         stop each machine that differs from it, move its directory away, and start it again."
+            .into()
+    } else {
+        "Nothing was changed. Run `redoubt group verify` when every machine counts as a copy."
+            .into()
+    })
+}

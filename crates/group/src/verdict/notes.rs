@@ -1,0 +1,92 @@
+//! The findings that change no exit status.
+
+use super::{Finding, progress};
+use crate::view::View;
+use crate::wire::{Card, Code, Machine, Remark, show_id};
+
+pub(super) fn all(view: &View) -> Vec<Finding> {
+    let mut notes: Vec<Finding> =
+        progress::notes(view).iter().map(|text| Finding::note(Code::Cutover, text)).collect();
+    notes.extend(progress::warnings(view).iter().map(|text| Finding::note(Code::Source, text)));
+    for note in view.cards().flat_map(remarks) {
+        if !notes.contains(&note) {
+            notes.push(note);
+        }
+    }
+    notes.extend(view.roster.rotation.iter().filter(|it| !it.is_done).map(|rotation| {
+        let (user, seconds) =
+            (&rotation.user, rotation.until.saturating_sub(view.unix_ms).div_ceil(1000));
+        Finding::note(
+            Code::OldPassword,
+            &format!("The old password of '{user}' stays valid for {seconds} s more."),
+        )
+    }));
+    notes.extend(
+        view.roster
+            .machines
+            .values()
+            .filter(|it| view.roster.is_replaced(it))
+            .map(|it| replaced(view, it)),
+    );
+    notes.extend(old_secrets(view));
+    notes.extend(view.cards().filter_map(set_aside));
+    notes
+}
+
+fn remarks(card: &Card) -> impl Iterator<Item = Finding> {
+    card.all_remarks().into_iter().map(|Remark { code, text }| match code {
+        Code::NoPassword => Finding::note(code, &text),
+        _ => Finding {
+            machine: Some(card.me.id),
+            ..Finding::note(code, &format!("{}: {text}", card.me.title()))
+        },
+    })
+}
+
+/// The command that removes an absent machine, unless that may have the only copy of a write.
+fn removal(view: &View, machine: &Machine) -> Option<String> {
+    let is_needed = view.set(machine.shard()).needs_absent_machines();
+    (!is_needed).then(|| format!("`redoubt group remove {}`", show_id(machine.id)))
+}
+
+fn replaced(view: &View, machine: &Machine) -> Finding {
+    let remedy =
+        removal(view, machine).map(|it| format!(" {it} revokes its login.")).unwrap_or_default();
+    let text =
+        format!("Machine {} was replaced, and may still return.{remedy}", show_id(machine.id));
+    Finding { machine: Some(machine.id), ..Finding::note(Code::Replaced, &text) }
+}
+
+/// The machines' secrets from before the last change of a password that are still valid.
+pub fn old_secrets(view: &View) -> Vec<Finding> {
+    let mut late =
+        view.roster.machines.values().filter(|it| view.accepts_old_secret(it)).peekable();
+    if late.peek().is_some() && !view.roster.can_renew() {
+        let older = view.roster.active().filter(|it| it.renewed.is_none());
+        let older = Vec::from_iter(older.map(Machine::title)).join(", ");
+        let text = format!(
+            "The machines keep their old secrets until these are upgraded or removed: {older}."
+        );
+        return vec![Finding::note(Code::OldSecret, &text)];
+    }
+    let note = |machine: &Machine| {
+        let text = match (view.card(machine.id), removal(view, machine)) {
+            (Some(_), _) => "has not finished renewing its secret.".into(),
+            (None, Some(removal)) => {
+                format!("keeps its old secret until it returns, or until {removal}.")
+            }
+            (None, None) => "keeps its old secret until it returns.".into(),
+        };
+        Finding::note(Code::OldSecret, &text).about(machine)
+    };
+    late.map(note).collect()
+}
+
+fn set_aside(card: &Card) -> Option<Finding> {
+    let paths = Some(&card.health.set_aside).filter(|paths| !paths.is_empty())?.join(", ");
+    let text = format!(
+        "has set aside {paths}, which may hold writes that the group lacks. `redoubt backup restore` reads an intact RDB or AOF. \
+         Afterwards move the files elsewhere."
+    );
+    Some(Finding::note(Code::SetAside, &text).about(&card.me))
+}

@@ -1,0 +1,195 @@
+//! The result of the verdict, and its form in INFO and SENTINEL MASTER.
+
+use crate::wire::{Code, Id, Machine, show_id};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use stdx::printable;
+
+/// How the group stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    /// It serves, and nothing has failed.
+    Ok,
+    /// It serves.
+    Degraded,
+    /// It accepts no writes.
+    #[default]
+    Blocked,
+}
+
+impl State {
+    /// The word that people and scripts see.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            State::Ok => "ok",
+            State::Degraded => "degraded",
+            State::Blocked => "blocked",
+        }
+    }
+}
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// The group is not ok.
+    Failure,
+    /// It fails only `--strict`.
+    Warning,
+    /// It changes no exit status.
+    Note,
+}
+
+impl Severity {
+    /// The word that people and scripts see.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Failure => "failure",
+            Severity::Warning => "warning",
+            Severity::Note => "note",
+        }
+    }
+}
+
+/// One thing that an operator should know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// How bad it is.
+    #[serde(rename = "level")]
+    pub severity: Severity,
+    /// Its kind.
+    pub code: Code,
+    /// The machine that it is about.
+    #[serde(serialize_with = "as_shown")]
+    pub machine: Option<Id>,
+    /// The cause and the remedy, without control characters.
+    pub text: String,
+}
+
+fn as_shown<S: serde::Serializer>(id: &Option<Id>, out: S) -> Result<S::Ok, S::Error> {
+    id.map(show_id).serialize(out)
+}
+
+impl Finding {
+    fn new(severity: Severity, code: Code, text: &str) -> Finding {
+        Finding { severity, code, machine: None, text: printable(text) }
+    }
+
+    pub(super) fn failure(code: Code, text: &str) -> Finding {
+        Finding::new(Severity::Failure, code, text)
+    }
+
+    pub(super) fn warning(code: Code, text: &str) -> Finding {
+        Finding::new(Severity::Warning, code, text)
+    }
+
+    pub(super) fn note(code: Code, text: &str) -> Finding {
+        Finding::new(Severity::Note, code, text)
+    }
+
+    /// Makes the machine the subject of the text.
+    pub(super) fn about(self, machine: &Machine) -> Finding {
+        Finding {
+            machine: Some(machine.id),
+            text: format!("{} {}", machine.title(), self.text),
+            ..self
+        }
+    }
+
+    /// The text for anybody who may look up the master, and so without the name of a user.
+    fn public_text(&self) -> &str {
+        match self.code {
+            Code::OldPassword => {
+                "The old password of a user is still valid. `redoubt group status` says whose."
+            }
+            _ => &self.text,
+        }
+    }
+}
+
+/// The verdict on a group. The default is that of a machine without one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Status {
+    /// The summary.
+    pub state: State,
+    /// The number of machines that the group counts on.
+    pub machines: usize,
+    /// Worst first.
+    pub findings: Vec<Finding>,
+    /// How many machines differed from their master when they were last compared. Only the metrics carry it.
+    #[serde(skip)]
+    pub differing_copies: usize,
+    /// Since when every copy has been compared, in Unix milliseconds; 0 for never. Only the metrics carry it.
+    #[serde(skip)]
+    pub verified_at: u64,
+}
+
+const STATE: &str = "group-state";
+const MACHINES: &str = "group-machines";
+const LISTS: [(&str, Severity); 3] = [
+    ("group-failures", Severity::Failure),
+    ("group-warnings", Severity::Warning),
+    ("group-notes", Severity::Note),
+];
+
+impl Status {
+    /// Adds findings. The state follows from them alone.
+    pub(super) fn with(mut self, findings: impl IntoIterator<Item = Finding>) -> Status {
+        self.findings.extend(findings);
+        self.findings.sort_by_key(|it| it.severity);
+        self.state = match self.of(Severity::Failure).count() {
+            0 => State::Ok,
+            _ if self.findings.iter().any(|it| it.code == Code::Blocked) => State::Blocked,
+            _ => State::Degraded,
+        };
+        self
+    }
+
+    /// The findings of one severity.
+    pub fn of(&self, severity: Severity) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |it| it.severity == severity)
+    }
+
+    /// The fields that a machine publishes. Tabs separate the findings, because scripts read these replies by lines.
+    pub fn to_fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields =
+            vec![(STATE, self.state.as_str().into()), (MACHINES, self.machines.to_string())];
+        for (name, severity) in LISTS {
+            let found = self.of(severity).map(|it| format!("{}: {}", it.code, it.public_text()));
+            fields.push((name, Vec::from_iter(found).join("\t")));
+        }
+        fields
+    }
+
+    /// Reads those from SENTINEL MASTER, or from INFO, which spells them with underscores. `None` if no machine has answered.
+    pub fn from_fields(fields: &BTreeMap<String, String>) -> Option<Status> {
+        let get = |name: &str| fields.get(name).or_else(|| fields.get(&name.replace('-', "_")));
+        let word = get(STATE)?;
+        let known = [State::Ok, State::Blocked].into_iter().find(|it| it.as_str() == word);
+        let findings = LISTS.into_iter().flat_map(|(name, severity)| {
+            let items = get(name).into_iter().flat_map(|list| list.split('\t'));
+            items
+                .filter_map(|it| it.split_once(": "))
+                .map(move |(code, text)| Finding::new(severity, code.into(), text))
+        });
+        Some(Status {
+            state: known.unwrap_or(State::Degraded),
+            machines: get(MACHINES).and_then(|it| it.parse().ok()).unwrap_or(0),
+            findings: findings.collect(),
+            ..Status::default()
+        })
+    }
+
+    /// Picks among the verdicts of several machines: that of one which hears the most others, and then the worst. A machine that is
+    /// cut off calls a group blocked that serves.
+    pub fn best_informed(all: impl IntoIterator<Item = Status>) -> Option<Status> {
+        all.into_iter().max_by_key(|status| {
+            let absent = status.findings.iter().filter(|it| it.code == Code::Absent).count();
+            (
+                status.machines.saturating_sub(absent),
+                LISTS.map(|(_, severity)| status.of(severity).count()),
+            )
+        })
+    }
+}
