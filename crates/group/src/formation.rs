@@ -392,6 +392,10 @@ impl Formation {
     /// Does what is due.
     pub fn step(&mut self, now: MonoMs, health: Health) {
         self.follow_shards(&health);
+        // The other machines' verdicts must not trail what a tool reads here.
+        let standing =
+            |it: &Health| (it.is_copy(), it.is_serving(), it.is_spare(), it.can_save(), it.voters);
+        self.version += u64::from(standing(&health) != standing(&self.health));
         (self.now, self.health) = (now, health);
         let (before, view) =
             ((self.saved.promise.clone(), self.saved.roster.clone()), self.view.clone());

@@ -31,6 +31,9 @@ impl Response {
             // The bus itself replaces a master whose disk has failed.
             return show_in_info(roles, view.roster.machines.get(&me), fields);
         }
+        [sentinel.node(), data.role().node()]
+            .iter()
+            .for_each(|node| node.managed().show(fields.clone()));
         sentinel.with_machine(|it| it.show_fields(fields));
 
         let is_wanted = should_hand_over(view, me) && !roles.is_stopping;

@@ -27,12 +27,20 @@
  * @property {boolean} has_history
  */
 
-/** @typedef {{name: string, master: string, nodes: string[], views: View[], slots: [number, number][]}} Group */
+/**
+ * @typedef {object} Status The verdict of `redoubt node`.
+ * @property {"ok" | "degraded" | "blocked"} state
+ * @property {number} machines
+ * @property {{level: "failure" | "warning" | "note", code: string, text: string}[]} findings
+ */
+
+/** @typedef {{name: string, master: string, nodes: string[], views: View[], slots: [number, number][], status: Status | null}} Group */
 
 /**
  * @typedef {object} State
  * @property {"sentinel" | "cluster" | "replication"} layout
  * @property {Group[]} groups
+ * @property {Status | null} status
  * @property {Record<string, Member | undefined>} members
  * @property {Fields[]} migrations
  * @property {number} time

@@ -10,7 +10,7 @@ import { servicePanels } from "./services.js";
 import { settingsBanner } from "./settings.js";
 import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
 
-/** @import {Failover, Group, State} from "./api.js" */
+/** @import {Failover, Group, State, Status} from "./api.js" */
 
 const TITLES = { sentinel: "Sentinel", cluster: "Cluster", replication: "Replication" };
 
@@ -44,33 +44,10 @@ function modeOf(state, group) {
   };
 }
 
-/**
- * The verdict of `redoubt node`, from the machine that sees the most failures. Other groups have none.
- * @param {{ views: Pick<Group["views"][number], "fields">[] }} group
- */
-function verdictOf(group) {
-  const texts = (list = "") => list.split("\t").filter(Boolean).map((finding) => finding.replace(/^\S+ /, ""));
-  const verdicts = group.views
-    .filter(({ fields }) => fields["group-state"])
-    .map(({ fields }) => ({
-      machines: Number(fields["group-machines"]),
-      isBlocked: fields["group-state"] === "blocked",
-      failures: texts(fields["group-failures"]),
-      warnings: texts(fields["group-warnings"]),
-    }));
-  // A machine that is cut off calls a group blocked that serves.
-  return verdicts.sort((a, b) => Number(a.isBlocked) - Number(b.isBlocked) || b.failures.length - a.failures.length).at(0);
-}
+const BANNERS = { failure: "p.banner.bad", warning: "p.banner.warn", note: "p.banner.off" };
 
-/**
- * With shards, the data nodes have the verdict on the whole group in INFO.
- * @param {State} state
- */
-function shardsVerdict(state) {
-  const infos = Object.values(state.members).flatMap((member) => (member && !trouble(member) ? [member.info] : []));
-  const rename = (/** @type {[string, string | undefined]} */ [name, value]) => [name.replace("_", "-"), value];
-  return verdictOf({ views: infos.map((info) => ({ fields: Object.fromEntries(Object.entries(info).map(rename)) })) });
-}
+/** @param {Status | null} status */
+const findingBanners = (status) => (status?.findings ?? []).map(({ level, text }) => h(BANNERS[level], {}, text));
 
 /**
  * @param {State} state
@@ -106,10 +83,12 @@ export function health(state) {
   if (masters.some((master) => trouble(master) && !master?.is_denied)) return ["bad", "Master unavailable"];
   if (state.layout === "cluster" && slotCount(serving) < SLOTS) return ["bad", "Slots unassigned"];
   if (masters.some((master) => master?.info.cluster_state === "fail")) return ["bad", "Cluster down"];
-  if (serving.some((group) => modeOf(state, group).tone === "bad")) return ["bad", "Writes blocked"];
-  const isDegraded = shardsVerdict(state)?.failures.length ?? state.groups.some(
+  const verdicts = [state, ...state.groups].map(({ status }) => status?.state);
+  const unjudged = state.groups.filter((group) => !state.status && !group.status);
+  const isBlocked = unjudged.some((group) => serving.includes(group) && modeOf(state, group).tone === "bad");
+  if (isBlocked || verdicts.includes("blocked")) return ["bad", "Writes blocked"];
+  const isDegraded = verdicts.includes("degraded") || unjudged.some(
     (group) =>
-      verdictOf(group)?.failures.length ||
       trouble(state.members[group.master]) ||
       state.members[group.master]?.follows ||
       modeOf(state, group).tone === "warn" ||
@@ -127,7 +106,7 @@ export function health(state) {
  */
 function groupPanel(state, group, index) {
   const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
-  const verdict = verdictOf(group);
+  const verdict = group.status ?? state.status;
   const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
   const notes = [
     group.slots.length > 0 && plural(slotCount([group]), "slot"),
@@ -141,8 +120,7 @@ function groupPanel(state, group, index) {
       h("small.muted", {}, notes.filter(Boolean).join(" · ")),
       switchoverButton(state, group),
     ],
-    ...(verdict?.failures ?? []).map((text) => h("p.banner.bad", {}, text)),
-    ...(verdict?.warnings ?? []).map((text) => h("p.banner.warn", {}, text)),
+    ...findingBanners(group.status),
     !verdict && reason && h(`div.banner.${tone}`, {}, h("b", {}, `${headline} (${reason})`), h("p", {}, detail), h("p", {}, remedy)),
     !verdict && lossEpoch > 0 && h("p.banner.warn", {}, `Epoch ${lossEpoch} began with possible data loss.`),
     lastCopyBanner(state, group),
@@ -163,15 +141,14 @@ export function overview(state, failovers, redraw) {
     sentinel: new Set(state.groups.flatMap((group) => group.views.map((view) => view.sentinel))).size,
     router: state.routers.length,
   });
-  const sharded = shardsVerdict(state);
   const spares = state.groups.filter((group) => isSpare(state, group)).map((group) => nameOf(state, group.master));
-  const machines = sharded?.machines ?? state.groups.reduce((sum, group) => sum + (verdictOf(group)?.machines ?? 0), 0);
+  const machines = state.status?.machines ?? state.groups.reduce((sum, group) => sum + (group.status?.machines ?? 0), 0);
   const parts = totals.filter(([, total]) => total).map(([noun, total]) => plural(total, noun));
   const [title, summary] = machines ? ["Group", [plural(machines, "machine")]] : [TITLES[state.layout], parts];
   const groups = state.groups.map((group, index) => {
     if (isSpare(state, group)) return null;
     const nodes = groupPanel(state, group, index);
-    if (!group.views.length || verdictOf(group)) return nodes;
+    if (!group.views.length || group.status) return nodes;
     const quorum = group.views.find((view) => view.is_up)?.fields.quorum;
     const cards = h("div.stack", {}, sentinelCards(state, group));
     return h("div.watched", {}, nodes, panel("Sentinels", [quorum && h("small.muted", {}, `quorum ${quorum}`)], cards));
@@ -189,8 +166,7 @@ export function overview(state, failovers, redraw) {
     state.is_truncated && h("p.banner.warn", {}, "The console has reached its limit of members. Some are not polled."),
     state.history_problem && h("p.banner.warn", {}, state.history_problem),
     groups.length > 3 && problems.length > 0 && h("div.banner.warn", {}, problems),
-    ...(sharded?.failures ?? []).map((text) => h("p.banner.bad", {}, text)),
-    ...(sharded?.warnings ?? []).map((text) => h("p.banner.warn", {}, text)),
+    ...findingBanners(state.status),
     charts(state, redraw),
     ...(state.layout === "cluster" ? [slotPanel(state), h("div.shards", {}, groups)] : groups),
     spares.length > 0 && panel("Spares", [], h("p", {}, spares.join(", "))),

@@ -83,11 +83,15 @@ pub struct Group {
     pub first_master: Option<NodeFacts>,
     /// In a cluster's first group, the zones and hosts whose loss would stop something.
     pub placement_risks: Vec<String>,
+    /// The verdict of `redoubt node`.
+    pub status: Option<group::verdict::Status>,
 }
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grade {
+    /// Nothing is wrong, but a machine has something to tell.
+    Note,
     /// Worth knowing.
     Advice,
     /// A failover would go wrong, or lose data.

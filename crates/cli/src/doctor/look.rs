@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use group::verdict::Status;
 use topology::{
     Address, Failure, Found, Kind, Link, Member, Options, Report, Resolve, items, text,
 };
@@ -37,9 +38,12 @@ pub fn look(seeds: &[Member], options: &Options, scan_keys: u64) -> Vec<Group> {
         Kind::Sentinel => ask_sentinel(link, report).map(Asked::Sentinel),
     };
     let (mut groups, mut nodes) = (BTreeMap::<String, Group>::new(), Vec::new());
+    let mut verdicts = Vec::new();
     for Found { member: Member { address: addr, .. }, result } in
         topology::survey(seeds, options, ask)
     {
+        verdicts
+            .extend(result.iter().filter_map(|(report, _)| Status::from_fields(&report.info.0.0)));
         match result.map(|(_, asked)| asked) {
             Ok(Asked::Node(node)) => nodes.push(NodeFacts { addr, ..*node }),
             Ok(Asked::Sentinel(views)) => {
@@ -55,7 +59,9 @@ pub fn look(seeds: &[Member], options: &Options, scan_keys: u64) -> Vec<Group> {
         }
     }
     let named: Vec<_> = seeds.iter().flat_map(|seed| seed.address.expand()).collect();
-    sort_into_groups(groups.into_values().collect(), nodes, &named)
+    let mut groups = sort_into_groups(groups.into_values().collect(), nodes, &named);
+    super::verdict::attach(&mut groups, verdicts);
+    groups
 }
 
 fn ask_node(link: &mut Link, report: &Report, scan_keys: u64) -> Result<NodeFacts, Failure> {

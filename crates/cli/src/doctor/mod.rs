@@ -19,6 +19,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
+use group::verdict::State;
 use topology::args::ConnectArgs;
 use topology::{Address, Member, printable};
 
@@ -56,7 +57,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     let groups = match options.connection.load() {
         Ok(connection) if options.for_shards => {
             println!("With --shards:");
-            return exit_code(list(&sharding::findings(&seeds, &connection)));
+            return exit_code(list(&sharding::findings(&seeds, &connection), true));
         }
         Ok(connection) => look::look(&seeds, &connection, options.scan_keys),
         Err(why) => {
@@ -69,7 +70,8 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         worst = worst.max(report(group));
     }
     let answered = |group: &Group| {
-        group.nodes.iter().any(|n| n.trouble.is_none())
+        group.status.is_some()
+            || group.nodes.iter().any(|n| n.trouble.is_none())
             || group.sentinels.iter().any(|s| s.trouble.is_none())
     };
     if !groups.iter().any(answered) {
@@ -80,7 +82,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 
 fn exit_code(worst: Option<Grade>) -> ExitCode {
     match worst {
-        None | Some(Grade::Advice) => ExitCode::SUCCESS,
+        None | Some(Grade::Note | Grade::Advice) => ExitCode::SUCCESS,
         Some(Grade::Risk | Grade::Broken) => ExitCode::FAILURE,
     }
 }
@@ -93,7 +95,7 @@ pub fn diagnose(members: &[Member], options: &topology::Options) -> Vec<web::con
             let grade = match finding.grade {
                 Grade::Broken => "broken",
                 Grade::Risk => "risk",
-                Grade::Advice => "advice",
+                Grade::Advice | Grade::Note => "advice",
             };
             all.push(web::console::Finding {
                 group: group.name.clone(),
@@ -117,20 +119,23 @@ fn report(group: &Group) -> Option<Grade> {
         group.sentinels.len(),
         printable(&mode)
     );
-    list(&judge::findings(group))
+    let state = group.status.as_ref().map(|status| status.state);
+    state.iter().for_each(|state| println!("  verdict {}", state.as_str()));
+    list(&judge::findings(group), state.is_none_or(|state| state == State::Ok))
 }
 
-/// Prints findings; returns the worst grade.
-fn list(findings: &[facts::Finding]) -> Option<Grade> {
+/// Prints findings; returns the worst grade. `is_ok`: no verdict objects.
+fn list(findings: &[facts::Finding], is_ok: bool) -> Option<Grade> {
     for finding in findings {
         let grade = match finding.grade {
             Grade::Broken => "BROKEN",
             Grade::Risk => "RISK",
             Grade::Advice => "advice",
+            Grade::Note => "note",
         };
         println!("  {grade:<7} {}", printable(&finding.text));
     }
-    if findings.is_empty() {
+    if is_ok && findings.iter().all(|finding| finding.grade == Grade::Note) {
         println!("  nothing is wrong");
     }
     findings.iter().map(|finding| finding.grade).max()

@@ -53,7 +53,7 @@ pub fn findings(group: &Group) -> Vec<Finding> {
             add(Grade::Risk, kind, &node.addr, &format!("reports {reason}. {detail} {remedy}"));
         }
         // A verdict knows whether the loss has been confirmed.
-        let loss = sync.loss_notice().filter(|_| super::verdict::entry(group).is_none());
+        let loss = sync.loss_notice().filter(|_| group.status.is_none());
         for notice in [tolerance_notice(&sync), loss].into_iter().flatten() {
             add(Grade::Advice, kind, &node.addr, &notice);
         }

@@ -1,33 +1,35 @@
-//! The verdict that the machines of `redoubt node` show in SENTINEL MASTER.
+//! The verdict that the machines of `redoubt node` publish.
 
 use super::facts::{Finding, Grade, Group};
-use topology::Instance;
+use group::verdict::{Severity, Status};
+use group::wire::Code;
 
-/// `doctor` finds these by itself, in any kind of group.
-const KNOWN: [&str; 6] = ["blocked", "absent", "few-machines", "no-copy", "min-copies", "backup"];
-
-/// The entry of the machine that sees the most failures.
-pub fn entry(group: &Group) -> Option<&Instance> {
-    let entries = group.sentinels.iter().map(|it| &it.view.master);
-    entries
-        .filter(|it| !it.get("group-state").is_empty())
-        .max_by_key(|it| ["group-failures", "group-warnings"].map(|name| it.get(name).len()))
+/// Gives each group its verdict. `from_info` has those in the members' INFO, which count where no sentinel monitors a master: with
+/// shards, and during a move.
+pub fn attach(groups: &mut [Group], from_info: Vec<Status>) {
+    let (overall, mut is_first) = (Status::best_informed(from_info), true);
+    let is_monitored = groups.iter().any(|group| !group.sentinels.is_empty());
+    for group in groups {
+        let entries =
+            group.sentinels.iter().filter_map(|it| Status::from_fields(&it.view.master.0.0));
+        group.status = if is_monitored { Status::best_informed(entries) } else { overall.clone() };
+        // Its findings are listed with the first shard only.
+        if !is_monitored && !std::mem::take(&mut is_first) {
+            group.status.iter_mut().for_each(|status| status.findings.clear());
+        }
+    }
 }
 
-/// Warnings are advice, which leaves the exit status alone.
+/// Only failures change the exit status.
 pub fn findings(group: &Group) -> Vec<Finding> {
-    // With shards the verdict is in INFO, and is listed with one of them.
-    let first = group
-        .first_master
-        .as_ref()
-        .filter(|first| group.nodes.iter().any(|it| it.addr == first.addr));
-    let read = |name: &str, grade| {
-        let text = entry(group)
-            .map(|it| it.get(name))
-            .or(first.map(|it| it.field(&name.replace('-', "_"))));
-        let all = text.unwrap_or("").split('\t').filter_map(|it| it.split_once(": "));
-        all.filter(|(code, _)| !KNOWN.contains(code))
-            .map(move |(_, text)| Finding { grade, text: text.into() })
-    };
-    read("group-failures", Grade::Risk).chain(read("group-warnings", Grade::Advice)).collect()
+    let found = group.status.iter().flat_map(|status| &status.findings).map(|it| {
+        let grade = match it.severity {
+            Severity::Failure if it.code == Code::Blocked => Grade::Broken,
+            Severity::Failure => Grade::Risk,
+            Severity::Warning => Grade::Advice,
+            Severity::Note => Grade::Note,
+        };
+        Finding { grade, text: it.text.clone() }
+    });
+    found.collect()
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use ::group::verdict::{Severity, Status};
 use topology::{ClusterNode, Instance, Liveness, Report, SyncStatus};
 
 use super::group::{Group, NAME};
@@ -36,6 +37,12 @@ pub fn masters(group: &Group<'_>) -> io::Result<Vec<usize>> {
         .collect::<Result<_, _>>()?;
     for sentinel in group.voters() {
         check_sentinel(group, sentinel, &group.nodes[masters[0]])?;
+    }
+    for node in group.nodes.iter().filter(|_| group.options.node) {
+        let status = Status::from_fields(&report(group, node)?.info.0.0).unwrap_or_default();
+        if let Some(failure) = status.of(Severity::Failure).next() {
+            return Err(io::Error::other(format!("{} reports: {}", node.name, failure.text)));
+        }
     }
     for node in group.nodes.iter().filter(|_| group.options.cluster) {
         let Report { info, cluster, .. } = report(group, node)?;

@@ -7,6 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use group::verdict::Status;
 use resp::Value;
 use topology::{
     Address, Failure, Instance, Link, Login, Member, Options, Replica, Report, SyncStatus, View,
@@ -48,8 +49,8 @@ pub struct NodeFacts {
     pub replicas: Vec<Replica>,
     /// What it says of its cluster, if it is in one.
     pub cluster: Option<ClusterFacts>,
-    /// On a machine with shards, its verdict on the group.
-    pub group_state: String,
+    /// On a machine, its verdict on the group.
+    pub status: Option<Box<Status>>,
     /// Its report on sync mode.
     pub sync: Option<SyncStatus>,
 }
@@ -276,7 +277,7 @@ fn node_facts(report: &Report) -> NodeFacts {
             down: flagged("fail"),
         }),
         sync: info.sync(),
-        group_state: info.get("group_state").into(),
+        status: Status::from_fields(&info.0.0).map(Box::new),
     }
 }
 

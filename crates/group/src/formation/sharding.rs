@@ -102,8 +102,7 @@ impl Formation {
             self.saved.verification = None;
         }
         let is_same = |old: &Report| (&old.lead, &old.steps) == (&new.lead, &new.steps);
-        let is_news = health.is_copy() != self.health.is_copy()
-            || !self.health.shards.as_deref().is_some_and(is_same);
+        let is_news = !self.health.shards.as_deref().is_some_and(is_same);
         self.version += u64::from(is_news);
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use group::verdict::Status;
 use serde::Serialize;
 
 use topology::{Address, ClusterNode, Failure, Instance, Kind, Record, Trust, View};
@@ -53,6 +54,8 @@ pub struct Overview {
     pub groups: Vec<Group>,
     members: BTreeMap<String, Summary>,
     migrations: Vec<Record>,
+    /// The verdict of `redoubt node` where no sentinel monitors a master: with shards, and during a move.
+    status: Option<Status>,
 }
 
 /// A master with its replicas: a Sentinel group or a shard.
@@ -63,6 +66,8 @@ pub struct Group {
     pub nodes: BTreeSet<String>,
     pub views: Vec<SentinelView>,
     pub slots: Vec<(u16, u16)>,
+    /// The verdict of `redoubt node`.
+    pub status: Option<Status>,
     /// A shard's configuration epoch.
     #[serde(skip)]
     pub epoch: u64,
@@ -175,11 +180,15 @@ impl<'a> Directory<'a> {
                     .is_some_and(|member| member.report.histories.contains_key(name)),
             }
         });
+        let views: Vec<SentinelView> = views.collect();
         Group {
+            status: Status::best_informed(
+                views.iter().filter_map(|it| Status::from_fields(&it.fields.0)),
+            ),
             name: name.into(),
             master: newest.map(|view| address(view.current_master())).unwrap_or_default(),
             nodes: current.flat_map(View::nodes).map(address).collect(),
-            views: views.collect(),
+            views,
             ..Group::default()
         }
     }
@@ -216,6 +225,7 @@ impl<'a> Directory<'a> {
                 nodes: nodes.map(|node| self.name(node.address())).collect(),
                 slots: master.slots.iter().map(|run| run.clone().into_inner()).collect(),
                 views: Vec::new(),
+                status: None,
                 epoch: master.config_epoch,
             }
         };
@@ -336,6 +346,10 @@ impl Overview {
             (Layout::Replication, Vec::new(), "Replication")
         };
         directory.add_remaining(&mut groups, remaining);
+        let answering = members.values().filter(|member| member.is_up() && views.is_empty());
+        let status = Status::best_informed(
+            answering.filter_map(|it| Status::from_fields(&it.report.info.0.0)),
+        );
         let members = directory
             .distinct()
             .map(|(address, member)| (address.clone(), directory.summary(address, member)));
@@ -343,6 +357,7 @@ impl Overview {
             layout,
             groups,
             members: members.collect(),
+            status,
             migrations: directory.migrations(table),
         }
     }

@@ -4,6 +4,7 @@ use super::{Member, Model, down_count};
 use crate::up::snapshot::MemberState;
 use crate::up::state::Kind;
 use crate::up::watch::NodeFacts;
+use group::verdict::{Severity, Status};
 
 impl Model {
     /// What a cluster lacks.
@@ -32,6 +33,17 @@ impl Model {
 
     /// What is not as it should be.
     pub(super) fn missing(&self, master: Option<usize>) -> Vec<String> {
+        let running = self.members.iter().filter(|member| member.state() == MemberState::Running);
+        let status = Status::best_informed(
+            running.filter_map(|it| it.node.as_ref()?.status.as_deref().cloned()),
+        );
+        let failures = status.iter().flat_map(|status| status.of(Severity::Failure));
+        let missing = self.missing_in_members(master);
+        // What `up` sees itself is newer than the verdict, and names the members as its commands do.
+        if missing.is_empty() { failures.map(|it| it.text.clone()).collect() } else { missing }
+    }
+
+    fn missing_in_members(&self, master: Option<usize>) -> Vec<String> {
         if self.plan.state.cluster && !self.plan.state.machines.is_empty() {
             return self.members.iter().filter_map(missing_with_shards).collect();
         }
@@ -128,7 +140,7 @@ impl Model {
 fn missing_with_shards(member: &Member) -> Option<String> {
     let lack = match &member.node {
         _ if member.state() != MemberState::Running => member.state().word(),
-        Some(node) if node.group_state != "ok" => "the shards are not complete",
+        Some(node) if node.status.is_none() => "the shards are not complete",
         _ if member.routes == Some(false) => "knows no master",
         _ => return None,
     };
