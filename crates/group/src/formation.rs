@@ -97,8 +97,7 @@ pub enum Input {
     },
     /// A machine or an operator has called.
     Request(Request),
-    /// The master has removed the old passwords of the rotation with this serial.
-    Retired(u64),
+
     /// The Sentinel port has refused a login with a member's name.
     MemberRefused,
     /// See [`Need`].
@@ -155,7 +154,11 @@ pub struct Formation {
 
 impl Formation {
     /// `me` describes this process. Its host may be empty.
-    pub fn new(now: MonoMs, settings: Settings, saved: Saved, me: Machine) -> Formation {
+    pub fn new(now: MonoMs, settings: Settings, mut saved: Saved, me: Machine) -> Formation {
+        if let Some(roster) = &mut saved.roster {
+            // A file of 0.3.0 has only the current rotation.
+            roster.rotation.clone().iter().for_each(|it| roster.rotate(it));
+        }
         let entry = saved.roster.as_ref().and_then(|roster| roster.machines.get(&saved.id));
         let (serial, replaces) = entry.map_or((0, None), |entry| (entry.serial, entry.replaces));
         let literal = settings.seeds.iter().filter(|seed| seed.literal().is_some());
@@ -330,7 +333,7 @@ impl Formation {
             }
             Input::Request(Request::Rotate(rotation)) => {
                 if let Some(roster) = &mut self.saved.roster {
-                    roster.rotation = roster.rotation.take().max(Some(rotation));
+                    roster.rotate(&rotation);
                 }
             }
             Input::Request(Request::ConfirmLoss(loss)) => {
@@ -338,10 +341,6 @@ impl Formation {
                     roster.confirmed_loss = roster.confirmed_loss.max(Some(loss));
                     roster.sharding.iter_mut().for_each(|it| it.confirmed_losses.extend([loss]));
                 }
-            }
-            Input::Retired(serial) => {
-                let rotation = self.saved.roster.as_mut().and_then(|it| it.rotation.as_mut());
-                rotation.into_iter().for_each(|it| it.is_done |= it.serial == serial);
             }
         }
         self.version += u64::from(self.saved.roster != before);

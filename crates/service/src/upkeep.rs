@@ -5,7 +5,9 @@ use crate::orders::{Order, Orders};
 use crate::roles::{self, Roles};
 use crate::{Options, logins};
 use group::formation::{Formation, Input};
-use group::wire::{Health, MACHINES_MAX, Machine, Roster, Saved, User, login_name};
+use group::wire::{
+    Health, MACHINES_MAX, Machine, Request, Roster, Rotation, Saved, User, login_name,
+};
 use node::Node;
 use os::mpsc::Sender;
 use os::time::{Duration, Instant};
@@ -294,7 +296,10 @@ impl Upkeep {
         } else if let Some(rotation) = rotation {
             let Some(user) = node.access().find(rotation.user.as_bytes()).map(|it| it.rules())
             else {
-                let _ = self.events.send(Event::Input(Input::Retired(rotation.serial)));
+                let _ = self.events.send(Event::Input(Input::Request(Request::Rotate(Rotation {
+                    is_done: true,
+                    ..rotation.clone()
+                }))));
                 return;
             };
             let has = |hash: &String| user.passwords().contains(hash);
@@ -306,7 +311,13 @@ impl Upkeep {
                 user: rotation.user.clone(),
                 hashes: old.cloned().collect(),
             };
-            (order, Some(Input::Retired(rotation.serial)))
+            (
+                order,
+                Some(Input::Request(Request::Rotate(Rotation {
+                    is_done: true,
+                    ..rotation.clone()
+                }))),
+            )
         } else if users_stamp(node).is_empty() && roster.sharding.is_none() {
             // Until the users are stored, a master that restarts with another password would impose that.
             (Order::StoreUsers, None)

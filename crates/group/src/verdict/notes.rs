@@ -13,7 +13,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
             notes.push(note);
         }
     }
-    notes.extend(view.roster.rotation.iter().filter(|it| !it.is_done).map(|rotation| {
+    notes.extend(view.roster.rotations.pending().map(|rotation| {
         let (user, seconds) =
             (&rotation.user, rotation.until.saturating_sub(view.unix_ms).div_ceil(1000));
         Finding::note(

@@ -4,8 +4,8 @@
 //! [`Roster::merge`] gives the same result in any order. No write's safety depends on it.
 
 use super::{
-    Attempt, Id, Loss, Origin, Place, Rotation, SHARDED_MACHINES_MAX, Server, ShardId, Sharding,
-    is_hash, is_name, show_id,
+    Attempt, Id, Loss, Origin, Place, Rotation, Rotations, SHARDED_MACHINES_MAX, Server, ShardId,
+    Sharding, is_hash, is_name, show_id,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,8 +128,11 @@ pub struct Roster {
     pub has_isolation_default: bool,
     /// Present if it has moved in.
     pub inherited: Option<Inherited>,
-    /// The latest change of a password.
+    /// The overlap that ends first, or else the latest change of a password.
     pub rotation: Option<Rotation>,
+    /// Those of all users.
+    #[serde(skip_serializing_if = "Rotations::is_empty")]
+    pub rotations: Rotations,
     /// Present if it was founded with `--shards`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
@@ -252,11 +255,16 @@ impl Roster {
         }
         self.confirmed_loss = self.confirmed_loss.max(other.confirmed_loss);
         self.inherited = self.inherited.max(other.inherited);
-        self.rotation = self.rotation.take().max(other.rotation.clone());
+        self.rotations.merge(&mut self.rotation, other.rotations.all().chain(&other.rotation));
         self.alone_since = self.alone_since.max(other.alone_since);
         self.origin = self.origin.take().max(other.origin.clone());
         other.cutover.iter().for_each(|attempt| _ = attempt.merge_into(&mut self.cutover));
         self.drop_removed();
+    }
+
+    /// Adds a change of a password, or its end.
+    pub fn rotate(&mut self, rotation: &Rotation) {
+        self.rotations.merge(&mut self.rotation, [rotation].into_iter());
     }
 
     pub(crate) fn remove(&mut self, id: Id) {

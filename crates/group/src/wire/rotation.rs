@@ -1,6 +1,17 @@
 //! Changes of passwords.
+//!
+//! Each user may have an overlap. A master of any release ends only the roster's *current* rotation, and 0.3.0 stores no other.
+//! Invariant: **the current rotation is the overlap that ends first.** Any machine that knows the others restores that.
+
+/// The most overlaps at a time.
+pub const OVERLAPS_MAX: usize = 64;
+/// Ended ones are kept for a while, so that a machine that was away does not bring them back.
+const ENDED_MAX: usize = 16;
+/// An operator's change raises the serial by this much. It must outrank an overlap that a machine is making current meanwhile.
+pub const SERIAL_STEP: u64 = 100;
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A change of a password whose old values stay valid for a time. The fields' order ranks two of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -18,4 +29,133 @@ pub struct Rotation {
     pub old: Vec<String>,
     /// That of the new one. The old ones stay if the user no longer has it.
     pub new: String,
+}
+
+impl Rotation {
+    /// An overlap gets a new serial whenever it becomes the current one.
+    fn is_same(&self, other: &Rotation) -> bool {
+        (&self.user, self.until, &self.new) == (&other.user, other.until, &other.new)
+    }
+}
+
+/// The latest rotation of each user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rotations(BTreeMap<String, Rotation>);
+
+impl Rotations {
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Those whose old passwords are still valid.
+    pub fn pending(&self) -> impl Iterator<Item = &Rotation> {
+        self.all().filter(|it| !it.is_done)
+    }
+
+    /// Whether it has this rotation, or a later one of its user.
+    pub fn covers(&self, rotation: &Rotation) -> bool {
+        self.0.get(&rotation.user).is_some_and(|own| own.is_same(rotation) || own > rotation)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Rotation> {
+        self.0.values()
+    }
+
+    /// Adds `news`, and restores the invariant in `current`.
+    pub(super) fn merge<'a>(
+        &mut self,
+        current: &mut Option<Rotation>,
+        news: impl Iterator<Item = &'a Rotation>,
+    ) {
+        current.iter().for_each(|it| self.add(it));
+        for rotation in news {
+            self.add(rotation);
+            *current = current.take().max(Some(rotation.clone()));
+        }
+        let Some(current) = current else { return };
+        match self.pending().min_by_key(|it| it.until) {
+            Some(next) if next.is_same(current) => {}
+            Some(next) => {
+                *current = Rotation { serial: current.serial.saturating_add(1), ..next.clone() }
+            }
+            None => current.is_done = true,
+        }
+        let mut ended = Vec::from_iter(
+            self.all().filter(|it| it.is_done).map(|it| (it.until, it.user.clone())),
+        );
+        ended.sort();
+        ended.iter().rev().skip(ENDED_MAX).for_each(|(_, user)| _ = self.0.remove(user));
+    }
+
+    fn add(&mut self, rotation: &Rotation) {
+        let own = self.0.entry(rotation.user.clone()).or_insert_with(|| rotation.clone());
+        if own.is_same(rotation) {
+            own.serial = own.serial.min(rotation.serial);
+            own.is_done |= rotation.is_done;
+        } else if *own < *rotation {
+            own.clone_from(rotation);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Roster;
+    use stdx::Prng;
+
+    /// The first `older` machines, among them the master, keep only the current rotation.
+    fn tell(rosters: &mut [Roster; 3], older: usize, from: usize, to: usize) {
+        let card = rosters[from].clone();
+        match &mut rosters[to] {
+            own if to < older => own.rotation = own.rotation.take().max(card.rotation),
+            own => own.merge(&card),
+        }
+    }
+
+    #[test]
+    fn each_users_last_overlap_ends_on_time_whatever_the_masters_release() {
+        for seed in 0..60 {
+            let (mut prng, older) = (Prng::new(seed), seed as usize % 3);
+            let mut rosters: [Roster; 3] = Default::default();
+            let mut open = BTreeMap::new();
+            for now in 0..1200 {
+                if now < 500 && prng.chance(3) {
+                    let serial = rosters
+                        .iter()
+                        .flat_map(|it| &it.rotation)
+                        .map(|it| it.serial)
+                        .max()
+                        .unwrap_or(0);
+                    let (user, until) = (prng.below(4).to_string(), now + 100 * prng.below(5));
+                    open.insert(user.clone(), until);
+                    open.retain(|name, _| *name != user || until > now);
+                    let (is_done, new) = (until == now, now.to_string());
+                    rosters[2].rotate(&Rotation {
+                        serial: serial + SERIAL_STEP,
+                        is_done,
+                        until,
+                        user,
+                        old: Vec::new(),
+                        new,
+                    });
+                }
+                tell(&mut rosters, older, prng.below(3) as usize, prng.below(3) as usize);
+                if let Some(due) =
+                    rosters[0].rotation.as_mut().filter(|it| !it.is_done && it.until <= now)
+                {
+                    due.is_done = true;
+                    open.retain(|user, until| (user, *until) != (&due.user, due.until));
+                }
+                assert!(
+                    open.values().all(|until| now < until + 150),
+                    "seed {seed}: {open:?} at {now}"
+                );
+            }
+            assert!(rosters.iter().all(
+                |it| it.rotation == rosters[0].rotation && it.rotations.pending().count() == 0
+            ));
+        }
+    }
 }
