@@ -2,6 +2,7 @@
 
 pub mod cutover;
 pub mod formation;
+pub mod ops;
 pub mod planner;
 pub mod verdict;
 pub mod verify;

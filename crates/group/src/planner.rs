@@ -102,11 +102,6 @@ fn in_zone(machines: &[&Member], zone: &str) -> usize {
     machines.iter().filter(|it| it.zone == zone).count()
 }
 
-/// Whether a spare has the memory for a shard. A full cache is at its limit, which differs a little between like machines.
-pub fn fits(state: &Layout, spare: &Member, shard: ShardId) -> bool {
-    spare.load.limit.zip(state.load(shard)).is_none_or(|(limit, load)| load.used / 10 * 9 <= limit)
-}
-
 impl Staffing<'_> {
     /// Gives each shard three machines. A silent spare in a better zone is waited for, unless the shard is down to one machine.
     fn fill(&mut self) {
@@ -130,7 +125,7 @@ impl Staffing<'_> {
                         slack,
                         machines.len(),
                     );
-                    if fits(self.state, spare, *shard) && (spare.is_heard() || !is_urgent) {
+                    if self.state.fits(spare, *shard) && (spare.is_heard() || !is_urgent) {
                         choices.push((cost, at, spare_at));
                     }
                 }
@@ -169,7 +164,7 @@ impl Staffing<'_> {
         for at in 0..self.shards.len() {
             let (shard, machines) = &self.shards[at];
             let helps = |it: &&Member| {
-                it.is_heard() && in_zone(machines, &it.zone) == 0 && fits(self.state, it, *shard)
+                it.is_heard() && in_zone(machines, &it.zone) == 0 && self.state.fits(it, *shard)
             };
             let helpful = self.spares.iter().enumerate().filter(|(_, it)| helps(it));
             let best = helpful.min_by_key(|(_, it)| Reverse(in_zone(&self.spares, &it.zone)));

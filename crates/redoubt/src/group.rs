@@ -1,22 +1,21 @@
 //! `redoubt group`: shows and steers a group of `redoubt node`. It talks to the Sentinel ports, which answer while the group is blocked.
 
-mod change;
-mod cutover;
-mod loss;
 mod password;
 mod shards;
 mod status;
-mod verify;
-mod view;
+mod target;
+mod terminal;
 
 use clap::{Args, Parser, Subcommand};
-use group::wire::{LOGIN_IN_DOUBT, SHARDS_MAX};
+use group::ops::{AcceptLoss, ConfirmLoss, Cutover, Resize, Verify};
+use group::wire::SHARDS_MAX;
+use server::data::random_seed;
+use service::operator::Operator;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 use topology::args::TlsArgs;
-use view::Group;
 
 /// Show and steer a group of `redoubt node`.
 #[derive(Parser)]
@@ -197,34 +196,56 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     {
         target.host.extend(seed.iter().flat_map(|seed| seed.split(',')).map(String::from));
     }
-    let run = |mut group: Group| {
-        let has_shards = group.roster.sharding.is_some();
-        let text = match command {
-            Command::Status { json, strict, .. } => return Ok(status::show(&group, json, strict)),
-            _ if group.doubts_login() => Err(LOGIN_IN_DOUBT.into()),
-            Command::Cutover { yes, .. } => cutover::run(&mut group, yes),
-            _ if group.roster.source().is_some() && !group.roster.is_established && !matches!(command, Command::Remove { .. }) => {
-                Err("Nothing was changed: the group is still moving in. `redoubt group cutover` ends that.".into())
-            }
-            Command::Shards { count, yes } => shards::resize::run(&mut group, count.into(), yes),
-Command::Verify { .. } if has_shards => return shards::verify(&mut group),
-Command::Remove { machine } if has_shards => shards::remove(&mut group, &machine),
-Command::Switchover { to, .. } if has_shards => shards::switchover(&mut group, to.as_deref()),
-Command::AcceptLoss { yes, .. } if has_shards => shards::loss::accept(&mut group, yes),
-Command::Set { name, value } if has_shards => shards::set(&mut group, &name, &value),
-Command::Verify { .. } => return verify::run(&mut group),
-            Command::Add { machine } => change::add(&mut group, &machine),
-            Command::Remove { machine } => change::remove(&mut group, &machine),
-            Command::Switchover { to, .. } => change::switchover(&mut group, to.as_deref()),
-            Command::AcceptLoss { yes, .. } => loss::accept(&mut group, yes),
-            Command::ConfirmLoss { .. } => loss::confirm(&mut group),
-            Command::Password { overlap, of } => password::change(&mut group, &of, overlap),
-            Command::Set { name, value } => change::set(&mut group, name, value),
-        };
-        text.map(|text| crate::subcommands::print((text + "\n").as_bytes()))
-    };
-    Group::find(target).and_then(run).unwrap_or_else(|why| {
+    run(command, &target).unwrap_or_else(|why| {
         eprintln!("redoubt group: {why}");
         ExitCode::FAILURE
     })
+}
+
+fn print(text: &str) -> ExitCode {
+    crate::subcommands::print(format!("{text}\n").as_bytes())
+}
+
+fn run(command: Command, target: &Target) -> Result<ExitCode, String> {
+    let is_confirmed = matches!(
+        command,
+        Command::Shards { yes: true, .. }
+            | Command::Cutover { yes: true, .. }
+            | Command::AcceptLoss { yes: true, .. }
+    );
+    let ((seeds, access), terminal) = (target::seeds(target)?, terminal::Stdio::new(is_confirmed));
+    let mut operator = Operator::find(seeds, access, target.timeout.into(), Box::new(terminal))?;
+    let outcome = match command {
+        Command::Status { json, strict, .. } => return Ok(status::show(&operator, json, strict)),
+        Command::Verify { .. } => return verify(&mut operator),
+        Command::Add { machine } => operator.add(&machine, &target::parse_address(&machine)?),
+        Command::Remove { machine } => operator.remove(&machine),
+        Command::Shards { count, .. } => operator.run(Resize::new(count.into())),
+        Command::Switchover { to, .. } => operator.switch_over(to.as_deref()),
+        Command::Cutover { .. } => operator.run(Cutover::new(random_seed())),
+        Command::AcceptLoss { .. } => operator.run(AcceptLoss::default()),
+        Command::ConfirmLoss { .. } => operator.run(ConfirmLoss::default()),
+        Command::Password { overlap, of } => {
+            operator.change_password(&of, overlap.as_secs(), password::new_password)
+        }
+        Command::Set { name, value } => operator.set(&name, &value),
+    };
+    // That clears the progress bar.
+    drop(operator);
+    outcome.map(|text| print(&text))
+}
+
+/// Compares each replica set, even if that fails for one.
+fn verify(operator: &mut Operator) -> Result<ExitCode, String> {
+    let shards = Vec::from_iter(operator.view().sets().iter().map(|set| set.shard));
+    let results = shards.into_iter().map(|shard| {
+        let name = shard.map(|shard| format!("Shard {shard}")).inspect(|name| _ = print(name));
+        let result = operator.run(Verify::new(shard, random_seed()));
+        let result =
+            result.map_err(|why| name.map(|name| format!("{name}: {why}")).unwrap_or(why))?;
+        Ok::<_, String>(print(&result.text) == ExitCode::SUCCESS && result.is_equal)
+    });
+    let passes =
+        results.reduce(|all, next| Ok(all? & next?)).ok_or("The group has no shard yet.")??;
+    Ok(if passes { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -17,7 +17,7 @@
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
 mod absence;
-pub mod contact;
+mod contact;
 mod disk;
 mod driver;
 pub mod file;
@@ -30,6 +30,7 @@ mod logins;
 pub mod moving;
 mod notice;
 mod observe;
+pub mod operator;
 pub mod options;
 mod orders;
 pub mod origin;

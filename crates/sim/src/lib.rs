@@ -36,6 +36,7 @@ pub mod cluster;
 pub mod group;
 pub mod history;
 pub mod machines;
+mod operator;
 pub mod replay;
 mod report;
 pub mod settings;

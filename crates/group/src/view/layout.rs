@@ -112,6 +112,15 @@ impl Layout {
         Some(&self.machine(self.leads.get(&shard)?.master)?.load)
     }
 
+    /// Whether a spare has the memory for a shard. A full cache is at its limit, which differs a little between like machines.
+    pub fn fits(&self, spare: &Member, shard: ShardId) -> bool {
+        spare
+            .load
+            .limit
+            .zip(self.load(shard))
+            .is_none_or(|(limit, load)| load.used / 10 * 9 <= limit)
+    }
+
     /// The slots that no answering master has.
     pub fn missing_slots(&self) -> Slots {
         let mut missing = Slots(vec![(0, stdx::SLOTS - 1)]);

@@ -9,8 +9,8 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use stdx::Address;
 use stdx::is_host;
+use stdx::{Address, printable};
 
 /// The fewest machines that survive the loss of one.
 pub const MACHINES_MIN: usize = 3;
@@ -18,6 +18,8 @@ pub const MACHINES_MIN: usize = 3;
 pub const MACHINES_MAX: usize = 7;
 /// Replaced machines that may still return. Older ones are removed.
 const REPLACED_MAX: usize = 8;
+/// Removed machines whose addresses are kept.
+const DEPARTED_MAX: usize = 4;
 
 /// The most machines of a group with shards, or of one without.
 pub fn machines_max(has_shards: bool) -> usize {
@@ -96,6 +98,18 @@ impl Machine {
     }
 }
 
+/// What is kept of a removed machine. The fields' order ranks two accounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Departed {
+    /// How many machines had been removed by then.
+    pub number: usize,
+    /// Its last host.
+    pub host: String,
+    /// Its client, data and Sentinel ports.
+    pub ports: [u16; 3],
+}
+
 /// The settings of the sentinels that a group had before it moved in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
@@ -120,6 +134,9 @@ pub struct Roster {
     pub replaced: BTreeMap<Id, u64>,
     /// Machines that never count again.
     pub removed: BTreeSet<Id>,
+    /// Where the last few of those were, so that a removal by address can be repeated.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub departed: BTreeMap<Id, Departed>,
     /// The group has had a sync record, or has moved in. From then on the roster has no say in who is master.
     pub is_established: bool,
     /// The group is moving in, and may still have servers that know nothing of the members' logins.
@@ -156,6 +173,22 @@ impl Roster {
     /// The machines that the group counts on.
     pub fn active(&self) -> impl Iterator<Item = &Machine> {
         self.machines.values().filter(|machine| !self.is_replaced(machine))
+    }
+
+    /// The removed machines, with the addresses that are still known.
+    pub fn former(&self) -> impl Iterator<Item = Machine> {
+        self.removed.iter().map(|&id| {
+            let Departed { host, ports: [port, data_port, sentinel_port], .. } =
+                self.departed.get(&id).cloned().unwrap_or_default();
+            Machine {
+                id,
+                host: printable(&host),
+                port,
+                data_port,
+                sentinel_port,
+                ..Machine::default()
+            }
+        })
     }
 
     /// Grows whenever the machines must renew their secrets: when a rotation begins, and again when its old passwords expire.
@@ -247,6 +280,10 @@ impl Roster {
             *own = (*own).max(*serial);
         }
         self.removed.extend(&other.removed);
+        for (id, theirs) in &other.departed {
+            let own = self.departed.entry(*id).or_default();
+            *own = theirs.max(own).clone();
+        }
         self.is_established |= other.is_established;
         self.has_isolation_default |= other.has_isolation_default;
         self.has_guests &= other.has_guests;
@@ -283,6 +320,11 @@ impl Roster {
     }
 
     fn drop_removed(&mut self) {
+        for it in self.machines.values().filter(|it| self.removed.contains(&it.id)) {
+            let (number, ports) = (self.removed.len(), [it.port, it.data_port, it.sentinel_port]);
+            self.departed.entry(it.id).or_insert(Departed { number, host: it.host.clone(), ports });
+        }
+        self.departed.retain(|_, it| self.removed.len().saturating_sub(it.number) < DEPARTED_MAX);
         self.machines.retain(|id, _| !self.removed.contains(id));
         self.replaced.retain(|id, _| !self.removed.contains(id));
     }

@@ -1,170 +1,80 @@
-//! The subcommands in a group with shards. The machines do the work, so it goes on if a command is interrupted.
+//! What `redoubt group status` adds for shards.
 
-pub mod loss;
-pub mod resize;
-pub mod status;
+use group::ops::show_bytes;
+use group::view::{Layout, balance};
+use group::wire::{Lead, Machine, Roster, show_id};
+use serde_json::{Value, json};
 
-use super::view::{Group, explain, title};
-use group::planner;
-use group::view::{Layout, Member, Presence};
-use group::wire::{COPIES, Id, Order, Request, Roster, ShardId, Sharding};
-use std::io::IsTerminal;
-use std::process::ExitCode;
-
-type Outcome = Result<String, String>;
-
-fn state(group: &Group) -> Layout {
-    group.view().layout().cloned().unwrap_or_default()
+/// The whole databases that a shard has the slots of.
+fn databases(state: &Layout, lead: &Lead) -> Vec<u16> {
+    let whole = state.sharding.databases.whole();
+    whole
+        .filter(|(_, slot)| balance::contains(&lead.slots, *slot))
+        .map(|(number, _)| number)
+        .collect()
 }
 
-/// The saved rosters of the machines that answer. One with a failing disk is left out: it saves what it has heard once it can.
-fn rosters(group: &Group) -> impl Iterator<Item = &Roster> {
-    let cards = group.live().map(|(_, card)| card);
-    cards
-        .filter(|card| card.health.vitals.as_ref().is_none_or(|it| it.disk_error.is_none()))
-        .filter_map(|card| card.roster.as_ref())
+/// The first columns of the table: their heading, and then each machine's.
+pub fn columns<'a>(machines: impl Iterator<Item = &'a Machine>) -> impl Iterator<Item = String> {
+    let mut rows = vec![("SHARD".to_owned(), "ZONE".to_owned())];
+    rows.extend(machines.map(|it| {
+        (
+            it.shard().map_or("-".into(), |it| it.to_string()),
+            topology::printable(it.zone().unwrap_or("-")),
+        )
+    }));
+    let width = rows.iter().map(|row| row.1.chars().count()).max().unwrap_or(0);
+    rows.into_iter().map(move |(shard, zone)| format!("{shard:5}  {zone:width$}  "))
 }
 
-/// Returns once those have the change.
-fn amend(group: &mut Group, change: &Sharding) -> Result<(), String> {
-    group.wait("every machine has saved the request", |group| {
-        let has_it = |known: &Sharding| {
-            known.goal >= change.goal && known.leaving.is_superset(&change.leaving)
+/// One line for each shard, and one about the spread databases.
+pub fn summary(state: &Layout) -> String {
+    let mut text = String::from("\n");
+    for shard in state.shards() {
+        let Some((lead, load)) = state.leads.get(&shard).zip(state.load(shard)) else {
+            text += &format!("Shard {shard}: no master\n");
+            continue;
         };
-        let mut known = rosters(group).filter_map(|roster| roster.sharding.as_ref()).peekable();
-        let is_saved = known.peek().is_some() && known.all(has_it);
-        _ = is_saved || group.tell_all(&Request::Amend(change.clone())).is_ok();
-        is_saved.then_some(())
-    })
-}
-
-fn order(group: &Group, id: Id, order: Order) -> Result<(), String> {
-    let (at, _) =
-        group.live().find(|(_, card)| card.me.id == id).ok_or("The machine does not answer.")?;
-    group
-        .access
-        .ask(at, &Request::Order(order))
-        .map(drop)
-        .map_err(|failure| format!("{at}: {}", explain(&failure)))
-}
-
-fn confirm(is_confirmed: bool) -> Result<(), String> {
-    if is_confirmed {
-        return Ok(());
+        let limit =
+            load.limit.map(|limit| format!(" of {}", show_bytes(limit))).unwrap_or_default();
+        let whole: String = load
+            .whole
+            .iter()
+            .map(|(number, bytes)| format!(", database {number} ({})", show_bytes(*bytes)))
+            .collect();
+        text += &format!(
+            "Shard {shard}: {} slots, {}{limit}{whole}\n",
+            balance::count(&lead.slots),
+            show_bytes(load.used)
+        );
     }
-    if !std::io::stdin().is_terminal() {
-        return Err("Nothing was changed. To go ahead, add --yes.".into());
-    }
-    eprint!("Type yes to go on: ");
-    let mut answer = String::new();
-    let agrees = std::io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes";
-    if agrees { Ok(()) } else { Err("Nothing was changed.".into()) }
+    text + &format!(
+        "Spread databases: {}\n",
+        topology::spread::show(&state.sharding.databases.spread)
+    )
 }
 
-/// Runs a subcommand of a group without shards on each shard, even if it fails on one.
-fn each<T>(
-    group: &mut Group,
-    run: impl Fn(&mut Group, ShardId) -> Result<T, String>,
-) -> Result<Vec<T>, String> {
-    let state = state(group);
-    let mut shards = group.blocked_shards();
-    shards.extend(state.leads.keys());
-    let (mut shards, mut results) = (Vec::from_iter(shards), Vec::new());
-    shards.sort_by_key(|shard| shard.number());
-    for shard in shards {
-        group.scope = Some(shard);
-        results.push(run(group, shard).map_err(|why| format!("Shard {shard}: {why}")));
+/// Adds the same to the JSON of a group.
+pub fn extend_json(roster: &Roster, state: &Layout, status: &mut Value) {
+    let shards = state.shards().into_iter().map(|shard| {
+        let (lead, load) = (state.leads.get(&shard), state.load(shard));
+        let master = lead.and_then(|lead| roster.machines.get(&lead.master));
+        json!({
+            "number": shard.number(), "copies": state.copies(shard),
+            "master": master.map(|it| stdx::show_host_port(&it.host, it.data_port)),
+            "slots": lead.map(|it| balance::count(&it.slots)), "migrating": lead.is_some_and(|it| it.is_migrating),
+            "databases": lead.map(|it| databases(state, it)),
+            "memory_used": load.map(|it| it.used), "memory_limit": load.and_then(|it| it.limit),
+        })
+    });
+    status["master"] = Value::Null;
+    status["shards"] = shards.collect();
+    status["shards_wanted"] = state.sharding.goal.shards.into();
+    status["resizing"] = (!state.sharding.goal.is_reached).into();
+    status["spread"] = json!(state.sharding.databases.spread);
+    for entry in status["machines"].as_array_mut().into_iter().flatten() {
+        let machine = roster.active().find(|it| entry["id"] == show_id(it.id));
+        entry["shard"] = json!(machine.and_then(|it| Some(it.shard()?.number())));
+        entry["zone"] = json!(machine.and_then(|it| it.zone()));
     }
-    group.scope = None;
-    if results.is_empty() {
-        Err("The group has no shard yet.".into())
-    } else {
-        results.into_iter().collect()
-    }
-}
-
-pub fn verify(group: &mut Group) -> Result<ExitCode, String> {
-    let codes = each(group, |group, shard| {
-        crate::subcommands::print(format!("Shard {shard}\n").as_bytes());
-        super::verify::run(group)
-    })?;
-    Ok(codes.into_iter().find(|code| *code != ExitCode::SUCCESS).unwrap_or(ExitCode::SUCCESS))
-}
-
-pub fn set(group: &mut Group, name: &str, value: &str) -> Outcome {
-    if name.eq_ignore_ascii_case("replication-mode") && !value.eq_ignore_ascii_case("sync") {
-        return Err("Nothing was changed. A group with shards is always in sync mode.".into());
-    }
-    let set = |group: &mut Group, shard| {
-        Ok(format!("Shard {shard}: {}", super::change::set(group, name.into(), value.into())?))
-    };
-    Ok(each(group, set)?.join("\n"))
-}
-
-pub fn switchover(group: &mut Group, to: Option<&str>) -> Outcome {
-    let before = state(group);
-    let is_master = |state: &Layout, id| state.leads.values().any(|lead| lead.master == id);
-    let target = match to {
-        Some(text) => group.resolve(text)?,
-        None if before.shards().len() > 1 => {
-            return Err(
-                "Each shard has its own master. Name the next one of a shard with --to.".into()
-            );
-        }
-        None => {
-            let replica =
-                before.machines.iter().find(|it| it.is_copy && !is_master(&before, it.id));
-            group.roster.machines[&replica.ok_or("No replica counts as a copy.")?.id].clone()
-        }
-    };
-    let (id, name) = (target.id, title(&target));
-    let shard = before.machine(id).filter(|it| it.is_copy).and_then(|it| it.shard);
-    let shard = shard.ok_or(format!("{name} does not count as a copy, so it cannot take over."))?;
-    if !is_master(&before, id) {
-        order(group, id, Order::Promote)?;
-    }
-    group.wait("the machine serves as master", |group| {
-        group
-            .card(id)?
-            .health
-            .is_serving()
-            .then(|| format!("{name} is the master of shard {shard} now."))
-    })
-}
-
-/// A running member leaves once a spare has its data. A spare or a silent machine is removed at once.
-pub fn remove(group: &mut Group, text: &str) -> Outcome {
-    let (machine, state) = (group.resolve(text)?, state(group));
-    let (id, name) = (machine.id, title(&machine));
-    match machine.shard() {
-        Some(shard) if !state.leads.contains_key(&shard) && !state.is_accounted_for() => {
-            let why = group::verdict::why_set_is_blocked(group.view().set(Some(shard)));
-            return Err(format!(
-                "Nothing was changed. {name} may have writes that no other machine has. Blocked, {why}"
-            ));
-        }
-        Some(shard) if group.card(id).is_some() => {
-            let can_step_in =
-                |it: &&Member| it.presence == Presence::Heard && planner::fits(&state, it, shard);
-            let spares = state.staying(None).into_iter().filter(can_step_in);
-            if spares.chain(state.staying(Some(shard))).filter(|it| it.id != id).count() < COPIES {
-                return Err(format!(
-                    "Nothing was changed. Shard {shard} needs three machines, and no spare can take the place of {name}. Start another \
-                     machine first, or free three with `redoubt group shards`."
-                ));
-            }
-            amend(group, &Sharding { leaving: [id].into(), ..state.sharding })?;
-        }
-        _ => group.tell_all(&Request::Remove(id))?,
-    }
-    group.wait("the machine has left", |group| has_removed(group, id).then_some(()))?;
-    Ok(format!(
-        "Removed {name}, and revoked its login. The group has {} machines.",
-        group.roster.active().count()
-    ))
-}
-
-/// Whether every machine that can has saved a removal.
-fn has_removed(group: &Group, id: Id) -> bool {
-    group.roster.removed.contains(&id) && rosters(group).all(|roster| roster.removed.contains(&id))
 }

@@ -1,18 +1,17 @@
 //! `redoubt group status`
 
-use super::view::{Group, explain};
 use group::verdict::{Severity, State};
-use group::wire::{Code, Machine, show_id};
+use group::view::View;
+use group::wire::{Card, Code, Machine, show_id};
 use serde_json::json;
+use service::operator::{Operator, explain};
 use std::process::ExitCode;
 use topology::printable;
 
 /// A machine's role, and what keeps it from counting.
-fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
-    let health = match group.answers.get(&machine.id) {
-        Some(Ok((_, card))) => &card.health,
-        Some(Err(failure)) => return ("down", Some(explain(failure))),
-        None => return ("down", Some("not asked".into())),
+fn state(operator: &Operator, view: &View, machine: &Machine) -> (&'static str, Option<String>) {
+    let Some(Card { health, .. }) = view.card(machine.id) else {
+        return ("down", Some(operator.failure(machine.id).map_or("not asked".into(), explain)));
     };
     let why = health.why_no_copy().map(printable);
     if machine.place.is_some() && machine.shard().is_none() {
@@ -21,24 +20,25 @@ fn state(group: &Group, machine: &Machine) -> (&'static str, Option<String>) {
     (if health.is_master { "master" } else { "replica" }, why)
 }
 
-pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
-    let roster = &group.roster;
-    let mut machines: Vec<_> = roster.active().map(|it| (it, state(group, it))).collect();
+pub fn show(operator: &Operator, as_json: bool, is_strict: bool) -> ExitCode {
+    let view = operator.view();
+    let roster = view.roster;
+    let mut machines: Vec<_> = roster.active().map(|it| (it, state(operator, &view, it))).collect();
     machines
         .sort_by_key(|(it, _)| (it.shard().map_or(u8::MAX, |shard| shard.number()), it.address()));
-    let shards = group.view().layout().cloned();
+    let shards = view.layout();
     let copies =
         machines.iter().filter(|(_, (role, why))| why.is_none() && *role != "spare").count();
-    let master = group.serving().map(|(_, card)| (card.me.host.clone(), card.me.data_port));
+    let master = view.root_master().map(|card| (card.me.host.clone(), card.me.data_port));
     let master = master
-        .or(group.guest_master().cloned())
+        .or(view.guest_master().cloned())
         .map(|(host, port)| stdx::show_host_port(&host, port));
-    let mode = if group.live().any(|(_, card)| card.health.is_sync) && roster.source().is_none() {
+    let mode = if view.cards().any(|card| card.health.is_sync) && roster.source().is_none() {
         "sync"
     } else {
         "async"
     };
-    let verdict = group::verdict::judge(&group.view());
+    let verdict = group::verdict::judge(&view);
     let word = verdict.state.as_str();
     // The table shows which machines are no copies.
     let findings =
@@ -51,7 +51,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
     let notes: Vec<String> = findings.collect();
     let (notices, faults): (Vec<_>, Vec<_>) =
         verdict.findings.iter().partition(|it| it.severity == Severity::Note);
-    let offset = |id| group.card(id).map(|card| card.health.offset);
+    let offset = |id| view.card(id).map(|card| card.health.offset);
     let text = if as_json {
         let machines = machines.iter().map(|(it, (role, why))| {
             json!({
@@ -64,7 +64,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
             "copies": copies, "moving_in": roster.has_guests || roster.source().is_some(), "machines": machines.collect::<Vec<_>>(), "notes": notes,
             "findings": faults, "notices": notices,
         });
-        shards.iter().for_each(|it| super::shards::status::extend_json(group, it, &mut status));
+        shards.iter().for_each(|it| super::shards::extend_json(roster, it, &mut status));
         format!("{status:#}\n")
     } else {
         let mut rows = vec![["ADDRESS", "ID", "ROLE", "OFFSET", "COPY"].map(String::from)];
@@ -91,7 +91,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
             _ => format!("{copies} copies on {count} machines"),
         };
         let mut text = format!("{name}: {word}, {mode} mode, {size}\n\n");
-        let mut places = super::shards::status::columns(machines.iter().map(|it| it.0));
+        let mut places = super::shards::columns(machines.iter().map(|it| it.0));
         for [address, id, role, offset, copy] in &rows {
             text.extend(places.next().filter(|_| shards.is_some()));
             text += &format!(
@@ -100,7 +100,7 @@ pub fn show(group: &Group, as_json: bool, is_strict: bool) -> ExitCode {
                 width(3)
             );
         }
-        text.extend(shards.as_ref().map(super::shards::status::summary));
+        text.extend(shards.map(super::shards::summary));
         text + if notes.is_empty() { "" } else { "\n" }
             + &notes.iter().map(|note| format!("{note}\n")).collect::<String>()
     };

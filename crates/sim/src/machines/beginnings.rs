@@ -2,8 +2,9 @@
 
 use super::clients::APP;
 use super::{CLIENT_PORT, RECOVERY_MS, Scene, card};
-use crate::{HostId, Program, SENTINEL_PORT, World};
-use group::wire::{Attempt, Request};
+use crate::{HostId, Program, World};
+use group::ops::Cutover;
+use group::wire::Attempt;
 use resp::Value;
 
 fn attempt(world: &World, host: HostId) -> Option<Attempt> {
@@ -116,8 +117,7 @@ impl Scene {
             })?;
             self.world.run_ms(1500);
             self.world.report.count("cutovers", 1);
-            let request = membership::encode(&Request::Cutover(ticket));
-            self.call(hosts[0], SENTINEL_PORT, APP, &["SENTINEL", "GROUP", &request]);
+            let running = self.command(move |it| it.run(Cutover::new(ticket)));
             self.wait("the cutover begins", |world| {
                 attempt(world, hosts[0]).is_some_and(|it| it.ticket == ticket)
             })?;
@@ -129,7 +129,15 @@ impl Scene {
             self.wait("the cutover ends", |world| {
                 hosts.iter().all(|host| attempt(world, *host).is_some_and(has_ended))
             })?;
-            if attempt(&self.world, hosts[0]).is_some_and(|it| it.is_over) {
+            let is_over = attempt(&self.world, hosts[0]).is_some_and(|it| it.is_over);
+            match running.finish(&mut self.world) {
+                Err(why) if why.contains("may not have begun") => {}
+                outcome if outcome.is_ok() != is_over => {
+                    return Err(format!("the cutover wrongly reports {outcome:?}"));
+                }
+                _ => {}
+            }
+            if is_over {
                 self.world.kill(source);
                 return Ok(());
             }

@@ -1,11 +1,11 @@
 //! What happens to the machines, during the founding and afterwards. Nothing here destroys every copy of a write.
 
-use super::clients::APP;
-use super::{CLIENT_PORT, Scene, card, stored_roster};
+use super::{RECOVERY_MS, Scene, card, stored_roster};
 use crate::chaos::pick;
-use crate::{HostId, Program, SENTINEL_PORT};
-use group::wire::{Request, Rotation};
-use resp::Value;
+use crate::operator::expect_refusal;
+use crate::{HostId, Program, World};
+use group::ops::AcceptLoss;
+use group::wire::show_id;
 use std::net::Ipv4Addr;
 
 /// Voters listen for two seconds before the first record, whose only member may be the founder.
@@ -28,6 +28,9 @@ pub enum Fault {
     /// A machine is added, and another one removed.
     Exchange,
     ChangePassword,
+    Switchover,
+    /// All machines but one are stopped and removed. That one restarts, and empty ones join it.
+    Shrink,
 }
 
 impl Scene {
@@ -141,6 +144,8 @@ impl Scene {
             Copy,
             Exchange,
             ChangePassword,
+            Switchover,
+            Shrink,
         ];
         let fault = pick(&mut self.world.prng, &all);
         // Without fsync, a crash ends a copy too.
@@ -192,6 +197,8 @@ impl Scene {
             Fault::Copy => self.copy_disk(host)?,
             Fault::Exchange => self.exchange(host)?,
             Fault::ChangePassword => self.change_password(host)?,
+            Fault::Switchover => self.switch_over(host)?,
+            Fault::Shrink => self.shrink(host)?,
         }
         self.start_all();
         Ok(())
@@ -238,42 +245,76 @@ impl Scene {
         self.hosts.clone().into_iter().for_each(|host| self.configure(host));
         self.start_all();
         self.wait_until_whole()?;
-        let id = card(&self.world, old).ok_or("a machine has ended")?.me.id;
+        let name = self.name_of(old)?;
         self.world.allow_exit(old, service::EXIT_BAD_INPUT.into());
-        let request = membership::encode(&Request::Remove(id));
-        for host in self.hosts.clone() {
-            self.call(host, SENTINEL_PORT, APP, &["SENTINEL", "GROUP", &request]);
-        }
-        self.hosts.retain(|host| *host != old);
+        self.remove(old, &name)?;
         self.wait_for_exit(&[old])?;
         self.wait_until_whole()
     }
 
+    fn name_of(&self, host: HostId) -> Result<String, String> {
+        Ok(show_id(card(&self.world, host).ok_or("a machine has ended")?.me.id))
+    }
+
+    /// The second run must succeed too.
+    fn remove(&mut self, host: HostId, name: &str) -> Result<(), String> {
+        self.hosts.retain(|it| *it != host);
+        let name = name.to_owned();
+        self.command(move |it| it.remove(&name).and_then(|_| it.remove(&name)))
+            .finish(&mut self.world)
+            .map(drop)
+    }
+
+    fn switch_over(&mut self, to: HostId) -> Result<(), String> {
+        let name = Some(self.name_of(to)?).filter(|_| self.world.prng.chance(50));
+        expect_refusal(
+            self.command(|it| it.run(AcceptLoss::default())).finish(&mut self.world),
+            "not blocked",
+        )?;
+        self.command(move |it| it.switch_over(name.as_deref())).finish(&mut self.world).map(drop)
+    }
+
+    fn shrink(&mut self, last: HostId) -> Result<(), String> {
+        let all = self.hosts.clone();
+        self.command(|it| it.set("sync-min-copies", "1")).finish(&mut self.world)?;
+        for &host in all.iter().filter(|host| **host != last) {
+            let name = self.name_of(host)?;
+            self.world.terminate(host);
+            self.wait_for_exit(&[host])?;
+            self.pause(3000);
+            self.remove(host, &name)?;
+            self.world.wipe(host);
+            self.configure(host);
+            self.wait_until_whole()?;
+        }
+        self.world.terminate(last);
+        self.wait_for_exit(&[last])?;
+        self.start_all();
+        self.wait_until_whole()?;
+        self.command(|it| it.set("sync-min-copies", "auto")).finish(&mut self.world)?;
+        self.hosts = all;
+        self.start_all();
+        self.wait_until_whole()
+    }
+
+    /// It returns before the command, so that the next fault may hit the machines while they renew their secrets.
     pub(super) fn change_password(&mut self, host: HostId) -> Result<(), String> {
         let new = format!("{}x", self.password);
-        match self.call(
-            host,
-            CLIENT_PORT,
-            APP,
-            &["ACL", "SETUSER", "default", "resetpass", &format!(">{new}")],
-        ) {
-            reply @ Value::Error(_) => {
-                Err(format!("a whole group answers ACL SETUSER with {reply:?}"))
-            }
-            _ => {
-                let old = std::mem::replace(&mut self.password, new);
-                self.changes.borrow_mut().revoked.push((
-                    "default".into(),
-                    old,
-                    self.world.now_us(),
-                ));
-                // The next fault may hit the machines while they renew their secrets.
-                let serial = self.password.len() as u64;
-                let rotation = Rotation { serial, is_done: true, ..Rotation::default() };
-                let request = membership::encode(&Request::Rotate(rotation));
-                self.call(host, SENTINEL_PORT, APP, &["SENTINEL", "GROUP", &request]);
-                Ok(())
-            }
+        let (old, hash) =
+            (std::mem::replace(&mut self.password, new.clone()), service::hash(new.as_bytes()));
+        let running = self.command(|it| it.change_password("default", 0, || Ok(new)));
+        let has_it = |world: &World| {
+            card(world, host).is_some_and(|card| {
+                card.roster.iter().flat_map(|it| &it.rotation).any(|it| it.new == hash)
+            })
+        };
+        if !self.world.run_until(RECOVERY_MS, has_it) {
+            return Err(format!(
+                "the password does not change: {:?}",
+                running.finish(&mut self.world)
+            ));
         }
+        self.changes.borrow_mut().revoked.push(("default".into(), old, self.world.now_us()));
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Random runs of `redoubt node`: a founding, growth from one machine or a move, faults of whole machines, and changes of users and settings.
 //!
-//! No operator helps. There must never be a second group, the clients' history must be linearizable, every acknowledged change must
+//! The operator runs the real `redoubt group`, but repairs no fault. There must never be a second group, the clients' history must be linearizable, every acknowledged change must
 //! hold on every machine, and no revoked login may return.
 
 mod beginnings;
@@ -12,10 +12,12 @@ mod tests;
 
 use crate::chaos::{hardware, pick};
 use crate::history::{Data, Outcome};
+use crate::operator::{self, Running};
 use crate::{Hardware, HostId, Program, World};
 use clients::{APP, Changes};
 use group::wire::{Card, Id, Roster, Saved};
 use service::Service;
+use service::operator::Operator;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -95,6 +97,14 @@ impl Scene {
     /// Gives a host the current password. The others keep the one that they joined with.
     fn configure(&mut self, host: HostId) {
         self.world.configure(host, &format!("{} --password {}", self.arguments, self.password));
+    }
+
+    /// Starts `redoubt group`.
+    fn command(
+        &mut self,
+        run: impl FnOnce(&mut Operator) -> operator::Outcome + 'static,
+    ) -> Running {
+        operator::start(&mut self.world, &self.hosts, APP, run)
     }
 
     fn start_all(&mut self) {

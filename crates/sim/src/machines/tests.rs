@@ -117,8 +117,12 @@ fn empty_machines_found_no_group_while_a_survivor_is_away() {
         "{}",
         scene.world.log_text()
     );
-    let order = ["SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS"];
-    assert_eq!(scene.call(2, crate::SENTINEL_PORT, APP, &order).as_str(), Some("OK"));
+    require(&mut scene, |scene| {
+        scene
+            .command(|it| it.run(group::ops::AcceptLoss::default()))
+            .finish(&mut scene.world)
+            .map(drop)
+    });
     require(&mut scene, Scene::wait_until_whole);
 }
 
@@ -130,6 +134,15 @@ fn a_removed_machine_loses_its_vote_at_once() {
     scene.world.power_off(master);
     let other = *scene.hosts.iter().find(|host| **host != master).unwrap();
     assert_eq!(write(&mut scene, other), resp::Value::Int(1), "{}", scene.world.log_text());
+}
+
+#[test]
+fn a_group_that_has_shrunk_to_one_machine_survives_its_restart() {
+    let mut scene = whole(4, 3);
+    assert_eq!(write(&mut scene, 0), resp::Value::Int(1));
+    require(&mut scene, |scene| scene.inject(faults::Fault::Shrink));
+    assert_eq!(write(&mut scene, 0), resp::Value::Int(2));
+    assert!(!scene.world.log_text().contains("+possible-loss"));
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! What happens to a group with shards. Nothing here destroys every copy of a write.
 
-use super::{Scene, ZONES, card, look};
+use super::{PASSWORD, Scene, ZONES, card, look};
 use crate::chaos::pick;
-use crate::{HostId, Program, SENTINEL_PORT, World};
-use group::wire::{COPIES, Card, Goal, Request, Rotation, Sharding};
+use crate::operator::{Running, expect_refusal};
+use crate::{HostId, Program, World};
+use group::ops;
+use group::wire::{COPIES, Card, show_id};
 use std::net::Ipv4Addr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,13 +24,14 @@ pub enum Episode {
     Recreate,
     /// A fault hits while the machines renew the secrets with which they log in to the bus.
     Renew,
+    Switchover,
 }
 
 use Episode::*;
-pub const ALL: [Episode; 7] = [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, Renew];
+pub const ALL: [Episode; 8] = [Resize, Wipe, Lose, Retire, ZoneOutage, Recreate, Renew, Switchover];
 
 impl Scene {
-    fn all(&self) -> Vec<HostId> {
+    pub(super) fn all(&self) -> Vec<HostId> {
         self.hosts.iter().map(|it| it.0).collect()
     }
 
@@ -128,25 +131,18 @@ impl Scene {
         self.settle()
     }
 
-    /// Tells two machines, so that one fault does not lose the request.
-    fn request(&mut self, request: &Request) -> Result<(), String> {
-        let words = ["SENTINEL", "GROUP", &membership::encode(request)];
-        self.all()
-            .into_iter()
-            .take(2)
-            .try_for_each(|host| self.call((host, SENTINEL_PORT), 0, &words).map(drop))
-    }
-
-    fn amend(&mut self, change: impl FnOnce(&mut Sharding)) -> Result<(), String> {
-        let mut sharding =
-            look(&self.world, |_, state| state.sharding).ok_or("there is no group")?;
-        change(&mut sharding);
-        self.request(&Request::Amend(sharding))
-    }
-
-    fn ask_for(&mut self, shards: usize) -> Result<(), String> {
+    /// Returns once a machine has saved the request.
+    fn ask_for(&mut self, shards: usize) -> Result<Running, String> {
         self.shards = shards;
-        self.amend(|it| it.goal = Goal { serial: it.goal.serial + 1, shards, is_reached: false })
+        let running = self.command(move |it| it.run(ops::Resize::new(shards)));
+        let has_it =
+            |world: &World| look(world, |_, layout| layout.sharding.goal.shards) == Some(shards);
+        self.wait("the request is saved", |world| has_it(world) || running.has_ended())?;
+        if has_it(&self.world) {
+            Ok(running)
+        } else {
+            Err(format!("{:?}", running.finish(&mut self.world)))
+        }
     }
 
     fn resize(&mut self) -> Result<(), String> {
@@ -155,7 +151,7 @@ impl Scene {
         let grows = before == 1 || has_spares || (before == 2 && self.world.prng.chance(25));
         let after = if grows { before + 1 } else { before - 1 };
         self.provide(0..ZONES, after)?;
-        self.ask_for(after)?;
+        let mut running = self.ask_for(after)?;
         // A migration of so few keys is over before a card shows it.
         let is_moving = |world: &World, host: HostId| {
             let node = world.sim.inspect(host, service::Service::node).flatten();
@@ -176,15 +172,20 @@ impl Scene {
                 self.crash(host);
                 self.pause(2000);
                 self.restart(host, 30);
-                return Ok(());
+                return running.finish(&mut self.world).map(drop);
             }
         }
-        if self.world.prng.chance(20) { self.ask_for(before) } else { self.disturb() }
+        if self.world.prng.chance(20) {
+            running = self.ask_for(before)?;
+        } else {
+            self.disturb()?;
+        }
+        running.finish(&mut self.world).map(drop)
     }
 
     pub(super) fn perform(&mut self, episode: Episode) -> Result<(), String> {
         let (host, zone) = self.choose(|card| card.health.is_copy());
-        let id = card(&self.world, host).ok_or("a machine has ended")?.me.id;
+        let name = show_id(card(&self.world, host).ok_or("a machine has ended")?.me.id);
         match episode {
             Resize => self.resize()?,
             Wipe => {
@@ -206,7 +207,8 @@ impl Scene {
             Retire => {
                 self.provide([zone], self.shards + 1)?;
                 self.world.allow_exit(host, service::EXIT_BAD_INPUT.into());
-                self.amend(|it| it.leaving.extend([id]))?;
+                self.command(move |it| it.remove(&name).and_then(|_| it.remove(&name)))
+                    .finish(&mut self.world)?;
                 self.hosts.retain(|it| it.0 != host);
                 self.wait_for_exit(&[host])?;
             }
@@ -225,12 +227,17 @@ impl Scene {
                 self.wait_for_exit(&hosts)?;
                 hosts.into_iter().for_each(|host| self.restart(host, 70));
             }
+            Switchover => {
+                let refused =
+                    self.command(|it| it.run(ops::AcceptLoss::default())).finish(&mut self.world);
+                expect_refusal(refused, "No shard is blocked")?;
+                self.command(move |it| it.switch_over(Some(&name))).finish(&mut self.world)?;
+            }
             Renew => {
-                self.request(&Request::Rotate(Rotation {
-                    serial: 1,
-                    is_done: true,
-                    ..Rotation::default()
-                }))?;
+                self.command(|it| it.change_password("default", 0, || Ok(PASSWORD.into())));
+                self.wait("the renewal begins", |world| {
+                    look(world, |view, _| view.roster.rotation.is_some()) == Some(true)
+                })?;
                 self.pause(2000);
                 self.disturb()?;
             }

@@ -1,18 +1,20 @@
 //! Random runs of `redoubt node --shards`: a founding, resizing, spares, and faults of machines and zones.
 //!
-//! The operator only starts machines, and asks for a number of shards or a removal. The clients' history must be linearizable. After
+//! The operator only starts machines, and runs the real `redoubt group`. The clients' history must be linearizable. After
 //! each episode the group must be ok again, with even slots and each shard in three zones.
 
 mod clients;
 mod episodes;
 
 use crate::chaos::{hardware, pick};
+use crate::operator::{self, Running};
 use crate::{Hardware, HostId, Program, World};
 use group::planner;
 use group::verdict;
 use group::view::{Layout, View, balance, zone_count};
 use group::wire::{COPIES, Card, ShardId};
 use service::Service;
+use service::operator::Operator;
 use std::sync::Arc;
 use stdx::Prng;
 
@@ -71,6 +73,15 @@ impl Scene {
             Scene { world, hosts: Vec::new(), shards, is_durable, arguments, next_address: 0 };
         hosts.into_iter().for_each(|(host, zone)| scene.configure(host, zone));
         scene
+    }
+
+    /// Starts `redoubt group`.
+    fn command(
+        &mut self,
+        run: impl FnOnce(&mut Operator) -> operator::Outcome + 'static,
+    ) -> Running {
+        let hosts = self.all();
+        operator::start(&mut self.world, &hosts, ("default", PASSWORD), run)
     }
 
     fn configure(&mut self, host: HostId, zone: usize) {

@@ -1,0 +1,212 @@
+//! `redoubt group accept-loss` and `confirm-loss`
+
+use super::{Call, Operation, Plan, Step, order_failover, spread};
+use crate::verdict;
+use crate::view::{ReplicaSet, View};
+use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId};
+use stdx::MonoMs;
+
+/// A shard's node drops the order while it still believes in its master.
+const RETRY_MS: u64 = 3000;
+const UNTIL: &str = "a machine serves as master";
+
+/// Each blocked replica set goes on with its best machine, and a shard without any is given up. It touches only what it has shown.
+#[derive(Default)]
+pub struct AcceptLoss {
+    is_confirmed: bool,
+    /// The sets that go on, each with its best machine.
+    survivors: Vec<(Option<ShardId>, Id)>,
+    /// Present if slots are given up: the machines that had them.
+    lost: Option<Vec<Id>>,
+    ordered_at: Option<MonoMs>,
+    attempt: usize,
+}
+
+fn amount(Holding { keys, offset, .. }: Holding) -> String {
+    match keys {
+        Some(0) => "NO KEYS".into(),
+        Some(keys) => format!("{keys} keys at offset {offset}"),
+        None => format!("an unknown number of keys at offset {offset}"),
+    }
+}
+
+/// What a machine is known to hold.
+fn holding(view: &View, machine: &Machine) -> String {
+    if let Some(card) = view.card(machine.id) {
+        let holding = card.health.holding();
+        return holding
+            .map_or("is still starting".into(), |it| format!("answers, and has {}", amount(it)));
+    }
+    let state = if view.roster.is_replaced(machine) { "was replaced" } else { "does not answer" };
+    match view.cards().filter_map(|card| card.last_held.get(&machine.id)).min() {
+        Some(held) => format!("{state}, and had {}, {} s ago", amount(*held), held.age),
+        None => format!("{state}, and may have all the data"),
+    }
+}
+
+/// A guest master does not count, because nothing tells whether it accepts writes.
+fn lacks_master(set: &ReplicaSet) -> bool {
+    set.has_data() && set.serving().is_none()
+}
+
+fn why_not_blocked(view: &View) -> Option<String> {
+    match view.layout() {
+        _ if view.sets().iter().any(lacks_master) => None,
+        Some(layout) if layout.is_established && !layout.missing_slots().is_empty() => None,
+        Some(_) => Some("No shard is blocked.".into()),
+        None => Some(format!(
+            "The group is not blocked: {} serves as master.",
+            view.root_master()?.me.title()
+        )),
+    }
+}
+
+impl AcceptLoss {
+    fn plan(&mut self, view: &View) -> Step {
+        let mut lines = Vec::new();
+        for set in view.sets().into_iter().filter(lacks_master) {
+            let mut machines =
+                Vec::from_iter(view.roster.machines.values().filter(|it| it.shard() == set.shard));
+            machines.sort_by_key(|it| it.address());
+            let indent = if set.shard.is_some() { "  " } else { "" };
+            lines.push(format!("Blocked, {}", verdict::why_set_is_blocked(set)));
+            lines.extend(
+                machines.iter().map(|it| format!("{indent}{} {}.", it.title(), holding(view, it))),
+            );
+            if let Some(best) = set.cards().max_by_key(|it| (it.health.is_member, it.health.offset))
+            {
+                self.survivors.push((set.shard, best.me.id));
+            } else if let Some(shard) = set.shard {
+                lines.push(format!(
+                    "  ALL KEYS of shard {shard} will be lost, and its machines removed."
+                ));
+                self.lost.get_or_insert_default().extend(machines.iter().map(|it| it.id));
+            }
+        }
+        if self.survivors.is_empty() {
+            if view.sets().iter().all(|set| set.master().is_none()) {
+                return Step::Refuse("Nothing was changed: no machine with data answers. Found a new group, and restore the backup.".into());
+            }
+            self.lost.get_or_insert_default();
+        }
+        lines.push("Writes that only the absent machines have will be lost.".into());
+        Step::Confirm(Plan { lines, needs_yes: self.lost.is_some(), is_output: false })
+    }
+
+    /// `None` once every surviving set serves.
+    fn revive(&mut self, now: MonoMs, view: &View) -> Option<Step> {
+        self.survivors.retain(|(shard, _)| lacks_master(&view.set(*shard)));
+        Some(match (self.survivors.first()?.0, self.ordered_at) {
+            (None, None) => order_failover(view, "ACCEPT-LOSS", &mut self.attempt, UNTIL),
+            (Some(_), at) if at.is_none_or(|at| now.since(at) >= RETRY_MS) => {
+                let calls = self
+                    .survivors
+                    .iter()
+                    .map(|it| (it.1, Call::Request(Request::Order(Order::AcceptLoss))));
+                Step::Send { calls: calls.collect(), until: UNTIL.into() }
+            }
+            _ => Step::Wait(UNTIL.into()),
+        })
+    }
+
+    /// Removes the lost machines, and gives the slots without an owner to the first shard. `None` once every slot has one.
+    fn abandon(&self, view: &View) -> Option<Step> {
+        const ADOPTED: &str = "the lost slots have a new owner";
+        let (lost, layout) = self.lost.as_ref().zip(view.layout())?;
+        if let Some(card) = lost.iter().find_map(|id| view.card(*id)) {
+            let name = card.me.title();
+            return Some(Step::Refuse(format!(
+                "{name} answers again, so its shard was not given up. Run `redoubt group status`."
+            )));
+        }
+        let missing = |_: &Card, roster: &Roster| {
+            lost.iter().find(|id| !roster.removed.contains(id)).copied().map(Request::Remove)
+        };
+        spread(view, "the removals", missing).or_else(|| {
+            let is_settled = !view.sets().iter().any(lacks_master)
+                && layout.leads.values().all(|lead| !lead.is_migrating);
+            let Some(first) = layout
+                .shards()
+                .first()
+                .and_then(|shard| layout.leads.get(shard))
+                .filter(|_| is_settled)
+            else {
+                return Some(Step::Wait(ADOPTED.into()));
+            };
+            let slots = Some(layout.missing_slots()).filter(|slots| !slots.is_empty())?;
+            Some(Step::send(
+                first.master,
+                Call::Request(Request::Order(Order::Adopt(slots))),
+                ADOPTED,
+            ))
+        })
+    }
+}
+
+fn outcome(view: &View) -> String {
+    match view.set(None).serving() {
+        Some(master) => format!(
+            "{} is the master now, and may lack acknowledged writes. Empty machines take the absent ones' places. One that returns \
+             with its data sets that aside if it fits into half of its free disk space, and `redoubt group status` then names the file.",
+            master.me.title()
+        ),
+        None => "Every slot has a master again, and acknowledged writes may be missing. Empty machines take the absent ones' places, and \
+                 `redoubt backup restore` adds missing keys."
+            .into(),
+    }
+}
+
+impl Operation for AcceptLoss {
+    type Output = String;
+
+    fn next(&mut self, now: MonoMs, view: &View) -> Step {
+        if let Some(why) = why_not_blocked(view).filter(|_| self.ordered_at.is_none()) {
+            return Step::Refuse(format!("{why} Nothing was changed."));
+        }
+        if !std::mem::replace(&mut self.is_confirmed, true) {
+            return self.plan(view);
+        }
+        self.revive(now, view)
+            .or_else(|| self.abandon(view))
+            .unwrap_or_else(|| Step::Done(outcome(view)))
+    }
+
+    fn note_sent(&mut self, now: MonoMs) {
+        self.ordered_at = Some(now);
+    }
+
+    fn give_up(&mut self, _: &View, why: String) -> Result<String, String> {
+        Err(if self.ordered_at.is_none() { format!("Nothing was changed: {why}") } else { why })
+    }
+}
+
+/// Ends the warning about one possible loss.
+#[derive(Default)]
+pub struct ConfirmLoss(Option<Loss>);
+
+impl Operation for ConfirmLoss {
+    type Output = String;
+
+    fn next(&mut self, _: MonoMs, view: &View) -> Step {
+        self.0 = self.0.or(view.unconfirmed_loss());
+        let Some(loss @ [_, epoch]) = self.0 else {
+            return Step::Done("There is no possible loss to confirm.".into());
+        };
+        // Release 0.2.0, which sends no vitals, stores no confirmation.
+        let missing = |card: &Card, roster: &Roster| {
+            (card.health.vitals.is_some() && !roster.has_confirmed(loss))
+                .then_some(Request::ConfirmLoss(loss))
+        };
+        spread(view, "the confirmation", missing).unwrap_or_else(|| {
+            let more = view.unconfirmed_loss().map(|[_, next]| {
+                format!(
+                    " Another shard has one in epoch {next}. Check its data, and run this again."
+                )
+            });
+            Step::Done(format!(
+                "The status no longer warns of the possible loss in epoch {epoch}.{}",
+                more.unwrap_or_default()
+            ))
+        })
+    }
+}

@@ -1,0 +1,151 @@
+//! `redoubt group password`: [`CheckPassword`], then ACL SETUSER on the master that it names, and then [`Rotate`].
+
+use super::{Operation, Step, spread};
+use crate::verdict;
+use crate::view::{Phase, View};
+use crate::wire::{Card, Id, OVERLAPS_MAX, Request, Roster, Rotation, SERIAL_STEP};
+use stdx::{MonoMs, printable};
+
+/// Decides whether a password may change now, and gives the machine that changes users.
+pub struct CheckPassword<'a> {
+    /// Whose password.
+    pub user: &'a str,
+    /// The old one is to stay valid for a time.
+    pub has_overlap: bool,
+}
+
+/// The machines that can store more than one overlap.
+fn keepers<'a>(view: &'a View) -> Vec<&'a Card> {
+    view.cards().filter(|card| card.revision > 0 && card.health.can_save()).collect()
+}
+
+impl Operation for CheckPassword<'_> {
+    type Output = Id;
+
+    fn next(&mut self, _: MonoMs, view: &View) -> Step<Id> {
+        if view.phase() == Phase::WithGuests {
+            return Step::Refuse(
+                "The group is still moving in, and its other servers would keep the old password."
+                    .into(),
+            );
+        }
+        let others =
+            Vec::from_iter(view.roster.rotations.pending().filter(|it| it.user != self.user));
+        let most = if keepers(view).is_empty() { 1 } else { OVERLAPS_MAX };
+        if self.has_overlap && others.len() >= most {
+            return Step::Refuse(format!(
+                "The old password of '{}' has not expired yet, and these machines keep {most} overlap(s) at a time. Wait, or use \
+                 --overlap 0.",
+                printable(&others[0].user)
+            ));
+        }
+        match (view.root_master(), view.sets().into_iter().find(|set| set.is_blocked())) {
+            (Some(master), _) => Step::Done(master.me.id),
+            (None, Some(set)) => Step::blocked(set, ""),
+            (None, None) => Step::NotYet("No machine is the master.".into()),
+        }
+    }
+}
+
+/// Has the master remove the old passwords after the overlap, and the machines renew their secrets.
+pub struct Rotate {
+    rotation: Rotation,
+    overlap_secs: u64,
+    is_saved: bool,
+}
+
+impl Rotate {
+    /// `old` and `new` are hashes.
+    pub fn new(
+        view: &View,
+        user: &str,
+        old: Vec<String>,
+        new: String,
+        overlap_secs: u64,
+    ) -> Rotate {
+        let overlap_secs = if old.is_empty() { 0 } else { overlap_secs };
+        let rotation = Rotation {
+            serial: view
+                .roster
+                .rotation
+                .as_ref()
+                .map_or(0, |it| it.serial)
+                .saturating_add(SERIAL_STEP),
+            is_done: overlap_secs == 0,
+            until: view.unix_ms + overlap_secs * 1000,
+            user: user.into(),
+            old,
+            new,
+        };
+        Rotate { rotation, overlap_secs, is_saved: false }
+    }
+
+    fn outcome(&self, view: &View) -> String {
+        let expiry = match self.overlap_secs {
+            0 => "No other is.".into(),
+            secs => format!("The old one stays valid for {secs} s."),
+        };
+        let mut lines = vec![
+            format!("The new password is valid. {expiry}"),
+            "Give it to the clients, and to REDOUBT_PASSWORD: an empty machine needs it to join."
+                .into(),
+        ];
+        let late = verdict::old_secrets(view);
+        lines.extend(late.is_empty().then(|| "Every machine has a new secret.".into()));
+        lines.extend(late.into_iter().map(|it| it.text));
+        if view.roster.rotations.pending().count() > 1
+            && view.cards().any(|card| card.revision == 0)
+        {
+            lines.push("Warning: only upgraded machines store several overlaps. Keep one running until they have ended.".into());
+        }
+        lines.join("\n")
+    }
+}
+
+impl Operation for Rotate {
+    type Output = String;
+
+    fn next(&mut self, _: MonoMs, view: &View) -> Step {
+        let mut wanted = view.roster.clone();
+        wanted.rotate(&self.rotation);
+        // An older machine gets only the current rotation, so that another user's overlap is never missing there. That waits until
+        // the newer ones have stored the overlap which it displaces.
+        let is_kept = keepers(view)
+            .iter()
+            .flat_map(|card| &card.roster)
+            .all(|it| it.rotations.covers(&self.rotation));
+        let missing = |card: &Card, roster: &Roster| {
+            let rotation = match card.revision {
+                0 => wanted
+                    .rotation
+                    .as_ref()
+                    .filter(|_| is_kept && roster.renewal_round() / 2 < self.rotation.serial),
+                _ => Some(&self.rotation).filter(|it| !roster.rotations.covers(it)),
+            };
+            rotation.cloned().map(Request::Rotate)
+        };
+        if let Some(step) = spread(view, "the change", missing).filter(|_| !self.is_saved) {
+            return step;
+        }
+        self.is_saved = true;
+        // A new secret needs most machines, and the disk of each one that answers.
+        let can_renew = view.roster.can_renew()
+            && view.is_majority(view.cards().count())
+            && view.cards().all(|card| card.health.can_save());
+        if can_renew && view.cards().any(|card| view.accepts_old_secret(&card.me)) {
+            return Step::Wait("the machines have new secrets".into());
+        }
+        Step::Done(self.outcome(view))
+    }
+
+    fn give_up(&mut self, view: &View, why: String) -> Result<String, String> {
+        let rest = if self.rotation.is_done {
+            "the machines keep their secrets"
+        } else {
+            "the old one will not expire"
+        };
+        self.is_saved
+            .then(|| self.outcome(view))
+            .ok_or(format!("The new password is valid, but {rest}: {why} Run the command again."))
+    }
+}
