@@ -1,5 +1,6 @@
 //! Every decision about the machines of `redoubt node`. It has no I/O, and reads no clock.
 
+pub mod controller;
 pub mod cutover;
 pub mod formation;
 pub mod ops;

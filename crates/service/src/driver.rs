@@ -1,23 +1,21 @@
 //! The thread that runs [`Formation`]: it saves the machine's file, shows its card, and starts and stops the roles.
 
-use crate::absence::Absence;
 use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
 use crate::file::{self};
-use crate::isolation::Isolation;
 use crate::logging::VerdictLog;
 use crate::moving::{self, Moving};
 use crate::observe::{Observer, PeerClock};
 use crate::origin::Source;
 use crate::repair::Repair;
-use crate::response::Response;
 use crate::roles::{self, Roles};
 use crate::shards::{self, setup};
 use crate::upkeep::{self, Upkeep};
 use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
+use group::controller::{Action, Readings, Response};
 use group::formation::{Answer, Formation, Input, Settings};
 use group::verdict::{self, State, Status};
-use group::verify::{Action, Verifier};
+use group::verify::{self, Verifier};
 use group::wire::{
     Card, Code, Health, Id, LOGIN_IN_DOUBT, Local, Machine, NO_PASSWORD, Request, Roster, Saved,
     Sharding, User, is_login_name, show_id,
@@ -215,8 +213,7 @@ struct Driver {
     observer: Observer,
     verdict: Status,
     response: Response,
-    isolation: Isolation,
-    absence: Absence,
+    sentinel: crate::adapter::sentinel::Sentinel,
     verdict_log: VerdictLog,
     repair: Option<Repair>,
     caller: Arc<Caller>,
@@ -290,9 +287,8 @@ impl Driver {
             observer: Observer::new(disk.clone(), Arc::clone(tls)),
             disk,
             verdict: Status::default(),
-            response: Response::default(),
-            isolation: Isolation::new(options.isolation_timeout_secs),
-            absence: Absence::default(),
+            response: Response::new(options.isolation_timeout_secs),
+            sentinel: crate::adapter::sentinel::Sentinel::new(Arc::clone(options)),
             verdict_log: VerdictLog::default(),
             options: Arc::clone(options),
             verifier: Verifier::new(now(), options.verify_interval_secs * 1000, me.run),
@@ -465,17 +461,13 @@ impl Driver {
         if !self.moving.lacks_master(self.formation.saved().roster.as_ref()) {
             self.upkeep.step(&roles, &self.formation, &health);
         }
+        let (local, mut actions) = (self.readings(now), Vec::new());
         let card = self.card();
         if let Some(view) = self.formation.view(&card, crate::unix_ms()) {
             self.verdict = verdict::judge(&view);
-            self.response.step(now, &roles, self.formation.me().id, &view, &self.verdict);
-            if let Some((data, router)) = roles.data.as_ref().zip(roles.router.as_ref()) {
-                self.absence.step(data.role().node(), self.formation.me().id, &view);
-                let is_cut_off = self.is_isolated();
-                self.isolation.step(now, view.roster, is_cut_off).inspect(|it| log::warning(it));
-                router.role().set_isolated(self.isolation.is_closed());
-            }
+            self.response.step(&local, &view, self.formation.me(), &self.verdict, &mut actions);
         }
+        actions.into_iter().for_each(|action| self.perform(&roles, action));
         self.publish();
         self.log_changes(now, &health);
         self.verdict_log.step(now, &roles, &self.verdict);
@@ -487,6 +479,42 @@ impl Driver {
         self.formation
             .view(&self.card(), 0)
             .is_some_and(|it| it.is_isolated(self.formation.me().id))
+    }
+
+    fn readings(&self, now: MonoMs) -> Readings {
+        let roles = lock(&self.roles).clone();
+        Readings {
+            now,
+            unix_ms: crate::unix_ms(),
+            has_data_node: roles.data.is_some(),
+            has_sentinel: roles.sentinel.is_some(),
+            has_router: roles.router.is_some(),
+            is_stopping: roles.is_stopping,
+        }
+    }
+
+    fn perform(&mut self, roles: &Roles, action: Action) {
+        match action {
+            Action::Log(level, line) => log::write(level as u8, &line),
+            Action::Show(fields) if self.shards.is_some() => {
+                crate::adapter::cluster::show(roles, Some(self.formation.me()), fields)
+            }
+            Action::Show(fields) => self.sentinel.show(roles, fields),
+            Action::SetImpaired(is_on) => {
+                roles.node().iter().for_each(|it| it.ha().set_impaired(is_on))
+            }
+            Action::ExtendBacklog(is_on) => {
+                roles.node().iter().for_each(|it| it.extend_backlog(is_on))
+            }
+            Action::SetIsolated(is_on) => {
+                roles.router.iter().for_each(|it| it.role().set_isolated(is_on))
+            }
+            Action::Sentinel(action) => {
+                if self.sentinel.perform(roles, &action) {
+                    self.response.note_handover(now())
+                }
+            }
+        }
     }
 
     fn listen_for_members(&mut self, now: MonoMs, roles: &Roles) {
@@ -517,9 +545,9 @@ impl Driver {
             now(),
             crate::unix_ms(),
         )) {
-            Some(Action::Begin(round)) => data.begin_digest(round),
-            Some(Action::Resync(round)) => data.replace_data_of(round),
-            Some(Action::Publish(result)) => {
+            Some(verify::Action::Begin(round)) => data.begin_digest(round),
+            Some(verify::Action::Resync(round)) => data.replace_data_of(round),
+            Some(verify::Action::Publish(result)) => {
                 let level = if result.differing.is_empty() { log::NOTICE } else { log::WARNING };
                 log::write(level, &result.summary());
                 self.formation.note_verification(&result);

@@ -16,7 +16,7 @@
 //! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
 //! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
 
-mod absence;
+mod adapter;
 mod contact;
 mod disk;
 mod driver;
@@ -24,7 +24,6 @@ pub mod file;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
-mod isolation;
 mod logging;
 mod logins;
 pub mod moving;
@@ -35,7 +34,6 @@ pub mod options;
 mod orders;
 pub mod origin;
 mod repair;
-mod response;
 mod roles;
 pub mod shards;
 mod upkeep;

@@ -44,6 +44,14 @@ pub struct Roles {
 }
 
 impl Roles {
+    pub fn node(&self) -> Option<&node::Node> {
+        self.data.as_ref().map(|data| &**data.role().node())
+    }
+
+    pub fn sentinel(&self) -> Option<&server::sentinel::SharedMachine> {
+        Some(self.sentinel.as_ref()?.role().machine())
+    }
+
     pub fn signal(&self, signal: Signal) {
         self.data.iter().for_each(|data| data.signal(signal));
         self.sentinel.iter().for_each(|sentinel| sentinel.signal(signal));

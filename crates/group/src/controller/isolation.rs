@@ -1,6 +1,6 @@
 //! When a machine that is cut off sends its clients away, so that they try another.
 
-use group::wire::Roster;
+use crate::wire::Roster;
 use stdx::MonoMs;
 
 /// The default of `isolation-timeout`, in groups that have one.

@@ -1,0 +1,110 @@
+//! What a machine does about the verdict: it shows it, steps back in elections, gives up the master's role, keeps the log for an
+//! absent machine, and sends its clients away.
+
+use super::action::{Action, Level, SentinelAction};
+use super::isolation::Isolation;
+use super::readings::Readings;
+use crate::verdict::{Status, is_impaired};
+use crate::view::{ReplicaSet, View};
+use crate::wire::{Health, Id, Machine};
+use stdx::MonoMs;
+
+/// By then the other machines have tested their disks too. If they share the full one, no successor could be elected.
+const HAND_OVER_MS: u64 = 2000;
+
+const RETRY_MS: u64 = 10_000;
+
+/// What it has done so far.
+pub struct Response {
+    isolation: Isolation,
+    hands_over_at: Option<MonoMs>,
+    has_extended_backlog: bool,
+}
+
+impl Response {
+    /// Takes `isolation-timeout`.
+    pub fn new(isolation_secs: Option<u64>) -> Response {
+        Response {
+            isolation: Isolation::new(isolation_secs),
+            hands_over_at: None,
+            has_extended_backlog: false,
+        }
+    }
+
+    /// Adds what is due.
+    pub fn step(
+        &mut self,
+        local: &Readings,
+        view: &View,
+        me: &Machine,
+        status: &Status,
+        out: &mut Vec<Action>,
+    ) {
+        let now = local.now;
+        if !(local.has_data_node && local.has_sentinel) {
+            return;
+        }
+        out.extend([Action::SetImpaired(is_impaired(view, me)), Action::Show(status.to_fields())]);
+        // With shards, the bus itself replaces a master whose disk has failed.
+        let is_wanted =
+            view.layout().is_none() && should_hand_over(view, me.id) && !local.is_stopping;
+        self.hands_over_at = self.hands_over_at.or(Some(now + HAND_OVER_MS)).filter(|_| is_wanted);
+        if self.hands_over_at.is_some_and(|at| now >= at) {
+            out.push(Action::Sentinel(SentinelAction::HandOver));
+        }
+        if local.has_router {
+            self.keep_log(view.set(me.shard()), me.id, out);
+            let change = self.isolation.step(now, view.roster, view.is_isolated(me.id));
+            out.extend(change.map(|line| Action::Log(Level::Warning, line)));
+            out.push(Action::SetIsolated(self.isolation.is_closed()));
+        }
+    }
+
+    /// The sentinel has begun a handover.
+    pub fn note_handover(&mut self, now: MonoMs) {
+        self.hands_over_at = Some(now + RETRY_MS);
+    }
+
+    /// Every machine of the set extends its backlog, because any may be master when the absent one returns.
+    fn keep_log(&mut self, set: ReplicaSet, me: Id, out: &mut Vec<Action>) {
+        let is_away = |id| {
+            set.view.card(id).is_none_or(|card| !card.health.is_copy())
+                || set.view.vitals(id).is_some_and(|it| it.is_stopping)
+        };
+        let is_wanted = !set.is_spares() && set.machines().any(|it| it.id != me && is_away(it.id));
+        if std::mem::replace(&mut self.has_extended_backlog, is_wanted) != is_wanted {
+            let line = match is_wanted {
+                true => "This machine extends its backlog while another is away",
+                false => "This machine releases its extended backlog",
+            };
+            out.extend([
+                Action::ExtendBacklog(is_wanted),
+                Action::Log(Level::Verbose, line.into()),
+            ]);
+        }
+    }
+}
+
+/// Whether `me` is a master whose disk has failed, and the others can elect a better one without its vote.
+fn should_hand_over(view: &View, me: Id) -> bool {
+    let voters = || view.cards().filter(|it| it.health.is_seated && it.health.can_save());
+    let has_failed = |it: &Health| it.is_master && it.is_sync && it.is_member && !it.can_save();
+    view.card(me).is_some_and(|card| has_failed(&card.health))
+        && view.is_majority(voters().count())
+        && voters().all(|it| !it.health.is_master)
+        && voters().any(|it| it.health.is_copy() && !is_impaired(view, &it.me))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::view::example::Group;
+
+    #[test]
+    fn a_master_hands_over_only_if_the_others_can_elect() {
+        let mut group = Group::plain(3);
+        for (id, expected) in [(0, true), (1, false)] {
+            group.vitals(id).disk_error = Some("full".into());
+            assert_eq!(super::should_hand_over(&group.view(), 0), expected);
+        }
+    }
+}
