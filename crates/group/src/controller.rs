@@ -4,7 +4,9 @@ mod action;
 mod isolation;
 mod readings;
 mod response;
+mod upkeep;
 
 pub use action::*;
 pub use readings::*;
 pub use response::Response;
+pub use upkeep::{DOWN_AFTER_MS, Upkeep};

@@ -6,13 +6,13 @@ use crate::file::{self};
 use crate::logging::VerdictLog;
 use crate::moving::{self, Moving};
 use crate::observe::{Observer, PeerClock};
+use crate::orders::Orders;
 use crate::origin::Source;
 use crate::repair::Repair;
 use crate::roles::{self, Roles};
 use crate::shards::{self, setup};
-use crate::upkeep::{self, Upkeep};
 use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
-use group::controller::{Action, Readings, Response};
+use group::controller::{Action, Readings, Response, SentinelAction, Upkeep};
 use group::formation::{Answer, Formation, Input, Settings};
 use group::verdict::{self, State, Status};
 use group::verify::{self, Verifier};
@@ -203,6 +203,8 @@ struct Driver {
     options: Arc<Options>,
     formation: Formation,
     upkeep: Upkeep,
+    orders: Orders,
+    logins: logins::Installed,
     /// Present with `--shards`.
     shards: Option<shards::agent::Agent>,
     verifier: Verifier,
@@ -299,7 +301,13 @@ impl Driver {
             moving: Moving::new(options, tls, events, saved.roster.as_ref()),
             member_refused_at: None,
             formation: Formation::new(now(), settings, saved, me),
-            upkeep: Upkeep::new(Arc::clone(options), options.connection(tls), events.clone()),
+            upkeep: Upkeep::new(options.for_controller()),
+            logins: Default::default(),
+            orders: Orders::new(
+                options.local(options.data_port),
+                options.connection(tls),
+                events.clone(),
+            ),
             shards: options.sharding.clone().map(|it| {
                 shards::agent::Agent::new(it.databases, options.replace_after_secs * 1000)
             }),
@@ -457,11 +465,15 @@ impl Driver {
         }
         let (users, is_doubted) = (self.current_users(), self.doubts_logins());
         let roles = lock(&self.roles).clone();
-        self.upkeep.set_logins(&roles, self.formation.saved(), users, is_doubted);
-        if !self.moving.lacks_master(self.formation.saved().roster.as_ref()) {
-            self.upkeep.step(&roles, &self.formation, &health);
-        }
+        self.logins.update(&self.options, &roles, self.formation.saved(), users, is_doubted);
+
         let (local, mut actions) = (self.readings(now), Vec::new());
+        self.upkeep.step(
+            &local,
+            self.sentinel.monitored(&roles).as_ref(),
+            &self.formation,
+            &mut actions,
+        );
         let card = self.card();
         if let Some(view) = self.formation.view(&card, crate::unix_ms()) {
             self.verdict = verdict::judge(&view);
@@ -490,6 +502,14 @@ impl Driver {
             has_sentinel: roles.sentinel.is_some(),
             has_router: roles.router.is_some(),
             is_stopping: roles.is_stopping,
+            follows: roles.node().and_then(|node| {
+                node.role().ask(|it| it.master().map(|at| (at.host.clone(), at.port)))
+            }),
+            is_running_command: self.orders.is_busy(),
+            has_stored_users: roles
+                .node()
+                .is_some_and(|node| !logins::users_stamp(node).is_empty()),
+            lacks_master: self.moving.lacks_master(self.formation.saved().roster.as_ref()),
         }
     }
 
@@ -500,6 +520,14 @@ impl Driver {
                 crate::adapter::cluster::show(roles, Some(self.formation.me()), fields)
             }
             Action::Show(fields) => self.sentinel.show(roles, fields),
+            Action::SetVoters { awaits_seat, count } => {
+                roles.node().iter().for_each(|it| it.ha().set_voters(awaits_seat, count))
+            }
+            Action::Run(command) => {
+                if let Some(node) = roles.node() {
+                    self.orders.send(file::login(self.formation.saved()), node, command);
+                }
+            }
             Action::SetImpaired(is_on) => {
                 roles.node().iter().for_each(|it| it.ha().set_impaired(is_on))
             }
@@ -510,7 +538,9 @@ impl Driver {
                 roles.router.iter().for_each(|it| it.role().set_isolated(is_on))
             }
             Action::Sentinel(action) => {
-                if self.sentinel.perform(roles, &action) {
+                if self.sentinel.perform(roles, self.formation.saved(), &action)
+                    && action == SentinelAction::HandOver
+                {
                     self.response.note_handover(now())
                 }
             }
@@ -583,7 +613,7 @@ impl Driver {
         let data = lock(&self.roles).data.clone();
         if let Some(node) = data.as_ref().map(|data| data.role().node()) {
             if std::mem::take(&mut self.has_new_users) {
-                self.users = (upkeep::users_stamp(node), Arc::new(logins::of_node(node)));
+                self.users = (logins::users_stamp(node), Arc::new(logins::of_node(node)));
             }
             let is_current = node.has_group_settings();
             self.newer_users.take_if(|(stamp, _)| is_current || *stamp <= self.users.0);

@@ -36,7 +36,6 @@ pub mod origin;
 mod repair;
 mod roles;
 pub mod shards;
-mod upkeep;
 
 pub use acl::hash;
 pub use driver::{Service, start};

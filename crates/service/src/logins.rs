@@ -4,9 +4,12 @@
 //!
 //! A machine that cannot know whether a login has been revoked lets it change nothing.
 
+use crate::roles::Roles;
 use crate::{Options, hash};
-use group::wire::{Roster, User, login_name};
+use group::wire::{Roster, Saved, User, login_name};
+use runtime::log;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Has the passwords and rights of the group's `default`, which on this port may be open or have the sentinels' password.
 pub const PASSWORD_USER: &str = "__default";
@@ -98,4 +101,62 @@ pub fn lines(
     let members =
         members.map(|(name, hashes)| line(&name, &User { hashes, ..User::default() }, ALL));
     text.into_values().chain(members).collect()
+}
+
+/// Orders the copies of the group's users. Empty until they are stored.
+pub fn users_stamp(node: &node::Node) -> Vec<u64> {
+    let stamp = node.group_settings().stamp();
+    if stamp == [0; 3] { Vec::new() } else { stamp.into() }
+}
+
+/// What the roles were last given.
+#[derive(Default)]
+pub struct Installed {
+    members: Logins,
+    /// The sentinel's users were made from these, and from whether the group had guests and the logins were in doubt.
+    sentinel_users: Option<(Arc<Vec<User>>, Logins, [bool; 2])>,
+}
+
+/// See [`of_members`].
+type Logins = BTreeMap<String, Vec<String>>;
+
+impl Installed {
+    /// Installs the logins of the machines, and on the sentinel those of the group's users.
+    pub fn update(
+        &mut self,
+        options: &Options,
+        roles: &Roles,
+        saved: &Saved,
+        users: Arc<Vec<User>>,
+        is_doubted: bool,
+    ) {
+        let roster = saved.roster.as_ref();
+        let has_guests = roster.is_some_and(|roster| roster.has_guests);
+        let members = of_members(roster);
+        if let Some(data) = roles.data.as_ref().filter(|_| members != self.members) {
+            data.role().node().set_member_logins(&members);
+            self.members.clone_from(&members);
+        }
+        if let Some(node) = roles.data.as_ref().map(|data| data.role().node()) {
+            node.group_settings().set_moving_in(has_guests);
+            if !has_guests && !roster.is_some_and(Roster::follows_source) {
+                node.set_own_login(login_name(saved.id).as_bytes(), saved.secret.as_bytes());
+            }
+        }
+        if let Some(router) = &roles.router {
+            router.role().set_login(crate::file::login(saved));
+            router.role().set_moving_in(has_guests);
+        }
+        let sources = (users, members, [has_guests, is_doubted]);
+        let is_new = self.sentinel_users.as_ref() != Some(&sources);
+        if let Some(sentinel) = roles.sentinel.as_ref().filter(|_| is_new) {
+            let text = lines(options, &sources.0, roster, is_doubted);
+            let node = sentinel.role().machine().node();
+            node.set_member_logins(&sources.1);
+            if let Err(why) = node.load_users(text.as_bytes()) {
+                log::warning(&format!("Cannot update the users of the Sentinel port: {why}"));
+            }
+            self.sentinel_users = Some(sources);
+        }
+    }
 }

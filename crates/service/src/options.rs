@@ -365,6 +365,19 @@ impl Options {
         self.announce.clone().or(self.source().map(|ip| ip.to_string()))
     }
 
+    /// The part that the controller needs.
+    pub(crate) fn for_controller(&self) -> group::controller::Options {
+        group::controller::Options {
+            local_host: self.local(0).host,
+            is_bound: self.source().is_some(),
+            down_after_ms: self.down_after_ms,
+            isolation_secs: self.isolation_timeout_secs,
+            verify_interval_secs: self.verify_interval_secs,
+            replace_after_secs: self.replace_after_secs,
+            has_password: self.password.is_some(),
+        }
+    }
+
     /// The login with the group's password.
     pub(crate) fn admin_login(&self) -> Option<Login> {
         let user = Some(self.admin_user.clone()).filter(|user| user != "default");

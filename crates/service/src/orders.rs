@@ -4,46 +4,33 @@
 //! once the in-sync set has the change.
 
 use crate::driver::Event;
+use group::controller::Command;
 use group::formation::Input;
+use group::wire::{Request, Rotation};
+use node::Node;
 use os::mpsc::Sender;
 use os::time::Duration;
 use runtime::log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use topology::{Address, Login};
+use topology::{Address, Failure, Login};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub enum Order {
-    /// Follow this master, or none.
-    Follow(Option<(String, u16)>),
-    /// Set a directive.
-    Set {
-        name: String,
-        value: String,
-    },
-    RemovePasswords {
-        user: String,
-        hashes: Vec<String>,
-    },
-    /// Make the configured users the group's.
-    StoreUsers,
-}
-
-impl Order {
-    fn command(self) -> Vec<String> {
-        let words = |words: &[&str]| words.iter().map(ToString::to_string).collect::<Vec<_>>();
-        match self {
-            Order::Follow(None) => words(&["replicaof", "no", "one"]),
-            Order::Follow(Some((host, port))) => words(&["replicaof", &host, &port.to_string()]),
-            Order::Set { name, value } => words(&["config", "set", &name, &value]),
-            Order::RemovePasswords { user, hashes } => {
-                let rules = hashes.iter().map(|hash| format!("!{hash}"));
-                words(&["acl", "setuser", &user]).into_iter().chain(rules).collect()
-            }
-            Order::StoreUsers => words(&["acl", "setuser", "default"]),
+/// `None` if there is nothing to do.
+fn words(command: &Command, node: &Node) -> Option<Vec<String>> {
+    let words = |words: &[&str]| words.iter().map(ToString::to_string).collect::<Vec<_>>();
+    Some(match command {
+        Command::Follow(None) => words(&["replicaof", "no", "one"]),
+        Command::Follow(Some((host, port))) => words(&["replicaof", host, &port.to_string()]),
+        Command::Set(name, value) => words(&["config", "set", name, value]),
+        Command::Retire(rotation) => {
+            let user = node.access().find(rotation.user.as_bytes())?.rules();
+            let rules = rotation.expired(user.passwords()).map(|hash| format!("!{hash}"));
+            words(&["acl", "setuser", &rotation.user]).into_iter().chain(rules).collect()
         }
-    }
+        Command::StoreUsers => words(&["acl", "setuser", "default"]),
+    })
 }
 
 /// Carries out one order at a time, in the background.
@@ -64,18 +51,27 @@ impl Orders {
         self.is_busy.load(SeqCst)
     }
 
-    /// Reports `done` after a success. After a failure the caller finds the order due again.
-    pub fn send(&self, login: Login, order: Order, done: Option<Input>) {
+    /// After a failure the caller finds the command due again.
+    pub fn send(&self, login: Login, node: &Node, command: Command) {
         self.is_busy.store(true, SeqCst);
         let connection = topology::Options { login: Some(login), ..self.connection.clone() };
-        let (at, command) = (self.at.clone(), order.command());
+        let (at, words) = (self.at.clone(), words(&command, node));
         let (events, is_busy) = (self.events.clone(), Arc::clone(&self.is_busy));
+        let run = move |words: &[String]| {
+            let reply = connection.log_in(&at)?.call(words)?;
+            // The change is made, and a blocked shard fetches it later.
+            if reply.is_error("PARTIAL") { Ok(reply) } else { Failure::check(reply) }
+        };
         let spawned = runtime::spawn("order", move || {
-            match connection.log_in(&at).and_then(|mut client| client.call_ok(&command)) {
-                Ok(_) => done.into_iter().for_each(|input| _ = events.send(Event::Input(input))),
-                Err(error) => {
-                    log::notice(&format!("The data node refuses {} for now: {error}", command[0]))
-                }
+            if let Some(words) = words
+                && let Err(error) = run(&words)
+            {
+                log::notice(&format!("The data node refuses {} for now: {error}", words[0]));
+            } else if let Command::Retire(rotation) = command {
+                _ = events.send(Event::Input(Input::Request(Request::Rotate(Rotation {
+                    is_done: true,
+                    ..rotation
+                }))));
             }
             is_busy.store(false, SeqCst);
         });

@@ -1,5 +1,7 @@
 //! What the driver tells the controller about this machine.
 
+use super::action::At;
+use crate::wire::Machine;
 use stdx::MonoMs;
 
 /// The state of the process at one moment.
@@ -17,4 +19,53 @@ pub struct Readings {
     pub has_router: bool,
     /// The machine is shutting down.
     pub is_stopping: bool,
+    /// The master that the data node follows.
+    pub follows: Option<At>,
+    /// The last [`Command`](super::Command) has not ended.
+    pub is_running_command: bool,
+    /// The data node's users have become the group's.
+    pub has_stored_users: bool,
+    /// During a move: no data node may be master yet.
+    pub lacks_master: bool,
+}
+
+/// What the sentinel of a plain group monitors.
+#[derive(Clone, Debug, Default)]
+pub struct Monitored {
+    /// Its master.
+    pub master: At,
+    /// The address that it has found for that.
+    pub ip: Option<std::net::IpAddr>,
+    /// That seems down, as a new node at an old one's address does.
+    pub is_down: bool,
+    /// A replica or another sentinel seems down.
+    pub misses_others: bool,
+}
+
+impl Monitored {
+    pub(super) fn is(&self, machine: &Machine) -> bool {
+        let (host, port) = &self.master;
+        *port == machine.data_port
+            && (host.eq_ignore_ascii_case(&machine.host)
+                || self.ip.is_some_and(|ip| machine.host.parse() == Ok(ip)))
+    }
+}
+
+/// The options that the controller needs beyond those of a founding.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Where the machine reaches its own ports.
+    pub local_host: String,
+    /// Its connections come from a given address.
+    pub is_bound: bool,
+    /// `down-after-milliseconds`
+    pub down_after_ms: Option<u64>,
+    /// `isolation-timeout`
+    pub isolation_secs: Option<u64>,
+    /// `verify-interval`
+    pub verify_interval_secs: u64,
+    /// `replace-after`
+    pub replace_after_secs: u64,
+    /// It has been given a password.
+    pub has_password: bool,
 }

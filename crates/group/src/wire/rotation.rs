@@ -32,6 +32,13 @@ pub struct Rotation {
 }
 
 impl Rotation {
+    /// Which of a user's hashes end with the overlap. None does if the user has lost the new one.
+    pub fn expired<'a>(&self, hashes: &'a [String]) -> impl Iterator<Item = &'a String> {
+        hashes.iter().filter(|hash| {
+            hashes.contains(&self.new) && self.old.contains(hash) && **hash != self.new
+        })
+    }
+
     /// An overlap gets a new serial whenever it becomes the current one.
     fn is_same(&self, other: &Rotation) -> bool {
         (&self.user, self.until, &self.new) == (&other.user, other.until, &other.new)

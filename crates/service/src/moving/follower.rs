@@ -4,7 +4,8 @@ use super::agent::{Agent, Job, News, position_of};
 use super::source::{self, Access, Connection, Report};
 use crate::Options;
 use crate::driver::Event;
-use crate::orders::{Order, Orders};
+use crate::orders::Orders;
+use group::controller::Command;
 use group::cutover::{Cutover, Facts, Route, TIMEOUT_MS};
 use group::formation::Formation;
 use group::verdict::progress;
@@ -355,7 +356,11 @@ impl Follower {
             .is_some_and(|(last, at)| *last == wanted && now.since(*at) < PERIOD_MS);
         if !is_early && !self.orders.is_busy() && !self.node().persistence().is_loading() {
             self.last_order = Some((wanted.clone(), now));
-            self.orders.send(crate::file::login(formation.saved()), Order::Follow(wanted), None);
+            self.orders.send(
+                crate::file::login(formation.saved()),
+                self.node(),
+                Command::Follow(wanted),
+            );
         }
     }
 

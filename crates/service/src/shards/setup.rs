@@ -58,7 +58,7 @@ pub fn configure(options: &Options, sharding: &Sharding, config: &mut Config) {
     config.cluster_config_file = NODES_FILE.into();
     config.cluster_databases =
         sharding.databases.spread.last().map_or(1, |last| u32::from(*last) + 1);
-    config.cluster_node_timeout = options.down_after_ms.unwrap_or(crate::upkeep::DOWN_AFTER_MS);
+    config.cluster_node_timeout = options.down_after_ms.unwrap_or(group::controller::DOWN_AFTER_MS);
     // A switchover finds its replica by the address on the bus.
     config.replica_announce_ip = "".into();
     match options.host() {
