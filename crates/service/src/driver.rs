@@ -1,5 +1,6 @@
 //! The thread that runs [`Formation`]: it saves the machine's file, shows its card, and starts and stops the roles.
 
+use crate::adapter::{self, Adapter};
 use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
 use crate::file::{self};
@@ -10,15 +11,14 @@ use crate::orders::Orders;
 use crate::origin::Source;
 use crate::repair::Repair;
 use crate::roles::{self, Roles};
-use crate::shards::{self, setup};
 use crate::{EXIT_BAD_INPUT, Options, http, lock, logins};
-use group::controller::{Action, Readings, Response, SentinelAction, Upkeep};
+use group::controller::{Action, ClusterAction, Readings, Response, SentinelAction, Steps, Upkeep};
 use group::formation::{Answer, Formation, Input, Settings};
 use group::verdict::{self, State, Status};
 use group::verify::{self, Verifier};
 use group::wire::{
-    Card, Code, Health, Id, LOGIN_IN_DOUBT, Local, Machine, NO_PASSWORD, Request, Roster, Saved,
-    Sharding, User, is_login_name, show_id,
+    Card, Code, Health, Id, LOGIN_IN_DOUBT, Local, Machine, NO_PASSWORD, Place, Request, Roster,
+    Saved, Sharding, User, is_login_name, show_id,
 };
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
@@ -173,15 +173,23 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         let stored = crate::file::read(&dir)
             .map_err(|why| format!("{why} To rejoin as a new machine, empty the directory."))?;
         let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
-        setup::check_nodes_file(&options, &saved)?;
+        let adapter = adapter::choose(&options);
+        let place = adapter.place(&saved)?;
         saved.local = local(&options);
         if let Some(copies) = saved.imported.take_if(|_| saved.roster.is_none()) {
             moving::files::discard(&copies, &options);
         }
         let (events, inbox) = channel();
         let (roles, board) = Default::default();
-        http::start(&options, &tls, &roles, &board)?;
-        let mut driver = Driver::new(&options, &tls, (saved, stored), (&roles, &board), &events);
+        http::start(&options, adapter.console_port(), &tls, &roles, &board)?;
+        let mut driver = Driver::new(
+            &options,
+            (adapter, place),
+            &tls,
+            (saved, stored),
+            (&roles, &board),
+            &events,
+        );
         if driver.durable.is_none() {
             driver.save().map_err(|why| {
                 format!("Cannot write {}: {why}.", dir.join(file::NAME).display())
@@ -205,8 +213,7 @@ struct Driver {
     upkeep: Upkeep,
     orders: Orders,
     logins: logins::Installed,
-    /// Present with `--shards`.
-    shards: Option<shards::agent::Agent>,
+    steps: Steps,
     verifier: Verifier,
     moving: Moving,
     /// See [`Input::MemberRefused`].
@@ -215,7 +222,7 @@ struct Driver {
     observer: Observer,
     verdict: Status,
     response: Response,
-    sentinel: crate::adapter::sentinel::Sentinel,
+    adapter: Box<dyn Adapter>,
     verdict_log: VerdictLog,
     repair: Option<Repair>,
     caller: Arc<Caller>,
@@ -239,6 +246,7 @@ struct Driver {
 impl Driver {
     fn new(
         options: &Arc<Options>,
+        (adapter, place): (Box<dyn Adapter>, Option<Place>),
         tls: &Arc<Tls>,
         (saved, durable): (Saved, Option<Saved>),
         (roles, board): (&Arc<Mutex<Roles>>, &Arc<Mutex<Board>>),
@@ -255,7 +263,7 @@ impl Driver {
             port: options.port,
             data_port: options.data_port,
             sentinel_port: options.sentinel_port,
-            place: setup::place(options, &saved),
+            place,
             ..Machine::default()
         };
         let settings = Settings {
@@ -290,7 +298,7 @@ impl Driver {
             disk,
             verdict: Status::default(),
             response: Response::new(options.isolation_timeout_secs),
-            sentinel: crate::adapter::sentinel::Sentinel::new(Arc::clone(options)),
+            adapter,
             verdict_log: VerdictLog::default(),
             options: Arc::clone(options),
             verifier: Verifier::new(now(), options.verify_interval_secs * 1000, me.run),
@@ -308,9 +316,7 @@ impl Driver {
                 options.connection(tls),
                 events.clone(),
             ),
-            shards: options.sharding.clone().map(|it| {
-                shards::agent::Agent::new(it.databases, options.replace_after_secs * 1000)
-            }),
+            steps: Steps::new(options.replace_after_secs),
             caller: Arc::new(caller),
             roles: Arc::clone(roles),
             board: Arc::clone(board),
@@ -345,7 +351,7 @@ impl Driver {
             _ => BUSY,
         };
         let begun = os::time::Instant::now();
-        if self.shards.is_some() {
+        if self.formation.me().place.is_some() {
             // So many cards arrive that each must not cost a step.
             os::thread::sleep(BUSY);
         }
@@ -383,12 +389,8 @@ impl Driver {
             }
             Event::Wake => {}
             Event::Input(Input::Request(Request::Order(order))) => {
-                let data = lock(&self.roles).data.clone().filter(|_| self.shards.is_some());
-                if let Some(Err(why)) =
-                    data.map(|data| shards::agent::obey(data.role().node(), &order))
-                {
-                    log::warning(&format!("An operator's order was refused: {why}"));
-                }
+                let roles = lock(&self.roles).clone();
+                self.perform(&roles, Action::Cluster(ClusterAction::Obey(order)));
             }
             Event::Damaged(damage, done) => {
                 self.repair = Some(Repair::new(now(), &self.options, vec![damage], Some(done)));
@@ -431,9 +433,8 @@ impl Driver {
     fn step(&mut self, now: MonoMs) -> Result<(), String> {
         let roles = lock(&self.roles).clone();
         let mut health = self.observer.health(now, &roles, &self.formation);
-        if let Some((agent, data)) = self.shards.as_mut().zip(roles.data.as_ref()) {
-            agent.observe(now, data.role().node(), &self.formation, &mut health);
-        }
+        let standing = self.adapter.observe(now, &roles, &self.formation, &mut health);
+        self.steps.describe(&mut health);
         health.needs_no_seat = self.formation.needs_no_seat(&health);
         self.moving.follower.iter().for_each(|it| it.describe(&mut health));
         self.listen_for_members(now, &roles);
@@ -441,10 +442,10 @@ impl Driver {
             self.formation.renew(|| random_hex(64));
         }
         self.formation.step(now, health.clone());
-        if let Some((agent, data)) =
-            self.shards.as_mut().zip(roles.data.as_ref()).filter(|_| !roles.is_stopping)
-        {
-            agent.step(now, data.role().node(), &mut self.formation);
+        if let Some(standing) = standing.filter(|_| !roles.is_stopping) {
+            let mut actions = Vec::new();
+            self.steps.step(now, standing, &mut self.formation, &mut actions);
+            actions.into_iter().for_each(|action| self.perform(&roles, action));
         }
         roles.data.iter().for_each(|data| self.verify(data.role()));
         let is_due = self.save_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RETRY_MS);
@@ -470,7 +471,7 @@ impl Driver {
         let (local, mut actions) = (self.readings(now), Vec::new());
         self.upkeep.step(
             &local,
-            self.sentinel.monitored(&roles).as_ref(),
+            self.adapter.monitored(&roles).as_ref(),
             &self.formation,
             &mut actions,
         );
@@ -516,10 +517,7 @@ impl Driver {
     fn perform(&mut self, roles: &Roles, action: Action) {
         match action {
             Action::Log(level, line) => log::write(level as u8, &line),
-            Action::Show(fields) if self.shards.is_some() => {
-                crate::adapter::cluster::show(roles, Some(self.formation.me()), fields)
-            }
-            Action::Show(fields) => self.sentinel.show(roles, fields),
+            Action::Show(fields) => self.adapter.show(roles, self.formation.me(), fields),
             Action::SetVoters { awaits_seat, count } => {
                 roles.node().iter().for_each(|it| it.ha().set_voters(awaits_seat, count))
             }
@@ -537,13 +535,10 @@ impl Driver {
             Action::SetIsolated(is_on) => {
                 roles.router.iter().for_each(|it| it.role().set_isolated(is_on))
             }
-            Action::Sentinel(action) => {
-                if self.sentinel.perform(roles, self.formation.saved(), &action)
-                    && action == SentinelAction::HandOver
-                {
-                    self.response.note_handover(now())
-                }
-            }
+            _ if !self.adapter.perform(roles, self.formation.saved(), &action) => {}
+            Action::Sentinel(SentinelAction::HandOver) => self.response.note_handover(now()),
+            Action::Cluster(ClusterAction::Take(step)) => self.steps.note_taken(now(), step),
+            Action::Sentinel(_) | Action::Cluster(_) => {}
         }
     }
 
@@ -648,8 +643,7 @@ impl Driver {
                 let (done, is_done) = channel();
                 events.send(Event::Damaged(damage, done)).is_ok() && is_done.recv().is_ok()
             };
-            let cluster =
-                self.shards.as_ref().and_then(|it| setup::managed(&options, &saved, &it.logins));
+            let cluster = |config: &mut _| self.adapter.configure_data(&saved, config);
             let data =
                 roles::start_data(&options, &saved, master, masters, cluster, Box::new(repair))?;
             let (node, events) = (data.role().node(), self.events.clone());
@@ -684,7 +678,9 @@ impl Driver {
             && roles.data.is_some()
             && saved.roster.as_ref().is_none_or(|it| it.file_holder().is_none())
         {
-            let router = roles::start_router(&options, &saved, roles.data.as_ref())?;
+            let router = roles::start_router(&options, &saved, roles.data.as_ref(), |it| {
+                self.adapter.configure_router(it)
+            })?;
             lock(&self.roles).router = Some(self.supervise(router));
         }
         Ok(())

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The file's name.
 pub const NAME: &str = "redoubt-machine";
+/// With shards, the data node's `nodes.conf`.
+pub(crate) const NODES_FILE: &str = "redoubt-cluster";
 /// The sentinel's directory.
 pub(crate) const SENTINEL_DIR: &str = "redoubt-sentinel";
 /// Where the files of the server that had the directory go when a machine moves in.
@@ -73,15 +75,10 @@ pub(crate) fn claim(dir: &Path) -> Result<File, String> {
 pub(crate) fn server_files(dir: &Path, config: &Config) -> Vec<PathBuf> {
     let is_data = |name: &str| {
         let is_own = [NAME, SENTINEL_DIR, EARLIER_DIR].iter().any(|own| name.starts_with(own));
-        let is_state = [
-            "redoubt-sync",
-            "redoubt-settings",
-            "redoubt-role",
-            "redoubt-id",
-            crate::shards::setup::NODES_FILE,
-        ]
-        .iter()
-        .any(|start| name.starts_with(start));
+        let is_state =
+            ["redoubt-sync", "redoubt-settings", "redoubt-role", "redoubt-id", NODES_FILE]
+                .iter()
+                .any(|start| name.starts_with(start));
         let files = [&config.dbfilename, &config.appenddirname, &config.appendfilename];
         !is_own && (is_state || files.iter().any(|file| file.to_str() == name))
     };

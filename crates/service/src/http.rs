@@ -23,6 +23,7 @@ struct Endpoint {
 /// Serves it if `http-port` is set.
 pub fn start(
     options: &Options,
+    console_port: u16,
     tls: &Arc<Tls>,
     roles: &Arc<Mutex<Roles>>,
     board: &Arc<Mutex<Board>>,
@@ -46,11 +47,7 @@ pub fn start(
         lock(roles).history = Some(Arc::clone(&history));
         let (for_login, for_routers) = (Arc::clone(board), Arc::clone(board));
         web::console::Target {
-            seeds: vec![options.local(if options.sharding.is_some() {
-                options.data_port
-            } else {
-                options.sentinel_port
-            })],
+            seeds: vec![options.local(console_port)],
             tls: options.connection(tls).tls,
             protected_mode: config.protected_mode || certificate_is_login,
             doctor,

@@ -35,7 +35,6 @@ mod orders;
 pub mod origin;
 mod repair;
 mod roles;
-pub mod shards;
 
 pub use acl::hash;
 pub use driver::{Service, start};

@@ -1,7 +1,7 @@
 //! Configures, starts and stops the data node, the sentinel and the router.
 
 use crate::file::SENTINEL_DIR;
-use crate::shards::setup;
+
 use crate::{Options, hash, lock};
 use config::{Config, Directive, HostPort, Loaded, ReplicationMode};
 use group::wire::{Saved, sentinel_id};
@@ -140,7 +140,7 @@ pub fn start_data(
     saved: &Saved,
     master: Option<(String, u16)>,
     masters: Arc<Mutex<server::data::Masters>>,
-    cluster: Option<server::bus::Managed>,
+    configure: impl FnOnce(&mut Config) -> Option<server::bus::Managed>,
     repair: Box<dyn Fn(Damage) -> bool + Send + Sync>,
 ) -> Result<Handle<server::data::Server>, String> {
     let [user, password] = login_words(peer_login(options, saved));
@@ -163,7 +163,7 @@ pub fn start_data(
     };
     let mut loaded = Loaded { config, users: options.users.clone(), ..Loaded::default() };
     add_password(options, &mut loaded);
-    options.sharding.iter().for_each(|it| setup::configure(options, it, &mut loaded.config));
+    let cluster = configure(&mut loaded.config);
     let server = server::Options::embedded(loaded);
     let masters = Box::new(move || lock(&masters).clone());
     let supervisor = Supervisor { masters, cluster, saves_at_shutdown: !options.has_save, repair };
@@ -198,6 +198,7 @@ pub fn start_router(
     options: &Options,
     saved: &Saved,
     data: Option<&Handle<server::data::Server>>,
+    configure: impl FnOnce(&mut router::Options),
 ) -> Result<Handle<router::Router>, String> {
     let (config, sentinel) = (&options.config, options.local(options.sentinel_port));
     let mut router = router::Options::embedded((sentinel.host, sentinel.port));
@@ -206,7 +207,7 @@ pub fn start_router(
     let Login { user, password } = crate::file::login(saved);
     (router.user, router.password) = (user, String::from_utf8(password).ok());
     router.port = options.port;
-    options.sharding.iter().for_each(|it| setup::configure_router(options, it, &mut router));
+    configure(&mut router);
     router.local_node = data.map(|data| data.role().local_node());
     (router.threads, router.client_socket) =
         (options.router_threads, options.client_socket.clone());

@@ -1,6 +1,6 @@
 //! What the controller asks of its driver.
 
-use crate::wire::Rotation;
+use crate::wire::{Order, Rotation};
 
 /// The host and port of a data node or sentinel.
 pub type At = (String, u16);
@@ -29,6 +29,8 @@ pub enum Action {
     Run(Command),
     /// For the sentinel of a plain group.
     Sentinel(SentinelAction),
+    /// For the data node of a group with shards.
+    Cluster(ClusterAction),
 }
 
 /// The level of a log line.
@@ -78,4 +80,15 @@ pub enum Command {
     Retire(Rotation),
     /// Make the configured users the group's.
     StoreUsers,
+}
+
+/// See [`Action::Cluster`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterAction {
+    /// Give the bus the machines and logins of the roster.
+    FollowRoster,
+    /// Take a step of the planner.
+    Take(crate::wire::Action),
+    /// Obey an operator.
+    Obey(Order),
 }

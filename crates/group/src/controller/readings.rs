@@ -69,3 +69,14 @@ pub struct Options {
     /// It has been given a password.
     pub has_password: bool,
 }
+
+/// What the cluster node of a machine with shards says of itself, beyond its report.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Standing {
+    /// It follows a master.
+    pub is_replica: bool,
+    /// Slots are on their way from or to it.
+    pub is_migrating: bool,
+    /// The import that it began last has not ended.
+    pub is_importing: bool,
+}

@@ -1,9 +1,10 @@
 //! A machine of a plain group: its sentinel monitors the master, and votes.
 
+use super::Adapter;
 use crate::Options;
 use crate::roles::{self, Roles};
-use group::controller::{Monitored, SentinelAction};
-use group::wire::Saved;
+use group::controller::{Action, Monitored, SentinelAction};
+use group::wire::{Machine, Saved};
 use runtime::log;
 use sentinel::GroupSettings;
 use std::sync::Arc;
@@ -40,8 +41,14 @@ impl Sentinel {
             quorum,
         }
     }
+}
 
-    pub fn monitored(&self, roles: &Roles) -> Option<Monitored> {
+impl Adapter for Sentinel {
+    fn console_port(&self) -> u16 {
+        self.options.sentinel_port
+    }
+
+    fn monitored(&self, roles: &Roles) -> Option<Monitored> {
         let groups = roles.sentinel()?.with_machine(|it| it.status()).masters;
         let group = groups.into_iter().find(|group| group.name == self.options.name)?;
         Some(Monitored {
@@ -53,15 +60,17 @@ impl Sentinel {
         })
     }
 
-    pub fn show(&self, roles: &Roles, fields: Vec<(&'static str, String)>) {
+    fn show(&self, roles: &Roles, _: &Machine, fields: Vec<(&'static str, String)>) {
         let Some((node, sentinel)) = roles.node().zip(roles.sentinel()) else { return };
         node.managed().show(fields.clone());
         sentinel.node().managed().show(fields.clone());
         sentinel.with_machine(|it| it.show_fields(fields));
     }
 
-    pub fn perform(&mut self, roles: &Roles, saved: &Saved, action: &SentinelAction) -> bool {
-        let Some(sentinel) = roles.sentinel() else { return false };
+    fn perform(&mut self, roles: &Roles, saved: &Saved, action: &Action) -> bool {
+        let (Some(sentinel), Action::Sentinel(action)) = (roles.sentinel(), action) else {
+            return false;
+        };
         let name = &self.options.name;
         match action {
             SentinelAction::Monitor { master, down_after_ms, quorum } => {
