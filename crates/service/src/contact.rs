@@ -1,6 +1,6 @@
 //! Asking another machine, and the threads that do so. Each address has its own, so that a silent one delays no other.
 
-use crate::driver::{Board, Event};
+use crate::board::{Board, Event};
 use crate::lock;
 use crate::logins::PASSWORD_USER;
 use crate::observe::{PeerClock, boot_ms};
@@ -154,7 +154,7 @@ impl Caller {
                 } else {
                     Vec::new()
                 };
-                if lock(&self.board).gets_password.contains(at) {
+                if lock(&self.board).published.gets_password.contains(at) {
                     logins.extend(self.passwords.iter().cloned());
                 }
                 link.insert(open(&self.connection, at, &logins)?)
@@ -186,7 +186,7 @@ impl Caller {
                 let input =
                     Input::Resolved(seed.clone(), all.into_iter().map(Into::into).collect());
                 let _ = caller.events.send(Event::Input(input));
-                let card = Arc::clone(&lock(&caller.board).card);
+                let card = Arc::clone(&lock(&caller.board).published.card);
                 os::thread::sleep(match &card.roster {
                     None => 2 * SEEKING,
                     Some(_) if !card.problems.is_empty() => STEADY,
@@ -195,15 +195,4 @@ impl Caller {
             }
         })
     }
-}
-
-/// Reads a request, and checks the value of a directive in it.
-pub fn parse_request(text: &[u8]) -> Result<Request, String> {
-    let request = Request::parse(text)?;
-    if let Request::Set(name, value) = &request {
-        let words = [name.as_bytes(), value.as_bytes()];
-        let prepared = config::Config::default().prepare_set(&words, Default::default());
-        prepared.map_err(|error| error.to_string().replacen("ERR ", "", 1))?;
-    }
-    Ok(request)
 }

@@ -1,7 +1,7 @@
-//! `redoubt-machine`: a machine's identity, secret and roster. Also the other things in its directory.
+//! A machine's directory: `redoubt-machine`, the lock, and an earlier server's files.
 
 use config::Config;
-use group::wire::{Saved, login_name};
+use group::wire::{FILE_NAME, Saved, login_name};
 use os::fs::{self, File};
 use runtime::state_file;
 use server::io::sealed;
@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The file's name.
-pub const NAME: &str = "redoubt-machine";
+pub const NAME: &str = FILE_NAME;
 /// With shards, the data node's `nodes.conf`.
 pub(crate) const NODES_FILE: &str = "redoubt-cluster";
 /// The sentinel's directory.

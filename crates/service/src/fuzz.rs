@@ -2,6 +2,7 @@
 
 use crate::Options;
 use group::formation::{Answer, Formation, Input, Settings};
+use group::verdict::Status;
 use group::wire::{Card, Health, Machine, Saved};
 use stdx::MonoMs;
 use topology::Address;
@@ -28,11 +29,15 @@ pub fn run(bytes: &[u8]) {
         let (now, at) = (MonoMs(400 * number as u64), seeds[number % 3].clone());
         let answer = Card::parse(line).map_or(Answer::Refused, |card| Answer::Machine(card.into()));
         let answered = Input::Answered { at, answer, sent: u64::MAX, local: None };
-        formation.handle_input(
-            now,
-            crate::contact::parse_request(line).map_or(answered, Input::Request),
-        );
+        formation
+            .handle_input(now, crate::board::parse_request(line).map_or(answered, Input::Request));
         formation.step(now, Health::default());
+        let card = formation.card();
+        let status = formation.view(&card, now.0).map(|view| group::verdict::judge(&view));
+        let names = status.unwrap_or_default().to_fields().into_iter().map(|it| it.0);
+        Status::from_fields(
+            &names.map(|name| (name.into(), String::from_utf8_lossy(line).into())).collect(),
+        );
         formation.shard_state().iter().for_each(|state| drop(group::planner::plan(state)));
     }
 }

@@ -1,10 +1,10 @@
 //! One HTTP endpoint for the three roles and the console.
 
-use crate::driver::Board;
+use crate::board::Board;
 use crate::roles::Roles;
 use crate::{Options, lock};
 use group::verdict::{Severity, State, Status};
-use group::wire::{Card, show_id};
+use group::wire::{Card, Roster, show_id};
 use runtime::tls::Tls;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -54,7 +54,7 @@ pub fn start(
             control: None,
             history,
             own_login: Box::new(move || lock(&for_login).login.clone().flatten()),
-            routers: Box::new(move || routers(&lock(&for_routers).card)),
+            routers: Box::new(move || routers(&lock(&for_routers).published.card)),
         }
     });
     let endpoint =
@@ -113,7 +113,7 @@ fn verdict_metrics(status: &Status, out: &mut Metrics) {
 }
 
 fn shard_metrics(card: &Card, out: &mut Metrics) {
-    let goal = card.roster.as_ref().and_then(|it| Some(it.sharding.as_ref()?.goal));
+    let goal = card.roster.as_ref().and_then(Roster::goal);
     let Some((goal, report)) = goal.zip(card.health.shards.as_ref()) else { return };
     out.gauge(
         "redoubt_group_shards",
@@ -147,7 +147,7 @@ impl Endpoint {
 
     /// Adds the machine's conditions to its data node's answer.
     fn readiness(&self, data: Result<(), String>) -> Result<(), String> {
-        let (health, is_isolated) = (&self.card().health, lock(&self.board).is_isolated);
+        let (health, is_isolated) = (&self.card().health, lock(&self.board).published.is_isolated);
         // A member that is taking over or stepping down still routes its clients.
         let is_changing_role = |why: &str| {
             matches!(why, "unconfirmed" | "not-appointed" | "catching-up")
@@ -157,13 +157,7 @@ impl Endpoint {
         let has_source = health.source.is_some();
         match data {
             Err(why) if !is_changing_role(&why) && !has_source && !health.is_spare() => Err(why),
-            _ if health
-                .shards
-                .as_ref()
-                .is_some_and(|it| !it.has_routes || lock(&self.roles).router.is_none()) =>
-            {
-                Err("no-shards".into())
-            }
+            _ if health.lacks_routes(lock(&self.roles).router.is_some()) => Err("no-shards".into()),
             _ if lock(&self.roles).is_stopping => Err("shutting-down".into()),
             _ if health.is_sync && health.awaits_seat() && !has_source => Err("not-voter".into()),
             _ if is_isolated => Err("isolated".into()),
@@ -172,7 +166,7 @@ impl Endpoint {
     }
 
     fn card(&self) -> Arc<Card> {
-        Arc::clone(&lock(&self.board).card)
+        Arc::clone(&lock(&self.board).published.card)
     }
 }
 
@@ -183,7 +177,7 @@ impl Source for Endpoint {
             answer = self.readiness(answer);
             self.was_ready.store(answer.is_ok(), Relaxed);
             if answer.is_ok() {
-                let now = crate::driver::now();
+                let now = crate::now();
                 lock(&self.roles).ready_checks.note_pass(now);
             }
         }

@@ -1,22 +1,20 @@
 //! `redoubt node`: one machine of a group, with a data node, a sentinel and a router in one process.
 //!
-//! Sync mode decides who is master, and `group-settings` carries the users. This crate adds only what the three roles cannot know:
-//! which machines form the group, where they are, and how they log in to each other. `docs/internals/node.md` has the rules.
+//! The crate `group` makes the decisions. This one has the options, threads, files and sockets.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | [`options`] | Flags, variables and the file |
-//! | [`roster`], [`message`], [`file`] | What machines know, tell each other and store |
-//! | `formation` | Founding, joining and replacing, as a state machine without I/O |
-//! | `driver`, [`contact`] | Its thread, and those that ask the other machines |
-//! | [`vitals`], `disk`, [`verdict`], `response`, `logging` | Measuring health, judging it, acting on it and logging it |
-//! | [`origin`], [`moving`] | `--from`, and the cutover |
-//! | `isolation`, `notice`, `absence` | Sending clients away, announcing a stop, and keeping the log for a machine that is away |
-//! | [`shards`] | What `--shards` adds |
-//! | `repair`, [`verify`] | Starting from damaged files, and comparing the copies |
-//! | `roles`, `observe`, `upkeep`, `orders`, `logins`, `http` | Starting and reading the roles, keeping them in step with the roster, and their endpoint |
+//! | [`options`], [`origin`] | Flags, variables and the file; `--from` |
+//! | `machine`, `driver`, `board` | The start, the thread that runs the controller, and what other threads share with it |
+//! | `adapter` | What differs with shards |
+//! | `roles`, `observe`, `orders`, `logins` | Starting, reading and changing the roles |
+//! | [`file`], `disk`, `repair` | The directory, the test of its disk, and damaged files |
+//! | `contact`, `http`, `notice` | Asking the other machines; the endpoint, and the balancers that poll it |
+//! | `moving` | The I/O of a move |
+//! | [`operator`] | The tool's side: it runs an operation against a group |
 
 mod adapter;
+mod board;
 mod contact;
 mod disk;
 mod driver;
@@ -24,9 +22,9 @@ pub mod file;
 #[doc(hidden)]
 pub mod fuzz;
 mod http;
-mod logging;
 mod logins;
-pub mod moving;
+mod machine;
+mod moving;
 mod notice;
 mod observe;
 pub mod operator;
@@ -37,7 +35,7 @@ mod repair;
 mod roles;
 
 pub use acl::hash;
-pub use driver::{Service, start};
+pub use machine::{Service, start};
 pub use options::Options;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -48,6 +46,10 @@ pub const EXIT_BAD_INPUT: u8 = 78;
 /// No holder of these locks waits in `os`.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn now() -> stdx::MonoMs {
+    stdx::MonoMs(os::sys::monotonic_us() / 1000)
 }
 
 /// Milliseconds since 1970.

@@ -49,9 +49,8 @@ pub fn configured(options: &Options) -> Vec<User> {
 }
 
 /// Whether this machine has a password, but the group gives all rights without one.
-pub fn ignores_password(options: &Options, users: &[User]) -> bool {
-    options.password.is_some()
-        && users.iter().any(|it| it.name == "default" && it.is_open && it.is_admin)
+fn ignores_password(options: &Options, users: &[User]) -> bool {
+    options.password.is_some() && users.iter().any(User::is_open_default)
 }
 
 /// The machines' names and hashes.

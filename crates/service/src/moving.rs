@@ -6,10 +6,8 @@
 //! | Module | Job |
 //! |---|---|
 //! | `intake`, `files` | Before there is a group: checking the source, and loading a file |
-//! | [`cutover`] | The state machine that ends a move from a server |
-//! | `follower` | Its driver, which steers this machine's roles |
+//! | `follower` | The driver of [`group::cutover`], which steers this machine's roles |
 //! | `agent`, `source`, `settings` | The thread that talks to that server |
-//! | [`progress`] | What the status shows |
 
 mod agent;
 pub(crate) mod files;
@@ -18,7 +16,7 @@ mod intake;
 mod settings;
 mod source;
 
-use crate::driver::Event;
+use crate::board::Event;
 use crate::origin::Source;
 use crate::roles::Roles;
 use crate::{Options, lock};

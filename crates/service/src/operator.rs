@@ -8,7 +8,7 @@ mod names;
 
 pub use access::{Access, explain};
 
-use crate::driver::now;
+use crate::now;
 use group::ops::{self, Call, Operation, Plan, Remaining, Step};
 use group::view::View;
 use group::wire::{Card, Id, LOGIN_IN_DOUBT, Machine, Request, Roster, is_login_name};

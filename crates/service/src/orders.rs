@@ -3,7 +3,7 @@
 //! They run as a client's commands, because they need a worker's admission and the reply gate: a password counts as removed only
 //! once the in-sync set has the change.
 
-use crate::driver::Event;
+use crate::board::Event;
 use group::controller::Command;
 use group::formation::Input;
 use group::wire::{Request, Rotation};

@@ -52,6 +52,14 @@ impl Roles {
         Some(self.sentinel.as_ref()?.role().machine())
     }
 
+    /// From now on, the roles log what was routine at the start.
+    pub fn show_steps(&self) {
+        let show = || runtime::log::demote(stdx::Routine::Always);
+        self.data.iter().for_each(|it| it.instance().within(show));
+        self.sentinel.iter().for_each(|it| it.instance().within(show));
+        self.router.iter().for_each(|it| it.instance().within(show));
+    }
+
     pub fn signal(&self, signal: Signal) {
         self.data.iter().for_each(|data| data.signal(signal));
         self.sentinel.iter().for_each(|sentinel| sentinel.signal(signal));
@@ -72,6 +80,11 @@ impl Roles {
         history.iter().for_each(|history| history.save());
         exit_code
     }
+}
+
+/// The master that a data node follows.
+pub fn upstream(node: &node::Node) -> Option<(String, u16)> {
+    node.role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)))
 }
 
 /// An instance that writes to the machine's log.

@@ -1,6 +1,9 @@
 //! What the controller asks of its driver.
 
-use crate::wire::{Order, Rotation};
+use crate::verdict::Status;
+use crate::wire::{Card, Order, Rotation, User};
+use std::sync::Arc;
+use stdx::Address;
 
 /// The host and port of a data node or sentinel.
 pub type At = (String, u16);
@@ -10,6 +13,29 @@ pub type At = (String, u16);
 pub enum Action {
     /// Write a log line.
     Log(Level, String),
+    /// Write the machine's file, and report that to [`Controller::note_saved`](super::Controller::note_saved).
+    Save {
+        /// First move an earlier server's files out of the way.
+        clears_directory: bool,
+    },
+    /// Start the data node, as a replica of this master if there is one.
+    StartDataNode(Option<At>),
+    /// Start the sentinel.
+    StartSentinel,
+    /// Start the router.
+    StartRouter,
+    /// Exit, for this reason, which a restart does not cure.
+    Stop(String),
+    /// Give the roles the machines' logins, and the sentinel these too.
+    SetLogins(Logins),
+    /// Show this to other machines, tools and probes.
+    Publish(Box<Publication>),
+    /// The start is over, so the roles' steps are no longer routine.
+    EndStart,
+    /// Have the data nodes compute the digests of this round.
+    BeginDigest(u64),
+    /// Replace the data that had this round's digest.
+    Resync(u64),
     /// Show these fields of the verdict in the roles' replies.
     Show(Vec<(&'static str, String)>),
     /// Whether the data node lets others go first in an election.
@@ -31,6 +57,30 @@ pub enum Action {
     Sentinel(SentinelAction),
     /// For the data node of a group with shards.
     Cluster(ClusterAction),
+}
+
+/// Who may log in on the Sentinel port, besides the machines.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Logins {
+    /// The group's users.
+    pub users: Arc<Vec<User>>,
+    /// See [`Card::doubts_logins`].
+    pub is_doubted: bool,
+}
+
+/// See [`Action::Publish`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Publication {
+    /// Its promise and its roster are on disk.
+    pub card: Arc<Card>,
+    /// The users that the card's stamp stands for.
+    pub users: Arc<Vec<User>>,
+    /// The verdict.
+    pub status: Status,
+    /// See [`View::is_isolated`](crate::view::View::is_isolated).
+    pub is_isolated: bool,
+    /// The addresses that may get the group's password.
+    pub gets_password: Vec<Address>,
 }
 
 /// The level of a log line.

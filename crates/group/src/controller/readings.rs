@@ -1,7 +1,7 @@
 //! What the driver tells the controller about this machine.
 
 use super::action::At;
-use crate::wire::Machine;
+use crate::wire::{Machine, Progress};
 use stdx::MonoMs;
 
 /// The state of the process at one moment.
@@ -27,6 +27,16 @@ pub struct Readings {
     pub has_stored_users: bool,
     /// During a move: no data node may be master yet.
     pub lacks_master: bool,
+    /// How far a move from a server is.
+    pub progress: Option<Progress>,
+    /// The data node must load the file of `--from`, although there is no group yet.
+    pub loads_file: bool,
+    /// Damaged files wait for a master.
+    pub is_repairing: bool,
+    /// The data node knows that its users are the group's latest.
+    pub has_current_users: bool,
+    /// A write to the disk would not return.
+    pub disk_hangs: bool,
 }
 
 /// What the sentinel of a plain group monitors.

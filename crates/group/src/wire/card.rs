@@ -2,7 +2,7 @@
 
 use super::{
     Code, Found, Health, Holding, Id, Loss, Machine, Order, Progress, RECORD_SETTINGS, Roster,
-    Rotation, Sharding, Verification, is_hash,
+    Rotation, Sharding, Verification, is_hash, is_login_name,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -132,11 +132,37 @@ pub struct User {
     pub is_admin: bool,
 }
 
+impl User {
+    /// Whether it gives all rights to a client that has not logged in.
+    pub fn is_open_default(&self) -> bool {
+        self.name == "default" && self.is_open && self.is_admin
+    }
+}
+
 impl Card {
     /// Reads a reply.
     pub fn parse(text: &[u8]) -> Result<Card, String> {
         let card: Card = membership::decode(text)?;
         card.check().map(|()| card)
+    }
+
+    /// Refuses a request that this machine must not take from `user`. The error is the reply.
+    pub fn admits(&self, user: &[u8], request: &Request) -> Result<(), String> {
+        match request {
+            Request::Status => Ok(()),
+            _ if self.doubts_logins && !is_login_name(user) => {
+                Err(format!("TRYAGAIN {LOGIN_IN_DOUBT}"))
+            }
+            // An older machine would join as if there were no shards.
+            Request::Exchange(asker)
+                if self.me.place.is_some()
+                    && asker.roster.is_none()
+                    && asker.offer.found.is_none() =>
+            {
+                Err("ERR This group has shards, which need Redoubt 0.3.0 or later".into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Adds a remark, also where 0.3.0 looks for it.

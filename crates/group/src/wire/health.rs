@@ -104,6 +104,11 @@ impl Health {
         self.shards.as_ref().is_some_and(|it| it.shard.is_none() && it.has_routes)
     }
 
+    /// Whether it has shards, and its clients cannot reach them yet.
+    pub fn lacks_routes(&self, has_router: bool) -> bool {
+        self.shards.as_ref().is_some_and(|it| !it.has_routes || !has_router)
+    }
+
     /// What keeps it from counting as a copy.
     pub fn why_no_copy(&self) -> Option<&str> {
         Some(match () {

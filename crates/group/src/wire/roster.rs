@@ -4,8 +4,8 @@
 //! [`Roster::merge`] gives the same result in any order. No write's safety depends on it.
 
 use super::{
-    Attempt, Id, Loss, Origin, Place, Rotation, Rotations, SHARDED_MACHINES_MAX, Server, ShardId,
-    Sharding, is_hash, is_name, show_id,
+    Attempt, Goal, Id, Loss, Origin, Place, Rotation, Rotations, SHARDED_MACHINES_MAX, Server,
+    ShardId, Sharding, is_hash, is_name, show_id,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -246,6 +246,11 @@ impl Roster {
     /// Whether the group began with data that no sync record protects yet.
     pub fn awaits_origin(&self) -> bool {
         self.origin.is_some() && !self.is_established && self.sharding.is_none()
+    }
+
+    /// The number of shards that was asked for.
+    pub fn goal(&self) -> Option<Goal> {
+        Some(self.sharding.as_ref()?.goal)
     }
 
     /// The machine that has yet to write the file of `--from` into the shards.

@@ -4,6 +4,8 @@ use super::{Id, Roster, Verification};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// The file's name.
+pub const FILE_NAME: &str = "redoubt-machine";
 const FORMAT: u32 = 1;
 
 /// That of a machine with shards, which releases before 0.3.0 must refuse.

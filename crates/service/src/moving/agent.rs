@@ -3,7 +3,7 @@
 use super::settings::{self, Carried};
 use super::source::{Connection, Report};
 use crate::Options;
-use crate::driver::Event;
+use crate::board::Event;
 use group::cutover::{Done, Task};
 use group::wire::{Attempt, Position};
 use node::Node;

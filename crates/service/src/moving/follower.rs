@@ -3,7 +3,7 @@
 use super::agent::{Agent, Job, News, position_of};
 use super::source::{self, Access, Connection, Report};
 use crate::Options;
-use crate::driver::Event;
+use crate::board::Event;
 use crate::orders::Orders;
 use group::controller::Command;
 use group::cutover::{Cutover, Facts, Route, TIMEOUT_MS};
@@ -128,7 +128,7 @@ impl Follower {
     }
 
     fn upstream(&self) -> Upstream {
-        self.node().role().ask(|role| role.master().map(|at| (at.host.clone(), at.port)))
+        crate::roles::upstream(self.node())
     }
 
     /// Begins an attempt, unless one is under way. If a machine is not ready, it is aborted from the start.

@@ -3,7 +3,7 @@
 use super::files::{self, Plan};
 use super::source::{Access, Connection};
 use crate::Options;
-use crate::driver::Event;
+use crate::board::Event;
 use crate::origin::Source;
 use crate::roles::Roles;
 use group::formation::{Formation, Input, Need};

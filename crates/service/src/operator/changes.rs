@@ -2,7 +2,7 @@
 
 use super::names::resolve;
 use super::{Operator, explain};
-use crate::contact::parse_request;
+use crate::board::parse_request;
 use group::ops::{AwaitMachine, CheckPassword, Remove, Rotate, Set, Switchover, check_newcomer};
 use group::wire::{Id, Request, login_name};
 use resp::Value;
