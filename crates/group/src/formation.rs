@@ -381,8 +381,8 @@ impl Formation {
 
     fn refuse_copy(&mut self, other: &Machine) {
         self.refusal.get_or_insert(format!(
-            "This directory is a copy: machine {} runs or has since run from another one, at {}. Give this machine an empty \
-             directory, and it will join with an ID of its own.",
+            "This directory is a copy: machine {} runs or has since run from another one, at {}. Move this directory away and \
+             start with an empty directory: the machine then joins with an ID of its own.",
             show_id(self.me.id),
             other.address()
         ));
@@ -484,7 +484,7 @@ impl Formation {
         let Some(roster) = &self.saved.roster else { return };
         if roster.removed.contains(&self.me.id) {
             self.refusal = Some(format!(
-                "Machine {} was removed from the group. To add it again, start it with an empty directory.",
+                "Machine {} was removed from the group. To add it again, move its directory away and start it.",
                 show_id(self.me.id)
             ));
             return;

@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 pub const NAME: &str = FILE_NAME;
 /// With shards, the data node's `nodes.conf`.
 pub(crate) const NODES_FILE: &str = "redoubt-cluster";
+/// The way out for a machine that has lost its identity. Its directory may hold the only copy of the data.
+pub(crate) const REJOIN: &str = "Move this directory away, and keep it. With an empty directory the machine rejoins its group as a new \
+    one. If no other machine has the data, found a new group with --from and the old directory's appendonlydir.";
 /// The sentinel's directory.
 pub(crate) const SENTINEL_DIR: &str = "redoubt-sentinel";
 /// Where the files of the server that had the directory go when a machine moves in.

@@ -93,8 +93,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         let claim = file::claim(&dir)?;
         roles::open_log(&options)?;
         roles::check_ports(&options)?;
-        let stored = file::read(&dir)
-            .map_err(|why| format!("{why} To rejoin as a new machine, empty the directory."))?;
+        let stored = file::read(&dir).map_err(|why| format!("{why} {}", file::REJOIN))?;
         let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
         let adapter = adapter::choose(&options);
         let place = adapter.place(&saved)?;

@@ -65,7 +65,7 @@ impl Repair {
         let files: Vec<_> = self.damage.into_iter().flat_map(|it| it.files).collect();
         let dir = SetAside::open("").keep_damaged(&files).map_err(|error| {
             let why = os::sys::reason(&error);
-            format!("{cause}. The damaged files cannot be set aside: {why}. Repair the disk, or empty the directory.")
+            format!("{cause}. The damaged files cannot be set aside: {why}. Repair the disk, or move the directory away.")
         })?;
         log::warning(&format!(
             "The damaged files are now in {}. This machine rejoins without them.",

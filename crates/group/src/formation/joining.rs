@@ -87,7 +87,7 @@ impl Formation {
         super::sharding::check_group(&roster, self.settings.sharding.as_ref())?;
         let most = self.machines_max();
         if self.settings.has_data && !roster.has_guests {
-            return Err("The directory holds data of another server, which joining would overwrite. Use an empty directory. Only a new group can begin with that data, through --from.".into());
+            return Err("The directory holds data of another server, which joining would overwrite. Use another, empty directory. Only a new group can begin with that data, through --from.".into());
         }
         if !self.fits_origin(&roster)? || !self.is_open_to_newcomers(&roster) {
             self.problems.push("Waiting for the group's first machine to serve.".into());

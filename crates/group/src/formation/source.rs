@@ -143,7 +143,7 @@ impl Formation {
         match roster.source().zip(self.settings.source.as_ref()) {
             Some((server, own)) if *own != SourceKind::Server(server.clone()) => Err(format!(
                 "The machines have different sources: the group is moving in from {server}. Give this machine the same --from. To \
-                 start over with another, empty all directories."
+                 start over with another, move all directories away."
             )),
             _ => Ok(()),
         }

@@ -5,7 +5,7 @@ mod report;
 
 use super::Adapter;
 use crate::Options;
-use crate::file::NODES_FILE;
+use crate::file::{NODES_FILE, REJOIN};
 use crate::roles::Roles;
 use bus::{BusLogins, bus_name, listing, new_shard};
 use cluster::FailoverKind;
@@ -108,7 +108,7 @@ impl Adapter for Cluster {
         {
             let path = path.display();
             return Err(format!(
-                "{path} is missing or empty, but this machine is in shard {shard}. To rejoin as a new machine, empty the directory."
+                "{path} is missing or empty, but this machine is in shard {shard}. {REJOIN}"
             ));
         }
         let zone = self.options.config.availability_zone.to_str().into_owned();
