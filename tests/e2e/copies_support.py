@@ -34,3 +34,12 @@ def fill(machine, prefix, count=200):
 
 def assert_equal(machine):
     assert "All 3 copies are equal." in machine.group("verify")
+
+
+def plant_wrong_value(machine):
+    """Restarts a replica with each "right" in its data changed to "wrong". It needs `--rdbchecksum no`."""
+    rewrite(machine)
+    machine.stop()
+    base = max(machine.data.glob("appendonlydir/*.base.rdb"), key=lambda path: int(path.name.split(".")[2]))
+    base.write_bytes(base.read_bytes().replace(b"right", b"wrong"))
+    machine.start()

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from copies_support import assert_equal, fill, own, own_info, rewrite
+from copies_support import assert_equal, fill, own, own_info, plant_wrong_value, rewrite
 from harness import Raw, RespError, free_port, wait_until
 from node_support import PASSWORD, SETTLE, found, master_of, plan, wait_whole
 
@@ -25,12 +25,8 @@ def with_one_changed_value(world, *args):
     fill(master, "k")
     assert master.at(master.port, "HSET", "order", "state", "right") == 1
     assert_equal(master)
-    rewrite(hit)
-    hit.stop()
-    base = max(hit.data.glob("appendonlydir/*.base.rdb"))
-    base.write_bytes(base.read_bytes().replace(b"right", b"wrong"))
     hit.args += ["--http-port", free_port()]
-    hit.start()
+    plant_wrong_value(hit)
     wait_whole(machines)
     assert own(hit, "HGET", "order", "state") == "wrong"
     return machines, master, hit
@@ -47,9 +43,8 @@ def wait_repaired(machines, hit):
     wait_until(lambda: own(hit, "HGET", "order", "state") == "right", "it has synced again", SETTLE)
     wait_whole(machines)
     assert b"wrong" in (hit.data / "set-aside/differing-1.rdb").read_bytes()
-    assert metric(hit, "differing_copies") > 0
-    assert_equal(hit)
     wait_until(lambda: metric(hit, "differing_copies") == 0, "the metric is clear")
+    assert_equal(hit)
 
 
 @pytest.mark.core
@@ -65,12 +60,13 @@ def test_other_differences_are_only_reported(world):
     master.group("switchover", "--to", hit.address)
     wait_whole(machines)
     assert "No majority agrees with the master" in master.group("verify", code=1)
-    master.group("switchover", "--to", master.address)
-    wait_whole(machines)
     master.group("set", "sync-min-copies", 3)
+    master.group("switchover", "--to", master.address)
+    wait_until(lambda: master.status()["copies"] == 3, "all are copies", SETTLE, 0.2)
     for _ in range(3):
         assert master.group("verify", code=1).count("DIFFERS") == 1
-    assert "differed from the master's" in master.group("status")
+    assert "differed from the master's" in master.group("status", code=1)
+    wait_until(lambda: metric(hit, "differing_copies") == 1, "the metric shows it")
     assert not any((machine.data / "set-aside").exists() for machine in machines)
     master.group("set", "sync-min-copies", 2)
     wait_repaired(machines, hit)
