@@ -142,12 +142,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives this master those of the slots that have no owner.
+    /// Gives this master those of the slots that have no owner. An assignment ends with its ballot, so it is repeated for slots that
+    /// only the bus gives this node.
     pub fn take_free_slots(&mut self, now: Now, slots: &Slots) -> Result<(), Refused> {
-        let free: Vec<u16> = crate::sync::set_of(slots)
-            .iter()
-            .filter(|slot| self.owner_of(*slot).is_none())
-            .collect();
+        let owned_by = |owner| {
+            Vec::from_iter(
+                crate::sync::set_of(slots).iter().filter(|slot| self.owner_of(*slot) == owner),
+            )
+        };
+        let (free, own) = (owned_by(None), owned_by(Some(self.me)));
+        if !self.standing().is_migrating {
+            self.note_assignment(&own, true);
+        }
         self.add_slots(now, &free)
     }
 }
