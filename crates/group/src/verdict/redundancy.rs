@@ -22,6 +22,9 @@ pub(super) fn single_point_of_failure(set: ReplicaSet) -> Option<Finding> {
         None if votes.seats == 1 => {
             (Code::NoCopy, "Only one machine has a vote so far. Wait a moment.".into())
         }
+        None if votes.stale == 0 => {
+            (Code::NoCopy, "Not every vote is seated yet. Wait a moment.".into())
+        }
         None => {
             let event = if is_redundant { "one more failure" } else { "a restart" };
             (

@@ -53,7 +53,9 @@ impl<'a> ReplicaSet<'a> {
             return self.view.card(self.lead()?.master);
         }
         let masters = self.cards().filter(|card| card.health.is_master);
-        masters.max_by_key(|card| (card.health.is_serving(), card.health.is_member))
+        masters.max_by_key(|card| {
+            (card.health.is_serving(), card.health.is_member, card.health.offset)
+        })
     }
 
     /// What a shard's master says of it.
