@@ -1,5 +1,7 @@
 """Every tool shows the same verdict, and the command that a finding names makes that finding go."""
 
+import functools
+import json
 import re
 
 import pytest
@@ -45,10 +47,16 @@ def metric_kinds(samples):
     return notes | set(re.findall(r'redoubt_group_finding\{level="(.*?)",code="(.*?)"', names))
 
 
+@functools.cache
+def console_of(machine):
+    """One session for each machine, because a blocked shard takes no new login."""
+    return Api(machine.http).login(password=PASSWORD)
+
+
 def wait_tools_agree(group, state):
     """`group status`, `doctor`, the console and every machine's metrics and probe. Each looks at another moment."""
     first = group.running()[0]
-    console = Api(first.http).login(password=PASSWORD)
+    console = console_of(first)
 
     def compare():
         status, page = first.status(), console.wait("state")
@@ -143,7 +151,7 @@ def test_the_advice_on_settings(group):
         follow(group, "async", "set")
         group.settle()
     group.run("set", "sync-min-copies", 3)
-    group.members()[1].kill9()
+    next(it for it in group.members()[1:] if it is not group.machines[0]).kill9()
     follow(group, "blocked", "set", state="blocked")
 
 
@@ -191,7 +199,9 @@ def test_the_advice_after_the_loss_of_a_shard(world):
 @pytest.mark.full
 def test_the_advice_during_a_move(world):
     source = world.server(PRODUCT, f"requirepass {PASSWORD}")
-    group = Group(world, "three", "--from", f"{source.ip}:{source.port}").start()
+    group = Group(world, "three", "--from", f"{source.ip}:{source.port}")
+    for machine in group.machines:
+        machine.start()
     wait_finding(group, "cutover", "`redoubt group cutover`")
     follow(group, "moving-in", "cutover", "--yes", state="ok")
     wait_gone(group, "cutover")
@@ -217,11 +227,11 @@ def test_the_only_machine_is_never_told_to_give_up_its_data(world):
     first.cmd("SET", "k", "v")
     second.kill9()
     group.run("remove", second.address)
-    # With the password it would learn of its removal. Without, it keeps calling.
-    second.password = "outdated"
-    second.start().wait_log("refuses this machine's login", timeout=SETTLE)
+    login = f"__member-{json.loads((second.data / 'redoubt-machine').read_text())['id']:016x}", "revoked"
+    assert "WRONGPASS" in str(first.at(first.sentinel_port, "PING", login=login))
+    # A comparison takes steps of the machine, which has then seen that call.
+    group.run("verify")
     assert "directory" not in group.run("status")
-    second.kill9()
 
     first.stop()
     (first.data / "redoubt-machine").write_text("{")

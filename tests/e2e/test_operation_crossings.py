@@ -62,7 +62,7 @@ def test_a_master_of_0_3_0_ends_every_overlap(world, shape):
 def test_an_old_password_expires_although_another_shard_is_blocked(world):
     group = Group(world, "shards", shards=2).start()
     root = group.members(1)[0]
-    kill_all(group.members(2)[:2])
+    kill_all(group.members(2))
     assert "PARTIAL" in root.group("password", "--overlap", "2s", code=1, REDOUBT_NEW_PASSWORD="better")
     group.until("the overlap has ended", lambda now: all(it["code"] != "old-password" for it in now["notices"]))
     assert "WRONGPASS" in str(root.at(root.data_port, "PING"))
