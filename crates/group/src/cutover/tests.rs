@@ -1,6 +1,7 @@
 //! Machines and a model of the source, with late messages, lost replies, crashes and repeated attempts.
 
 use super::*;
+use std::collections::BTreeMap;
 use stdx::Prng;
 
 #[derive(Default)]

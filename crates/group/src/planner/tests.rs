@@ -4,6 +4,7 @@ use super::*;
 use crate::planner::Pacing;
 use crate::view::balance::{contains, count};
 use crate::wire::{DATABASES_MAX, Databases, Goal, Lead, SHARDS_MAX};
+use membership::Slots;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{MonoMs, Prng};
 
