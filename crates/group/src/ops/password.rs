@@ -3,7 +3,7 @@
 use super::{Operation, Step, spread};
 use crate::verdict;
 use crate::view::{Phase, View};
-use crate::wire::{Card, Id, OVERLAPS_MAX, Request, Roster, Rotation, SERIAL_STEP};
+use crate::wire::{Card, Id, OVERLAPS_MAX, Request, Roster, Rotation};
 use stdx::{MonoMs, printable};
 
 /// Decides whether a password may change now, and gives the machine that changes users.
@@ -65,12 +65,7 @@ impl Rotate {
     ) -> Rotate {
         let overlap_secs = if old.is_empty() { 0 } else { overlap_secs };
         let rotation = Rotation {
-            serial: view
-                .roster
-                .rotation
-                .as_ref()
-                .map_or(0, |it| it.serial)
-                .saturating_add(SERIAL_STEP),
+            serial: view.roster.rotation.as_ref().map_or(0, |it| it.serial).saturating_add(1),
             is_done: overlap_secs == 0,
             until: view.unix_ms + overlap_secs * 1000,
             user: user.into(),

@@ -7,8 +7,9 @@
 pub const OVERLAPS_MAX: usize = 64;
 /// Ended ones are kept for a while, so that a machine that was away does not bring them back.
 const ENDED_MAX: usize = 16;
-/// An operator's change raises the serial by this much. It must outrank an overlap that a machine is making current meanwhile.
-pub const SERIAL_STEP: u64 = 100;
+/// An overlap needs a new serial to become current. Its own follows this prefix in [`Rotation::old`], where 0.3.0 passes it on and
+/// matches it with no password. So an outdated overlap never outranks a later change of its user.
+const OWN_SERIAL: &str = "serial ";
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,16 +33,29 @@ pub struct Rotation {
 }
 
 impl Rotation {
+    /// The form in which it replaces `current`.
+    fn after(&self, current: &Rotation) -> Rotation {
+        let old = [&self.old[..], &[format!("{OWN_SERIAL}{}", self.serial)]].concat();
+        Rotation { serial: current.serial.saturating_add(1), old, ..self.clone() }
+    }
+
+    /// The reverse.
+    fn original(&self) -> Rotation {
+        let mut original = self.clone();
+        while let Some(serial) =
+            original.old.last().and_then(|it| it.strip_prefix(OWN_SERIAL)?.parse().ok())
+        {
+            original.serial = serial;
+            original.old.pop();
+        }
+        original
+    }
+
     /// Which of a user's hashes end with the overlap. None does if the user has lost the new one.
     pub fn expired<'a>(&self, hashes: &'a [String]) -> impl Iterator<Item = &'a String> {
         hashes.iter().filter(|hash| {
             hashes.contains(&self.new) && self.old.contains(hash) && **hash != self.new
         })
-    }
-
-    /// An overlap gets a new serial whenever it becomes the current one.
-    fn is_same(&self, other: &Rotation) -> bool {
-        (&self.user, self.until, &self.new) == (&other.user, other.until, &other.new)
     }
 }
 
@@ -62,7 +76,7 @@ impl Rotations {
 
     /// Whether it has this rotation, or a later one of its user.
     pub fn covers(&self, rotation: &Rotation) -> bool {
-        self.0.get(&rotation.user).is_some_and(|own| own.is_same(rotation) || own > rotation)
+        self.0.get(&rotation.user).is_some_and(|own| own >= rotation)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Rotation> {
@@ -82,10 +96,8 @@ impl Rotations {
         }
         let Some(current) = current else { return };
         match self.pending().min_by_key(|it| it.until) {
-            Some(next) if next.is_same(current) => {}
-            Some(next) => {
-                *current = Rotation { serial: current.serial.saturating_add(1), ..next.clone() }
-            }
+            Some(next) if *next == current.original() => {}
+            Some(next) => *current = next.after(current),
             None => current.is_done = true,
         }
         let mut ended = Vec::from_iter(
@@ -96,13 +108,8 @@ impl Rotations {
     }
 
     fn add(&mut self, rotation: &Rotation) {
-        let own = self.0.entry(rotation.user.clone()).or_insert_with(|| rotation.clone());
-        if own.is_same(rotation) {
-            own.serial = own.serial.min(rotation.serial);
-            own.is_done |= rotation.is_done;
-        } else if *own < *rotation {
-            own.clone_from(rotation);
-        }
+        let own = self.0.entry(rotation.user.clone()).or_default();
+        *own = rotation.original().max(std::mem::take(own));
     }
 }
 
@@ -123,7 +130,7 @@ mod tests {
 
     #[test]
     fn each_users_last_overlap_ends_on_time_whatever_the_masters_release() {
-        for seed in 0..60 {
+        for seed in 0..200 {
             let (mut prng, older) = (Prng::new(seed), seed as usize % 3);
             let mut rosters: [Roster; 3] = Default::default();
             let mut open = BTreeMap::new();
@@ -140,7 +147,7 @@ mod tests {
                     open.retain(|name, _| *name != user || until > now);
                     let (is_done, new) = (until == now, now.to_string());
                     rosters[2].rotate(&Rotation {
-                        serial: serial + SERIAL_STEP,
+                        serial: serial + 1,
                         is_done,
                         until,
                         user,
