@@ -52,33 +52,63 @@ groups:
           summary: "Replica {{ $labels.slave_ip }}:{{ $labels.slave_port }} is far behind."
 
       - alert: RedoubtNoQuorum
-        expr: min without (message) (redis_sentinel_master_ckquorum_status) == 0
+        # Shards have no sentinels. Their data nodes report a missing majority once they need it.
+        expr: >
+          min without (message) (redis_sentinel_master_ckquorum_status) == 0
+          or (redoubt_sync_problem{reason="no-voter-majority"} and on (instance) redis_cluster_enabled == 1)
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} could not authorize a failover of {{ $labels.master_name }}. Run SENTINEL CKQUORUM."
+          summary: >-
+            {{ $labels.instance }} could not authorize a failover of {{ or $labels.master_name $labels.shard }}.
+            {{ or $labels.remedy "Run SENTINEL CKQUORUM." }}
 
       - alert: RedoubtFailover
-        expr: max without (instance, pod) (increase(redoubt_failovers_total[5m])) > 0
+        # Sentinels count a group's failovers. In a shard, each data node counts its own promotions.
+        expr: >
+          max without (instance, pod) (increase(redoubt_failovers_total[5m])) > 0
+          or max without (instance, pod) (
+            redoubt_master == 1
+            and on (instance) increase(redoubt_role_changes_total{change="promoted"}[5m]) > 0
+            and on (instance) redis_cluster_enabled == 1
+            unless on (instance) redoubt_group_shard == 0
+          )
         labels: { severity: info }
         annotations:
-          summary: "{{ $labels.master_name }} has a new master."
+          summary: "{{ or $labels.master_name $labels.shard }} has a new master."
 
       - alert: RedoubtFlapping
-        expr: max without (instance, pod) (increase(redoubt_failovers_total[30m])) > 3.5
+        # The subquery keeps the promotions of a member that is down now.
+        expr: >
+          max without (instance, pod) (increase(redoubt_failovers_total[30m])) > 3.5
+          or sum by (job, shard) (increase((
+            (redoubt_role_changes_total{change="promoted"} and on (instance) redis_cluster_enabled == 1)
+            * on (job, instance) group_right group by (job, instance, shard) (redoubt_master)
+          )[30m:15s])) > 3.5
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.master_name }} changed its master more than three times in 30 minutes."
+          summary: "{{ or $labels.master_name $labels.shard }} changed its master more than three times in 30 minutes."
 
       - alert: RedoubtSyncBlocked
-        expr: (redoubt_sync_problem{state="blocked"} and on (instance) redoubt_master == 1) or redoubt_sentinel_sync_problem
+        # A replica is also "blocked" while it catches up, so it speaks only for a shard without a master.
+        # When a plain group loses its master and its majority together, only the verdict reports the block.
+        expr: >
+          (redoubt_sync_problem{state="blocked"} and on (instance) redoubt_master == 1)
+          or redoubt_sentinel_sync_problem
+          or (redoubt_sync_problem{state="blocked"} and on (instance) redis_cluster_enabled == 1 unless on (shard) redoubt_master == 1)
+          or (
+            redoubt_sentinel_sync_mode == 1
+            and on (instance) redoubt_group_finding{code="blocked"}
+            and on (instance) redis_sentinel_master_status == 0
+            unless on (instance) redoubt_sentinel_sync_problem
+          )
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Sync mode is blocked ({{ $labels.reason }}). {{ $labels.remedy }}"
+          summary: 'Sync mode is blocked ({{ or $labels.reason "no master" }}). {{ or $labels.remedy "Run redoubt group status." }}'
 
       - alert: RedoubtSingleCopy
-        expr: redoubt_sync_state{state="degraded"} == 1
+        expr: redoubt_sync_state{state="degraded"} == 1 unless on (instance) redoubt_group_machines == 1
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -157,7 +187,12 @@ groups:
           summary: "The group of {{ $labels.instance }} may not survive a failure. redoubt group status says why."
 
       - alert: RedoubtGroupWarning
-        expr: max by (job, code, machine) (redoubt_group_finding{level="warning"}) == 1
+        # A group of one machine is that small on purpose. A machine that is down still counts.
+        expr: >
+          max by (job, code, machine) (
+            redoubt_group_finding{level="warning"}
+            unless (redoubt_group_finding{code="few-machines"} and on (instance) redoubt_group_machines == 1)
+          ) == 1
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -58,6 +58,15 @@ def promtool(*words, text=""):
     return subprocess.run([tool("promtool"), *words], input=text, capture_output=True, text=True, timeout=4 * PATIENCE)
 
 
+def dashboard_queries():
+    """Each panel's query by its title, for all instances."""
+    queries = {}
+    for panel in json.loads((MONITORING / "grafana-dashboard.json").read_text())["panels"]:
+        [target] = panel["targets"]
+        queries[panel["title"]] = re.sub(r"\$\w+", ".+", re.sub(r"\$__\w+", "5m", target["expr"]))
+    return queries
+
+
 class Prometheus:
     def __init__(self, world, nodes):
         job = {
@@ -87,12 +96,9 @@ class Prometheus:
 
     def wait_for_shipped_queries(self, sync):
         """The dashboard's panels have data and the rules' metrics exist: those of sync mode, or the others."""
-        panels = json.loads((MONITORING / "grafana-dashboard.json").read_text())["panels"]
-        queries = [target["expr"] for panel in panels for target in panel["targets"]]
-        queries = [re.sub(r"\$\w+", ".+", re.sub(r"\$__\w+", "5m", query)) for query in queries]
         metric = r"\b(?:redis|redoubt)_(?!router|backup|sentinel_sync|group_)\w+"
         names = set(re.findall(metric, RULES.read_text()))
-        for query in [*queries, *names]:
+        for query in [*dashboard_queries().values(), *names]:
             if ("redoubt_sync" in query) == sync:
                 self.wait(query)
 
