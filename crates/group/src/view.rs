@@ -11,7 +11,7 @@ mod replica_set;
 pub use layout::{Layout, Member, Presence, zone_count};
 pub use replica_set::{ReplicaSet, Votes};
 
-use crate::wire::{Card, Id, Loss, Machine, Roster, Server, ShardId, Vitals};
+use crate::wire::{Card, Id, Lead, Loss, MACHINES_MIN, Machine, Roster, Server, ShardId, Vitals};
 use std::collections::BTreeMap;
 
 /// How far a group has come.
@@ -138,6 +138,17 @@ impl<'a> View<'a> {
             && !self.is_majority(self.cards.len())
             && self.cards().all(|it| !it.health.is_serving())
             && !follows
+    }
+
+    /// Whether a shard would lose its majority for good without this machine. New voters take at least three machines.
+    pub fn needs_vote_of(&self, id: Id) -> bool {
+        let others = || self.roster.active().filter(|it| it.id != id);
+        let is_lost = |Lead { voters, .. }: &Lead| {
+            voters.contains(&id)
+                && others().filter(|it| voters.contains(&it.id)).count() <= voters.len() / 2
+        };
+        others().count() < MACHINES_MIN
+            && self.layout.iter().flat_map(|it| it.leads.values()).any(is_lost)
     }
 
     /// The machines that get no answer from this port.

@@ -50,6 +50,10 @@ impl Remove {
             )));
         }
         match (view.card(machine.id), view.layout().zip(set.shard)) {
+            (None, _) if view.needs_vote_of(machine.id) => Err(Step::Refuse(format!(
+                "Nothing was changed. Without the vote of {name}, a shard would not survive a restart. A group with shards needs \
+                 three machines: start others first."
+            ))),
             // Who has the last writes is known only once there is a master.
             (None, _)
                 if set.is_blocked()
@@ -130,7 +134,7 @@ fn check_successor(layout: &Layout, shard: ShardId, machine: &Machine) -> Result
 /// Whether the set is about to move a departed machine's vote. Until then it survives less than its size suggests.
 fn is_moving_votes(set: ReplicaSet) -> bool {
     let able = set.view.cards().filter(|card| card.health.can_save()).count();
-    let is_complete = able == set.view.size();
+    let is_complete = able == set.view.size() && (set.shard.is_none() || able >= MACHINES_MIN);
     match set.votes() {
         Some(votes) if votes.survive(0) => votes.stale > 0 && able >= MACHINES_MIN,
         // Without a majority of the voters, that takes all machines.

@@ -159,3 +159,15 @@ fn older_machines_keep_their_one_overlap_through_another_users_change() {
 fn sizes_have_binary_units() {
     assert_eq!([0, 1023, 1536, 1 << 30].map(show_bytes), ["0 B", "1023 B", "1.50 KiB", "1.00 GiB"]);
 }
+
+#[test]
+fn shards_do_not_shrink_to_one_machine() {
+    let mut group = Group::sharded(3);
+    group.cards.retain(|id, _| *id == 0);
+    assert_eq!(calls(step(&mut removal(&group, 1), &group)).len(), 1);
+    group.roster.remove(1);
+    assert_refused(step(&mut removal(&group, 2), &group), "would not survive a restart");
+    assert!(
+        verdict::judge(&group.view()).findings.iter().all(|it| !it.text.contains("group remove"))
+    );
+}

@@ -12,13 +12,13 @@ const CERTIFICATE_SECS: u64 = 14 * DAY_SECS;
 pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     let set = view.set(machine.shard());
     let Some(Card { health, .. }) = view.card(machine.id) else {
-        let remedy = format!(
-            "Start it, or a machine with an empty directory in its place. To go on without one, run `redoubt group remove {}`.",
-            show_id(machine.id)
-        );
-        let text =
-            format!("does not answer. {}", if set.needs_absent_machines() { "" } else { &remedy });
-        return vec![Finding::failure(Code::Absent, text.trim_end()).about(machine)];
+        let text = match removal(view, machine) {
+            Some(it) => format!(
+                "does not answer. Start it, or a machine with an empty directory in its place. To go on without one, run {it}."
+            ),
+            None => "does not answer. Start it with its directory.".into(),
+        };
+        return vec![Finding::failure(Code::Absent, &text).about(machine)];
     };
     let no_copy =
         |why| Finding::failure(Code::NoCopy, &format!("does not count as a copy: {why}."));
@@ -169,4 +169,11 @@ fn bus(view: &View, machine: &Machine) -> Option<Finding> {
         )
     };
     (count > 0).then(|| Finding::failure(Code::Partition, &text()))
+}
+
+/// The command that removes an absent machine, unless that may have the only copy of a write, or a needed vote.
+pub(super) fn removal(view: &View, machine: &Machine) -> Option<String> {
+    let is_needed =
+        view.set(machine.shard()).needs_absent_machines() || view.needs_vote_of(machine.id);
+    (!is_needed).then(|| format!("`redoubt group remove {}`", show_id(machine.id)))
 }

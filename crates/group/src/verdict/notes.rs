@@ -1,5 +1,6 @@
 //! The findings that change no exit status.
 
+use super::machine::removal;
 use super::{Finding, progress};
 use crate::view::View;
 use crate::wire::{Card, Code, Machine, Remark, show_id};
@@ -41,12 +42,6 @@ fn remarks(card: &Card) -> impl Iterator<Item = Finding> {
             ..Finding::note(code, &format!("{}: {text}", card.me.title()))
         },
     })
-}
-
-/// The command that removes an absent machine, unless that may have the only copy of a write.
-fn removal(view: &View, machine: &Machine) -> Option<String> {
-    let is_needed = view.set(machine.shard()).needs_absent_machines();
-    (!is_needed).then(|| format!("`redoubt group remove {}`", show_id(machine.id)))
 }
 
 fn replaced(view: &View, machine: &Machine) -> Finding {

@@ -12,6 +12,12 @@ pub(super) fn single_point_of_failure(set: ReplicaSet) -> Option<Finding> {
         return partition(set, votes).filter(|_| is_redundant);
     }
     let (code, text) = match set.shard {
+        Some(shard) if set.view.cards().count() < MACHINES_MIN => (
+            Code::StaleVote,
+            format!(
+                "Shard {shard} has too few voters to survive a restart. Start machines until three run."
+            ),
+        ),
         Some(shard) => (
             Code::StaleVote,
             format!(
