@@ -24,7 +24,8 @@ def check_overlaps(group):
     overlaps = {"early": "20s", "long": "7d", "late": "3s"}
     for user, overlap in overlaps.items():
         group.running()[0].cmd("ACL", "SETUSER", user, "on", ">old", "+ping")
-        group.run("password", "--of", user, "--overlap", overlap, REDOUBT_NEW_PASSWORD="new")
+        said = group.run("password", "--of", user, "--overlap", overlap, REDOUBT_NEW_PASSWORD="new")
+        assert "that user's clients" in said
     group.run("password", "--overlap", 0, REDOUBT_NEW_PASSWORD="better")
     assert not is_valid(group, "default", PASSWORD) and is_valid(group, "default", "better")
     wait_until(lambda: not any(is_valid(group, user, "old") for user in ("early", "late")), "two end", SETTLE, 0.3)
@@ -87,7 +88,9 @@ def test_a_removal_does_not_wait_for_a_full_disk_and_can_be_repeated(world, shap
 
 @both_shapes
 def test_the_master_is_removed_through_its_own_directory(world, shape):
-    group = Group(world, shape, spares=1).start()
+    group = Group(world, shape).start()
+    # It has only just started, and the command has no password to introduce it with.
+    group.run("add", group.plan().start().address)
     master = group.members()[0]
     assert "The group has 3 machines" in master.group("remove", master.address)
     master.fails()

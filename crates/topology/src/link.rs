@@ -198,7 +198,9 @@ pub enum Cause {
     Closed,
     /// It has answered a TLS handshake with something else.
     NotTls(String),
-    /// Its error reply, or any other error.
+    /// It has answered with this error.
+    Reply(String),
+    /// Any other error.
     Other(String),
 }
 
@@ -209,7 +211,7 @@ impl Cause {
             Cause::Refused => "connection refused",
             Cause::Silent => "no answer",
             Cause::Closed => "connection closed",
-            Cause::NotTls(text) | Cause::Other(text) => text,
+            Cause::NotTls(text) | Cause::Reply(text) | Cause::Other(text) => text,
         }
     }
 }
@@ -220,7 +222,7 @@ impl Failure {
         match reply {
             _ if is_denial(&reply) => Err(Failure::Denied(text(&reply))),
             _ if reply.is_error("DENIED") => Err(Failure::Protected),
-            Value::Error(_) => Err(Failure::other(text(&reply))),
+            Value::Error(_) => Err(Failure::Unreachable(Cause::Reply(text(&reply)))),
             _ => Ok(reply),
         }
     }

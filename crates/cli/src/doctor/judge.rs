@@ -77,7 +77,9 @@ fn where_is(group: &Group, addr: &Address, why: &Cause) -> &'static str {
     let views = heard(group).flat_map(|sentinel| sentinel.view.instances());
     let lost: Vec<bool> =
         views.filter(|listed| listed.address() == *addr).map(Instance::is_lost).collect();
-    if lost.is_empty() && *why == Cause::Closed {
+    if matches!(why, Cause::Reply(_)) {
+        "It is running, and refuses requests with that error."
+    } else if lost.is_empty() && *why == Cause::Closed {
         "If it uses TLS, pass --tls and the certificates."
     } else if why.as_str().contains("CertificateRequired") {
         "It asks for a client certificate: pass --cert and --key."

@@ -79,7 +79,9 @@ fn slow_detection(group: &Group) -> Option<Finding> {
         (name, group.sentinels.iter().filter_map(|it| it.view.master.number(name)).max()?)
     } else {
         let name = "cluster-node-timeout";
-        (name, node.config.get(name)?.parse().ok()?)
+        // Machines derive it from their own option.
+        let option = if group.status.is_some() { "down-after-milliseconds" } else { name };
+        (option, node.config.get(name)?.parse().ok()?)
     };
     let text = format!(
         "A router holds requests for over {ms} ms ({name}) when a master goes silent. Many client libraries time out \

@@ -80,11 +80,15 @@ impl Rotate {
             0 => "No other is.".into(),
             secs => format!("The old one stays valid for {secs} s."),
         };
-        let mut lines = vec![
-            format!("The new password is valid. {expiry}"),
-            "Give it to the clients, and to REDOUBT_PASSWORD: an empty machine needs it to join."
-                .into(),
-        ];
+        let advice = match self.rotation.user.as_str() {
+            "default" => {
+                "Give it to the clients, and to REDOUBT_PASSWORD: an empty machine needs it to join."
+            }
+            _ => {
+                "Give it to that user's clients. REDOUBT_PASSWORD changes only if that is the machines' admin-user."
+            }
+        };
+        let mut lines = vec![format!("The new password is valid. {expiry}"), advice.into()];
         let late = verdict::old_secrets(view);
         lines.extend(late.is_empty().then(|| "Every machine has a new secret.".into()));
         lines.extend(late.into_iter().map(|it| it.text));

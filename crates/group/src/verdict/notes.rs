@@ -66,6 +66,9 @@ pub fn old_secrets(view: &View) -> Vec<Finding> {
     }
     let note = |machine: &Machine| {
         let text = match (view.card(machine.id), removal(view, machine)) {
+            (Some(_), _) if view.cards().any(|it| !it.health.can_save()) => {
+                "keeps its old secret until every disk works.".into()
+            }
             (Some(_), _) => "has not finished renewing its secret.".into(),
             (None, Some(removal)) => {
                 format!("keeps its old secret until it returns, or until {removal}.")

@@ -1,8 +1,9 @@
 //! The operations that begin with an operator's words, or need a conversation of their own.
 
 use super::names::resolve;
-use super::{Operator, explain};
+use super::{NOT_YET_MS, Operator, POLL, explain};
 use crate::board::parse_request;
+use crate::now;
 use group::ops::{AwaitMachine, CheckPassword, Remove, Rotate, Set, Switchover, check_newcomer};
 use group::wire::{Id, Request, login_name};
 use resp::Value;
@@ -14,15 +15,27 @@ impl Operator {
     /// Introduces the group to the machine `name` at `at`, unless that is a member, and waits until it counts.
     pub fn add(&mut self, name: &str, at: &Address) -> Outcome {
         self.check::<AwaitMachine>()?;
-        let known =
-            resolve(&self.roster, &[], name).ok().filter(|it| self.view().card(it.id).is_some());
-        let id = known.map_or_else(|| self.introduce(at), |it| Ok(it.id))?;
-        self.run(AwaitMachine(id))
+        // A machine that has just started may not listen yet, and may join without being introduced.
+        let until = now() + NOT_YET_MS.min(self.timeout_secs * 1000);
+        loop {
+            let known = resolve(&self.roster, &[], name)
+                .ok()
+                .filter(|it| self.view().card(it.id).is_some());
+            match known.map_or_else(|| self.introduce(at), |it| Ok(it.id)) {
+                Ok(id) => return self.run(AwaitMachine(id)),
+                Err(why) if now() >= until => return Err(why),
+                Err(_) => os::thread::sleep(POLL),
+            }
+            self.look();
+        }
     }
 
     fn introduce(&self, at: &Address) -> Result<Id, String> {
         let unreachable = |failure| {
             let why = match failure {
+                Failure::Denied(_) if self.access.password.is_none() => {
+                    "it needs REDOUBT_PASSWORD to be introduced".into()
+                }
                 Failure::Denied(_) => "it refuses the password in REDOUBT_PASSWORD".into(),
                 other => explain(&other),
             };
