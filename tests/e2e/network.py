@@ -30,6 +30,8 @@ class Proxy:
         # After so many more bytes the rest goes slowly, until this is None again.
         self.slow_after = None
         self.pairs = []
+        # The first bytes from each socket, and a test for the sockets whose bytes vanish.
+        self.greetings, self.loses = {}, lambda end: False
         self.lock = threading.Lock()
         self.closed = False
         threading.Thread(target=self._accept, daemon=True).start()
@@ -58,6 +60,9 @@ class Proxy:
         try:
             while data := source.recv(1 << 16):
                 self.hold.wait()
+                self.greetings.setdefault(source, data[:64])
+                if self.loses(source) or self.loses(sink):
+                    continue
                 if self.slow_after is not None:
                     self.slow_after -= len(data)
                 while data and (self.slow_after or 0) < 0:

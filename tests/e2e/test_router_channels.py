@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness import PATIENCE, PRODUCT, RELEASES, Raw, encode, text, wait_until
+from network import Proxy
 from node_support import PASSWORD, SETTLE, found, master_of, plan, wait_whole
 from router_support import Router, pipeline
 from sync_support import is_silent
@@ -259,3 +260,35 @@ def test_monitor_and_client_kill_pass_over_the_groups_own_connections(world):
         assert own_address(client) not in text(line) or b'"AUTH"' in line
     assert b"user=__member-" in client.command("CLIENT", "LIST", "TYPE", "pubsub")
     assert client.command("CLIENT", "KILL", "TYPE", "pubsub") == 0
+
+
+def behind_proxy(world, *args):
+    """A master, a router that reaches it through a proxy, that proxy, and a function that lists the router's trunks."""
+    master = world.server(PRODUCT)
+    proxy = Proxy(master.port)
+    world.background(proxy)
+    sentinel = world.sentinel(PRODUCT, f"sentinel monitor mymaster 127.0.0.1 {proxy.port} 1")
+    router = Router(world, "--sentinel", address(sentinel), "--replay", "yes", *args)
+    return master, router, proxy, lambda: [end for end, it in list(proxy.greetings.items()) if b"CHANNELS" in it]
+
+
+def test_a_trunk_that_dies_silently_is_replaced(world):
+    master, router, proxy, trunks = behind_proxy(world)
+    worker, writer = router.raw(SETTLE), router.raw(SETTLE)
+    assert writer.command("INCR", "n") == 1
+    worker.send(encode("BLPOP", "jobs", 0))
+    master.wait_blocked()
+    proxy.loses = trunks().__contains__
+    master.cmd("RPUSH", "jobs", "job")
+    assert (writer.command("INCR", "n"), worker.read()) == (2, [b"jobs", b"job"])
+
+
+def test_a_router_that_alone_cannot_reach_the_master_gives_up(world):
+    _, router, proxy, trunks = behind_proxy(world, "--hold-timeout", 3000)
+    subscriber, reader = router.raw(SETTLE), router.raw(SETTLE)
+    subscriber.command("SUBSCRIBE", "news")
+    assert reader.command("GET", "k") is None
+    proxy.loses = lambda end: end in trunks()
+    assert reader.command("GET", "k").startswith("MASTERDOWN") and subscriber.read_all() == b""
+    proxy.loses = lambda _: False
+    wait_until(lambda: reader.command("GET", "k") is None, "it serves again", SETTLE)

@@ -124,7 +124,9 @@ def test_scripts_channels_and_tracking_span_the_shards(world):
     assert [subscriber.read()[1:] for _ in KEYS] == [[b"b", 1], [b"c", 2], [b"a", 3]]
     assert subscriber.command("PING") == [b"pong", b""]
     assert router.cmd("PUBSUB", "SHARDNUMSUB", "a", "b", "x") == ["a", 1, "b", 1, "x", 0]
-    pipeline(cached, "CLIENT TRACKING ON BCAST", "MGET a b c")
+    assert cached.command("CLIENT", "TRACKING", "ON", "BCAST") == b"OK"
+    # The cache is flushed as each further shard begins to track.
+    assert [cached.read(), cached.read()] == [[b"invalidate", None]] * 2
     for key in KEYS:
         assert pipeline(router.raw(), f"EVALSHA {sha} 1 {key}", f"FCALL name 1 {key}") == [key.encode(), b"lib"]
         pipeline(router.raw(), f"SPUBLISH {key} x", f"SET {key} x")

@@ -74,7 +74,7 @@ def test_every_kind_of_request_gets_its_true_reply(world):
     counts = []
 
     def has_settled(replica):
-        """The rest of a pipeline may wait for the frozen member. The transaction must arrive, or its WATCH fails."""
+        """A pipeline's rest may wait for the frozen member. The transaction must arrive, for its count."""
         if "db1" not in replica.info("keyspace"):
             return False
         done = [replica.cmd("EXISTS", key) for key in "bsf"] + [replica.cmd("XLEN", "stream")]

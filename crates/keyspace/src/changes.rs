@@ -69,6 +69,15 @@ pub struct KeyEvent {
 }
 
 impl KeyEvent {
+    /// Whether a subscription to this channel or pattern can match events.
+    pub fn may_match(name: &[u8], is_pattern: bool) -> bool {
+        let is_wild = |byte: &u8| is_pattern && b"*?[\\".contains(byte);
+        let literal = name.iter().position(is_wild).map(|end| &name[..end]);
+        [&b"__key"[..], b"__subkey"].iter().any(|start| {
+            name.starts_with(start) || literal.is_some_and(|literal| start.starts_with(literal))
+        })
+    }
+
     /// An event without fields.
     pub fn new(class: EventClass, name: &'static str, db: usize, key: &[u8]) -> KeyEvent {
         KeyEvent { class, name, db, key: Box::from(key), fields: Vec::new() }

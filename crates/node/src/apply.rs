@@ -320,6 +320,12 @@ impl StreamApplier {
                 self.settings_error = node.take_logged_image(image, self.tenure).err();
                 return if self.settings_error.is_some() { Next::Close } else { Next::Continue };
             }
+            if let Some(record) = ::replay::ScriptChange::record_in(&args) {
+                if node.log.tenure() == self.tenure {
+                    node.apply_scripts(record);
+                }
+                return Next::Continue;
+            }
             if let Some(round) = crate::digest_marker::round_in(&args) {
                 node.data_host().begin_digest(round);
             }

@@ -3,6 +3,10 @@
 //! The owning worker keeps [`crate::Session`]; this part is shared, and written so rarely or so
 //! cheaply (relaxed stores) that a command does not feel it.
 
+mod ids;
+
+pub(crate) use ids::Claim;
+
 use crate::lock;
 use crate::tracking::Track;
 use keyspace::WatchFlag;
@@ -64,12 +68,16 @@ pub struct ClientNames {
 pub struct ClientInfo {
     /// Its number, never used again.
     pub id: u64,
+    /// See [`ClientInfo::public_id`].
+    public_id: AtomicU64,
     /// Index of the worker that owns it.
     worker: AtomicUsize,
     /// Peer's address, `ip:port`, or the socket's path with `:0`.
     pub addr: String,
     /// The router's address, if `addr` is that of a client behind it.
     pub via: Option<String>,
+    /// Its router is believed about the client's address and ID.
+    pub is_vouched_for: bool,
     /// Our own address.
     pub laddr: String,
     /// File descriptor, for people only.
@@ -146,7 +154,7 @@ pub struct ClientInfo {
     pub commands: AtomicU64,
     /// How it tracks keys, the bits of [`Track`].
     pub tracking: AtomicU32,
-    /// Number of the connection that gets its invalidations, 0 for itself.
+    /// Public ID of the connection that gets its invalidations, 0 for itself.
     pub redirect: AtomicU64,
     /// Connected by a unix socket.
     pub unix: bool,
@@ -180,6 +188,8 @@ impl ClientInfo {
             worker: AtomicUsize::new(worker),
             addr,
             via: None,
+            is_vouched_for: false,
+            public_id: AtomicU64::new(id),
             laddr,
             fd,
             created: now,
@@ -353,7 +363,7 @@ impl ClientInfo {
              multi={} watch={} qbuf={} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} obl={} oll={} omem={} \
              tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={} \
              tot-net-in={} tot-net-out={} tot-cmds={}{}",
-            self.id,
+            self.public_id(),
             self.addr,
             self.laddr,
             self.fd,
@@ -397,6 +407,8 @@ impl ClientInfo {
 pub struct Clients {
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
     next_id: AtomicU64,
+    /// By public ID. Lock order: before `by_id`.
+    claimed: Mutex<BTreeMap<u64, ids::Claimed>>,
     /// For those beyond the limits.
     pub seats: crate::surplus::Seats,
 }
@@ -411,7 +423,13 @@ impl Clients {
 
     /// The next number.
     pub fn next_id(&self) -> u64 {
-        self.next_id.fetch_add(1, Relaxed) + 1
+        let claimed = lock(&self.claimed);
+        loop {
+            let id = self.next_id.fetch_add(1, Relaxed) + 1;
+            if !claimed.contains_key(&id) {
+                return id;
+            }
+        }
     }
 
     /// Adds a connection.
@@ -421,7 +439,8 @@ impl Clients {
 
     /// Removes a connection.
     pub fn remove(&self, id: u64) {
-        lock(&self.by_id).remove(&id);
+        let removed = lock(&self.by_id).remove(&id);
+        removed.inspect(|client| self.release_id(client));
     }
 
     /// One connection.

@@ -21,6 +21,7 @@ pub(crate) use self::cost::Cost;
 use self::locks::Unavailable;
 pub(crate) use self::long_sort::HalfSorted;
 pub(crate) use self::route::NOT_LOCAL;
+pub(crate) use self::sync_mode::NOT_APPOINTED;
 use crate::connection::{HoldReason, State};
 use crate::memory::requests;
 use crate::numbered;

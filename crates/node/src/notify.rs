@@ -2,6 +2,7 @@
 //! Source: redis 7.0 `notify.c`; for the fields of hashes, the messages of redis-server 8.8.
 
 use crate::Node;
+use crate::propagate::Record;
 use crate::pubsub::{Audience, Event};
 use keyspace::{EventClass, KeyEvent, split_numbered};
 
@@ -47,32 +48,43 @@ fn messages(
     }
 }
 
+/// Adds events to the record of their change.
+pub(crate) fn log_events(notify: u32, events: &[KeyEvent], record: &mut Record) {
+    for event in events {
+        messages(notify, event, (event.db, &event.key), |channel, message| {
+            record.push_event(channel, message)
+        });
+    }
+}
+
 impl Node {
+    /// Whether routers' subscribers get this master's events from the log, so that they can resume on a successor.
+    #[inline]
+    pub(crate) fn logs_events(&self) -> bool {
+        self.replay.logs_events() && self.log.wants_stream()
+    }
+
     /// Publishes the events of keys that changed. Messages for the connection `own` go to `own_out`.
+    ///
+    /// `is_logged`: they went to [`log_events`] too. An event that `is_move` only says that a key has come from another node
+    /// or gone there, which a router's client does not see.
     pub(crate) fn publish_events(
         &self,
         notify: u32,
         events: &[KeyEvent],
-        own: u64,
-        own_out: &mut Vec<u8>,
-    ) {
-        self.publish_moves(notify, events, |_| false, own, own_out);
-    }
-
-    /// The same, where some only say that a key has come from another node or gone there. To a router's client nothing has happened.
-    pub(crate) fn publish_moves(
-        &self,
-        notify: u32,
-        events: &[KeyEvent],
+        is_logged: bool,
         is_move: impl Fn(&KeyEvent) -> bool,
         own: u64,
         own_out: &mut Vec<u8>,
     ) {
+        // A subscriber that is still on a former master gets these events from the successor.
+        let is_numbered = is_logged || (self.replay.has_ring() && self.is_replica());
+        let audience = if is_numbered { Audience::Unnumbered } else { Audience::Unrouted };
         for event in events {
             if self.pubsub.has_listeners() {
                 messages(notify, event, (event.db, &event.key), |channel, message| {
                     let event = Event { shard: false, channel, message };
-                    self.pubsub.publish_to(self, Audience::Unrouted, &event, own, own_out);
+                    self.pubsub.publish_to(self, audience, &event, own, own_out);
                 });
             }
             if self.router_events.has_listeners()

@@ -24,6 +24,18 @@ struct RecordPart {
     targets: Targets,
 }
 
+#[inline]
+fn parts_of<'a>(parts: &[RecordPart], bytes: &'a [u8]) -> SmallVec<[Part<'a>; 2]> {
+    let mut start = 0;
+    let part = |&RecordPart { db, end, count, targets }: &RecordPart| Part {
+        db,
+        count,
+        targets,
+        commands: &bytes[std::mem::replace(&mut start, end)..end],
+    };
+    parts.iter().map(part).collect()
+}
+
 /// Effects collected for one record.
 #[derive(Default)]
 pub struct Record {
@@ -91,6 +103,13 @@ impl Record {
         if is_numbered {
             self.messages.push(start..self.bytes.len());
         }
+    }
+
+    /// Adds one message of a keyspace event, for routers' subscribers.
+    pub(crate) fn push_event(&mut self, channel: &[u8], message: &[u8]) {
+        let start = self.bytes.len();
+        self.push(None, Targets::REPLICAS, |bytes| ::replay::encode_event(bytes, channel, message));
+        self.messages.push(start..self.bytes.len());
     }
 
     /// Forgets everything: what was collected is undone.
@@ -190,12 +209,6 @@ impl Node {
         }
         let notify = self.settings.load().notify;
         for ExpiredFields { db, key, fields, emptied } in removed {
-            if self.records(false) {
-                let mut record = Record::default();
-                record.push_fields_removal(*db, key, fields);
-                self.append_removal(*db, key, &record);
-            }
-            self.key_went(key);
             let event = |class, name| KeyEvent::new(class, name, *db, key);
             let mut events = vec![event(EventClass::HASH, "hexpired")];
             if notify & EventClass::SUBKEYS.0 != 0 {
@@ -205,9 +218,9 @@ impl Node {
                 events.push(event(EventClass::GENERIC, "del"));
             }
             events.retain(|event| notify & event.class.0 != 0);
-            if !events.is_empty() {
-                self.publish_events(notify, &events, 0, &mut Vec::new());
-            }
+            self.append_removal(key, &events, false, |record| {
+                record.push_fields_removal(*db, key, fields)
+            });
         }
         self.wake_streams(usize::MAX);
     }
@@ -243,28 +256,47 @@ impl Node {
         class: EventClass,
         name: &'static str,
     ) {
-        if self.records(false) {
-            let mut record = Record::default();
-            record.push_removal(db, key, lazy);
-            self.append_removal(db, key, &record);
-        }
-        self.key_went(key);
-        let notify = self.settings.load().notify;
-        if notify & class.0 != 0 {
-            // The server deletes a key by itself only when its slot has gone to another node.
-            let is_move = |_: &KeyEvent| class == EventClass::GENERIC;
-            let events = [KeyEvent::new(class, name, db, key)];
-            self.publish_moves(notify, &events, is_move, 0, &mut Vec::new());
-        }
+        let is_wanted = self.settings.load().notify & class.0 != 0;
+        let event = is_wanted.then(|| KeyEvent::new(class, name, db, key));
+        // The server deletes a key by itself only when its slot has gone to another node.
+        let is_move = class == EventClass::GENERIC;
+        self.append_removal(key, event.as_slice(), is_move, |record| {
+            record.push_removal(db, key, lazy)
+        });
     }
 
-    fn append_removal(&self, db: usize, key: &[u8], record: &Record) {
-        backup::mark_removal(self);
-        let end = self.log.append(&AppendRecord::new(&[Part::new(db as u32, &record.bytes, 1)]));
-        let gate = self.in_sync();
-        if gate.is_on() && !gate.stamps().skips_removals() {
-            gate.stamps().raise(structures::hash::hash_bytes(key), end.stream_offset());
+    /// Logs the removal that `push` adds to a record, and sends its invalidation and events.
+    fn append_removal(
+        &self,
+        key: &[u8],
+        events: &[KeyEvent],
+        is_move: bool,
+        push: impl FnOnce(&mut Record),
+    ) {
+        let notify = self.settings.load().notify;
+        let is_logged = !events.is_empty() && self.logs_events();
+        if self.records(false) {
+            let mut record = Record::default();
+            push(&mut record);
+            if is_logged {
+                crate::notify::log_events(notify, events, &mut record);
+            }
+            backup::mark_removal(self);
+            let parts = parts_of(&record.parts, &record.bytes);
+            let end = match record.messages.is_empty() {
+                true => self.log.append(&AppendRecord::new(&parts)),
+                false => {
+                    let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
+                    self.replay.append(self, &parts, &mut record.replies, messages)
+                }
+            };
+            let gate = self.in_sync();
+            if gate.is_on() && !gate.stamps().skips_removals() {
+                gate.stamps().raise(structures::hash::hash_bytes(key), end.stream_offset());
+            }
         }
+        self.key_went(key);
+        self.publish_events(notify, events, is_logged, |_| is_move, 0, &mut Vec::new());
     }
 
     /// Appends the worker's record; returns the position after it, `None` if there was nothing. `command` is what ran
@@ -297,25 +329,14 @@ impl Node {
         if record.is_empty() && !is_for_routers {
             return None;
         }
-        let mut start = 0;
-        let mut part = |part: &RecordPart| {
-            let commands = &record.bytes[start..part.end];
-            start = part.end;
-            let &RecordPart { db, count, targets, .. } = part;
-            Part { db, targets, ..Part::new(0, commands, count) }
-        };
-        let position = match &record.parts[..] {
+        let position = match &parts_of(&record.parts, &record.bytes)[..] {
             parts if is_for_routers => {
-                let parts: SmallVec<[Part<'_>; 2]> = parts.iter().map(part).collect();
                 let messages = record.messages.iter().map(|place| &record.bytes[place.clone()]);
-                self.replay.append(self, &parts, &mut record.replies, messages)
+                self.replay.append(self, parts, &mut record.replies, messages)
             }
             // Nearly always.
-            [one] => self.append_part(worker.index, part(one)),
-            more => {
-                let parts: Vec<Part<'_>> = more.iter().map(part).collect();
-                self.log.append(&AppendRecord::new(&parts))
-            }
+            [one] => self.append_part(worker.index, *one),
+            more => self.log.append(&AppendRecord::new(more)),
         };
         record.clear();
         Some(self.note_appended(worker, position))

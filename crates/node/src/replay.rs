@@ -4,12 +4,14 @@ mod command;
 mod host;
 #[cfg(test)]
 mod tests;
+mod watch;
 
-pub use ::replay::{AUX, Flaw, Replay, RouterMarks, fuzz};
+pub use ::replay::{AUX, Flaw, Replay, RouterMarks, SCRIPTS_AUX, fuzz};
 pub(crate) use ::replay::{
     Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
 };
 pub(crate) use command::run as run_command;
+pub(crate) use watch::mark as mark_watched;
 
 use crate::command::pubsub::HELLO_CHANNEL;
 use crate::{CommandEntry, Next, Node, Session, Worker};

@@ -39,6 +39,8 @@ impl Node {
 
     /// Whom this replica expects on a new connection to its master. Called without locks.
     pub fn expected_master(&self) -> ExpectedMaster {
+        self.replay.note_following();
+        self.scripts.mark_unlogged();
         self.repl()
             .link()
             .set_extra_capa(self.replay.lacks_table().then_some(crate::replay::TABLE_CAPA));

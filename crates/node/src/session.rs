@@ -143,6 +143,8 @@ pub struct Session {
     pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
     /// Present while a router numbers its commands.
     pub(crate) numbering: Option<Box<crate::replay::Numbering>>,
+    /// The running WATCH came as `ROUTER MARK WATCH`.
+    pub(crate) wants_marks: bool,
     /// It is a replica that has asked for the table of routers' sessions.
     pub(crate) lacks_table: bool,
     /// The password of a login that [`crate::Node::confirm_login`] has yet to check; empty before any login.
@@ -222,6 +224,7 @@ impl Session {
             was_monitored: false,
             half_sorted: None,
             numbering: None,
+            wants_marks: false,
             lacks_table: false,
             early_password: Some(Box::default()),
             greeted_with: None,

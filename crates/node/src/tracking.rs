@@ -27,7 +27,7 @@ use hashbrown::HashTable;
 use keyspace::Keyspace;
 use resp::{Protocol, Reply};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -141,8 +141,8 @@ pub struct TrackingCounts {
 
 /// Who tracks what.
 pub struct Tracking {
-    /// Serialises turning it on and off.
-    switch: Mutex<()>,
+    /// Serialises turning it on and off. It holds each REDIRECT: the receiver's public ID, and the tracking connection.
+    switch: Mutex<BTreeSet<(u64, u64)>>,
     clients: AtomicUsize,
     /// One for each stripe.
     tables: Box<[Mutex<Table>]>,
@@ -167,7 +167,7 @@ enum What<'a> {
 impl Tracking {
     pub(crate) fn new(stripes: usize, seed: u64) -> Tracking {
         Tracking {
-            switch: Mutex::new(()),
+            switch: Mutex::default(),
             clients: AtomicUsize::new(0),
             tables: (0..stripes).map(|_| Mutex::default()).collect(),
             keys: AtomicUsize::new(0),
@@ -204,13 +204,14 @@ impl Tracking {
         redirect: u64,
         prefixes: &[&[u8]],
     ) {
-        let _switch = lock(&self.switch);
+        let mut redirects = lock(&self.switch);
         let info = &session.info;
         if !info.track().contains(Track::ON) {
             self.clients.fetch_add(1, Relaxed);
             space.note_changes(true);
         }
-        info.redirect.store(redirect, Relaxed);
+        redirects.remove(&(info.redirect.swap(redirect, Relaxed), info.id));
+        redirects.extend((redirect != 0).then_some((redirect, info.id)));
         info.tracking.store((mode | Track::ON).bits(), Relaxed);
         if !mode.contains(Track::BCAST) {
             return;
@@ -231,9 +232,9 @@ impl Tracking {
         if session.info.track().is_empty() {
             return;
         }
-        let _switch = lock(&self.switch);
+        let mut redirects = lock(&self.switch);
         session.info.tracking.store(0, Relaxed);
-        session.info.redirect.store(0, Relaxed);
+        redirects.remove(&(session.info.redirect.swap(0, Relaxed), session.id()));
         let prefixes = std::mem::take(&mut session.prefixes);
         if !prefixes.is_empty() {
             let mut table = lock(&self.prefixes);
@@ -389,6 +390,17 @@ impl Node {
         }
     }
 
+    /// A router has restored this connection. Invalidations that were redirected from it or to it may have been lost meanwhile.
+    pub(crate) fn invalidate_redirected(&self, client: &Arc<ClientInfo>) {
+        let (id, own) = (client.public_id(), &mut Own { id: 0, after: &mut Vec::new() });
+        if client.redirect.load(Relaxed) != 0 {
+            self.send_invalidation(client, What::All, own);
+        }
+        if lock(&self.tracking.switch).range((id, 0)..=(id, u64::MAX)).next().is_some() {
+            self.deliver(client, message(client, What::All, true), own);
+        }
+    }
+
     /// The data set is being replaced: tracked keys are invalid, and so are routers' sessions. The stripes are held.
     pub fn data_set_emptied(&self) {
         self.replay.forget(self);
@@ -439,7 +451,7 @@ impl Node {
         if redirect == 0 {
             return self.deliver(client, message(client, what, false), own);
         }
-        let receiver = self.clients.get(redirect);
+        let receiver = self.clients.by_public_id(redirect);
         if let Some(receiver) = receiver.filter(|receiver| !receiver.has_quit.load(Relaxed)) {
             return self.deliver(&receiver, message(&receiver, what, true), own);
         }

@@ -18,6 +18,7 @@ mod host;
 mod messages;
 mod numbering;
 mod record;
+mod scripts;
 mod sessions;
 mod shares;
 mod stream;
@@ -25,13 +26,16 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod watch;
 mod write;
 
 pub use host::{Client, Host};
-pub use messages::{Message, wrap};
+pub use messages::{Message, encode_event, wrap};
 pub use numbering::{Ending, Numbering, Slip, is_refusal};
+pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;
 pub use stream::{Arrivals, MULTI, is_record, plain_write};
+pub use watch::{WatchMark, has_changed};
 pub use write::{PendingReplies, Permit};
 
 use record::Record;
@@ -52,7 +56,7 @@ pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 /// How many deliberately closed router connections are remembered.
 const DISMISSED_MAX: usize = 1 << 16;
 
-/// A safeguard that the simulator removes, to show that its checker notices. Release builds ignore it.
+/// A safeguard that a test removes, to show that its checker notices. Release builds ignore it.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
@@ -60,6 +64,37 @@ pub enum Flaw {
     NoFence = 1,
     /// Replies are stored on the master alone.
     NoRecord,
+    /// No watch is restored.
+    NoWatch,
+    /// A watch is restored without a search of the log.
+    NoWatchSearch,
+    /// Scripts are not logged.
+    NoScripts,
+    /// Keyspace events are not logged.
+    NoEvents,
+    /// Clients get new IDs.
+    NoClientId,
+    /// A restored connection does not flush the cache that it redirects to.
+    NoInvalidation,
+}
+
+impl std::str::FromStr for Flaw {
+    type Err = &'static str;
+
+    /// Takes the name of the safeguard.
+    fn from_str(name: &str) -> Result<Flaw, Self::Err> {
+        Ok(match name {
+            "fence" => Flaw::NoFence,
+            "record" => Flaw::NoRecord,
+            "watch" => Flaw::NoWatch,
+            "watch-search" => Flaw::NoWatchSearch,
+            "scripts" => Flaw::NoScripts,
+            "events" => Flaw::NoEvents,
+            "client-id" => Flaw::NoClientId,
+            "invalidation" => Flaw::NoInvalidation,
+            _ => return Err("no such safeguard"),
+        })
+    }
 }
 
 /// What other threads need to know about a router's connection.
@@ -71,6 +106,8 @@ pub struct RouterMarks {
     is_subscriber: AtomicBool,
     /// It has caught up with the ring.
     is_listening: AtomicBool,
+    /// One of its subscriptions has been able to match keyspace events.
+    hears_events: AtomicBool,
     is_dismissed: AtomicBool,
     is_interrupted: AtomicBool,
 }
@@ -108,9 +145,10 @@ impl RouterMarks {
 #[derive(Default)]
 pub struct Replay {
     table: Mutex<Table>,
-    /// These two mirror the table, so that a node without routers never takes its lock.
+    /// These three mirror the table, so that a node without routers never takes its lock.
     is_in_use: AtomicBool,
     has_ring: AtomicBool,
+    logs_events: AtomicBool,
     /// Monotonic milliseconds.
     next_upkeep: AtomicU64,
     /// Client IDs, oldest first.
@@ -140,7 +178,9 @@ impl Replay {
         self.flaw.store(flaw as u8, Relaxed);
     }
 
-    fn has_flaw(&self, flaw: Flaw) -> bool {
+    /// See [`Flaw`].
+    #[doc(hidden)]
+    pub fn has_flaw(&self, flaw: Flaw) -> bool {
         cfg!(debug_assertions) && self.flaw.load(Relaxed) == flaw as u8
     }
 
@@ -148,6 +188,7 @@ impl Replay {
     fn publish(&self, table: &Table) {
         self.is_in_use.store(table.is_complete || !table.sessions.is_empty(), Release);
         self.has_ring.store(table.ring.id != 0, Release);
+        self.logs_events.store(table.ring.takes_events(), Release);
     }
 
     /// Drops the table, because the data no longer matches it.
@@ -271,9 +312,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Applies arbitrary bytes as a record and as a copy of the table, for the fuzz target.
+/// Applies arbitrary bytes as each kind of record, as a copy of the table and as a watch, for the fuzz target.
 #[doc(hidden)]
 pub fn fuzz(data: &[u8]) {
+    scripts::fuzz(data);
+    watch::fuzz(data);
     let mut table = Table::default();
     for payload in data.split(|byte| *byte == b';') {
         table.apply(&[record::MAGIC, payload].concat(), 1 << 10);

@@ -3,21 +3,34 @@
 //! Every member counts the messages in the log, so a *position* means the same on all of them. A subscriber gets its messages from
 //! the ring, in log order and with their positions. Like any push they leave once they are committed, so a successor has every
 //! position that a router has seen.
+//!
+//! A keyspace event is logged as an SPUBLISH on a reserved shard channel. Older releases count it like any message, so positions stay
+//! equal. No pattern matches a shard channel, so a replica's subscribers get only the replica's own event.
 
 use crate::record::{Record, Strings, push_string};
 use crate::table::Table;
-use crate::{Client, Host, Replay};
+use crate::{Client, Flaw, Host, Replay};
 use resp::{Decoded, Decoder, Limits, Protocol, Reply};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 /// Roughly what a stored message costs beyond its bytes.
 const MESSAGE_BYTES: usize = 32;
 /// How much of the ring a copy of the table takes along.
 const IMAGE_BYTES: usize = 256 << 10;
 
-/// A logged PUBLISH or SPUBLISH.
+/// The ring ends when it has had no subscriber for this long, and takes no more keyspace events when it has had none for those.
+pub(crate) const IDLE_SECS: u64 = 600;
+/// Precedes the channel of a keyspace event.
+const EVENT_PREFIX: &[u8] = b"\xffe";
+
+/// Encodes the command that logs one message of a keyspace event.
+pub fn encode_event(out: &mut Vec<u8>, channel: &[u8], message: &[u8]) {
+    resp::encode_command(out, &[&b"SPUBLISH"[..], &[EVENT_PREFIX, channel].concat(), message]);
+}
+
+/// A logged PUBLISH, SPUBLISH or keyspace event.
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
     /// It is an SPUBLISH.
@@ -41,6 +54,10 @@ pub(crate) struct Ring {
     untold: usize,
     /// Seconds for which this master has had no subscriber.
     pub idle_secs: u64,
+    /// The same for subscribers to keyspace events. A successor starts at 0, because they may be on their way to it.
+    pub events_idle_secs: u64,
+    /// The position at which this master last stopped logging events.
+    pub events_ended_at: Option<u64>,
     decoder: Decoder,
 }
 
@@ -53,6 +70,10 @@ pub(crate) struct Listener {
 impl Ring {
     pub fn new(id: u64, position: u64) -> Ring {
         Ring { id, position, ..Ring::default() }
+    }
+
+    pub fn takes_events(&self) -> bool {
+        self.id != 0 && self.events_idle_secs < IDLE_SECS
     }
 
     pub fn push(&mut self, command: &[u8], bytes_max: usize) {
@@ -103,7 +124,11 @@ fn parse<'a>(decoder: &'a mut Decoder, command: &'a [u8]) -> Option<Message<'a>>
     let limits = Limits { bulk_max: u64::MAX, authenticated: true };
     let Ok(Decoded::Request { .. }) = decoder.decode(command, &limits) else { return None };
     let args = decoder.args(command);
-    Some(Message { shard: args.is(0, "spublish"), channel: args.get(1)?, message: args.get(2)? })
+    let (shard, channel, message) = (args.is(0, "spublish"), args.get(1)?, args.get(2)?);
+    Some(match channel.strip_prefix(EVENT_PREFIX).filter(|it| shard && it.starts_with(b"__")) {
+        Some(channel) => Message { shard: false, channel, message },
+        None => Message { shard, channel, message },
+    })
 }
 
 /// The push that gives a router a position, and the frames that its client gets of that message. It is a RESP3 push in any protocol.
@@ -150,6 +175,20 @@ impl Table {
 }
 
 impl Replay {
+    /// Whether a master has to log keyspace events.
+    #[inline]
+    pub fn logs_events(&self) -> bool {
+        self.logs_events.load(Acquire) && !self.has_flaw(Flaw::NoEvents)
+    }
+
+    /// A router's subscriber is about to subscribe to something that can match keyspace events.
+    pub fn expect_events(&self, client: &dyn Client) {
+        let mut table = self.lock();
+        client.marks().hears_events.store(true, Relaxed);
+        table.ring.events_idle_secs = 0;
+        self.publish(&table);
+    }
+
     /// The position of the last message.
     pub fn ring_position(&self) -> u64 {
         self.lock().ring.position
@@ -166,8 +205,10 @@ impl Replay {
         missed: impl FnMut(u64, Message<'_>),
     ) -> Option<(u64, u64)> {
         let table = &mut *self.lock();
+        let hears_events = client.marks().hears_events.load(Relaxed);
         if let Some((id, position)) = from {
-            if id != table.ring.id || !table.ring.catch_up(position, missed) {
+            let lacks_events = hears_events && Some(position) <= table.ring.events_ended_at;
+            if id != table.ring.id || lacks_events || !table.ring.catch_up(position, missed) {
                 table.counts.subscriber_gaps += 1;
                 return None;
             }
@@ -175,6 +216,8 @@ impl Replay {
         } else if table.ring.id == 0 {
             let record = Record::Ring { id: new_id(), position: 0, messages: Strings(&[]) };
             self.log(host, table, &record);
+            table.ring.events_idle_secs = if hears_events { 0 } else { IDLE_SECS };
+            self.publish(table);
         }
         client.marks().is_listening.store(true, Relaxed);
         table.listeners.insert(client.id(), Listener { client, told: table.ring.position });

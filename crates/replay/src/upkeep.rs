@@ -1,5 +1,6 @@
 //! A master's periodic work on the table: long commands, unused sessions, and the positions of subscribers.
 
+use crate::messages::IDLE_SECS;
 use crate::record::{Record, Strings};
 use crate::table::Table;
 use crate::{Host, Replay, append};
@@ -13,10 +14,15 @@ const ROUNDS_PER_SECOND: u64 = 1000 / ROUND_MS;
 const BUSY_ROUNDS: u32 = 5;
 /// The most sessions that one round expires.
 const EXPIRED_MAX: usize = 4096;
-/// The ring ends when it has had no subscriber for this long.
-const RING_IDLE_SECS: u64 = 600;
 
 impl Replay {
+    /// This node follows a master, and so cannot know who subscribes to keyspace events.
+    pub fn note_following(&self) {
+        let mut table = self.lock();
+        (table.ring.events_idle_secs, table.ring.events_ended_at) = (0, None);
+        self.publish(&table);
+    }
+
     /// Does what is due. It never waits for a stripe.
     pub fn tend(&self, host: &impl Host, now: MonoMs) {
         let due = self.next_upkeep.load(Relaxed);
@@ -32,9 +38,10 @@ impl Replay {
         let (owes_image, is_second) =
             (table.owes_image, table.rounds.is_multiple_of(ROUNDS_PER_SECOND));
         let ends_ring =
-            table.ring.id != 0 && (!host.is_sync() || table.ring.idle_secs >= RING_IDLE_SECS);
+            table.ring.id != 0 && (!host.is_sync() || table.ring.idle_secs >= IDLE_SECS);
         if is_second {
             note_connections(host, &mut table, now);
+            self.publish(&table);
         }
         drop(table);
         if !(owes_image || is_second || ends_ring) {
@@ -103,4 +110,13 @@ fn note_connections(host: &impl Host, table: &mut Table, now: MonoMs) {
     table.listeners.retain(|id, _| host.client(*id).is_some());
     let is_idle = is_serving && table.listeners.is_empty();
     table.ring.idle_secs = if is_idle { table.ring.idle_secs + 1 } else { 0 };
+    let ring = &mut table.ring;
+    if table.listeners.values().any(|it| it.client.marks().hears_events.load(Relaxed)) {
+        ring.events_idle_secs = 0;
+    } else if is_serving && ring.takes_events() {
+        ring.events_idle_secs += 1;
+        if !ring.takes_events() {
+            ring.events_ended_at = Some(ring.position);
+        }
+    }
 }

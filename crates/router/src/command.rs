@@ -116,6 +116,20 @@ impl Command {
         self.kind == Kind::Global && self.spec.short_name() == "kill"
     }
 
+    /// Whether its reply depends on which other clients are connected.
+    pub fn names_clients(&self, args: &Args<'_>) -> bool {
+        match self.kind {
+            Kind::Admin => self.spec.name == "client",
+            Kind::Tracking => (3..args.len()).any(|at| args.is(at, "redirect")),
+            _ => false,
+        }
+    }
+
+    /// Whether a client sends it to learn its own ID.
+    pub fn tells_id(&self) -> bool {
+        matches!(self.spec.name, "client|id" | "client|info")
+    }
+
     pub fn may_block(&self, args: &Args<'_>) -> bool {
         self.spec.flags.contains(Flags::BLOCKING)
             && (self.spec.group != Group::Stream || (1..args.len()).any(|at| args.is(at, "block")))

@@ -42,7 +42,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
 pub(crate) const HELLO: &str = "*2\r\n$4\r\nrole\r\n$6\r\nmaster\r\n";
 
 /// The reply of a node in sync mode to ROUTER HELLO.
-pub(crate) const OFFER: &str = "*4\r\n$4\r\nsync\r\n$0\r\n\r\n$1\r\n1\r\n:0\r\n";
+pub(crate) const OFFER: &str = "*6\r\n$4\r\nsync\r\n$0\r\n\r\n$1\r\n1\r\n:0\r\n$0\r\n\r\n:0\r\n";
 
 /// Drives a session. `;` separates events, and the first byte of each says what happens; the rest is what a peer sends.
 pub fn session(data: &[u8]) {

@@ -32,6 +32,9 @@ pub struct Stats {
     pub unprotected_writes: Number,
     pub subscriber_resumes: Number,
     pub subscriber_gaps: Number,
+    pub lost_watches: Number,
+    /// For how long a master that is not reported down has been out of reach.
+    pub unreachable_ms: Number,
     pub limit_closes: Number,
     pub tunnels: Number,
     pub master_changes: Number,

@@ -68,7 +68,7 @@ pub const CLIENT: Command<NodeFn> = Command::container(
 const ID: Command<NodeFn> = Command::new(
     spec("client|id", 2, PLAIN, "5.0.0").doc("O(1)", "Returns this connection's ID."),
     |cx, _| {
-        cx.reply.integer(cx.session.id() as i64);
+        cx.reply.integer(cx.session.info.public_id() as i64);
         Ok(After::Done)
     },
 );
@@ -312,7 +312,8 @@ fn unblock(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         _ => return Err(super::subcommand_error(args, "CLIENT")),
     };
     let id = stdx::parse_i64(args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
-    let blocked = u64::try_from(id).ok().and_then(|id| cx.node.blocking.of_client(id));
+    let client = u64::try_from(id).ok().and_then(|id| cx.node.clients.by_public_id(id));
+    let blocked = client.and_then(|client| cx.node.blocking.of_client(client.id));
     let ended = blocked.is_some_and(|blocked| cx.node.end_wait_holding_all(cx.keys, &blocked, how));
     cx.reply.integer(i64::from(ended));
     Ok(After::Done)
@@ -392,7 +393,7 @@ fn tracking(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
                 }
                 let id = stdx::parse_i64(value).ok_or(CommandError::NOT_INTEGER)?;
                 redirect = u64::try_from(id).unwrap_or_default();
-                if cx.node.clients.get(redirect).is_none() {
+                if cx.node.clients.by_public_id(redirect).is_none() {
                     return Err(CommandError::new(
                         "ERR The client ID you want redirect to does not exist",
                     ));

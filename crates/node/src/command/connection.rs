@@ -252,7 +252,7 @@ fn hello(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     reply.text("proto");
     reply.integer(if reply.is_resp3() { 3 } else { 2 });
     reply.text("id");
-    reply.integer(cx.session.id() as i64);
+    reply.integer(cx.session.info.public_id() as i64);
     reply.text("mode");
     if is_sentinel {
         reply.text("sentinel");

@@ -104,6 +104,12 @@ const SUBCOMMANDS: &[Sub] = &[
     ("crash-and-recover", Arity::Between(2, 3), no_restart),
     ("mallctl", Arity::Between(3, 4), no_mallctl),
     ("mallctl-str", Arity::Between(3, 4), no_mallctl),
+    #[cfg(debug_assertions)]
+    ("replay-without", Arity::Exactly(3), |cx, args| {
+        let flaw = String::from_utf8_lossy(args.at(2)).parse();
+        cx.node.replay.set_flaw(flaw.map_err(|_| CommandError::SYNTAX)?);
+        ok(cx)
+    }),
     ("replybuffer", Arity::Exactly(4), reply_buffer),
 ];
 

@@ -74,6 +74,12 @@ fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result 
         if name == HELLO_CHANNEL {
             cx.session.info.sentinel.store(true, Relaxed);
         }
+        if cx.session.info.router.is_subscriber()
+            && topic != Topic::Shard
+            && keyspace::KeyEvent::may_match(name, topic == Topic::Pattern)
+        {
+            cx.node.replay.expect_events(&*cx.session.info);
+        }
         if cx.session.add_topic(topic, name) {
             cx.node.pubsub.subscribe(topic, name, &cx.session.info);
         }

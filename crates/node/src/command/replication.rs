@@ -284,6 +284,7 @@ fn attach(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let after = feed(cx, input);
     if cx.session.lacks_table && cx.reply.bytes().starts_with(b"+CONTINUE") {
         cx.node.replay.send_table(cx.node);
+        cx.node.send_scripts();
     }
     after
 }

@@ -128,7 +128,7 @@ const FLUSH: Command<NodeFn> = Command::new(
         if !fits {
             return Err(CommandError::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
         }
-        cx.node.scripts.flush();
+        crate::script::flush(cx);
         cx.reply.ok();
         Ok(After::Done)
     },

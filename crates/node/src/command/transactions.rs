@@ -1,9 +1,9 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH. EXEC itself runs in `exec`, where the locks are.
 
 use crate::session::{Multi, NAME_BYTES, Watch};
-use crate::{After, Node, NodeCtx, NodeFn, Session, lock};
+use crate::{After, Node, NodeCtx, NodeFn, Session, Worker, lock};
 use commands::{Command, CommandError, CommandSpec, Flags, Group, KeyFlags, each};
-use keyspace::Keys;
+use keyspace::{Keys, WatchFlag};
 use resp::Args;
 use std::sync::Arc;
 
@@ -75,26 +75,41 @@ fn watch(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     if cx.session.multi.is_some() {
         return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
     }
-    let db = cx.session.db;
-    let slot = cx.session.info.numbered.pinned().and_then(keyspace::Database::slot);
-    let has_claim = cx.session.watch.as_ref().is_some_and(|watch| watch.claim.is_some());
-    let begin = |slot| cx.node.watches.begin(slot, cx.worker.now.mono());
+    let (db, names) = (cx.session.db, args.tail(1));
+    add_watches(cx.node, cx.worker, cx.session, cx.keys, names.iter().map(|key| (db, key)))?;
+    match cx.session.wants_marks {
+        true => crate::replay::mark_watched(cx, &names)?,
+        false => cx.reply.ok(),
+    }
+    Ok(After::Done)
+}
+
+/// Watches keys, each in its database. Their stripes are held. Returns the connection's flag.
+pub(crate) fn add_watches<'a>(
+    node: &Node,
+    worker: &Worker,
+    session: &mut Session,
+    keys: &mut Keys<'_>,
+    names: impl Iterator<Item = (usize, &'a [u8])>,
+) -> std::result::Result<Arc<WatchFlag>, CommandError> {
+    let slot = session.info.numbered.pinned().and_then(keyspace::Database::slot);
+    let has_claim = session.watch.as_ref().is_some_and(|watch| watch.claim.is_some());
+    let begin = |slot| node.watches.begin(slot, worker.now.mono());
     let claim = slot.filter(|_| !has_claim).map(begin).transpose()?;
-    let watch = cx.session.watch.get_or_insert_with(Watch::default);
+    let watch = session.watch.get_or_insert_with(Watch::default);
     watch.claim = claim.or(watch.claim.take());
-    for key in args.iter().skip(1) {
+    for (db, key) in names {
         if !watch.keys.entry(db).or_default().insert(key.to_vec()) {
             continue;
         }
-        let stripe = cx.keys.space().stripe_of(key);
-        let now = cx.keys.options.now.0;
-        cx.keys.held().stripe(stripe).watch(db, key, &watch.flag, now);
+        let (stripe, now) = (keys.space().stripe_of(key), keys.options.now.0);
+        keys.held().stripe(stripe).watch(db, key, &watch.flag, now);
         watch.bytes += key.len() + NAME_BYTES;
     }
-    lock(&cx.session.info.names).watch = Some(Arc::clone(&watch.flag));
-    cx.session.publish_state();
-    cx.reply.ok();
-    Ok(After::Done)
+    let flag = Arc::clone(&watch.flag);
+    lock(&session.info.names).watch = Some(Arc::clone(&flag));
+    session.publish_state();
+    Ok(flag)
 }
 
 /// UNWATCH

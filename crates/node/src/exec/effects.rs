@@ -50,7 +50,9 @@ impl Node {
         }
         keys.changes.dirty = 0;
         bump(&worker.stats.dirty, dirty + keys.changes.implied.len() as u64);
+        let logs_events = !keys.changes.events.is_empty() && !from_master && self.logs_events();
         if self.records(from_master) {
+            let alone = alone && !logs_events;
             // Keys whose time has come go everywhere, whatever a script says of its own effects.
             let effect = if worker.targets == Targets::NONE { &Effect::None } else { effect };
             self.collect(worker, keys.db, args, dirty, &keys.changes.implied, effect, alone);
@@ -84,7 +86,11 @@ impl Node {
                 ["migrate", "restore-asking", "trimslots"].iter().any(|name| args.is(0, name))
                     && event.class != EventClass::EXPIRED
             };
-            self.publish_moves(worker.settings.notify, &changes.events, is_move, own.id, own.after);
+            let notify = worker.settings.notify;
+            if logs_events {
+                crate::notify::log_events(notify, &changes.events, &mut worker.record);
+            }
+            self.publish_events(notify, &changes.events, logs_events, is_move, own.id, own.after);
         }
         if changes.flushed {
             if self.find_command(args).is_some_and(|command| command.spec.name == "flushall") {

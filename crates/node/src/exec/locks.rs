@@ -63,11 +63,16 @@ impl Node {
         self.find_stripes(command, args, |_| {})
     }
 
-    /// PUBLISH has no key, but a record for routers must not race with a change of role.
+    /// PUBLISH, SCRIPT LOAD and SCRIPT FLUSH have no key, but a record for routers must not race with a change of role.
     pub(super) fn mask_of_message(&self, command: &CommandEntry, args: &Args<'_>) -> StripeMask {
-        let needs_stripe = command.spec.group == Group::Pubsub
-            && self.replay.is_in_use()
-            && crate::replay::may_write(command, args);
+        let needs_stripe = match command.spec.group {
+            Group::Pubsub => self.replay.is_in_use() && crate::replay::may_write(command, args),
+            Group::Scripting => {
+                matches!(command.spec.name, "script|load" | "script|flush")
+                    && self.in_sync().is_on()
+            }
+            _ => false,
+        };
         if needs_stripe {
             StripeMask::of(self.keyspace.stripe_of(args.at(1)))
         } else {

@@ -39,7 +39,14 @@ impl KeysInTurns for Turns<'_> {
         if !changes.events.is_empty() {
             // Keys that were not there.
             let (id, out) = &mut self.own;
-            self.node.publish_events(self.options.notify, &changes.events, *id, out);
+            self.node.publish_events(
+                self.options.notify,
+                &changes.events,
+                false,
+                |_| false,
+                *id,
+                out,
+            );
         }
         Ok(())
     }

@@ -13,6 +13,9 @@ use resp::Args;
 use role::Hold;
 use structures::hash::hash_bytes;
 
+pub(crate) const NOT_APPOINTED: CommandError =
+    CommandError::new("NOREPLICAS not-appointed: This master is not serving yet.");
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Touches {
     Nothing,
@@ -32,8 +35,18 @@ fn touches(node: &Node, session: &Session, command: CommandRef, args: &Args<'_>)
                 .max()
                 .unwrap_or(Touches::Nothing)
         }
-        _ => touches_alone(node, command, args),
+        _ => match touches_alone(node, command, args) {
+            Touches::Nothing if is_about_shared_state(session, command) => Touches::Reads,
+            touches => touches,
+        },
     }
+}
+
+/// Whether a router's command reads no key, but only a serving master can answer it in a way that holds after a failover.
+fn is_about_shared_state(session: &Session, command: CommandRef) -> bool {
+    session.wants_marks
+        || (matches!(command.spec.name, "script|load" | "script|flush" | "script|exists")
+            && session.info.is_router.load(std::sync::atomic::Ordering::Relaxed))
 }
 
 fn touches_alone(node: &Node, command: CommandRef, args: &Args<'_>) -> Touches {
@@ -69,6 +82,12 @@ impl Node {
         command: CommandRef,
         args: &Args<'_>,
     ) -> Option<Admission> {
+        if !command.spec.flags.intersects(Flags::WRITE | Flags::READONLY)
+            && is_about_shared_state(session, command)
+            && self.turns_routers_away()
+        {
+            return Some(Admission::Refuse(CommandError::new(crate::redirect::NOT_MASTER)));
+        }
         let (access, is_paused) = (self.ha.access(), self.role().is_paused());
         if (access == Access::Serve && !is_paused)
             || (self.is_replica() && !self.role().is_handing_over())
@@ -84,9 +103,7 @@ impl Node {
             (_, Access::Hold)
                 if session.info.is_router.load(std::sync::atomic::Ordering::Relaxed) =>
             {
-                Some(Admission::Refuse(CommandError::new(
-                    "NOREPLICAS not-appointed: This master is not serving yet.",
-                )))
+                Some(Admission::Refuse(NOT_APPOINTED))
             }
             (_, Access::Hold) => hold(Hold::Unconfirmed),
             // A read could lengthen the log that the successor has to finish.
@@ -135,7 +152,7 @@ impl Node {
         }
         match touches(self, session, command, args) {
             Touches::Nothing => return,
-            Touches::Reads if reads_own_keys(command, args) => {
+            Touches::Reads if reads_own_keys(command, args) || session.wants_marks => {
                 worker.needs.copies = worker.needs.copies.max(gate.for_key_read());
             }
             Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),

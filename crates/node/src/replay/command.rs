@@ -3,19 +3,27 @@
 //! They exist only on connections that said `HELLO 2 ROUTER`, so they are in no command table. They need no permission, and pass by
 //! MULTI, subscriber mode and whatever applies to the next command, because they belong to the router and not to its client.
 
+use super::watch::Watched;
 use super::{any_stripe, wrap};
+use crate::client::Claim;
 use crate::connection::HoldReason;
 use crate::exec::LOADING;
 use crate::pubsub::Event;
 use crate::redirect::NOT_MASTER;
 use crate::{Mode, Next, Node, Session, Worker};
 use commands::CommandError;
-use keyspace::StripeMask;
-use replay::Resumed;
+use keyspace::{Held, Keys, Obstacle, StripeMask};
+use replay::{Flaw, Resumed};
 use resp::{Args, Reply};
+use std::sync::atomic::Ordering::Relaxed;
 
 const NOT_SYNC: CommandError =
     CommandError::new("ERR Subscribers can be resumed only in a group in sync mode.");
+pub(super) const BEGINNING: CommandError =
+    CommandError::new("TRYAGAIN The tenure is just beginning.");
+
+/// A connection's name is so much of the run ID, followed by the client ID.
+const RUN_BYTES: usize = 12;
 
 type Result<T = Next> = std::result::Result<T, CommandError>;
 
@@ -55,13 +63,17 @@ fn new_id(node: &Node) -> u64 {
 }
 
 /// Masters of one lineage hold all writes that their predecessors have acknowledged.
-fn lineage(
+pub(super) fn lineage(
     role::Appointment { ballot: [generation, ..], group, loss_epoch }: role::Appointment,
 ) -> String {
     format!("{:x}.{generation}.{loss_epoch}", group as u32)
 }
 
-impl Call<'_> {
+fn run_name(node: &Node) -> &str {
+    &node.run_id[..node.run_id.len().min(RUN_BYTES)]
+}
+
+impl<'a> Call<'a> {
     fn dispatch(mut self, args: &Args<'_>) -> Result {
         let number = |at: usize| {
             stdx::parse_u64(args.at(at)).filter(|n| *n < 1 << 61).ok_or(CommandError::NOT_INTEGER)
@@ -74,12 +86,16 @@ impl Call<'_> {
                 Ok(Next::Continue)
             }
             3 if args.is(1, "database") => self.about_databases(args),
+            3 if args.is(1, "id") => self.keep_id(args.at(2)),
+            3.. if args.is(1, "mark") && args.is(2, "watch") => Ok(self.mark(&args.tail(2))),
             _ if self.node.must_authenticate(self.session) => {
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
             3 if args.is(1, "open") => self.open(number(2)?),
             5 if args.is(1, "resume") => self.resume(number(2)?, number(3)?, number(4)?),
             3 if args.is(1, "inherit") => self.inherit(args.at(2)),
+            4.. if args.is(1, "watch") => self.watch(&args.tail(2)),
+            2 if args.is(1, "invalidate") => self.invalidate(),
             2 if args.is(1, "subscriber") => self.subscriber(),
             2 if args.is(1, "listen") => self.listen(None),
             4 if args.is(1, "listen") => self.listen(Some((number(2)?, number(3)?))),
@@ -104,19 +120,20 @@ impl Call<'_> {
         Ok(Next::Continue)
     }
 
-    /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, and the
-    /// lineage.
+    /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, the
+    /// lineage, and whether the group has flushed its scripts. That last element also shows that the node has MARK, WATCH, ID and INVALIDATE.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
-        let run = &node.run_id[..node.run_id.len().min(12)];
+        let run = run_name(node);
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
-        self.reply.array(5);
+        self.reply.array(6);
         self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
         self.reply.integer(earlier.is_some_and(|id| node.replay.has_dismissed(node, id)).into());
         self.reply.text(&node.ha.appointment().map(lineage).unwrap_or_default());
+        self.reply.integer(node.scripts.was_flushed_in_group().into());
         Ok(Next::Continue)
     }
 
@@ -126,18 +143,84 @@ impl Call<'_> {
         *numbering = self.node.replay.attach(&**info, user.name(), id, attempt);
     }
 
+    /// `ID connection` gives this connection the client ID of an earlier one, and answers whether it could.
+    fn keep_id(self, name: &[u8]) -> Result {
+        let (node, own) = (self.node, &self.session.info);
+        let (run, id) = name.split_at_checked(RUN_BYTES).ok_or(CommandError::SYNTAX)?;
+        let id = stdx::parse_i64(id).filter(|id| *id > 0).ok_or(CommandError::NOT_INTEGER)?;
+        // After the router's first HELLO, a command may be the client's own in a tunnel.
+        let is_believed = own.is_vouched_for && own.commands.load(Relaxed) <= 1;
+        let origin = Some(run).filter(|run| *run != run_name(node).as_bytes());
+        let claim = (is_believed && !node.replay.has_flaw(Flaw::NoClientId))
+            .then(|| node.clients.claim_id(own, id as u64, origin));
+        if let Some(Claim::Replaces(old)) = &claim
+            && !node.replay.has_dismissed(node, old.id)
+        {
+            // The router has lost that connection, which would stay subscribed until TCP gives up.
+            old.router.interrupt();
+            node.kill_client(old);
+        }
+        self.reply.integer(matches!(claim, Some(Claim::Granted | Claim::Replaces(_))).into());
+        Ok(Next::Continue)
+    }
+
+    /// `INVALIDATE` flushes the caches that depend on this connection through CLIENT TRACKING REDIRECT.
+    fn invalidate(self) -> Result {
+        if !self.node.replay.has_flaw(Flaw::NoInvalidation) {
+            self.node.invalidate_redirected(&self.session.info);
+        }
+        self.reply.ok();
+        Ok(Next::Continue)
+    }
+
+    /// `MARK WATCH key...` is the client's WATCH. In sync mode it answers a mark for each key.
+    fn mark(self, watch: &Args<'_>) -> Next {
+        self.session.wants_marks = true;
+        let next = self.node.handle(self.worker, self.session, watch, self.reply);
+        self.session.wants_marks = false;
+        next
+    }
+
+    /// `WATCH mark key...` watches each key as of its mark.
+    fn watch(mut self, pairs: &Args<'_>) -> Result {
+        let node = self.node;
+        let watched = Watched::parse(node, self.session, pairs)?;
+        if self.worker.mode == Mode::EventLoop && watched.is_long(node) {
+            return Ok(Next::Long);
+        }
+        let held = match self.hold(watched.stripes(node))? {
+            Ok(held) => held,
+            Err(obstacle) => return Ok(Next::Park(obstacle)),
+        };
+        self.if_serving(Needs::Reads, |call| {
+            let keys = Keys::new(held, 0, node.key_options(call.worker, call.session, false));
+            watched.restore(node, call.worker, call.session, keys, call.reply)
+        })
+    }
+
+    fn hold(&self, mask: StripeMask) -> Result<std::result::Result<Held<'a>, Obstacle>> {
+        match self.worker.mode {
+            _ if self.node.scripts.is_busy() => Err(self.node.scripts.busy_error()),
+            Mode::Blocking => Ok(Ok(self.node.keyspace.hold(mask))),
+            _ => Ok(self.node.keyspace.try_hold(mask)),
+        }
+    }
+
     /// Runs `work` under a stripe of a serving master. Its reply waits until the members have the whole log.
     fn while_serving(mut self, needs: Needs, work: impl FnOnce(&mut Self) -> Result<()>) -> Result {
-        let node = self.node;
-        let _held = match any_stripe(node) {
-            Some(held) => held,
-            None if node.scripts.is_busy() => return Err(node.scripts.busy_error()),
-            None if self.worker.mode == Mode::Blocking => node.keyspace.hold(StripeMask::of(0)),
-            None => match node.keyspace.try_hold(StripeMask::of(0)) {
-                Ok(held) => held,
-                Err(obstacle) => return Ok(Next::Park(obstacle)),
-            },
+        let held = match any_stripe(self.node) {
+            Some(held) => Ok(held),
+            None => self.hold(StripeMask::of(0))?,
         };
+        match held {
+            Ok(_held) => self.if_serving(needs, work),
+            Err(obstacle) => Ok(Next::Park(obstacle)),
+        }
+    }
+
+    /// The same for a caller that holds a stripe.
+    fn if_serving(&mut self, needs: Needs, work: impl FnOnce(&mut Self) -> Result<()>) -> Result {
+        let node = self.node;
         if node.turns_routers_away() {
             return Err(CommandError::new(NOT_MASTER));
         }
@@ -156,7 +239,7 @@ impl Call<'_> {
         if node.in_sync().is_on() {
             node.in_sync().add_write(&mut self.worker.needs.copies, &node.log);
         }
-        work(&mut self).map(|()| Next::Continue)
+        work(self).map(|()| Next::Continue)
     }
 
     /// `OPEN keep-ms` answers the ID of a new session, which this connection now uses with attempt 0.
@@ -192,7 +275,7 @@ impl Call<'_> {
         self.while_serving(Needs::Reads, |call| {
             let holds = match call.node.ha.appointment() {
                 _ if !call.node.in_sync().is_on() => false,
-                None => return Err(CommandError::new("TRYAGAIN The tenure is just beginning.")),
+                None => return Err(BEGINNING),
                 Some(own) if wanted.is_empty() => own.loss_epoch == 0,
                 Some(own) => lineage(own).as_bytes() == wanted,
             };

@@ -4,6 +4,7 @@
 //! Eviction gives each script a second chance, which approximates LRU without a write per call.
 
 use super::Script;
+use replay::ScriptChange;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,6 +15,8 @@ const EVALUATED_BYTES_MAX: u64 = 32 << 20;
 const EVALUATED_MIN: usize = 500;
 /// Charged for the compiled form of each, which outweighs a short source.
 const COMPILED_BYTES: u64 = 256;
+/// The most that a new replica gets at once, which is half of a machine's default backlog.
+const COPY_BYTES_MAX: u64 = 8 << 20;
 
 /// How a script came into the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub(super) struct Cache {
     pub(super) evicted: u64,
     /// Bytes of all scripts that were ever evicted.
     pub(super) evicted_bytes: u64,
+    /// The last SCRIPT FLUSH is in the group's log.
+    pub(super) was_flushed_in_group: bool,
 }
 
 fn bytes_of(script: &Script) -> u64 {
@@ -51,6 +56,11 @@ impl Cache {
         self.by_sha.get(sha).cloned()
     }
 
+    /// In the order of eviction.
+    pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = &Arc<Script>> {
+        self.evaluated.iter().chain(&self.loaded)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_sha.len()
     }
@@ -62,6 +72,8 @@ impl Cache {
                 && let Some(at) = self.evaluated.iter().position(|other| Arc::ptr_eq(other, known))
             {
                 self.evaluated_bytes -= charge_of(script);
+                known.is_loaded.store(true, Relaxed);
+                known.is_logged.store(false, Relaxed);
                 self.loaded.extend(self.evaluated.remove(at));
             }
             return;
@@ -78,6 +90,8 @@ impl Cache {
             self.evict();
         }
         script.is_evicted.store(false, Relaxed);
+        script.is_loaded.store(origin == Origin::Load, Relaxed);
+        script.is_logged.store(false, Relaxed);
         self.bytes += bytes_of(script);
         self.by_sha.insert(script.sha.clone(), Arc::clone(script));
         let queue = if origin == Origin::Eval { &mut self.evaluated } else { &mut self.loaded };
@@ -91,6 +105,8 @@ impl Cache {
             if !queue[0].is_used.swap(false, Relaxed) {
                 break;
             }
+            // Replicas do not see calls, so they evict it here.
+            queue[0].is_logged.store(false, Relaxed);
             queue.rotate_left(1);
         }
         let Some(script) = queue.pop_front() else { return };
@@ -104,8 +120,24 @@ impl Cache {
         self.evicted_bytes += bytes_of(&script);
     }
 
-    pub(super) fn clear(&mut self) {
-        *self =
-            Cache { evicted: self.evicted, evicted_bytes: self.evicted_bytes, ..Cache::default() };
+    pub(super) fn clear(&mut self, was_flushed_in_group: bool) {
+        let Cache { evicted, evicted_bytes, .. } = *self;
+        *self = Cache { evicted, evicted_bytes, was_flushed_in_group, ..Cache::default() };
+    }
+
+    /// The record that rebuilds the cache, unless it would be empty. Loaded and newer scripts are preferred.
+    pub(super) fn copy(&self) -> Option<Vec<u8>> {
+        let (mut changes, mut left) = (Vec::new(), COPY_BYTES_MAX);
+        for script in self.all().rev() {
+            match left.checked_sub(bytes_of(script)) {
+                Some(rest) => {
+                    left = rest;
+                    changes.push(script.as_change());
+                }
+                None => script.is_logged.store(false, Relaxed),
+            }
+        }
+        changes.extend(self.was_flushed_in_group.then_some(ScriptChange::Flush));
+        (!changes.is_empty()).then(|| ScriptChange::encode(changes.into_iter().rev()))
     }
 }

@@ -6,12 +6,14 @@
 //! keep values between calls, and run one at a time.
 
 mod cache;
+mod group;
 mod host;
 mod later;
 mod run;
 mod share;
 mod store;
 
+pub(crate) use group::flush;
 pub(crate) use later::Later;
 pub(crate) use run::{EvalBy, Evaluator, Found, Recent, declared, eval, fcall, load};
 pub(crate) use share::ScriptStart;

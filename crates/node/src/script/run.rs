@@ -166,31 +166,30 @@ impl Node {
 
 /// Compiles a script and keeps it in the cache.
 fn keep(cx: &mut NodeCtx<'_, '_>, body: &[u8], sha: String, origin: Origin) -> Result<Arc<Script>> {
-    let (flags, source) =
-        scripting::header::script(body).map_err(|text| CommandError::quoting(&[&text]))?;
-    let [beyond, heavy, is_used, is_evicted] = [false; 4].map(AtomicBool::new);
-    let (body, code_at) = (body.to_vec(), body.len() - source.len());
-    let script = Arc::new(Script { sha, body, code_at, flags, beyond, heavy, is_used, is_evicted });
-    let node = cx.node;
+    let (node, script) = (cx.node, Script::new(body, sha)?);
     Evaluator::of(cx)?.compiled(node, &script)?;
-    node.scripts.add(&script, origin, cache_bytes_max(cx));
+    node.scripts.add(&script, origin, cache_bytes_max(node));
     Ok(script)
 }
 
 /// The cache's part of its share of `maxmemory`: each worker has the scripts once more, compiled.
-fn cache_bytes_max(cx: &NodeCtx<'_, '_>) -> u64 {
-    let budget = &cx.worker.settings.memory;
+pub(super) fn cache_bytes_max(node: &Node) -> u64 {
+    let budget = &node.settings.load().memory;
     let share = budget.share().min(if budget.hard > 0 { budget.hard / 10 } else { u64::MAX });
-    (share / (1 + cx.node.workers() as u64)).max(2 << 20)
+    (share / (1 + node.workers() as u64)).max(2 << 20)
 }
 
 /// SCRIPT LOAD. Returns the script's SHA1.
 pub(crate) fn load(cx: &mut NodeCtx<'_, '_>, body: &[u8]) -> Result<String> {
     let sha = scripting::sha1_hex(body);
-    match cx.node.scripts.get(sha.as_bytes()) {
-        Some(known) => cx.node.scripts.add(&known, Origin::Load, cache_bytes_max(cx)),
-        None => _ = keep(cx, body, sha.clone(), Origin::Load)?,
-    }
+    let script = match cx.node.scripts.get(sha.as_bytes()) {
+        Some(known) => {
+            cx.node.scripts.add(&known, Origin::Load, cache_bytes_max(cx.node));
+            known
+        }
+        None => keep(cx, body, sha.clone(), Origin::Load)?,
+    };
+    super::group::share(cx, &script);
     Ok(sha)
 }
 
@@ -236,6 +235,7 @@ pub(crate) fn eval(
         Found::Unknown(_) if by == EvalBy::Sha => return Err(NO_SCRIPT),
         Found::Unknown(sha) => keep(cx, args.at(1), sha, Origin::Eval)?,
     };
+    super::group::share(cx, &script);
     Evaluator::of(cx)?;
     let Some(mut evaluator) = cx.worker.evaluator.take() else { return Err(NO_INTERPRETER) };
     let start = Start { name: &script.sha, flags: script.flags, read_only, script: Some(&script) };

@@ -4,6 +4,7 @@ use super::cache::{Cache, Origin};
 use super::{ABOUT, BUSY_EVAL, BUSY_FUNCTION};
 use crate::lock;
 use commands::CommandError;
+use replay::ScriptChange;
 use resp::OwnedArgs;
 use scripting::{Engine, Flags, Function, Kind, Library, Random};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,9 +30,40 @@ pub struct Script {
     pub(super) is_used: AtomicBool,
     /// It has left the cache.
     pub(super) is_evicted: AtomicBool,
+    /// It came by SCRIPT LOAD.
+    pub(super) is_loaded: AtomicBool,
+    /// This node has logged it, and its replicas are thought to have it still.
+    pub(super) is_logged: AtomicBool,
 }
 
 impl Script {
+    /// Reads a source's line of flags. Nothing is compiled.
+    pub(super) fn new(body: &[u8], sha: String) -> Result<Arc<Script>, CommandError> {
+        let (flags, source) =
+            scripting::header::script(body).map_err(|text| CommandError::quoting(&[&text]))?;
+        let [beyond, heavy, is_used, is_evicted, is_loaded, is_logged] = Default::default();
+        let (body, code_at) = (body.to_vec(), body.len() - source.len());
+        Ok(Arc::new(Script {
+            sha,
+            body,
+            code_at,
+            flags,
+            beyond,
+            heavy,
+            is_used,
+            is_evicted,
+            is_loaded,
+            is_logged,
+        }))
+    }
+
+    pub(super) fn as_change(&self) -> ScriptChange<'_> {
+        match self.is_loaded.load(Ordering::Relaxed) {
+            true => ScriptChange::Load(&self.body),
+            false => ScriptChange::Eval(&self.body),
+        }
+    }
+
     #[inline]
     pub(super) fn note_use(&self) {
         if !self.is_used.load(Ordering::Relaxed) {
@@ -146,7 +178,7 @@ pub struct ScriptMemory {
 /// Everything about scripts that workers share.
 #[derive(Default)]
 pub struct Scripts {
-    cache: Mutex<Cache>,
+    pub(super) cache: Mutex<Cache>,
     /// Grows when the cache is flushed: workers forget what they have compiled.
     pub(crate) epoch: AtomicU64,
     pub(crate) functions: Mutex<Functions>,
@@ -196,12 +228,6 @@ impl Scripts {
     /// Keeps a script, and evicts others to stay within `bytes_max`.
     pub(crate) fn add(&self, script: &Arc<Script>, origin: Origin, bytes_max: u64) {
         lock(&self.cache).add(script, origin, bytes_max);
-    }
-
-    /// Forgets all scripts.
-    pub fn flush(&self) {
-        lock(&self.cache).clear();
-        self.epoch.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Number of cached scripts, and their bytes.

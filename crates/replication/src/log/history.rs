@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Cursor, Log};
+use super::{Cursor, Inner, Log};
 use crate::replid::{ReplId, ReplIds};
+
+/// How many earlier histories a [`super::Bookmark`] may belong to.
+const ANCESTORS_MAX: usize = 16;
 
 /// Why a partial resynchronization is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +24,19 @@ pub enum PartialRefusal {
     Trimmed,
     /// More than there is.
     BeyondEnd,
+}
+
+impl Inner {
+    /// Begins a history that continues the present one.
+    fn continue_as(&mut self, replid: ReplId) {
+        let offset = self.store.end();
+        if self.active {
+            self.ancestors.insert(0, (self.ids.replid, offset));
+            self.ancestors.truncate(ANCESTORS_MAX);
+        }
+        self.ids.shift(replid, offset);
+        self.cursors.iter().for_each(|slot| slot.end_history(offset));
+    }
 }
 
 impl Log {
@@ -80,9 +96,7 @@ impl Log {
             inner.following = false;
             self.tenure.fetch_add(1, Ordering::AcqRel);
             inner.selected_db = None;
-            let offset = inner.store.end();
-            inner.ids.shift(new_replid, offset);
-            inner.cursors.iter().for_each(|slot| slot.end_history(offset));
+            inner.continue_as(new_replid);
             inner.ids
         })
     }
@@ -117,11 +131,9 @@ impl Log {
         self.change(|inner| {
             assert!(inner.following, "only a replica resumes");
             inner.active = true;
-            let offset = inner.store.end();
             match new_replid {
                 Some(id) if id != inner.ids.replid => {
-                    inner.ids.shift(id, offset);
-                    inner.cursors.iter().for_each(|slot| slot.end_history(offset));
+                    inner.continue_as(id);
                     true
                 }
                 _ => false,

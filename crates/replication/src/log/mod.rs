@@ -19,6 +19,7 @@
 //! The append-only file is a second kind of reader, see [`file`]: other bytes, the same order,
 //! positions of its own. [`Position`] carries both numbers.
 
+mod bookmark;
 mod cursor;
 mod file;
 mod history;
@@ -30,6 +31,7 @@ mod store;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+pub use bookmark::Bookmark;
 pub use cursor::{Cursor, CursorLost, CursorWatch};
 pub use file::{AppliedPart, FileBatch, FileCut, FilePiece, HistoryMark};
 pub use history::PartialRefusal;
@@ -166,6 +168,10 @@ struct Inner {
     cursors: Vec<Arc<CursorSlot>>,
     /// What the stream has selected; `None` makes the next record select.
     selected_db: Option<u32>,
+    /// Where this master's last SELECT ends.
+    selected_at: u64,
+    /// The earlier histories that the kept bytes continue, each with its end.
+    ancestors: Vec<(ReplId, u64)>,
     active: bool,
     /// A replica writes nothing of its own into the stream.
     following: bool,
@@ -189,6 +195,8 @@ impl Log {
             store: Store::new(0, backlog_bytes.max(BACKLOG_BYTES_MIN)),
             cursors: Vec::new(),
             selected_db: None,
+            selected_at: 0,
+            ancestors: Vec::new(),
             active: false,
             following: false,
             backlog_bytes,
@@ -680,7 +688,7 @@ impl Inner {
             && self.selected_db != Some(db)
         {
             self.store.push(record::Select::new(db).bytes(), epoch);
-            self.selected_db = Some(db);
+            (self.selected_db, self.selected_at) = (Some(db), self.store.end());
         }
         match large {
             Some(bytes) => self.store.push_block(bytes, epoch),
@@ -710,6 +718,7 @@ impl Inner {
             slot.lose();
         }
         self.store.reset(offset);
+        self.ancestors.clear();
         self.offset_in_file = 0;
         self.selected_db = None;
     }

@@ -263,7 +263,15 @@ impl EventLoop {
 
     fn tick(&mut self) {
         self.shared.log.tick();
-        self.shared.upstream.tick(&self.cx);
+        self.shared.upstream.tick(&self.cx, self.shared.poll.registry());
+        let unreachable = self.shared.upstream.unreachable.clone();
+        let longest_ms = unreachable.values().map(|since| self.cx.now.since(*since)).max();
+        self.cx.stats.unreachable_ms.set(longest_ms.unwrap_or(0));
+        for (node, since) in unreachable {
+            if self.cx.now.since(since) >= self.cx.settings.hold_timeout_ms {
+                self.for_each_client(|client, cx| client.session.give_up_on(cx, node, since));
+            }
+        }
         if self.index == 0 {
             self.follow_controls();
         }

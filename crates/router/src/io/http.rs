@@ -157,6 +157,11 @@ impl Source for Endpoint {
                 loops.total(|it| &it.subscriber_gaps),
             ),
             (
+                "lost_watches",
+                "Transactions aborted because their WATCH could not be restored",
+                loops.total(|it| &it.lost_watches),
+            ),
+            (
                 "limit_closes",
                 "Clients refused or disconnected by a limit",
                 loops.total(|it| &it.limit_closes),

@@ -112,6 +112,11 @@ impl Router {
         }
     }
 
+    /// For how long it has failed to reach a master that is not reported down, in milliseconds.
+    pub fn unreachable_ms(&self) -> u64 {
+        self.loops.0.iter().map(|it| it.stats.unreachable_ms.get()).max().unwrap_or(0)
+    }
+
     /// How to lead its clients elsewhere.
     pub fn steering(&self) -> &Steering {
         &self.credentials.steering

@@ -2,6 +2,8 @@
 //!
 //! The first link to a node starts a trunk, and its handshake shows which way applies. Until then links wait on channels that take no
 //! data. If another way applies, they fail with [`REROUTE`], and their clients connect again without their sessions noticing.
+//!
+//! Silence does not tell a dead trunk from a slow node. So a silent trunk is given up only once its node has answered on another.
 
 use super::credentials::Credentials;
 use super::socket::Socket;
@@ -64,6 +66,8 @@ struct Outbound {
     login: Option<Login>,
     is_readable: bool,
     has_hung_up: bool,
+    /// At the last tick, its node had answered on another trunk since this one became stale.
+    is_overtaken: bool,
 }
 
 impl Outbound {
@@ -88,6 +92,8 @@ pub struct Upstream {
     /// Each holds while the topology expects the same IDs at the address.
     shortcuts: BTreeMap<SocketAddr, (String, Shortcut)>,
     scratch: Vec<u8>,
+    /// The live masters that have answered on no trunk since one has failed or become stale, and since when.
+    pub unreachable: BTreeMap<SocketAddr, MonoMs>,
 }
 
 fn ids(cx: &Context, node: SocketAddr) -> String {
@@ -106,7 +112,16 @@ impl Upstream {
         controls: Arc<Controls>,
     ) -> Upstream {
         let (trunks, shortcuts, scratch) = (Slab::new(), BTreeMap::new(), vec![0; SCRATCH_BYTES]);
-        Upstream { selector, credentials, options, controls, trunks, shortcuts, scratch }
+        Upstream {
+            selector,
+            credentials,
+            options,
+            controls,
+            trunks,
+            shortcuts,
+            scratch,
+            unreachable: BTreeMap::new(),
+        }
     }
 
     /// Connects a link of the client with this address. Its events carry `token`.
@@ -167,7 +182,9 @@ impl Upstream {
             Some((at, _)) => at,
             None => {
                 let socket =
-                    self.dial(registry, node, Token(TOKEN_BASE + self.trunks.vacant_key()))?;
+                    self.dial(registry, node, Token(TOKEN_BASE + self.trunks.vacant_key()));
+                let socket =
+                    socket.inspect_err(|_| _ = self.unreachable.entry(node).or_insert(now))?;
                 let (timeout_ms, mut request) =
                     (self.options.heartbeat_timeout.to_string(), Buffer::default());
                 request.extend(&frame::command(["ROUTER", "CHANNELS", VERSION, &timeout_ms, &ids]));
@@ -179,6 +196,7 @@ impl Upstream {
                     login: None,
                     is_readable: false,
                     has_hung_up: false,
+                    is_overtaken: false,
                 })
             }
         };
@@ -211,6 +229,13 @@ impl Upstream {
         trunks.retain(|_, outbound| {
             let result = self.read(now, outbound);
             has_more |= outbound.is_readable;
+            match &result {
+                Err(error) if error.kind() == REROUTE => {
+                    _ = self.unreachable.remove(&outbound.node)
+                }
+                Err(_) => _ = self.unreachable.entry(outbound.node).or_insert(now),
+                Ok(()) => {}
+            }
             if let Err(error) = &result
                 && ![REROUTE, ErrorKind::UnexpectedEof].contains(&error.kind())
             {
@@ -273,8 +298,49 @@ impl Upstream {
         Err(REROUTE.into())
     }
 
+    /// Asks quiet trunks for a sign of life, drops the dead ones, and tries a new one to each master that does not answer.
+    fn check_trunks(&mut self, cx: &Context, registry: &Registry) {
+        let mut heard = BTreeMap::<SocketAddr, MonoMs>::new();
+        for (_, Outbound { node, trunk, .. }) in &self.trunks {
+            let latest = heard.entry(*node).or_default();
+            *latest = trunk.heard_at().max(*latest);
+            if trunk.is_used() {
+                trunk.probe(cx.now, QUIET_MS / 2);
+            }
+        }
+        self.trunks.retain(|_, outbound| {
+            let stale_at = outbound.trunk.unanswered_since().map(|since| since + STALE_MS);
+            let stale_at = stale_at.filter(|time| *time <= cx.now);
+            if let Some(time) = stale_at {
+                self.unreachable.entry(outbound.node).or_insert(time);
+            }
+            // A node that was stalled answers on all its trunks before the next tick.
+            let is_overtaken = stale_at.is_some_and(|time| time <= heard[&outbound.node]);
+            let is_dead =
+                std::mem::replace(&mut outbound.is_overtaken, is_overtaken) && is_overtaken;
+            if is_dead {
+                log::warning(&format!(
+                    "Node {}: replacing a connection that has gone silent",
+                    outbound.node
+                ));
+            }
+            !is_dead
+        });
+        self.unreachable.retain(|node, since| {
+            heard.get(node).is_none_or(|time| time < since)
+                && cx.topology.live_masters().any(|master| master == *node)
+        });
+        for node in Vec::from_iter(self.unreachable.keys().copied()) {
+            // After an error the next tick tries again.
+            _ = self
+                .trunk_to(cx.now, registry, node, ids(cx, node))
+                .map(|trunk| trunk.probe(cx.now, 0));
+        }
+    }
+
     /// Call it about once a second.
-    pub fn tick(&mut self, cx: &Context) {
+    pub fn tick(&mut self, cx: &Context, registry: &Registry) {
+        self.check_trunks(cx, registry);
         self.shortcuts.retain(|node, _| cx.topology.is_master(*node));
         let mut kept = Vec::new();
         self.trunks.retain(|_, outbound| {

@@ -20,11 +20,13 @@ pub struct Blocking {
     last_ids: BTreeMap<usize, Vec<u8>>,
     /// The user may not ask for a stream's last ID.
     is_denied: bool,
+    /// Two masters have failed with the command in flight.
+    pub is_bounded: bool,
 }
 
 impl Blocking {
     pub fn begin(&mut self, now: MonoMs) {
-        self.since = now;
+        (self.since, self.is_bounded) = (now, false);
         self.last_ids.clear();
     }
 
@@ -122,6 +124,7 @@ impl Session {
                 None => {}
             }
         }
+        has_changed |= blocking.is_bounded && super::resume::bound_count(&mut words);
         has_changed.then(|| frame::command(words))
     }
 }

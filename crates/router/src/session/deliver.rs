@@ -76,6 +76,7 @@ impl Session {
                 let queued = std::mem::take(&mut transaction.queued);
                 (self.state.transaction, self.state.watch, self.state.caching) = (None, None, None);
                 for ((command, args), result) in queued.iter().zip(frame::elements(reply)) {
+                    self.settle_script(cx, command, &args.as_args(), result);
                     if command.kind.changes_state() && !frame::is_error(result) {
                         self.apply(cx, command.kind, &args.as_args());
                     }
@@ -88,6 +89,9 @@ impl Session {
                 let is_harmless =
                     error.starts_with(b"ERR MULTI calls") || error.starts_with(b"ERR WATCH inside");
                 transaction.has_error |= !is_harmless;
+            }
+            (None, _) if !command.kind.changes_state() => {
+                self.settle_script(cx, command, &args.as_args(), reply)
             }
             (None, Some(_)) => {}
             (_, None) => self.apply(cx, command.kind, &args.as_args()),
@@ -124,7 +128,8 @@ impl Session {
                 Kind::Auth | Kind::Hello => {
                     link.send_setup(Setup::Login, &frame::command(args.iter()))
                 }
-                Kind::Setting | Kind::Tracking => {
+                Kind::Tracking => link.send_setup(Setup::Tracking, &frame::command(args.iter())),
+                Kind::Setting => {
                     link.send_setup(Setup::Restore, &frame::command(args.iter()));
                 }
                 Kind::Reset => link.health = Health::Broken,

@@ -5,6 +5,7 @@
 //!
 //! A blocked pop may be served at any moment, so closing its link could lose an element. Instead the router *recalls* it, by ending
 //! only the link's output. The node then sends the reply, or refuses the command, or closes the link, which a resume settles.
+//! A client that has only closed its sending side still reads, so its pop gets one attempt, which ends if it has to block.
 
 use super::{Context, Session};
 use crate::buffer::Buffer;
@@ -54,6 +55,17 @@ impl Session {
         }
     }
 
+    /// Whether a request may block, and is not to be sent because the input has ended.
+    #[inline]
+    pub(super) fn is_abandoned(&self, number: usize) -> bool {
+        self.input_ended_at.is_some() && {
+            let request = &self.queue[number];
+            let has_had_attempt = request.is_replay && request.redirect.is_none();
+            request.traits.may_block
+                && (self.is_stopping || self.halted.is_some() || has_had_attempt)
+        }
+    }
+
     /// The start of a step after the input has ended.
     pub(super) fn give_up_held_requests(&mut self, cx: &Context) {
         if self.held_since.is_some_and(|since| cx.now.since(since) >= GIVEN_UP_MS)
@@ -66,17 +78,22 @@ impl Session {
     /// The end of such a step.
     pub(super) fn wind_down(&mut self, cx: &Context, ended_at: MonoMs) {
         if self.queue.may_block() {
-            self.halt(cx, Halt::InputEnded);
+            let is_late = self.queue.in_flight() > 0 && cx.now.since(self.sent_at) >= GIVEN_UP_MS;
+            let recalls = is_late || self.is_abandoned(self.queue.numbers().start);
+            if recalls {
+                self.halt(cx, Halt::InputEnded);
+            }
             // A reply that has begun to arrive needs no recall.
             let blocked = self
                 .links
                 .iter_mut()
                 .filter(|link| !link.is_idle() && !link.is_streaming && link.input.is_empty());
             for link in blocked {
-                link.end = Some(End::Recall);
+                link.end = Some(if recalls { End::Recall } else { End::AfterRequests });
                 link.retire(cx);
             }
-        } else if self.backoff.is_active(cx.now) || cx.topology.masters().is_empty() {
+        }
+        if self.backoff.is_active(cx.now) || cx.topology.masters().is_empty() {
             self.halt_if_input_ended(cx);
         }
         if self.halted.is_some() {

@@ -8,11 +8,9 @@ use super::setup::Setup;
 use super::{Context, Session};
 use crate::command::{Kind, Topic};
 use crate::frame;
+use keyspace::KeyEvent;
 use resp::{Args, Protocol};
 use std::collections::BTreeSet;
-
-/// How the channels of keyspace notifications start.
-const STARTS: [&[u8]; 2] = [b"__key", b"__subkey"];
 
 const UNSUPPORTED: &str = "ERR Keyspace notifications through the router need Redoubt 0.2.0 or later on every master of the cluster";
 
@@ -30,16 +28,12 @@ pub struct Events {
 
 /// Whether a channel or pattern can match nothing but keyspace notifications.
 fn is_for_notifications(name: &[u8]) -> bool {
-    STARTS.iter().any(|start| name.starts_with(start))
+    KeyEvent::may_match(name, false)
 }
 
 /// Whether it can match them at all.
 pub fn may_be_notified(topic: Topic, name: &[u8]) -> bool {
-    let is_wild = |byte: &u8| topic == Topic::Pattern && b"*?[\\".contains(byte);
-    let literal = name.iter().position(is_wild).map(|end| &name[..end]);
-    topic != Topic::Shard
-        && (is_for_notifications(name)
-            || literal.is_some_and(|literal| STARTS.iter().any(|start| start.starts_with(literal))))
+    topic != Topic::Shard && KeyEvent::may_match(name, topic == Topic::Pattern)
 }
 
 impl Link {

@@ -3,9 +3,7 @@
 mod cluster;
 mod transaction;
 
-use super::lease::{self, Pool};
 use super::queue::{Completion, Finish, Traits};
-use super::setup::Setup;
 use super::state::ReplyMode;
 use super::{Context, Session};
 use crate::cluster::{Merge, Part, Plan};
@@ -16,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const MOVING_IN: &str = "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.";
 
-const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
+pub(super) const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
 
 const NO_DATA_NODE: &str = "ERR This port belongs to a router, which a sentinel must not monitor.";
 
@@ -29,6 +27,8 @@ struct Call<'a> {
     command: &'static Command,
     args: Args<'a>,
     traits: Traits,
+    /// Its reply decides whether the router's store of scripts changes.
+    changes_scripts: bool,
 }
 
 impl Call<'_> {
@@ -73,7 +73,7 @@ impl Session {
         (self.input, self.decoder) = (input, decoder);
     }
 
-    fn await_link(&mut self) {
+    pub(super) fn await_link(&mut self) {
         self.queue.push(Traits::LOCAL, None, &[], 0, Finish::Relay);
         self.queue.seal();
     }
@@ -97,7 +97,8 @@ impl Session {
         if self.is_tunnel || (!cx.settings.is_cluster && self.needs_tunnel(command, &args)) {
             return self.tunnel(cx, command, &args);
         }
-        let call = Call { command, args, traits: self.traits(command, &args) };
+        let mut call =
+            Call { command, args, traits: self.traits(command, &args), changes_scripts: false };
         let Traits { kind, may_block, .. } = call.traits;
         let runs_alone = may_block
             || kind.changes_state()
@@ -106,10 +107,9 @@ impl Session {
         if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
             return false;
         }
-        if matches!(command.kind, Kind::Script | Kind::Global)
-            && !self.note_scripts(cx, command, &args)
-        {
-            return false;
+        if matches!(command.kind, Kind::Script | Kind::Global) {
+            let Some(changes) = self.prepare_scripts(cx, command, &args) else { return false };
+            call.changes_scripts = changes;
         }
         if may_block {
             self.blocking.begin(cx.now);
@@ -129,6 +129,9 @@ impl Session {
                 transaction.is_doomed = true;
             }
             self.answer(call, &frame::error_reply(error));
+        }
+        if call.changes_scripts {
+            self.scripts.settled_at = self.queue.numbers().end;
         }
         if runs_alone {
             self.queue.seal();
@@ -157,6 +160,7 @@ impl Session {
                 is_unlogged: command.is_unlogged(),
                 uses_database: command.uses_database(),
                 kills: command.kills(),
+                names_clients: command.names_clients(args),
                 ..traits
             },
         }
@@ -164,7 +168,8 @@ impl Session {
 
     /// The error is the client's reply.
     fn dispatch(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
-        let Call { command, args, traits } = call;
+        let Call { command, args, traits, .. } = call;
+        self.identity.is_known |= command.tells_id();
         match traits.kind {
             _ if self.is_guarded && command.is_protected(&args) => return Err(LOCAL_ONLY.into()),
             _ if command.kind == Kind::Admin
@@ -238,7 +243,10 @@ impl Session {
     }
 
     fn finish(&self, call: Call<'_>) -> Finish {
-        if call.traits.kind.changes_state() || self.state.transaction.is_some() {
+        if call.traits.kind.changes_state()
+            || call.changes_scripts
+            || self.state.transaction.is_some()
+        {
             Finish::Complete(Box::new(Completion { merge: Merge::First, change: call.change() }))
         } else {
             Finish::Relay
@@ -257,53 +265,6 @@ impl Session {
         let last = self.queue.numbers().end - 1;
         self.queue[last].finish =
             Finish::Complete(Box::new(Completion { merge: plan.merge, change }));
-    }
-
-    /// Whether replies can no longer be counted after this command.
-    fn needs_tunnel(&self, command: &Command, args: &Args<'_>) -> bool {
-        match command.kind {
-            Kind::Tunnel if self.needs_login() => false,
-            Kind::Tunnel => {
-                command.spec.name != "script|debug" || args.is(2, "yes") || args.is(2, "sync")
-            }
-            _ if self.state.transaction.is_none() => false,
-            // Inside MULTI, these add elements to EXEC's reply or omit some.
-            Kind::Subscribe(_) => args.len() > 1,
-            Kind::Unsubscribe(_) => args.len() > 2 || !self.state.subscriptions.is_empty(),
-            Kind::Reply => args.is(2, "off") || args.is(2, "skip"),
-            _ => false,
-        }
-    }
-
-    fn tunnel(&mut self, cx: &Context, command: &Command, args: &Args<'_>) -> bool {
-        if !self.is_tunnel {
-            if !self.queue.is_empty() {
-                return false;
-            }
-            let Some(link) = self.links.first_mut().filter(|link| link.is_ready()) else {
-                self.await_link();
-                return false;
-            };
-            if std::mem::take(&mut link.is_subscriber) || link.lease.is_some() {
-                link.end_lease().into_iter().for_each(|lease| Pool::put(cx, lease));
-                link.send_setup(Setup::Ignore, &lease::command("PLAIN", &[]));
-                self.await_link();
-                return false;
-            }
-            self.output.extend(&std::mem::take(&mut link.input));
-            self.is_tunnel = true;
-            cx.stats.tunnels.increment();
-            if self.state.watch.is_some_and(|watch| watch.node.is_none())
-                || self.state.transaction.as_ref().is_some_and(|open| open.is_doomed)
-            {
-                self.disconnect("its transaction can no longer be aborted");
-            }
-        }
-        if self.is_guarded && command.is_protected(args) {
-            self.disconnect(LOCAL_ONLY);
-        }
-        self.links[0].write(&frame::command(args.iter()));
-        true
     }
 }
 

@@ -37,6 +37,8 @@ pub enum Step {
     Reclaim,
     Resume,
     Listen,
+    Watch,
+    Id,
     /// Makes WAIT count the earlier writes to this slot's shard.
     Inherit(u16),
     /// The last ID of the stream whose `$` is this argument of XREAD.
@@ -52,6 +54,10 @@ pub struct Offer {
     pub connection: Vec<u8>,
     /// Changes when acknowledged writes may have been lost. Empty if unknown.
     pub lineage: Vec<u8>,
+    /// In sync mode it logs scripts and keyspace events, and restores watches and client IDs. Releases before 0.4.0 do not.
+    pub keeps_state: bool,
+    /// Its script cache has followed the group's since a SCRIPT FLUSH.
+    pub has_flushed_scripts: bool,
     /// When the link may next ask for the offer or for a session.
     ask_at: MonoMs,
     /// A pooled session was unknown, so the others may be too.
@@ -301,7 +307,9 @@ impl Session {
             Step::Offer => self.on_offer(cx, at, reply),
             Step::Open | Step::Reclaim => self.on_session(cx, at, refusal.is_some(), reply),
             Step::Resume => self.on_resume(cx, at, refusal.is_some(), reply),
-            Step::Listen => return self.on_listen(cx, refusal.is_some(), reply),
+            Step::Watch => self.on_watch_restored(cx, at, refusal.is_some(), reply),
+            Step::Id => self.on_id(cx, reply),
+            Step::Listen => return self.on_listen(cx, at, refusal.is_some(), reply),
             Step::Inherit(_) if refusal.is_some() || reply.starts_with(b"-BUSY ") => {
                 self.backoff.fail(cx.now)
             }
@@ -324,7 +332,10 @@ impl Session {
         };
         let text = |frame| frame::string(frame).unwrap_or_default().to_vec();
         let is_sync = frame::string(mode) == Some(b"sync");
+        let flushed = frame::elements(reply).nth(5).and_then(frame::integer);
         let mut offer = Offer {
+            keeps_state: flushed.is_some(),
+            has_flushed_scripts: is_sync && flushed == Some(1),
             is_sync,
             shard: text(shard),
             connection: text(connection),
@@ -335,6 +346,10 @@ impl Session {
         };
         if !offer.allows(cx.settings.replay) {
             offer.ask_at = cx.now + RETRY_MS;
+        }
+        self.identity.note_offer(cx, &offer);
+        if offer.has_flushed_scripts {
+            link.gate.cancel(Setup::LoggedScript);
         }
         link.offer = Some(Box::new(offer));
         if was_broken && frame::integer(was_dismissed) == Some(1) {

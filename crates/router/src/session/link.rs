@@ -1,16 +1,14 @@
 //! A session's connections to nodes: which one a request takes, and when one is given up.
 
-use super::ending::{End, Halt};
+use super::ending::End;
 use super::lease::{Lease, Offer};
 use super::resume::Broken;
 use super::setup::{Gate, Setup};
 use super::{Context, HIGH_WATER, Pace, Session};
 use crate::buffer::Buffer;
-use crate::command::Topic;
 use crate::frame::Framer;
 use crate::replay::Status;
 use keyspace::Database;
-use resp::Protocol;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use stdx::MonoMs;
@@ -298,6 +296,22 @@ impl Session {
         }
     }
 
+    /// A master that is not reported down has been out of this router's reach `since` then, which is at least the hold timeout.
+    pub fn give_up_on(&mut self, cx: &Context, node: SocketAddr, since: MonoMs) {
+        let link = self.links.iter_mut().find(|link| link.node == node);
+        if link.as_ref().is_some_and(|link| link.has_served && link.heard_at > since) {
+            return;
+        }
+        let is_concerned = link.is_some() || !cx.settings.is_cluster;
+        if let Some(link) = link.filter(|link| link.health == Health::Serving) {
+            (link.health, link.heard_at) = (Health::Suspect { grace_ms: 0 }, since);
+        }
+        // A client that only listens has no request that could time out.
+        if is_concerned && (!self.state.subscriptions.is_empty() || self.state.tracking.is_some()) {
+            self.disconnect("the router cannot reach the master, which others can");
+        }
+    }
+
     /// The connection has failed or the node has closed it. All its input has been received.
     pub fn link_closed(&mut self, cx: &Context, at: usize) {
         let link = &self.links[at];
@@ -343,7 +357,10 @@ impl Session {
         if link.is_streaming {
             self.disconnect("the node's connection was lost in the middle of a reply");
         }
-        self.halt_if_input_ended(cx);
+        // A blocking command that has its reply lets the rest of the pipeline run.
+        if link.end.is_none() || !link.is_idle() {
+            self.halt_if_input_ended(cx);
+        }
         self.forget_state_on(cx, &link);
     }
 
@@ -360,7 +377,7 @@ impl Session {
             state.subscriptions.insert(topic, &name, None);
         }
         if let Some(watch) = &mut state.watch {
-            watch.node.take_if(|node| *node == link.node);
+            watch.leave(link.node);
         }
         if let Some(transaction) = &mut state.transaction {
             transaction.is_doomed |= transaction.has_error;
@@ -369,22 +386,7 @@ impl Session {
         if !link.has_served {
             return;
         }
-        // Clients flush their caches when either of these connections closes.
-        if state.tracking.as_ref().is_some_and(|tracking| tracking.is_redirected)
-            || state.subscriptions.of(Topic::Channel).contains_key(&b"__redis__:invalidate"[..])
-        {
-            let reason = "CLIENT TRACKING REDIRECT depends on a client ID of the former master";
-            self.halt(cx, Halt::Disconnect(reason));
-        }
+        self.close_if_id_is_lost(cx);
         self.invalidate_cache();
-    }
-
-    pub(super) fn invalidate_cache(&mut self) {
-        if self.state.tracking.is_some()
-            && self.state.protocol == Protocol::Resp3
-            && !self.is_closed
-        {
-            self.push(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
-        }
     }
 }

@@ -24,6 +24,7 @@ mod deliver;
 mod drain;
 mod ending;
 mod events;
+mod identity;
 mod intake;
 mod invariants;
 mod lease;
@@ -40,7 +41,9 @@ mod state;
 mod subscriber;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod wait;
+mod watch;
 
 pub use drain::Drain;
 pub use ending::End;
@@ -138,6 +141,8 @@ pub struct Session {
     is_starved: bool,
     /// Requests and replies pass through unmatched, and the session ends with its link.
     is_tunnel: bool,
+    /// The node has yet to answer the command that began the tunnel.
+    is_tunnel_pending: bool,
     is_closed: bool,
     /// When the client stopped sending.
     input_ended_at: Option<MonoMs>,
@@ -166,7 +171,8 @@ pub struct Session {
     place: Option<subscriber::Place>,
     events: events::Events,
     blocking: blocking::Blocking,
-    scripts: scripts::Scripts,
+    scripts: scripts::Used,
+    identity: identity::Identity,
     has_lost_link: bool,
     /// The last one that it has complied with.
     stage: Option<Arc<topology::Stage>>,
@@ -195,6 +201,7 @@ impl Session {
             self.refuse_suspects(cx);
             self.take_requests(cx);
             self.restore(cx);
+            self.restore_watch(cx);
             self.send(cx);
             if !self.queue.can_deliver() {
                 break;

@@ -27,6 +27,8 @@ pub struct Traits {
     pub uses_database: bool,
     /// See [`Command::kills`].
     pub kills: bool,
+    /// See [`Command::names_clients`].
+    pub names_clients: bool,
     /// CLIENT REPLY suppresses its reply.
     pub is_silent: bool,
 }
@@ -41,6 +43,7 @@ impl Traits {
         is_unlogged: false,
         uses_database: false,
         kills: false,
+        names_clients: false,
         is_silent: false,
     };
 }

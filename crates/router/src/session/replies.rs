@@ -4,7 +4,7 @@ use super::link::{Expected, Health};
 use super::queue::{Finish, Redirect, Traits};
 use super::send::RESUBSCRIBE_MS;
 use super::setup::Setup;
-use super::state::{Transaction, Watch};
+use super::state::Transaction;
 use super::{Context, Session};
 use crate::buffer::Buffer;
 use crate::cluster::transaction;
@@ -27,9 +27,9 @@ impl Session {
         self.links[at].heard_at = cx.now;
         let mut input = std::mem::take(&mut self.links[at].input);
         if self.is_tunnel {
-            self.output.extend(&input);
-            input.consume(input.len());
-        } else if self.read_frames(cx, at, &mut input).is_err() {
+            self.receive_in_tunnel(cx, &mut input);
+        }
+        if !self.is_tunnel && self.read_frames(cx, at, &mut input).is_err() {
             self.warning = Some(format!("{} does not answer in RESP", self.links[at].node));
             self.links[at].health = Health::Broken;
         }
@@ -263,13 +263,7 @@ impl Session {
         let node = Some(link.node);
         match request.traits.kind {
             _ if frame::is_error(request.reply()) => {}
-            Kind::Watch => {
-                link.is_watching = true;
-                let known_owner = request.slot.map_or(node, |slot| cx.topology.owner(slot));
-                let watch =
-                    self.state.watch.get_or_insert(Watch { slot: request.slot, known_owner, node });
-                watch.node.take_if(|watcher| *watcher != link.node);
-            }
+            Kind::Watch => self.on_watch(cx, at, number),
             Kind::Exec => link.is_watching = false,
             // A node with `cluster-databases` has really selected one, and the user may lack the permission to go back.
             Kind::Select if cx.settings.is_cluster && !link.knows_databases => {

@@ -5,7 +5,7 @@
 
 mod crashes;
 
-pub use crashes::Losses;
+pub use crashes::{Losses, bound_count};
 
 use super::lease::{Lease, Pool, Step};
 use super::link::{Expected, Health, Link};
@@ -153,7 +153,9 @@ impl Session {
             // This link has restored what these replies are about to end.
             self.links[at].retire(cx);
         }
+        self.scripts.is_recovering = true;
         self.settle_orphans(cx, at, &requests, &stored);
+        self.scripts.is_recovering = false;
     }
 
     fn settle_orphans(
@@ -184,6 +186,7 @@ impl Session {
         if has_replies {
             // This master does not know that the client has read these keys.
             self.invalidate_cache();
+            self.invalidate_redirected(at);
         }
     }
 

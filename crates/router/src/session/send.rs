@@ -3,7 +3,6 @@
 use super::link::{Expected, Sent};
 use super::queue::{Finish, Request};
 use super::setup::Setup;
-use super::state::Watch;
 use super::{Context, Pace, Session};
 use crate::cluster::{Layout, UNCONFINED, guard};
 use crate::command::Kind;
@@ -14,7 +13,8 @@ use stdx::MonoMs;
 const BACKOFF_MS_MAX: u64 = 200;
 /// Failures that are further apart than this are separate incidents.
 const INCIDENT_MS: u64 = 1000;
-/// Where subscribers cannot resume, publishing waits this long after a failover, so that they reach the new master first.
+/// Where subscribers cannot resume, publishing waits this long after a failover, so that they reach the new master first. So do
+/// commands that name other clients.
 pub const RESUBSCRIBE_MS: u64 = 250;
 
 /// The pause before the next connection attempt or replay.
@@ -49,7 +49,7 @@ impl Session {
             && self.halted.is_none()
             && let Some(number) = self.queue.next_unsent()
             && !self.must_await_earlier(cx, number)
-            && !(self.input_ended_at.is_some() && self.queue[number].traits.may_block)
+            && !self.is_abandoned(number)
         {
             if let Some(reply) = self.own_answer(cx, number) {
                 if number != self.queue.numbers().start {
@@ -140,15 +140,20 @@ impl Session {
         let is_opening = self.is_opening_transaction();
         let (request, state) = (&self.queue[number], &mut self.state);
         match request.traits.kind {
-            Kind::Exec if !is_opening && state.transaction.as_ref()?.is_doomed => Some(
-                frame::error_reply("EXECABORT Transaction discarded because of previous errors."),
-            ),
-            Kind::Exec => {
-                let owner = cx.topology.owner(request.slot.unwrap_or(0));
-                let Watch { node, known_owner, .. } = state.watch?;
-                let has_moved = node != owner && (node.is_none() || known_owner != owner);
-                // A refused EXEC has ended the watch.
-                let is_lost = has_moved || request.is_replay;
+            Kind::Exec if is_opening || state.transaction.is_some() => {
+                let is_lost = state.watch.as_mut().is_some_and(|watch| watch.is_lost(cx));
+                if state
+                    .transaction
+                    .as_ref()
+                    .is_some_and(|it| it.is_doomed || (is_lost && it.has_error))
+                {
+                    return Some(frame::error_reply(
+                        "EXECABORT Transaction discarded because of previous errors.",
+                    ));
+                }
+                if is_lost && number == self.queue.numbers().start {
+                    cx.stats.lost_watches.increment();
+                }
                 is_lost.then(|| frame::reply(state.protocol, resp::Reply::null_array))
             }
             Kind::Wait if state.writes.report_doubt() => {
@@ -176,7 +181,9 @@ impl Session {
         let request = &self.queue[number];
         let traits = request.traits;
         let after_failure = request.is_replay.then_some(self.backoff.until);
-        let watcher = self.state.watch.filter(|_| traits.kind == Kind::Exec).and_then(|it| it.node);
+        let commits = traits.kind == Kind::Exec
+            && (self.state.transaction.is_some() || self.is_opening_transaction());
+        let watcher = self.state.watch.as_ref().filter(|_| commits).and_then(|it| it.node);
         let at = match request.redirect.as_ref().map(|redirect| redirect.node).or(watcher) {
             Some(node) => self.link_to(cx, node)?,
             None => self.link_for(cx, request.slot)?,
@@ -190,11 +197,15 @@ impl Session {
             return None;
         }
         let after_failover =
-            cx.failover_at.filter(|_| traits.publishes && !self.links[at].resumes_subscribers(cx));
+            cx.failover_at.filter(|_| match self.links[at].resumes_subscribers(cx) {
+                true => traits.names_clients,
+                false => traits.publishes,
+            });
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
         (self.links[at].is_ready()
             && not_before.is_none_or(|time| self.is_due(cx, time))
             && (traits.kind != Kind::Wait || self.inherit_writes(cx, at))
+            && (!commits || self.watches_on(cx, at))
             && (!traits.is_write || self.lease_for_write(cx, at)))
         .then_some(at)
     }
@@ -215,12 +226,15 @@ impl Session {
             .take_if(|_| traits.kind == Kind::Reset && cx.settings.spread.is_some());
         let changed = if self.queue[number].needs_help && !link.knows_databases {
             let scripts = lock(&cx.common.scripts);
-            let guarded =
-                guard::rewrite(database, self.queue.bytes(number), |hash| scripts.source(hash));
+            let guarded = guard::rewrite(database, self.queue.bytes(number), |hash| {
+                scripts.source(hash).or_else(|| self.queued_source(hash))
+            });
             if guarded.is_none() {
                 return self.queue.settle(number, &frame::error_reply(UNCONFINED));
             }
             guarded
+        } else if traits.kind == Kind::Watch {
+            self.ask_for_marks(number, at)
         } else {
             traits.may_block.then(|| self.prepare_blocking(cx, number, at)).flatten()
         };
@@ -299,6 +313,12 @@ impl Session {
         };
         for index in &replayed {
             self.queue[first + index].is_replay = true;
+            // A refused EXEC has ended the watch on its node.
+            if self.queue[first + index].traits.kind == Kind::Exec
+                && let Some(watch) = &mut self.state.watch
+            {
+                watch.node = None;
+            }
             self.queue.set_status(first + index, Status::Unsent);
         }
         for number in self.queue.numbers() {

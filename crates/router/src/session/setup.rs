@@ -31,9 +31,15 @@ pub enum Setup {
     Verify,
     /// Must succeed.
     Restore,
+    /// The same for CLIENT TRACKING on another shard than the one that has answered the client.
+    Tracking,
     Subscribe(Topic),
     /// Subscribes to a node's keyspace notifications.
     Events,
+    /// Loads a script that the group has logged, in case the group has lost its cache.
+    LoggedScript,
+    /// Asks a shard for a script's source.
+    ScriptSource,
     Replay(Step),
     Ignore,
 }
@@ -45,6 +51,13 @@ pub struct Gate {
     waiting: Vec<(Setup, Vec<u8>)>,
     /// The topology has IDs for the node, and they have not been compared yet.
     is_unidentified: bool,
+}
+
+impl Gate {
+    /// Drops the waiting commands of one kind.
+    pub(super) fn cancel(&mut self, setup: Setup) {
+        self.waiting.retain(|(other, _)| *other != setup);
+    }
 }
 
 impl Link {
@@ -129,6 +142,7 @@ impl Session {
         if cx.settings.is_cluster {
             link.name_database(cx, Setup::Database, link.database, self.state.database);
         }
+        self.claim_id(at);
         self.ask_for_offer(cx, at);
         let (link, state) = (&mut self.links[at], &self.state);
         link.send_setup(Setup::Probe, &frame::command(["HELLO", "2"]));
@@ -156,6 +170,7 @@ impl Session {
                     .for_each(|(topic, name)| session.resubscribe(at, *topic, name));
             });
         }
+        self.invalidate_redirected(at);
         let link = &mut self.links[at];
         if let Some(command) = &self.state.caching {
             link.send_setup(Setup::Restore, command);
@@ -187,7 +202,7 @@ impl Session {
         self.check_broken_link(cx);
         let mut is_complete = true;
         let tracks_all = self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast);
-        if tracks_all || !self.events.is_empty() {
+        if tracks_all || self.must_be_listed() || !self.events.is_empty() {
             for node in cx.topology.live_masters() {
                 is_complete &= self.link_to(cx, node).is_some();
             }
@@ -215,7 +230,9 @@ impl Session {
         };
         let mut is_usable = true;
         match (setup, error.as_deref()) {
-            (Setup::Ignore, _) => {}
+            (Setup::Ignore | Setup::LoggedScript, _) => {}
+            (Setup::ScriptSource, _) => super::scripts::on_source(cx, reply),
+            (Setup::Restore, Some(error)) if self.lacks_receiver(cx, error) => is_usable = false,
             (Setup::Database, Some(error)) if error.starts_with("LAYOUT") => {
                 self.fail(error.to_owned())
             }
@@ -254,6 +271,7 @@ impl Session {
                     self.nodes_need_login = Some(false);
                 }
             }
+            (Setup::Tracking, None) => self.resume_tracking(),
             (_, None) => {}
         }
         let link = &mut self.links[at];
@@ -271,6 +289,7 @@ impl Session {
             for (_, args) in transaction.flat_map(|transaction| &transaction.queued) {
                 link.send_setup(Setup::Restore, &frame::command(args.as_args().iter()));
             }
+            self.resume_tracking();
         }
     }
 }

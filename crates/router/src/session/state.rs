@@ -1,6 +1,7 @@
 //! What a client has set up on its connection, and the router must restore on a new link.
 
 use super::wait::EarlierWrites;
+use super::watch::Watch;
 use crate::command::{Command, Kind, Topic};
 use crate::frame;
 use resp::{Args, OwnedArgs, Protocol};
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Roughly what a stored command or name costs beyond its bytes.
-const ENTRY_BYTES: usize = 64;
+pub const ENTRY_BYTES: usize = 64;
 
 #[derive(Default)]
 pub struct State {
@@ -43,15 +44,6 @@ pub enum ReplyMode {
     On,
     Off,
     Skip,
-}
-
-#[derive(Clone, Copy)]
-pub struct Watch {
-    pub slot: Option<u16>,
-    /// The slot's owner according to the topology of that time, which lags behind a redirection.
-    pub known_owner: Option<SocketAddr>,
-    /// The node that watches the keys; `None` once they may have changed unnoticed.
-    pub node: Option<SocketAddr>,
 }
 
 #[derive(Default)]
@@ -128,6 +120,7 @@ pub fn tracking_options<'a>(args: &Args<'a>) -> impl Iterator<Item = (Vec<u8>, O
 impl State {
     pub fn bytes(&self) -> usize {
         self.subscriptions.bytes
+            + self.watch.as_ref().map_or(0, |watch| watch.bytes)
             + self.transaction.as_ref().map_or(0, |transaction| transaction.bytes)
             + self.settings().chain(&self.login).map(Vec::len).sum::<usize>()
     }

@@ -14,6 +14,12 @@ use crate::frame;
 pub struct Place {
     ring: u64,
     position: u64,
+    /// The master that gave it logs keyspace events too.
+    has_events: bool,
+}
+
+fn hears_events(subscriptions: &[(Topic, Vec<u8>)]) -> bool {
+    subscriptions.iter().any(|(topic, name)| may_be_notified(*topic, name))
 }
 
 impl Link {
@@ -33,7 +39,7 @@ impl Session {
         self.links[at].send_setup(Setup::Ignore, &command("SUBSCRIBER", &[]));
         subscribe(self);
         let listen = match self.place {
-            Some(Place { ring, position }) => command("LISTEN", &[ring, position]),
+            Some(Place { ring, position, .. }) => command("LISTEN", &[ring, position]),
             None => command("LISTEN", &[]),
         };
         self.links[at].send_setup(Setup::Replay(Step::Listen), &listen);
@@ -53,17 +59,31 @@ impl Session {
     }
 
     /// False if the link is unusable.
-    pub(super) fn on_listen(&mut self, cx: &Context, is_refused: bool, reply: &[u8]) -> bool {
+    pub(super) fn on_listen(
+        &mut self,
+        cx: &Context,
+        at: usize,
+        is_refused: bool,
+        reply: &[u8],
+    ) -> bool {
         if is_refused || reply.starts_with(b"-BUSY ") {
             return false;
         }
         let number = |frame| u64::try_from(frame::integer(frame)?).ok();
+        let has_events = self.links[at].offer.as_ref().is_some_and(|offer| offer.keeps_state);
         let place = match frame::elements(reply).filter_map(number).collect::<Vec<_>>()[..] {
-            [ring, position] => Some(Place { ring, position }),
+            [ring, position] => Some(Place { ring, position, has_events }),
             _ => None,
         };
         match (std::mem::replace(&mut self.place, place), place) {
             (None, _) => {}
+            (Some(old), Some(_))
+                if old.has_events
+                    && !has_events
+                    && hears_events(&self.state.subscriptions.on(Some(self.links[at].node))) =>
+            {
+                self.note_gap(cx)
+            }
             (Some(_), Some(_)) => cx.stats.subscriber_resumes.increment(),
             // In sync mode, a connection that stays open has missed nothing.
             (Some(_), None) if reply.starts_with(b"-GAP ") => {
@@ -92,12 +112,11 @@ impl Session {
 
     /// A link with these subscriptions is gone.
     pub(super) fn interrupt_subscriptions(&mut self, cx: &Context, lost: &[(Topic, Vec<u8>)]) {
-        // Keyspace notifications are not in the log, so they cannot be resumed.
-        let has_notifications = || lost.iter().any(|(topic, name)| may_be_notified(*topic, name));
+        let misses_events = || !self.place.is_some_and(|it| it.has_events) && hears_events(lost);
         let can_resume = self.place.is_some() || self.moves_without_gap(cx);
         if self.state.subscriptions.is_empty() {
             self.place = None;
-        } else if !lost.is_empty() && (!can_resume || has_notifications()) {
+        } else if !lost.is_empty() && (!can_resume || misses_events()) {
             self.note_gap(cx);
         }
     }

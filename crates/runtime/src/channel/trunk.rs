@@ -299,6 +299,11 @@ impl Trunk {
         lock(&self.core.heartbeat).heard_at
     }
 
+    /// Asks for a sign of life if there has been none for `quiet_ms`.
+    pub fn probe(&self, now: MonoMs, quiet_ms: u64) {
+        self.core.probe(now, quiet_ms, &self.selector);
+    }
+
     /// Since when the peer has owed a sign of life.
     pub fn unanswered_since(&self) -> Option<MonoMs> {
         self.core.unanswered_since()

@@ -34,6 +34,8 @@ pub struct LoadReport {
     pub stream_end: Option<Vec<u8>>,
     /// Routers' sessions. They count only in a full sync: a file may be older than what has run since.
     pub sessions: Option<Vec<u8>>,
+    /// The master's script cache, likewise.
+    pub scripts: Option<Vec<u8>>,
     /// The group's settings. They too count only in a full sync, so a restored file brings no users back.
     pub settings: Option<Vec<u8>>,
     /// Libraries of functions, if the data were loaded beside the node's own.
@@ -300,6 +302,7 @@ fn note_aux(report: &mut LoadReport, name: &[u8], value: &[u8]) {
         b"repl-offset" => report.repl_offset = stdx::parse_u64(value),
         crate::data::aof::tail::AUX => report.stream_end = Some(value.to_vec()),
         node::replay::AUX => report.sessions = Some(value.to_vec()),
+        node::replay::SCRIPTS_AUX => report.scripts = Some(value.to_vec()),
         node::group_settings::AUX => report.settings = Some(value.to_vec()),
         b"repl-stream-db" => report.stream_db = stdx::parse_i64(value),
         _ => {}

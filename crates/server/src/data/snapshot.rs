@@ -441,7 +441,7 @@ fn write_rdb_from<W: Outlet>(
     let settings = node.shared_settings();
     let compress = settings.config.rdbcompression;
     let encoder = encoder::for_rdb(&settings.config);
-    let (mut mark, mut sessions, mut group_settings) = (None, None, None);
+    let (mut mark, mut sessions, mut scripts, mut group_settings) = (None, None, None, None);
     let mut functions = Vec::new();
     begin_pass(node, slots.as_ref(), encoder, || {
         let mut take_mark = || at_cut().or_else(|| Some(node.log().mark_snapshot(for_replicas)));
@@ -449,7 +449,9 @@ fn write_rdb_from<W: Outlet>(
             true => {
                 group_settings =
                     node.group_settings().for_snapshot().filter(|_| filter.with_settings);
-                node.replay().copy_at(take_mark)
+                let marked = node.replay().copy_at(take_mark);
+                scripts = node.copy_of_scripts();
+                marked
             }
             false => (take_mark(), None),
         };
@@ -484,6 +486,9 @@ fn write_rdb_from<W: Outlet>(
         write_aux(node, &mut stream, history, how.aof_base)?;
         if let Some(sessions) = &sessions {
             stream.aux(node::replay::AUX, sessions)?;
+        }
+        if let Some(scripts) = &scripts {
+            stream.aux(node::replay::SCRIPTS_AUX, scripts)?;
         }
         if let Some(image) = &group_settings {
             stream.aux(node::group_settings::AUX, image)?;

@@ -16,6 +16,8 @@ const ALIAS_PORTS: Range<u16> = 1024..32768;
 pub struct Routed {
     /// The address under which operators see it.
     pub addr: String,
+    /// The router is believed about the client's address and ID.
+    pub is_believed: bool,
     /// How long its router may be silent before it gets no more elements.
     pub heartbeat_timeout_ms: u64,
     /// Reserves `addr`, if that is not the client's own.
@@ -66,8 +68,12 @@ impl LocalNode for Shared {
 
     fn accept(&self, channel: Channel, client: &str, router: SocketAddr, node: SocketAddr) {
         if !self.instance.has_ended() {
-            let routed =
-                Routed { addr: client.into(), heartbeat_timeout_ms: u64::MAX, alias: None };
+            let routed = Routed {
+                addr: client.into(),
+                is_believed: true,
+                heartbeat_timeout_ms: u64::MAX,
+                alias: None,
+            };
             let new = NewConn::routed(channel, router, addr::show(node), routed);
             self.hand_over(self.handover.place_near(0), new);
         }

@@ -35,7 +35,7 @@ struct Arguments {
     #[arg(long, group = "setup", value_name = "TOPOLOGY")]
     replay: Option<sync::Topology>,
     /// Run the seeds of --replay without this safeguard, where many must fail.
-    #[arg(long, requires = "replay", value_parser = ["fence", "record"])]
+    #[arg(long, requires = "replay", value_parser = ["fence", "record", "watch-search"])]
     without: Option<String>,
     /// Run groups of `redoubt node`: founding, machine faults, and changes of users and settings.
     #[arg(long, group = "setup")]
@@ -102,11 +102,9 @@ fn main() -> ExitCode {
         }
         Arguments { replay: Some(topology), ref without, .. } => {
             let name = topology.to_possible_value().expect("no topology is hidden");
-            let (flaw, flag) = match without.as_deref() {
-                Some("fence") => (Some(replay::Flaw::NoFence), " --without fence"),
-                Some(_) => (Some(replay::Flaw::NoRecord), " --without record"),
-                None => (None, ""),
-            };
+            let flaw = without.as_deref().and_then(|name| name.parse().ok());
+            let flag =
+                without.as_ref().map(|name| format!(" --without {name}")).unwrap_or_default();
             (&format!(" --replay {}{flag}", name.get_name()), &move |seed| {
                 replay::run(topology, seed, flaw)
             })

@@ -15,8 +15,7 @@ const DOUBTS: [(&str, bool); 3] = [
 
 /// How many clients the router has closed. Each must have a listed reason.
 pub fn doubts(world: &mut World, router: HostId, may_lose_table: bool) -> Result<usize, String> {
-    let lines = world.log.iter().filter(|line| line.host == Some(router));
-    let lines: Vec<String> = lines.map(|line| line.text.clone()).collect();
+    let lines = lines_of(world, router);
     let mut count = 0;
     for line in lines.iter().filter(|line| line.contains("disconnected: ")) {
         let (reason, _) = DOUBTS
@@ -26,10 +25,39 @@ pub fn doubts(world: &mut World, router: HostId, may_lose_table: bool) -> Result
         world.report.count(&format!("clients closed: {reason}"), 1);
         count += 1;
     }
-    // The router logs only so many warnings in a second. A table that is lost closes many clients at once.
-    let omitted =
+    Ok(count + omitted(&lines))
+}
+
+/// The router logs only so many warnings in a second. A table that is lost closes many clients at once.
+fn omitted(lines: &[String]) -> usize {
+    let counts =
         lines.iter().filter_map(|line| line.strip_suffix(" more warnings were not logged"));
-    Ok(count + omitted.filter_map(|number| number.parse::<usize>().ok()).sum::<usize>())
+    counts.filter_map(|number| number.parse::<usize>().ok()).sum()
+}
+
+fn lines_of(world: &World, router: HostId) -> Vec<String> {
+    world
+        .log
+        .iter()
+        .filter(|line| line.host == Some(router))
+        .map(|line| line.text.clone())
+        .collect()
+}
+
+/// A transaction whose key was left alone is aborted only if a master has reported a gap, and `may_have_gaps`.
+pub fn watches(
+    world: &World,
+    router: HostId,
+    ledger: &Ledger,
+    may_have_gaps: bool,
+) -> Result<(), String> {
+    let lines = lines_of(world, router);
+    let gaps =
+        lines.iter().filter(|line| line.contains("WATCH could not be restored: GAP")).count();
+    match ledger.lost_watches > if may_have_gaps { gaps + omitted(&lines) } else { 0 } {
+        true => Err(format!("{} watches were lost, with {gaps} gaps", ledger.lost_watches)),
+        false => Ok(()),
+    }
 }
 
 fn read_list(world: &mut World, key: &str) -> Result<Vec<u64>, String> {
@@ -121,6 +149,8 @@ fn count(world: &mut World, ledger: &Ledger) {
     for (name, count) in [
         ("acknowledged writes", answered),
         ("jobs delivered", ledger.popped.len()),
+        ("watches kept", ledger.kept_watches),
+        ("watches lost", ledger.lost_watches),
         ("messages delivered", heard),
     ] {
         world.report.count(name, count as u64);

@@ -1,7 +1,7 @@
 //! Clients that never retry and never time out, and that know the reply which each request must get.
 //!
 //! Each connection of a writer has keys of its own, so one request that runs twice, never or out of order shows in a reply. Writers
-//! also queue jobs for the consumers, and publish to the subscribers.
+//! also queue jobs for the consumers, and publish to the subscribers. Watchers change a key, or leave it, between WATCH and EXEC.
 
 use crate::chaos::pick;
 use crate::client::Connection;
@@ -58,6 +58,9 @@ pub struct Ledger {
     /// The client and time of each connection that the router has closed.
     pub closes: Vec<String>,
     pub wrong_replies: Vec<String>,
+    /// Transactions whose watched key was left alone: those that have run, and those that were aborted.
+    pub kept_watches: usize,
+    pub lost_watches: usize,
     /// What each writer and consumer waits for.
     waiting: BTreeMap<HostId, String>,
     is_stopping: bool,
@@ -88,6 +91,7 @@ pub fn start(world: &mut World, router: HostId, options: &Options) -> Rc<RefCell
     let ledger = Rc::new(RefCell::new(Ledger { tags: options.tags(), ..Ledger::default() }));
     let is_group = options.topology != Topology::Cluster;
     let mut habits: Vec<Habit> = vec![Client::write; 3];
+    habits.extend([Client::watch as Habit; 2]);
     habits.extend([Client::consume as Habit; 2]);
     habits.extend([Client::listen as Habit; 2].into_iter().filter(|_| is_group));
     for habit in habits {
@@ -304,6 +308,39 @@ impl Client {
             }
         }
         out.appends.insert(out.commands.len() - 1, number);
+    }
+
+    fn call(&mut self, connection: &mut Connection, line: &str) -> Option<Value> {
+        self.send(connection, &[words(line)])?;
+        connection.receive().ok()
+    }
+
+    fn watch(&mut self, connection: &mut Connection) -> Option<()> {
+        let tags = self.ledger.borrow().tags.clone();
+        while self.goes_on(10) {
+            let key = format!(
+                "{{{}}}watched{}",
+                tags[self.prng.below(tags.len() as u64) as usize],
+                self.host
+            );
+            let (set, changes) = (format!("SET {key} same"), self.prng.chance(50));
+            let between = if changes { set.clone() } else { format!("SET {key}:other 1") };
+            for line in [&format!("WATCH {key}"), &between, "MULTI", &set, "EXEC"] {
+                match (line, self.call(connection, line)?) {
+                    (_, reply) if is_disk_error(&reply) => return Some(()),
+                    ("EXEC", Value::Null) => {
+                        self.ledger.borrow_mut().lost_watches += usize::from(!changes)
+                    }
+                    ("EXEC", Value::Array(_)) if !changes => {
+                        self.ledger.borrow_mut().kept_watches += 1
+                    }
+                    (_, Value::Simple(_)) => {}
+                    (_, reply) => self.complain(&words(&format!("{line} after {between}")), &reply),
+                }
+                os::thread::sleep(Duration::from_millis(self.prng.below(30)));
+            }
+        }
+        Some(())
     }
 
     fn consume(&mut self, connection: &mut Connection) -> Option<()> {

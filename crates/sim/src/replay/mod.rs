@@ -30,6 +30,8 @@ struct Site {
     ledger: Rc<RefCell<Ledger>>,
     /// A node may have become master without the table.
     may_lose_table: bool,
+    /// A master's backlog may not reach back to a WATCH, because the master has restarted or the slot has moved.
+    may_lose_watches: bool,
 }
 
 impl Site {
@@ -53,7 +55,7 @@ impl Site {
         let ledger = load::start(&mut world, router, &options);
         // Only a node that stands in for itself with a complete file can be elected without the table.
         let may_lose_table = options.persistence != Persistence::Off;
-        Site { world, options, router, promise, ledger, may_lose_table }
+        Site { world, options, router, promise, ledger, may_lose_table, may_lose_watches: true }
     }
 
     /// Waits for the servers and then for all replies, and audits them.
@@ -94,14 +96,15 @@ impl Site {
         }
         // For the last messages.
         world.run_until(5000, |_| audit::messages(&self.ledger.borrow()).is_ok());
-        if !self.ledger.borrow().closes.is_empty() {
+        if !self.ledger.borrow().closes.is_empty() || self.ledger.borrow().lost_watches > 0 {
             // The router counts the warnings that it left out once a second.
             world.run_ms(1100);
         }
         let doubts = audit::doubts(world, self.router, self.may_lose_table)?;
         // The subscribers go on while the audit reads the data.
         let ledger = self.ledger.borrow().clone();
-        audit::run(world, &ledger, doubts)
+        audit::run(world, &ledger, doubts)?;
+        audit::watches(world, self.router, &ledger, self.may_lose_watches)
     }
 }
 

@@ -64,6 +64,7 @@ fn random_faults_leave_every_request_applied_once() {
 
 fn two_failovers(seed: u64, flaw: Option<Flaw>) -> Site {
     let mut site = Site::of_three(seed, Persistence::Off, flaw);
+    site.may_lose_watches = false;
     site.crash();
     // The second master fences the first one's links, and dies before the router hears of that.
     site.world.cut(&site.world.nodes(), &[site.router]);
@@ -86,8 +87,23 @@ fn requests_outlive_two_failovers_in_a_row() {
     assert!(seeds(6).map(|seed| two_failovers(seed, None).pass()).sum::<u64>() > 0);
 }
 
+#[test]
+fn the_checker_fails_if_a_watch_is_dropped_or_restored_blindly() {
+    for (flaw, text) in [(Flaw::NoWatch, "watches were lost"), (Flaw::NoWatchSearch, "EXEC")] {
+        let is_found = |seed| {
+            two_failovers(seed, Some(flaw))
+                .finish()
+                .violations()
+                .iter()
+                .any(|why| why.contains(text))
+        };
+        assert!((0..20).any(is_found), "{flaw:?}");
+    }
+}
+
 fn late_originals(seed: u64, flaw: Option<Flaw>) -> Site {
     let mut site = Site::of_three(seed, Persistence::Off, flaw);
+    site.may_lose_watches = false;
     let (master, router) = (site.master(), site.router);
     // Not every cut catches a write on its way.
     for _ in 0..8 {

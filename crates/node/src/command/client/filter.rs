@@ -105,7 +105,7 @@ impl<'a> Condition<'a> {
     fn holds(&self, client: &ClientInfo, now: u64) -> bool {
         let names = || lock(&client.names);
         match *self {
-            Condition::Ids(ref ids) => ids.contains(&(client.id as i64)),
+            Condition::Ids(ref ids) => ids.contains(&(client.public_id() as i64)),
             Condition::Kind(kind) => kind == client.kind(),
             Condition::User(user) => user == names().user,
             Condition::Addr(addr) => addr == client.addr.as_bytes(),
@@ -193,7 +193,7 @@ impl<'a> Filter<'a> {
 
     /// The connections that may match. Those that are named by ID come in that order.
     pub(super) fn candidates(&self, node: &Node) -> Vec<Arc<ClientInfo>> {
-        let by_id = |id: &i64| node.clients.get(u64::try_from(*id).ok()?);
+        let by_id = |id: &i64| node.clients.by_public_id(u64::try_from(*id).ok()?);
         let named = self.conditions.iter().find_map(|condition| match condition {
             (false, Condition::Ids(ids)) => Some(ids.iter().filter_map(by_id).collect()),
             _ => None,

@@ -18,7 +18,7 @@ impl Session {
         cx: &Context,
         call: Call<'_>,
     ) -> Result<(), String> {
-        let Call { command, args, traits } = call;
+        let Call { command, args, traits, .. } = call;
         if self.needs_login() && !matches!(traits.kind, Kind::Auth | Kind::Hello | Kind::Reset) {
             return Err("NOAUTH Authentication required.".into());
         }
@@ -69,8 +69,9 @@ impl Session {
     }
 
     fn route(&mut self, cx: &Context, call: Call<'_>) -> Result<(), String> {
-        let Call { command, args, traits } = call;
-        let watch = self.state.watch.filter(|_| traits.kind == Kind::Watch);
+        let Call { command, args, traits, changes_scripts } = call;
+        let change = changes_scripts.then(|| call.change()).flatten();
+        let watch = self.state.watch.as_ref().filter(|_| traits.kind == Kind::Watch);
         match cluster::route(self.scope(cx), command, &args)? {
             Route::Unchanged(slot) | Route::Renamed(Part { slot, .. }, _)
                 if watch.is_some_and(|watch| watch.slot != slot) =>
@@ -80,14 +81,16 @@ impl Session {
             Route::Unchanged(slot) => self.forward(call, slot),
             // The errors of stream commands quote the key.
             Route::Renamed(part, KeyNames::None)
-                if !traits.kind.changes_state() && command.spec.group != Group::Stream =>
+                if !traits.kind.changes_state()
+                    && !changes_scripts
+                    && command.spec.group != Group::Stream =>
             {
                 self.queue.push_part(traits, &part, Finish::Relay);
             }
             Route::Renamed(part, names) => {
-                self.enqueue(traits, Plan { merge: Merge::Strip(names), ..part.into() }, None)
+                self.enqueue(traits, Plan { merge: Merge::Strip(names), ..part.into() }, change)
             }
-            Route::FanOut(plan) => self.enqueue(traits, plan, None),
+            Route::FanOut(plan) => self.enqueue(traits, plan, change),
         }
         Ok(())
     }
@@ -100,7 +103,7 @@ impl Session {
             Kind::Exec => {
                 let open = self.state.transaction.as_ref().filter(|open| !open.is_doomed);
                 let queued = open.map_or(&[][..], |open| &open.queued);
-                let watched = self.state.watch.and_then(|watch| watch.slot);
+                let watched = self.state.watch.as_ref().and_then(|watch| watch.slot);
                 let plan = transaction::plan(
                     self.scope(cx),
                     queued,

@@ -67,7 +67,7 @@ impl Session {
             exec.is_write |= command.is_write();
             exec.publishes |= publishes(command);
             exec.runs_script |= command.kind == Kind::Script;
-            command.kind != Kind::Script || self.note_scripts(cx, command, args)
+            command.kind != Kind::Script || self.prepare_scripts(cx, command, args).is_some()
         };
         if !is_plain || walk(decoder, input, survey).is_none() {
             return 0;

@@ -2,18 +2,23 @@
 //!
 //! Once two masters have gone with the same request in flight, it is sent again only if its work is small by its nature. Any other
 //! gets an error. It has not run, or else it would not be up for replay. A link that breaks while its master lives is no crash.
+//!
+//! A blocked consumer is in flight at every crash, and the router cannot see whether it only waited. So it is sent again with a COUNT
+//! that makes it small. It loses nothing by that, because its next call gets the rest.
 
 use crate::command::{self, Kind};
 use crate::frame;
 use crate::replay::Status;
 use crate::session::{Context, Link, Session};
 use resp::{Args, OwnedArgs};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 const CRASHES_MAX: usize = 2;
 /// The most arguments or elements of a small command, and commands of a small transaction.
 const ELEMENTS_MAX: usize = 1000;
+const COUNT_MAX: &[u8] = b"1000";
 /// The most bytes of a small request, and of a string that it creates.
 const BYTES_MAX: usize = 1 << 20;
 /// A node's name for a connection starts with so much of its run ID.
@@ -50,6 +55,12 @@ impl Session {
             if number < first {
                 self.queue.losses.0.pop_first();
             } else if number == first && self.is_suspect(cx, number) {
+                let words = frame::elements(self.queue.bytes(number)).filter_map(frame::string);
+                let mut words = words.map(Cow::from).collect();
+                if self.queue[number].traits.may_block && bound_count(&mut words) {
+                    self.blocking.is_bounded = true;
+                    return;
+                }
                 self.refuse_suspect(cx, number);
             } else {
                 return;
@@ -107,6 +118,39 @@ impl Session {
             }),
         }
     }
+}
+
+/// Limits a blocking command to a few elements. False if it does not wait for new ones.
+pub fn bound_count(words: &mut Vec<Cow<'_, [u8]>>) -> bool {
+    let is = |at: usize, name: &str| {
+        words.get(at).is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let (mut at, mut count) = (1, None);
+    if is(0, "xread") || is(0, "xreadgroup") {
+        let mut blocks = false;
+        while at + 1 < words.len() && !is(at, "streams") {
+            blocks |= is(at, "block");
+            count = is(at, "count").then_some(at + 1).or(count);
+            at += if is(at, "group") { 3 } else { 2 - usize::from(is(at, "noack")) };
+        }
+        let mut ids = words.iter().skip((at + 1).midpoint(words.len()));
+        if !blocks || !is(at, "streams") || (is(0, "xreadgroup") && ids.any(|id| **id != *b">")) {
+            return false;
+        }
+        if count.is_none() {
+            words.splice(at..at, [&b"COUNT"[..], COUNT_MAX].map(Cow::from));
+        }
+    } else if (is(0, "blmpop") || is(0, "bzmpop"))
+        && words.len() > 2
+        && is(words.len() - 2, "count")
+    {
+        count = Some(words.len() - 1);
+    }
+    let is_large = |number: i64| !(1..=ELEMENTS_MAX as i64).contains(&number);
+    if let Some(at) = count.filter(|at| stdx::parse_i64(&words[*at]).is_some_and(is_large)) {
+        words[at] = COUNT_MAX.into();
+    }
+    true
 }
 
 /// Whether a command's arguments bound its work to a few elements, whatever the keys hold.

@@ -82,10 +82,12 @@ impl EventLoop {
                 info.output_peak.store(0, Ordering::Relaxed);
             }
             conn.account_now(&self.shared.node);
-            if info.killed.load(Ordering::Relaxed)
-                || (conn.was_ended && gate_is_stuck)
-                || conn.over_limit(&self.shared.node, &settings.config, now.mono().0)
-            {
+            if info.killed.load(Ordering::Relaxed) || (conn.was_ended && gate_is_stuck) {
+                close.push(at);
+                continue;
+            }
+            if conn.over_limit(&self.shared.node, &settings.config, now.mono().0) {
+                self.shared.node.note_over_output_limit(&conn.session.info);
                 close.push(at);
                 continue;
             }

@@ -225,8 +225,9 @@ impl EventLoop {
     fn open_channel(&mut self, at: usize, channel: Channel, client: String) {
         let Inbound { ref router, peer, heartbeat_timeout_ms, ref login, .. } =
             self.trunks.inbound[at];
-        let mut routed = Routed { addr: client, heartbeat_timeout_ms, alias: None };
-        if !self.shared.node.believes_router(router, &login.0, &login.1) {
+        let is_believed = self.shared.node.believes_router(router, &login.0, &login.1);
+        let mut routed = Routed { addr: client, is_believed, heartbeat_timeout_ms, alias: None };
+        if !is_believed {
             routed.alias = self.shared.handover.aliases.take(peer.ip());
             routed.addr = addr::show(routed.alias.as_ref().map_or(peer, |alias| alias.1));
         }

@@ -86,6 +86,8 @@ fn small_work_outlives_any_number_of_crashes() {
     for (requests, fatal, replies) in [
         ("SET k v\nLRANGE q 0 -1\n", "SET", ":1 :1"),
         ("BRPOP q 0\n", "BRPOP", ":1"),
+        ("XREAD BLOCK 0 STREAMS s 1-0\n", "XREAD", ":1"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >\n", "XREADGROUP", ":1"),
         ("MULTI\nLPOP q\nEXEC\n", "EXEC", "+OK +QUEUED *1 :1"),
     ] {
         assert_eq!(run(requests, fatal, Fault::Failover), (3, replies.into()), "{requests:?}");
@@ -114,5 +116,22 @@ fn the_arguments_decide_what_is_small() {
         ("SUBSCRIBE news", "NOSUCH k"),
     ] {
         assert!(check(small) && !check(large), "{small}, {large}");
+    }
+}
+
+#[test]
+fn only_a_consumer_that_can_wait_gets_a_count() {
+    for (line, expected) in [
+        ("XREAD BLOCK 0 STREAMS count 1", Some("XREAD BLOCK 0 COUNT 1000 STREAMS count 1")),
+        ("XREAD COUNT 0 BLOCK 0 STREAMS s 1", Some("XREAD COUNT 1000 BLOCK 0 STREAMS s 1")),
+        ("BLMPOP 0 1 q LEFT COUNT 5000", Some("BLMPOP 0 1 q LEFT COUNT 1000")),
+        ("BLMPOP 0 1 count LEFT", Some("BLMPOP 0 1 count LEFT")),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s 0", None),
+        ("XREAD STREAMS block 0", None),
+        ("XREAD BLOCK 0 GROUP g", None),
+    ] {
+        let mut words = line.split(' ').map(|word| word.as_bytes().into()).collect();
+        let bounded = bound_count(&mut words).then(|| words.join(&b' '));
+        assert_eq!(bounded.as_deref(), expected.map(str::as_bytes), "{line}");
     }
 }
