@@ -8,6 +8,7 @@ import pytest
 from redis.crc import key_slot
 
 from harness import wait_until
+from node_support import PASSWORD, found, master_of
 from programs import LIBS, Aside
 from router_support import OverCluster, Router, move_key_by_key
 from sync_support import RECOVERY, others, owner_of, sync_group, wait_healthy
@@ -19,14 +20,18 @@ pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
 KILLS_PER_STALL = 6
 STALLS = int(os.environ.get("E2E_REPLAY_STALLS", "5"))
 
-# A failover aborts a WATCH, and RQ then leaves a dependent job to its maintenance, by default for ten minutes.
+# A slot move can abort a WATCH, and RQ then leaves a dependent job to its maintenance, by default for ten minutes.
 RQ_MAINTENANCE = "--maintenance-interval", 5, "--worker-ttl", 30
+
+
+def copy_scripts(world):
+    shutil.copytree(LIBS / "js", world.dir / "js")
+    (world.dir / "js" / "node_modules").symlink_to(packages("E2E_NODE") / "node_modules")
 
 
 def start_libraries(world, url, **environment):
     """Returns the programs that work in rounds, and the workers that run their jobs."""
-    shutil.copytree(LIBS / "js", world.dir / "js")
-    (world.dir / "js" / "node_modules").symlink_to(packages("E2E_NODE") / "node_modules")
+    copy_scripts(world)
 
     def start(name, *words, program=sys.executable):
         return Aside(words, world, name, program=program, E2E_REDIS_URL=url, **environment)
@@ -78,6 +83,36 @@ def test_no_library_notices_a_crash_or_a_stall(world):
     finish(world, programs, workers)
     assert router.metric("resumes_total") > 0
     assert router.metric("unknown_outcomes_total") == router.metric("subscriber_gaps_total") == 0
+
+
+def test_job_queues_lose_nothing_through_ten_changes_of_master(world):
+    machines = found(world)
+    url, other = (f"redis://:{PASSWORD}@{address(machine)}" for machine in machines[:2])
+    copy_scripts(world)
+
+    def start(name, *words, program=sys.executable):
+        return Aside(words, world, name, program=program, E2E_REDIS_URL=url, E2E_OTHER_URL=other)
+
+    workers = {"RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{other}/2")}
+    programs = {
+        "rq": start("rq", "-m", "replay_work", "rq"),
+        "arq": start("arq", "-m", "arq_work", program=os.environ["E2E_ARQ"]),
+        "bee-queue": start("bee-queue", "js/replay-work.mjs", "bee", program="node"),
+    }
+    wait_rounds(programs, workers)
+    # Only the third machine has no clients, and so may end.
+    third = machines[2]
+    for end in [third.stop, third.kill9, third.stop, third.kill9, third.stop]:
+        if master_of(machines) is third:
+            third.group("switchover")
+            master_of(machines)
+        third.group("switchover", "--to", third.address)
+        wait_rounds(programs, workers)
+        assert master_of(machines) is third
+        end()
+        wait_rounds(programs, workers)
+        third.start()
+    finish(world, programs, workers)
 
 
 @pytest.mark.parametrize(("path", "tag"), [("/1", b"redoubt-db1"), ("", b"redoubt-pin0")], ids=["1", "pinned-0"])

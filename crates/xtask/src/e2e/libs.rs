@@ -15,6 +15,11 @@ pub fn environment(command: &mut Command, python: &Path) -> Result<()> {
     for (folder, variable) in NODE_FOLDERS {
         command.env(variable, node_packages(folder)?);
     }
+    // arq needs an older redis-py than the other tests.
+    command.env(
+        "E2E_ARQ",
+        crate::python::environment("e2e-arq", "tests/e2e/libs/arq-requirements.txt")?,
+    );
     command.env("E2E_REDIS_PY", redis_py_sources(python)?);
     command.env("E2E_REDIS_RS", redis_rs_program()?);
     Ok(())

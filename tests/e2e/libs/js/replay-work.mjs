@@ -1,8 +1,9 @@
-// BullMQ flows and ioredis with a plain URL and default settings, in rounds until the file `stop` exists.
+// BullMQ flows, bee-queue and ioredis with a plain URL and default settings, in rounds until the file `stop` exists.
 // Any error ends the program, and so does a job or message that is lost or doubled, or a reconnection.
 
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
+import BeeQueue from "bee-queue";
 import { FlowProducer, QueueEvents, Worker } from "bullmq";
 import Redis from "ioredis";
 import { until } from "./common.mjs";
@@ -40,6 +41,19 @@ async function bullmq() {
   });
 }
 
+// The second queue finds the scripts loaded, so their sources never pass its machine.
+async function bee() {
+  const open = (url) => new BeeQueue("bees", { redis: { url } }).on("error", fail).ready();
+  const [producer, worker] = [await open(url), await open(`${process.env.E2E_OTHER_URL}/6`)];
+  const ran = [];
+  worker.process(async (job) => ran.push(job.data.number));
+  await rounds(async (number) => {
+    await [producer, worker][number % 2].createJob({ number }).save();
+    await until(() => ran.length, "the job runs", PATIENCE);
+    assert.deepEqual(ran.splice(0), [number]);
+  });
+}
+
 async function ioredis() {
   const [redis, subscriber] = [0, 1].map(() => new Redis(url).on("error", fail).on("reconnecting", () => fail("reconnecting")));
   const heard = [];
@@ -63,5 +77,5 @@ async function ioredis() {
   });
 }
 
-await { bullmq, ioredis }[process.argv[2]]();
+await { bee, bullmq, ioredis }[process.argv[2]]();
 process.exit(0);
