@@ -12,6 +12,7 @@ mod docker;
 mod e2e;
 mod fuzz;
 mod javascript;
+mod machines;
 mod newer;
 mod parts;
 mod paths;

@@ -30,6 +30,8 @@ mod tasks;
 mod throughput;
 pub mod training;
 
+pub use sync_mode::{TIMEOUT, retry};
+
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};

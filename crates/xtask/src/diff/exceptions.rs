@@ -20,8 +20,10 @@ enum Rule {
     Doubles,
     /// The same replies, but messages before one of them here follow it there.
     MessagesFollow,
-    /// The same replies but for the values of these fields of maps.
-    ApartFrom(Vec<Value>),
+    /// One side refuses a cursor that is empty or starts with a minus sign, or the other one that starts with a blank.
+    OddCursor,
+    /// The same replies but for the values of these fields of maps. It never applies to a command on this key.
+    ApartFrom(Vec<Value>, Vec<u8>),
 }
 
 /// All rows, with counts of their use.
@@ -46,11 +48,13 @@ impl Exceptions {
             }
             let rule = match rule {
                 "patterns" => Rule::Patterns(a.to_owned(), b.to_owned()),
+                "odd-cursor" => Rule::OddCursor,
                 "doubles" => Rule::Doubles,
                 "messages-follow" => Rule::MessagesFollow,
-                "apart-from" => {
-                    Rule::ApartFrom(a.split(' ').map(|name| Value::Bulk(name.into())).collect())
-                }
+                "apart-from" => Rule::ApartFrom(
+                    a.split(' ').map(|name| Value::Bulk(name.into())).collect(),
+                    b.into(),
+                ),
                 other => bail!("{file}, line {}: unknown rule {other:?}", at + 1),
             };
             let place = format!("{file} line {}", at + 1);
@@ -77,9 +81,15 @@ impl Exceptions {
                     matches(left.as_bytes(), shown_a.as_bytes())
                         && matches(right.as_bytes(), shown_b.as_bytes())
                 }
+                Rule::OddCursor => {
+                    odd_cursor(command.get(if first == "scan" { 1 } else { 2 }), a, b)
+                }
                 Rule::Doubles => same_doubles(a, b),
                 Rule::MessagesFollow => messages_follow(a, b),
-                Rule::ApartFrom(names) => without(names, a) == without(names, b),
+                Rule::ApartFrom(names, key) => {
+                    (key.is_empty() || !command.contains(key))
+                        && without(names, a) == without(names, b)
+                }
             };
             if fits {
                 row.used += 1;
@@ -97,6 +107,14 @@ impl Exceptions {
             .map(|row| format!("{} ({}): {} times", row.place, row.command, row.used))
             .collect()
     }
+}
+
+fn odd_cursor(cursor: Option<&Vec<u8>>, a: &Value, b: &Value) -> bool {
+    let refusal = Value::Error(b"ERR invalid cursor".into());
+    cursor.is_some_and(|cursor| match cursor.first() {
+        None | Some(b'-' | 0) => *b == refusal,
+        Some(byte) => byte.is_ascii_whitespace() && *a == refusal,
+    })
 }
 
 /// A reply without these fields, at any depth.
@@ -207,6 +225,23 @@ mod tests {
         assert!(rows.allow(&words("ZSCORE z a"), &bulk("0.10000000000000001"), &bulk("0.1")));
         assert!(!rows.allow(&words("ZSCORE z a"), &bulk("0.1"), &bulk("0.2")));
         assert_eq!(rows.summary().len(), 2);
+    }
+
+    #[test]
+    fn cursors_and_lags_are_exempt_only_where_their_cause_is() {
+        let mut rows = Exceptions::default();
+        rows.add("table", "scan\todd-cursor\t\t\twhy\nxinfo\tapart-from\tlag\twhole\twhy\n")
+            .unwrap();
+        let mut allows = |line: &str, a, b| {
+            rows.allow(&line.split(',').map(Vec::from).collect::<Vec<_>>(), a, b)
+        };
+        let (page, refusal) =
+            (Value::Array(Vec::new()), Value::Error(b"ERR invalid cursor".into()));
+        assert!(allows("SCAN,-1", &page, &refusal) && allows("SCAN, 1", &refusal, &page));
+        assert!(!allows("SCAN,0", &page, &refusal) && !allows("SCAN,x", &refusal, &page));
+        let [a, b] =
+            [1, 2].map(|lag| Value::Map(vec![(Value::Bulk(b"lag".into()), Value::Int(lag))]));
+        assert!(allows("XINFO,GROUPS,x", &a, &b) && !allows("XINFO,GROUPS,whole", &a, &b));
     }
 
     #[test]

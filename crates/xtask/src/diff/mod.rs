@@ -10,6 +10,7 @@ mod cluster;
 mod compare;
 mod data;
 mod exceptions;
+mod failovers;
 pub mod grammar;
 mod procedures;
 mod router;
@@ -64,6 +65,12 @@ pub struct Options {
     /// Run three of it as a cluster, behind a router with `--pin-database-0`.
     #[arg(long, conflicts_with = "router")]
     router_cluster: bool,
+    /// Instead, hold conversations with three machines of `redoubt node`, whose master changes so many times in the middle of them.
+    #[arg(long, conflicts_with_all = ["router", "router_cluster", "additions", "b", "commands"])]
+    failovers: Option<u64>,
+    /// Run --failovers without this feature, which must fail. It needs a development build.
+    #[arg(long, requires = "failovers", value_parser = ["watch", "watch-search", "scripts", "events", "client-id", "invalidation"])]
+    without: Option<String>,
 }
 
 impl Options {
@@ -75,6 +82,11 @@ impl Options {
     /// The same run with `--router-cluster`.
     pub fn through_cluster(self) -> Options {
         Options { router_cluster: true, ..self }
+    }
+
+    /// The same run with `--failovers`.
+    pub fn across_failovers(self, count: u64) -> Options {
+        Options { failovers: Some(count), ..self }
     }
 
     /// As [`Options::seeded`] with `--additions`.
@@ -95,6 +107,8 @@ impl Options {
             additions: false,
             router: false,
             router_cluster: false,
+            failovers: None,
+            without: None,
         }
     }
 }
@@ -165,6 +179,9 @@ const DIGEST_EVERY: u64 = 5_000;
 pub fn run(options: &Options) -> Result<u64> {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
     let seed = options.seed.unwrap_or(clock.as_millis() as u64 % 1_000_000_000);
+    if let Some(count) = options.failovers {
+        return failovers::run(options, seed, count);
+    }
     let programs = [
         newer::program(&options.a)?,
         match &options.b {

@@ -13,10 +13,10 @@ use super::{Bench, Table};
 use crate::bench::failover::{figures, run_script};
 use crate::bench::load::{Kind, Load, Requests};
 use crate::bench::mixes;
-use crate::bench::sync_mode::{CLIENTS, KEYS, TIMEOUT, VALUE_BYTES, retry, start_replicated};
+use crate::bench::sync_mode::{CLIENTS, KEYS, VALUE_BYTES, start_replicated};
+use crate::machines::Machines;
 use crate::paths;
-use crate::server::{Program, Server, free_port};
-use crate::wire::Client;
+use crate::server::Server;
 
 /// A rewrite would fall into a random turn.
 const AOF: [(&str, &str); 3] =
@@ -31,26 +31,10 @@ struct Group(Vec<Server>);
 
 impl Group {
     fn of_machines(binary: &Path) -> Result<Group> {
-        let ports = (0..3).map(|_| Ok([free_port()?, free_port()?]));
-        let ports: Vec<[u16; 2]> = ports.collect::<Result<_>>()?;
-        let peers: Vec<_> = ports.iter().map(|[_, port]| format!("127.0.0.1:{port}")).collect();
-        let (peers, mut machines) = (peers.join(","), Vec::new());
-        for [data, sentinel] in ports.iter().map(|pair| pair.map(|port| port.to_string())) {
-            let own = [("peers", &*peers), ("data-port", &data), ("sentinel-port", &sentinel)];
-            machines.push(Server::launch(&Program::machine(binary), &[own, AOF].concat())?);
-        }
-        let master = retry(Duration::from_millis(100), || {
-            for machine in &machines {
-                let copies = machine.client()?.info_field("replication", "sync_copies")?;
-                ensure!(copies == "3", "the group has {copies} copies");
-            }
-            let role = |port| Client::connect(port, TIMEOUT)?.info_field("replication", "role");
-            let is_master = |[data, _]: &[u16; 2]| role(*data).is_ok_and(|role| role == "master");
-            ports.iter().position(is_master).context("no master")
-        });
-        let master = master.with_context(|| machines[0].log_tail())?;
-        machines.swap(0, master);
-        Ok(Group(machines))
+        let mut machines = Machines::launch(binary, &AOF)?;
+        let master = machines.wait_whole()?;
+        machines.servers.swap(0, master);
+        Ok(Group(machines.servers))
     }
 
     fn cpu_micros(&self) -> Result<f64> {
