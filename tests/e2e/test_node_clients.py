@@ -9,7 +9,8 @@ import subprocess
 import pytest
 
 from harness import Raw, free_port, redoubt_binary, wait_until
-from node_support import ENVIRONMENT, PASSWORD, SETTLE, found, group, master_of, plan, wait_whole
+from network import sh
+from node_support import ENVIRONMENT, PASSWORD, SETTLE, Machine, found, group, master_of, plan, wait_whole
 from web import probe, wait_probe
 
 pytestmark = pytest.mark.redoubt_only
@@ -51,6 +52,24 @@ def test_an_isolated_machine_closes_its_client_port_until_it_has_contact(world, 
     for other in others:
         other.resume()
     wait_until(lambda: alone.cmd("SET", "k", "v") == "OK", "it serves again", SETTLE)
+
+
+@pytest.mark.full
+@pytest.mark.root
+def test_a_machine_that_has_lost_only_the_master_sends_its_clients_away(world):
+    machines = [Machine(world, "--isolation-timeout", 2, host=world.network.host()) for _ in range(3)]
+    for machine in machines:
+        machine.peers = machines
+    master = master_of([machine.start() for machine in machines])
+    alone, other = (it for it in machines if it is not master)
+    subscriber = alone.raw(SETTLE)
+    subscriber.command("SUBSCRIBE", "news")
+    sh("ip", "-n", master.host.namespace, "route", "add", "blackhole", alone.ip)
+    assert subscriber.read_all() == b""
+    wait_until(lambda: not listens(alone), "the port is closed", SETTLE)
+    assert other.cmd("SET", "k", "v") == "OK"
+    sh("ip", "-n", master.host.namespace, "route", "del", "blackhole", alone.ip)
+    wait_until(lambda: alone.cmd("GET", "k") == "v", "it serves again", SETTLE)
 
 
 @pytest.mark.full

@@ -255,7 +255,7 @@ impl Controller {
             self.save_error.iter().map(|(why, _)| format!("Cannot save {FILE_NAME}: {why}.")),
         );
         match self.formation.view(card, local.unix_ms) {
-            Some(view) => self.response.step(local, &view, &card.me, status, &mut out),
+            Some(view) => self.response.step(local, &view, &publication, &mut out),
             None => problems.extend_from_slice(&card.problems),
         }
         let mut lines = Vec::new();
@@ -297,7 +297,7 @@ impl Controller {
         }
         let view = self.formation.view(&card, local.unix_ms);
         let (status, is_isolated): (Status, _) =
-            view.map(|it| (verdict::judge(&it), it.is_isolated(card.me.id))).unwrap_or_default();
+            view.map(|it| (verdict::judge(&it), self.is_isolated(&it, local))).unwrap_or_default();
         let awaited =
             status.findings.iter().filter(|it| matches!(it.code, Code::Absent | Code::Blocked));
         card.problems.extend(awaited.map(|it| it.text.clone()));
@@ -309,5 +309,14 @@ impl Controller {
         let gets_password =
             self.formation.contacts().filter(|it| it.1).map(|it| it.0.clone()).collect();
         Publication { card: card.into(), users, status, is_isolated, gets_password }
+    }
+
+    /// A machine whose router alone cannot reach a master counts too.
+    fn is_isolated(&self, view: &crate::view::View, local: &Readings) -> bool {
+        // By then the other machines would have reported a master that they cannot reach either.
+        let inherited_ms = view.roster.inherited.map_or(0, |it| it.down_after_ms);
+        let down_after_ms =
+            self.options.down_after_ms.unwrap_or(inherited_ms.max(upkeep::ASYNC_DOWN_AFTER_MS));
+        local.unreachable_ms > down_after_ms || view.is_isolated(self.formation.me().id)
     }
 }

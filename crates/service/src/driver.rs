@@ -235,6 +235,7 @@ impl Driver {
             loads_file: self.moving.intake.is_loading(),
             is_repairing: self.repair.is_some(),
             disk_hangs: self.disk.hangs(),
+            unreachable_ms: roles.router.as_ref().map_or(0, |it| it.role().unreachable_ms()),
         }
     }
 

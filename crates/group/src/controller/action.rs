@@ -77,7 +77,7 @@ pub struct Publication {
     pub users: Arc<Vec<User>>,
     /// The verdict.
     pub status: Status,
-    /// See [`View::is_isolated`](crate::view::View::is_isolated).
+    /// The machine is cut off from a master, so its clients are better served elsewhere.
     pub is_isolated: bool,
     /// The addresses that may get the group's password.
     pub gets_password: Vec<Address>,

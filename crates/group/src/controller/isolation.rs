@@ -24,7 +24,7 @@ impl Isolation {
         self.is_closed
     }
 
-    /// `is_cut_off`: the machine reaches neither a master nor most machines. Returns a line for the log at each change.
+    /// `is_cut_off`: the machine is isolated now. Returns a line for the log at each change.
     pub fn step(&mut self, now: MonoMs, roster: &Roster, is_cut_off: bool) -> Option<String> {
         let default = if roster.has_isolation_default { DEFAULT_SECS } else { 0 };
         let secs = self.configured_secs.unwrap_or(default);
@@ -32,7 +32,7 @@ impl Isolation {
         let is_due = secs > 0 && self.cut_off_since.is_some_and(|at| now.since(at) >= secs * 1000);
         (std::mem::replace(&mut self.is_closed, is_due) != is_due).then(|| match is_due {
             true => format!(
-                "This machine has reached neither a master nor most machines for {secs} s (isolation-timeout). It closes its client \
+                "This machine has been cut off from a master for {secs} s (isolation-timeout). It closes its client \
                  port, so that clients try another machine."
             ),
             false => "This machine is no longer isolated, and opens its client port again.".into(),

@@ -37,6 +37,8 @@ pub struct Readings {
     pub has_current_users: bool,
     /// A write to the disk would not return.
     pub disk_hangs: bool,
+    /// For how long the router has failed to reach a master that is reported to be up.
+    pub unreachable_ms: u64,
 }
 
 /// What the sentinel of a plain group monitors.

@@ -1,12 +1,12 @@
 //! What a machine does about the verdict: it shows it, steps back in elections, gives up the master's role, keeps the log for an
 //! absent machine, and sends its clients away.
 
-use super::action::{Action, Level, SentinelAction};
+use super::action::{Action, Level, Publication, SentinelAction};
 use super::isolation::Isolation;
 use super::readings::Readings;
-use crate::verdict::{Status, is_impaired};
+use crate::verdict::is_impaired;
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Health, Id, Machine};
+use crate::wire::{Health, Id};
 use stdx::MonoMs;
 
 /// By then the other machines have tested their disks too. If they share the full one, no successor could be elected.
@@ -36,11 +36,10 @@ impl Response {
         &mut self,
         local: &Readings,
         view: &View,
-        me: &Machine,
-        status: &Status,
+        published: &Publication,
         out: &mut Vec<Action>,
     ) {
-        let now = local.now;
+        let (now, me, status) = (local.now, &published.card.me, &published.status);
         if !(local.has_data_node && local.has_sentinel) {
             return;
         }
@@ -54,7 +53,7 @@ impl Response {
         }
         if local.has_router {
             self.keep_log(view.set(me.shard()), me.id, out);
-            let change = self.isolation.step(now, view.roster, view.is_isolated(me.id));
+            let change = self.isolation.step(now, view.roster, published.is_isolated);
             out.extend(change.map(|line| Action::Log(Level::Warning, line)));
             out.push(Action::SetIsolated(self.isolation.is_closed()));
         }

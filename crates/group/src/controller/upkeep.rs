@@ -10,7 +10,7 @@ use stdx::MonoMs;
 /// The default of `down-after-milliseconds` in sync mode, where a needless failover loses nothing, and otherwise.
 pub const DOWN_AFTER_MS: u64 = 1000;
 
-const ASYNC_DOWN_AFTER_MS: u64 = 5000;
+pub(super) const ASYNC_DOWN_AFTER_MS: u64 = 5000;
 
 /// The pause before a command is repeated, and how long a group without a record may have the wrong master.
 const RETRY_MS: u64 = 1000;
