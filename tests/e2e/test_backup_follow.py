@@ -10,7 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from backup_support import RECOVERY, S3, Archive, Follower, Load, address, contents, kill_at_random, moment
+from group_shapes import Group
 from harness import NEWER, NO_KEEPALIVE, PRODUCT, free_port, wait_until
+from node_support import PASSWORD
 from sync_support import redoubt, sync_cluster, sync_group, wait_healthy, wait_in_sync
 from test_cluster import build, members, node_id, wait_whole
 from test_tls import make
@@ -484,3 +486,19 @@ def test_twenty_random_moments_through_failovers_kills_and_an_outage(world, shap
     assert is_whole(archive), archive.run("list")
     assert follower.stop(signal.SIGTERM) == 0 and "intact" in archive.run("verify")
     load.check(archive, targets, rng.sample(load.recorded, 20))
+
+
+@pytest.mark.full
+def test_a_replica_that_leaves_its_shard_gets_a_chain_of_its_own(world):
+    group, archive = Group(world, "shards", shards=2).start(), Archive(world)
+    for machine in group.machines:
+        machine.cmd("SET", f"key:{machine.port}", "v")
+    archive.follow(SimpleNamespace(ip=group.machines[0].ip, port=group.machines[0].data_port), "-a", PASSWORD)
+    archive.wait_current()
+    group.run("shards", 1, "--yes")
+
+    def followed():
+        return sum("backup_followers:1" in it.at(it.data_port, "INFO", "replication") for it in group.machines)
+    wait_until(lambda: followed() == 4, "the master and the three spares are followed", RECOVERY)
+    group.run("shards", 2, "--yes")
+    archive.wait_current()

@@ -80,6 +80,13 @@ pub struct Slots {
     pub masters: usize,
 }
 
+impl Slots {
+    /// Whether both own some slot.
+    pub fn overlaps(&self, other: &Slots) -> bool {
+        self.owned.iter().any(|a| other.owned.iter().any(|b| a.0 <= b.1 && b.0 <= a.1))
+    }
+}
+
 /// A master said the same at `from`, at `until` and whenever it was asked between them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {

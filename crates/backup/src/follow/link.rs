@@ -16,7 +16,7 @@ use super::recorder::Recorder;
 use super::snapshot::{self, Reserved};
 use super::source::{Facts, Source, Synced, acknowledge, receive};
 use super::stream::Splitter;
-use crate::archive::{Chain, Id, Index, Position, Snapshot};
+use crate::archive::{Chain, Id, Index, Position, Slots, Snapshot};
 use crate::time::show;
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
@@ -64,9 +64,9 @@ struct Link<'a> {
 pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<()> {
     let mut source = Source::open(master, &term.servers.options())?;
     source.report(term.newest())?;
-    let before = source.facts()?.info;
+    let Facts { info: before, slots, .. } = source.facts()?;
     term.protect_hashes(&before);
-    let resumed = find_chain(term, master, &before)?;
+    let resumed = find_chain(term, master, &before, slots.as_ref())?;
     let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
     let from = from.as_ref().map(|position| (&*position.replid, position.offset));
     let (mut stream, synced) = source.psync(&before, from, false, cancel)?;
@@ -108,7 +108,12 @@ fn loss_epoch(info: &Info) -> u64 {
 }
 
 /// The chain that this master continues, cut back to what the master has.
-fn find_chain<'a>(term: &'a Term, master: &Master, info: &Info) -> Result<Option<Acquired<'a>>> {
+fn find_chain<'a>(
+    term: &'a Term,
+    master: &Master,
+    info: &Info,
+    slots: Option<&Slots>,
+) -> Result<Option<Acquired<'a>>> {
     let (replid, former) = (info.get("master_replid"), info.get("master_replid2"));
     let mut draft = term.draft.lock();
     let current = |index: &Index| {
@@ -120,7 +125,15 @@ fn find_chain<'a>(term: &'a Term, master: &Master, info: &Info) -> Result<Option
         && let Some((last, switch)) =
             draft.index.chains.iter().rev().find_map(|chain| Some((chain, shared(chain)?)))
     {
-        ensure!(!draft.acquired().contains(&last.id), "its predecessor is still being followed");
+        let is_followed = draft.acquired().contains(&last.id);
+        // A replica that has left its shard names the same history as a successor, but has none of the shard's slots.
+        if let Some((own, claim)) = slots.zip(last.claims.last())
+            && !own.overlaps(&claim.slots)
+            && (is_followed || !claim.slots.owned.is_empty())
+        {
+            return Ok(None);
+        }
+        ensure!(!is_followed, "its predecessor is still being followed");
         let is_failover = match info.has("redoubt_version") {
             true => info.has("redoubt_promoted"),
             false => last.position.node != master.address.to_string(),
