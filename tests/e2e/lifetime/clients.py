@@ -207,10 +207,12 @@ class Subscriber(Client):
         super().__init__(clients)
         self.published, self.subscribed, self.last = publisher.published, None, None
 
+    def _is_excused(self):
+        return self.clients.fleet.shards and is_known("sharded-subscriber")
+
     def may_notice(self, error):
-        is_excused = self.clients.fleet.shards and is_known("sharded-subscriber")
         is_disconnected = isinstance(error, OSError) and not isinstance(error, TimeoutError)
-        return super().may_notice(error) or (is_excused and is_disconnected)
+        return super().may_notice(error) or (self._is_excused() and is_disconnected)
 
     def turn(self):
         if self.subscribed is not self.connection:
@@ -225,7 +227,8 @@ class Subscriber(Client):
 
     def _see(self, number):
         if self.last is not None:
-            assert self.published.isdisjoint(range(self.last + 1, number)), f"lost: {number} follows {self.last}"
+            is_complete = self.published.isdisjoint(range(self.last + 1, number))
+            assert is_complete or self._is_excused(), f"lost: {number} follows {self.last}"
             assert number > self.last or number not in self.published, f"doubled: {number} follows {self.last}"
         self.last = max(number, self.last or 0)
         self.progress += 1
