@@ -14,13 +14,12 @@ use crate::{frame, lock};
 use resp::Args;
 use sha1::{Digest, Sha1};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use stdx::MonoMs;
 
 const SOURCES_MAX: usize = 4096;
 const SOURCE_BYTES_MAX: usize = 32 << 20;
 const HASHES_MAX: usize = 256;
-/// How long a command waits for the shards to say whether they have its script.
+/// How long a search for a script tries a shard that is down or refuses. That outlasts the failover after a crash.
 const SEARCH_MS: u64 = 1000;
 
 /// How the errors start with which a node refuses EVAL before it has cached the script.
@@ -61,8 +60,8 @@ pub struct Used {
     pub settled_at: usize,
     /// The replies that are being delivered are a former master's, so the present one may lack their scripts.
     pub is_recovering: bool,
-    /// For the next command in the input: since when it waits for sources, and the masters that were asked.
-    search: Option<(MonoMs, Vec<SocketAddr>)>,
+    /// For the next command in the input: since when it waits for sources, and the links that were asked.
+    search: Option<(MonoMs, Vec<u32>)>,
 }
 
 /// A bounded set of scripts. The router's has their sources, a session's has none.
@@ -217,27 +216,26 @@ impl Session {
         let (since, mut asked) = self.scripts.search.take().unwrap_or((cx.now, Vec::new()));
         let is_unknown = |hash: &&[u8]| lock(&cx.common.scripts).source(hash).is_none();
         let unknown: Vec<_> = hashes.iter().filter(is_unknown).take(HASHES_MAX).collect();
-        if unknown.is_empty() || self.is_due(cx, since + SEARCH_MS) {
+        if unknown.is_empty() || self.is_due(cx, since + cx.settings.hold_timeout_ms) {
             return true;
         }
-        let mut is_done = true;
-        for node in cx.topology.live_masters() {
-            if !asked.contains(&node)
-                && let Some(at) = self.link_to(cx, node)
-            {
-                asked.push(node);
+        let (mut is_done, is_late) = (true, self.is_due(cx, since + SEARCH_MS));
+        for &(_, node) in cx.topology.masters().iter().filter(|_| !is_late) {
+            let at = if cx.topology.is_down(node) { None } else { self.link_to(cx, node) };
+            is_done &= at.is_some();
+            if let Some(at) = at.filter(|at| !asked.contains(&self.links[*at].id)) {
+                asked.push(self.links[at].id);
                 for hash in &unknown {
                     let show = frame::command([&b"SCRIPT"[..], b"SHOW", hash]);
                     self.links[at].send_setup(Setup::ScriptSource, &show);
                 }
             }
-            is_done &= asked.contains(&node);
         }
         let may_answer = |link: &Link| {
             link.health == Health::Connecting
                 || link.expected.iter().any(|it| matches!(it, Expected::Setup(_)))
         };
-        is_done &= !self.links.iter().any(may_answer);
+        is_done &= !self.links.iter().filter(|link| asked.contains(&link.id)).any(may_answer);
         self.scripts.search = (!is_done).then_some((since, asked));
         is_done
     }
