@@ -90,12 +90,14 @@ def test_job_queues_lose_nothing_through_ten_changes_of_master(world):
     url, other = (f"redis://:{PASSWORD}@{address(machine)}" for machine in machines[:2])
     copy_scripts(world)
 
-    def start(name, *words, program=sys.executable):
-        return Aside(words, world, name, program=program, E2E_REDIS_URL=url, E2E_OTHER_URL=other)
+    def start(name, *words, **options):
+        return Aside(words, world, name, E2E_REDIS_URL=url, E2E_OTHER_URL=other, **options)
 
-    workers = {"RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", f"{other}/2")}
+    # On a loaded machine, a failover can outlast redis-py's default timeout.
+    rq_path = "/2?socket_timeout=600"
+    workers = {"RQ's worker": start("rq-worker", "-m", "rq.cli", "worker", "--url", other + rq_path)}
     programs = {
-        "rq": start("rq", "-m", "replay_work", "rq"),
+        "rq": start("rq", "-m", "replay_work", "rq", E2E_REDIS_PATH=rq_path),
         "arq": start("arq", "-m", "arq_work", program=os.environ["E2E_ARQ"]),
         "bee-queue": start("bee-queue", "js/replay-work.mjs", "bee", program="node"),
     }
