@@ -45,6 +45,7 @@ fn healthy() -> Group {
         ..SentinelFacts::default()
     };
     Group {
+        status: None,
         placement_risks: Vec::new(),
         first_master: None,
         name: "mymaster".into(),
