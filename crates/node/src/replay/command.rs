@@ -155,6 +155,7 @@ impl<'a> Call<'a> {
             .then(|| node.clients.claim_id(own, id as u64, origin));
         if let Some(Claim::Replaces(old)) = &claim
             && !node.replay.has_dismissed(node, old.id)
+            && !node.replay.has_flaw(Flaw::NoFence)
         {
             // The router has lost that connection, which would stay subscribed until TCP gives up.
             old.router.interrupt();

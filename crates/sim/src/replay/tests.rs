@@ -120,7 +120,8 @@ fn late_originals(seed: u64, flaw: Option<Flaw>) -> Site {
 
 #[test]
 fn an_original_that_arrives_after_its_replay_does_not_run() {
-    seeds(4).for_each(|seed| _ = late_originals(seed, None).pass());
+    // A client that keeps its ID closes its old connection, which would leave the fence untested.
+    seeds(4).for_each(|seed| _ = late_originals(seed, Some(Flaw::NoClientId)).pass());
 }
 
 #[test]
