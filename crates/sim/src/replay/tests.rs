@@ -204,17 +204,19 @@ fn a_member_without_the_table_closes_clients_and_repeats_nothing() {
 
 #[test]
 fn the_checker_fails_without_the_fence_or_the_record() {
+    let is_found = |world: &World| {
+        let texts = ["was answered with", "were answered", "doubled", "lost"];
+        world
+            .violations()
+            .iter()
+            .any(|why| !why.contains("watches") && texts.iter().any(|it| why.contains(it)))
+    };
+    // Not every seed brings a late write to a connection that is still open.
+    assert!((1..=8).any(|seed| is_found(&late_originals(seed, Some(Flaw::NoFence)).finish())));
     for seed in seeds(3) {
-        let unfenced = late_originals(seed, Some(Flaw::NoFence)).finish();
         let mut unrecorded = Site::of_three(seed, Persistence::Off, Some(Flaw::NoRecord));
         unrecorded.crash();
-        for world in [unfenced, unrecorded.finish()] {
-            let is_found = |why: &String| {
-                ["was answered with", "were answered", "doubled", "lost"]
-                    .iter()
-                    .any(|it| why.contains(it))
-            };
-            assert!(world.violations().iter().any(is_found), "{}", world.log_text());
-        }
+        let world = unrecorded.finish();
+        assert!(is_found(&world), "{}", world.log_text());
     }
 }
