@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from harness import RELEASES, RespError, encode, wait_until
-from node_support import found, master_of, plan, wait_whole
+from node_support import Machine, found, master_of, plan, wait_whole
 from router_support import Appenders, OverGroup, Router, pipeline
 from shards_support import Shards
 from sync_support import RECOVERY, is_silent, others, wait_healthy
@@ -200,3 +200,21 @@ def test_failovers_between_release_0_3_0_and_this_build_keep_exactly_once(world)
     appenders.verify()
     assert not appenders.disconnects and all(map(is_silent, subscribers))
     assert router.metric("unknown_outcomes_total") == 0 < router.metric("subscriber_gaps_total")
+
+
+@FULL
+@pytest.mark.root
+@pytest.mark.parametrize("role", ["master", "replica"])
+def test_a_machine_that_is_cut_off_flushes_its_clients_caches(world, role):
+    machines = [Machine(world, "--isolation-timeout", 0, host=world.network.host()) for _ in range(3)]
+    for machine in machines:
+        machine.peers = machines
+    master = master_of([machine.start() for machine in machines])
+    alone = next(it for it in machines if (it is master) == (role == "master"))
+    tracker, redirected, receiver = (alone.raw(25) for _ in range(3))
+    receiver_id, _ = pipeline(receiver, "CLIENT ID", "SUBSCRIBE __redis__:invalidate")
+    assert pipeline(tracker, "HELLO 3", "CLIENT TRACKING ON", "GET k")[1:] == [b"OK", None]
+    assert pipeline(redirected, f"CLIENT TRACKING ON REDIRECT {receiver_id}", "GET k") == [b"OK", None]
+    with world.network.severed(alone.host, [it.host for it in others(machines, alone)]):
+        assert tracker.read() == FLUSH
+        assert receiver.read() == [b"message", b"__redis__:invalidate", None]

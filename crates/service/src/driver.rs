@@ -280,6 +280,9 @@ impl Driver {
             Action::Show(fields) => self.adapter.show(&roles, formation.me(), fields),
             Action::SetImpaired(is_on) => node.for_each(|it| it.ha().set_impaired(is_on)),
             Action::ExtendBacklog(is_on) => node.for_each(|it| it.extend_backlog(is_on)),
+            Action::SetCutOff(is_on) => {
+                roles.router.iter().for_each(|it| it.role().set_cut_off(is_on))
+            }
             Action::SetIsolated(is_on) => {
                 roles.router.iter().for_each(|it| it.role().set_isolated(is_on))
             }

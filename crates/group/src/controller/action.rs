@@ -42,6 +42,8 @@ pub enum Action {
     SetImpaired(bool),
     /// Whether it keeps more of its log, for a machine that is away.
     ExtendBacklog(bool),
+    /// Whether the machine is isolated now, so that its clients must not trust their caches.
+    SetCutOff(bool),
     /// Whether the client port is closed.
     SetIsolated(bool),
     /// Tell the data node about the voters.

@@ -55,6 +55,7 @@ impl Response {
             self.keep_log(view.set(me.shard()), me.id, out);
             let change = self.isolation.step(now, view.roster, published.is_isolated);
             out.extend(change.map(|line| Action::Log(Level::Warning, line)));
+            out.push(Action::SetCutOff(published.is_isolated));
             out.push(Action::SetIsolated(self.isolation.is_closed()));
         }
     }

@@ -18,6 +18,8 @@ pub enum Admission {
 
 #[derive(Default)]
 pub struct Controls {
+    /// The machine has lost contact with its group. Its ports may still be open.
+    pub is_cut_off: AtomicBool,
     is_isolated: AtomicBool,
     is_stopping: AtomicBool,
     login: Mutex<Option<Login>>,

@@ -267,7 +267,7 @@ impl EventLoop {
         let unreachable = self.shared.upstream.unreachable.clone();
         let longest_ms = unreachable.values().map(|since| self.cx.now.since(*since)).max();
         self.cx.stats.unreachable_ms.set(longest_ms.unwrap_or(0));
-        for (node, since) in unreachable {
+        for (&node, &since) in &unreachable {
             if self.cx.now.since(since) >= self.cx.settings.hold_timeout_ms {
                 self.for_each_client(|client, cx| client.session.give_up_on(cx, node, since));
             }
@@ -275,16 +275,20 @@ impl EventLoop {
         if self.index == 0 {
             self.follow_controls();
         }
-        let mut attached = Vec::new();
+        let (mut due, is_cut_off) = (Vec::new(), self.controls.is_cut_off.load(Relaxed));
+        let is_silent = |node| unreachable.contains_key(&node);
         for (index, entry) in &mut self.clients {
+            if entry.client.session.check_contact(&self.cx, is_cut_off, is_silent) {
+                due.push(index);
+            }
             if !std::mem::take(&mut entry.is_active) {
                 entry.client.session.trim();
                 if self.options.is_embedded && entry.client.attach(&self.cx) {
-                    attached.push(index);
+                    due.push(index);
                 }
             }
         }
-        attached.into_iter().for_each(|index| self.schedule(index));
+        due.into_iter().for_each(|index| self.schedule(index));
     }
 
     fn take_messages(&mut self) {

@@ -112,6 +112,11 @@ impl Router {
         }
     }
 
+    /// Says whether the machine has lost contact with its group, which makes its clients' caches unreliable.
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.controls.is_cut_off.store(is_cut_off, Relaxed);
+    }
+
     /// For how long it has failed to reach a master that is not reported down, in milliseconds.
     pub fn unreachable_ms(&self) -> u64 {
         self.loops.0.iter().map(|it| it.stats.unreachable_ms.get()).max().unwrap_or(0)

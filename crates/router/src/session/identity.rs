@@ -2,6 +2,8 @@
 //!
 //! Invariant: once invalidations may have been missed, the cache is flushed after they flow again, or its connection closes. With
 //! REDIRECT the two connections may be on different routers, so each asks the node for that flush when it is restored.
+//!
+//! A cached read sends nothing, so it cannot wait for a master. The cache is therefore also flushed at each new sign of lost contact.
 
 use super::ending::Halt;
 use super::lease::{Offer, Step, command};
@@ -10,11 +12,14 @@ use super::{Context, Session};
 use crate::command::Topic;
 use crate::frame;
 use resp::Protocol;
+use std::net::SocketAddr;
 use stdx::MonoMs;
 
 /// How long tracking with REDIRECT waits for its receiver to reach the new master.
 const RECEIVER_MS: u64 = 5000;
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+const FLUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+const FLUSH_MESSAGE: &[u8] = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n$-1\r\n";
 const LOST: &str = "CLIENT TRACKING REDIRECT depends on a client ID of the former master";
 
 #[derive(Default)]
@@ -24,6 +29,8 @@ pub struct Identity {
     /// The client has asked for its ID, so others may name it while it is idle.
     pub is_known: bool,
     receiver_missing_since: Option<MonoMs>,
+    /// The signs of lost contact at the last check.
+    signs: [bool; 3],
 }
 
 impl Identity {
@@ -37,6 +44,38 @@ impl Identity {
 impl Session {
     fn redirects(&self) -> bool {
         self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_redirected)
+    }
+
+    fn receives(&self) -> bool {
+        self.state.subscriptions.of(Topic::Channel).contains_key(INVALIDATIONS)
+    }
+
+    /// Flushes the client's cache if invalidations may have stopped reaching this router. Returns whether it did.
+    pub fn check_contact(
+        &mut self,
+        cx: &Context,
+        is_cut_off: bool,
+        is_silent: impl Fn(SocketAddr) -> bool,
+    ) -> bool {
+        if self.is_closed || (self.state.tracking.is_none() && !self.receives()) {
+            return false;
+        }
+        let mut nodes = self.links.iter().filter(|link| link.has_served).map(|link| link.node);
+        let signs = [
+            is_cut_off,
+            cx.topology.health() == topology::Health::NoSource,
+            nodes.any(|node| is_silent(node) || cx.topology.is_down(node)),
+        ];
+        let before = std::mem::replace(&mut self.identity.signs, signs);
+        if !signs.into_iter().zip(before).any(|(is_on, was_on)| is_on && !was_on) {
+            return false;
+        }
+        match self.state.protocol {
+            _ if !self.receives() => self.invalidate_cache(),
+            Protocol::Resp3 => self.push(FLUSH),
+            Protocol::Resp2 => self.push(FLUSH_MESSAGE),
+        }
+        true
     }
 
     /// Whether the client needs a link even while it is idle, for the sake of its ID or its receiver.
@@ -59,8 +98,7 @@ impl Session {
 
     /// Clients flush their caches when either connection of a REDIRECT closes.
     pub(super) fn close_if_id_is_lost(&mut self, cx: &Context) {
-        let receives = self.state.subscriptions.of(Topic::Channel).contains_key(INVALIDATIONS);
-        if self.identity.connection.is_none() && (receives || self.redirects()) {
+        if self.identity.connection.is_none() && (self.receives() || self.redirects()) {
             self.halt(cx, Halt::Disconnect(LOST));
         }
     }
@@ -100,7 +138,7 @@ impl Session {
             && self.state.protocol == Protocol::Resp3
             && !self.is_closed
         {
-            self.push(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+            self.push(FLUSH);
         }
     }
 }
