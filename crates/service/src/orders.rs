@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use topology::{Address, Failure, Login};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the five seconds for which a change of users waits for a blocked shard.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `None` if there is nothing to do.
 fn words(command: &Command, node: &Node) -> Option<Vec<String>> {
