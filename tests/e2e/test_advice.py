@@ -48,15 +48,15 @@ def metric_kinds(samples):
 
 
 @functools.cache
-def console_of(machine):
-    """One session for each machine, because a blocked shard takes no new login."""
+def console_of(machine, _pid):
+    """One session for each process, because a blocked shard takes no new login."""
     return Api(machine.http).login(password=PASSWORD)
 
 
 def wait_tools_agree(group, state):
     """`group status`, `doctor`, the console and every machine's metrics and probe. Each looks at another moment."""
     first = group.running()[0]
-    console = console_of(first)
+    console = console_of(first, first.process.pid)
 
     def compare():
         status, page = first.status(), console.wait("state")
