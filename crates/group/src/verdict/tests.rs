@@ -210,3 +210,13 @@ fn the_manual_lists_every_code() {
     let manual = include_str!("../../../../docs/guide/health.md");
     Code::WORDS.iter().for_each(|code| assert!(manual.contains(&format!("`{code}`")), "{code}"));
 }
+
+#[test]
+fn a_shard_that_lacks_its_voters_is_not_told_to_remove_them() {
+    let mut group = Group::sharded(5);
+    group.health(0).trouble.reason = "no-voter-majority".into();
+    group.cards.retain(|id, _| ![1, 2].contains(id));
+    let status = judge(&group.view());
+    assert_eq!(status.state, State::Blocked);
+    assert!(status.findings.iter().all(|it| !it.text.contains("group remove")), "{status:?}");
+}

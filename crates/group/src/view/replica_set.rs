@@ -132,10 +132,14 @@ impl<'a> ReplicaSet<'a> {
 
     /// Whether an absent machine may have writes that no other has, or a vote that nothing replaces.
     pub fn needs_absent_machines(self) -> bool {
-        let misses_member = |card: &Card| card.health.trouble.reason == Reason::MissingMember;
+        let misses_machine = |card: &Card| match card.health.trouble.reason {
+            Reason::MissingMember => true,
+            Reason::NoVoterMajority => self.shard.is_some(),
+            _ => false,
+        };
         let has_no_owner = self.shard.is_some() && self.lead().is_none();
         self.lacks_majority()
-            || (self.is_blocked() && (has_no_owner || self.cards().any(misses_member)))
+            || (self.is_blocked() && (has_no_owner || self.cards().any(misses_machine)))
     }
 
     /// The newest comparison of its copies.
