@@ -317,6 +317,9 @@ impl Controller {
         let inherited_ms = view.roster.inherited.map_or(0, |it| it.down_after_ms);
         let down_after_ms =
             self.options.down_after_ms.unwrap_or(inherited_ms.max(upkeep::ASYNC_DOWN_AFTER_MS));
-        local.unreachable_ms > down_after_ms || view.is_isolated(self.formation.me().id)
+        let me = self.formation.me().id;
+        // A dead master may never be reported down. Every machine would then close its port.
+        view.is_isolated(me)
+            || (local.unreachable_ms > down_after_ms && view.is_served_elsewhere(me))
     }
 }

@@ -12,6 +12,7 @@ pub use layout::{Layout, Member, Presence, zone_count};
 pub use replica_set::{ReplicaSet, Votes};
 
 use crate::wire::{Card, Id, Lead, Loss, MACHINES_MIN, Machine, Roster, Server, ShardId, Vitals};
+use membership::Reason;
 use std::collections::BTreeMap;
 
 /// How far a group has come.
@@ -138,6 +139,14 @@ impl<'a> View<'a> {
             && !self.is_majority(self.cards.len())
             && self.cards().all(|it| !it.health.is_serving())
             && !follows
+    }
+
+    /// Whether each replica set shows a serving master: itself, or through a healthy replica other than `me`.
+    pub fn is_served_elsewhere(&self, me: Id) -> bool {
+        let follows = |Card { me: it, health, .. }: &Card| {
+            it.id != me && health.is_linked && health.trouble.reason == Reason::None
+        };
+        self.sets().into_iter().all(|set| set.serving().is_some() || set.cards().any(follows))
     }
 
     /// Whether a shard would lose its majority for good without this machine. New voters take at least three machines.

@@ -220,3 +220,14 @@ fn a_shard_that_lacks_its_voters_is_not_told_to_remove_them() {
     assert_eq!(status.state, State::Blocked);
     assert!(status.findings.iter().all(|it| !it.text.contains("group remove")), "{status:?}");
 }
+
+#[test]
+fn a_silent_master_serves_elsewhere_only_while_another_machine_follows_it() {
+    for mut group in Group::both(3) {
+        assert!(group.view().is_served_elsewhere(1));
+        group.cards.remove(&0);
+        assert!(group.view().is_served_elsewhere(1));
+        group.health(2).is_linked = false;
+        assert!(!group.view().is_served_elsewhere(1));
+    }
+}
