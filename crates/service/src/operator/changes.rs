@@ -7,7 +7,7 @@ use crate::now;
 use group::ops::{AwaitMachine, CheckPassword, Remove, Rotate, Set, Switchover, check_newcomer};
 use group::wire::{Id, Request, login_name};
 use resp::Value;
-use topology::{Address, Failure, Login, items, printable, text};
+use topology::{Address, Cause, Failure, Login, items, printable, text};
 
 type Outcome = Result<String, String>;
 
@@ -87,9 +87,13 @@ impl Operator {
         let master = self.run(check())?;
         let master = &self.roster.machines[&master];
         let failed = |failure: Failure| format!("{}: {}", master.title(), explain(&failure));
-        let mut client = self.open_data(master).map_err(failed)?;
-        let rules =
-            client.call_ok(&["ACL", "GETUSER", user]).map_err(|error| failed(error.into()))?;
+        // A machine that renews its secret closes the connections that used the old one. Both commands may be repeated.
+        let once = |words: &[&str]| Ok(self.open_data(master)?.call(words)?);
+        let call = |words: &[&str]| match once(words) {
+            Err(Failure::Unreachable(Cause::Closed)) => once(words),
+            result => result,
+        };
+        let rules = call(&["ACL", "GETUSER", user]).and_then(Failure::check).map_err(failed)?;
         let hashes = items(&rules).chunks_exact(2).find(|pair| text(&pair[0]) == "passwords");
         let hashes =
             hashes.ok_or_else(|| format!("The group has no user '{}'.", printable(user)))?;
@@ -99,13 +103,10 @@ impl Operator {
         let (mut words, rule) = (vec!["ACL", "SETUSER", user, "on"], format!("#{new}"));
         words.extend((overlap_secs == 0).then_some("resetpass"));
         words.push(&rule);
-        let unknown = |error: std::io::Error| {
-            format!(
-                "{}. Both passwords may be valid now: run the command again.",
-                failed(error.into())
-            )
+        let unknown = |failure| {
+            format!("{}. Both passwords may be valid now: run the command again.", failed(failure))
         };
-        let reply = client.call(&words).map_err(unknown)?;
+        let reply = call(&words).map_err(unknown)?;
         // A change that a shard has yet to fetch is made, so its old password must expire too.
         let is_partial = reply.is_error("PARTIAL");
         if matches!(reply, Value::Error(_)) && !is_partial {
