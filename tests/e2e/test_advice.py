@@ -203,7 +203,8 @@ def test_the_advice_during_a_move(world):
     for machine in group.machines:
         machine.start()
     wait_finding(group, "cutover", "`redoubt group cutover`")
-    follow(group, "moving-in", "cutover", "--yes", state="ok")
+    follow(group, "moving-in", "cutover", "--yes")
+    wait_tools_agree(group, "ok")
     wait_gone(group, "cutover")
 
 
