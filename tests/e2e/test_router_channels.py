@@ -214,7 +214,8 @@ def test_a_changed_maxclients_applies_and_channels_in_memory_leak_nothing(world)
 
 
 @pytest.mark.full
-@pytest.mark.skipif("e4ff18d" not in RELEASES, reason="needs the released binary")
+@pytest.mark.upgrade
+@pytest.mark.skipif(not RELEASES["e4ff18d"], reason="needs the released binary")
 def test_failovers_between_a_release_without_channels_and_this_build(world):
     machines = plan(world)
     old = machines[2]
