@@ -139,6 +139,8 @@ def test_the_router_is_right_throughout_a_reshard(world, mode, slots):
 
 
 @pytest.mark.full
+@pytest.mark.upgrade
+@pytest.mark.skipif(not all(RELEASES.values()), reason="needs the releases: cargo xtask test --full --only upgrade")
 @pytest.mark.parametrize("kind", RELEASES)
 def test_a_released_node_gives_slots_and_is_counted(world, kind):
     source, target = member(world, kind, STEADY), member(world, PRODUCT, STEADY, "maxmemory 1gb", "availability-zone a")
