@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from harness import RELEASES, RespError, encode, wait_until
+from harness import PRODUCT, RELEASES, RespError, encode, wait_until
 from node_support import Machine, found, master_of, plan, wait_whole
 from router_support import Appenders, OverGroup, Router, pipeline
 from shards_support import Shards
@@ -218,3 +218,12 @@ def test_a_machine_that_is_cut_off_flushes_its_clients_caches(world, role):
     with world.network.severed(alone.host, [it.host for it in others(machines, alone)]):
         assert tracker.read() == FLUSH
         assert receiver.read() == [b"message", b"__redis__:invalidate", None]
+
+
+def test_a_master_that_does_not_serve_yet_keeps_the_scripts_that_a_router_reloads(world):
+    node = world.server(PRODUCT, "replication-mode sync")
+    link = node.raw()
+    link.command("HELLO", 2, "ROUTER")
+    assert str(link.command("SCRIPT", "LOAD", "return 1")).startswith("NOREPLICAS")
+    assert "compiling" in str(link.command("SCRIPT", "LOAD", "return ("))
+    assert node.cmd("SCRIPT", "EXISTS", sha("return 1"), sha("return (")) == [1, 0]

@@ -196,7 +196,9 @@ const SHOW: Command<NodeFn> = Command::new(
 );
 
 fn load(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
+    let refusal = cx.node.refusal_after_load(cx.session).filter(|_| !cx.in_exec);
     let sha = crate::script::load(cx, args.at(2))?;
+    refusal.map_or(Ok(()), Err)?;
     cx.reply.text(&sha);
     Ok(After::Done)
 }

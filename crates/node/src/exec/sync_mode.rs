@@ -36,6 +36,12 @@ fn touches(node: &Node, session: &Session, command: CommandRef, args: &Args<'_>)
                 .unwrap_or(Touches::Nothing)
         }
         _ => match touches_alone(node, command, args) {
+            Touches::Nothing
+                if command.spec.name == "script|load"
+                    && node.refusal_after_load(session).is_some() =>
+            {
+                Touches::Nothing
+            }
             Touches::Nothing if is_about_shared_state(session, command) => Touches::Reads,
             touches => touches,
         },
@@ -115,6 +121,24 @@ impl Node {
             (_, Access::Refuse | Access::ServeReads) => {
                 Some(Admission::Refuse(CommandError::owned(self.ha.sync_refusal())))
             }
+        }
+    }
+
+    /// A master that may yet serve caches a router's script, and only then refuses SCRIPT LOAD. Routers of every release reload
+    /// their clients' scripts on a new link, and ignore those replies.
+    pub(crate) fn refusal_after_load(&self, session: &Session) -> Option<CommandError> {
+        let is_router = session.info.is_router.load(std::sync::atomic::Ordering::Relaxed);
+        match self.ha.access() {
+            _ if !is_router
+                || !self.in_sync().is_on()
+                || self.is_replica()
+                || session.multi.is_some() =>
+            {
+                None
+            }
+            Access::Hold => Some(NOT_APPOINTED),
+            Access::Refuse => Some(CommandError::owned(self.ha.sync_refusal())),
+            Access::Serve | Access::ServeReads | Access::Redirect => None,
         }
     }
 
