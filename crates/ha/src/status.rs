@@ -87,7 +87,7 @@ impl Ha<'_> {
         if let Some(pending) = status.pending_mode {
             out.add("replication_mode_pending", pending.as_str());
         }
-        let Some(SyncStatus { is_blocked, trouble, is_member, copies, record }) = status.sync
+        let Some(SyncStatus { is_blocked, trouble, is_member, copies, record, .. }) = status.sync
         else {
             return;
         };

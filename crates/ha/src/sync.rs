@@ -73,6 +73,7 @@ struct Published {
     is_member: bool,
     appointment: Option<role::Appointment>,
     successors: Vec<Id>,
+    limping: Vec<Id>,
     copies: usize,
     has_stopped: bool,
     /// Its record is not that of the group or shard that it is meant for.
@@ -102,6 +103,7 @@ pub(crate) struct SyncSide {
     /// See [`Ha::set_voters`].
     awaits_seat: AtomicBool,
     is_impaired: AtomicBool,
+    drops_limping: AtomicBool,
     voter_count: AtomicUsize,
     mandate: Mutex<membership::Mandate>,
     /// The incarnation for which the AOF is called complete; 0 for none.
@@ -163,6 +165,10 @@ pub struct SyncStatus {
     pub is_member: bool,
     /// The size of that set.
     pub copies: usize,
+    /// This process's incarnation.
+    pub incarnation: Id,
+    /// See [`Agent::limping`](membership::Agent::limping).
+    pub limping: Vec<Id>,
     /// The last committed record that this node knows.
     pub record: membership::Record,
 }
@@ -215,6 +221,11 @@ impl Ha<'_> {
         if self.sync.is_impaired.swap(is_impaired, SeqCst) != is_impaired {
             self.wake_sync();
         }
+    }
+
+    /// Whether this node, as master, removes a limping replica before `sync-ack-timeout`.
+    pub fn set_drops_limping(&self, drops: bool) {
+        self.sync.drops_limping.store(drops, SeqCst);
     }
 
     /// For a node that shares its machine with a voter: it does not join the in-sync set while that `awaits_seat`. `count` is the
@@ -302,6 +313,8 @@ impl Ha<'_> {
             trouble: shown.trouble.or(is_blocked.then(starting)).unwrap_or_default(),
             is_member: is_member && !shown.is_outsider,
             copies: shown.copies,
+            incarnation: report.summary.member.incarnation,
+            limping: shown.limping,
             record,
         }
     }

@@ -2,6 +2,7 @@
 
 mod election;
 mod founding;
+mod limp;
 mod members;
 mod pace;
 mod seats;
@@ -70,6 +71,8 @@ pub struct Facts {
     pub resets_minimum: bool,
     /// `sync-ack-timeout`
     pub ack_timeout_ms: u64,
+    /// A limping replica may be removed before that timeout.
+    pub drops_limping: bool,
     /// Why no first record may be written.
     pub obstacle: Option<Trouble>,
     /// Why the journal cannot be saved.
@@ -114,6 +117,8 @@ pub struct Agent {
     election: Election,
     founding: Founding,
     members: Members,
+    /// This process's own stalls.
+    stalls: limp::Stalls,
 }
 
 /// How long a condition has held.
@@ -146,6 +151,7 @@ impl Agent {
             election: Election::default(),
             founding: Founding::default(),
             members: Members::default(),
+            stalls: limp::Stalls::default(),
         }
     }
 
@@ -154,10 +160,13 @@ impl Agent {
         &self.proposer
     }
 
-    /// The newest record, unless the group is known to be asynchronous.
+    /// The newest record that counts, unless the group is known to be asynchronous.
     pub fn record(&self) -> Option<&Record> {
         let is_on = self.proposer.committed().is_some_and(|record| record.is_on);
-        self.proposer.newest().filter(|record| is_on || record.is_on)
+        let newest = self.proposer.newest().filter(|record| is_on || record.is_on)?;
+        let basis =
+            self.election.basis.as_ref().filter(|(passed_over, _)| *passed_over == newest.stamp());
+        Some(basis.map_or(newest, |(_, basis)| basis))
     }
 
     /// Whether this node needs a tenure to serve. A master that is switching the mode on does not, until the commit.
@@ -233,6 +242,9 @@ impl Agent {
     /// Does what is due.
     pub fn step(&mut self, now: MonoMs, facts: Facts) {
         let pause = now.since(self.now);
+        if self.is_active() {
+            self.stalls.note_step(pause);
+        }
         (self.now, self.facts) = (now, facts);
         if self.facts.incarnation != self.proposer.me().incarnation {
             self.proposer.reincarnate(self.facts.incarnation);
@@ -325,6 +337,7 @@ impl Agent {
                 .then(|| proposer.journal().clone()),
             may_lead: facts.may_lead,
             is_impaired: facts.is_impaired,
+            keeps_stalling: self.stalls.is_limping,
             is_volatile: facts.is_volatile,
             cannot_save: facts.disk_error.is_some(),
             needs_successor: self.needs_successor(),

@@ -54,6 +54,9 @@ pub struct Summary {
     /// It would be a poor master, and lets the other members go first. Older voters do not relay it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_impaired: bool,
+    /// Its process stalls again and again. Older voters do not relay it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_stalling: bool,
     /// It is the master, and that blocks the group.
     pub needs_successor: bool,
     /// The address of a caller that [outranks](crate::Call::outranks) this group.

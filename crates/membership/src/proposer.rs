@@ -37,11 +37,14 @@ pub struct Journal {
     pub seal: Ballot,
 }
 
+/// Some voters, each with the record that it has stored if that may be newer than the committed one.
+type Revealed = BTreeMap<Id, Option<Record>>;
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Idle,
     Surveying { ballot: Ballot, promised: BTreeSet<Id> },
-    Reading { ballot: Ballot, promised: BTreeSet<Id> },
+    Reading { ballot: Ballot, promised: Revealed },
     Sealing { ballot: Ballot, voters: Vec<Seat>, sealed: BTreeMap<Id, Vec<Record>> },
     Writing { record: Box<Record>, accepted: BTreeSet<Id> },
 }
@@ -238,10 +241,15 @@ impl Proposer {
     pub fn handle_vote(&mut self, vote: &Vote) {
         self.see_ballot(vote.promised);
         vote.accepted.iter().for_each(|record| self.see(record));
+        let committed = self.committed().map(Record::stamp);
         match &mut self.phase {
-            Phase::Surveying { ballot, promised } | Phase::Reading { ballot, promised }
-                if vote.promised == *ballot =>
-            {
+            Phase::Reading { ballot, promised } if vote.promised == *ballot => {
+                promised.insert(
+                    vote.id,
+                    vote.accepted.clone().filter(|it| Some(it.stamp()) > committed),
+                );
+            }
+            Phase::Surveying { ballot, promised } if vote.promised == *ballot => {
                 promised.insert(vote.id);
             }
             Phase::Writing { record, accepted }
@@ -294,7 +302,7 @@ impl Proposer {
 
     /// Starts to read the record from its voters.
     pub fn campaign(&mut self) {
-        self.phase = Phase::Reading { ballot: self.next_ballot(), promised: BTreeSet::new() };
+        self.phase = Phase::Reading { ballot: self.next_ballot(), promised: Revealed::new() };
     }
 
     /// Starts to read the record from all its members instead, in order to move it to other voters. Only members propose,
@@ -326,11 +334,51 @@ impl Proposer {
         }
     }
 
+    /// If the newest record omits this node: one that lists it, and is the newest among a quorum of these voters.
+    ///
+    /// Once those voters have promised, the omission can never be committed. Paxos lets a proposer use any quorum, so the outcome
+    /// is the same as if the other voters' answers had been lost.
+    pub(crate) fn older_basis<'a>(
+        &'a self,
+        stored: &[(Id, Option<&'a Record>)],
+    ) -> Option<&'a Record> {
+        let lists_me = |record: &Record| record.members.iter().any(|member| self.holds(member));
+        let (newest, committed) =
+            (self.newest().filter(|it| !lists_me(it))?, self.committed().filter(|it| it.is_on)?);
+        let is_basis = |record: &&Record| {
+            let has_no_newer = |id| {
+                stored.iter().any(|(voter, its)| {
+                    *voter == id
+                        && (its.map(Record::stamp) <= Some(record.stamp())
+                            || waived!(NewestOfQuorum))
+                })
+            };
+            record.stamp() >= committed.stamp()
+&& record.ballot >= self.journal.seal
+// ACCEPT-LOSS begins a generation without regard to these voters.
+&& record.ballot.generation == newest.ballot.generation
+&& lists_me(record)
+&& record.is_quorum(has_no_newer)
+        };
+        stored
+            .iter()
+            .filter_map(|(_, it)| *it)
+            .chain([committed])
+            .filter(is_basis)
+            .max_by_key(|it| it.stamp())
+    }
+
     /// The record to build on, once no lower ballot can commit a newer one.
     pub fn read(&self) -> Option<&Record> {
         let newest = self.newest().filter(|record| Some(record.ballot) < self.attempt())?;
         let is_read = match &self.phase {
             Phase::Reading { promised, .. } => {
+                if let Some(basis) = self.older_basis(&Vec::from_iter(
+                    promised.iter().map(|(id, it)| (*id, it.as_ref())),
+                )) {
+                    return Some(basis);
+                }
+                let promised = &promised.keys().copied().collect();
                 let may_ask_voters = !self.is_sealed() || waived!(KeepSeals);
                 may_ask_voters && (self.is_quorum(newest, promised) || waived!(ReadFromQuorum))
             }

@@ -5,7 +5,7 @@
 
 use super::{Agent, Since};
 use crate::call::LISTEN_MS;
-use crate::{Ballot, Member, Record, Request, Summary};
+use crate::{Ballot, Member, Record, Request, Stamp, Summary};
 use std::cmp::Reverse;
 use stdx::MonoMs;
 
@@ -26,6 +26,8 @@ pub(super) const GATHER_MS: u64 = 1500;
 pub(super) struct Election {
     pub vacant: Since,
     pub chosen_until: Option<MonoMs>,
+    /// While the master's place is vacant: a removal of this node that most voters lack, and the record to build on instead.
+    pub basis: Option<(Stamp, Record)>,
     /// Since when the members, but not the voters, can be reached.
     sealable: Since,
     all_lost: Since,
@@ -57,7 +59,15 @@ impl Agent {
             .is_some_and(|record| record.members.iter().any(|member| self.proposer.holds(member)))
     }
 
+    fn find_basis(&self) -> Option<(Stamp, Record)> {
+        let voters = self.polls.values().filter(|poll| !poll.cannot_save);
+        let stored = Vec::from_iter(voters.map(|poll| (poll.vote.id, poll.vote.accepted.as_ref())));
+        let basis = self.proposer.older_basis(&stored).filter(|_| self.lacks_master())?;
+        Some((self.proposer.newest()?.stamp(), basis.clone()))
+    }
+
     pub(super) fn tend_election(&mut self) {
+        self.election.basis = self.find_basis();
         let Some(record) = self.record().cloned() else {
             self.election = Election::default();
             return self.write_first_record();
@@ -75,8 +85,12 @@ impl Agent {
         if !is_wanted && matches!(self.proposer.request(), Some(Request::Promise(_))) {
             return self.proposer.resign();
         }
-        if self.proposer.read().is_some() {
-            return self.propose_master(&record);
+        // The first quorum to answer may include the voter that has the removal.
+        let passed_over = self.election.basis.as_ref().map(|(stamp, _)| *stamp);
+        if let Some(read) =
+            self.proposer.read().filter(|it| Some(it.stamp()) != passed_over).cloned()
+        {
+            return self.propose_master(&read);
         }
         if !self.has_turn(&record) {
             return;

@@ -1,5 +1,6 @@
 //! What a master proposes: which replicas join and leave the in-sync set, and changed settings.
 
+use super::limp::Lag;
 use super::pace::{Pace, Sample};
 use super::{Agent, Service, Since};
 use crate::{Id, Member, Record};
@@ -10,6 +11,8 @@ use stdx::MonoMs;
 const THREE_MS: u64 = 60_000;
 /// A replica that was silent waits this long before it rejoins, doubled each time up to eight times as long.
 const READMIT_MS: u64 = 500;
+/// The same for one that limped, from when its stalls have drained, up to 64 times as long.
+const LIMP_READMIT_MS: u64 = 5000;
 /// A longer pause between two steps means that the master itself has stalled.
 const STALL_MS: u64 = 300;
 
@@ -34,6 +37,10 @@ struct Replica {
     /// How often it was silent.
     strikes: u32,
     readmit_at: MonoMs,
+    lag: Lag,
+    /// How often it began to limp, and until when it counts as limping.
+    limps: u32,
+    limps_until: MonoMs,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +56,8 @@ pub(super) struct Members {
     /// Since when more voters are heard than there are machines.
     pub voter_surplus: Since,
     is_busy: bool,
+    /// See [`Agent::limping`].
+    limping: Vec<Id>,
 }
 
 impl Members {
@@ -77,6 +86,51 @@ impl Agent {
             .collect()
     }
 
+    /// On a master: the nodes that [limp](super::limp), which may include itself. There are none unless some replica is steady.
+    pub fn limping(&self) -> &[Id] {
+        &self.members.limping
+    }
+
+    /// Whether the group does better without this replica, if the minimum allows that.
+    fn leaves_behind(&self, id: Id) -> bool {
+        self.facts.drops_limping
+            && id != self.facts.incarnation
+            && self.members.limping.contains(&id)
+    }
+
+    fn find_limping(&mut self, record: &Record) {
+        let fastest = self.facts.acks.values().copied().max().unwrap_or(0);
+        let (now, mut limping, mut has_steady_member) = (self.now, Vec::new(), false);
+        for (id, replica) in &mut self.members.replicas {
+            let (Some(acked), node) = (self.facts.acks.get(id), self.roster.get(id)) else {
+                continue;
+            };
+            replica.lag.observe(replica.clock_ms, *acked, fastest, replica.pace.busy_ms());
+            // A master that stalls cannot time its replicas.
+            let lags = replica.lag.stalls.is_limping && self.stalls.is_steady();
+            let limps = lags || node.is_some_and(|node| node.keeps_stalling);
+            if limps || now < replica.limps_until {
+                limping.push((*id, limps, replica));
+            } else {
+                has_steady_member |= record.has_incarnation(*id)
+                    && !replica.is_late
+                    && replica.lag.stalls.is_steady();
+            }
+        }
+        self.members.limping.clear();
+        if !has_steady_member {
+            return;
+        }
+        for (id, limps, replica) in limping {
+            if limps {
+                replica.limps += u32::from(now >= replica.limps_until);
+                replica.limps_until = now + (LIMP_READMIT_MS << (replica.limps - 1).min(6));
+            }
+            self.members.limping.push(id);
+        }
+        self.members.limping.extend(self.stalls.is_limping.then_some(self.facts.incarnation));
+    }
+
     /// The members that this master can hand over to, best first.
     pub fn successors(&self) -> Vec<Id> {
         let is_member = |id| {
@@ -102,6 +156,7 @@ impl Agent {
             return;
         };
         self.watch_replicas(&next, pause_ms);
+        self.find_limping(&next);
         let is_stalled = self.proposer.awaited().any(|member| self.members.is_late(member));
         self.members.stalled.track(self.now, is_stalled);
         // A voter that cannot save elects nobody, and still tells of a successor.
@@ -163,6 +218,8 @@ impl Agent {
         let members: BTreeSet<Id> =
             self.proposer.awaited().map(|member| member.incarnation).collect();
         let is_short = self.copies() < record.minimum();
+        let left_behind =
+            Vec::from_iter(self.limping().iter().copied().filter(|id| self.leaves_behind(*id)));
         let may_add = self.has_quorum() && self.facts.disk_error.is_none();
         let (now, facts, end) = (self.now, &self.facts, self.facts.position.1);
         let replicas = &mut self.members.replicas;
@@ -199,7 +256,7 @@ impl Agent {
                     .roster
                     .get(id)
                     .is_some_and(|node| node.priority.is_some() && !node.member.name.is_empty());
-            let keeps_up = keeps_up && now >= replica.readmit_at;
+            let keeps_up = keeps_up && now >= replica.readmit_at && !left_behind.contains(id);
             replica.joining = match replica.joining {
                 _ if members.contains(id) || replica.is_late || !is_eligible => Joining::No,
                 Joining::No if keeps_up || (has_paid && is_short) => Joining::Awaited,
@@ -230,8 +287,12 @@ impl Agent {
                 && self.roster.get(&member.incarnation).is_some_and(|node| node.priority.is_none())
         };
         let is_late = |member: &Member| self.members.is_late(member);
-        let rules: [&dyn Fn(&Member) -> bool; 3] =
-            [&is_late, &is_unfit, &|member| self.members.is_slow(member) || is_late(member)];
+        let rules: [&dyn Fn(&Member) -> bool; 4] = [
+            &is_late,
+            &is_unfit,
+            &|member| self.members.is_slow(member) || is_late(member),
+            &|member| self.leaves_behind(member.incarnation) || is_late(member),
+        ];
         for must_leave in rules {
             if record.members.iter().filter(|member| !must_leave(member)).count()
                 >= record.minimum()

@@ -82,6 +82,11 @@ impl Pace {
             && paid.is_none_or(|debt| now - debt.now <= step.max(timeout / 4));
     }
 
+    /// The latest [`Sample::busy`].
+    pub fn busy_ms(&self) -> u64 {
+        self.last.map_or(0, |last| last.busy)
+    }
+
     fn owe(&mut self, sample: Sample) {
         let is_full = self.debts.len() >= DEBTS_MAX;
         match self.debts.back_mut().filter(|_| is_full) {

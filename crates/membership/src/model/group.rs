@@ -374,9 +374,12 @@ impl Group {
             steps.push(Step::Campaign(at));
         }
         steps.extend(self.lists.iter().map(|list| Step::Seal(at, *list)));
+        let lists_it = |record: &Record| record.members.iter().any(|it| proposer.holds(it));
         let record = match proposer.request() {
             Some(Request::Accept(_)) => journal.proposed.last(),
-            Some(Request::Promise(_)) if proposer.read().is_none() => proposer.newest(),
+            Some(Request::Promise(_)) if !proposer.read().is_some_and(lists_it) => {
+                proposer.newest()
+            }
             _ => None,
         };
         for list in record.iter().flat_map(|record| [&record.voters, &record.next_voters]) {
@@ -510,6 +513,18 @@ impl Model for Group {
             Property::sometimes("a successor serves acknowledged data", |_, state: &State| {
                 state.nodes[1..].iter().any(|node| node.serves() && node.commit_offset() > 0)
             }),
+            Property::sometimes(
+                "a member may claim although it has seen its uncommitted removal",
+                |group: &Group, state: &State| {
+                    let passes_over = |node: &Arc<Node>| {
+                        node.proposer.read().is_some_and(|it| Some(it) != node.proposer.newest())
+                    };
+                    group.budget.removals == 0
+                        || group.budget.strays == 0
+                        || group.members < 2
+                        || state.nodes.iter().any(passes_over)
+                },
+            ),
             Property::sometimes(
                 "a cache serves again without files",
                 |group: &Group, state: &State| {

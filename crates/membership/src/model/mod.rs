@@ -22,6 +22,7 @@ pub enum Rule {
     /// A voter refuses an earlier version of the same ballot.
     KeepNewestVersion,
     ReadFromQuorum,
+    NewestOfQuorum,
     WriteToQuorum,
     OnlyMembersClaim,
     /// A master waits for a member until its removal is committed.

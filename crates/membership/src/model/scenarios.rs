@@ -29,6 +29,7 @@ fn a_failover_races_a_removal() {
         KeepNewestVersion,
         ReadFromQuorum,
         WriteToQuorum,
+        NewestOfQuorum,
         OnlyMembersClaim,
         AwaitCommitted,
     ];

@@ -89,6 +89,7 @@ impl SyncDriver {
             min_copies: config.sync_min_copies.0,
             resets_minimum: self.resets_minimum(ha, config),
             ack_timeout_ms: config.sync_ack_timeout,
+            drops_limping: ha.sync.drops_limping.load(SeqCst),
             disk_error: self.disk_error.clone(),
             refusal: leads.then(|| refusal(ha, config)).flatten(),
             unix_secs: u64::try_from(ha.plane.clocks().1.secs()).unwrap_or(0),

@@ -33,6 +33,7 @@ impl SyncDriver {
             is_member: self.agent.is_member(),
             appointment: tenure.map(|(record, ballot)| appointment(record, ballot)),
             successors: self.agent.successors(),
+            limping: self.agent.limping().to_vec(),
             copies: self.agent.copies(),
             has_stopped: self.has_stopped && self.has_tried_to_save(),
             is_outsider: !self.has_joined || self.agent.is_displaced(),
