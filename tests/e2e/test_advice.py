@@ -33,8 +33,8 @@ def wait_finding(group, code, words=""):
     return matching(group.until(f"it finds {code} with '{words}'", matching))[0]
 
 
-def wait_gone(group, code):
-    group.until(f"{code} has gone", lambda now: all(it["code"] != code for it in findings(now)))
+def wait_gone(group, code, words=""):
+    group.until(f"{code} has gone", lambda now: all(it["code"] != code or words not in it["text"] for it in findings(now)))
 
 
 def kinds(found):
@@ -84,13 +84,13 @@ def wait_tools_agree(group, state):
     wait_until(agree, f"every tool says {state}", SETTLE, 0.3)
 
 
-def follow(group, code, verb, *options, state=None, **variables):
+def follow(group, code, verb, *options, state=None, words="", **variables):
     """Runs a finding's command as it is printed. With `state`, every tool must show that first."""
     text = wait_finding(group, code, f"`redoubt group {verb}")["text"]
     if state:
         wait_tools_agree(group, state)
     group.run(*re.search(f"`redoubt group ({verb}.*?)`", text)[1].split(), *options, **variables)
-    wait_gone(group, code)
+    wait_gone(group, code, words)
 
 
 def make_replica_differ(group):

@@ -141,7 +141,8 @@ impl Controller {
     /// The sentinel or the cluster node has accepted an action.
     pub fn note_taken(&mut self, now: MonoMs, action: Action) {
         match action {
-            Action::Sentinel(SentinelAction::HandOver) => self.response.note_handover(now),
+            Action::Sentinel(SentinelAction::HandOver)
+            | Action::Cluster(ClusterAction::TakeOver) => self.response.note_handover(now),
             Action::Cluster(ClusterAction::Take(step)) => self.steps.note_taken(now, step),
             _ => {}
         }

@@ -51,6 +51,8 @@ pub struct Aof {
     group: SyncGroup,
     current_size: AtomicU64,
     base_size: AtomicU64,
+    /// Its size plus the free disk space; 0 outside a machine.
+    capacity: AtomicU64,
     rewriting: AtomicBool,
     rewrites: AtomicU64,
     history: Mutex<Rewrites>,
@@ -150,6 +152,23 @@ impl Aof {
     pub fn set_sizes(&self, current: u64, base: u64) {
         self.current_size.store(current, Relaxed);
         self.base_size.store(base, Relaxed);
+    }
+
+    /// Gives the AOF a budget: so many more bytes fit on its disk.
+    pub fn note_free_space(&self, bytes: u64) {
+        self.capacity.store(bytes.saturating_add(self.sizes().0).max(1), Relaxed);
+    }
+
+    /// What is left of that budget, if it has one.
+    pub fn free_space(&self) -> Option<u64> {
+        let capacity = Some(self.capacity.load(Relaxed)).filter(|bytes| *bytes > 0)?;
+        Some(capacity.saturating_sub(self.sizes().0))
+    }
+
+    /// Whether a rewrite runs, or the next one is not known to fail.
+    pub fn expects_base(&self) -> bool {
+        let (history, is_rewriting) = self.history();
+        is_rewriting || history.consecutive_failures == 0
     }
 
     /// Counts appended bytes.

@@ -3,15 +3,26 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+static FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+    let read =
+        |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+    limit_files(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
+});
+
 /// The lowest memory limit of the process's cgroup and of the ancestors that it can see, as it is now.
 pub fn memory_limit() -> Option<u64> {
     if_simulated!(None);
-    static FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-        let read =
-            |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-        limit_files(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
-    });
-    FILES.iter().filter_map(|path| parse_limit(&std::fs::read_to_string(path).ok()?)).min()
+    FILES.iter().filter_map(|path| read_limit(path)).min()
+}
+
+/// The same for `memory.high` of cgroup v2, above which the kernel throttles the process.
+pub fn memory_high() -> Option<u64> {
+    if_simulated!(None);
+    FILES.iter().filter_map(|path| read_limit(&path.with_file_name("memory.high"))).min()
+}
+
+fn read_limit(path: &Path) -> Option<u64> {
+    parse_limit(&std::fs::read_to_string(path).ok()?)
 }
 
 /// v2 says `max` for no limit, and v1 a number near 2^63.

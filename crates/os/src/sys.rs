@@ -73,8 +73,13 @@ pub fn reopen_if_ours_alone(file: File) -> Option<File> {
 
 /// Bytes that are free on the disk of the working directory.
 pub fn free_bytes_here() -> std::io::Result<u64> {
-    if_simulated!(Ok(u64::MAX));
-    let facts = rustix::fs::statvfs(&*crate::context::locate(".".as_ref()))?;
+    free_bytes_at(".".as_ref())
+}
+
+/// The same on the disk of this file or directory.
+pub fn free_bytes_at(path: &std::path::Path) -> std::io::Result<u64> {
+    if_simulated!(crate::sim::fs::inspect(|disk| Ok(disk.faults.free_bytes.unwrap_or(1 << 60))));
+    let facts = rustix::fs::statvfs(&*crate::context::locate(path))?;
     Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
 }
 

@@ -38,6 +38,12 @@ pub fn sleep_holding_lock(time: Duration) {
     std::thread::sleep(time);
 }
 
+/// Runs file calls under a real lock. A simulated process runs no other thread meanwhile.
+pub fn holding_lock(work: impl FnOnce()) {
+    if_simulated!(task::exclusively(work));
+    work();
+}
+
 /// Lets other threads run.
 pub fn yield_now() {
     if_simulated!(task::sleep_between(1, 20));

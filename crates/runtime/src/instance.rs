@@ -1,6 +1,7 @@
 //! One running role: its directory, its log, and its life from start to end.
 
 use crate::log::{self, Log};
+use crate::state_file::Copies;
 use os::context::{self, Context};
 use os::sync::{Condvar, Mutex, MutexGuard};
 use os::time::Duration;
@@ -25,6 +26,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     dir: PathBuf,
+    copies: Option<Arc<Copies>>,
     is_ready: bool,
     exit_code: Option<u8>,
     on_end: Vec<Box<dyn FnOnce() + Send>>,
@@ -104,6 +106,16 @@ impl Instance {
 
     pub(crate) fn log(&self) -> &Log {
         &self.0.log
+    }
+
+    /// Makes the instance part of a machine, which keeps copies of its state files.
+    pub fn keep_copies_in(&self, copies: Arc<Copies>) {
+        self.0.state().copies = Some(copies);
+    }
+
+    /// Those copies.
+    pub fn copies(&self) -> Option<Arc<Copies>> {
+        self.0.state().copies.clone()
     }
 
     /// Changes where relative paths begin.

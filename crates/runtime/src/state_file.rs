@@ -1,5 +1,9 @@
 //! Small files that are replaced whole and must survive a crash, and a thread that keeps one up to date.
 
+mod copies;
+
+pub use copies::{Copies, forget};
+
 use os::sync::{Condvar, Mutex, MutexGuard};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -19,11 +23,11 @@ pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
         Err(_) if secret => 0o600,
         Err(_) => 0o644,
     };
-    match rename_over(path, text, mode) {
+    match copies::track(path, text, mode, rename_over) {
         Ok(()) => sync_dir_of(path),
         // On a failing disk, writing in place would only destroy the old contents.
         Err(error) if error.raw_os_error() == Some(EIO) => Err(error),
-        Err(error) => in_place(path, text, mode).map_err(|second| {
+        Err(error) => copies::track(path, text, mode, in_place).map_err(|second| {
             io::Error::new(
                 second.kind(),
                 format!("{error}; writing in place failed as well: {second}"),
@@ -34,12 +38,12 @@ pub fn replace(path: &Path, text: &[u8], secret: bool) -> io::Result<()> {
 
 /// Like [`replace`], for a file that must never be torn. It fails rather than write in place.
 pub fn replace_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
-    rename_over(path, text, 0o644).and_then(|()| sync_dir_of(path))
+    copies::track(path, text, 0o644, rename_over).and_then(|()| sync_dir_of(path))
 }
 
 /// Like [`replace_atomically`], for a file that only its owner may read.
 pub fn replace_secret_atomically(path: &Path, text: &[u8]) -> io::Result<()> {
-    rename_over(path, text, 0o600).and_then(|()| sync_dir_of(path))
+    copies::track(path, text, 0o600, rename_over).and_then(|()| sync_dir_of(path))
 }
 
 /// Makes the file's name durable.
@@ -53,6 +57,7 @@ pub fn read_durably(path: &Path) -> io::Result<Vec<u8>> {
     let text = os::fs::read(path)?;
     // A failing disk is no reason to stay down. The next save reports it.
     let _ = sync_dir_of(path);
+    copies::note_read(path, &text);
     Ok(text)
 }
 

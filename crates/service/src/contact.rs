@@ -2,10 +2,10 @@
 
 use crate::board::{Board, Event};
 use crate::lock;
-use crate::logins::PASSWORD_USER;
+
 use crate::observe::{PeerClock, boot_ms};
 use group::formation::{Answer, Input, PlainGroup};
-use group::wire::{Card, Inherited, Request};
+use group::wire::{Card, Inherited, PASSWORD_USER, Request};
 use net::Client;
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;

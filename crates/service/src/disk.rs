@@ -1,7 +1,12 @@
-//! Tests the disk with small writes. An idle machine writes nothing else, and would find a fault only when it has to vote.
+//! Tests the disk with small writes, and checks that the machine's files are still there. An idle machine writes nothing else, and
+//! would find a fault only when it has to vote or restart.
 
-use crate::lock;
+use crate::{file, lock};
+use group::wire::Vitals;
 use os::time::{Duration, Instant};
+use runtime::{Handle, Instance};
+use server::data::set_aside::{SetAside, size_of};
+use server::data::{Server, Storage};
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
@@ -17,7 +22,13 @@ const HUNG: Duration = Duration::from_secs(5);
 struct Results {
     running_since: Option<Instant>,
     error: Option<String>,
-    free_bytes: Option<u64>,
+    storage: Storage,
+    /// A state file that is lost, and why it cannot be written.
+    lost: Option<String>,
+    /// The directory's lock, if the first one was deleted.
+    claim: Option<os::fs::File>,
+    /// A thread is restoring files.
+    is_restoring: bool,
 }
 
 /// The results. Reading them never waits for the disk.
@@ -26,20 +37,48 @@ pub struct DiskProbe(Arc<Mutex<Results>>);
 
 impl DiskProbe {
     /// Tests the instance's directory until the instance ends.
-    pub fn start(&self) -> Result<(), String> {
-        let results = Arc::clone(&self.0);
+    pub fn start(&self, data: Handle<Server>) -> Result<(), String> {
+        let probe = self.clone();
         runtime::spawn("disk", move || {
             let mut syncs = false;
             while !runtime::has_ended() {
-                lock(&results).running_since = Some(Instant::now());
+                lock(&probe.0).running_since = Some(Instant::now());
+                let lost = probe.restore_state_files().err();
                 let error = write(syncs).err().map(|error| os::sys::reason(&error));
-                let free_bytes = os::sys::free_bytes_here().ok();
+                let mut storage = data.instance().within(|| data.role().tend_storage());
+                storage.set_aside_bytes += size_of(file::EARLIER_DIR.as_ref());
                 // A full disk shows without an fsync, which is the costly part.
                 syncs = !syncs || error.is_some();
-                *lock(&results) = Results { running_since: None, error, free_bytes };
+                let mut results = lock(&probe.0);
+                (results.running_since, results.error, results.storage, results.lost) =
+                    (None, error, storage, lost);
+                drop(results);
                 os::thread::sleep(PERIOD);
             }
         })
+    }
+
+    /// Writes the state files again that are gone or replaced, unless the disk hangs.
+    pub fn restore_state_files(&self) -> Result<(), String> {
+        while std::mem::replace(&mut lock(&self.0).is_restoring, true) {
+            if self.hangs() {
+                return Ok(());
+            }
+            os::thread::sleep(Duration::from_millis(1));
+        }
+        let result = self.restore();
+        lock(&self.0).is_restoring = false;
+        result
+    }
+
+    fn restore(&self) -> Result<(), String> {
+        let Some(copies) = Instance::current().copies().filter(|_| !self.hangs()) else {
+            return Ok(());
+        };
+        if let Some(claim) = file::renew_claim(&os::folder())? {
+            lock(&self.0).claim = Some(claim);
+        }
+        copies.restore(&|path| SetAside::open("").keep_found(&[path.into()]))
     }
 
     pub fn hangs(&self) -> bool {
@@ -50,8 +89,14 @@ impl DiskProbe {
         if self.hangs() { Some("it does not answer".into()) } else { lock(&self.0).error.clone() }
     }
 
-    pub fn free_bytes(&self) -> Option<u64> {
-        lock(&self.0).free_bytes
+    /// Adds the results to what the data node reports.
+    pub fn describe(&self, vitals: &mut Vitals) {
+        vitals.disk_error = self.error().or(vitals.disk_error.take());
+        let Results { storage, lost, .. } = &*lock(&self.0);
+        (vitals.disk_free, vitals.set_aside_bytes) = (storage.free_bytes, storage.set_aside_bytes);
+        vitals.foreign_file = storage.foreign_rdb.as_ref().map(|path| path.display().to_string());
+        let rdb = storage.lacks_rdb.then(|| "the RDB was deleted or replaced".into());
+        vitals.unsaved = vitals.unsaved.take().or(rdb).or(lost.clone());
     }
 }
 

@@ -6,6 +6,7 @@ use crate::contact::{self, Caller};
 use crate::disk::DiskProbe;
 use crate::moving::Moving;
 use crate::observe::Observer;
+use crate::options::ACK_TIMEOUT;
 use crate::orders::Orders;
 use crate::repair::Repair;
 use crate::roles::{self, Roles};
@@ -212,12 +213,17 @@ impl Driver {
         }
     }
 
-    /// Also passes changed users on.
+    /// Also passes changed users and settings on.
     fn read(&mut self) -> Readings {
         let roles = self.roles();
         let node = roles.node();
         if let Some(node) = node.filter(|_| std::mem::take(&mut self.has_new_users)) {
             self.controller.note_users(logins::users_stamp(node), logins::of_node(node));
+            let is_set = node
+                .group_settings()
+                .image()
+                .is_some_and(|it| it.directives.contains_key(ACK_TIMEOUT));
+            node.ha().set_drops_limping(!is_set && !self.options.has_ack_timeout);
         }
         Readings {
             now: now(),
@@ -333,8 +339,8 @@ impl Driver {
         node.ha().set_voters(true, 0);
         node.group_settings().on_change(Box::new(move |_| _ = events.send(Event::UsersChanged)));
         self.has_new_users = true;
-        lock(&self.roles).data = Some(self.supervise(data));
-        self.disk.start()
+        lock(&self.roles).data = Some(self.supervise(data.clone()));
+        self.disk.start(data)
     }
 
     /// It begins with the users of the data node, which may just have started.
@@ -390,7 +396,7 @@ impl Driver {
         }
         lock(&self.roles).failure = failure.as_ref().map(|(why, _)| why.clone());
         log::notice("Shutting down this machine");
-        let roles = Arc::clone(&self.roles);
+        let (roles, disk) = (Arc::clone(&self.roles), self.disk.clone());
         let end = move || {
             if notice_secs > 0 {
                 log::notice(&format!(
@@ -398,7 +404,12 @@ impl Driver {
                 ));
                 os::thread::sleep(Duration::from_secs(notice_secs));
             }
-            let exit_code = Roles::stop(&roles, signal);
+
+            let mut exit_code = Roles::stop(&roles, signal);
+            if let Err(why) = disk.restore_state_files() {
+                log::warning(&format!("A state file is missing for the next start: {why}."));
+                exit_code = exit_code.max(1);
+            }
             failure.iter().for_each(|(why, _)| log::warning(&format!("Fatal error: {why}")));
             runtime::end(failure.map_or(exit_code, |(_, own)| own.max(exit_code)));
         };

@@ -59,8 +59,8 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 pub(crate) fn claim(dir: &Path) -> Result<File, String> {
     let open = || {
         create_dir(&dir.join(SENTINEL_DIR))?;
-        let path = dir.join(NAME).with_extension("lock");
-        File::options().write(true).create(true).truncate(false).open(path)
+
+        File::options().write(true).create(true).truncate(false).open(lock_path(dir))
     };
     let file = open().map_err(|error| {
         format!("Cannot write the directory {}: {}.", dir.display(), os::sys::reason(&error))
@@ -72,6 +72,18 @@ pub(crate) fn claim(dir: &Path) -> Result<File, String> {
             dir.display()
         )),
     }
+}
+
+fn lock_path(dir: &Path) -> PathBuf {
+    dir.join(NAME).with_extension("lock")
+}
+
+/// Creates again what [`claim`] has created, if that was deleted. Returns the new lock if one was needed.
+pub(crate) fn renew_claim(dir: &Path) -> Result<Option<File>, String> {
+    if fs::exists(lock_path(dir)).is_ok_and(|exists| !exists) {
+        return claim(dir).map(Some);
+    }
+    create_dir(&dir.join(SENTINEL_DIR)).map(|()| None).map_err(|error| os::sys::reason(&error))
 }
 
 /// The files that a data server has left in `dir`.
@@ -99,6 +111,7 @@ pub(crate) fn set_aside(dir: &Path, files: &[PathBuf]) -> io::Result<()> {
         if fs::exists(&target)? {
             return Err(io::Error::other(format!("{} exists", target.display())));
         }
+        state_file::forget(path);
         fs::rename(path, &target).and_then(|()| state_file::sync_dir_of(&target))?;
     }
     state_file::sync_dir_of(&aside)

@@ -6,13 +6,11 @@
 
 use crate::roles::Roles;
 use crate::{Options, hash};
+use group::wire::PASSWORD_USER;
 use group::wire::{Roster, Saved, User, login_name};
 use runtime::log;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Has the passwords and rights of the group's `default`, which on this port may be open or have the sentinels' password.
-pub const PASSWORD_USER: &str = "__default";
 
 const ALL: &str = "~* &* +@all";
 const LOOKUPS: &str = "&* +@connection -@dangerous +info +role +subscribe +psubscribe +unsubscribe +punsubscribe \

@@ -10,6 +10,7 @@ use group::formation::{Formation, Input, Settings};
 use group::verdict::Status;
 use group::wire::{Card, Local, Machine, Place, Request, Saved, Sharding, show_id};
 use os::mpsc::{Sender, channel};
+use runtime::state_file::Copies;
 use runtime::tls::Tls;
 use runtime::{Handle, Instance, Role, Signal, log};
 use server::data::{random_hex, random_seed};
@@ -91,6 +92,7 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
             tls.load(&server::io::tls::options(&options.config), options.config.http_tls)?;
         }
         let claim = file::claim(&dir)?;
+        Instance::current().keep_copies_in(Arc::new(Copies::new(dir.clone())));
         roles::open_log(&options)?;
         roles::check_ports(&options)?;
         let stored = file::read(&dir).map_err(|why| format!("{why} {}", file::REJOIN))?;

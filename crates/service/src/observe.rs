@@ -13,7 +13,7 @@ use std::sync::Arc;
 use stdx::MonoMs;
 
 /// How long a port must be down, beyond `down-after-milliseconds`.
-const SILENT_MS: u64 = 3000;
+pub const SILENT_MS: u64 = 3000;
 /// A slower reply says too little about the time.
 const ROUND_TRIP_MS: u64 = 1000;
 
@@ -78,9 +78,9 @@ impl Observer {
         }
         self.clocks.retain(|id, _| others.iter().any(|it| it.id == *id));
         let vitals = health.vitals.get_or_insert_default();
-        vitals.disk_error = self.disk.error().or(vitals.disk_error.take());
+        self.disk.describe(vitals);
         vitals.is_stopping = roles.is_stopping;
-        vitals.disk_free = self.disk.free_bytes();
+
         vitals.clock_ahead =
             self.clocks.iter().map(|(id, it)| (*id, it.seconds_behind())).collect();
         let silent = self.down_since.iter().filter(|(_, since)| now.since(**since) >= SILENT_MS);
@@ -138,7 +138,11 @@ fn of_data(data: &server::data::Server) -> Health {
         settings: RECORD_SETTINGS.iter().filter_map(shown).collect(),
         offset: status.offset,
         trouble: sync.map(|it| it.trouble.clone()).unwrap_or_default(),
-        vitals: Some(vitals_of(node, sync.map(|it| &it.record))),
+        vitals: Some(Vitals {
+            incarnation: sync.map_or(0, |it| it.incarnation),
+            limping: sync.map(|it| it.limping.clone()).unwrap_or_default(),
+            ..vitals_of(node, sync.map(|it| &it.record))
+        }),
         ..Health::default()
     }
 }
@@ -147,6 +151,7 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
     let (settings, backup) = (node.shared_settings(), node.log().backup_point());
     let (config, budget) = (&settings.config, settings.memory);
+    let data_bytes = node.host().used_memory().saturating_sub(node.log().stats().histlen);
     let limits = [budget.data, budget.hard.saturating_sub(budget.reserve())];
     let cannot_save = config.stop_writes_on_bgsave_error
         && !config.save.is_empty()
@@ -154,6 +159,9 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
     Vitals {
         disk_error: node.aof().error().or(cannot_save.then(|| "the RDB cannot be saved".into())),
         rewrite_bytes: if config.appendonly { node.aof().sizes().1 } else { 0 },
+        unsaved: (config.appendonly && node.aof().state() != node::AofState::On)
+            .then(|| "the AOF is not written yet".into()),
+        can_shrink_aof: config.appendonly && node.aof().sizes().0 > data_bytes,
         memory_used: node.counted_memory(),
         memory_limit: limits.into_iter().find(|limit| *limit > 0),
         evicts: matches!(

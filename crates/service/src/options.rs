@@ -23,6 +23,9 @@ use std::time::Duration;
 use textfile::TimeUnit::{Millis, Seconds};
 use topology::{Address, Login};
 
+/// Whoever sets this directive has said how long writes wait for a replica, so a limping one is not removed earlier.
+pub(crate) const ACK_TIMEOUT: &str = "sync-ack-timeout";
+
 /// The text of `--help`.
 pub const USAGE: &str = "\
 Usage: redoubt node [FILE] --peers HOST,HOST,HOST [--OPTION VALUE ...]
@@ -169,6 +172,8 @@ pub struct Options {
     pub verify_interval_secs: u64,
     /// `save` was given.
     pub has_save: bool,
+    /// `sync-ack-timeout` is given.
+    pub has_ack_timeout: bool,
     pub down_after_ms: Option<u64>,
     pub error_grace_ms: u64,
     pub backup_to: Option<String>,
@@ -255,6 +260,7 @@ impl Options {
             shutdown_notice_secs: sources.time("shutdown-notice", Seconds, 0).unwrap_or(5),
             verify_interval_secs: sources.time("verify-interval", Seconds, 0).unwrap_or(86_400),
             has_save: loaded.given.contains_key("save"),
+            has_ack_timeout: loaded.given.contains_key(ACK_TIMEOUT),
             down_after_ms: sources.time("down-after-milliseconds", Millis, 1),
             error_grace_ms: sources.time("error-grace", Millis, 1).unwrap_or(30_000),
             backup_to: text("backup-to"),

@@ -90,6 +90,7 @@ pub fn upstream(node: &node::Node) -> Option<(String, u16)> {
 /// An instance that writes to the machine's log.
 fn instance(options: &Options, dir: PathBuf) -> Result<Instance, String> {
     let instance = Instance::new(dir);
+    Instance::current().copies().into_iter().for_each(|it| instance.keep_copies_in(it));
     instance.within(|| runtime::log::demote(stdx::Routine::AtStart));
     instance.within(|| open_log(options)).map(|()| instance)
 }
@@ -179,7 +180,13 @@ pub fn start_data(
     let cluster = configure(&mut loaded.config);
     let server = server::Options::embedded(loaded);
     let masters = Box::new(move || lock(&masters).clone());
-    let supervisor = Supervisor { masters, cluster, saves_at_shutdown: !options.has_save, repair };
+    let supervisor = Supervisor {
+        masters,
+        cluster,
+        owns_rdb: saved.roster.is_none() && saved.imported.is_some(),
+        saves_at_shutdown: !options.has_save,
+        repair,
+    };
     server::data::start_in_group(instance(options, options.dir())?, server, supervisor)
         .map_err(explain)
 }

@@ -141,6 +141,8 @@ pub enum ClusterAction {
     FollowRoster,
     /// Take a step of the planner.
     Take(crate::wire::Action),
+    /// Become the shard's master without the help of the present one.
+    TakeOver,
     /// Obey an operator.
     Obey(Order),
 }

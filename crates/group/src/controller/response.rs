@@ -1,7 +1,7 @@
 //! What a machine does about the verdict: it shows it, steps back in elections, gives up the master's role, keeps the log for an
 //! absent machine, and sends its clients away.
 
-use super::action::{Action, Level, Publication, SentinelAction};
+use super::action::{Action, ClusterAction, Level, Publication, SentinelAction};
 use super::isolation::Isolation;
 use super::readings::Readings;
 use crate::verdict::is_impaired;
@@ -44,12 +44,20 @@ impl Response {
             return;
         }
         out.extend([Action::SetImpaired(is_impaired(view, me)), Action::Show(status.to_fields())]);
-        // With shards, the bus itself replaces a master whose disk has failed.
-        let is_wanted =
-            view.layout().is_none() && should_hand_over(view, me.id) && !local.is_stopping;
-        self.hands_over_at = self.hands_over_at.or(Some(now + HAND_OVER_MS)).filter(|_| is_wanted);
+        // The bus itself replaces a master whose disk has failed, and sentinels one whose data port is closed.
+        let (is_wanted, action) = match view.layout() {
+            None => (should_hand_over(view, me.id), Action::Sentinel(SentinelAction::HandOver)),
+            Some(_) => (
+                should_take_over(view.set(me.shard()), me.id),
+                Action::Cluster(ClusterAction::TakeOver),
+            ),
+        };
+        self.hands_over_at = self
+            .hands_over_at
+            .or(Some(now + HAND_OVER_MS))
+            .filter(|_| is_wanted && !local.is_stopping);
         if self.hands_over_at.is_some_and(|at| now >= at) {
-            out.push(Action::Sentinel(SentinelAction::HandOver));
+            out.push(action);
         }
         if local.has_router {
             self.keep_log(view.set(me.shard()), me.id, out);
@@ -60,7 +68,7 @@ impl Response {
         }
     }
 
-    /// The sentinel has begun a handover.
+    /// A change of master has begun.
     pub fn note_handover(&mut self, now: MonoMs) {
         self.hands_over_at = Some(now + RETRY_MS);
     }
@@ -83,6 +91,17 @@ impl Response {
             ]);
         }
     }
+}
+
+/// Whether a shard is blocked because no replica reaches its master, and `me` is the first member that the others do reach.
+fn should_take_over(set: ReplicaSet, me: Id) -> bool {
+    let Some(master) = set.master().filter(|_| set.is_blocked()) else { return false };
+    let cut_off = set.view.cut_off_from(&master.me, master.me.data_port);
+    let replicas = || set.cards().filter(|it| it.me.id != master.me.id);
+    let mut candidates =
+        replicas().filter(|it| it.health.is_member && !is_impaired(set.view, &it.me));
+    replicas().all(|it| cut_off.iter().any(|cut| cut.id == it.me.id))
+        && candidates.next().is_some_and(|it| it.me.id == me)
 }
 
 /// Whether `me` is a master whose disk has failed, and the others can elect a better one without its vote.

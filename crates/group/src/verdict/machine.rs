@@ -29,12 +29,19 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     // Each of these also keeps a port from answering.
     if found.is_empty() {
         found.extend(ports(view, machine));
+        found.extend(health.vitals.as_ref().and_then(files));
     }
     match &health.vitals {
         Some(it) => found.extend(
-            [disk_space(it), memory(set, it), clock(view, it), certificate(it)]
-                .into_iter()
-                .flatten(),
+            [
+                disk_space(it),
+                limping(set, machine),
+                memory(set, it),
+                clock(view, it),
+                certificate(it),
+            ]
+            .into_iter()
+            .flatten(),
         ),
         None => found.push(Finding::warning(
             Code::OlderRelease,
@@ -42,6 +49,7 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
         )),
     }
     found.extend(bus(view, machine));
+    found.extend(reaches_nobody(view, machine));
     found.into_iter().map(|it| it.about(machine)).collect()
 }
 
@@ -61,6 +69,7 @@ pub fn is_impaired(view: &View, machine: &Machine) -> bool {
     let is_unfit = |it: &Vitals| {
         it.is_stopping
             || it.disk_error.is_some()
+            || limping(set, machine).is_some()
             || memory(set, it).is_some()
             || clock(view, it).is_some()
     };
@@ -75,19 +84,63 @@ pub(super) fn megabytes(bytes: u64) -> String {
 
 fn disk_error(vitals: &Vitals) -> Option<Finding> {
     let why = vitals.disk_error.as_ref()?;
+    let is_full = vitals.disk_free.is_some_and(|free| free < vitals.rewrite_bytes.max(1 << 20));
+    let mut more = if is_full { set_aside(vitals) } else { String::new() };
+    if vitals.unsaved.is_some() {
+        more += " Keep the machine running, because its disk lacks data that it has in memory.";
+    } else if is_full && vitals.can_shrink_aof {
+        more += " Or, on one machine at a time, move appendonlydir to another disk while the machine runs, and keep that copy until the group is ok: the machine writes a smaller AOF from memory.";
+    }
     let text = format!(
-        "cannot write to its disk ({why}), so it can neither vote nor take over. Free space in its directory, or repair the disk."
+        "cannot write to its disk ({why}), so it can neither vote nor take over. Free space in its directory, or repair the disk.{more}"
     );
     Some(Finding::failure(Code::Disk, &text))
 }
 
-fn disk_space(vitals: &Vitals) -> Option<Finding> {
-    let free = vitals
-        .disk_free
-        .filter(|free| *free < vitals.rewrite_bytes && vitals.disk_error.is_none())?;
-    let [free, needed] = [free, vitals.rewrite_bytes].map(megabytes);
+fn files(vitals: &Vitals) -> Option<Finding> {
+    let why = vitals.unsaved.as_ref()?;
     let text = format!(
-        "has {free} free on its disk, and an AOF rewrite needs about {needed}. Free space in its directory."
+        "lacks a file for its next start ({why}), and is writing that file from memory. Keep the machine running. If this lasts, its log says why."
+    );
+    Some(Finding::failure(Code::Files, &text))
+}
+
+fn limping(set: ReplicaSet, machine: &Machine) -> Option<Finding> {
+    let (master, own) = (set.master()?, set.view.vitals(machine.id)?);
+    let effect = match set.is_copy(machine.id) {
+        _ if !master.health.vitals.as_ref()?.limping.contains(&own.incarnation) => return None,
+        _ if master.me.id == machine.id => {
+            let is_better = |it: &&Card| it.me.id != machine.id && !is_impaired(set.view, &it.me);
+            let remedy = set
+                .copies()
+                .find(is_better)
+                .map(|it| format!(" Run `redoubt group switchover --to {}`.", show_id(it.me.id)));
+            format!("As the master, it delays every client.{}", remedy.unwrap_or_default())
+        }
+        true => "It delays every write.".into(),
+        false => "Writes do not wait for it until it has been steady for a while.".into(),
+    };
+    let text = format!(
+        "is slow: it keeps stalling, and another machine does not. {effect} Check its host for swapping, a lack of CPU and packet loss."
+    );
+    Some(Finding::warning(Code::Limping, &text))
+}
+
+fn set_aside(vitals: &Vitals) -> String {
+    match vitals.set_aside_bytes {
+        0 => String::new(),
+        bytes => format!(" What it has set aside takes {}.", megabytes(bytes)),
+    }
+}
+
+/// The margin is for the writes during a rewrite, so the warning comes while rewrites still succeed.
+fn disk_space(vitals: &Vitals) -> Option<Finding> {
+    let needed = vitals.rewrite_bytes.saturating_add(vitals.rewrite_bytes / 4);
+    let free = vitals.disk_free.filter(|free| *free < needed && vitals.disk_error.is_none())?;
+    let [free, needed] = [free, needed].map(megabytes);
+    let text = format!(
+        "has {free} free on its disk, and an AOF rewrite needs about {needed}. Free space in its directory, or enlarge the disk.{}",
+        set_aside(vitals)
     );
     Some(Finding::warning(Code::DiskSpace, &text))
 }
@@ -140,10 +193,36 @@ fn certificate(vitals: &Vitals) -> Option<Finding> {
     Some(Finding::warning(Code::Certificate, &text))
 }
 
+/// A machine that cannot reach the same port of several others, which do reach each other, is the one with the fault.
+fn reaches_nobody(view: &View, machine: &Machine) -> Option<Finding> {
+    let only_it_misses = |port: &fn(&Machine) -> u16| {
+        let is_alone = |other: &&Card| matches!(view.cut_off_from(&other.me, port(&other.me))[..], [it] if it.id == machine.id);
+        view.cards().filter(is_alone).nth(1).map(|other| port(&other.me))
+    };
+    let text = |port| {
+        format!(
+            "cannot reach port {port} of the other machines. Check its firewall and its routes."
+        )
+    };
+    let bus_misses = |card: &Card| card.health.shards.as_ref().map_or(0, |it| it.cut_off.len());
+    if bus_misses(view.card(machine.id)?) > 1
+        && view.cards().filter(|it| bus_misses(it) > 1).count() == 1
+    {
+        return Some(Finding::failure(Code::Partition, &text(machine.place.as_ref()?.bus_port)));
+    }
+    view.vitals(machine.id).filter(|it| it.silent_ports.len() > 1)?;
+    let ports: [fn(&Machine) -> u16; 2] = [|it| it.data_port, |it| it.sentinel_port];
+    ports.iter().find_map(only_it_misses).map(|port| Finding::warning(Code::Port, &text(port)))
+}
+
 fn ports(view: &View, machine: &Machine) -> Option<Finding> {
     let describe = |port| {
-        let names: Vec<String> =
-            view.cut_off_from(machine, port).into_iter().map(Machine::title).collect();
+        let names: Vec<String> = view
+            .cut_off_from(machine, port)
+            .into_iter()
+            .filter(|it| reaches_nobody(view, it).is_none())
+            .map(Machine::title)
+            .collect();
         (!names.is_empty()).then(|| format!("on port {port} from {}", names.join(" and ")))
     };
     let cuts: Vec<String> =
@@ -158,9 +237,11 @@ fn ports(view: &View, machine: &Machine) -> Option<Finding> {
 }
 
 fn bus(view: &View, machine: &Machine) -> Option<Finding> {
-    let reports = view.cards().filter_map(|it| it.health.shards.as_ref());
+    let cut_off = view
+        .cards()
+        .filter(|it| it.health.shards.as_ref().is_some_and(|it| it.cut_off.contains(&machine.id)));
     let (count, port) = (
-        reports.filter(|it| it.cut_off.contains(&machine.id)).count(),
+        cut_off.filter(|it| reaches_nobody(view, &it.me).is_none()).count(),
         machine.place.as_ref()?.bus_port,
     );
     let text = || {

@@ -31,6 +31,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
     );
     notes.extend(old_secrets(view));
     notes.extend(view.cards().filter_map(set_aside));
+    notes.extend(view.cards().filter_map(foreign_file));
     notes
 }
 
@@ -78,6 +79,14 @@ pub fn old_secrets(view: &View) -> Vec<Finding> {
         Finding::note(Code::OldSecret, &text).about(machine)
     };
     late.map(note).collect()
+}
+
+fn foreign_file(card: &Card) -> Option<Finding> {
+    let path = card.health.vitals.as_ref()?.foreign_file.as_ref()?;
+    let text = format!(
+        "did not write {path}, and a restart does not restore the group from that file. `redoubt backup restore` does. Afterwards move the file elsewhere."
+    );
+    Some(Finding::note(Code::ForeignFile, &text).about(&card.me))
 }
 
 fn set_aside(card: &Card) -> Option<Finding> {

@@ -60,6 +60,12 @@ fn choices_and_unknown_facts_only_warn() {
 }
 
 #[test]
+fn a_lasting_fault_is_blamed_on_its_machine() {
+    check("degraded files", |it| it.vitals(1).unsaved = Some("the AOF is not written yet".into()));
+    check("ok limping 2", |it| (it.vitals(2).incarnation, it.vitals(0).limping) = (7, vec![7]));
+}
+
+#[test]
 fn only_a_smaller_machine_lacks_memory() {
     check("ok", |it| it.vitals(2).memory_limit = Some(60 * MB));
     check("ok", |it| (0..3).for_each(|id| it.vitals(id).memory_limit = Some(40 * MB + id)));

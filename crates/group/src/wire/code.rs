@@ -12,7 +12,8 @@ stdx::word_enum! {
         Stopping = "stopping",
         NoCopy = "no-copy",
         Disk = "disk",
-        Memory = "memory",
+        Files = "files",
+Memory = "memory",
         Partition = "partition",
         StaleVote = "stale-vote",
         FewCopies = "few-copies",
@@ -27,7 +28,8 @@ stdx::word_enum! {
         Clock = "clock",
         Port = "port",
         DiskSpace = "disk-space",
-        Zone = "zone",
+        Limping = "limping",
+Zone = "zone",
         LargeDatabase = "large-database",
         Resizing = "resizing",
         StrayKeys = "stray-keys",
@@ -40,6 +42,7 @@ stdx::word_enum! {
         NoPassword = "no-password",
         Replaced = "replaced",
         SetAside = "set-aside",
-        OtherGroup = "other-group",
+        ForeignFile = "foreign-file",
+OtherGroup = "other-group",
     }
 }

@@ -33,3 +33,9 @@ pub fn is_name(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte);
     (1..=255).contains(&text.len()) && text.bytes().all(is_plain)
 }
+
+/// Has the passwords and rights of the group's `default`, which on the Sentinel port may be open or have the sentinels' password.
+pub const PASSWORD_USER: &str = "__default";
+
+/// The field of a data node's INFO that has its machine's Sentinel port.
+pub const PORT_FIELD: &str = "group_sentinel_port";

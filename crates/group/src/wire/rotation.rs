@@ -79,7 +79,8 @@ impl Rotations {
         self.0.get(&rotation.user).is_some_and(|own| own >= rotation)
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Rotation> {
+    /// The pending ones, and those that have ended lately.
+    pub fn all(&self) -> impl Iterator<Item = &Rotation> {
         self.0.values()
     }
 

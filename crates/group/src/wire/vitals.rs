@@ -19,6 +19,21 @@ pub struct Vitals {
     pub disk_free: Option<u64>,
     /// The size of the AOF after its last rewrite.
     pub rewrite_bytes: u64,
+    /// The AOF is larger than the data in memory, so a new one would be smaller.
+    pub can_shrink_aof: bool,
+    /// Why a restart would not find all that it has in memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unsaved: Option<String>,
+    /// The path of an RDB that another program has put in its directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub foreign_file: Option<String>,
+    /// The size of what it has set aside.
+    pub set_aside_bytes: u64,
+    /// Its data node's incarnation, in sync mode.
+    pub incarnation: Id,
+    /// On a master: the incarnations that limp, which may include its own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limping: Vec<Id>,
     /// The bytes that count toward `maxmemory`.
     pub memory_used: u64,
     /// How many it could hold as master.

@@ -27,6 +27,16 @@ fn is_busy(node: &Node) -> bool {
     node.persistence.is_saving() || node.persistence.is_loading()
 }
 
+/// Whether an AOF must be rewritten now so that the result still fits. `base` is its size after the last rewrite.
+///
+/// The new base takes at most about `size`, if all growth is new data. As much as the growth is left for writes during the rewrite.
+/// So this comes before the usual doubling only on a disk of less than five times the data.
+fn is_short_of_space(size: u64, base: u64, free: u64) -> bool {
+    const GROWTH_MIN: u64 = 256 << 10;
+    let growth = size.saturating_sub(base);
+    (1..=size + growth).contains(&free) && growth >= (base / 20).max(GROWTH_MIN)
+}
+
 impl Schedule {
     /// Whether to save now because FLUSHALL could not do so itself.
     pub fn flush_save_is_due(&mut self, node: &Node) -> bool {
@@ -81,6 +91,23 @@ impl Schedule {
         let config = &node.settings.load().config;
         let (size, base) = node.aof.sizes();
         let growth = (u128::from(size) * 100 / u128::from(base.max(1))).saturating_sub(100);
+        if let Some(free) =
+            node.aof.free_space().filter(|free| is_short_of_space(size, base, *free))
+            && state == AofState::On
+            && config.auto_aof_rewrite_percentage > 0
+        {
+            let due = !self.backs_off(node, failures);
+            if due {
+                node.host.log(
+                    NOTICE,
+                    &format!(
+                        "Starting automatic rewriting of AOF with {} MB of free disk space",
+                        free >> 20
+                    ),
+                );
+            }
+            return due;
+        }
         let due = state == AofState::On
             && size > config.auto_aof_rewrite_min_size
             && (1..=growth).contains(&config.auto_aof_rewrite_percentage.into())
@@ -97,7 +124,11 @@ impl Schedule {
             (self.backoff_minutes, self.backoff_since) = (0, None);
             return false;
         }
-        let (now, urgent) = (node.host.now().mono(), node.aof.error().is_some());
+        // A machine without an AOF is degraded, and one that has been given space must use it before it is gone.
+        let cannot_wait =
+            |free| node.aof.state() == AofState::WaitRewrite || free > node.aof.sizes().0;
+        let urgent = node.aof.error().is_some() || node.aof.free_space().is_some_and(cannot_wait);
+        let now = node.host.now().mono();
         if self.backoff_since.is_some() {
             let secs = if urgent { RETRY_SECS } else { self.backoff_minutes * 60 };
             return self.backoff_since.take_if(|since| now.since(*since) >= secs * 1000).is_none();
@@ -128,6 +159,23 @@ mod tests {
                 false
             }
         })
+    }
+
+    #[test]
+    fn a_rewrite_begins_while_it_fits_even_if_all_growth_is_new_data() {
+        const BASE: u64 = 100 << 20;
+        for (tenths, percent) in [(23, 110), (28, 127), (40, 167), (50, 200)] {
+            let disk = BASE * tenths / 10;
+            let size = (BASE..disk)
+                .step_by(1 << 20)
+                .find(|size| is_short_of_space(*size, BASE, disk - size))
+                .unwrap();
+            assert_eq!((size >> 20, disk - size > size), (percent, true));
+        }
+        assert!(
+            !is_short_of_space(BASE + 1000, BASE, 1),
+            "an idle AOF is not rewritten again and again"
+        );
     }
 
     #[test]

@@ -331,6 +331,14 @@ impl Disk {
         self.faults = faults;
     }
 
+    /// Durably removes the files in and below a directory. Open ones can still be written.
+    pub fn empty(&mut self, dir: &str) {
+        let dir = plain(dir.as_ref());
+        self.names.files.retain(|path, _| !path.starts_with(&dir));
+        self.names.directories.retain(|path| *path == dir || !path.starts_with(&dir));
+        (self.durable, self.pending) = (self.names.clone(), Vec::new());
+    }
+
     /// The paths of a directory's entries.
     pub(crate) fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         if !self.is_dir(dir) {

@@ -386,6 +386,11 @@ impl Simulation {
         };
     }
 
+    /// Drops the packets of all connections from `client` to a port of `server`, as a firewall does.
+    pub fn filter_port(&mut self, client: HostId, server: HostId, port: u16) {
+        self.kernel().network.filters.insert((client, server, port));
+    }
+
     /// The directions that drop packets.
     pub fn cuts(&self) -> Vec<(HostId, HostId)> {
         self.kernel().network.cuts.iter().copied().collect()

@@ -74,6 +74,8 @@ pub(super) struct Network {
     pub cuts: BTreeSet<(HostId, HostId)>,
     /// Directions in which new connections are refused.
     pub rejects: BTreeSet<(HostId, HostId)>,
+    /// Clients, servers and server ports whose connections lose every packet.
+    pub filters: BTreeSet<(HostId, HostId, u16)>,
 }
 
 impl Kernel {
@@ -93,6 +95,11 @@ impl Kernel {
         let is_up =
             |host: HostId| self.hosts[host].powered && self.hosts[host].suspended_at_us.is_none();
         is_up(from) && is_up(to) && !self.network.cuts.contains(&(from, to))
+    }
+
+    fn is_filtered(&self, id: SocketId, from: HostId, to: HostId) -> bool {
+        let (client, server) = if id & 1 == 0 { (from, to) } else { (to, from) };
+        self.network.filters.contains(&(client, server, self.network.sockets[id | 1].addr.port()))
     }
 
     /// The sending host and the host that now has the peer's address.
@@ -139,7 +146,9 @@ impl Kernel {
 
     pub fn deliver(&mut self, id: SocketId) {
         let Some((at_us, packet)) = self.socket(id).in_flight.pop_front() else { return };
-        let route = self.route(id).filter(|(from, to)| self.passes(*from, *to));
+        let route = self
+            .route(id)
+            .filter(|&(from, to)| self.passes(from, to) && !self.is_filtered(id, from, to));
         if let Some((from, to)) = route {
             let is_rejected =
                 matches!(packet, Packet::Syn) && self.network.rejects.contains(&(from, to));

@@ -11,7 +11,7 @@ use node::Node;
 use os::fs::File;
 use os::sys;
 use std::io::{self, BufReader, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Bytes between two syncs of a file that is being made. Source: redis 7.0
 /// `config.h:REDIS_AUTOSYNC_BYTES`.
@@ -21,6 +21,7 @@ const SYNC_BYTES_BESIDE_CLIENTS: u64 = 512 << 10;
 /// Bytes that are read at once, and so many before they leave the page cache.
 const READ_BYTES: usize = 1 << 20;
 const READ_KEPT: u64 = 16 << 20;
+const RESERVE_MAX: u64 = 64 << 20;
 
 /// When a file that is being made will be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,18 +40,39 @@ pub struct SyncedFile {
     step: u64,
     written: u64,
     synced: u64,
+    /// Writing fails rather than leave fewer bytes free on the disk of this path.
+    reserve: Option<(u64, PathBuf)>,
 }
 
 impl SyncedFile {
     /// Without `in_steps` it is synced at its end only.
     pub fn create(node: &Node, path: &Path, in_steps: bool, wanted: Wanted) -> io::Result<Self> {
+        Ok(SyncedFile::new(node, File::create(path)?, in_steps, wanted))
+    }
+
+    /// The same for the base of an AOF. A machine's base leaves space for the writes that go on meanwhile.
+    pub fn create_base(node: &Node, path: &Path, in_steps: bool) -> io::Result<Self> {
+        // It carries the end of the replication stream, which has the group's password hashes.
+        let mode = if node.group_settings().is_on() { 0o600 } else { 0o666 };
+        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path)?;
+        // Some file systems report no free space although writes succeed.
+        let free = node
+            .aof()
+            .free_space()
+            .and_then(|_| sys::free_bytes_at(path).ok())
+            .filter(|free| *free > 0);
+        let reserve = free.map(|free| ((free / 16).min(RESERVE_MAX), path.into()));
+        Ok(SyncedFile { reserve, ..SyncedFile::new(node, file, in_steps, Wanted::SomeDay) })
+    }
+
+    fn new(node: &Node, file: File, in_steps: bool, wanted: Wanted) -> Self {
         let config = &node.settings().config;
         let step = match config.appendfsync {
             _ if !in_steps => u64::MAX,
             AppendFsync::Always if config.appendonly => SYNC_BYTES_BESIDE_CLIENTS,
             _ => SYNC_BYTES,
         };
-        Ok(SyncedFile { file: File::create(path)?, wanted, step, written: 0, synced: 0 })
+        SyncedFile { file, wanted, step, written: 0, synced: 0, reserve: None }
     }
 
     /// All of it is on disk then.
@@ -68,6 +90,11 @@ impl SyncedFile {
 
 impl Write for SyncedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some((reserve, path)) = &self.reserve
+            && sys::free_bytes_at(path).is_ok_and(|free| free < reserve + bytes.len() as u64)
+        {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "it would fill the disk"));
+        }
         let written = self.file.write(bytes)?;
         self.written += written as u64;
         if self.written - self.synced >= self.step {

@@ -63,6 +63,7 @@ pub struct Tools {
     /// The file of `group-settings`.
     pub(super) settings_file: OnceLock<PathBuf>,
     pub(super) set_aside: SetAside,
+    pub(super) rdb: super::rdb_file::RdbFile,
     pub(super) digests: Digests,
     /// Present under `redoubt node`.
     pub(super) supervisor: Option<Supervisor>,
@@ -93,6 +94,7 @@ impl Tools {
             role_file: OnceLock::new(),
             settings_file: OnceLock::new(),
             set_aside,
+            rdb: Default::default(),
             digests: Digests::default(),
             supervisor,
         }

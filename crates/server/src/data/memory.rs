@@ -23,9 +23,19 @@ pub fn read_limit(node: &Node) {
     node.set_memory_limit(MemoryLimit { container, physical, swap: memory::total_swap() });
 }
 
+/// `maxmemory` stays as it is, because a lower one would evict or refuse what fits today.
+fn throttle_warning(maxmemory: u64, high: Option<u64>) -> Option<String> {
+    let high = high.filter(|high| maxmemory == 0 || maxmemory >= *high)? >> 20;
+    Some(format!(
+        "maxmemory lets this process exceed its cgroup's memory.high (MemoryHigh) of {high} MB, where the kernel nearly stops it. Set maxmemory to {}mb or less, or use MemoryMax instead.",
+        high * 3 / 4
+    ))
+}
+
 /// The state between two rounds of the cron.
 pub struct MemoryCron {
     container: Option<u64>,
+    high: Option<u64>,
     limit_read: Instant,
     /// The version of the settings that `warning` is about.
     version: u64,
@@ -39,6 +49,7 @@ impl MemoryCron {
         let budget = node.settings().memory;
         MemoryCron {
             container: budget.is_container.then_some(budget.hard),
+            high: os::cgroup::memory_high(),
             limit_read: Instant::now(),
             version: 0,
             warning: None,
@@ -62,15 +73,22 @@ impl MemoryCron {
     }
 
     fn follow_limit(&mut self, node: &Node) {
+        let high = self.high;
         if self.limit_read.elapsed() >= LIMIT_PERIOD {
             self.limit_read = Instant::now();
+            self.high = os::cgroup::memory_high();
             let container = memory::container_limit();
             if std::mem::replace(&mut self.container, container) != container {
                 read_limit(node);
             }
         }
-        if std::mem::replace(&mut self.version, node.settings_version()) != self.version {
-            let warning = node.memory_warning();
+        if std::mem::replace(&mut self.version, node.settings_version()) != self.version
+            || high != self.high
+        {
+            let warnings =
+                [node.memory_warning(), throttle_warning(node.settings().memory.data, self.high)];
+            let warning =
+                warnings.into_iter().flatten().reduce(|first, second| format!("{first} {second}"));
             if let Some(text) = warning.as_ref().filter(|_| warning != self.warning) {
                 crate::log::write(WARNING, text);
             }

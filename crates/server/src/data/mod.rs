@@ -8,6 +8,7 @@ pub mod cores;
 mod cron;
 pub mod damage;
 mod delete;
+mod fingerprint;
 pub(crate) mod group_settings;
 mod handover;
 pub mod host;
@@ -17,12 +18,14 @@ mod masters;
 pub mod memory;
 mod moved;
 mod oom;
+mod rdb_file;
 mod role_file;
 pub mod set_aside;
 mod shutdown;
 mod snapshot;
 mod spill;
 mod startup;
+mod storage;
 mod sync;
 pub mod title;
 
@@ -52,6 +55,7 @@ use startup::Found;
 use std::path::Path;
 use std::sync::Arc;
 use stdx::{Prng, Routine};
+pub use storage::Storage;
 use web::endpoint::Source;
 
 /// Number of lock stripes. More than any sensible number of cores, so that two workers seldom meet.
@@ -110,6 +114,11 @@ impl Server {
         }
     }
 
+    /// Looks after a machine's disk. Call it once a second, in this server's instance. It may wait for the disk.
+    pub fn tend_storage(&self) -> Storage {
+        storage::tend(&self.tools)
+    }
+
     /// What it has set aside.
     pub fn set_aside(&self) -> Vec<std::path::PathBuf> {
         self.tools.set_aside.listed()
@@ -120,6 +129,8 @@ impl Server {
 pub struct Supervisor {
     /// Without an AOF, a shutdown saves even if there are no save points.
     pub saves_at_shutdown: bool,
+    /// An RDB in the directory is the machine's own copy of another file.
+    pub owns_rdb: bool,
     /// Present with `--shards`.
     pub cluster: Option<crate::bus::Managed>,
     /// Is asked before each attempt to reach a master.
@@ -324,6 +335,16 @@ impl Startup {
         let files = aof::Files::new(config);
         let Found { manifest, chain, data, restored } =
             startup::load(&node, &mut worker, config, &self.tools, self.sync.file())?;
+        if let Some(supervisor) = &self.tools.supervisor {
+            // The last shutdown has saved it in place of an AOF.
+            let stood_in =
+                self.sync.file().last_complete().zip(data.as_ref()).is_some_and(|(last, data)| {
+                    !last.is_aof && (&last.history, last.offset) == (&data.history, data.offset)
+                });
+            let is_spare =
+                config.appendonly && chain.is_none() && (supervisor.owns_rdb || stood_in);
+            self.tools.rdb.watch(config.dbfilename.as_path(), chain.is_none(), is_spare);
+        }
         // Loading is no traffic; errors in it count.
         node.stats().reset_traffic();
         node.mark_started();

@@ -34,7 +34,8 @@ impl RoleFile {
         let [path, identity_path] =
             [NAME, IDENTITY].map(|name| os::folder().join(format!("{name}{suffix}")));
         let read = |path: &PathBuf| {
-            String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+            String::from_utf8_lossy(&state_file::read_durably(path).unwrap_or_default())
+                .into_owned()
         };
         let stored = Record::parse(&read(&path));
         let stored_identity = Identity::parse(&read(&identity_path));
@@ -118,7 +119,10 @@ impl RoleFile {
         match result {
             Ok(()) => *stored = record,
             // Deleting works on a full disk, and keeps the old role from coming back.
-            Err(_) if record.assignment.is_none() => drop(fs::remove_file(&self.path)),
+            Err(_) if record.assignment.is_none() => {
+                state_file::forget(&self.path);
+                let _ = fs::remove_file(&self.path);
+            }
             Err(_) => {}
         }
         result

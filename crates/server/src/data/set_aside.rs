@@ -1,11 +1,11 @@
 //! The directory `set-aside`: data and files that a node gives up, kept for the operator. The server never loads them.
 //!
 //! An entry is named after its cause and numbers that grow. The newest [`KEPT`] of each cause stay, so that routine repairs never
-//! displace the data of a loss.
+//! displace the data of a loss. A machine keeps the data of every loss, and every file that somebody else has put in its way.
 
 use super::delete;
 use os::fs;
-use runtime::state_file::sync_dir_of;
+use runtime::state_file::{self, sync_dir_of};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -14,6 +14,7 @@ const KEPT: usize = 2;
 const LOSS: &str = "loss";
 const DIFFERING: &str = "differing";
 const DAMAGED: &str = "damaged";
+const FOUND: &str = "found";
 
 /// Why a full sync must not simply overwrite the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,8 @@ impl SetAside {
 
     /// Looks at the directory again.
     pub fn refresh(&self) {
-        let entries = [LOSS, DIFFERING, DAMAGED].into_iter().flat_map(|cause| self.entries(cause));
+        let entries =
+            [LOSS, DIFFERING, DAMAGED, FOUND].into_iter().flat_map(|cause| self.entries(cause));
         let paths = entries.map(|(_, path)| path).collect();
         *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
@@ -74,7 +76,8 @@ impl SetAside {
         self.dir.join(format!("{cause}-{}", last.saturating_add(1)))
     }
 
-    /// Has `write` put an RDB at the path that is returned. Only the first one of a loss counts: later data is the new master's.
+    /// Has `write` put an RDB at a path, or a directory at that path without its extension. Returns which. Only the first entry of
+    /// a loss counts: later data is the new master's.
     pub fn keep_data(
         &self,
         cause: Cause,
@@ -86,24 +89,45 @@ impl SetAside {
             }
             Cause::Differing => (DIFFERING, self.next(DIFFERING).with_extension("rdb")),
         };
-        if !fs::exists(&path)? {
+        let dir = path.with_extension("");
+        if !fs::exists(&path)? && size_of(&dir) == 0 {
             create_dir(&self.dir).and_then(|()| write(&path))?;
-            self.prune(name, &path);
+            if name != LOSS || runtime::Instance::current().copies().is_none() {
+                self.prune(name, &path);
+            }
         }
-        Ok(path)
+        Ok(if fs::exists(&path)? { path } else { dir })
     }
 
     /// Moves files that cannot be read, in this order. Returns their new directory.
     pub fn keep_damaged(&self, files: &[PathBuf]) -> io::Result<PathBuf> {
         let dir = self.next(DAMAGED);
-        create_dir(&self.dir).and_then(|()| create_dir(&dir))?;
-        for file in files {
-            let moved = dir.join(file.file_name().unwrap_or_default());
-            fs::rename(file, &moved)?;
-            sync_dir_of(&moved).and_then(|()| sync_dir_of(file))?;
-        }
+        files.iter().for_each(|file| state_file::forget(file));
+        create_dir(&self.dir).and_then(|()| move_into(&dir, files))?;
         self.prune(DAMAGED, &dir);
         Ok(dir)
+    }
+
+    /// Moves files that somebody else has put in place of this node's.
+    pub fn keep_found(&self, files: &[PathBuf]) -> io::Result<()> {
+        let keep_in = |aside: &SetAside| {
+            let dir = aside.next(FOUND);
+            create_dir(&aside.dir).and_then(|()| move_into(&dir, files)).map(|()| dir)
+        };
+        let dir = match keep_in(self) {
+            // The AOF's directory may be on another disk.
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => keep_in(&SetAside {
+                dir: files[0].with_file_name("set-aside"),
+                listed: Mutex::default(),
+            })?,
+            result => result?,
+        };
+        let names = Vec::from_iter(files.iter().map(|path| path.display().to_string())).join(", ");
+        crate::log::warning(&format!(
+            "Another program has replaced or changed this machine's files, so these are now in {}: {names}. To restore data, use `redoubt backup restore`.",
+            dir.display()
+        ));
+        Ok(())
     }
 
     /// What cannot be deleted is tried again with the next entry.
@@ -121,6 +145,32 @@ impl SetAside {
         }
         self.refresh();
     }
+}
+
+/// The bytes of a file, or of all files below a directory.
+pub fn size_of(path: &Path) -> u64 {
+    let Ok(entries) = fs::read_dir(path) else {
+        return fs::metadata(path).map_or(0, |it| it.len());
+    };
+    let size = |entry: fs::DirEntry| {
+        entry.metadata().map_or(0, |it| if it.is_dir() { size_of(&entry.path()) } else { it.len() })
+    };
+    entries.flatten().map(size).sum()
+}
+
+/// Moves files into a new directory, in this order. After an error they are back in their places.
+pub(super) fn move_into(dir: &Path, files: &[PathBuf]) -> io::Result<()> {
+    create_dir(dir)?;
+    let moved = |file: &PathBuf| dir.join(file.file_name().unwrap_or_default());
+    let move_one = |file| {
+        fs::rename(file, moved(file))
+            .and_then(|()| sync_dir_of(&moved(file)))
+            .and_then(|()| sync_dir_of(file))
+    };
+    files.iter().try_for_each(move_one).inspect_err(|_| {
+        files.iter().rev().for_each(|file| _ = fs::rename(moved(file), file));
+        let _ = fs::remove_dir(dir);
+    })
 }
 
 fn create_dir(dir: &Path) -> io::Result<()> {

@@ -22,6 +22,8 @@ const LOOK: Duration = Duration::from_millis(10);
 const LAST_BYTES: Duration = Duration::from_millis(200);
 /// Longest time for snapshots in progress to be given up.
 const GIVING_UP: Duration = Duration::from_secs(1);
+/// The pause before a machine that could not save its data tries to stop again.
+const RETRY: Duration = Duration::from_secs(3);
 /// How long the disk may take for `nodes.conf`.
 const NODES_CONF_MS: u64 = 1000;
 
@@ -45,7 +47,7 @@ fn begin_for(tools: &Arc<Tools>, how: ShutdownHow, by: Cause) {
     }
 }
 
-fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
+fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     let node = &tools.shared().node;
     // Redis's periodic work is what looks for signals: who has paused it has time for SHUTDOWN ABORT.
     while by != Cause::Command && node.is_cron_paused() && node.shutdown().is_wanted(number) {
@@ -56,6 +58,7 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
     }
     crate::log::routine(WARNING, Routine::Always, "User requested shutdown...");
     runtime::process::notify_supervisor("STOPPING=1\n");
+
     let config = node.shared_settings().config.clone();
     let mono = || node.now().mono();
     let saves = wants_save(tools, how) && !has_whole_aof(node);
@@ -100,6 +103,11 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
         return;
     }
     report_replicas(tools);
+    // A machine's signals force the exit by default, which is meant for a file that lacks a few writes, not for no file at all.
+    let insists = how.force && by == Cause::Command;
+    tools.complete_aof(|| !insists && node.shutdown().is_wanted(number));
+    let (asked, how) =
+        (how, ShutdownHow { force: insists || (how.force && !tools.aof.is_lost(node)), ..how });
     let stopped = super::sync::Stopped::note(node);
     let follows = node.is_replica() && node.repl().is_link_up();
     let has_other_copy = handed_over || has_whole_aof(node) || follows;
@@ -109,6 +117,11 @@ fn end(tools: &Tools, number: u64, how: ShutdownHow, by: Cause) {
             "Errors trying to shut down the server. Check the logs for more information.",
         );
         node.cancel_shutdown(number);
+        // A machine has closed its client port by now, and nobody repeats the signal.
+        if tools.supervisor.is_some() && by != Cause::Command {
+            os::thread::sleep(RETRY);
+            begin_for(tools, asked, by);
+        }
         return;
     }
     if !wants_save(tools, how) {

@@ -7,8 +7,9 @@
 use super::aof::{AofControl, AofTask, Files, NewBase, tail};
 use super::cache::{SyncedFile, Wanted};
 use super::cores::{self, Work};
-use super::delete;
+
 use super::host::Tools;
+use super::rdb_file::RdbFile;
 use crate::io::worker::Shared;
 use crate::log::{NOTICE, WARNING};
 use keyspace::{PassEncoder, SlotBits};
@@ -54,6 +55,8 @@ pub enum Job {
     /// The process ends: what ran before it was given up, and has left no files. With true the data set
     /// is saved.
     Last(bool, Sender<Result<(), String>>),
+    /// See [`RdbFile::remove_spare`].
+    RemoveSpare,
     /// A digest of the data.
     Digest(digest::Order),
     /// An RDB at this path, if it fits into half of the free disk space.
@@ -98,18 +101,19 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
         match job {
             Job::Rewrite(generation) => rewrite(&shared.node, &tools.aof, generation),
             Job::Background => {
-                background(&shared.node);
+                background(&shared.node, &tools.rdb);
             }
-            Job::Emptied => save_emptied(&shared.node),
-            Job::Wait(answer) => save_for(&shared.node, &answer),
+            Job::Emptied => save_emptied(&shared.node, &tools.rdb),
+            Job::Wait(answer) => save_for(&shared.node, &tools.rdb, &answer),
             Job::Last(save, answer) => {
                 shared.node.persistence().cancel_snapshots(false);
                 if save {
-                    save_for(&shared.node, &answer);
+                    save_for(&shared.node, &tools.rdb, &answer);
                 } else {
                     let _ = answer.send(Ok(()));
                 }
             }
+            Job::RemoveSpare => tools.rdb.remove_spare(),
             Job::Digest(order) => tools.digests.compute(&shared.node, order),
             Job::Copy(path, answer) => _ = answer.send(limited::save(&shared.node, &path)),
             Job::Slots(export) => {
@@ -124,8 +128,8 @@ pub fn run(shared: &Arc<Shared>, jobs: &Receiver<Job>, tools: &Tools) {
     }
 }
 
-fn save_for(node: &Node, answer: &Sender<Result<(), String>>) {
-    let result = save_to_file(node);
+fn save_for(node: &Node, rdb: &RdbFile, answer: &Sender<Result<(), String>>) {
+    let result = save_to_file(node, rdb);
     if let Err(why) = &result {
         crate::log::write(WARNING, why);
     }
@@ -134,11 +138,11 @@ fn save_for(node: &Node, answer: &Sender<Result<(), String>>) {
 }
 
 /// The save that a FLUSHALL is owed, unless the command's own has done it meanwhile.
-fn save_emptied(node: &Node) {
+fn save_emptied(node: &Node, rdb: &RdbFile) {
     let state = node.persistence();
     let start = state.save_start();
     if state.has_unsaved_flush()
-        && let Err(why) = save_to_file(node)
+        && let Err(why) = save_to_file(node, rdb)
     {
         crate::log::write(WARNING, &why);
         // Who has turned saving off since wants no further tries.
@@ -148,7 +152,7 @@ fn save_emptied(node: &Node) {
     }
 }
 
-fn background(node: &Node) {
+fn background(node: &Node, rdb: &RdbFile) {
     let state = node.persistence();
     let started = node.now();
     crate::log::write(NOTICE, "Background saving started");
@@ -156,7 +160,7 @@ fn background(node: &Node) {
     let start = state.save_start();
     let is_void = || state.flushed_since(start) || state.replaced_since(start);
     let result =
-        save_unless(node, Wanted::SomeDay, &is_void, &|| state.due_save().note_begun(node));
+        save_unless(node, rdb, Wanted::SomeDay, &is_void, &|| state.due_save().note_begun(node));
     // It may have failed before its cut.
     state.due_save().note_begun(node);
     let secs = (node.now().mono_us - started.mono_us) / 1_000_000;
@@ -174,8 +178,8 @@ pub fn temp_file() -> PathBuf {
 }
 
 /// Writes the data set to `dbfilename` in `dir`, by way of a file beside it.
-pub fn save_to_file(node: &Node) -> Result<(), String> {
-    save_unless(node, Wanted::Soon, &watch_for_full_sync(node), &|| {})
+pub fn save_to_file(node: &Node, rdb: &RdbFile) -> Result<(), String> {
+    save_unless(node, rdb, Wanted::Soon, &watch_for_full_sync(node), &|| {})
 }
 
 /// Tells whether the data of this moment were given up for a master's, whose file they must not replace.
@@ -187,6 +191,7 @@ pub fn watch_for_full_sync(node: &Node) -> impl Fn() -> bool {
 /// `begun` is called behind the cut.
 fn save_unless(
     node: &Node,
+    rdb: &RdbFile,
     wanted: Wanted,
     is_void: &dyn Fn() -> bool,
     begun: &dyn Fn(),
@@ -201,7 +206,7 @@ fn save_unless(
     let result = write_file(node, &temp, wanted, is_void, begun).and_then(|dirty| {
         let renamed = state.while_renaming(|| match is_void() {
             true => Err(io::Error::other("the data set was replaced")),
-            false => delete::replace(&temp, &path),
+            false => rdb.replace(&temp, &path),
         });
         renamed.map(|()| dirty)
     });
@@ -304,7 +309,7 @@ pub fn write_base(
     at_cut: AtCut<'_>,
 ) -> io::Result<()> {
     let in_steps = node.settings().config.aof_rewrite_incremental_fsync;
-    let file = SyncedFile::create(node, path, in_steps, Wanted::SomeDay)?;
+    let file = SyncedFile::create_base(node, path, in_steps)?;
     let file = if rdb {
         let how = RdbOf { aof_base: Some(Link::at(cut)), ..RdbOf::default() };
         write_rdb_from(node, file, &how, give_up, at_cut, &mut |_| {})?
@@ -547,7 +552,7 @@ const STREAM_END_MAX: u64 = 16 << 20;
 /// What the backlog has before `offset`. The chunks share the log's memory: keys would be evicted to make room for a copy.
 fn stream_before(node: &Node, offset: u64) -> Option<Vec<Chunk>> {
     let stats = node.log().stats();
-    let most = stats.size.min(STREAM_END_MAX);
+    let most = stats.size.min(STREAM_END_MAX).min(node.aof().free_space().unwrap_or(u64::MAX) / 32);
     let from = offset.saturating_sub(most).max(stats.first_byte_offset.checked_sub(1)?);
     let mut cursor = node.log().cursor_at(from)?;
     let mut left = usize::try_from(offset.checked_sub(from)?).ok()?;

@@ -1,6 +1,7 @@
 //! A machine with shards: its data node is a node of a sync cluster, and its sentinel only carries the cards.
 
 mod bus;
+mod ports;
 mod report;
 
 use super::Adapter;
@@ -13,7 +14,9 @@ use config::{ClusterEndpointType, Config};
 use group::controller::{Action, ClusterAction, Standing};
 use group::formation::Formation;
 use group::view::balance;
-use group::wire::{Action as Planned, Databases, Health, Machine, Order, Place, Saved, show_id};
+use group::wire::{
+    Action as Planned, Databases, Health, Machine, Order, PORT_FIELD, Place, Saved, show_id,
+};
 use membership::Slots;
 use node::Node;
 use report::Reporter;
@@ -28,6 +31,7 @@ pub struct Cluster {
     databases: Databases,
     logins: Arc<BusLogins>,
     reporter: Reporter,
+    ports: ports::Ports,
 }
 
 impl Cluster {
@@ -37,6 +41,7 @@ impl Cluster {
             reporter: Reporter::new(databases.clone()),
             databases,
             logins: Arc::default(),
+            ports: Default::default(),
         }
     }
 
@@ -167,6 +172,12 @@ impl Adapter for Cluster {
         formation: &Formation,
         health: &mut Health,
     ) -> Option<Standing> {
+        let (me, mut others) = (formation.me(), formation.machines());
+        others.retain(|it| it.id != me.id && it.shard().is_some() && it.shard() == me.shard());
+        self.ports.watch(&others, self.options.source());
+        let silent_ms =
+            roles.node()?.settings().config.cluster_node_timeout + crate::observe::SILENT_MS;
+        health.vitals.get_or_insert_default().silent_ports = self.ports.silent(now, silent_ms);
         Some(self.reporter.observe(now, roles.node()?, formation, health))
     }
 
@@ -180,7 +191,9 @@ impl Adapter for Cluster {
             .map_or(me.host.clone(), |ip| ip.to_string());
         let with = |name, value| [&fields[..], &[(name, value)]].concat();
         sentinel.node().managed().show(with("group-data-node", show_host_port(&ip, me.data_port)));
-        node.managed().show(with("group-shard", me.shard().unwrap_or_default().to_string()));
+        let mut own = with("group-shard", me.shard().unwrap_or_default().to_string());
+        own.push((PORT_FIELD, me.sentinel_port.to_string()));
+        node.managed().show(own);
     }
 
     fn perform(&mut self, roles: &Roles, saved: &Saved, action: &Action) -> bool {
@@ -203,6 +216,12 @@ impl Adapter for Cluster {
                 .map(|done| log::notice(&done))
                 .inspect_err(|why| {
                     log::write(log::VERBOSE, &format!("A planned step has to wait: {why}"))
+                })
+                .is_ok(),
+            ClusterAction::TakeOver => node
+                .call_cluster(|machine, now| machine.failover(now, FailoverKind::Force))
+                .inspect(|()| {
+                    log::warning("Taking over, because no replica reaches the master's data port.")
                 })
                 .is_ok(),
             ClusterAction::Obey(order) => obey(node, order)

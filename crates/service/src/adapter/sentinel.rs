@@ -4,7 +4,7 @@ use super::Adapter;
 use crate::Options;
 use crate::roles::{self, Roles};
 use group::controller::{Action, Monitored, SentinelAction};
-use group::wire::{Machine, Saved};
+use group::wire::{Machine, PORT_FIELD, Saved};
 use runtime::log;
 use sentinel::GroupSettings;
 use std::sync::Arc;
@@ -60,9 +60,9 @@ impl Adapter for Sentinel {
         })
     }
 
-    fn show(&self, roles: &Roles, _: &Machine, fields: Vec<(&'static str, String)>) {
+    fn show(&self, roles: &Roles, me: &Machine, fields: Vec<(&'static str, String)>) {
         let Some((node, sentinel)) = roles.node().zip(roles.sentinel()) else { return };
-        node.managed().show(fields.clone());
+        node.managed().show([&fields[..], &[(PORT_FIELD, me.sentinel_port.to_string())]].concat());
         sentinel.node().managed().show(fields.clone());
         sentinel.with_machine(|it| it.show_fields(fields));
     }

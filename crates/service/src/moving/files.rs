@@ -175,6 +175,9 @@ pub fn discard(copies: &[PathBuf], options: &Options) {
         |path: &PathBuf| path.file_name().is_some_and(|it| it.as_bytes().starts_with(b"redoubt-"));
     let state = file::server_files(&options.dir(), &options.config).into_iter().filter(is_state);
     let copies = copies.iter().filter(|path| path.starts_with(options.dir())).cloned();
-    copies.chain(state).for_each(|path| _ = fs::remove_file(path));
+    for path in copies.chain(state) {
+        state_file::forget(&path);
+        _ = fs::remove_file(path);
+    }
     _ = fs::remove_dir(options.dir().join(options.config.appenddirname.as_path()));
 }

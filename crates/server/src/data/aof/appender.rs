@@ -63,6 +63,8 @@ pub struct Appender {
     doubtful: bool,
     /// Another part was begun after that, for a rewrite.
     doubt_ends: bool,
+    /// The part was closed because another program has truncated it.
+    pub was_truncated: bool,
     spare: Vec<u8>,
 }
 
@@ -80,6 +82,7 @@ impl Appender {
             told_bare: None,
             doubtful: false,
             doubt_ends: false,
+            was_truncated: false,
             spare: Vec::new(),
         }
     }
@@ -91,6 +94,16 @@ impl Appender {
         self.doubt_ends = true;
         self.stamped = 0;
         self.told = None;
+    }
+
+    /// Closes a file that is no longer this node's, without changing it.
+    pub fn drop_part(&mut self) {
+        self.part = None;
+    }
+
+    /// The file, and the bytes of it that will not change.
+    pub fn written(&self) -> Option<(Arc<File>, u64)> {
+        self.part.as_ref().map(|part| (part.twin(), part.bytes()))
     }
 
     /// The line of a file that follows the present one from `cut` on.
@@ -239,12 +252,15 @@ impl Appender {
             _ => Synced::Soon,
         };
         let syncs = when == Synced::AtOnce;
+        if self.node.access().is_machine() && self.part.take_if(Part::was_truncated).is_some() {
+            self.was_truncated = true;
+        }
         let stamp = self.time_stamp().unwrap_or_default();
         let Some(&Step::Write { ref batch, end, stream_offset }) = self.steps.front() else {
             return Ok(());
         };
         let Some(part) = &mut self.part else {
-            // The first rewrite has failed. The next one will have this in its base.
+            // The first rewrite has failed, or the file is given up. The next rewrite will have this in its base.
             self.node.commit().set_written(end, false);
             return Ok(());
         };

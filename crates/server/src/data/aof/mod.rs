@@ -8,6 +8,7 @@
 mod appender;
 mod direct;
 pub mod files;
+mod inventory;
 pub mod load;
 mod part;
 mod switch;
@@ -44,6 +45,10 @@ pub enum AofTask {
         /// What came of it.
         result: Result<NewBase, String>,
     },
+    /// Begin a new AOF if a file of this one was deleted or replaced.
+    Check(Sender<()>),
+    /// Move the files into this new directory, and begin a new AOF.
+    MoveTo(PathBuf, Sender<Result<(), String>>),
     /// Write and sync everything (SHUTDOWN, DEBUG LOADAOF).
     Sync(Sender<Result<(), String>>),
 }
@@ -92,6 +97,11 @@ struct Syncing {
     since: Option<Instant>,
     /// A replica's file was given up, and there is no new one yet.
     given_up: bool,
+    /// A machine's files were deleted or replaced, and there are no new ones yet.
+    is_lost: bool,
+    /// The last call of [`AofControl::watch`], and the last one that followed a stall of the process.
+    watched_at: Option<Instant>,
+    resumed_at: Option<Instant>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -178,11 +188,29 @@ impl AofControl {
         node.set_aof_state(AofState::Off);
     }
 
+    /// Whether this machine's data is only in its memory, because its files were deleted or replaced.
+    pub fn is_lost(&self, node: &Node) -> bool {
+        lock(&self.syncing).is_lost && node.aof().state() == AofState::WaitRewrite
+    }
+
+    /// Whether the whole process has stalled lately, so that a long write says nothing about the disk.
+    fn has_just_resumed(&self) -> bool {
+        let (mut syncing, now) = (lock(&self.syncing), Instant::now());
+        if syncing
+            .watched_at
+            .replace(now)
+            .is_some_and(|at| now.saturating_duration_since(at) > STALL / 2)
+        {
+            syncing.resumed_at = Some(now);
+        }
+        syncing.resumed_at.is_some_and(|at| now.saturating_duration_since(at) < STALL / 4)
+    }
+
     /// The first base file is in place, if this rewrite is still wanted.
     fn turn_on(&self, node: &Node, generation: u64) {
         let mut syncing = lock(&self.syncing);
         if self.is_current(generation) {
-            syncing.given_up = false;
+            (syncing.given_up, syncing.is_lost) = (false, false);
             node.set_aof_state(AofState::On);
         }
     }
@@ -285,6 +313,9 @@ impl AofControl {
             self.wake();
         }
         self.bound_replica(node);
+        if self.has_just_resumed() {
+            return;
+        }
         watch_writer(node);
         let syncing = lock(&self.syncing);
         let late = syncing.since.is_some_and(|since| since.elapsed() > STALL);

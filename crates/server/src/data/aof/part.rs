@@ -148,6 +148,13 @@ impl Part {
         self.len
     }
 
+    /// Whether another program has truncated the file. The next write would hide that behind a hole.
+    pub fn was_truncated(&mut self) -> bool {
+        let Ok(found) = self.file.seek(SeekFrom::End(0)) else { return false };
+        (found < self.end && !self.torn)
+            || (found != self.len && self.file.seek(SeekFrom::Start(self.len)).is_err())
+    }
+
     /// It has no command.
     pub fn is_blank(&self) -> bool {
         self.is_blank

@@ -100,7 +100,43 @@ impl Tools {
     /// `appendonly no`, or a full synchronization that replaces everything. The file gets no later write. What is returned
     /// tells when it has all earlier ones.
     pub fn stop_aof(&self) -> Receiver<()> {
-        let (node, _switch) = (&self.shared().node, lock(&self.aof.switch));
+        self.stop_aof_holding(&lock(&self.aof.switch))
+    }
+
+    /// Gives up the present files, and begins an AOF from memory. False if there was no complete one.
+    pub(super) fn renew_aof(&self) -> bool {
+        let (node, switch) = (&self.shared().node, lock(&self.aof.switch));
+        if node.aof().state() != AofState::On {
+            return false;
+        }
+        // Earlier rewrites may have failed for the space that these files took.
+        node.aof().note_manual_rewrite(true);
+        lock(&self.aof.syncing).is_lost = true;
+        self.stop_aof_holding(&switch);
+        self.await_first_base(&switch);
+        true
+    }
+
+    /// For the shutdown of a machine: checks the files, and waits while a lost AOF is being written again.
+    pub fn complete_aof(&self, is_wanted: impl Fn() -> bool) {
+        let node = &self.shared().node;
+        if self.supervisor.is_none() || node.aof().state() == AofState::Off {
+            return;
+        }
+        let (done, is_done) = channel();
+        self.aof.task(AofTask::Check(done));
+        let _ = is_done.recv_timeout(STALL);
+        while self.aof.is_lost(node)
+            && node.aof().expects_base()
+            && !node.scripts().is_busy()
+            && is_wanted()
+        {
+            os::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+
+    fn stop_aof_holding(&self, _switch: &MutexGuard<'_, Option<bool>>) -> Receiver<()> {
+        let node = &self.shared().node;
         self.aof.turn_off(node);
         node.aof().schedule_rewrite(false);
         let (done, is_done) = channel();

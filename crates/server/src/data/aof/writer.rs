@@ -6,8 +6,11 @@
 //! manifest at once. Replies wait meanwhile, so both were made just before. When the base file is whole,
 //! it replaces everything before that cut.
 
+mod guard;
+
 use super::appender::{Appender, may_not_sync};
 use super::files::file_name;
+use super::inventory::Inventory;
 use super::part::Part;
 use super::{AofControl, AofTask, Files, NewBase};
 use crate::data::host::Tools;
@@ -21,6 +24,7 @@ use os::time::{Duration, Instant};
 use persistence::aof::link::Chain;
 use persistence::aof::{FileInfo, Link, Manifest};
 use std::ops::{Deref, DerefMut};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use stdx::Routine;
@@ -51,6 +55,8 @@ pub struct Writer {
     files: Files,
     manifest: Manifest,
     last_sync: Instant,
+    inventory: Inventory,
+    checked_at: Instant,
     /// What the next cut needs.
     ahead: Option<NextPart>,
     /// A whole base that waits for the steps before its cut.
@@ -122,6 +128,8 @@ impl Writer {
             files,
             manifest,
             last_sync: Instant::now(),
+            inventory: Inventory::default(),
+            checked_at: Instant::now(),
             ahead: None,
             new_base: None,
             cut_failed: None,
@@ -190,6 +198,15 @@ impl Writer {
             }
         }
         self.collect_garbage();
+        if let Some(base) =
+            self.manifest.base.as_ref().filter(|_| self.node.group_settings().is_on())
+        {
+            // Releases up to 0.3.0 let others read it.
+            let _ = os::fs::set_permissions(
+                self.files.part(&base.name),
+                PermissionsExt::from_mode(0o600),
+            );
+        }
         let size = self.files.size(&self.manifest)?;
         // Not all parts: a server that is restarted before they have doubled would never rewrite them.
         // Source: redis 7.0 `aof.c:loadAppendOnlyFiles`.
@@ -210,8 +227,10 @@ impl Writer {
         // core when it has opened the gate, before the next sync has begun.
         sys::ask_for_slices_of(100);
         let instance = runtime::Instance::current();
+        self.take_inventory();
         while !instance.has_ended() {
             note_busy(&self.node, true);
+            self.check_files_if_due();
             for task in self.tools.aof.take_tasks() {
                 self.act(task);
             }
@@ -281,8 +300,18 @@ impl Writer {
                 let _ = done.send(());
             }
             AofTask::Tell => self.appender().tell_history(),
+            AofTask::Check(done) => {
+                let _ = self.check_files();
+                let _ = done.send(());
+            }
+            AofTask::MoveTo(dir, answer) => {
+                let _ = answer.send(self.move_to(&dir).map_err(|error| sys::reason(&error)));
+            }
             AofTask::Prepare(answer) => {
                 self.ahead = None;
+                if let Err(error) = self.check_files() {
+                    return drop(answer.send(Err(sys::reason(&error))));
+                }
                 if self.node.aof().state() == AofState::On && !self.reuses_part() {
                     self.turn();
                     // What fails here is tried again at the cut, and reported there.
@@ -448,7 +477,7 @@ impl Writer {
             Routine::AtStart,
             &format!("Creating AOF incr file {text} on background rewrite"),
         );
-        let path = self.files.part(&info.name);
+        let path = self.vacate(&info.name)?;
         let folder = self.files.open_dir()?;
         let part = Part::open(&path, true)?;
         let mut after = before.clone();
@@ -505,6 +534,7 @@ impl Writer {
                 self.rewrite_ended(Some(true));
                 self.node.set_file_gate();
                 self.node.open_gate();
+                self.take_inventory();
             }
             Err(error) => {
                 let _ = delete::remove(&base.temp);
@@ -523,6 +553,7 @@ impl Writer {
             "Background AOF rewrite terminated with success",
         );
         self.sync()?;
+        self.check_files()?;
         let state = self.node.aof().state();
         if !self.tools.aof.is_current(base.generation) {
             return Err(std::io::Error::other("it was canceled"));
@@ -534,15 +565,23 @@ impl Writer {
         let mut keep = usize::from(state != AofState::Off);
         if state == AofState::WaitRewrite {
             let info = manifest.next_incr(&self.files.filename);
-            rename(&self.files.temp(".incr"), &self.files.part(&info.name), "incr")?;
+            rename(&self.files.temp(".incr"), &self.vacate(&info.name)?, "incr")?;
             manifest.push_incr(info);
             keep = 1;
         }
         let info = manifest.replace_base(&self.files.filename, base.rdb, keep);
-        rename(&base.temp, &self.files.part(&info.name), "base")?;
-        self.files.put_manifest(&manifest)?;
+        let named = self.vacate(&info.name).and_then(|path| rename(&base.temp, &path, "base"));
+        let base_name = named.is_ok().then_some(&info);
+        if let Err(error) = named.and_then(|()| self.files.put_manifest(&manifest)) {
+            // No manifest lists them, and the disk may be full.
+            let incr_name = manifest.incrs.last().filter(|_| state == AofState::WaitRewrite);
+            for info in base_name.into_iter().chain(incr_name) {
+                let _ = delete::remove(&self.files.part(&info.name));
+            }
+            return Err(error);
+        }
         // Whatever fails now: the next rewrite must not take the names that are in force.
-        self.manifest = manifest;
+        (self.manifest, self.inventory) = (manifest, Inventory::default());
         self.files.sync_dir()?;
         if state == AofState::WaitRewrite {
             self.turn_on(base.generation);
@@ -578,6 +617,12 @@ impl Writer {
 
     fn rewrite_failed(&mut self, why: &str) {
         crate::log::write(WARNING, &format!("Background AOF rewrite terminated with error: {why}"));
+        if self.tools.aof.is_lost(&self.node) {
+            // No further write is acknowledged while the disk has none of the data.
+            let mut appender = self.appender();
+            appender.doubt();
+            appender.note_error("writing", &std::io::Error::other(format!("it has no AOF: {why}")));
+        }
         self.rewrite_ended(Some(false));
     }
 

@@ -16,6 +16,7 @@ use super::validate::{Validation, may_have_data, why_set_aside};
 use super::{Helped, LinkDriver};
 use crate::data::cache::ReadOnce;
 use crate::data::delete;
+use crate::data::host::Tools;
 use crate::data::load::{self, LoadHow, LoadReport};
 use crate::data::set_aside::Cause;
 use crate::log::{NOTICE, WARNING};
@@ -264,7 +265,8 @@ impl LinkDriver {
                 }
                 say("Flushing old data");
                 say("Loading DB in memory");
-                self.queue_load(link, move |node| load_file(node, path));
+                let tools = Arc::clone(&self.tools);
+                self.queue_load(link, move |node| load_file(node, &tools, path));
                 let asked = Some(Asked::Load);
                 self.incoming = Some(Incoming::Memory { link, feed: None, loaded: None, asked });
             }
@@ -509,26 +511,31 @@ fn replace_data(
 
 /// Replaces the data set by the file's. The file takes the place of the node's own only when it has loaded: one that
 /// does not would stop the next start.
-fn load_file(node: &Node, temp: PathBuf) -> Result<LoadedData, String> {
+fn load_file(node: &Node, tools: &Tools, temp: PathBuf) -> Result<LoadedData, String> {
     let mut loaded = replace_data(node, |node| {
         let file = File::open(&temp).map_err(|error| error.to_string())?;
         load::load(node, ReadOnce::buffered(file), LoadHow::FROM_MASTER)
     });
     let config = node.shared_settings().config.clone();
+    if tools.supervisor.is_some() && config.appendonly && config.save.is_empty() {
+        // The new base needs the space. The machine counts as sound only once it has that.
+        let _ = delete::remove(&temp);
+        return loaded.map(|data| LoadedData { lacks_file: true, ..data });
+    }
     let path = config.dbfilename.as_path();
     let keep = || {
         while node.persistence().is_renaming() {
             os::thread::sleep(os::time::Duration::from_millis(1));
         }
         if config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly {
-            delete::replace(&temp, path)?;
+            tools.rdb.replace(&temp, path)?;
             return delete::remove(path);
         }
         let file = File::open(&temp)?;
         file.sync_all()?;
         // What was not on disk yet when it was read.
         os::sys::uncache(&file, file.metadata()?.len());
-        delete::replace(&temp, path)
+        tools.rdb.replace(&temp, path)
     };
     if let Ok(data) = &mut loaded
         && let Err(error) = keep()

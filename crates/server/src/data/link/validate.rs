@@ -7,6 +7,7 @@
 use super::pipe::{Feed, pipe};
 use super::sync::Incoming;
 use super::{Helped, LinkDriver};
+use crate::data::aof::AofTask;
 use crate::data::host::Tools;
 use crate::data::load;
 use crate::data::set_aside::Cause;
@@ -43,12 +44,26 @@ pub fn why_set_aside(node: &Node) -> Option<Cause> {
     cause.filter(|_| !stays_off_disk && may_have_data(node))
 }
 
-/// Only a lack of space lets the sync go on without the copy: waiting would not cure that, and the group needs this node.
+/// Without space for the copy, a machine moves its AOF instead, if that may be the only one with some writes. In other cases the sync
+/// goes on without the copy: waiting would not cure that, and the group needs this node.
 fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
+    let is_needed = tools.supervisor.is_some() && matches!(cause, Cause::Loss(_));
     let kept = tools.set_aside.keep_data(cause, |path| {
         let (answer, done) = os::mpsc::channel();
         tools.snapshot(Job::Copy(path.to_owned(), answer));
-        done.recv().unwrap_or_else(|_| Err(io::Error::other("the snapshot thread has exited")))
+        match done
+            .recv()
+            .unwrap_or_else(|_| Err(io::Error::other("the snapshot thread has exited")))
+        {
+            Err(error) if is_needed && error.kind() == ErrorKind::StorageFull => {
+                let moved =
+                    tools.aof.ask(|answer| AofTask::MoveTo(path.with_extension(""), answer));
+                moved.map_err(|why| {
+                    io::Error::other(format!("the disk lacks space for a copy, and {why}"))
+                })
+            }
+            result => result,
+        }
     });
     let what = match cause {
         Cause::Loss(_) => "This node's data may have writes that the new master lacks",

@@ -4,7 +4,7 @@
 //! after a crash of the process, and may be that much behind after a power failure.
 
 use os::fs::File;
-use std::io::{Seek, Write};
+use std::io::{ErrorKind, Seek, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
@@ -19,6 +19,8 @@ pub struct EndMark {
     /// Used by whoever holds the AOF writer lock.
     file: Mutex<Option<File>>,
     is_dirty: AtomicBool,
+    /// The open file has lost its name, so the next write creates another.
+    is_deleted: AtomicBool,
 }
 
 fn line(owner: u64, offset: u64) -> String {
@@ -36,7 +38,12 @@ fn parse(text: &str) -> Option<(u64, u64)> {
 impl EndMark {
     /// The file is created by the first write.
     pub fn new(path: PathBuf) -> EndMark {
-        EndMark { path, file: Mutex::new(None), is_dirty: AtomicBool::new(false) }
+        EndMark {
+            path,
+            file: Mutex::new(None),
+            is_dirty: AtomicBool::new(false),
+            is_deleted: AtomicBool::new(false),
+        }
     }
 
     /// The incarnation and the offset, unless the file is missing or torn.
@@ -49,7 +56,7 @@ impl EndMark {
         let open = || File::options().write(true).create(true).truncate(false).open(&self.path);
         // The lock is not held while the disk works.
         let slot = || self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        let taken = slot().take();
+        let taken = slot().take().filter(|_| !self.is_deleted.swap(false, SeqCst));
         let Some(mut file) = taken.or_else(|| open().ok()) else { return };
         let _ = file.rewind().and_then(|()| file.write_all(line(owner, offset).as_bytes()));
         self.is_dirty.store(true, SeqCst);
@@ -59,7 +66,9 @@ impl EndMark {
     /// Makes the last write durable.
     pub fn sync(&self) {
         if self.is_dirty.swap(false, SeqCst) {
-            let _ = File::open(&self.path).and_then(|file| file.sync_data());
+            let result = File::open(&self.path).and_then(|file| file.sync_data());
+            self.is_deleted
+                .store(result.is_err_and(|error| error.kind() == ErrorKind::NotFound), SeqCst);
         }
     }
 }
