@@ -14,6 +14,7 @@ mod dataset;
 mod follow;
 #[doc(hidden)]
 pub mod fuzz;
+mod machine;
 mod report;
 mod restore;
 mod servers;

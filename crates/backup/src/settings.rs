@@ -21,7 +21,7 @@ pub fn from_record<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     args.get(3).filter(|_| args.iter().take(3).eq(RECORD))
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Settings {
     /// Their rules, as in ACL LIST.
     pub users: BTreeMap<Vec<u8>, Vec<u8>>,

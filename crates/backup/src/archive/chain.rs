@@ -108,6 +108,9 @@ pub struct Position {
     pub mark: Option<i64>,
     /// Another master wrote what follows this offset, so `mark` ends there.
     pub switch: Option<u64>,
+    /// The same for further masters that the chain has not reached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub later_switches: Vec<u64>,
     /// If this history began with a restart: the one before, and where it was left. A replica may still continue that.
     pub before_restart: Option<(String, u64)>,
     /// The master's `sync_possible_loss_epoch`.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::{Result, ensure};
+use group::wire::Rotation;
 use serde::{Deserialize, Serialize};
 
 use super::chain::Chain;
@@ -100,6 +101,12 @@ pub struct Index {
     /// The series of other groups. No writer changes them.
     #[serde(default)]
     pub earlier: Vec<Series>,
+    /// The last point before a possible loss that no operator has confirmed. Nothing from then on expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<i64>,
+    /// The changes of passwords that writers have seen, oldest first. The users alone do not tell which password is to expire.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rotations: Vec<Rotation>,
 }
 
 impl Index {
@@ -134,6 +141,27 @@ impl Index {
         snapshot.and_then(|it| it.stored_bytes).map_or(bytes > 0, |stored| stored == bytes)
     }
 
+    /// A master's history has a possible loss in this epoch. Holds the end of the chain that came before, or else the newest point.
+    pub fn hold_before_loss(&mut self, loss_epoch: u64, in_use: &BTreeSet<Id>) {
+        let ended = self
+            .chains
+            .iter()
+            .filter(|it| it.position.loss_epoch != loss_epoch && !in_use.contains(&it.id));
+        self.held = self
+            .held
+            .or_else(|| ended.map(Chain::end).max().into_iter().chain(self.newest()).min());
+    }
+
+    /// Adds a change of a password, unless it is known.
+    pub fn note_rotation(&mut self, rotation: &Rotation) {
+        const ROTATIONS_MAX: usize = 256;
+        let rotation = Rotation { is_done: false, ..rotation.clone() };
+        if !self.rotations.contains(&rotation) {
+            self.rotations.push(rotation);
+            self.rotations.drain(..self.rotations.len().saturating_sub(ROTATIONS_MAX));
+        }
+    }
+
     /// A writer has run for so long, following the chains that are `in_use`.
     pub fn age(&mut self, ms: u64, in_use: &BTreeSet<Id>) {
         for chain in &mut self.chains {
@@ -147,7 +175,8 @@ impl Index {
     /// deletes nothing. The newest point and the chains `in_use` stay. Returns whether objects became unnecessary.
     pub fn expire(&mut self, now: i64, keep_ms: u64, in_use: &BTreeSet<Id>) -> bool {
         let Some(newest) = self.newest() else { return false };
-        let cutoff = now.saturating_sub_unsigned(keep_ms).min(newest);
+        let cutoff =
+            now.saturating_sub_unsigned(keep_ms).min(newest).min(self.held.unwrap_or(newest));
         let count = |index: &Index| index.chains.iter().map(|c| c.snapshots.len()).sum::<usize>();
         let before = count(self);
         self.chains.retain(|chain| {

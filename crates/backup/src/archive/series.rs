@@ -100,6 +100,7 @@ impl Index {
             let (number, chains) = (self.number(), take(&mut self.chains));
             self.earlier.push(Series { number, source: take(&mut self.source), chains });
         }
+        self.held = None;
         let highest = self.earlier.iter().map(|series| series.number).max().unwrap_or(0);
         let next = match self.earlier.iter().position(|series| series.source.is_same(source)) {
             Some(at) => self.earlier.remove(at),

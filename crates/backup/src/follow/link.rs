@@ -1,7 +1,8 @@
 //! Follows one master for as long as it stays one.
 //!
-//! A shard has no name of its own. A master continues the chain that has its replication ID, or the ID from which it was
-//! promoted. If its backlog does not reach back that far, a new chain begins with a snapshot, and the archive has a gap.
+//! A shard has no name of its own. A master continues the chain that has its replication ID, or that of an earlier master.
+//! A master that has restarted may lack that part of the log, which is then read from one of its replicas. If no backlog reaches back
+//! that far, a new chain begins with a snapshot, and the archive has a gap.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,6 +13,8 @@ use net::Stream;
 use topology::{Info, Master};
 
 use super::Term;
+use super::findings::Findings;
+use super::lineage::{self, loss_epoch};
 use super::recorder::Recorder;
 use super::snapshot::{self, Reserved};
 use super::source::{Facts, Source, Synced, acknowledge, receive};
@@ -58,6 +61,9 @@ struct Link<'a> {
     chain: Acquired<'a>,
     splitter: Splitter,
     recorder: Recorder,
+    findings: Findings,
+    /// The stream is a replica's, and the master has what follows this offset.
+    ends_at: Option<u64>,
 }
 
 /// Runs until the link fails or `cancel` is set.
@@ -66,7 +72,13 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     source.report(term.newest())?;
     let Facts { info: before, slots, .. } = source.facts()?;
     term.protect_hashes(&before);
-    let resumed = find_chain(term, master, &before, slots.as_ref())?;
+    let findings = Findings::new(term, &before);
+    let ends =
+        Vec::from_iter(term.draft.lock().index.chains.iter().map(|chain| chain.position.clone()));
+    let donor =
+        source.choose_donor(&before, |info| ends.iter().any(|end| lineage::continues(info, end)));
+    let resumed =
+        find_chain(term, master, &before, donor.as_ref().unwrap_or(&before), slots.as_ref())?;
     let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
     let from = from.as_ref().map(|position| (&*position.replid, position.offset));
     let (mut stream, synced) = source.psync(&before, from, false, cancel)?;
@@ -93,7 +105,8 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     term.log(&format!("Following {}.", master.address));
     stream.set_timeout(START_PERIOD);
     let (splitter, recorder) = Default::default();
-    let mut link = Link { term, source, stream, chain, splitter, recorder };
+    let ends_at = donor.map(|_| facts.sample.offset);
+    let mut link = Link { term, source, stream, chain, splitter, recorder, findings, ends_at };
     link.note(&facts)?;
     link.feed(&rest)?;
     std::thread::scope(|scope| {
@@ -103,15 +116,12 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     })
 }
 
-fn loss_epoch(info: &Info) -> u64 {
-    info.number("sync_possible_loss_epoch").unwrap_or(0)
-}
-
-/// The chain that this master continues, cut back to what the master has.
+/// The chain that this master continues, cut back to what the master has. `sender` is the INFO of the server that sends the stream.
 fn find_chain<'a>(
     term: &'a Term,
     master: &Master,
     info: &Info,
+    sender: &Info,
     slots: Option<&Slots>,
 ) -> Result<Option<Acquired<'a>>> {
     let (replid, former) = (info.get("master_replid"), info.get("master_replid2"));
@@ -119,8 +129,7 @@ fn find_chain<'a>(
     let current = |index: &Index| {
         index.chains.iter().rfind(|chain| chain.position.replid == replid).map(|chain| chain.id)
     };
-    let left_at = info.number::<u64>("second_repl_offset").map(|next| next.saturating_sub(1));
-    let shared = |chain: &Chain| chain.position.shared_with(former, left_at?);
+    let shared = |chain: &Chain| lineage::shared_with(sender, &chain.position);
     if current(&draft.index).is_none()
         && let Some((last, switch)) =
             draft.index.chains.iter().rev().find_map(|chain| Some((chain, shared(chain)?)))
@@ -143,7 +152,14 @@ fn find_chain<'a>(
             // file, if it lacks acknowledged writes, or if a cut would delete a snapshot.
             let has_accepted_loss = loss_epoch(info) != last.position.loss_epoch;
             let loses_snapshot = last.snapshots.iter().any(|snapshot| snapshot.offset > switch);
-            if !is_failover || has_accepted_loss || loses_snapshot {
+            // Of an earlier change of master, a server knows only how far it had come itself, and not whether that was a failover.
+            // A cut is then safe only if every acknowledged write will be read again.
+            let is_direct =
+                std::ptr::eq(info, sender) && last.position.shared_with(former, 0).is_some();
+            let is_safe = is_direct
+                || (info.get("replication_mode") == "sync"
+                    && lineage::continues(sender, &last.position));
+            if !is_failover || has_accepted_loss || loses_snapshot || !is_safe {
                 let (address, end) = (&master.address, show(last.end()));
                 term.log(&format!("{address} lacks the end of the archived stream. `restore --until {end}` has it."));
                 return Ok(None);
@@ -155,6 +171,9 @@ fn find_chain<'a>(
         for chain in &mut draft.index.chains {
             if let Some(switch) = shared(chain) {
                 chain.switch(replid, switch);
+                let ends = lineage::histories(sender).map(|(_, end)| end);
+                chain.position.later_switches =
+                    ends.filter(|end| *end > chain.position.offset && *end != switch).collect();
                 if is_failover {
                     chain.distrust_from(switch);
                 }
@@ -203,7 +222,11 @@ impl<'a> Link<'a> {
             (Instant::now(), Instant::now(), Some(-1));
         let mut snapshot: Option<std::thread::ScopedJoinHandle<'_, Result<()>>> = None;
         let mut starting_since = Some(Instant::now());
-        while !cancel.load(Relaxed) {
+        while !cancel.load(Relaxed)
+            && self
+                .ends_at
+                .is_none_or(|end| self.chain.with(|chain, _| chain.position.offset < end))
+        {
             if Instant::now() >= sample_at {
                 self.sample(&mut reported).inspect_err(|_| self.drain(&mut buffer))?;
                 sample_at = Instant::now() + SAMPLE_PERIOD;
@@ -254,6 +277,7 @@ impl<'a> Link<'a> {
         acknowledge(&mut self.stream)?;
         let Some(facts) = self.source.ask()? else { return Ok(()) };
         self.note(&facts)?;
+        self.findings.note(self.term, &self.source.master, &facts.info);
         let newest = self.term.newest();
         if std::mem::replace(reported, newest) != newest {
             self.source.report(newest)?;

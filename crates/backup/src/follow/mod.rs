@@ -6,6 +6,8 @@
 //! ```
 
 mod draft;
+mod findings;
+mod lineage;
 mod link;
 mod masters;
 pub(crate) mod recorder;

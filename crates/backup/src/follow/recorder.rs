@@ -43,7 +43,9 @@ impl Recorder {
     /// Adds a unit's record to `segment`, if it has a write. `arrival` is by the master's clock.
     pub fn record(&mut self, chain: &mut Chain, segment: &mut Vec<u8>, unit: &Unit, arrival: i64) {
         let position = &mut chain.position;
-        if position.switch.take_if(|switch| *switch <= position.offset).is_some() {
+        let passed =
+            position.later_switches.extract_if(.., |switch| *switch <= position.offset).count();
+        if position.switch.take_if(|switch| *switch <= position.offset).is_some() || passed > 0 {
             position.mark = None;
         }
         match unit.mark {

@@ -40,6 +40,8 @@ pub struct Source {
     control: Link,
     /// The master knows backup followers.
     is_aware: bool,
+    /// See [`Source::choose_donor`].
+    donor: Option<Address>,
     clock: Clock,
     started: Instant,
 }
@@ -55,6 +57,7 @@ impl Source {
             options,
             control,
             is_aware,
+            donor: None,
             clock: Clock::default(),
             started: Instant::now(),
         })
@@ -127,6 +130,37 @@ impl Source {
         Ok(Some(replica.context(why)?.address))
     }
 
+    /// If the master's backlog does not serve and that of one of its replicas does, PSYNC goes to that replica. Returns its INFO.
+    pub fn choose_donor(&mut self, master: &Info, serves: impl Fn(&Info) -> bool) -> Option<Info> {
+        if serves(master) {
+            return None;
+        }
+        let ask = |address: Address| {
+            let mut link = Link::open(&Member::seed(address.clone()), &self.options).ok()?;
+            let info = Info::parse(&text(&link.require(&["INFO", "replication"]).ok()?));
+            (info.get("master_replid") == master.get("master_replid") && serves(&info))
+                .then_some((address, info))
+        };
+        let (address, info) = self.machines().into_iter().find_map(ask)?;
+        self.donor = Some(address);
+        Some(info)
+    }
+
+    /// The data ports of the master's replica set. A replica that merely announces an address must not get the login.
+    fn machines(&self) -> Vec<Address> {
+        let Ok(card) =
+            crate::machine::card(&self.master, &self.options, &group::wire::Request::Status)
+        else {
+            return Vec::new();
+        };
+        let others = card
+            .roster
+            .iter()
+            .flat_map(|roster| roster.active())
+            .filter(|it| it.id != card.me.id && it.shard() == card.me.shard());
+        others.map(|it| Address::new(&it.host, it.data_port)).collect()
+    }
+
     /// Sends PSYNC on a new connection: from a place in a history, or for a snapshot and, unless `is_rdb_only`, the
     /// stream after it.
     pub fn psync(
@@ -136,7 +170,7 @@ impl Source {
         is_rdb_only: bool,
         cancel: &Arc<AtomicBool>,
     ) -> Result<(Stream, Synced)> {
-        let mut link = match self.stand_in(info)? {
+        let mut link = match self.stand_in(info)?.or(self.donor.clone()) {
             Some(replica) => Link::open(&Member::seed(replica), &self.options)?,
             None => self.master.open(&self.options)?,
         };

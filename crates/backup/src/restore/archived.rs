@@ -83,6 +83,7 @@ pub fn rebuild(
         is_cluster: Some(is_cluster),
         shards,
         holders: point.holders,
+        rotations: whole.rotations.clone(),
         flushed_db,
     })
 }

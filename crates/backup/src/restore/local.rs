@@ -93,6 +93,7 @@ impl Files {
         Ok(Rebuilt {
             time: None,
             is_cluster: None,
+            rotations: Vec::new(),
             shards,
             holders,
             flushed_db: flush.and_then(|it| it.db),

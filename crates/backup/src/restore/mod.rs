@@ -8,6 +8,7 @@ pub(crate) mod local;
 mod merge;
 mod moment;
 mod naming;
+mod overlaps;
 mod pipeline;
 mod plan;
 mod present;
@@ -194,15 +195,16 @@ impl Restore {
         let (mut outcome, progress) = (Outcome::default(), key_progress());
         progress.set_length(plan.missing + if plan.replaces() { plan.present() } else { 0 });
         let (mut restarts, run_id) = (0, u64::from_le_bytes(crate::random_bytes()));
-        let user = options.login.and_then(|login| login.user).unwrap_or("default".into());
+        let user = options.login.clone().and_then(|login| login.user).unwrap_or("default".into());
         persist(&mut servers, |pipeline| {
             restarts += usize::from(outcome.written > 0);
             ensure!(restarts <= RESTARTS_MAX, "the target has failed {RESTARTS_MAX} times");
             settings.iter().try_for_each(|it| write::directives(pipeline, it))?;
             write::apply(pipeline, &state, &plan, run_id, &mut outcome, &progress)?;
-            settings
-                .iter()
-                .try_for_each(|it| write::users(pipeline, it, user.as_bytes(), plan.replaces()))
+            let Some(settings) = &settings else { return Ok(()) };
+            let settings =
+                overlaps::limit(settings, &state.rotations, &pipeline.lanes[0].master, &options);
+            write::users(pipeline, &settings, user.as_bytes(), plan.replaces())
         })
         .context("the restore is incomplete, and can be run again")?;
         drop(progress);

@@ -42,6 +42,7 @@ pub struct Rebuilt {
     pub holders: Vec<(u16, Vec<usize>)>,
     /// The moment is that before a FLUSHDB of this database.
     pub flushed_db: Option<u32>,
+    pub rotations: Vec<group::wire::Rotation>,
 }
 
 /// A key to restore.
@@ -58,6 +59,7 @@ pub struct State {
     pub filter: Filter,
     pub target: Naming,
     pub flushed_db: Option<u32>,
+    pub rotations: Vec<group::wire::Rotation>,
     /// Without libraries if there is a filter.
     pub extras: Extras,
     /// The number of keys in each place of the source, whatever the filter.
@@ -106,12 +108,13 @@ impl State {
                 routes.entry(target.place(source, into)).or_default().push(source);
             }
         }
-        let Rebuilt { time, holders, flushed_db, .. } = rebuilt;
+        let Rebuilt { time, holders, flushed_db, rotations, .. } = rebuilt;
         State {
             time,
             filter,
             target,
             flushed_db,
+            rotations,
             extras,
             sizes,
             is_cluster,

@@ -69,6 +69,13 @@ impl Log {
         })
     }
 
+    /// The earlier histories that this one continues, newest first, each with the offset up to which it is known to.
+    pub fn ancestors(&self) -> Vec<(ReplId, u64)> {
+        let inner = self.lock();
+        let is_current = inner.ancestors.first().is_some_and(|(id, _)| *id == inner.ids.replid2);
+        if is_current { inner.ancestors.clone() } else { Vec::new() }
+    }
+
     /// Replaces the id and forgets the second one (DEBUG CHANGE-REPL-ID).
     pub fn change_replid(&self, new_replid: ReplId) {
         self.change(|inner| inner.ids = ReplIds::new(new_replid));

@@ -1,0 +1,87 @@
+"""The backup of a group through changes of master, a possible loss and changes of passwords."""
+
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from backup_support import RECOVERY, Archive, moment
+from group_shapes import Group
+from harness import wait_until
+from node_support import PASSWORD
+from sync_support import kill_all
+from test_advice import wait_finding, wait_gone
+
+pytestmark = [pytest.mark.redoubt_only, pytest.mark.full]
+
+
+def restored(world, archive, until):
+    when = f"@{until / 1000:.3f}"
+    return archive.run("restore", "--until", when, "--output", world.dir / "out", "--replace", status=None)
+
+
+@pytest.mark.parametrize("shape", ["three", "shards"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_changes_of_master_without_a_follower_leave_no_gap(world, shape, restarts):
+    group, archive, moments = Group(world, shape).start(), Archive(world), []
+    first, second, third = group.members()
+    seed = SimpleNamespace(ip=second.ip, port=second.sentinel_port)
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    archive.follow(seed).stop()
+    for master in second, third, first:
+        if restarts and master is first:
+            first.stop()
+            first.start()
+        group.settle()
+        group.run("switchover", "--to", master.address)
+        master.cmd("SET", master.name, 1)
+        moments.append(moment())
+    group.settle()
+    assert "Taking a snapshot" not in archive.follow(seed).log()
+    if restarts:
+        # A restarted master marks no times until it hears of the backup, so its write counts as made when it was read.
+        moments[-1] = archive.list()["newest"]
+    for count, until in enumerate(moments, 1):
+        assert f"Wrote {count} keys" in restored(world, archive, until)
+
+
+def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):
+    archive = Archive(world)
+    group = Group(world, "three", "--backup-to", archive.location, "--backup-keep", "5s").start()
+    group.machines[0].cmd("SET", "a", 1)
+    archive.wait_current()
+    kill_all(group.machines)
+    time.sleep(2)
+    last = archive.list()["newest"]
+    wait_finding(group.start(), "possible-loss")
+    archive.wait_current()
+    # Several times as long as points are kept.
+    time.sleep(30)
+    assert "Wrote 1 keys" in restored(world, archive, last)
+    group.run("confirm-loss")
+    wait_until(lambda: "Wrote" not in restored(world, archive, last), "the point expires", RECOVERY, 1)
+
+
+@pytest.mark.parametrize("shape", ["one", "shards"])
+def test_a_restored_password_ends_with_its_overlap(world, shape):
+    archive = Archive(world)
+    source, target = Group(world, "one", "--backup-to", archive.location).start(), Group(world, shape).start()
+    machine = target.machines[0]
+
+    def logins():
+        return [str(machine.at(machine.port, "PING", login=["app", it])).split()[0] for it in ("old", "new")]
+
+    def restore():
+        words = ["--until", f"@{during / 1000:.3f}", "--to", machine.address, "-a", PASSWORD]
+        return archive.run("restore", *words, "--with-settings", "--yes")
+
+    archive.wait_current()
+    source.machines[0].cmd("ACL", "SETUSER", "app", "on", ">old", "+ping")
+    source.run("password", "--of", "app", "--overlap", "40s", REDOUBT_NEW_PASSWORD="new")
+    during = moment()
+    time.sleep(2)
+    archive.wait_current()
+    assert "stays valid until" in restore() and logins() == ["PONG", "PONG"]
+    wait_gone(target, "old-password")
+    assert logins() == ["WRONGPASS", "PONG"]
+    assert "is left out" in restore() and logins() == ["WRONGPASS", "PONG"]
