@@ -51,19 +51,22 @@ pub fn options(args: Vec<OsString>) -> Result<Options, String> {
     Ok(options)
 }
 
-/// The same, once this machine has every address of `bind`.
-fn wait_for_addresses(args: &[OsString]) -> Result<Options, String> {
-    let (begun, mut options) = (Instant::now(), options(args.to_vec())?);
+/// The same, once this machine has every address of `bind`. An error comes with its exit status.
+fn wait_for_addresses(args: &[OsString]) -> Result<Options, (String, u8)> {
+    let bad_input = |why| (why, EXIT_BAD_INPUT);
+    let (begun, mut options) = (Instant::now(), options(args.to_vec()).map_err(bad_input)?);
     if let Err(why) = options.resolve_bind() {
         eprintln!("redoubt node: {why} Waiting up to {} s for it.", BIND_WAIT.as_secs());
     }
     while let Err(why) = options.resolve_bind() {
         if begun.elapsed() > BIND_WAIT {
-            return Err(why);
+            let status =
+                std::env::var("REDOUBT_BIND_EXIT_STATUS").ok().and_then(|it| it.parse().ok());
+            return Err((why, status.unwrap_or(EXIT_BAD_INPUT)));
         }
         std::thread::sleep(Duration::from_millis(250));
     }
-    options.check().map(|()| options)
+    options.check().map(|()| options).map_err(bad_input)
 }
 
 /// Runs the subcommand.
@@ -76,7 +79,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     structures::hash::set_seed(server::data::random_seed());
     let mut options = match wait_for_addresses(&args) {
         Ok(options) => options,
-        Err(why) => return fail(why, EXIT_BAD_INPUT),
+        Err((why, status)) => return fail(why, status),
     };
     options.doctor = Some(cli::diagnose);
     if let Ok(user) = std::env::var("REDOUBT_RUN_AS")

@@ -6,8 +6,9 @@ use super::{is_known, is_service_link};
 use service::options::{is_option, nearest_option, option_of_variable};
 
 /// Prefixes of the variables that this process or a tool beside it reads elsewhere.
-const READ_ELSEWHERE: [&str; 5] = [
+const READ_ELSEWHERE: [&str; 6] = [
     "REDOUBT_RUN_AS",
+    "REDOUBT_BIND_EXIT_STATUS",
     "REDOUBT_NEW_PASSWORD",
     "REDOUBT_ROUTER_",
     "REDOUBT_CONSOLE_",
