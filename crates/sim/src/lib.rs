@@ -27,6 +27,7 @@
 //! | [`settings`] | changes of users and settings, and the check that a revoked login never returns |
 //! | [`machines`] | groups of `redoubt node`, from their founding on |
 //! | [`shards`] | the same with `--shards`: resizing, spares and zones |
+//! | `lasting` | a fault of one machine that never heals, for both of those |
 //! | [`traffic`] | bus traffic of clusters too large for whole nodes |
 
 pub mod chaos;
@@ -35,6 +36,7 @@ pub mod client;
 pub mod cluster;
 pub mod group;
 pub mod history;
+mod lasting;
 pub mod machines;
 mod operator;
 pub mod replay;

@@ -193,6 +193,7 @@ pub fn install_tools() -> Result<()> {
         ("redis-cli", "redis-tools"),
         ("redis-benchmark", "redis-tools"),
         ("ip", "iproute2"),
+        ("nft", "nftables"),
         ("mkfs.ext4", "e2fsprogs"),
         ("unshare", "util-linux"),
         ("python3", "python3"),

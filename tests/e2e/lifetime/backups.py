@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from backup_support import RECOVERY, Archive, contents, moment
 from harness import PRODUCT, wait_until
-from lifetime.known_faults import is_known
 
 
 def read_data(node):
@@ -19,8 +18,6 @@ class Moment:
     series: int
     time: int
     data: dict
-    promotions: int
-    was_restored: bool = False
 
 
 class Backups:
@@ -31,17 +28,7 @@ class Backups:
 
     def record(self, data):
         """The load must be paused."""
-        self.moments.append(Moment(self.series, moment(), data, self._promotions()))
-
-    def _promotions(self):
-        return sum(process.log().count("MASTER MODE enabled") for process in self.fleet.world.processes)
-
-    def _may_be_in_gap(self, recorded):
-        """The archive was last seen to be current two moments earlier."""
-        index = self.moments.index(recorded)
-        around = self.moments[max(index - 2, 0):index + 2]
-        promotions = around[-1].promotions - around[0].promotions
-        return is_known("backup-gap") and promotions >= 2 and not recorded.was_restored
+        self.moments.append(Moment(self.series, moment(), data))
 
     def wait_past(self, time):
         def is_past():
@@ -72,14 +59,7 @@ class Backups:
         """Restores a moment to a file, and reads that with a single server."""
         self.wait_past(recorded.time)
         file, layout = self.reader.dir / "dump.rdb", ["--real-databases"] if self.fleet.shards else []
-        try:
-            self._restore(recorded.series, "--until", f"@{recorded.time / 1000:.3f}", "--output", file, *layout)
-        except AssertionError as error:
-            if "is in a gap" not in str(error) or not self._may_be_in_gap(recorded):
-                raise
-            print(f"      excused as backup-gap: {error}")
-            return
-        recorded.was_restored = True
+        self._restore(recorded.series, "--until", f"@{recorded.time / 1000:.3f}", "--output", file, *layout)
         restored = read_data(self.reader.start())
         assert restored == recorded.data, f"the restore of the moment {recorded.time} differs"
         self.reader.kill9()

@@ -1,10 +1,12 @@
 """Actions that break machines, and the repair that the manual prescribes."""
 
+import shutil
 import signal
 import time
 
 from backup_support import now
-from harness import wait_until
+from harness import PRODUCT, wait_until
+from lasting_support import delete, firewall, limping
 from lifetime.backups import read_data
 from lifetime.known_faults import is_known
 from lifetime.life import Life
@@ -84,6 +86,77 @@ def cut_link(life, step):
     life.disturb(other)
     with life.world.network.severed(machine.host, [other.host]):
         time.sleep(step.choose("away", [BRIEF, LONG, ISOLATED]))
+
+
+def is_current_and_redundant(life):
+    return life.is_redundant() and not life.older_machines()
+
+
+def wait_worked_around(life, machine):
+    """While a fault lasts, the other machines name the faulty one and accept writes."""
+    def names_it(status):
+        named = {it["machine"] for it in status["findings"]}
+        return status["state"] != "blocked" and life.entry(machine)["id"] in named
+    for other in others(life.machines, machine):
+        wait_until(lambda: other.wants(names_it), f"{other.name} names {machine.name}", SETTLE, 0.3)
+        assert other.cmd("DEL", "nothing") == 0
+
+
+@action(2, when=is_current_and_redundant)
+def close_port(life, step):
+    """A shard's master may go on alone during its first minute, so the minimum is fixed meanwhile."""
+    machine = life.victim(step, others(life.machines, *life.with_role("spare")))
+    port, direction = step.choose("port", [6380, 6380, 26379]), step.choose("direction", ["in", "in", "out"])
+    life.operate(step, "set", "sync-min-copies", "2")
+    with firewall(machine.host, [other.host for other in others(life.machines, machine)], port, direction):
+        wait_worked_around(life, machine)
+    life.settle()
+    life.operate(step, "set", "sync-min-copies", "auto")
+
+
+@action(1, when=is_current_and_redundant)
+def limp(life, step):
+    machine = life.victim(step, others(life.machines, *life.with_role("spare")))
+    with limping(machine):
+        wait_worked_around(life, machine)
+
+
+@action(2, when=lambda life: len(life.older_machines()) < len(life.machines))
+def lose_files(life, step):
+    """A clean-up job deletes files under a running machine, which is then restarted."""
+    machine = life.victim(step, [it for it in life.machines if it.kind == PRODUCT])
+    delete(machine, step.choose("files", ["*", "redoubt-*", "appendonlydir", "appendonlydir/*incr*"]))
+    time.sleep(step.choose("away", [0, LONG]))
+    machine.shut_down()
+    machine.start()
+
+
+@action(2, when=is_current_and_redundant)
+def break_disk(life, step):
+    """A machine moves to a disk of its own, which then fills up or hangs."""
+    machine, is_full = life.victim(step), step.whether("full")
+    disk, home = life.world.disk("tmpfs" if is_full else "ext4", 256), machine.data
+
+    def move_to(path):
+        machine.shut_down()
+        machine.data = shutil.move(machine.data, path)
+        machine.start()
+        life.settle()
+
+    def has_failed():
+        # The machine's own test may hold the last blocks for a moment.
+        disk.fill()
+        return any(it["code"] == "disk" for it in machine.status()["findings"])
+
+    move_to(disk.dir / "data")
+    wait_until(has_failed, "the disk is full", SETTLE, 0.3) if is_full else disk.freeze()
+    life.absent = machine
+    life.wait_serving_without(machine)
+    wait_worked_around(life, machine)
+    life.absent = None
+    disk.fill().unlink() if is_full else disk.freeze(False)
+    life.settle()
+    move_to(home)
 
 
 @action(4, when=Life.is_redundant)

@@ -1,7 +1,6 @@
 """Every fault of the product that the test avoids or excuses. With its fix, delete the entry and the code that asks."""
 
 KNOWN_FAULTS = {
-    "backup-gap": "Two changes of master before the follower has resumed leave a gap in the archive.",
     "sharded-subscriber": "With shards, a change of any master disconnects subscribers, and the bus may drop messages.",
     "sharded-flushdb": "With shards, `restore --before-flush` does not find a FLUSHDB.",
     "lost-shard": "`group accept-loss` may never end for a shard that has lost most of its machines.",

@@ -38,11 +38,14 @@ struct Arguments {
     #[arg(long, requires = "replay", value_parser = ["fence", "record", "watch-search"])]
     without: Option<String>,
     /// Run groups of `redoubt node`: founding, machine faults, and changes of users and settings.
-    #[arg(long, group = "setup")]
+    #[arg(long, group = "setup", group = "machines")]
     node: bool,
     /// Run groups of `redoubt node --shards`: founding, resizing, spares, and faults of machines and zones.
-    #[arg(long, group = "setup")]
+    #[arg(long, group = "setup", group = "machines")]
     shards: bool,
+    /// Run --node or --shards with a fault of one machine that never heals.
+    #[arg(long, requires = "machines")]
+    lasting: bool,
     /// Print all traffic of an idle cluster of whole nodes, in both replication modes.
     #[arg(long, group = "setup", value_name = "NODES", value_parser = clap::value_parser!(u8).range(6..))]
     sync_traffic: Option<u8>,
@@ -82,6 +85,12 @@ fn main() -> ExitCode {
     }
     let (flag, run): (&str, Run) = match arguments {
         Arguments { cluster: true, .. } => (" --cluster", &cluster::chaos::run),
+        Arguments { node: true, lasting: true, .. } => {
+            (" --node --lasting", &sim::machines::run_lasting)
+        }
+        Arguments { shards: true, lasting: true, .. } => {
+            (" --shards --lasting", &sim::shards::run_lasting)
+        }
         Arguments { node: true, .. } => (" --node", &sim::machines::run),
         Arguments { shards: true, .. } => (" --shards", &sim::shards::run),
         Arguments { moves: true, .. } => (" --moves", &cluster::moves::run),

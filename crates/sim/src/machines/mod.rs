@@ -12,6 +12,7 @@ mod tests;
 
 use crate::chaos::{hardware, pick};
 use crate::history::{Data, Outcome};
+use crate::lasting::{self, Plan};
 use crate::operator::{self, Running};
 use crate::{Hardware, HostId, Program, World};
 use clients::{APP, Changes};
@@ -224,6 +225,43 @@ impl Scene {
         self.wait_until_whole()?;
         self.audit()
     }
+}
+
+impl lasting::Group for Scene {
+    fn world(&mut self) -> &mut World {
+        &mut self.world
+    }
+
+    fn write(&mut self, host: HostId) -> Result<(), String> {
+        let reply = self.call(host, CLIENT_PORT, APP, &["INCR", "served"]);
+        reply.as_i64().map(drop).ok_or_else(|| {
+            format!(
+                "a write through {} gets {:?}",
+                self.world.sim.name(host),
+                topology::text(&reply)
+            )
+        })
+    }
+}
+
+/// Runs a seed in which one of three machines has a fault that never heals.
+pub fn run_lasting(seed: u64) -> World {
+    let (mut scene, plan) = (Scene::new(seed, 3), Plan::new(seed, None));
+    // The automatic minimum becomes 2 only after a minute.
+    let minimum = pick(&mut scene.world.prng, &["auto", "2"]);
+    scene.arguments +=
+        &format!(" --down-after-milliseconds {} --sync-min-copies {minimum}", plan.down_after_ms);
+    let hosts = scene.hosts.clone();
+    hosts.iter().for_each(|host| scene.configure(*host));
+    scene.add_clients();
+    scene.start_all();
+    let outcome =
+        scene.wait_until_whole().and_then(|()| plan.run(&mut scene, &hosts)).and_then(|victim| {
+            scene.hosts.retain(|host| *host != victim);
+            scene.audit()
+        });
+    outcome.unwrap_or_else(|why| scene.world.violation(why));
+    scene.world
 }
 
 /// Runs a seed.

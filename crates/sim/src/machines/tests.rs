@@ -27,6 +27,18 @@ fn random_runs_are_clean() {
     seeds(2).for_each(|seed| run(seed).assert_clean());
 }
 
+/// A master with a closed data port, a limping replica, and a master whose files are deleted.
+#[test]
+fn the_others_serve_while_a_fault_lasts() {
+    [0, 13, 22].into_iter().for_each(|seed| run_lasting(seed).assert_clean());
+}
+
+#[test]
+#[ignore = "full tier"]
+fn the_others_serve_through_every_lasting_fault() {
+    (24..48).for_each(|seed| run_lasting(seed).assert_clean());
+}
+
 #[test]
 #[ignore = "full tier"]
 fn a_run_replays_exactly_and_frees_its_machines() {

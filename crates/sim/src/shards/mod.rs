@@ -7,6 +7,7 @@ mod clients;
 mod episodes;
 
 use crate::chaos::{hardware, pick};
+use crate::lasting::{self, Plan};
 use crate::operator::{self, Running};
 use crate::{Hardware, HostId, Program, World};
 use group::planner;
@@ -139,6 +140,40 @@ impl Scene {
     }
 }
 
+impl lasting::Group for Scene {
+    fn world(&mut self) -> &mut World {
+        &mut self.world
+    }
+
+    fn write(&mut self, host: HostId) -> Result<(), String> {
+        self.call((host, crate::NODE_PORT), 0, &["MSET", "{a}", "1", "{b}", "1"]).map(drop)
+    }
+}
+
+/// Runs a seed in which one machine has a fault that never heals.
+pub fn run_lasting(seed: u64) -> World {
+    let shards = pick(&mut Prng::new(seed ^ 0x5a_4d5), &[1, 1, 1, 2]);
+    let (mut scene, plan) =
+        (Scene::new(seed, shards, shards * COPIES), Plan::new(seed, Some(16380)));
+    // The automatic minimum becomes 2 only after a minute. Before that, a master that no replica reaches may go on alone.
+    scene.arguments += &format!(
+        " --down-after-milliseconds {} --sync-min-copies 2 --spread 0",
+        plan.down_after_ms
+    );
+    for (host, zone) in std::mem::take(&mut scene.hosts) {
+        scene.configure(host, zone);
+        scene.world.start(host);
+    }
+    scene.add_clients();
+    let hosts = scene.all();
+    let outcome = scene.settle().and_then(|()| plan.run(&mut scene, &hosts)).and_then(|victim| {
+        scene.hosts.retain(|(host, _)| *host != victim);
+        scene.audit()
+    });
+    outcome.unwrap_or_else(|why| scene.world.violation(why));
+    scene.world
+}
+
 /// Runs a seed. Every hundredth has 30 machines; the cost grows with the cube of their number.
 pub fn run(seed: u64) -> World {
     let prng = &mut Prng::new(seed ^ 0x5a_4d5);
@@ -162,6 +197,12 @@ mod tests {
     #[test]
     fn a_random_run_is_clean() {
         super::run(1).assert_clean();
+    }
+
+    #[test]
+    #[ignore = "full tier"]
+    fn the_others_serve_through_every_lasting_fault() {
+        (0..28).for_each(|seed| super::run_lasting(seed).assert_clean());
     }
 
     #[test]
