@@ -166,6 +166,13 @@ impl<'a> View<'a> {
         self.roster.active().filter(|it| self.vitals(it.id).is_some_and(is_cut)).collect()
     }
 
+    /// Whether a machine's card is missing only because its Sentinel port is closed: the others still reach its data port.
+    pub fn is_hidden(&self, machine: &Machine) -> bool {
+        self.card(machine.id).is_none()
+            && !self.cut_off_from(machine, machine.sentinel_port).is_empty()
+            && self.cut_off_from(machine, machine.data_port).is_empty()
+    }
+
     /// A possible loss that no operator has confirmed.
     pub fn unconfirmed_loss(&self) -> Option<Loss> {
         let losses = self.cards().filter_map(|card| card.health.vitals.as_ref()?.loss);

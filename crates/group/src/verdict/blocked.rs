@@ -11,10 +11,11 @@ const MOST_ARE_DOWN: &str = "most machines do not answer. Start them with their 
 
 /// `None` if every key can be written.
 pub fn why_blocked(view: &View) -> Option<String> {
-    let blocked = view.sets().into_iter().filter(|set| set.is_blocked());
-    let reasons: Vec<String> = blocked.map(why_set_is_blocked).collect();
-    if !reasons.is_empty() {
-        return Some(reasons.join(" Blocked, "));
+    let blocked = Vec::from_iter(view.sets().into_iter().filter(|set| set.is_blocked()));
+    if !blocked.is_empty() {
+        let reasons =
+            blocked.into_iter().filter(|set| !follows_hidden_master(*set)).map(why_set_is_blocked);
+        return reasons.reduce(|first, next| format!("{first} Blocked, {next}"));
     }
     let layout = view.layout()?;
     let missing = balance::count(&layout.missing_slots());
@@ -28,6 +29,11 @@ pub fn why_blocked(view: &View) -> Option<String> {
         let holder = show_id(view.roster.file_holder()?);
         format!("machine {holder} is loading the file of --from. Its log shows how far it is.")
     })
+}
+
+fn follows_hidden_master(set: ReplicaSet) -> bool {
+    let follows = |it: &Health| it.is_linked && it.is_copy() && it.trouble.reason == Reason::None;
+    set.machines().any(|it| set.view.is_hidden(it)) && set.cards().all(|it| follows(&it.health))
 }
 
 /// Why a replica set does not serve, in the words of the machine that knows best.

@@ -13,6 +13,10 @@ pub(super) fn findings(view: &View, machine: &Machine) -> Vec<Finding> {
     let set = view.set(machine.shard());
     let Some(Card { health, .. }) = view.card(machine.id) else {
         let text = match removal(view, machine) {
+            _ if view.is_hidden(machine) => format!(
+                "does not answer on port {}, although its data port does. Check the firewall.",
+                machine.sentinel_port
+            ),
             Some(it) => format!(
                 "does not answer. Start it, or a machine with an empty directory in its place. To go on without one, run {it}."
             ),

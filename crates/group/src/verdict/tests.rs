@@ -62,6 +62,12 @@ fn choices_and_unknown_facts_only_warn() {
 #[test]
 fn a_lasting_fault_is_blamed_on_its_machine() {
     check("degraded files", |it| it.vitals(1).unsaved = Some("the AOF is not written yet".into()));
+    check("degraded absent", |it| {
+        let master = it.roster.machines.get_mut(&0).unwrap();
+        (master.data_port, master.sentinel_port) = (6380, 26379);
+        it.cards.remove(&0);
+        it.vitals(1).silent_ports.insert((0, 26379));
+    });
     check("ok limping 2", |it| (it.vitals(2).incarnation, it.vitals(0).limping) = (7, vec![7]));
 }
 
