@@ -34,7 +34,10 @@ def wait_finding(group, code, words=""):
 
 
 def wait_gone(group, code, words=""):
-    group.until(f"{code} has gone", lambda now: all(it["code"] != code or words not in it["text"] for it in findings(now)))
+    def has_gone(status):
+        return all(it["code"] != code or words not in it["text"] for it in findings(status))
+
+    group.until(f"{code} has gone", has_gone)
 
 
 def kinds(found):
