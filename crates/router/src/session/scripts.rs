@@ -193,10 +193,16 @@ impl Session {
         sources.note(hash, !is_eval, source, SOURCES_MAX);
         sources.entries.entry(hash).and_modify(|entry| entry.is_logged = is_logged);
         self.scripts.hashes.note(hash, !is_eval, &[], HASHES_MAX);
-        if self.scripts.is_recovering
-            && let Some(load) = sources.load_command(&hash)
-        {
-            self.links.iter_mut().for_each(|link| link.send_setup(Setup::Ignore, &load));
+        // A shard that was skipped may have a link whose setup began before this script was known.
+        let may_lack = |link: &&mut Link| {
+            self.scripts.is_recovering
+                || (cx.settings.is_cluster && link.health == Health::Connecting)
+        };
+        for link in self.links.iter_mut().filter(may_lack) {
+            sources
+                .load_command(&hash)
+                .iter()
+                .for_each(|load| link.send_setup(Setup::Script, load));
         }
     }
 
@@ -265,7 +271,7 @@ impl Session {
             for link in &mut self.links {
                 match sources.load_command(&hash) {
                     Some(load) if link.has_served && !needs_new_link => {
-                        link.send_setup(Setup::Ignore, &load)
+                        link.send_setup(Setup::Script, &load)
                     }
                     _ => link.retire(cx),
                 }
@@ -282,7 +288,7 @@ impl Session {
         for hash in self.scripts.hashes.entries.keys() {
             let Some(load) = sources.load_command(hash) else { continue };
             let setup =
-                if sources.entries[hash].is_logged { Setup::LoggedScript } else { Setup::Ignore };
+                if sources.entries[hash].is_logged { Setup::LoggedScript } else { Setup::Script };
             self.links[at].send_setup(setup, &load);
         }
     }

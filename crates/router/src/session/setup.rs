@@ -36,6 +36,8 @@ pub enum Setup {
     Subscribe(Topic),
     /// Subscribes to a node's keyspace notifications.
     Events,
+    /// Loads a script that the client relies on.
+    Script,
     /// Loads a script that the group has logged, in case the group has lost its cache.
     LoggedScript,
     /// Asks a shard for a script's source.
@@ -230,7 +232,14 @@ impl Session {
         };
         let mut is_usable = true;
         match (setup, error.as_deref()) {
-            (Setup::Ignore | Setup::LoggedScript, _) => {}
+            // A node that is loading its data would later serve without the script. One that says NOREPLICAS has kept it.
+            (Setup::Script | Setup::LoggedScript, Some(error))
+                if self.links[at].health == Health::Connecting =>
+            {
+                is_usable = error.starts_with("NOREPLICAS")
+                    || replay::refusal(Kind::Plain, reply).is_none();
+            }
+            (Setup::Ignore | Setup::Script | Setup::LoggedScript, _) => {}
             (Setup::ScriptSource, _) => super::scripts::on_source(cx, reply),
             (Setup::Restore, Some(error)) if self.lacks_receiver(cx, error) => is_usable = false,
             (Setup::Database, Some(error)) if error.starts_with("LAYOUT") => {
