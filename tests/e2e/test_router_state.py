@@ -227,3 +227,14 @@ def test_a_master_that_does_not_serve_yet_keeps_the_scripts_that_a_router_reload
     assert str(link.command("SCRIPT", "LOAD", "return 1")).startswith("NOREPLICAS")
     assert "compiling" in str(link.command("SCRIPT", "LOAD", "return ("))
     assert node.cmd("SCRIPT", "EXISTS", sha("return 1"), sha("return (")) == [1, 0]
+
+
+def test_a_master_that_is_still_loading_gets_the_scripts_afterwards(world):
+    master, router = lone(world)
+    client = router.raw(RECOVERY)
+    pipeline(client, "SCRIPT LOAD return(1)", *(f"SET {key} 1" for key in range(100)))
+    master.cmd("SAVE")
+    master.kill9()
+    master.args = ["--key-load-delay", "20000"]
+    master.start(wait=False)
+    assert client.command("GET", 0) == b"1" and client.command("EVALSHA", sha("return(1)"), 0) == 1
