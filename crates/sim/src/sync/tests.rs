@@ -69,7 +69,16 @@ fn new_sentinels_find_a_former_master_that_is_no_member() {
 fn a_seal_completes_although_a_lost_proposal_leaves_out_the_master() {
     survives(|world| {
         world.partition(&[0], &world.sentinels());
-        world.expect(5000, "a proposal", |world| !world.lines(Some(1), "Proposing").is_empty());
+        // The proposal is saved, and must not be committed within the same step of the world.
+        for _ in 0..25_000 {
+            if !world.lines(Some(1), "Proposing").is_empty() {
+                break;
+            }
+            world.run_us(200);
+        }
+        assert!(!world.lines(Some(1), "Proposing").is_empty());
+        world.partition(&[1], &world.sentinels());
+        world.run_ms(5);
         world.kill(1);
         replace_sentinels(world);
         world.heal_all();

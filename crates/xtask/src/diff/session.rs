@@ -238,6 +238,9 @@ impl Session {
                 .zip(left.iter().zip(right))
                 .all(|((rule, args), (a, b))| self.judge(rule, args, a, b));
         }
+        // A transaction that has run on one side only leaves other data, even if that is excused.
+        self.tainted |= matches!(compare, Compare::Exec(_))
+            && matches!(a, Value::Array(_)) != matches!(b, Value::Array(_));
         self.exceptions.allow(args, &compare.in_order(a), &compare.in_order(b))
     }
 

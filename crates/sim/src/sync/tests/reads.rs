@@ -57,7 +57,8 @@ fn a_read_waits_only_for_changes_that_it_can_reveal() {
         let [held, free] = [held, free].map(|lines| {
             Vec::from_iter(lines.split(';').map(|line| (line, world.send(0, &words(line)))))
         });
-        world.run_ms(20);
+        // A new connection and its reply take four packets of up to 6 ms.
+        world.run_ms(30);
         free.iter().for_each(|(line, it)| assert!(it.take().is_some(), "{change}: {line} waits"));
         held.iter().for_each(|(line, it)| assert_eq!(it.take(), None, "{change}: {line}"));
         world.resume(1);
