@@ -94,6 +94,32 @@ def test_a_truncation_between_two_writes_is_noticed(world, fsync):
     assert machine.cmd("GET", "long") == "x" * 1000 + "y" * 1000
 
 
+def test_a_longer_file_that_is_copied_over_the_open_part_stays_intact(world):
+    group = Group(world, "one").start()
+    [machine] = group.machines
+    [part] = machine.data.glob("appendonlydir/*.incr.aof")
+    machine.pause()
+    part.write_text("precious" * 10000)
+    machine.resume()
+    machine.cmd("INCR", "n")
+    restart(group)
+    assert (machine.data / "set-aside/found-1" / part.name).read_text() == "precious" * 10000
+    assert machine.cmd("GET", "n") == "1"
+
+
+@FULL
+def test_an_explicit_force_does_not_wait_for_a_lost_aof(world):
+    group = Group(world, "one", "--shutdown-on-sigterm", "force").start()
+    [machine] = group.machines
+    machine.pause()
+    delete(machine, "appendonlydir")
+    (machine.data / "appendonlydir").touch()
+    machine.resume()
+    wait_finding(group, "disk", "Keep the machine running")
+    machine.process.terminate()
+    machine.fails(0)
+
+
 @FULL
 def test_a_deleted_rdb_is_saved_again_if_it_is_the_only_persistence(world):
     [machine] = Group(world, "one", "--appendonly", "no", "--save", "3600 1").start().machines

@@ -172,6 +172,8 @@ pub struct Options {
     pub verify_interval_secs: u64,
     /// `save` was given.
     pub has_save: bool,
+    /// `shutdown-on-sigterm` or `shutdown-on-sigint` was given.
+    pub has_signal_flags: bool,
     /// `sync-ack-timeout` is given.
     pub has_ack_timeout: bool,
     pub down_after_ms: Option<u64>,
@@ -260,6 +262,9 @@ impl Options {
             shutdown_notice_secs: sources.time("shutdown-notice", Seconds, 0).unwrap_or(5),
             verify_interval_secs: sources.time("verify-interval", Seconds, 0).unwrap_or(86_400),
             has_save: loaded.given.contains_key("save"),
+            has_signal_flags: ["shutdown-on-sigterm", "shutdown-on-sigint"]
+                .into_iter()
+                .any(|name| loaded.given.contains_key(name)),
             has_ack_timeout: loaded.given.contains_key(ACK_TIMEOUT),
             down_after_ms: sources.time("down-after-milliseconds", Millis, 1),
             error_grace_ms: sources.time("error-grace", Millis, 1).unwrap_or(30_000),

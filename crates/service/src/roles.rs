@@ -185,6 +185,7 @@ pub fn start_data(
         cluster,
         owns_rdb: saved.roster.is_none() && saved.imported.is_some(),
         saves_at_shutdown: !options.has_save,
+        has_signal_flags: options.has_signal_flags,
         repair,
     };
     server::data::start_in_group(instance(options, options.dir())?, server, supervisor)

@@ -190,3 +190,18 @@ impl Pass {
         self.stripe == node.keyspace().stripes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::throttle_warning;
+
+    #[test]
+    fn a_maxmemory_that_reaches_memory_high_gets_a_warning() {
+        let high = Some(400 << 20);
+        for maxmemory in [0, 400 << 20, 1 << 30] {
+            assert!(throttle_warning(maxmemory, high).unwrap().contains("maxmemory to 300mb"));
+        }
+        assert_eq!(throttle_warning(300 << 20, high), None);
+        assert_eq!(throttle_warning(0, None), None);
+    }
+}

@@ -129,6 +129,8 @@ impl Server {
 pub struct Supervisor {
     /// Without an AOF, a shutdown saves even if there are no save points.
     pub saves_at_shutdown: bool,
+    /// The user has given `shutdown-on-sigterm` or `shutdown-on-sigint`, so `force` is meant even without an AOF.
+    pub has_signal_flags: bool,
     /// An RDB in the directory is the machine's own copy of another file.
     pub owns_rdb: bool,
     /// Present with `--shards`.

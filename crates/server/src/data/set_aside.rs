@@ -96,6 +96,7 @@ impl SetAside {
                 self.prune(name, &path);
             }
         }
+        self.refresh();
         Ok(if fs::exists(&path)? { path } else { dir })
     }
 
@@ -122,6 +123,7 @@ impl SetAside {
             })?,
             result => result?,
         };
+        self.refresh();
         let names = Vec::from_iter(files.iter().map(|path| path.display().to_string())).join(", ");
         crate::log::warning(&format!(
             "Another program has replaced or changed this machine's files, so these are now in {}: {names}. To restore data, use `redoubt backup restore`.",

@@ -104,7 +104,9 @@ fn end(tools: &Arc<Tools>, number: u64, how: ShutdownHow, by: Cause) {
     }
     report_replicas(tools);
     // A machine's signals force the exit by default, which is meant for a file that lacks a few writes, not for no file at all.
-    let insists = how.force && by == Cause::Command;
+    let is_explicit =
+        by == Cause::Command || tools.supervisor.as_ref().is_some_and(|it| it.has_signal_flags);
+    let insists = how.force && is_explicit;
     tools.complete_aof(|| !insists && node.shutdown().is_wanted(number));
     let (asked, how) =
         (how, ShutdownHow { force: insists || (how.force && !tools.aof.is_lost(node)), ..how });

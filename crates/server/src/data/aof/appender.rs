@@ -63,8 +63,8 @@ pub struct Appender {
     doubtful: bool,
     /// Another part was begun after that, for a rewrite.
     doubt_ends: bool,
-    /// The part was closed because another program has truncated it.
-    pub was_truncated: bool,
+    /// The part was closed because another program has changed its length.
+    pub was_resized: bool,
     spare: Vec<u8>,
 }
 
@@ -82,7 +82,7 @@ impl Appender {
             told_bare: None,
             doubtful: false,
             doubt_ends: false,
-            was_truncated: false,
+            was_resized: false,
             spare: Vec::new(),
         }
     }
@@ -252,8 +252,8 @@ impl Appender {
             _ => Synced::Soon,
         };
         let syncs = when == Synced::AtOnce;
-        if self.node.access().is_machine() && self.part.take_if(Part::was_truncated).is_some() {
-            self.was_truncated = true;
+        if self.node.access().is_machine() && self.part.take_if(Part::was_resized).is_some() {
+            self.was_resized = true;
         }
         let stamp = self.time_stamp().unwrap_or_default();
         let Some(&Step::Write { ref batch, end, stream_offset }) = self.steps.front() else {

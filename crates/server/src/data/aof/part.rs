@@ -148,10 +148,10 @@ impl Part {
         self.len
     }
 
-    /// Whether another program has truncated the file. The next write would hide that behind a hole.
-    pub fn was_truncated(&mut self) -> bool {
+    /// Whether another program has changed the file's length. The next write would hide that, or damage that program's data.
+    pub fn was_resized(&mut self) -> bool {
         let Ok(found) = self.file.seek(SeekFrom::End(0)) else { return false };
-        (found < self.end && !self.torn)
+        (found != self.end && !self.torn)
             || (found != self.len && self.file.seek(SeekFrom::Start(self.len)).is_err())
     }
 

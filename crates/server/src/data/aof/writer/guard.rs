@@ -30,7 +30,7 @@ impl Writer {
         let growing = self.appender().written().filter(|_| self.node.aof().state() == AofState::On);
         let growing = growing.as_ref().map(|(file, len)| (&**file, *len));
         let change = self.inventory.check(&self.files, &self.manifest, growing)?;
-        let change = if std::mem::take(&mut self.appender().was_truncated) {
+        let change = if std::mem::take(&mut self.appender().was_resized) {
             Change::Replaced
         } else {
             change
