@@ -30,7 +30,7 @@ fn a_demotion_discards_uncommitted_replies_and_closes_listeners() {
     let rig = serving();
     let (ha, mut needs) = (rig.ha(), Dependency::default());
     assert!(ha.in_sync().serve(0, [7].into(), &ha.log));
-    ha.in_sync().add_write(&mut needs.copies, &ha.log);
+    ha.in_sync().add_write(&mut needs.copies, &ha.log, 0);
     assert!(!ha.may_send(&mut needs));
     rig.plane.orders.take();
     rig.plane.demote();

@@ -3,7 +3,23 @@
 use crate::{Message, Node, Worker};
 use replication::commit::Dependency;
 
+/// The most of the log that may be uncommitted while connections run ahead of their replies, and its share of `maxmemory`.
+const AHEAD_BYTES_MAX: u64 = 8 << 20;
+const AHEAD_SHARE: u64 = 64;
+
 impl Node {
+    /// Whether a connection goes on with its requests while a reply waits for `needs`. That hides the distance to the members.
+    #[inline]
+    pub fn may_run_ahead(&self, worker: &Worker, needs: &Dependency) -> bool {
+        let limit = match worker.settings.memory.data {
+            0 => AHEAD_BYTES_MAX,
+            bytes => AHEAD_BYTES_MAX.min(bytes / AHEAD_SHARE),
+        };
+        needs.copies.is_some()
+            && self.in_sync().awaits_members()
+            && self.in_sync().uncommitted_bytes(&self.log) < limit
+    }
+
     /// Whether a reply or push may leave.
     #[inline]
     pub fn may_send(&self, needs: &mut Dependency) -> bool {

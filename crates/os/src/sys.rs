@@ -416,6 +416,14 @@ pub fn time_on_and_off_cores() -> (u64, u64) {
     (words.next().unwrap_or(0), words.next().unwrap_or(0))
 }
 
+/// Whether this kernel counts [`time_on_and_off_cores`].
+pub fn tells_time_on_cores() -> bool {
+    if_simulated!(false);
+    // The last figure counts time slices, so it is positive even in a thread's first one.
+    std::fs::read_to_string("/proc/thread-self/schedstat")
+        .is_ok_and(|text| text.split_ascii_whitespace().any(|word| word != "0"))
+}
+
 /// Milliseconds, to the hundredth of a second, in which cores of the machine had nothing to do, summed over
 /// all cores. In a container it counts cores that this process may not use, too.
 pub fn idle_time_of_all_cores() -> u64 {

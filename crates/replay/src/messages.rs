@@ -52,6 +52,8 @@ pub(crate) struct Ring {
     messages: VecDeque<Box<[u8]>>,
     /// Bytes that were added since all subscribers were told the position.
     untold: usize,
+    /// The position that they were told.
+    told: u64,
     /// Seconds for which this master has had no subscriber.
     pub idle_secs: u64,
     /// The same for subscribers to keyspace events. A successor starts at 0, because they may be on their way to it.
@@ -70,6 +72,12 @@ pub(crate) struct Listener {
 impl Ring {
     pub fn new(id: u64, position: u64) -> Ring {
         Ring { id, position, ..Ring::default() }
+    }
+
+    /// Whether a quiet subscriber's position may soon be of no use: on a node with only a copy of the ring, or for keyspace events.
+    pub fn are_positions_old(&self) -> bool {
+        self.untold > IMAGE_BYTES / 8
+            || (self.untold > 0 && Some(self.told) <= self.events_ended_at)
     }
 
     pub fn takes_events(&self) -> bool {
@@ -156,7 +164,7 @@ impl Table {
     /// Keeps the positions of subscribers that hear little within the ring. The node must be serving.
     pub fn tell_listeners(&mut self, host: &impl Host) {
         let position = self.ring.position;
-        self.ring.untold = 0;
+        (self.ring.untold, self.ring.told) = (0, position);
         for Listener { client, told } in self.listeners.values_mut() {
             if client.is_subscribed() && std::mem::replace(told, position) != position {
                 host.push(&**client, wrap(position, &[]));

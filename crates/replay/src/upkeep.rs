@@ -57,7 +57,9 @@ impl Replay {
             }
             if is_second {
                 self.expire(host, table, now);
-                table.tell_listeners(host);
+                if table.ring.are_positions_old() {
+                    table.tell_listeners(host);
+                }
             }
         });
     }

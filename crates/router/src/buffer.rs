@@ -14,13 +14,38 @@ pub struct Buffer {
 impl Buffer {
     #[inline]
     pub fn extend(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
+        self.tail().extend_from_slice(bytes);
+    }
+
+    /// The storage, for appending. It is empty if the buffer is.
+    #[inline]
+    pub fn tail(&mut self) -> &mut Vec<u8> {
+        if self.start > self.len().max(16 << 10) {
+            self.bytes.drain(..std::mem::take(&mut self.start));
+        }
+        &mut self.bytes
+    }
+
+    /// The storage, if nothing of it is consumed.
+    #[inline]
+    pub fn whole(&mut self) -> Option<&mut Vec<u8>> {
+        (self.start == 0).then_some(&mut self.bytes)
+    }
+
+    /// Moves the first `count` bytes of `other` to the end. A large buffer changes hands without a copy.
+    #[inline]
+    pub fn move_from(&mut self, other: &mut Buffer, count: usize) {
+        if count >= runtime::channel::LARGE_BYTES && count == other.len() && self.is_empty() {
+            return std::mem::swap(self, other);
+        }
+        self.extend(&other[..count]);
+        other.consume(count);
     }
 
     /// Lets `append` add bytes, and returns their number.
     #[inline]
     pub fn extend_with(&mut self, append: impl FnOnce(&mut Vec<u8>)) -> usize {
-        let before = self.bytes.len();
+        let before = self.tail().len();
         append(&mut self.bytes);
         self.bytes.len() - before
     }
@@ -33,9 +58,6 @@ impl Buffer {
             self.start = 0;
             self.bytes.clear();
             self.release_above(ACTIVE_BYTES);
-        } else if self.start > self.len().max(16 << 10) {
-            self.bytes.drain(..self.start);
-            self.start = 0;
         }
     }
 

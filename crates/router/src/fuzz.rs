@@ -36,6 +36,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         outages: Default::default(),
         stats: Default::default(),
         common: Default::default(),
+        spare_bytes: 0,
     }
 }
 

@@ -4,6 +4,7 @@
 //! role would otherwise take from the process, so several roles can share one. Threads inherit their instance, and the functions
 //! here and the relative paths of `os` refer to that of the caller. Signals and exit belong to whoever holds the [`Handle`]s.
 
+pub mod balance;
 pub mod channel;
 pub mod descriptors;
 mod instance;

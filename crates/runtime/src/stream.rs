@@ -77,6 +77,13 @@ impl Stream {
         }
     }
 
+    /// See [`channel::Channel::hand_over`].
+    #[inline]
+    pub fn hand_over(&mut self, buffer: &mut Vec<u8>) -> bool {
+        let Stream::Channel(channel) = self else { return false };
+        buffer.len() >= channel::LARGE_BYTES && channel.hand_over(buffer)
+    }
+
     /// Bytes that were written and that the socket has not taken.
     #[inline]
     pub fn unsent(&self) -> usize {

@@ -16,18 +16,19 @@ pub struct Machines {
     program: Program,
     /// The data port and the Sentinel port of each.
     ports: Vec<[u16; 2]>,
-    directives: &'static [(&'static str, &'static str)],
+    directives: Vec<(&'static str, &'static str)>,
 }
 
 impl Machines {
     /// Starts them, and does not wait.
-    pub fn launch(
-        binary: &Path,
-        directives: &'static [(&'static str, &'static str)],
-    ) -> Result<Machines> {
+    pub fn launch(binary: &Path, directives: &[(&'static str, &'static str)]) -> Result<Machines> {
         let ports = (0..3).map(|_| Ok([free_port()?, free_port()?])).collect::<Result<_>>()?;
-        let mut all =
-            Machines { servers: Vec::new(), program: Program::machine(binary), ports, directives };
+        let mut all = Machines {
+            servers: Vec::new(),
+            program: Program::machine(binary),
+            ports,
+            directives: directives.to_vec(),
+        };
         (0..3).try_for_each(|at| all.start(at))?;
         Ok(all)
     }
@@ -37,7 +38,7 @@ impl Machines {
         let peers = [0, 1, 2].map(|at| self.address(at)).join(",");
         let [data, sentinel] = self.ports[at].map(|port| port.to_string());
         let own = [("peers", &*peers), ("data-port", &data), ("sentinel-port", &sentinel)];
-        let directives = [&own, self.directives].concat();
+        let directives = [&own[..], &self.directives].concat();
         match self.servers.get_mut(at) {
             Some(server) => server.restart(&self.program, &directives)?,
             None => self.servers.push(Server::launch(&self.program, &directives)?),

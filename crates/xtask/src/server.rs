@@ -44,6 +44,13 @@ impl Program {
         program
     }
 
+    /// The same program as a sentinel with this configuration file.
+    pub fn sentinel(&self, file: &Path) -> Program {
+        let mut program = self.clone();
+        program.words.extend([file.display().to_string(), "--sentinel".into()]);
+        program
+    }
+
     /// Debian's redis-server.
     pub fn redis() -> Result<Program> {
         Program::parse("redis-server")

@@ -1,7 +1,7 @@
 //! A connection's unsent output, in order: bytes that wait for the socket, then bytes that wait at the commit gate.
 //!
-//! Gated replies leave together, and their connection runs nothing meanwhile. Pushes may arrive without end, each with a
-//! later position, so they leave one by one and stop no request.
+//! Gated output leaves in order, each segment when its own position is reached. Replies stop their connection's requests once they
+//! are many or large, or when the caller says so. Pushes stop no request.
 
 use replication::commit::Dependency;
 use std::collections::VecDeque;
@@ -12,6 +12,17 @@ const SEGMENTS_KEPT: usize = 4;
 /// A buffer of this size grows no further: moving a huge one would stall the event loop.
 const CHUNK_BYTES: usize = 4 << 20;
 
+/// So many gated segments with replies, or so many gated bytes, stop the connection. A segment answers about one read.
+const REPLY_SEGMENTS_MAX: usize = 64;
+const GATED_BYTES_MAX: usize = 256 << 10;
+
+/// Output that leaves the gate together.
+struct Segment {
+    needs: Dependency,
+    bytes: Vec<u8>,
+    has_replies: bool,
+}
+
 /// Unsent replies and pushes. It holds no byte buffer while it is empty.
 #[derive(Default)]
 pub struct ReplyQueue {
@@ -21,10 +32,11 @@ pub struct ReplyQueue {
     /// Chunks that follow `ready`, which is not empty while there are any.
     overflow: VecDeque<Vec<u8>>,
     overflow_bytes: usize,
-    gated: VecDeque<(Dependency, Vec<u8>)>,
+    gated: VecDeque<Segment>,
     gated_bytes: usize,
-    /// The first gated segment contains replies. No other segment ever does.
-    has_gated_replies: bool,
+    reply_segments: usize,
+    /// No request runs until all gated replies have left.
+    is_paused: bool,
 }
 
 impl ReplyQueue {
@@ -49,38 +61,49 @@ impl ReplyQueue {
     /// Whether replies wait at the gate, and not only pushes.
     #[inline]
     pub fn has_gated_replies(&self) -> bool {
-        self.has_gated_replies
+        self.reply_segments > 0
     }
 
-    /// Bytes to account to the client. Gated replies are left out, since they cannot pile up.
+    /// Whether the connection's next request has to wait for the gate.
+    #[inline]
+    pub fn holds_requests(&self) -> bool {
+        self.has_gated_replies()
+            && (self.is_paused
+                || self.reply_segments >= REPLY_SEGMENTS_MAX
+                || self.gated_bytes >= GATED_BYTES_MAX)
+    }
+
+    /// Bytes to account to the client. The first gated replies are left out, since they would have gone straight to the socket.
     #[inline]
     pub fn memory(&self) -> usize {
-        let replies = if self.has_gated_replies { self.gated[0].1.len() } else { 0 };
+        let replies = self.gated.front().filter(|it| it.has_replies).map_or(0, |it| it.bytes.len());
         self.ready.capacity() + self.overflow_bytes + self.gated_bytes - replies
     }
 
-    /// Makes the next replies wait for `needs`. All gated output before them leaves with them.
+    /// Makes the next replies wait for `needs`. Without `may_run_ahead`, so do the requests after them.
     #[inline]
-    pub fn gate_replies(&mut self, needs: Dependency) {
-        let mut first = self.gated.pop_front().unwrap_or_default();
-        while let Some((needs, push)) = self.gated.pop_front() {
-            first.0 = first.0.max(needs);
-            first.1.extend_from_slice(&push);
+    pub fn gate_replies(&mut self, needs: Dependency, may_run_ahead: bool) {
+        self.extend_gate(needs);
+        self.append(&[]);
+        self.is_paused |= !may_run_ahead;
+    }
+
+    /// Makes the last segment one that waits for `needs`.
+    #[inline]
+    fn extend_gate(&mut self, needs: Dependency) -> &mut Segment {
+        if self.gated.back().is_none_or(|last| last.needs.max(needs) != last.needs) {
+            self.gated.push_back(Segment { needs, bytes: Vec::new(), has_replies: false });
         }
-        self.gated.push_back((first.0.max(needs), first.1));
-        self.has_gated_replies = true;
+        let last = self.gated.len() - 1;
+        &mut self.gated[last]
     }
 
     /// Appends output that waits only for what precedes it.
     #[inline]
     pub fn append(&mut self, bytes: &[u8]) {
-        if !self.is_gated() {
-            return self.push_ready(bytes);
-        }
-        if !self.has_gated_replies || self.gated.len() > 1 {
-            self.gate_replies(Dependency::default());
-        }
-        self.gated[0].1.extend_from_slice(bytes);
+        let Some(last) = self.gated.back_mut() else { return self.push_ready(bytes) };
+        self.reply_segments += usize::from(!std::mem::replace(&mut last.has_replies, true));
+        last.bytes.extend_from_slice(bytes);
         self.gated_bytes += bytes.len();
     }
 
@@ -103,30 +126,30 @@ impl ReplyQueue {
 
     /// Appends a push that waits for `needs`.
     pub fn gate_push(&mut self, needs: Dependency, bytes: &[u8]) {
-        match self.gated.back_mut() {
-            Some((last, segment)) if last.max(needs) == *last => segment.extend_from_slice(bytes),
-            _ => self.gated.push_back((needs, bytes.to_vec())),
-        }
+        self.extend_gate(needs).bytes.extend_from_slice(bytes);
         self.gated_bytes += bytes.len();
     }
 
     /// What the first gated output waits for.
     #[inline]
     pub fn first_dependency(&mut self) -> Option<&mut Dependency> {
-        self.gated.front_mut().map(|(needs, _)| needs)
+        self.gated.front_mut().map(|segment| &mut segment.needs)
     }
 
     /// Makes gated output ready, in order, as far as `may_leave` allows. False if it allows none.
     #[inline]
     pub fn release(&mut self, may_leave: impl Fn(&mut Dependency) -> bool) -> bool {
         let before = self.gated.len();
-        while let Some((_, bytes)) = self.gated.pop_front_if(|(needs, _)| may_leave(needs)) {
+        while let Some(Segment { bytes, has_replies, .. }) =
+            self.gated.pop_front_if(|it| may_leave(&mut it.needs))
+        {
             self.gated_bytes -= bytes.len();
-            self.has_gated_replies = false;
+            self.reply_segments -= usize::from(has_replies);
+            self.is_paused &= self.reply_segments > 0;
             if self.ready.is_empty() { self.ready = bytes } else { self.push_ready(&bytes) }
         }
         // Resolves their tickets now: later they would resolve to later positions.
-        self.gated.iter_mut().for_each(|(needs, _)| _ = may_leave(needs));
+        self.gated.iter_mut().for_each(|it| _ = may_leave(&mut it.needs));
         if self.gated.is_empty() && self.gated.capacity() > SEGMENTS_KEPT {
             self.gated = VecDeque::new();
         }
@@ -188,6 +211,23 @@ mod tests {
     }
 
     #[test]
+    fn replies_leave_at_their_own_positions_and_hold_requests_at_a_limit() {
+        for (may_run_ahead, size, expected) in
+            [(false, 1, 1), (true, 1, REPLY_SEGMENTS_MAX), (true, GATED_BYTES_MAX / 4, 4)]
+        {
+            let (mut queue, mut count) = (ReplyQueue::default(), 0);
+            while !queue.holds_requests() {
+                count += 1;
+                queue.gate_replies(at(count), may_run_ahead);
+                queue.append(&vec![0; size]);
+            }
+            assert_eq!(count as usize, expected);
+            assert!(queue.release(|needs| needs.read <= 1) && !queue.holds_requests());
+            assert_eq!(queue.ready().len(), size);
+        }
+    }
+
+    #[test]
     fn pushes_leave_up_to_the_watermark() {
         let mut queue = ReplyQueue::default();
         for (position, push) in [(1, b"a"), (1, b"b"), (2, b"c"), (3, b"d"), (1, b"e"), (4, b"f")] {
@@ -208,7 +248,11 @@ mod tests {
         queue.gate_push(at(2), b"b");
         queue.append(b"R");
         queue.gate_push(at(3), b"c");
-        assert!(!queue.release(|needs| needs.read <= 1) && queue.has_gated_replies());
+        assert!(
+            queue.release(|needs| needs.read <= 1)
+                && queue.ready() == b"a"
+                && queue.has_gated_replies()
+        );
         assert!(queue.release(|needs| needs.read <= 2) && !queue.has_gated_replies());
         assert_eq!((queue.ready(), queue.len()), (&b"abR"[..], 4));
     }

@@ -180,7 +180,9 @@ impl Node {
                 worker.needs.copies = worker.needs.copies.max(gate.for_key_read());
             }
             Touches::Reads => worker.needs.copies = worker.needs.copies.max(gate.for_read()),
-            Touches::Writes => gate.add_write(&mut worker.needs.copies, &self.log),
+            Touches::Writes => {
+                gate.add_write(&mut worker.needs.copies, &self.log, worker.now.mono().0)
+            }
         }
         session.copies = if command.spec.flags.contains(Flags::BLOCKING) {
             gate.for_read()

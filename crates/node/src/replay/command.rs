@@ -238,7 +238,11 @@ impl<'a> Call<'a> {
             return Ok(Next::Hold(HoldReason::Pause));
         }
         if node.in_sync().is_on() {
-            node.in_sync().add_write(&mut self.worker.needs.copies, &node.log);
+            node.in_sync().add_write(
+                &mut self.worker.needs.copies,
+                &node.log,
+                self.worker.now.mono().0,
+            );
         }
         work(self).map(|()| Next::Continue)
     }

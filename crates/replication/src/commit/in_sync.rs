@@ -81,6 +81,17 @@ struct State {
     demotions: u64,
 }
 
+impl State {
+    /// False if a probe is under way. One that no byte follows is replaced, because its write may have blocked.
+    fn begin_probe(&mut self, end: u64, now_ms: u64) -> bool {
+        let is_due = self.probe.is_none_or(|(earlier, _)| earlier >= end);
+        if is_due {
+            self.probe = Some((end, now_ms));
+        }
+        is_due
+    }
+}
+
 /// See the module's documentation. Lock order: before the log.
 #[derive(Debug, Default)]
 pub struct InSync {
@@ -186,10 +197,19 @@ impl InSync {
     }
 
     /// Adds what a write needs. Call it before the command runs. Commands that arrived together share a round trip.
+    ///
+    /// That round trip also renews the lease. `now_ms` may be any time up to this call, which precedes the append.
     #[inline]
-    pub fn add_write(&self, copies: &mut Copies, log: &Log) {
-        if copies.offset == 0 {
-            *copies = copies.max(Copies { offset: log.offset() + 1, ..self.for_push() });
+    pub fn add_write(&self, copies: &mut Copies, log: &Log, now_ms: u64) {
+        if copies.offset != 0 {
+            return;
+        }
+        *copies = copies.max(Copies { offset: log.offset() + 1, ..self.for_push() });
+        if now_ms + LEASE_MS * 3 / 4 >= self.lease_until.load(SeqCst) {
+            let mut state = self.lock();
+            if state.awaited.is_some() {
+                state.begin_probe(log.offset(), now_ms);
+            }
         }
     }
 
@@ -221,10 +241,9 @@ impl InSync {
             }
             return false;
         }
-        if !needs_trip && state.probe.is_some() {
+        if !state.begin_probe(end, now) && !needs_trip {
             return false;
         }
-        state.probe.get_or_insert((end, now));
         let asked = log.append_getack().stream_offset();
         if needs_trip {
             copies.offset = asked;
@@ -345,6 +364,12 @@ impl InSync {
         self.frontier.load(SeqCst).saturating_sub(1).min(log.offset())
     }
 
+    /// How much of the log is not committed.
+    #[inline]
+    pub fn uncommitted_bytes(&self, log: &Log) -> u64 {
+        (log.offset() + 1).saturating_sub(self.frontier.load(SeqCst))
+    }
+
     /// How many commits were timed, and their total in microseconds.
     pub fn latency(&self) -> (u64, u64) {
         (self.latency.0.load(SeqCst), self.latency.1.load(SeqCst))
@@ -373,7 +398,7 @@ mod tests {
 
     fn write_nothing(gate: &InSync, log: &Log) -> Copies {
         let mut copies = Copies::default();
-        gate.add_write(&mut copies, log);
+        gate.add_write(&mut copies, log, 0);
         gate.resolve(&mut copies, log, || 0);
         copies
     }
@@ -402,6 +427,22 @@ mod tests {
             [1000, 1050, 1200, 1399, 1598].map(reads_at_once),
             [false, true, false, true, true]
         );
+    }
+
+    #[test]
+    fn a_write_grants_a_lease_from_before_its_append() {
+        for (members, read_ms, is_leased) in
+            [(&[1, 2][..], 1199, true), (&[1, 2], 1200, false), (&[1], 1199, false)]
+        {
+            let ((gate, log), mut write) = (master(), Copies::default());
+            gate.add_write(&mut write, &log, 1000);
+            log.append_ping();
+            gate.resolve(&mut write, &log, || 1_150_000);
+            ack(&gate, &log, members);
+            let mut read = gate.for_key_read();
+            gate.resolve(&mut read, &log, || read_ms * 1000);
+            assert_eq!(gate.releases(read), is_leased);
+        }
     }
 
     #[test]

@@ -50,6 +50,20 @@ pub enum Next {
     Never,
 }
 
+/// What connecting a session's new links has come to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Links {
+    Matched,
+    /// The session can send more at once.
+    Confirmed,
+    Failed,
+}
+
+/// How much one read may add to buffers with this limit.
+fn read_limit(bytes_max: usize) -> usize {
+    (bytes_max / 16).max(64 << 10)
+}
+
 #[derive(Clone, Copy)]
 enum Phase {
     Open { since: MonoMs },
@@ -100,6 +114,23 @@ impl Client {
         }
     }
 
+    /// Prepares a move to another loop. Its channels stay on their trunks.
+    pub fn leave(&mut self, shared: &Shared) {
+        self.sockets().for_each(|(_, socket)| socket.leave(shared.poll.registry()));
+    }
+
+    /// Completes that move.
+    pub fn join(&mut self, shared: &Shared, index: usize) {
+        self.index = index;
+        for (link, socket) in self.sockets() {
+            socket.join(shared.poll.registry(), &shared.upstream.selector, token(index, link));
+        }
+    }
+
+    fn sockets(&mut self) -> impl Iterator<Item = (u32, &mut Socket)> {
+        self.nodes.iter_mut().map(|(id, socket)| (*id, socket)).chain([(0, &mut self.socket)])
+    }
+
     pub fn is_tcp(&self) -> bool {
         self.socket.stream().tcp().is_some()
     }
@@ -128,8 +159,13 @@ impl Client {
             self.session.stop(cx.now);
             (self.drain, self.has_input) = (None, false);
         }
-        let wake_at = self.session.step(cx);
-        let has_failed = !self.match_links(cx, shared);
+        let (wake_at, has_failed) = loop {
+            let wake_at = self.session.step(cx);
+            match self.match_links(cx, shared) {
+                Links::Confirmed => {}
+                links => break (wake_at, links == Links::Failed),
+            }
+        };
         let was_congested = self.session.is_congested();
         for ((_, socket), link) in self.nodes.iter_mut().zip(&mut self.session.links) {
             // Reading reports the failure, after the replies that came before it.
@@ -174,12 +210,10 @@ impl Client {
         if !self.can_read_client() {
             return;
         }
-        match self.socket.read(&mut shared.scratch) {
-            Ok([]) => {}
-            Ok(bytes) => {
-                self.session.input.extend(bytes);
-                self.heard_at = cx.now;
-            }
+        let most = read_limit(cx.settings.held_bytes_max);
+        match self.socket.read(&mut self.session.input, &mut shared.scratch, most) {
+            Ok(0) => {}
+            Ok(_) => self.heard_at = cx.now,
             Err(error) => {
                 if error.kind() == ErrorKind::InvalidData {
                     shared.log.warning(format!(
@@ -197,12 +231,11 @@ impl Client {
     fn read_nodes(&mut self, cx: &Context, shared: &mut Shared) {
         for at in (0..self.nodes.len()).rev() {
             while self.can_read_node(at) {
-                match self.nodes[at].1.read(&mut shared.scratch) {
-                    Ok([]) => {}
-                    Ok(bytes) => {
-                        self.session.links[at].input.extend(bytes);
-                        self.session.receive(cx, at);
-                    }
+                let (input, most) =
+                    (&mut self.session.links[at].input, read_limit(cx.settings.reply_bytes_max));
+                match self.nodes[at].1.read(input, &mut shared.scratch, most) {
+                    Ok(0) => {}
+                    Ok(_) => self.session.receive(cx, at),
                     Err(error) => {
                         let other = match error.kind() {
                             REROUTE => self.connect(cx, shared, &self.session.links[at]),
@@ -239,8 +272,8 @@ impl Client {
         self.session.link_closed(cx, at);
     }
 
-    /// Closes the sockets of dropped links and connects new ones. False if an attempt failed at once.
-    fn match_links(&mut self, cx: &Context, shared: &mut Shared) -> bool {
+    /// Closes the sockets of dropped links and connects new ones.
+    fn match_links(&mut self, cx: &Context, shared: &mut Shared) -> Links {
         let mut links = self.session.links.iter().peekable();
         self.nodes.retain(|(id, socket)| {
             let is_kept = links.next_if(|link| link.id == *id).is_some();
@@ -249,14 +282,23 @@ impl Client {
             }
             is_kept
         });
-        let count = self.session.links.len();
+        let mut outcome = Links::Matched;
         while let Some(link) = self.session.links.get(self.nodes.len()) {
             match self.connect(cx, shared, link) {
-                Ok(socket) => self.nodes.push((link.id, socket)),
-                Err(error) => self.link_failed(cx, shared, self.nodes.len(), &error),
+                Ok(socket) => {
+                    let is_open = socket.stream().channel().is_some_and(|it| it.is_established());
+                    self.nodes.push((link.id, socket));
+                    if is_open && self.session.confirm_link(cx, self.nodes.len() - 1) {
+                        outcome = outcome.max(Links::Confirmed);
+                    }
+                }
+                Err(error) => {
+                    self.link_failed(cx, shared, self.nodes.len(), &error);
+                    outcome = Links::Failed;
+                }
             }
         }
-        self.nodes.len() == count
+        outcome
     }
 
     fn connect(&self, cx: &Context, shared: &mut Shared, link: &Link) -> io::Result<Socket> {

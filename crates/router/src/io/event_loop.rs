@@ -1,5 +1,7 @@
 //! A thread that serves its share of the clients. The first one also accepts them, and logs what concerns all.
 
+mod moves;
+
 use super::client::{self, Client, Next, Shared};
 use super::controls::{Admission, Controls};
 use super::credentials::Credentials;
@@ -25,7 +27,7 @@ use std::time::Duration;
 use stdx::MonoMs;
 use topology::{Health, Topology, Watcher};
 
-const READ_BYTES: usize = 64 << 10;
+const READ_BYTES: usize = 256 << 10;
 const TICK_MS: u64 = 1000;
 /// How long requests in flight may take after SIGTERM.
 const SHUTDOWN_MS: u64 = 3000;
@@ -73,13 +75,14 @@ pub struct EventLoop {
     memory: super::memory::MemoryGuard,
     open_files_max: u64,
     exit_at: Option<MonoMs>,
+    moves: moves::Moves,
 }
 
 impl EventLoop {
     pub fn new(parts: Parts, inbox: Inbox, listeners: Listeners) -> EventLoop {
         let Parts { options, credentials, controls, discovery, loops, common, descriptors } = parts;
         let Inbox { index, poll, messages } = inbox;
-        let waker = Arc::clone(&loops.0[index].waker);
+        let waker = Arc::clone(&loops.all[index].waker);
         let selector = Selector::new(move || _ = waker.wake());
         EventLoop {
             index,
@@ -94,8 +97,9 @@ impl EventLoop {
                 },
                 failover_at: None,
                 outages: Default::default(),
-                stats: Arc::clone(&loops.0[index].stats),
+                stats: Arc::clone(&loops.all[index].stats),
                 common,
+                spare_bytes: super::memory::spare_bytes(&options),
             },
             shared: Shared {
                 poll,
@@ -123,6 +127,7 @@ impl EventLoop {
             memory: Default::default(),
             open_files_max: descriptors.0,
             exit_at: None,
+            moves: Default::default(),
         }
     }
 
@@ -132,6 +137,7 @@ impl EventLoop {
         let (mut channel_events, mut has_more) = (Vec::new(), false);
         while self.exit_at.is_none_or(|exit_at| self.cx.now < exit_at && !self.clients.is_empty()) {
             let wake_at = self.timers.first().map_or(tick_at, |timer| timer.0.min(tick_at));
+            let wake_at = self.balance_at().map_or(wake_at, |time| time.min(wake_at));
             let result = selector.sleep(|has_events| {
                 let is_busy = has_events || has_more || !self.ready.is_empty();
                 let timeout_ms = if is_busy { 0 } else { wake_at.since(self.cx.now) };
@@ -177,6 +183,7 @@ impl EventLoop {
                 tick_at = self.cx.now + TICK_MS;
                 self.tick();
             }
+            self.balance();
             selector.flush();
         }
         self.clients.clear();
@@ -222,12 +229,26 @@ impl EventLoop {
         match next {
             Next::Now => self.schedule(index),
             Next::Later(time) => self.set_timer(index, time),
-            Next::Never => {
-                self.set_timer(index, None);
-                self.loops.0[self.index].clients.fetch_sub(1, Relaxed);
-                self.buffered_bytes -= self.clients.remove(index).buffered_bytes;
-            }
+            Next::Never => _ = self.remove(index),
         }
+    }
+
+    fn insert(&mut self, client: Client) {
+        self.clients.insert(Entry {
+            client,
+            is_ready: false,
+            is_active: true,
+            timer: None,
+            buffered_bytes: 0,
+        });
+    }
+
+    fn remove(&mut self, index: usize) -> Client {
+        self.set_timer(index, None);
+        self.loops.all[self.index].clients.fetch_sub(1, Relaxed);
+        let entry = self.clients.remove(index);
+        self.buffered_bytes -= entry.buffered_bytes;
+        entry.client
     }
 
     fn enforce_total(&mut self) {
@@ -244,7 +265,7 @@ impl EventLoop {
                     self.shed(self.buffered_bytes - 1, "--max-total-bytes")
                 }
                 // It checks in its next turn.
-                index => _ = self.loops.0[index].waker.wake(),
+                index => _ = self.loops.all[index].waker.wake(),
             }
         }
     }
@@ -267,6 +288,8 @@ impl EventLoop {
         let unreachable = self.shared.upstream.unreachable.clone();
         let longest_ms = unreachable.values().map(|since| self.cx.now.since(*since)).max();
         self.cx.stats.unreachable_ms.set(longest_ms.unwrap_or(0));
+        *crate::lock(&self.loops.all[self.index].unreachable) = unreachable;
+        let unreachable = self.loops.unreachable();
         for (&node, &since) in &unreachable {
             if self.cx.now.since(since) >= self.cx.settings.hold_timeout_ms {
                 self.for_each_client(|client, cx| client.session.give_up_on(cx, node, since));
@@ -276,6 +299,9 @@ impl EventLoop {
             self.follow_controls();
         }
         let (mut due, is_cut_off) = (Vec::new(), self.controls.is_cut_off.load(Relaxed));
+        if self.clients.iter().any(|(_, entry)| entry.is_active) {
+            self.cx.spare_bytes = super::memory::spare_bytes(&self.options);
+        }
         let is_silent = |node| unreachable.contains_key(&node);
         for (index, entry) in &mut self.clients {
             if entry.client.session.check_contact(&self.cx, is_cut_off, is_silent) {
@@ -293,6 +319,7 @@ impl EventLoop {
 
     fn take_messages(&mut self) {
         while let Ok(message) = self.messages.try_recv() {
+            self.moves.note(&message);
             match message {
                 Message::Topology(topology) => self.set_topology(Arc::unwrap_or_clone(topology)),
                 Message::Layout(layout) => {
@@ -312,6 +339,9 @@ impl EventLoop {
                     self.for_each_client(|client, cx| client.shut_down(cx.now));
                 }
                 Message::Client(arrival) => self.add_client(arrival),
+                Message::Moved(clients) => {
+                    clients.into_iter().for_each(|client| self.adopt(client))
+                }
             }
         }
     }
@@ -422,14 +452,14 @@ impl EventLoop {
         }
         match self.loops.assign() {
             index if index == self.index => self.add_client(arrival),
-            index => self.loops.0[index].send(Message::Client(arrival)),
+            index => self.loops.all[index].send(Message::Client(arrival)),
         }
         Ok(())
     }
 
     fn add_client(&mut self, arrival: Arrival) {
         if let Err(error) = self.try_add_client(arrival) {
-            self.loops.0[self.index].clients.fetch_sub(1, Relaxed);
+            self.loops.all[self.index].clients.fetch_sub(1, Relaxed);
             self.shared.log.warning(format!("Refused a client: {error}"));
         }
     }
@@ -439,19 +469,13 @@ impl EventLoop {
         let tls =
             arrival.is_tls.then(|| self.shared.upstream.credentials.tls.accept()).transpose()?;
         let stream = match arrival.stream {
-            Stream::Tcp(tcp) => socket::prepare(tcp, tls)?,
+            Stream::Tcp(tcp) => socket::secure(tcp, tls),
             unix => unix,
         };
         let socket = Socket::new(stream, self.shared.poll.registry(), client::token(index, 0))?;
         let session = Session::new(self.options.protected_mode && !arrival.is_local);
         let client = Client::new(self.cx.now, index, arrival.address, socket, session);
-        self.clients.insert(Entry {
-            client,
-            is_ready: false,
-            is_active: true,
-            timer: None,
-            buffered_bytes: 0,
-        });
+        self.insert(client);
         Ok(())
     }
 }

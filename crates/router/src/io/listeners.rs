@@ -1,6 +1,7 @@
 //! The ports and the Unix socket on which clients arrive. They belong to the first event loop.
 
 use super::log;
+use super::socket::KEEPALIVE_SECS;
 use crate::options::{Options, bind_words};
 use os::mio::net::{TcpListener, UnixListener, UnixStream};
 use os::mio::{Interest, Registry, Token};
@@ -27,6 +28,8 @@ pub struct Listeners {
     /// Each with whether it takes TLS clients.
     tcp: Vec<(TcpListener, bool)>,
     unix: Option<(UnixListener, PathBuf)>,
+    /// For each, whether its whole queue has inherited the socket options. That saves five system calls for each client.
+    inherits: Vec<bool>,
 }
 
 impl Listeners {
@@ -57,11 +60,13 @@ impl Listeners {
                 io::Error::other(format!("cannot listen on {addr}: {cause}"))
             })?;
             for (mut listener, addr) in opened {
+                listener.set_client_options(KEEPALIVE_SECS)?;
                 registry.register(&mut listener, LISTENER, Interest::READABLE)?;
                 log::notice(&format!("Listening on {addr}"));
                 listeners.push((listener, is_tls));
             }
         }
+        self.inherits = vec![false; listeners.len()];
         self.tcp = listeners;
         Ok(())
     }
@@ -75,9 +80,14 @@ impl Listeners {
     }
 
     /// The next client of one of them.
-    pub fn accept(&self, at: usize) -> io::Result<Arrival> {
+    pub fn accept(&mut self, at: usize) -> io::Result<Arrival> {
         if let Some(&(ref listener, is_tls)) = self.tcp.get(at) {
-            let (tcp, peer) = listener.accept()?;
+            let (tcp, peer) = listener
+                .accept()
+                .inspect_err(|error| self.inherits[at] |= error.kind() == ErrorKind::WouldBlock)?;
+            if !self.inherits[at] {
+                tcp.set_client_options(KEEPALIVE_SECS)?;
+            }
             let ip = peer.ip().to_canonical();
             let address = SocketAddr::new(ip, peer.port()).to_string();
             return Ok(Arrival {

@@ -8,6 +8,13 @@ const STEP_BYTES: usize = 1 << 20;
 /// What stays free for connections and for the growth between two measurements.
 const RESERVE_BYTES: usize = 8 << 20;
 
+/// Memory that an event loop, and each of its trunks, may use to keep more data on its way.
+pub fn spare_bytes(options: &crate::options::Options) -> usize {
+    runtime::channel::Pool::size_for(
+        options.max_total_bytes.min(options.max_reply_bytes.saturating_mul(8)) as u64,
+    )
+}
+
 #[derive(Default)]
 pub struct MemoryGuard {
     /// The least that was buffered since the last measurement.

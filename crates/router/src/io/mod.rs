@@ -108,7 +108,7 @@ impl Router {
     /// Closes the TCP ports and their clients, so that those try another machine; or opens the ports again.
     pub fn set_isolated(&self, is_isolated: bool) {
         if self.controls.set_isolated(is_isolated) {
-            self.loops.0[0].send(Message::Controls);
+            self.loops.all[0].send(Message::Controls);
         }
     }
 
@@ -119,7 +119,7 @@ impl Router {
 
     /// For how long it has failed to reach a master that is not reported down, in milliseconds.
     pub fn unreachable_ms(&self) -> u64 {
-        self.loops.0.iter().map(|it| it.stats.unreachable_ms.get()).max().unwrap_or(0)
+        self.loops.all.iter().map(|it| it.stats.unreachable_ms.get()).max().unwrap_or(0)
     }
 
     /// How to lead its clients elsewhere.
@@ -144,7 +144,7 @@ impl Role for Router {
         match signal {
             Signal::Terminate | Signal::Interrupt => {
                 self.controls.stop();
-                self.loops.0[0].send(Message::Controls);
+                self.loops.all[0].send(Message::Controls);
             }
             Signal::Reload => self.credentials.reload(&self.options),
             Signal::ChildExited => {}

@@ -5,13 +5,14 @@ use crate::session::End;
 use os::mio::event::Event;
 use os::mio::net::TcpStream;
 use os::mio::{Registry, Token};
-use runtime::channel::{Channel, Ready};
+use runtime::channel::{Channel, Ready, Selector};
 use runtime::stream::Stream;
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
+use std::sync::Arc;
 
 /// With the three probes that follow, this detects a vanished peer within 90 seconds. It also keeps NAT entries alive.
-const KEEPALIVE_SECS: u32 = 45;
+pub const KEEPALIVE_SECS: u32 = 45;
 
 pub struct Socket {
     stream: Stream,
@@ -22,13 +23,12 @@ pub struct Socket {
     has_output_ended: bool,
 }
 
-/// Sets a TCP connection's options, and adds TLS if there is any.
-pub fn prepare(tcp: TcpStream, tls: Option<tls::Channel>) -> io::Result<Stream> {
-    tcp.set_client_options(KEEPALIVE_SECS)?;
-    Ok(match tls {
+/// Adds TLS to a connection, if there is any.
+pub fn secure(tcp: TcpStream, tls: Option<tls::Channel>) -> Stream {
+    match tls {
         Some(tls) => Stream::tls(tcp, tls),
         None => Stream::Tcp(tcp),
-    })
+    }
 }
 
 impl Socket {
@@ -49,6 +49,25 @@ impl Socket {
             is_writable,
             has_hung_up: false,
             has_output_ended: false,
+        }
+    }
+
+    /// Ends its events on the present loop.
+    pub fn leave(&mut self, registry: &Registry) {
+        self.stream.deregister(registry);
+    }
+
+    /// Starts its events on another loop. A failure ends the connection.
+    pub fn join(&mut self, registry: &Registry, selector: &Arc<Selector>, token: Token) {
+        if let Stream::Channel(channel) = &mut self.stream {
+            channel.register(selector, token.0);
+            self.is_writable = true;
+        } else if self.stream.register(registry, token).is_err() {
+            match &self.stream {
+                Stream::Unix(unix) => _ = unix.shutdown(Shutdown::Both),
+                stream => _ = stream.tcp().map(|tcp| tcp.shutdown(Shutdown::Both)),
+            }
+            (self.has_hung_up, self.is_readable) = (true, true);
         }
     }
 
@@ -81,17 +100,28 @@ impl Socket {
         self.is_writable |= is_both || event.is_writable();
     }
 
-    /// Reads once, perhaps nothing. The end of the stream is [`ErrorKind::UnexpectedEof`].
-    pub fn read<'a>(&mut self, scratch: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    /// Reads once into `input`: perhaps nothing, and at most `most` bytes. The end of the stream is [`ErrorKind::UnexpectedEof`].
+    pub fn read(
+        &mut self,
+        input: &mut Buffer,
+        scratch: &mut [u8],
+        most: usize,
+    ) -> io::Result<usize> {
         self.is_readable = false;
-        match self.stream.read(scratch) {
+        let space = most.min(scratch.len());
+        let result = match &mut self.stream {
+            Stream::Channel(channel) => channel.read_to(input.tail(), most),
+            stream => {
+                stream.read(&mut scratch[..space]).inspect(|count| input.extend(&scratch[..*count]))
+            }
+        };
+        match result {
             Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => {
-                let has_more = self.stream.has_more();
-                self.is_readable = count == scratch.len() || has_more || self.has_hung_up;
-                Ok(&scratch[..count])
+                self.is_readable = count == space || self.stream.has_more() || self.has_hung_up;
+                Ok(count)
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(&[]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
             Err(error) => Err(error),
         }
     }
@@ -102,6 +132,9 @@ impl Socket {
             && !self.has_output_ended
             && !(output.is_empty() && self.is_flushed())
         {
+            if output.whole().is_some_and(|bytes| self.stream.hand_over(bytes)) {
+                break;
+            }
             match self.stream.write(output) {
                 Ok(count) => output.consume(count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_writable = false,

@@ -53,7 +53,7 @@ enum Shortcut {
 struct Handshake {
     socket: Socket,
     request: Buffer,
-    reply: Vec<u8>,
+    reply: Buffer,
 }
 
 struct Outbound {
@@ -111,7 +111,8 @@ impl Upstream {
         credentials: Credentials,
         controls: Arc<Controls>,
     ) -> Upstream {
-        let (trunks, shortcuts, scratch) = (Slab::new(), BTreeMap::new(), vec![0; SCRATCH_BYTES]);
+        let (trunks, shortcuts, scratch) =
+            (Slab::new(), BTreeMap::new(), vec![0; 4 * SCRATCH_BYTES]);
         Upstream {
             selector,
             credentials,
@@ -144,7 +145,9 @@ impl Upstream {
                 return self.dial(registry, node, token);
             }
             (Some(Shortcut::InMemory(source)), Some(local)) => {
-                Channel::in_memory(&self.selector, |end| local.accept(end, client, source, node))
+                Channel::in_memory(&self.selector, local.pool(), |end| {
+                    local.accept(end, client, source, node)
+                })
             }
             _ => self.trunk_to(cx.now, registry, node, ids)?.open(cx.now, client),
         };
@@ -162,12 +165,9 @@ impl Upstream {
             _ => None,
         };
         let tcp = TcpStream::connect_from(node, source)?;
+        tcp.set_client_options(super::socket::KEEPALIVE_SECS)?;
         self.credentials.steering.note_link(node, &tcp);
-        Socket::new(
-            super::socket::prepare(tcp, self.credentials.channel_to(node)?)?,
-            registry,
-            token,
-        )
+        Socket::new(super::socket::secure(tcp, self.credentials.channel_to(node)?), registry, token)
     }
 
     fn trunk_to(
@@ -192,7 +192,7 @@ impl Upstream {
                     node,
                     ids,
                     trunk: Trunk::for_router(&self.selector),
-                    handshake: Some(Handshake { socket, request, reply: Vec::new() }),
+                    handshake: Some(Handshake { socket, request, reply: Buffer::default() }),
                     login: None,
                     is_readable: false,
                     has_hung_up: false,
@@ -281,6 +281,9 @@ impl Upstream {
             (Some(welcome), _) => {
                 let logs_in = welcome.shares_login || self.options.log_in_to_nodes;
                 outbound.login = self.controls.login().filter(|_| logs_in);
+                welcome.pool_bytes.into_iter().for_each(|bytes| {
+                    outbound.trunk.agree_on_pools(bytes, super::memory::spare_bytes(&self.options))
+                });
                 outbound.trunk.start(now, stream, outbound.login.as_ref().map(words));
                 return Ok(());
             }
@@ -365,7 +368,7 @@ impl Handshake {
     /// True once the reply is there.
     fn advance(&mut self, scratch: &mut [u8]) -> io::Result<bool> {
         while self.socket.is_readable {
-            self.reply.extend_from_slice(self.socket.read(scratch)?);
+            self.socket.read(&mut self.reply, scratch, REPLY_BYTES_MAX)?;
             if self.reply.contains(&b'\n') || self.reply.len() > REPLY_BYTES_MAX {
                 return Ok(true);
             }

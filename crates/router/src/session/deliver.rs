@@ -1,6 +1,6 @@
 //! Hands replies to the client in order, and updates the connection's state with them.
 
-use super::link::Health;
+use super::link::{Expected, Health};
 use super::queue::{Completion, Finish, Traits};
 use super::setup::Setup;
 use super::{Context, Pace, Session};
@@ -24,7 +24,7 @@ impl Session {
                     self.queue.keep_part(reply);
                     self.complete(cx, traits, *completion);
                 }
-                Finish::Relay | Finish::Close => {
+                Finish::Relay | Finish::Step { .. } | Finish::Close => {
                     if !traits.is_silent && !reply.is_empty() {
                         self.output.extend(&reply);
                     }
@@ -136,7 +136,8 @@ impl Session {
                 _ => {}
             }
             // A node tells its role only after a login.
-            if needed_login && self.state.login.is_some() {
+            let is_asked = matches!(link.expected.front(), Some(Expected::Setup(Setup::Role)));
+            if needed_login && self.state.login.is_some() && !is_asked {
                 link.verify(self.state.protocol);
             }
         }

@@ -20,6 +20,9 @@ const NO_DATA_NODE: &str = "ERR This port belongs to a router, which a sentinel 
 
 /// Roughly what renaming or splitting costs for each argument, beyond its bytes.
 const ARGUMENT_BYTES: usize = 100;
+/// Both are within the limits for clients that have not logged in.
+const FIRST_ARGUMENTS_MAX: usize = 8;
+const FIRST_ARGUMENT_BYTES_MAX: usize = 1 << 10;
 
 /// A command on its way into the queue.
 #[derive(Clone, Copy)]
@@ -39,23 +42,36 @@ impl Call<'_> {
 
 impl Session {
     pub(super) fn take_requests(&mut self, cx: &Context) {
-        if self.input.is_empty() {
+        // The state is that of an earlier transaction, whose EXEC is in the queue.
+        if self.input.is_empty() || (self.has_pending_state() && self.state.transaction.is_some()) {
+            self.is_starved &= self.input.is_empty();
             return;
         }
         let (mut input, mut decoder) =
             (std::mem::take(&mut self.input), std::mem::take(&mut self.decoder));
         let limits = Limits { authenticated: !self.needs_login(), ..Limits::default() };
         self.is_starved = false;
-        while !input.is_empty() && !self.is_closed && self.queue.has_room() && !self.is_congested()
+        let (mut lookahead, window_bytes) = (resp::Decoder::new(), cx.window_bytes());
+        while !input.is_empty()
+            && !self.is_closed
+            && self.queue.has_room(window_bytes)
+            && !self.is_congested()
         {
             match decoder.decode(&input, &limits) {
-                Ok(Decoded::Request { .. }) if !self.take(cx, decoder.args(&input)) => break,
-                Ok(Decoded::Request { consumed } | Decoded::Nothing { consumed }) => {
-                    input.consume(consumed);
-                    if self.is_opening_transaction() {
-                        input.consume(self.take_transaction(cx, &mut decoder, &input));
+                Ok(Decoded::Request { consumed }) => {
+                    let args = decoder.args(&input);
+                    let command = command::find(&args);
+                    if command.kind == Kind::Multi
+                        && let Some(len) = self.take_transaction(cx, &mut lookahead, &input)
+                    {
+                        input.consume(len);
+                    } else if self.take(cx, command, args) {
+                        input.consume(consumed);
+                    } else {
+                        break;
                     }
                 }
+                Ok(Decoded::Nothing { consumed }) => input.consume(consumed),
                 // The limits depend on whether the client has to log in.
                 Ok(Decoded::Incomplete) if self.nodes_need_login.is_none() => {
                     decoder.start_over();
@@ -84,9 +100,9 @@ impl Session {
     }
 
     /// False if the command has to stay in the input for now.
-    fn take(&mut self, cx: &Context, args: Args<'_>) -> bool {
-        let command = command::find(&args);
-        if self.nodes_need_login.is_none() && command.kind != Kind::Local {
+    fn take(&mut self, cx: &Context, command: &'static Command, args: Args<'_>) -> bool {
+        let is_first = self.nodes_need_login.is_none() && command.kind != Kind::Local;
+        if is_first && !may_come_first(cx, command, &args) {
             self.await_link();
             return false;
         }
@@ -100,8 +116,17 @@ impl Session {
         let mut call =
             Call { command, args, traits: self.traits(command, &args), changes_scripts: false };
         let Traits { kind, may_block, .. } = call.traits;
-        let runs_alone = may_block
-            || kind.changes_state()
+        let is_pipelined = match kind {
+            // The router answers this itself, and keeps nothing of it.
+            Kind::Caching if cx.settings.is_cluster => true,
+            Kind::Select | Kind::Setting | Kind::Caching => {
+                !cx.settings.is_cluster && self.may_pipeline_state(cx)
+            }
+            _ => false,
+        };
+        let runs_alone = is_first
+            || may_block
+            || (kind.changes_state() && !is_pipelined)
             || (matches!(kind, Kind::Global | Kind::Admin) && cx.settings.is_cluster);
         // Over a Sentinel group, EXEC travels with the commands that it ends.
         if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
@@ -135,6 +160,8 @@ impl Session {
         }
         if runs_alone {
             self.queue.seal();
+        } else if is_pipelined && !cx.settings.is_cluster {
+            self.state_settled_at = self.queue.numbers().end;
         }
         true
     }
@@ -266,6 +293,20 @@ impl Session {
         self.queue[last].finish =
             Finish::Complete(Box::new(Completion { merge: plan.merge, change }));
     }
+}
+
+/// Whether a command is queued in the same way whether or not the nodes need a login.
+fn may_come_first(cx: &Context, command: &Command, args: &Args<'_>) -> bool {
+    let is_forwarded = match command.kind {
+        Kind::Auth | Kind::Hello => true,
+        Kind::Plain | Kind::Select | Kind::Setting => !cx.settings.is_cluster,
+        _ => false,
+    };
+    is_forwarded
+        && !command.is_write()
+        && !command.may_block(args)
+        && args.len() <= FIRST_ARGUMENTS_MAX
+        && args.iter().all(|word| word.len() <= FIRST_ARGUMENT_BYTES_MAX)
 }
 
 fn changes_users(args: &Args<'_>) -> bool {

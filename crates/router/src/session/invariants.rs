@@ -37,7 +37,7 @@ impl Session {
             );
             assert!(link.requests().is_sorted(), "requests are sent in order");
             assert!(
-                link.health != Health::Connecting || link.is_idle(),
+                link.health != Health::Connecting || link.is_idle() || link.gate.is_confirmed(),
                 "requests follow the setup"
             );
             let is_first = link.requests().next() == Some(queue.numbers().start);

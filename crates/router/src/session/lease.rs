@@ -144,6 +144,12 @@ impl Pool {
 }
 
 impl Link {
+    /// Whether it has a session, or expects to get one before its first write.
+    pub(super) fn protects_writes(&self, cx: &Context) -> bool {
+        let may_ask = |offer: &Offer| offer.allows(cx.settings.replay) && offer.ask_at <= cx.now;
+        self.lease.is_some() || (self.has_served && self.offer.as_deref().is_some_and(may_ask))
+    }
+
     /// Gives a request its number, or 0 without a session. It has this many commands.
     #[inline]
     pub(super) fn number(&mut self, commands: usize, is_write: bool) -> u64 {

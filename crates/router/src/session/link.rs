@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use stdx::MonoMs;
 
 /// Time to connect and restore the client's state.
-const SETUP_MS: u64 = 5000;
+pub(super) const SETUP_MS: u64 = 5000;
 /// If any node will do, another is tried after this time.
 const HEDGE_MS: u64 = 100;
 /// How long a former master may be silent while it owes replies. After a switchover they are on their way.

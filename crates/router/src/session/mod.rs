@@ -8,10 +8,10 @@
 //!
 //! Invariants:
 //!
-//! 1. Requests are sent and delivered in order. Only links that have finished their setup get any.
+//! 1. Requests are sent and delivered in order. A link gets them after its setup; see [`setup`] for the exception.
 //! 2. [`State`] describes the connection as of the last delivered reply. A command that changes it, or may block, ends the queue
-//!    until it is delivered; only MULTI may have the rest of its transaction after it. So a new link that restores `State` is ready
-//!    for the first request in the queue.
+//!    until it is delivered, unless a replay session keeps what follows from overtaking it. A link on which such a command has run
+//!    out of turn is dropped. So a link that has `State` is ready for the first request in the queue.
 //! 3. After a refusal, a lost link or a new master, nothing is sent until nothing is in flight. Then [`crate::replay`] decides, and
 //!    the queue proceeds one request at a time.
 //! 4. The numbered requests of a lost link stay in flight until [`resume`] knows what became of them.
@@ -105,6 +105,17 @@ pub struct Context {
     pub outages: outage::Outages,
     pub stats: Arc<Stats>,
     pub common: Arc<Common>,
+    /// Memory that large requests and replies may take for the sake of speed.
+    pub spare_bytes: usize,
+}
+
+impl Context {
+    /// How many bytes of one client's requests may wait for their replies.
+    fn window_bytes(&self) -> usize {
+        let is_short = self.stats.buffered_bytes.get() > 2 * self.spare_bytes as u64;
+        let spare = if is_short { 0 } else { self.spare_bytes / 2 };
+        spare.min(self.settings.held_bytes_max / 4).max(HIGH_WATER)
+    }
 }
 
 /// How requests in the queue are sent.
@@ -132,6 +143,8 @@ pub struct Session {
     decoder: resp::Decoder,
     queue: Queue,
     state: State,
+    /// The end of the pipelined requests that change the state.
+    state_settled_at: usize,
     pace: Pace,
     /// Protected mode applies to this client.
     is_guarded: bool,

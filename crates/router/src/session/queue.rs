@@ -1,9 +1,9 @@
 //! The requests of one client, from intake until their replies are delivered.
 
-use super::HIGH_WATER;
 use crate::buffer::Buffer;
 use crate::cluster::{Merge, Part};
 use crate::command::{Command, Kind};
+use crate::frame;
 use crate::replay::Status;
 use resp::OwnedArgs;
 use std::collections::VecDeque;
@@ -54,6 +54,12 @@ pub enum Finish {
     /// The reply is kept for the `Complete` that follows.
     Part,
     Complete(Box<Completion>),
+    /// A command of a pipelined transaction. It becomes `Complete` if it is delivered by itself.
+    Step {
+        command: &'static Command,
+        /// For MULTI, how many requests may be delivered as one; otherwise 0.
+        span: usize,
+    },
     /// The reply is the connection's last.
     Close,
 }
@@ -154,8 +160,8 @@ impl Queue {
         self.reply_bytes
     }
 
-    pub fn has_room(&self) -> bool {
-        !self.is_sealed && self.requests.len() < WINDOW && self.bytes.len() < HIGH_WATER
+    pub fn has_room(&self, bytes_max: usize) -> bool {
+        !self.is_sealed && self.requests.len() < WINDOW && self.bytes.len() < bytes_max
     }
 
     /// Leaves no room until the queue is empty.
@@ -275,7 +281,14 @@ impl Queue {
     /// Removes the first request if it has its reply.
     #[inline]
     pub fn pop(&mut self) -> Option<(Traits, Finish, Vec<u8>)> {
-        let request = if self.can_deliver() { self.requests.pop_front()? } else { return None };
+        let mut request =
+            if self.can_deliver() { self.requests.pop_front()? } else { return None };
+        if let Finish::Step { command, .. } = request.finish {
+            let words =
+                frame::elements(&self.bytes[..request.bytes.len()]).filter_map(frame::string);
+            let change = Some((command, OwnedArgs::from_parts(&Vec::from_iter(words))));
+            request.finish = Finish::Complete(Box::new(Completion { merge: Merge::First, change }));
+        }
         self.first += 1;
         self.bytes.consume(request.bytes.len());
         self.bytes_start = request.bytes.end;

@@ -43,6 +43,10 @@ impl Session {
         input: &mut Buffer,
     ) -> Result<(), Malformed> {
         while !input.is_empty() && !self.is_closed && self.links[at].health != Health::Broken {
+            if let Some(len) = self.relay_transaction(cx, at, input) {
+                input.consume(len);
+                continue;
+            }
             let link = &mut self.links[at];
             let (count, is_whole) = link.framer.scan(&input[link.scanned..])?;
             link.scanned += count;
@@ -57,7 +61,7 @@ impl Session {
                 || ((is_whole || is_long()) && self.is_direct(at, input[0]))
                 || (is_short && self.begins_to_stream_exec(cx, at, input[0]))
             {
-                self.output.extend(&input[..len]);
+                self.output.move_from(input, len);
                 self.links[at].is_streaming = !is_whole;
                 if is_whole {
                     self.links[at].expected.pop_front();
@@ -65,11 +69,11 @@ impl Session {
                 }
             } else if is_whole {
                 self.on_frame(cx, at, &input[..len]);
+                input.consume(len);
             } else {
                 break;
             }
             self.links[at].scanned = 0;
-            input.consume(len);
             if !is_whole {
                 break;
             }

@@ -11,6 +11,7 @@ use super::lease::{Lease, Pool, Step};
 use super::link::{Expected, Health, Link};
 use super::setup::Setup;
 use super::{Context, Session};
+use crate::command::Kind;
 use crate::frame;
 use crate::replay::Status;
 use std::net::SocketAddr;
@@ -48,7 +49,9 @@ impl Session {
                 Expected::Request { number, sent, .. } if sent.offset < written => {
                     first.get_or_insert(sent.number);
                     lost.push(number);
-                    self.queue.losses.note(number, link);
+                    if link.has_served {
+                        self.queue.losses.note(number, link);
+                    }
                 }
                 Expected::Request { number, .. } => self.interrupt(cx, number, Status::Refused),
                 Expected::Setup(_) => {}
@@ -146,11 +149,15 @@ impl Session {
         if stored.iter().any(|reply| frame::frames(reply).next() != Some(reply)) {
             return self.doubt(cx, "the stored replies are malformed");
         }
+        let sets = |number: &usize| {
+            matches!(self.queue[*number].traits.kind, Kind::Select | Kind::Setting)
+        };
+        let is_open = self.state.transaction.is_some() || self.state.caching.is_some();
         if !stored.is_empty()
             && !cx.settings.is_cluster
-            && (self.state.transaction.is_some() || self.state.caching.is_some())
+            && (is_open || requests.iter().take(stored.len()).any(sets))
         {
-            // This link has restored what these replies are about to end.
+            // This link has restored a state that these replies are about to change.
             self.links[at].retire(cx);
         }
         self.scripts.is_recovering = true;

@@ -263,7 +263,9 @@ impl Session {
         };
         if may_be_missing {
             // No command can be put in there unnoticed, but a new link loads the script first.
-            let is_open = self.state.transaction.is_some() || self.state.caching.is_some();
+            let is_open = self.state.transaction.is_some()
+                || self.state.caching.is_some()
+                || self.has_pending_state();
             let needs_new_link = is_open && !cx.settings.is_cluster;
             if needs_new_link && !self.queue.is_empty() {
                 return false;

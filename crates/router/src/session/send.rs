@@ -59,16 +59,12 @@ impl Session {
                 return self.queue.settle(number, &reply);
             }
             let link = self.ready_link(cx, number);
-            if link.is_none()
-                && self.is_opening_transaction()
-                && number != self.queue.numbers().start
-            {
-                // What a timeout means for it depends on the reply to MULTI.
+            let may_time_out = link.is_none() || self.queue[number].is_replay;
+            if may_time_out && self.has_pending_state() && number != self.queue.numbers().start {
+                // What a timeout means for it depends on the earlier replies.
                 return;
             }
-            if (link.is_none() || self.queue[number].is_replay)
-                && self.has_held_too_long(cx, number)
-            {
+            if may_time_out && self.has_held_too_long(cx, number) {
                 self.time_out(cx, number);
                 if self.queue.can_deliver() { return } else { continue }
             }
@@ -102,8 +98,24 @@ impl Session {
             let earlier =
                 (self.queue.numbers().start..number).rev().map(|number| &self.queue[number]);
             let mut in_flight = earlier.filter(|request| request.status() == Status::InFlight);
-            self.queue[number].slot.is_none()
-                && in_flight.next().is_some_and(|request| request.slot.is_some())
+            let Request { slot, traits, .. } = self.queue[number];
+            // A session keeps the order of its own link.
+            let is_ordered = |node| {
+                self.links
+                    .iter()
+                    .all(|link| link.is_idle() || (Some(link.node) == node && link.lease.is_some()))
+            };
+            match slot {
+                None => {
+                    in_flight.next().is_some_and(|request| request.slot.is_some())
+                        && !is_ordered(self.home)
+                }
+                Some(slot) => {
+                    traits.kind == Kind::Exec
+                        && traits.publishes
+                        && !is_ordered(cx.topology.owner(slot))
+                }
+            }
         };
         let follows_large_read = || {
             let is_read = |request: &Request| {
@@ -137,10 +149,10 @@ impl Session {
         if let Layout::Refused(why) = self.layout(cx, number) {
             return Some(frame::error_reply(format!("ERR The router refuses database 0: {why}")));
         }
-        let is_opening = self.is_opening_transaction();
+        let commits = self.commits(number);
         let (request, state) = (&self.queue[number], &mut self.state);
         match request.traits.kind {
-            Kind::Exec if is_opening || state.transaction.is_some() => {
+            Kind::Exec if commits => {
                 let is_lost = state.watch.as_mut().is_some_and(|watch| watch.is_lost(cx));
                 if state
                     .transaction
@@ -181,8 +193,7 @@ impl Session {
         let request = &self.queue[number];
         let traits = request.traits;
         let after_failure = request.is_replay.then_some(self.backoff.until);
-        let commits = traits.kind == Kind::Exec
-            && (self.state.transaction.is_some() || self.is_opening_transaction());
+        let commits = self.commits(number);
         let watcher = self.state.watch.as_ref().filter(|_| commits).and_then(|it| it.node);
         let at = match request.redirect.as_ref().map(|redirect| redirect.node).or(watcher) {
             Some(node) => self.link_to(cx, node)?,
@@ -202,7 +213,7 @@ impl Session {
                 false => traits.publishes,
             });
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
-        (self.links[at].is_ready()
+        ((self.links[at].is_ready() || self.may_follow_setup(number, at))
             && not_before.is_none_or(|time| self.is_due(cx, time))
             && (traits.kind != Kind::Wait || self.inherit_writes(cx, at))
             && (!commits || self.watches_on(cx, at))
@@ -245,6 +256,12 @@ impl Session {
         let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
         link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));
         link.expected.push_back(Expected::Request { number, frames_left: replies, sent });
+        if matches!(traits.kind, Kind::Auth | Kind::Hello)
+            && self.state.login.is_none()
+            && self.nodes_need_login != Some(false)
+        {
+            link.ask_role();
+        }
         if link.lacks_state {
             link.retire(cx);
         }
@@ -275,7 +292,7 @@ impl Session {
             true => kind.changes_state() && kind != Kind::Exec,
             false => kind.changes_state() || self.state.transaction.is_some(),
         };
-        if is_fatal || request.replies == 0 {
+        if is_fatal || request.replies == 0 || self.nodes_need_login.is_none() {
             request.finish = Finish::Close;
         }
         self.queue.settle(number, &frame::error_reply(text));
@@ -311,6 +328,11 @@ impl Session {
         else {
             return self.doubt(cx, "its requests cannot be replayed");
         };
+        let has_changed_state = |index: &usize| {
+            let request = &queue[first + index];
+            request.status() == Status::Answered && request.traits.kind.changes_state()
+        };
+        let is_ahead = replayed.iter().any(has_changed_state);
         for index in &replayed {
             self.queue[first + index].is_replay = true;
             // A refused EXEC has ended the watch on its node.
@@ -329,7 +351,8 @@ impl Session {
         self.pace = Pace::Serial;
         self.queue.seal();
         // The refusal has spoiled these on the node. A new link starts from the state that the client knows.
-        let is_spoiled = self.state.transaction.is_some() || self.state.caching.is_some();
+        let is_spoiled =
+            is_ahead || self.state.transaction.is_some() || self.state.caching.is_some();
         while is_spoiled
             && !replayed.is_empty()
             && !cx.settings.is_cluster

@@ -2,9 +2,12 @@
 //!
 //! The checks use HELLO, which every user may run. An address is not an identity, so the node must also have an ID that the topology
 //! expects there. Redoubt confirms that before any login. Other servers are asked as soon as they allow it.
+//!
+//! On a channel the handshake has confirmed the ID already. A new client's setup then goes out at once, with its login or first reads
+//! after it. They have no effect, and their replies count only if the setup succeeds, so a new client costs no extra exchange.
 
 use super::lease::Step;
-use super::link::{Expected, Health, Link};
+use super::link::{Expected, Health, Link, SETUP_MS};
 use super::{Context, Session};
 use crate::command::{Kind, Topic};
 use crate::{frame, replay};
@@ -29,6 +32,8 @@ pub enum Setup {
     Identify,
     /// Selects the protocol and shows the role.
     Verify,
+    /// Shows the role, if the login before it has succeeded.
+    Role,
     /// Must succeed.
     Restore,
     /// The same for CLIENT TRACKING on another shard than the one that has answered the client.
@@ -53,9 +58,15 @@ pub struct Gate {
     waiting: Vec<(Setup, Vec<u8>)>,
     /// The topology has IDs for the node, and they have not been compared yet.
     is_unidentified: bool,
+    /// The node is known to be the expected Redoubt, so the gate never closes.
+    is_confirmed: bool,
 }
 
 impl Gate {
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
     /// Drops the waiting commands of one kind.
     pub(super) fn cancel(&mut self, setup: Setup) {
         self.waiting.retain(|(other, _)| *other != setup);
@@ -70,7 +81,8 @@ impl Link {
         self.write(bytes);
         self.needs_header = true;
         self.expected.push_back(Expected::Setup(setup));
-        self.gate.is_closed = matches!(setup, Setup::Probe | Setup::Login | Setup::Identify);
+        self.gate.is_closed = !self.gate.is_confirmed
+            && matches!(setup, Setup::Probe | Setup::Login | Setup::Identify);
     }
 
     /// Checks the node's identity as far as this reply allows, and sends what has waited for it. False if the node may be a stranger.
@@ -100,12 +112,23 @@ impl Link {
             _ => {}
         }
         if self.expected.is_empty() {
-            gate.is_closed = false;
-            for (setup, bytes) in std::mem::take(&mut gate.waiting) {
-                self.send_setup(setup, &bytes);
-            }
+            self.open_gate();
         }
         true
+    }
+
+    fn open_gate(&mut self) {
+        self.gate.is_closed = false;
+        for (setup, bytes) in std::mem::take(&mut self.gate.waiting) {
+            self.send_setup(setup, &bytes);
+        }
+    }
+
+    /// Follows the client's first login, where that is safe in a pipeline.
+    pub(super) fn ask_role(&mut self) {
+        if self.gate.is_confirmed {
+            self.send_setup(Setup::Role, b"*1\r\n$5\r\nHELLO\r\n");
+        }
     }
 
     pub(super) fn name_database(
@@ -132,6 +155,39 @@ impl Link {
 }
 
 impl Session {
+    /// A new link has a channel whose handshake is complete. True if the session needs a step.
+    pub fn confirm_link(&mut self, cx: &Context, at: usize) -> bool {
+        let link = &mut self.links[at];
+        let is_simple = |(setup, _): &(Setup, _)| {
+            matches!(setup, Setup::Login | Setup::Restore | Setup::Verify)
+        };
+        // A request in flight cannot time out before its link does.
+        let is_confirmed = cx.settings.hold_timeout_ms >= SETUP_MS
+            && !cx.topology.is_down(link.node)
+            && !(self.has_lost_link || self.is_guarded)
+            && link.gate.waiting.iter().all(is_simple);
+        if is_confirmed {
+            (link.gate.is_confirmed, link.gate.is_unidentified) = (true, false);
+            link.open_gate();
+        }
+        is_confirmed
+    }
+
+    /// Whether a request may be sent before its link's setup is answered.
+    pub(super) fn may_follow_setup(&self, number: usize, at: usize) -> bool {
+        let (request, link) = (&self.queue[number], &self.links[at]);
+        link.gate.is_confirmed
+            && link.health == Health::Connecting
+            && link.database_number.is_none_or(|number| number == self.state.database)
+            && self.state.tracking.is_none()
+            && matches!(
+                request.traits.kind,
+                Kind::Auth | Kind::Hello | Kind::Select | Kind::Setting | Kind::Plain
+            )
+            && !(request.traits.is_write || request.traits.may_block)
+            && !(request.is_replay || request.needs_help || request.is_correction)
+    }
+
     pub(super) fn start_setup(&mut self, cx: &Context, at: usize) {
         let link = &mut self.links[at];
         let ids = cx.topology.ids(link.node).collect::<Vec<_>>().join(",");
@@ -263,6 +319,8 @@ impl Session {
             (Setup::Replay(step), _) => is_usable = self.on_replay_reply(cx, at, step, reply),
             (_, Some(error)) if is_transient(error) => is_usable = false,
             (Setup::Identify, _) => {}
+            (Setup::Role, Some(error)) if error.starts_with("NOAUTH") => {}
+
             (Setup::Events, Some(error)) => self.on_events_refused(at, error),
             (Setup::Announce, Some(error))
                 if ["NOAUTH", "ERR Syntax", "WRONGNODE"]
@@ -274,7 +332,7 @@ impl Session {
             (_, Some(_)) if is_check => self.is_closed = true,
             (_, Some(error)) => self.fail(error.to_owned()),
             (Setup::Probe, None) if self.is_guarded => self.fail(DENIED.into()),
-            (Setup::Probe | Setup::Verify, None) => {
+            (Setup::Probe | Setup::Verify | Setup::Role, None) => {
                 is_usable = frame::field(reply, "role").and_then(frame::string) == Some(b"master");
                 if setup == Setup::Probe {
                     self.nodes_need_login = Some(false);
@@ -290,7 +348,9 @@ impl Session {
         }
         if !is_usable {
             (link.health, self.wants_refresh) = (Health::Broken, true);
-        } else if link.health == Health::Connecting && link.expected.is_empty() {
+        } else if link.health == Health::Connecting
+            && !matches!(link.expected.front(), Some(Expected::Setup(_)))
+        {
             (link.health, link.has_served) = (Health::Serving, true);
             self.is_closed |= is_check;
             // Only now is it certain that the node will queue these, and not run them.

@@ -320,3 +320,39 @@ fn a_whole_transaction_takes_one_round_trip_in_a_replay_session() {
         assert_eq!(exchange(&mut session, &cx, ""), expected);
     }
 }
+
+#[test]
+fn a_login_on_a_channel_travels_with_the_setup_and_the_role_is_still_checked() {
+    let cx = with_master("ours", topology::Liveness::Up);
+    let replica = HELLO.replace("$6\r\nmaster", "$7\r\nreplica");
+    for (login, role, next) in [
+        ("+OK\r\n", HELLO, "GET k"),
+        ("-WRONGPASS\r\n", "-NOAUTH\r\n", "GET k"),
+        ("+OK\r\n", &replica, ""),
+    ] {
+        let mut session = Session::new(false);
+        session.input.extend(b"AUTH pw\r\nGET k\r\n");
+        session.step(&cx);
+        assert!(session.confirm_link(&cx, 0));
+        assert_eq!(
+            exchange(&mut session, &cx, ""),
+            "HELLO 2 ROUTER EXPECT ours HELLO 2 AUTH pw HELLO"
+        );
+        assert_eq!(exchange(&mut session, &cx, &format!("+OK\r\n-NOAUTH\r\n{login}{role}")), next);
+        assert_eq!(&*session.output, login.as_bytes());
+    }
+}
+
+#[test]
+fn a_first_read_counts_only_if_its_setup_succeeds() {
+    let cx = with_master("ours", topology::Liveness::Up);
+    for (role, expected) in [("master", ":1\r\n"), ("backup", "")] {
+        let mut session = Session::new(false);
+        session.input.extend(b"LLEN k\r\n");
+        session.step(&cx);
+        session.confirm_link(&cx, 0);
+        assert!(exchange(&mut session, &cx, "").ends_with("LLEN k"));
+        exchange(&mut session, &cx, &format!("+OK\r\n{}:1\r\n", HELLO.replace("master", role)));
+        assert_eq!(&*session.output, expected.as_bytes());
+    }
+}

@@ -14,6 +14,8 @@ pub enum Frame<'a> {
     Data(&'a [u8]),
     /// The receiver may send so many more bytes.
     Credit(u32),
+    /// The size of the router's pool. Only a node that has named its own gets this.
+    Pool(u32),
     /// No more data follows, but the sender still reads.
     End,
     /// The same, and the receiver drops the data that it has not read yet.
@@ -48,6 +50,7 @@ impl<'a> Frame<'a> {
             Frame::Open(address) => put(b'O', &[address.as_bytes()]),
             Frame::Data(bytes) => put(b'D', &[bytes]),
             Frame::Credit(bytes) => put(b'W', &[&bytes.to_le_bytes()]),
+            Frame::Pool(bytes) => put(b'P', &[&bytes.to_le_bytes()]),
             Frame::End => put(b'E', &[]),
             Frame::Recall => put(b'R', &[]),
             Frame::Close => put(b'C', &[]),
@@ -74,6 +77,7 @@ impl<'a> Frame<'a> {
             (b'D', _) => Frame::Data(payload),
             (b'O', _) => Frame::Open(address(payload).ok_or("a client's address is malformed")?),
             (b'W', &[a, b, c, d]) => Frame::Credit(u32::from_le_bytes([a, b, c, d])),
+            (b'P', &[a, b, c, d]) => Frame::Pool(u32::from_le_bytes([a, b, c, d])),
             (b'E', []) => Frame::End,
             (b'R', []) => Frame::Recall,
             (b'C', []) => Frame::Close,

@@ -13,18 +13,25 @@ pub struct Welcome<'a> {
     pub run_id: &'a str,
     /// The login with which the router finds this node is meant for the node too.
     pub shares_login: bool,
+    /// The size of the node's [pool](super::Pool). Release 0.3.0 has none.
+    pub pool_bytes: Option<usize>,
 }
 
 impl<'a> Welcome<'a> {
     /// The reply.
     pub fn encode(self) -> String {
-        format!("+CHANNELS {} {}\r\n", self.run_id, u8::from(self.shares_login))
+        let pool = self.pool_bytes.map(|bytes| format!(" {bytes}")).unwrap_or_default();
+        format!("+CHANNELS {} {}{pool}\r\n", self.run_id, u8::from(self.shares_login))
     }
 
     /// Reads the reply. Later versions may add words.
     pub fn parse(line: &'a [u8]) -> Option<Welcome<'a>> {
         let text = std::str::from_utf8(line).ok()?.strip_prefix("+CHANNELS ")?;
         let mut words = text.strip_suffix("\r\n")?.split(' ');
-        Some(Welcome { run_id: words.next()?, shares_login: words.next()? == "1" })
+        Some(Welcome {
+            run_id: words.next()?,
+            shares_login: words.next()? == "1",
+            pool_bytes: words.next().and_then(|word| word.parse().ok()),
+        })
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //!
-//! 1. A sender is at most [`WINDOW`] bytes ahead of its reader. So a trunk is always read, and no channel can stop another.
+//! 1. A sender is at most [`WINDOW`] bytes ahead of its reader, plus its loan from a [`Pool`].
+//!    So a trunk is always read, and no channel can stop another.
 //! 2. Only data needs credit. A channel can always be closed.
 //! 3. The router reads all that the node wrote before closing. The node reads nothing more once the router has closed, because the
 //!    router has given up on those requests.
@@ -14,17 +15,20 @@
 
 mod frame;
 pub mod handshake;
+mod pool;
 mod selector;
 #[cfg(test)]
 mod tests;
 mod trunk;
 
 pub use frame::printable;
+pub use pool::Pool;
 pub use selector::{Ready, Selector};
 pub use trunk::{Arrival, SCRATCH_BYTES, Trunk, fuzz};
 
 use frame::{Frame, Violation};
 use os::memory::Counting;
+use pool::Loan;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
@@ -34,6 +38,8 @@ use trunk::Core;
 
 /// The credit with which each direction of a channel starts, in bytes.
 pub const WINDOW: usize = 256 << 10;
+/// A buffer of this size changes hands where it can, instead of being copied.
+pub const LARGE_BYTES: usize = 32 << 10;
 /// Capacity that an empty inbox keeps.
 const IDLE_BYTES: usize = 2 << 10;
 
@@ -46,6 +52,9 @@ pub trait LocalNode: Send + Sync {
     fn run_id(&self) -> &str;
     /// Its present `maxclients`.
     fn maxclients(&self) -> u32;
+
+    /// What its channels in memory borrow from.
+    fn pool(&self) -> &Arc<Pool>;
     /// Takes the node's end of a channel for `client`. It counts as a connection from `router` to `node`.
     fn accept(&self, channel: Channel, client: &str, router: SocketAddr, node: SocketAddr);
 }
@@ -66,7 +75,11 @@ struct Endpoint {
     inbox: VecDeque<u8>,
     /// Bytes that were read, and that the peer has no new credit for yet.
     uncredited: usize,
-    credit: usize,
+    /// Covers those and the inbox. A peer in this process needs no such check.
+    input_loan: Option<Loan>,
+    /// Bytes that were written, and that the peer has given no new credit for yet.
+    outstanding: usize,
+    output_loan: Loan,
     /// A write was refused, so the owner needs an event.
     awaits_credit: bool,
     has_received: bool,
@@ -80,12 +93,14 @@ struct Endpoint {
 type SharedEndpoint = Arc<Mutex<Endpoint>>;
 
 impl Endpoint {
-    fn shared(side: Side) -> SharedEndpoint {
+    fn shared(side: Side, input: Option<&Arc<Pool>>, output: &Arc<Pool>) -> SharedEndpoint {
         Arc::new(Mutex::new(Endpoint {
             side,
             inbox: VecDeque::new(),
             uncredited: 0,
-            credit: WINDOW,
+            input_loan: input.map(Loan::new),
+            outstanding: 0,
+            output_loan: Loan::new(output),
             awaits_credit: false,
             has_received: false,
             has_input_ended: false,
@@ -95,11 +110,29 @@ impl Endpoint {
         }))
     }
 
+    /// False if the peer may not have so many bytes on their way.
+    fn cover_input(&mut self, total: usize) -> bool {
+        self.input_loan.as_mut().is_none_or(|loan| loan.cover(total) == total)
+    }
+
+    /// Takes credit for up to `wanted` bytes.
+    #[inline]
+    fn take_credit(&mut self, wanted: usize) -> usize {
+        let taken = self.output_loan.cover(self.outstanding + wanted) - self.outstanding;
+        self.outstanding += taken;
+        taken
+    }
+
+    fn return_credit(&mut self, bytes: usize) {
+        self.outstanding = self.output_loan.cover(self.outstanding.saturating_sub(bytes));
+    }
+
     fn apply(&mut self, frame: Frame<'_>, caller: &Selector) -> Result<(), Violation> {
         match frame {
             _ if self.is_closed => {}
             Frame::Data(bytes) => {
-                if self.has_input_ended || self.inbox.len() + self.uncredited + bytes.len() > WINDOW
+                if self.has_input_ended
+                    || !self.cover_input(self.inbox.len() + self.uncredited + bytes.len())
                 {
                     return Err("a channel has data beyond its credit");
                 }
@@ -108,22 +141,23 @@ impl Endpoint {
                 self.notify(Ready::Read, caller);
             }
             Frame::Credit(bytes) => {
-                if bytes as usize > WINDOW - self.credit {
+                if bytes as usize > self.outstanding {
                     return Err("a channel has credit beyond its window");
                 }
-                self.credit += bytes as usize;
+                self.return_credit(bytes as usize);
                 if std::mem::take(&mut self.awaits_credit) {
                     self.notify(Ready::Write, caller);
                 }
             }
             Frame::End | Frame::Recall | Frame::Close => {
+                self.input_loan.take_if(|_| frame == Frame::Close);
                 if self.side == Side::Node && frame != Frame::End {
                     self.inbox.clear();
                 }
                 (self.has_input_ended, self.is_closed) = (true, frame == Frame::Close);
                 self.notify(if self.is_closed { Ready::Closed } else { Ready::Read }, caller);
             }
-            Frame::Open(_) | Frame::Login { .. } | Frame::Ping | Frame::Pong => {
+            Frame::Open(_) | Frame::Login { .. } | Frame::Ping | Frame::Pong | Frame::Pool(_) => {
                 return Err("a frame is not meant for a channel");
             }
         }
@@ -166,9 +200,14 @@ impl Channel {
     }
 
     /// Opens a channel in memory. `accept` gets the node's end.
-    pub fn in_memory(selector: &Arc<Selector>, accept: impl FnOnce(Channel)) -> Channel {
+    pub fn in_memory(
+        selector: &Arc<Selector>,
+        pool: &Arc<Pool>,
+        accept: impl FnOnce(Channel),
+    ) -> Channel {
         let _counting = Counting::begin();
-        let [router, node] = [Side::Router, Side::Node].map(Endpoint::shared);
+        let [router, node] =
+            [Side::Router, Side::Node].map(|side| Endpoint::shared(side, None, pool));
         accept(Channel::new(Arc::clone(&node), Peer::Local(Arc::clone(&router)), selector));
         Channel::new(router, Peer::Local(node), selector)
     }
@@ -191,22 +230,54 @@ impl Channel {
 
     /// As a socket's `read`.
     pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let _counting = self.count_memory();
+        self.read_with(|inbox| {
+            let count = inbox.len().min(buffer.len());
+            inbox.read_exact(&mut buffer[..count]).map(|()| count)
+        })
+    }
+
+    /// The same, but appends up to `most` bytes. An empty buffer may be replaced.
+    pub fn read_to(&mut self, buffer: &mut Vec<u8>, most: usize) -> io::Result<usize> {
+        let is_local = matches!(self.peer, Peer::Local(_));
+        self.read_with(|inbox| {
+            let count = inbox.len().min(most);
+            if buffer.is_empty() && count == inbox.len() && count >= LARGE_BYTES {
+                *buffer = std::mem::take(inbox).into();
+                if is_local {
+                    Counting::begin().withdraw(buffer.capacity());
+                }
+            } else {
+                let (first, second) = inbox.as_slices();
+                buffer.extend_from_slice(&first[..count.min(first.len())]);
+                buffer.extend_from_slice(&second[..count.saturating_sub(first.len())]);
+                inbox.drain(..count);
+            }
+            Ok(count)
+        })
+    }
+
+    #[inline]
+    fn read_with(
+        &mut self,
+        take: impl FnOnce(&mut VecDeque<u8>) -> io::Result<usize>,
+    ) -> io::Result<usize> {
         let mut own = lock(&self.own);
         if own.inbox.is_empty() {
             self.has_more = false;
             let error = if own.has_input_ended { own.error } else { Some(ErrorKind::WouldBlock) };
             return error.map_or(Ok(0), |kind| Err(kind.into()));
         }
-        let count = own.inbox.len().min(buffer.len());
-        own.inbox.read_exact(&mut buffer[..count])?;
+        let count = take(&mut own.inbox)?;
         if own.inbox.is_empty() && own.inbox.capacity() > IDLE_BYTES {
+            let _counting = self.count_memory();
             own.inbox = VecDeque::new();
         }
         self.has_more = own.has_input_ended || !own.inbox.is_empty();
         own.uncredited += count;
         if own.uncredited >= WINDOW / 4 {
             let credit = std::mem::take(&mut own.uncredited) as u32;
+            let unread = own.inbox.len();
+            own.cover_input(unread);
             drop(own);
             self.send(Frame::Credit(credit));
         }
@@ -219,24 +290,51 @@ impl Channel {
         if own.is_closed {
             return Err(ErrorKind::BrokenPipe.into());
         }
-        if own.credit == 0 {
+        let count = own.take_credit(bytes.len().min(WINDOW / 2));
+        if count == 0 && !bytes.is_empty() {
             own.awaits_credit = true;
             return Err(ErrorKind::WouldBlock.into());
         }
-        let bytes = &bytes[..bytes.len().min(own.credit).min(WINDOW / 4)];
-        own.credit -= bytes.len();
+        let bytes = &bytes[..count];
         drop(own);
         match &self.peer {
             Peer::Local(_) => self.send(Frame::Data(bytes)),
             Peer::Remote(trunk, id) => {
                 if !trunk.send_data(*id, bytes, &self.selector) {
-                    let mut own = lock(&self.own);
-                    own.credit = WINDOW.min(own.credit + bytes.len());
+                    lock(&self.own).return_credit(count);
                     return Err(ErrorKind::WouldBlock.into());
                 }
             }
         }
         Ok(bytes.len())
+    }
+
+    /// Writes a whole large buffer by giving it to a peer in this process. False if it has to be copied.
+    pub fn hand_over(&mut self, buffer: &mut Vec<u8>) -> bool {
+        let Peer::Local(other) = &self.peer else { return false };
+        let (credit, counting) = (lock(&self.own).take_credit(buffer.len()), Counting::begin());
+        let mut other = lock(other);
+        if credit < buffer.len()
+            || other.has_input_ended
+            || other.is_closed
+            || !other.inbox.is_empty()
+        {
+            drop(other);
+            lock(&self.own).return_credit(credit);
+            return false;
+        }
+        counting.deposit(buffer.capacity());
+        (other.inbox, other.has_received) = (std::mem::take(buffer).into(), true);
+        other.notify(Ready::Read, &self.selector);
+        true
+    }
+
+    /// Whether a handshake has shown who its peer is.
+    pub fn is_established(&self) -> bool {
+        match &self.peer {
+            Peer::Local(_) => true,
+            Peer::Remote(trunk, _) => trunk.is_open(),
+        }
     }
 
     fn send(&self, frame: Frame<'_>) {
@@ -271,9 +369,13 @@ impl Channel {
         lock(&self.own).inbox.len()
     }
 
-    /// Bytes that were written, and that a peer in this process has not read.
+    /// The memory of what was written, and what a peer in this process has not read.
     pub fn undelivered(&self) -> usize {
-        if let Peer::Local(other) = &self.peer { lock(other).inbox.len() } else { 0 }
+        if let Peer::Local(other) = &self.peer {
+            Some(&lock(other).inbox).filter(|it| !it.is_empty()).map_or(0, VecDeque::capacity)
+        } else {
+            0
+        }
     }
 
     /// Whether the peer has missed a heartbeat. Only these calls send heartbeats, so make several in each `timeout_ms`.
@@ -289,6 +391,7 @@ impl Drop for Channel {
         self.counting = self.count_memory();
         let mut own = lock(&self.own);
         (own.inbox, own.owner, own.is_closed) = (VecDeque::new(), None, true);
+        own.input_loan = None;
         drop(own);
         if let Peer::Remote(trunk, id) = &self.peer {
             trunk.forget(*id);

@@ -12,23 +12,31 @@ struct Pair {
     /// The router's end and the node's, or none in memory.
     trunks: Vec<Trunk>,
     now: MonoMs,
+    pool: Arc<Pool>,
 }
 
 impl Pair {
     fn new(has_trunk: bool) -> Pair {
+        Pair::with_pool(has_trunk, None)
+    }
+
+    fn with_pool(has_trunk: bool, pool_bytes: Option<usize>) -> Pair {
+        let pool = Arc::<Pool>::default();
+        pool.set_size(pool_bytes.unwrap_or(0));
         let (selector, now, mut trunks) = (Selector::new(|| {}), MonoMs(0), Vec::new());
         if has_trunk {
             let (mut near, far) = UnixStream::pair().unwrap();
-            let welcome = Welcome { run_id: "abc", shares_login: true };
+            let welcome = Welcome { run_id: "abc", shares_login: true, pool_bytes };
             trunks.push(Trunk::for_router(&selector));
             trunks.push(Trunk::accept(&selector, now, Stream::Unix(far), welcome));
             selector.flush();
             let mut line = [0; 64];
             let count = near.read(&mut line).unwrap();
             assert_eq!(Welcome::parse(&line[..count]), Some(welcome));
+            pool_bytes.into_iter().for_each(|bytes| trunks[0].agree_on_pools(bytes, bytes));
             trunks[0].start(now, Stream::Unix(near), None);
         }
-        Pair { selector, trunks, now }
+        Pair { selector, trunks, now, pool }
     }
 
     fn exchange(&mut self) -> Vec<Arrival> {
@@ -44,7 +52,10 @@ impl Pair {
     fn open(&mut self) -> [Channel; 2] {
         let Some(trunk) = self.trunks.first_mut() else {
             let mut node = None;
-            return [Channel::in_memory(&self.selector, |end| node = Some(end)), node.unwrap()];
+            return [
+                Channel::in_memory(&self.selector, &self.pool, |end| node = Some(end)),
+                node.unwrap(),
+            ];
         };
         let router = trunk.open(self.now, "client:1");
         let Some(Arrival::Channel(node, address)) = self.exchange().pop() else { panic!() };
@@ -58,7 +69,8 @@ impl Pair {
 fn streams_arrive_whole_beside_one_that_is_never_read() {
     let source: Vec<u8> = (0..3 * WINDOW).map(|at| (at % 251) as u8).collect();
     for seed in 0..8 {
-        let (mut pair, mut rng) = (Pair::new(seed > 1), Prng::new(seed));
+        let (mut pair, mut rng) =
+            (Pair::with_pool(seed > 1, (seed % 2 == 1).then_some(WINDOW)), Prng::new(seed));
         let mut ends: Vec<_> = (0..4).flat_map(|_| pair.open()).collect();
         ends.iter_mut().enumerate().for_each(|(at, end)| end.register(&pair.selector, at));
         let (mut sent, mut received) = ([0; 8], [0; 8]);
@@ -88,7 +100,8 @@ fn streams_arrive_whole_beside_one_that_is_never_read() {
             }
         }
         assert!((1..8).all(|at| received[at] == source.len() - (at ^ 1)), "{seed}: {received:?}");
-        assert_eq!((sent[1], ends[0].unread()), (WINDOW, WINDOW));
+        assert_eq!(sent[1], ends[0].unread());
+        assert!((WINDOW..=WINDOW + seed as usize % 2 * WINDOW / 2).contains(&sent[1]));
     }
 }
 
@@ -151,7 +164,11 @@ fn bad_frames_are_errors() {
         assert!(Frame::parse(&mut bytes).is_err(), "{bytes:?}");
     }
     for frame in [Frame::Credit(1), Frame::Data(&vec![0; WINDOW + 1]), Frame::Open("a")] {
-        assert!(lock(&Endpoint::shared(Side::Node)).apply(frame, &Selector::new(|| {})).is_err());
+        assert!(
+            lock(&Endpoint::shared(Side::Node, Some(&Arc::default()), &Arc::default()))
+                .apply(frame, &Selector::new(|| {}))
+                .is_err()
+        );
     }
     let login = Frame::Login { user: b"u", password: b"p" };
     let frames = [
@@ -172,4 +189,34 @@ fn bad_frames_are_errors() {
         bytes[at] ^= 1 << rng.below(8);
         fuzz(&bytes);
     }
+}
+
+#[test]
+fn busy_channels_share_a_pool_and_repay_it() {
+    for mut pair in [false, true].map(|it| Pair::with_pool(it, Some(4 * WINDOW))) {
+        let [mut read, mut closed, mut third, mut fourth] = [(); 4].map(|()| pair.open());
+        let mut windows = |[router, node]: &mut [Channel; 2]| {
+            for _ in 0..50 {
+                pair.exchange();
+                _ = node.write(&[0; WINDOW / 4]);
+            }
+            router.unread() / WINDOW
+        };
+        assert_eq!([&mut read, &mut closed, &mut third].map(&mut windows), [3, 3, 1]);
+        read[0].read_to(&mut Vec::new(), usize::MAX).unwrap();
+        drop(closed);
+        assert_eq!([&mut third, &mut fourth].map(windows), [3, 3]);
+    }
+}
+
+#[test]
+fn a_large_buffer_changes_hands_in_memory() {
+    let [mut router, mut node] = Pair::with_pool(false, Some(8 * WINDOW)).open();
+    let (mut reply, mut input) = (vec![7; 4 * WINDOW], Vec::new());
+    let address = reply.as_ptr();
+    assert!(node.hand_over(&mut reply) && !node.hand_over(&mut vec![8; LARGE_BYTES]));
+    assert_eq!(
+        (router.read_to(&mut input, usize::MAX).unwrap(), input.as_ptr()),
+        (4 * WINDOW, address)
+    );
 }

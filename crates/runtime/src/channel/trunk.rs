@@ -2,7 +2,7 @@
 
 use super::frame::{Frame, PAYLOAD_MAX, Violation};
 use super::handshake::Welcome;
-use super::{Channel, Endpoint, Peer, Ready, Selector, SharedEndpoint, Side, lock};
+use super::{Channel, Endpoint, Peer, Pool, Ready, Selector, SharedEndpoint, Side, lock};
 use crate::stream::Stream;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -58,6 +58,8 @@ pub(super) struct Core {
     channels: Mutex<BTreeMap<u32, SharedEndpoint>>,
     output: Mutex<Output>,
     heartbeat: Mutex<Heartbeat>,
+    input_pool: Arc<Pool>,
+    output_pool: Arc<Pool>,
 }
 
 impl Core {
@@ -123,6 +125,10 @@ impl Core {
         }
     }
 
+    pub fn is_open(&self) -> bool {
+        lock(&self.output).is_open
+    }
+
     pub fn forget(&self, id: u32) {
         lock(&self.channels).remove(&id);
     }
@@ -172,8 +178,16 @@ impl Trunk {
         welcome: Welcome<'_>,
     ) -> Trunk {
         let trunk = Trunk::new(Side::Node, selector);
+        trunk.core.input_pool.set_size(welcome.pool_bytes.unwrap_or(0));
         trunk.begin(now, stream, welcome.encode().into_bytes());
         trunk
+    }
+
+    /// Takes the size of the pool in the node's welcome, and tells it the router's.
+    pub fn agree_on_pools(&self, node_bytes: usize, own_bytes: usize) {
+        self.core.output_pool.set_size(node_bytes);
+        self.core.input_pool.set_size(own_bytes);
+        self.core.send(0, Frame::Pool(own_bytes as u32), &self.selector);
     }
 
     /// The node has sent its welcome. The user and password also apply to the channels that wait.
@@ -197,7 +211,7 @@ impl Trunk {
 
     /// Opens a channel for a client with this [printable](super::printable) address, and asks for a sign of life.
     pub fn open(&mut self, now: MonoMs, client: &str) -> Channel {
-        let (endpoint, mut channels) = (Endpoint::shared(Side::Router), lock(&self.core.channels));
+        let (endpoint, mut channels) = (self.endpoint(), lock(&self.core.channels));
         self.last_id = self.last_id.wrapping_add(1);
         while channels.contains_key(&self.last_id) {
             self.last_id = self.last_id.wrapping_add(1);
@@ -207,6 +221,10 @@ impl Trunk {
         self.core.send(self.last_id, Frame::Open(client), &self.selector);
         self.core.probe(now, 0, &self.selector);
         self.channel(self.last_id, endpoint)
+    }
+
+    fn endpoint(&self) -> SharedEndpoint {
+        Endpoint::shared(self.side, Some(&self.core.input_pool), &self.core.output_pool)
     }
 
     fn channel(&self, id: u32, endpoint: SharedEndpoint) -> Channel {
@@ -247,11 +265,12 @@ impl Trunk {
             match (frame, channels.get(&id)) {
                 (Frame::Ping, _) => is_asked = true,
                 (Frame::Pong, _) => {}
+                (Frame::Pool(bytes), _) => self.core.output_pool.set_size(bytes as usize),
                 (Frame::Login { user, password }, _) if self.side == Side::Node => {
                     arrivals.push(Arrival::Login(user.into(), password.into()));
                 }
                 (Frame::Open(client), None) if self.side == Side::Node => {
-                    let endpoint = Endpoint::shared(Side::Node);
+                    let endpoint = self.endpoint();
                     channels.insert(id, Arc::clone(&endpoint));
                     arrivals.push(Arrival::Channel(self.channel(id, endpoint), client.into()));
                 }

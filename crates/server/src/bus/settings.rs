@@ -92,7 +92,7 @@ impl Fetcher {
         if state.committed().is_none_or(|image| image.version() != version) {
             let mut needs = Dependency::default();
             if gate.is_on() {
-                gate.add_write(&mut needs.copies, node.log());
+                gate.add_write(&mut needs.copies, node.log(), node.now().mono().0);
             }
             let (image, term) = (shards::logged_image(node), needs.copies);
             let is_lost = || node.is_replica() || gate.discards(term);

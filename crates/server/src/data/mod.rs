@@ -48,6 +48,7 @@ use os::mpsc::channel;
 use os::sys;
 use os::time::{Duration, Instant};
 use replication::{Log, MasterSide, ReplId, ReplicaLink};
+use runtime::balance::Policy;
 use runtime::{Handle, Instance, Role, Signal};
 pub use snapshot::digest::Digest;
 use snapshot::digest::Digests;
@@ -230,7 +231,9 @@ fn build(
         ReplicaLink::new(Arc::clone(&log), replica_options(&config), Prng::new(random_seed()));
     node.repl().install(master, link, Box::new(ReplicationDriver(Arc::clone(&tools))));
 
-    let shared = Shared::new(node, tools.file.container.is_some())?;
+    let is_sync = node.settings().config.replication_mode == config::ReplicationMode::Sync;
+    let policy = if is_sync || tools.supervisor.is_some() { Policy::Fewest } else { Policy::All };
+    let shared = Shared::new(node, tools.file.container.is_some(), policy)?;
     let node = Arc::clone(&shared.node);
     tools.attach(&shared);
     title::show(&config, false, tools.file.path.as_deref());

@@ -169,7 +169,12 @@ impl Conn {
     pub fn is_stopped(&self) -> bool {
         self.closing
             || !matches!(self.session.state(), State::Ready)
-            || self.output.has_gated_replies()
+            || self.output.holds_requests()
+    }
+
+    /// True while it is stopped, or a reply of it waits at the gate.
+    pub fn is_waiting(&self) -> bool {
+        self.is_stopped() || self.output.has_gated_replies()
     }
 
     /// True if it is stopped and has sent enough ahead. Who waits for elements is read on: its end must be seen, or
@@ -199,7 +204,7 @@ impl Conn {
     pub fn idle_ms(&mut self, now_ms: u64) -> u64 {
         let session = &self.session;
         let listens = session.subscriptions() > 0 || session.is_replica || session.is_monitor;
-        if std::mem::take(&mut self.was_served) || listens || (self.is_stopped() && !self.closing) {
+        if std::mem::take(&mut self.was_served) || listens || (self.is_waiting() && !self.closing) {
             self.served_at = now_ms;
         }
         now_ms.saturating_sub(self.served_at.max(session.info.last_active.load(Relaxed)))
@@ -251,7 +256,11 @@ impl Conn {
 
     /// The same for the bytes of a buffer, which is left empty. Of many no socket takes much at once: the buffer itself is kept.
     pub fn send_from(&mut self, buffer: &mut Vec<u8>) -> Flush {
-        if buffer.len() > COPIED_MAX && self.output.is_empty() {
+        if self.output.is_empty() && self.stream.hand_over(buffer) {
+            return Flush::Done;
+        }
+        let copied_max = if self.routed.is_some() { runtime::channel::WINDOW } else { COPIED_MAX };
+        if buffer.len() > copied_max && self.output.is_empty() {
             buffer.shrink_to_fit();
             self.output.append_owned(std::mem::take(buffer));
             return self.flush();

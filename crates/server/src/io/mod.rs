@@ -6,7 +6,6 @@
 //! costs little.
 
 pub mod addr;
-pub mod balance;
 pub mod conn;
 pub mod gather;
 pub mod leftovers;

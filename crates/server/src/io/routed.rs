@@ -3,7 +3,7 @@
 use super::addr;
 use super::stream::Stream;
 use super::worker::{NewConn, Shared};
-use runtime::channel::{Channel, LocalNode};
+use runtime::channel::{Channel, LocalNode, Pool};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
@@ -57,7 +57,16 @@ impl NewConn {
     }
 }
 
+/// The size of the pools from which this node's channels borrow.
+pub(super) fn pool_bytes(node: &node::Node) -> usize {
+    Pool::size_for(node.settings().memory.data)
+}
+
 impl LocalNode for Shared {
+    fn pool(&self) -> &Arc<Pool> {
+        &self.pool
+    }
+
     fn run_id(&self) -> &str {
         self.node.run_id()
     }

@@ -17,7 +17,7 @@ mod secure;
 mod standby;
 mod trunks;
 
-use self::moves::{Counted, Moves, Watcher};
+use self::moves::Moves;
 use self::parking::Parking;
 use self::requests::{Ahead, Round};
 use self::standby::Standby;
@@ -38,6 +38,7 @@ use replication::commit::{Dependency, Rounds};
 use replication::{ConnId, MasterInput, Position};
 use resp::Reply;
 use runtime::Instance;
+use runtime::balance::{Counted, Policy};
 use runtime::tls::Tls;
 use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,11 +91,11 @@ pub struct Handover {
 
 impl Handover {
     /// For so many workers.
-    pub fn new(workers: usize) -> Handover {
+    pub fn new(workers: usize, policy: Policy) -> Handover {
         Handover {
             queues: (0..workers).map(|_| Mutex::default()).collect(),
             loads: (0..workers).map(|_| AtomicUsize::new(0)).collect(),
-            moves: Moves::new(workers),
+            moves: Moves::new(workers, policy),
             trunks: AllTrunks::default(),
             aliases: Arc::default(),
         }
@@ -133,6 +134,8 @@ pub struct Shared {
     pub in_container: bool,
     /// Ways to give sockets to workers.
     pub handover: Handover,
+    /// What channels in memory borrow from.
+    pub pool: Arc<runtime::channel::Pool>,
     /// Snapshots on their way to replicas.
     pub queues: SnapshotQueues,
     /// New listening sockets for the first worker, which take the place of others of their kind
@@ -150,11 +153,12 @@ pub struct Shared {
 
 impl Shared {
     /// For a node of the caller's instance. It reads the certificates.
-    pub fn new(node: Node, in_container: bool) -> Result<Arc<Shared>, String> {
+    pub fn new(node: Node, in_container: bool, policy: Policy) -> Result<Arc<Shared>, String> {
         let shared = Arc::new(Shared {
             instance: Instance::current(),
             in_container,
-            handover: Handover::new(node.workers()),
+            handover: Handover::new(node.workers(), policy),
+            pool: Arc::default(),
             queues: SnapshotQueues::default(),
             new_listeners: Mutex::default(),
             listening: listen::Listening::default(),
@@ -227,8 +231,7 @@ pub struct EventLoop {
     idle_us: u64,
     /// Belongs to the thread that has the loop.
     counted: Counted,
-    /// The first worker's: how all are doing.
-    watcher: Option<Box<Watcher>>,
+
     /// Number of serving workers that the connections were spread for.
     active_seen: usize,
     /// The busy time of all workers at the last housekeeping.
@@ -247,8 +250,7 @@ impl EventLoop {
         listeners: Vec<Listener>,
     ) -> std::io::Result<EventLoop> {
         worker.mode = node::Mode::EventLoop;
-        let workers = shared.handover.loads.len();
-        let watcher = if worker.index == 0 { Watcher::new(workers) } else { None };
+        let active_seen = shared.handover.moves.active();
         let mut this = EventLoop {
             trunks: Trunks::new(&shared.node, worker.index),
             shared,
@@ -277,8 +279,7 @@ impl EventLoop {
             turn_began_us: 0,
             idle_us: 0,
             counted: Counted::default(),
-            watcher,
-            active_seen: workers,
+            active_seen,
             busy_seen_us: 0,
             gather: Gather::new(),
             rounds: Rounds::default(),

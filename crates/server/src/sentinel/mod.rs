@@ -130,7 +130,7 @@ fn build(
     let control = Control::new(Arc::clone(&disk), inbox.clone());
     let node = node(&config, mailbox, Arc::clone(&system), control.clone());
     crate::data::memory::read_limit(&node);
-    let shared = Shared::new(node, file.container.is_some())?;
+    let shared = Shared::new(node, file.container.is_some(), runtime::balance::Policy::All)?;
     let (node, now) = (Arc::clone(&shared.node), shared.node.now());
     control.attach(&shared);
     system.note_startup_memory();

@@ -79,6 +79,22 @@ impl Counting {
         }
         Counting(was_uncounted)
     }
+
+    /// This thread gives a byte buffer of its own to counted threads.
+    pub fn deposit(&self, capacity: usize) {
+        add(self.uncounted_size(capacity));
+    }
+
+    /// This thread takes one of theirs.
+    pub fn withdraw(&self, capacity: usize) {
+        add(self.uncounted_size(capacity).wrapping_neg());
+    }
+
+    fn uncounted_size(&self, capacity: usize) -> usize {
+        let layout =
+            std::alloc::Layout::array::<u8>(capacity).ok().filter(|_| self.0 && capacity > 0);
+        layout.map_or(0, |layout| crate::class_size(super::stepped(layout).size()))
+    }
 }
 
 impl Drop for Counting {

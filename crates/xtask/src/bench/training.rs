@@ -56,6 +56,11 @@ fn send(port: u16, kinds: &[Kind]) -> Result<()> {
 
 fn applications(port: u16) -> Result<()> {
     mixes::sessions(port, 2 * REQUESTS, 1)?;
+    mixes::transactions(port, 100, 1)?;
+    mixes::pages(port, 500, 1)?;
+    mixes::large_sets(1, 100_000)(port, 100, 1)?;
+    mixes::large_gets(1_000_000)(port, 100, 1)?;
+    mixes::messages(port, 100, &mut mixes::subscribers(port, 50, "news")?, Duration::ZERO)?;
     mixes::celery(port, REQUESTS / 2, 1).map(drop)
 }
 

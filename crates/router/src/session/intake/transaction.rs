@@ -1,21 +1,23 @@
-//! Sends MULTI to EXEC in one round trip when all of it has arrived, over a Sentinel group.
+//! Pipelines whole transactions, so that they share rounds with their neighbors.
 //!
-//! That needs a replay session. Without one, MULTI goes alone: if the master has already failed, the transaction is then known not to
-//! have run, and can be sent to the next.
+//! That needs a replay session, in which a node runs nothing after a refusal. Without one, MULTI goes alone: if the master has already
+//! failed, the transaction is then known not to have run, and can be sent to the next.
 //!
-//! A node that refuses MULTI runs the following commands one by one, as it would for a direct client. So each counts as what it is,
-//! perhaps a write, until MULTI has succeeded. From then on the session is in the same state as if MULTI had gone alone.
+//! A node that refuses MULTI runs the following commands one by one, as it would for a direct client. So in a group each counts as what
+//! it is, perhaps a write, until MULTI has succeeded. From then on the session is in the same state as if MULTI had gone alone.
 
-use super::publishes;
-use crate::cluster::Merge;
+use super::{ARGUMENT_BYTES, publishes};
+use crate::cluster::{self, transaction};
 use crate::command::{self, Command, Kind};
 use crate::frame;
-use crate::session::queue::{Completion, Finish, Traits, WINDOW};
+use crate::replay::Status;
+use crate::session::link::Expected;
+use crate::session::queue::{Finish, Traits, WINDOW};
 use crate::session::state::ReplyMode;
 use crate::session::{Context, HIGH_WATER, Session};
 use resp::{Args, Decoded, Decoder, Limits};
 
-/// Calls `each` for the commands up to EXEC, and returns their length. `None` if one is missing, or needs its own turn.
+/// Calls `each` for the commands from MULTI to EXEC, and returns their length. `None` if one is missing, or needs its own turn.
 fn walk(
     decoder: &mut Decoder,
     input: &[u8],
@@ -23,14 +25,19 @@ fn walk(
 ) -> Option<usize> {
     let (input, mut end) = (&input[..input.len().min(HIGH_WATER)], 0);
     let limits = Limits { authenticated: true, ..Limits::default() };
-    for _ in 1..WINDOW {
+    for _ in 0..WINDOW {
         let Ok(Decoded::Request { consumed }) = decoder.decode(&input[end..], &limits) else {
             break;
         };
         let args = decoder.args(&input[end..]);
         let command = command::find(&args);
-        let is_simple = matches!(command.kind, Kind::Plain | Kind::Script | Kind::Exec);
-        if !is_simple || command.may_block(&args) || !each(command, &args) {
+        let is_simple = match command.kind {
+            Kind::Multi => end == 0 && args.len() == 1,
+            Kind::Exec => args.len() == 1,
+            Kind::Plain | Kind::Script => !command.may_block(&args) && !command.tells_id(),
+            _ => false,
+        };
+        if !is_simple || !each(command, &args) {
             break;
         }
         end += consumed;
@@ -43,56 +50,145 @@ fn walk(
 }
 
 impl Session {
-    /// Whether the first request is a MULTI that has yet to open a transaction.
-    #[inline]
-    pub(in crate::session) fn is_opening_transaction(&self) -> bool {
-        !self.queue.is_empty()
-            && self.queue[self.queue.numbers().start].traits.kind == Kind::Multi
-            && self.state.transaction.is_none()
+    /// Whether a command that changes the state may have others before and after it.
+    pub(super) fn may_pipeline_state(&self, cx: &Context) -> bool {
+        !self.needs_login() && self.links.iter().any(|link| link.protects_writes(cx))
     }
 
-    /// Such a MULTI was just queued. Queues the rest of its transaction if `input` starts with it, and returns its length.
+    /// Whether such a command has yet to be delivered. The node's state may then be ahead of the session's.
+    #[inline]
+    pub(in crate::session) fn has_pending_state(&self) -> bool {
+        self.queue.numbers().start < self.state_settled_at
+    }
+
+    /// Whether this request is an EXEC that may end a transaction.
+    #[inline]
+    pub(in crate::session) fn commits(&self, number: usize) -> bool {
+        self.queue[number].traits.kind == Kind::Exec
+            && (self.state.transaction.is_some()
+                || (self.queue.numbers().start + 1..self.state_settled_at).contains(&number))
+    }
+
+    /// `input` starts with MULTI. Queues the transaction if all of it is there, and returns its length.
     pub(super) fn take_transaction(
         &mut self,
         cx: &Context,
         decoder: &mut Decoder,
         input: &[u8],
-    ) -> usize {
-        let is_plain = !cx.settings.is_cluster
-            && self.links.first().is_some_and(|link| link.lease.is_some())
+    ) -> Option<usize> {
+        let is_plain = !self.is_tunnel
+            && self.state.transaction.is_none()
             && self.state.reply_mode == ReplyMode::On
-            && self.state.caching.is_none();
+            && !self.state.is_resp2_subscriber();
+        if !is_plain || !self.may_pipeline_state(cx) {
+            return None;
+        }
         let mut exec = Traits { kind: Kind::Exec, uses_database: true, ..Traits::LOCAL };
-        let survey = |command: &Command, args: &Args<'_>| {
+        let (mut count, mut changes_scripts) = (0, false);
+        let len = walk(decoder, input, |command, args| {
+            count += 1;
             exec.is_write |= command.is_write();
             exec.publishes |= publishes(command);
             exec.runs_script |= command.kind == Kind::Script;
-            command.kind != Kind::Script || self.prepare_scripts(cx, command, args).is_some()
-        };
-        if !is_plain || walk(decoder, input, survey).is_none() {
-            return 0;
+            command.kind != Kind::Script
+                || self.prepare_scripts(cx, command, args).map(|it| changes_scripts |= it).is_some()
+        })?;
+        match (cx.settings.is_cluster, changes_scripts) {
+            (false, false) => self.queue_for_group(decoder, input, exec, count),
+            (false, true) => {
+                self.queue_for_group(decoder, input, exec, 0);
+                self.scripts.settled_at = self.state_settled_at;
+            }
+            (true, false) if self.state.watch.is_none() => {
+                self.queue_for_shard(cx, decoder, input, exec)?
+            }
+            (true, _) => return None,
         }
-        let taken = walk(decoder, input, |command, args| {
-            cx.stats.requests.increment();
+        cx.stats.requests.set(cx.stats.requests.get() + count as u64);
+        Some(len)
+    }
+
+    fn queue_for_group(
+        &mut self,
+        decoder: &mut Decoder,
+        input: &[u8],
+        exec: Traits,
+        mut span: usize,
+    ) {
+        walk(decoder, input, |command, args| {
             let traits = if command.kind == Kind::Exec { exec } else { self.traits(command, args) };
-            let change = Some((command, args.to_owned_args()));
-            let finish = Finish::Complete(Box::new(Completion { merge: Merge::First, change }));
+            let finish = Finish::Step { command, span: std::mem::take(&mut span) };
             match args.encoded() {
                 Some(bytes) => self.queue.push(traits, None, bytes, 1, finish),
                 None => self.queue.push(traits, None, &frame::command(args.iter()), 1, finish),
             }
             true
         });
-        taken.unwrap_or(0)
+        self.state_settled_at = self.queue.numbers().end;
+    }
+
+    /// The transaction becomes one request, and never enters the state. `None` if it has an error or needs several shards.
+    fn queue_for_shard(
+        &mut self,
+        cx: &Context,
+        decoder: &mut Decoder,
+        input: &[u8],
+        exec: Traits,
+    ) -> Option<()> {
+        let (database, mut queued) = (self.database(cx), Vec::new());
+        walk(decoder, input, |command, args| {
+            if command.kind.is_queued() {
+                queued.push((command, args.to_owned_args()));
+            }
+            args.len() * ARGUMENT_BYTES <= cx.settings.held_bytes_max
+                && cluster::check(database, command, args).is_ok()
+        })?;
+        let plan = transaction::plan(self.scope(cx), &queued, None, false).ok()?;
+        let opening = [frame::OK, &frame::QUEUED.repeat(queued.len())].concat();
+        self.queue.push_reply(Traits::LOCAL, &opening, Finish::Relay);
+        self.enqueue(exec, plan, None);
+        Some(())
     }
 
     /// MULTI has succeeded, so the node only queues the commands that came with it.
     pub(in crate::session) fn mark_queued(&mut self) {
         for number in self.queue.numbers() {
             let traits = &mut self.queue[number].traits;
+            if traits.kind == Kind::Exec {
+                return;
+            }
             if traits.kind.is_queued() {
                 *traits = Traits { kind: Kind::Plain, ..Traits::LOCAL };
             }
         }
+    }
+
+    /// If `input` starts with all replies of the next transaction, and none is an error, delivers them and returns their length.
+    /// That saves building up a state which EXEC ends at once.
+    #[inline]
+    pub(in crate::session) fn relay_transaction(
+        &mut self,
+        cx: &Context,
+        at: usize,
+        input: &[u8],
+    ) -> Option<usize> {
+        let first = self.has_pending_state().then_some(self.queue.numbers().start)?;
+        let Finish::Step { span: span @ 2.., .. } = self.queue[first].finish else { return None };
+        let (link, last) = (&mut self.links[at], first + span - 1);
+        let awaits = |index| matches!(link.expected.get(index), Some(Expected::Request { number, .. }) if *number == first + index);
+        let rest = input.strip_prefix(frame::OK).filter(|_| awaits(0) && awaits(span - 1))?;
+        let rest = (2..span).try_fold(rest, |rest, _| rest.strip_prefix(frame::QUEUED))?;
+        let results = frame::frames(rest).next().filter(|results| results[0] == b'*')?;
+        let len = input.len() - rest.len() + results.len();
+        self.output.extend(&input[..len]);
+        link.expected.drain(..span);
+        link.lease.iter_mut().for_each(|lease| lease.received += len);
+        (link.framer, link.is_watching, self.state.watch, self.held_since) = Default::default();
+        for number in first..=last {
+            self.queue[number].finish = Finish::Relay;
+            self.queue.set_status(number, Status::Answered);
+        }
+        self.answered(cx, at, last);
+        Some(len)
     }
 }

@@ -86,7 +86,7 @@ impl EventLoop {
         let mut done = Vec::new();
         for (at, conn) in self.conns.iter_mut().filter(|(_, conn)| conn.session.is_carried) {
             let has_more =
-                conn.is_stopped() || conn.session.multi.is_some() || !conn.input.is_empty();
+                conn.is_waiting() || conn.session.multi.is_some() || !conn.input.is_empty();
             if carries && has_more && !conn.session.is_held() {
                 self.is_carrying = true;
             } else {

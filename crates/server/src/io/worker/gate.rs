@@ -27,7 +27,7 @@ impl EventLoop {
             if !conn.output.is_gated() {
                 self.gated.push(at);
             }
-            conn.output.gate_replies(needs);
+            conn.output.gate_replies(needs, self.shared.node.may_run_ahead(&self.worker, &needs));
         }
     }
 

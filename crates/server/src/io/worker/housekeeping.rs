@@ -15,7 +15,7 @@ const REST_MS: u64 = 900;
 const RESTING_CONNS_MAX: usize = 8;
 
 fn needs_watching(conn: &Conn) -> bool {
-    conn.is_stopped()
+    conn.is_waiting()
         || conn.pending_output() > 0
         || !conn.input.is_empty()
         || conn.stream.is_handshaking()
@@ -30,7 +30,7 @@ impl EventLoop {
         // A master's first worker keeps time for the balancer and for routers' sessions.
         let keeps_time = self.worker.index == 0
             && !node.is_replica()
-            && (self.watcher.is_some() || node.replay().is_in_use());
+            && (self.shared.handover.moves.active() > 1 || node.replay().is_in_use());
         let may_rest = !keeps_time
             && self.worker.settings.config.timeout == 0
             && self.watched.len() <= RESTING_CONNS_MAX

@@ -242,7 +242,7 @@ impl EventLoop {
             if !conn.output.is_gated() {
                 self.gated.push(at);
             }
-            conn.output.gate_replies(needs);
+            conn.output.gate_replies(needs, self.shared.node.may_run_ahead(&self.worker, &needs));
         }
         bump(&self.worker.stats.net_output, sent.len() as u64);
         bump(&conn.session.info.net_out, sent.len() as u64);

@@ -3,129 +3,35 @@
 //! Only a connection that nothing hangs on is moved: no request half read or waiting, no reply on
 //! its way, no subscription, no transaction. A message to it that comes to the worker that it has
 //! left is sent on. Replies at the gate go along: under `appendfsync always` a busy writer is hardly ever without them.
-//! So does a replica that follows the log: left behind, it would cost two wakeups of threads for each batch of writes.
+//! Replicas that follow the log all go to the first worker: elsewhere each would cost two wake-ups for each batch of writes.
 
 use super::EventLoop;
-use crate::io::balance::{Balancer, WINDOW_MS, Window};
 use crate::io::conn::Conn;
+use node::Message;
 use node::connection::State;
-use node::{Message, Node, Worker};
-use os::sys;
+use runtime::balance::{Load, Policy, WINDOW_MS};
+
 use std::sync::PoisonError;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A window in which all workers together were busy for less than this is not measured.
 const IDLE_US: u64 = 2000;
-/// A thread reads its times at most this often, us.
-const READ_EVERY_US: u64 = 5000;
-
-/// What one worker says of itself: nanoseconds since its start.
-#[derive(Default)]
-pub(super) struct Pulse {
-    ran: AtomicU64,
-    waited: AtomicU64,
-}
-
-/// How much of one thread's time is in its worker's [`Pulse`].
-///
-/// Contention for a stripe moves the loop from thread to thread many times in a window. Each of them has to add its time, or the
-/// worker looks idle just when merging would help most.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Counted {
-    at_us: u64,
-    ran: u64,
-    waited: u64,
-}
-
-impl Counted {
-    /// Adds what the thread has used since its last call. `read` returns its totals.
-    fn add_to(&mut self, pulse: &Pulse, now_us: u64, read: impl FnOnce() -> (u64, u64)) {
-        if now_us < self.at_us + READ_EVERY_US {
-            return;
-        }
-        let (ran, waited) = read();
-        pulse.ran.fetch_add(ran.saturating_sub(self.ran), Ordering::Relaxed);
-        pulse.waited.fetch_add(waited.saturating_sub(self.waited), Ordering::Relaxed);
-        *self = Counted { at_us: now_us, ran, waited };
-    }
-}
-
-/// The first worker's view of all.
-pub(super) struct Watcher {
-    balancer: Balancer,
-    last: Seen,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Seen {
-    at_us: u64,
-    requests: u64,
-    ran: u64,
-    waited: u64,
-    idle_ms: u64,
-}
-
-impl Watcher {
-    /// For so many workers; none if there is nothing to choose.
-    pub(super) fn new(workers: usize) -> Option<Box<Watcher>> {
-        (workers > 1)
-            .then(|| Box::new(Watcher { balancer: Balancer::new(workers), last: Seen::default() }))
-    }
-
-    /// As [`Watcher::look`] for an idle window. The next one finds no idle cores, so it starts no trial.
-    fn skip(&mut self, now_us: u64) -> usize {
-        (self.last.at_us, self.last.idle_ms) = (now_us, u64::MAX);
-        self.balancer.step(now_us / 1000, Window::default())
-    }
-
-    /// Number of workers that are to serve from now on.
-    fn look(&mut self, node: &Node, pulses: &[Pulse], worker: &Worker) -> usize {
-        let now_us = worker.now.mono_us;
-        let sum = |of: fn(&Pulse) -> &AtomicU64| {
-            pulses.iter().map(|pulse| of(pulse).load(Ordering::Relaxed)).sum::<u64>()
-        };
-        let seen = Seen {
-            at_us: now_us,
-            requests: node.stats().total_commands(),
-            ran: sum(|pulse| &pulse.ran),
-            waited: sum(|pulse| &pulse.waited),
-            idle_ms: sys::idle_time_of_all_cores(),
-        };
-        let last = std::mem::replace(&mut self.last, seen);
-        let seconds = seen.at_us.saturating_sub(last.at_us) as f64 / 1e6;
-        let ran = seen.ran.saturating_sub(last.ran) as f64 / 1e9;
-        let waited = seen.waited.saturating_sub(last.waited) as f64 / 1e9;
-        if last.at_us == 0 || seconds <= 0.0 {
-            return self.balancer.step(now_us / 1000, Window::default());
-        }
-        let window = Window {
-            // CONFIG RESETSTAT makes one window a quiet one.
-            rate: seen.requests.saturating_sub(last.requests) as f64 / seconds,
-            busy: ran / seconds,
-            waited: if waited > 0.0 { waited / (ran + waited) } else { 0.0 },
-            idle: seen.idle_ms.saturating_sub(last.idle_ms) as f64 / 1e3 / seconds,
-            has_syncs: worker.gates_reads,
-        };
-        self.balancer.step(now_us / 1000, window)
-    }
-}
 
 /// Which workers serve, and connections on their way to another.
 pub(super) struct Moves {
-    /// The first so many workers serve.
-    active: AtomicUsize,
+    pub(super) load: Load,
     /// Set by hand, 0 if not.
     forced: AtomicUsize,
-    pulses: Vec<Pulse>,
+
     queues: Vec<std::sync::Mutex<Vec<Conn>>>,
 }
 
 impl Moves {
-    pub(super) fn new(workers: usize) -> Moves {
+    pub(super) fn new(workers: usize, policy: Policy) -> Moves {
         Moves {
-            active: AtomicUsize::new(workers),
+            load: Load::new(workers, policy),
             forced: AtomicUsize::new(0),
-            pulses: (0..workers).map(|_| Pulse::default()).collect(),
+
             queues: (0..workers).map(|_| std::sync::Mutex::default()).collect(),
         }
     }
@@ -133,15 +39,8 @@ impl Moves {
     /// Workers that serve.
     pub(super) fn active(&self) -> usize {
         match self.forced.load(Ordering::Relaxed) {
-            0 => self.active.load(Ordering::Relaxed),
+            0 => self.load.active(),
             forced => forced.min(self.queues.len()),
-        }
-    }
-
-    /// Adds the calling thread's time to that of its worker.
-    pub(super) fn count_thread(&self, worker: usize, counted: &mut Counted, now_us: u64) {
-        if self.pulses.len() > 1 {
-            counted.add_to(&self.pulses[worker], now_us, sys::time_on_and_off_cores);
         }
     }
 
@@ -157,25 +56,36 @@ impl EventLoop {
     pub(super) fn balance(&mut self) {
         const _: () = assert!(WINDOW_MS == super::HOUSEKEEPING_MS);
         let moves = &self.shared.handover.moves;
-        if moves.pulses.len() < 2 {
+        if moves.queues.len() < 2 {
             return;
         }
         let workers = self.shared.node.stats().workers();
         let busy_us: u64 =
             workers.iter().map(|stats| stats.cycle_usec.load(Ordering::Relaxed)).sum();
-        if busy_us.wrapping_sub(std::mem::replace(&mut self.busy_seen_us, busy_us)) < IDLE_US {
-            // Reading the kernel's figures would cost more than the work itself.
-            if let Some(watcher) = &mut self.watcher {
-                moves.active.store(watcher.skip(self.worker.now.mono_us), Ordering::Relaxed);
-            }
-            return self.move_conns();
+        // Reading the kernel's figures would cost more than the work itself.
+        let is_idle =
+            busy_us.wrapping_sub(std::mem::replace(&mut self.busy_seen_us, busy_us)) < IDLE_US;
+        let (index, now_us) = (self.worker.index, self.worker.now.mono_us);
+        if !is_idle {
+            moves.load.count_thread(index, &mut self.counted, now_us);
         }
-        moves.count_thread(self.worker.index, &mut self.counted, self.worker.now.mono_us);
-        if let Some(watcher) = &mut self.watcher {
-            let active = watcher.look(&self.shared.node, &moves.pulses, &self.worker);
-            moves.active.store(active, Ordering::Relaxed);
+        match (index, is_idle) {
+            (0, true) => moves.load.skip_window(now_us),
+            (0, false) => moves.load.end_window(
+                now_us,
+                self.shared.node.stats().total_commands(),
+                self.worker.gates_reads,
+            ),
+            _ => self.move_feeds(),
         }
         self.move_conns();
+    }
+
+    fn move_feeds(&mut self) {
+        let movable = |at: &usize| may_move(&self.conns[*at]) && !self.conns[*at].output.is_gated();
+        Vec::from_iter(self.feeds.iter().copied().filter(movable))
+            .into_iter()
+            .for_each(|at| self.give_away(at, 0));
     }
 
     /// Gives away connections of which this worker has more than its share.
@@ -187,9 +97,13 @@ impl EventLoop {
         }
         let total: usize = handover.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum();
         let share = if self.worker.index < active { total.div_ceil(active) } else { 0 };
-        let surplus = self.conns.len().saturating_sub(share);
-        let movable: Vec<usize> =
-            self.conns.iter().filter(|(_, conn)| may_move(conn)).map(|(at, _)| at).collect();
+        let surplus = self.conns.len().saturating_sub(share.max(self.feeds.len()));
+        let movable: Vec<usize> = self
+            .conns
+            .iter()
+            .filter(|(_, conn)| conn.feed.is_none() && may_move(conn))
+            .map(|(at, _)| at)
+            .collect();
         // Those that are busy now are looked at again in the next window.
         if movable.len() >= surplus {
             self.active_seen = active;
@@ -282,21 +196,4 @@ fn may_move(conn: &Conn) -> bool {
         && !conn.unsent
         && conn.input.is_empty();
     plain && idle
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_worker_has_the_time_of_all_threads_that_had_its_loop() {
-        let (pulse, mut threads) = (Pulse::default(), [Counted::default(); 3]);
-        for turn in 1..=30 {
-            // Each thread runs for 7 ns and waits for 2 in each of its turns.
-            let own_turns = u64::div_ceil(turn, 3);
-            let totals = || (7 * own_turns, 2 * own_turns);
-            threads[turn as usize % 3].add_to(&pulse, turn * READ_EVERY_US, totals);
-        }
-        assert_eq!((pulse.ran.into_inner(), pulse.waited.into_inner()), (210, 60));
-    }
 }

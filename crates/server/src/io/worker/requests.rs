@@ -8,6 +8,7 @@
 
 use super::{EventLoop, READ_BYTES, REPLY_FLUSH_BYTES, SLICE_US, bump, trunks};
 use crate::io::conn::{Conn, Flush};
+use crate::io::stream::Stream;
 use node::connection::{BlockedOn, ParkReason};
 use node::{Mode, Next, Node, Prepared, Session, Stray, Worker};
 use replication::{ConnId, MasterInput};
@@ -19,6 +20,8 @@ use std::sync::atomic::Ordering;
 /// Requests that are prepared together, about. Their cache lines have to stay in the first-level
 /// cache until they run.
 const AHEAD: usize = 32;
+/// The most bytes that one read adds to a connection's own buffer.
+const LARGE_READ_BYTES: usize = 8 * READ_BYTES;
 
 /// Connections whose replies leave after one write to the append-only file. A write costs more than a
 /// hundred small commands, so it pays to let a few collect.
@@ -119,7 +122,8 @@ impl EventLoop {
             self.yielding.insert(at);
             return;
         }
-        if conn.input.is_empty() {
+        if conn.input.is_empty() && conn.stream.channel().is_none_or(|it| it.unread() <= READ_BYTES)
+        {
             self.read_to_round(at);
         } else {
             self.read_to_conn(at);
@@ -340,7 +344,7 @@ impl EventLoop {
             gated.push(at);
         }
         conn.session.info.omem.store(conn.pending_output() as u64, Ordering::Relaxed);
-        if conn.leaving && used == bytes.len() && !conn.is_stopped() {
+        if conn.leaving && used == bytes.len() && !conn.is_waiting() {
             conn.closing = true;
         }
         if conn.closing && conn.pending_output() == 0 {
@@ -552,7 +556,7 @@ pub(super) fn send(node: &Node, worker: &mut Worker, conn: &mut Conn, reply: &mu
     if worker.depends_on_file() {
         let mut needs = worker.take_dependence();
         if !node.may_send(&mut needs) {
-            conn.output.gate_replies(needs);
+            conn.output.gate_replies(needs, node.may_run_ahead(worker, &needs));
         }
     }
     if conn.over_hard_limit(&worker.settings.config, reply.len()) {
@@ -601,9 +605,18 @@ fn read_into(conn: &mut Conn) -> (std::io::Result<usize>, usize) {
         conn.input_start = 0;
     }
     let have = conn.input.len();
-    conn.decoder.make_room(&mut conn.input, conn.input_start, READ_BYTES);
+    if have > 0 {
+        conn.decoder.make_room(&mut conn.input, conn.input_start, READ_BYTES);
+    }
+    let space = if have == 0 {
+        LARGE_READ_BYTES
+    } else {
+        (conn.input.capacity() - have).min(LARGE_READ_BYTES)
+    };
+    if let Stream::Channel(channel) = &mut conn.stream {
+        return (channel.read_to(&mut conn.input, space), space);
+    }
     // Space is filled with zeros first, however little comes.
-    let space = (conn.input.capacity() - have).min(8 * READ_BYTES);
     conn.input.resize(have + space, 0);
     let result = conn.stream.read(&mut conn.input[have..]);
     let read = *result.as_ref().unwrap_or(&0);

@@ -7,13 +7,13 @@
 //! Invariant: while the loop lies in the slot, a standby thread is watching it or has been told to.
 
 use super::EventLoop;
-use super::moves::Counted;
 use super::runner::Job;
 use node::Message;
 use os::mio::Events;
 use os::sync::{Condvar, Mutex, MutexGuard};
 use os::sys;
 use os::time::Duration;
+use runtime::balance::Counted;
 use std::sync::{Arc, PoisonError};
 
 /// The loop is taken over after lying still for one to two of these periods.
@@ -89,7 +89,7 @@ impl Standby {
                     drop(state);
                     // Any message wakes the loop.
                     node.tell_worker(index, Message::OpenGate);
-                    return shared.handover.moves.count_thread(
+                    return shared.handover.moves.load.count_thread(
                         index,
                         counted,
                         node.host().mono_us(),

@@ -6,7 +6,7 @@ use super::arrivals::{DESCRIPTORS, FULL};
 use super::{EventLoop, NewConn, TRUNK_BASE};
 use crate::io::addr;
 use crate::io::conn::Conn;
-use crate::io::routed::Routed;
+use crate::io::routed::{Routed, pool_bytes};
 use crate::io::stream::Stream;
 use node::{ClientInfo, Message, Node};
 use os::mio::Token;
@@ -67,6 +67,8 @@ pub(super) struct Trunks {
     readable: BTreeSet<usize>,
     scratch: Vec<u8>,
     flushed_at_us: u64,
+    /// The version of the settings that the size of the pool in memory follows.
+    pool_version: Option<u64>,
 }
 
 impl Trunks {
@@ -78,7 +80,15 @@ impl Trunks {
             node.upgrade().inspect(|node| node.tell_worker(worker, Message::OpenGate));
         });
         let (events, inbound, readable, scratch) = Default::default();
-        Trunks { selector, events, inbound, readable, scratch, flushed_at_us: 0 }
+        Trunks {
+            selector,
+            events,
+            inbound,
+            readable,
+            scratch,
+            flushed_at_us: 0,
+            pool_version: None,
+        }
     }
 
     pub fn has_work(&self) -> bool {
@@ -149,7 +159,8 @@ impl EventLoop {
         }
         stream.deregister(self.poll.registry());
         let shares_login = node.access().is_machine() || node.cluster().is_on();
-        let welcome = Welcome { run_id: node.run_id(), shares_login };
+        let welcome =
+            Welcome { run_id: node.run_id(), shares_login, pool_bytes: Some(pool_bytes(node)) };
         self.add_trunk(Inbound {
             trunk: Trunk::accept(&self.trunks.selector, self.worker.now.mono(), stream, welcome),
             router,
@@ -247,6 +258,10 @@ impl EventLoop {
 
     /// Part of housekeeping.
     pub(super) fn tend_trunks(&mut self) {
+        let version = self.shared.node.settings_version();
+        if self.worker.index == 0 && self.trunks.pool_version.replace(version) != Some(version) {
+            self.shared.pool.set_size(pool_bytes(&self.shared.node));
+        }
         if self.trunks.inbound.is_empty() {
             return;
         }

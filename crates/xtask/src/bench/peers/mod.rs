@@ -1,6 +1,7 @@
 //! Redoubt beside Redis 8.8 and Valkey 9.1, all with default settings apart from save points.
 
 mod applications;
+mod costs;
 mod node;
 mod scenarios;
 mod shards;
@@ -33,9 +34,6 @@ pub struct Options {
     /// Writes the tables of `peers` into docs/reference/benchmarks.md.
     #[arg(long, conflicts_with_all = ["only", "peer"])]
     update_docs: bool,
-    /// A binary of release 0.2.0, built in the same way, with whose idle group the part `node` compares.
-    #[arg(long, value_name = "BINARY")]
-    baseline: Option<PathBuf>,
 }
 
 type Part = fn(&Bench, &mut Table) -> Result<()>;
@@ -49,6 +47,10 @@ const PARTS: &[(&str, Part)] = &[
     ("applications", |bench, table| applications::run(bench, table, Shape::Alone)),
     ("sync", |bench, table| applications::run(bench, table, Shape::Sync)),
     ("node", node::run),
+    ("node-idle", node::idle),
+    ("node-alone", node::alone),
+    ("node-wide", node::wide),
+    ("node-far", node::far),
     ("shards", shards::run),
     ("connections", scenarios::connections),
     ("idle", scenarios::idle),
@@ -91,7 +93,7 @@ struct Bench {
     /// False if another program stands in for Redoubt.
     is_product: bool,
     redis_benchmark: PathBuf,
-    baseline: Option<PathBuf>,
+
     rounds: usize,
     /// Divides all sizes.
     scale: u64,
@@ -135,12 +137,14 @@ pub fn run(setting: &Setting) -> Result<Report> {
         rounds: setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 }).max(1),
         scale: if setting.quick { 10 } else { 1 },
         is_product: setting.product,
-        baseline: options.baseline.as_deref().map(std::path::absolute).transpose()?,
+
         programs,
     };
     let names = bench.programs.iter().map(|program| program.name.clone()).collect();
     let mut table = Table::new(names, setting.pgo);
-    for (name, part) in PARTS {
+    for (name, part) in
+        PARTS.iter().filter(|(name, _)| bench.is_product || !name.starts_with("node"))
+    {
         if options.only.is_empty() || options.only.iter().any(|only| only == name) {
             part(&bench, &mut table).context(*name)?;
         }

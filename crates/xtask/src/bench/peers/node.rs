@@ -2,92 +2,52 @@
 //!
 //! The machines are started directly, because `redoubt up` would poll them.
 
-use std::path::Path;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use super::applications::{bullmq, install_bullmq};
-use super::table::{Series, Target};
+use super::costs::{self, Costs};
+use super::table::Series;
 use super::{Bench, Table};
 use crate::bench::failover::{figures, run_script};
 use crate::bench::load::{Kind, Load, Requests};
-use crate::bench::mixes;
-use crate::bench::sync_mode::{CLIENTS, KEYS, VALUE_BYTES, start_replicated};
+use crate::bench::report::{Bound, median};
+use crate::bench::sync_mode::{CLIENTS, KEYS, VALUE_BYTES, retry, start_replicated};
+use crate::bench::{OWN_NETWORK, mixes};
 use crate::machines::Machines;
 use crate::paths;
-use crate::server::Server;
+use crate::server::{Program, Server, free_port};
 
 /// A rewrite would fall into a random turn.
 const AOF: [(&str, &str); 3] =
     [("appendonly", "yes"), ("appendfsync", "everysec"), ("auto-aof-rewrite-percentage", "0")];
+
 /// The first two servers of a group of machines.
 const ENTRANCES: [&str; 2] = ["the master's machine", "another machine"];
+
 /// Sentinels and routers poll a new group more often.
 const SETTLING: Duration = Duration::from_secs(15);
 
-/// Three servers, the master first.
-struct Group(Vec<Server>);
+/// Servers, the master first.
+type Group = Vec<Server>;
+/// Takes the port, the count and the number of the turn. Returns its seconds.
+type Run<'a> = &'a dyn Fn(u16, u64, u64) -> Result<f64>;
 
-impl Group {
-    fn of_machines(binary: &Path) -> Result<Group> {
-        let mut machines = Machines::launch(binary, &AOF)?;
-        let master = machines.wait_whole()?;
-        machines.servers.swap(0, master);
-        Ok(Group(machines.servers))
-    }
-
-    fn cpu_micros(&self) -> Result<f64> {
-        self.0.iter().map(Server::run_micros).sum()
-    }
-
-    /// It changes with the master and with each lost replica.
-    fn identity(&self) -> Result<[String; 3]> {
-        let mut client = self.0[0].client()?;
-        Ok([
-            client.info_field("server", "run_id")?,
-            client.info_field("stats", "sync_full")?,
-            client.info_field("stats", "sync_partial_ok")?,
-        ])
-    }
-
-    /// The CPU microseconds and TCP segments for each unit of a load, and thousands of units per second.
-    fn measure(
-        &self,
-        entrance: usize,
-        load: &Workload<'_>,
-        count: u64,
-        turn: u64,
-    ) -> Result<[f64; 3]> {
-        let mut client = self.0[0].client()?;
-        let (cpu, segments) = (self.cpu_micros()?, segments_sent()?);
-        let seconds = (load.run)(self.0[entrance].port, count, turn)?;
-        // The replicas' work belongs to this turn.
-        client.expect_ok(&["INCR", "turns"])?;
-        client.expect_ok(&["WAIT", "2", "0"])?;
-        // The kernel books a thread's time when it goes to sleep.
-        std::thread::sleep(Duration::from_millis(2));
-        let (cpu, segments) = (self.cpu_micros()? - cpu, segments_sent()? - segments);
-        Ok([cpu / count as f64, segments / count as f64, count as f64 / seconds / 1e3])
-    }
+fn machines(directives: &[(&'static str, &'static str)]) -> Result<Group> {
+    let mut machines = Machines::launch(&paths::redoubt_binary(), &[&AOF, directives].concat())?;
+    let master = machines.wait_whole()?;
+    machines.servers.swap(0, master);
+    Ok(machines.servers)
 }
 
-/// In this network namespace, by servers and clients.
-fn segments_sent() -> Result<f64> {
-    let counters = std::fs::read_to_string("/proc/net/snmp")?;
-    let mut lines = counters.lines().filter(|line| line.starts_with("Tcp:"));
-    let (names, values) = lines.next().zip(lines.next()).context("no TCP counters")?;
-    let sent = names.split(' ').zip(values.split(' ')).find(|(name, _)| *name == "OutSegs");
-    Ok(sent.context("no OutSegs")?.1.parse()?)
-}
-
-struct Workload<'a> {
-    /// What it consists of.
-    unit: &'a str,
-    count: u64,
-    /// Takes the port, the count and the number of the turn. Returns its seconds.
-    run: &'a dyn Fn(u16, u64, u64) -> Result<f64>,
-    cpu_target: Option<Target>,
+/// Ours, then one for each peer.
+fn groups(bench: &Bench) -> Result<Vec<Group>> {
+    std::iter::once(machines(&[]))
+        .chain(bench.programs[1..].iter().map(|peer| start_replicated(peer, &AOF)))
+        .collect()
 }
 
 fn requests(kind: Kind, clients: usize, pipeline: usize) -> impl Fn(u16, u64, u64) -> Result<f64> {
@@ -100,117 +60,203 @@ fn requests(kind: Kind, clients: usize, pipeline: usize) -> impl Fn(u16, u64, u6
     }
 }
 
+/// The costs through each entrance. `measure` takes a group's index and a port. The peers have one entrance, which counts for both.
+fn compare_with(
+    bench: &Bench,
+    groups: &[Group],
+    mut measure: impl FnMut(usize, u16) -> Result<Costs>,
+) -> Result<Vec<[Series; 5]>> {
+    let entrances = groups[0].len().min(ENTRANCES.len());
+    let [a, b, c, d, e, far @ ..] = bench.interleave::<10>(|at| {
+        let near = measure(at, groups[at][0].port)?;
+        let far = if at == 0 && entrances > 1 { measure(at, groups[at][1].port)? } else { near };
+        Ok([near, far].as_flattened().try_into()?)
+    })?;
+    Ok([[a, b, c, d, e], far].into_iter().take(entrances).collect())
+}
+
+/// The same for our load and the peers'.
+fn compare(
+    bench: &Bench,
+    groups: &[Group],
+    count: u64,
+    loads: [Run<'_>; 2],
+) -> Result<Vec<[Series; 5]>> {
+    let mut turn = 0;
+    compare_with(bench, groups, |at, port| {
+        costs::measure(&groups[at], count.div_ceil(bench.scale), |count| {
+            turn += 1;
+            loads[at.min(1)](port, count, turn)
+        })
+    })
+}
+
 pub fn run(bench: &Bench, table: &mut Table) -> Result<()> {
-    if !bench.is_product {
+    let (groups, packages) = (groups(bench)?, install_bullmq()?);
+    for group in &groups {
+        requests(Kind::Fill, CLIENTS, 16)(group[0].port, KEYS, 0)?;
+    }
+    let loads: [(&str, u64, Run<'_>, Option<f64>); 10] = [
+        ("GET, 50 clients", 40_000, &requests(Kind::Get, CLIENTS, 1), Some(1.5)),
+        ("SET, 50 clients", 40_000, &requests(Kind::Set, CLIENTS, 1), Some(1.4)),
+        ("SET, pipeline 16", 200_000, &requests(Kind::Set, CLIENTS, 16), Some(0.95)),
+        ("SET, one client", 3000, &requests(Kind::Set, 1, 1), None),
+        ("100 transactions in a pipeline", 300, &mixes::transactions, Some(1.5)),
+        ("Page on a new connection", 1000, &mixes::pages, Some(1.6)),
+        ("GET of 1 MB", 400, &mixes::large_gets(1_000_000), Some(2.5)),
+        ("SET of 100 KB", 400, &mixes::large_sets(1, 100_000), Some(1.4)),
+        (
+            "BullMQ job",
+            2000,
+            &|port, jobs, _| bullmq(&packages, port, jobs.next_multiple_of(4)),
+            Some(1.2),
+        ),
+        ("Celery task", 2400, &mixes::celery, Some(1.5)),
+    ];
+    for (what, count, load, target) in loads {
+        table.add_costs(what, &compare(bench, &groups, count, [load; 2])?, target);
+    }
+    let costs = compare(bench, &groups, 2400, [&mixes::celery, &mixes::celery_with_wait])?;
+    table.add_costs("Celery task, against peers with WAIT 2", &costs, Some(0.85));
+    for (what, channel, pause_ms) in [
+        ("PUBLISH to 1,000 subscribers", "news", 0),
+        ("A rare PUBLISH beside 1,000 other subscribers", "quiet", 50),
+    ] {
+        let costs = compare_with(bench, &groups, |at, port| {
+            let mut all = mixes::subscribers(port, 1000 / bench.scale, channel)?;
+            let readers = if channel == "news" { &mut all[..] } else { &mut [] };
+            costs::measure(&groups[at], 20, |count| {
+                mixes::messages(port, count, readers, Duration::from_millis(pause_ms))
+            })
+        })?;
+        table.add_costs(what, &costs, None);
+    }
+    Ok(())
+}
+
+/// Each peer has three sentinels with our `down-after`.
+pub fn idle(bench: &Bench, table: &mut Table) -> Result<()> {
+    let mut groups = groups(bench)?;
+    for (group, peer) in groups.iter_mut().zip(&bench.programs).skip(1) {
+        for at in 0..3 {
+            let file = group[at].dir().join("sentinel.conf");
+            std::fs::write(
+                &file,
+                format!(
+                    "sentinel monitor m 127.0.0.1 {} 2\nsentinel down-after-milliseconds m 1000\n",
+                    group[0].port
+                ),
+            )?;
+            group.push(Server::start(&peer.sentinel(&file), &[])?);
+        }
+    }
+    std::thread::sleep(SETTLING);
+    let cpu = || groups.iter().map(|group| costs::cpu_micros(group)).collect::<Result<Vec<_>>>();
+    let mut all = Series(vec![Vec::new(); groups.len()]);
+    for _ in 0..bench.rounds {
+        let (began, before) = (Instant::now(), cpu()?);
+        std::thread::sleep(Duration::from_secs(6));
+        for ((rounds, after), before) in all.0.iter_mut().zip(cpu()?).zip(before) {
+            rounds.push((after - before) / 1e3 / began.elapsed().as_secs_f64());
+        }
+    }
+    let what = "`redoubt node` and peers with sentinels, idle: CPU, ms per second";
+    table.add(what, &all);
+    table.hold_to(what, median(&all.ratios()), Bound::AtMost(1.0));
+    Ok(())
+}
+
+/// `--expect 1` against one server.
+pub fn alone(bench: &Bench, table: &mut Table) -> Result<()> {
+    let [data, sentinel] = [free_port()?, free_port()?].map(|port| port.to_string());
+    let own = [("expect", "1"), ("data-port", &data), ("sentinel-port", &sentinel)];
+    let machine = Server::start(&Program::machine(&paths::redoubt_binary()), &[own, AOF].concat())?;
+    retry(Duration::from_millis(100), || machine.client()?.expect_ok(&["INCR", "turns"]))?;
+    let mut groups = vec![vec![machine]];
+    for peer in &bench.programs[1..] {
+        groups.push(vec![Server::start(peer, &AOF)?]);
+    }
+    let loads: [(&str, u64, Run<'_>); 3] = [
+        ("SET, one client", 6000, &requests(Kind::Set, 1, 1)),
+        ("SET, 50 clients", 40_000, &requests(Kind::Set, CLIENTS, 1)),
+        ("Celery task", 2400, &mixes::celery),
+    ];
+    for (what, count, load) in loads {
+        table.add_costs(
+            &format!("One machine: {what}"),
+            &compare(bench, &groups, count, [load; 2])?,
+            Some(1.2),
+        );
+    }
+    Ok(())
+}
+
+/// The threads of a machine with 16 cores, against one worker.
+pub fn wide(bench: &Bench, table: &mut Table) -> Result<()> {
+    let groups = [
+        machines(&[("threads", "16"), ("router-threads", "8")])?,
+        machines(&[("threads", "1"), ("router-threads", "1")])?,
+    ];
+    let mut woken = Series(vec![Vec::new(); 2]);
+    for (at, group) in groups.iter().enumerate().cycle().take(2 * bench.rounds) {
+        let [.., count] = costs::measure(group, 40_000 / bench.scale, |count| {
+            requests(Kind::Set, CLIENTS, 1)(group[0].port, count, 0)
+        })?;
+        woken.0[at].push(count);
+    }
+    table.add_target(
+        "`redoubt node` with 16 workers, SET from 50 clients: wake-ups, to one worker's",
+        &woken.ratios(),
+        [1.5; 2],
+    );
+    Ok(())
+}
+
+/// A round trip of 2 ms between any two of the client and the servers.
+pub fn far(bench: &Bench, table: &mut Table) -> Result<()> {
+    if std::env::var_os(OWN_NETWORK).is_none() {
+        println!("  SKIPPED: a distance between machines needs root");
         return Ok(());
     }
-    let mut groups = vec![Group::of_machines(&paths::redoubt_binary())?];
-    for peer in &bench.programs[1..] {
-        groups.push(Group(start_replicated(peer, &AOF)?));
+    let groups = groups(bench)?;
+    let script = paths::root().join("tests/e2e/bench_delay.py");
+    let mut delay = Command::new("python3")
+        .arg(script)
+        .arg("0.001")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    ensure!(
+        BufReader::new(delay.stdout.take().context("no pipe")?).read_line(&mut String::new())? > 0,
+        "cannot delay packets"
+    );
+    let loads: [(&str, u64, Run<'_>, Option<f64>); 5] = [
+        ("SET, one client", 60, &requests(Kind::Set, 1, 1), None),
+        ("100 transactions in a pipeline", 40, &mixes::transactions, Some(3.0)),
+        ("page on a new connection", 20, &mixes::pages, None),
+        ("pipeline of 2 MB", 10, &mixes::large_sets(2000, 1000), None),
+        ("GET of 4 MB", 16, &mixes::large_gets(4_000_000), None),
+    ];
+    for (what, count, load, target) in loads {
+        let (what, costs) =
+            (format!("2 ms apart: {what}"), compare(bench, &groups, count, [load; 2])?);
+        table.add_costs(&what, &costs, None);
+        target.into_iter().for_each(|most| {
+            table.hold_to(
+                &format!("{what}: time"),
+                median(&costs[1][1].ratios()),
+                Bound::AtMost(most),
+            )
+        });
     }
-    let identities = || groups.iter().map(Group::identity).collect::<Result<Vec<_>>>();
-    let before = identities()?;
-    idle(bench, table, &groups)?;
-    loads(bench, table, &groups)?;
-    ensure!(before == identities()?, "a group has changed its master or lost a replica");
+    // This closes its input, which ends the delay.
+    delay.wait()?;
     drop(groups);
     distance(bench, table)
 }
 
-fn idle(bench: &Bench, table: &mut Table, groups: &[Group]) -> Result<()> {
-    let baseline = bench.baseline.as_deref().map(Group::of_machines).transpose()?;
-    std::thread::sleep(SETTLING);
-    let cpu = || groups.iter().chain(&baseline).map(Group::cpu_micros).collect::<Result<Vec<_>>>();
-    let mut all = vec![Vec::new(); groups.len() + baseline.iter().len()];
-    for _ in 0..bench.rounds {
-        let (began, before) = (Instant::now(), cpu()?);
-        std::thread::sleep(Duration::from_secs(6));
-        for ((rounds, after), before) in all.iter_mut().zip(cpu()?).zip(before) {
-            rounds.push((after - before) / 1e3 / began.elapsed().as_secs_f64());
-        }
-    }
-    if let Some(earlier) = all.pop_if(|_| baseline.is_some()) {
-        let ratios = Series(vec![all[0].clone(), earlier]).ratios();
-        table.add_target("`redoubt node`: CPU when idle, to release 0.2.0's", &ratios, [0.3; 2]);
-    }
-    table.add("`redoubt node`, idle: CPU, ms per second", &Series(all));
-    Ok(())
-}
-
-fn loads(bench: &Bench, table: &mut Table, groups: &[Group]) -> Result<()> {
-    for group in groups {
-        requests(Kind::Fill, CLIENTS, 16)(group.0[0].port, KEYS, 0)?;
-    }
-    let packages = install_bullmq()?;
-    let (get, set) = (requests(Kind::Get, CLIENTS, 1), requests(Kind::Set, CLIENTS, 1));
-    let (pipelined, single) = (requests(Kind::Set, CLIENTS, 16), requests(Kind::Set, 1, 1));
-    let bullmq = |port, jobs, _| bullmq(&packages, port, jobs);
-    let loads = [
-        Workload { unit: "GET", count: 60_000, run: &get, cpu_target: Some([1.5, 1.25]) },
-        Workload { unit: "SET", count: 60_000, run: &set, cpu_target: Some([1.4, 1.15]) },
-        Workload {
-            unit: "SET at pipeline 16",
-            count: 300_000,
-            run: &pipelined,
-            cpu_target: Some([0.9, 0.75]),
-        },
-        Workload { unit: "SET from one client", count: 3000, run: &single, cpu_target: None },
-        Workload { unit: "BullMQ job", count: 2000, run: &bullmq, cpu_target: Some([1.3, 1.1]) },
-        Workload {
-            unit: "Celery task",
-            count: 2400,
-            run: &mixes::celery,
-            cpu_target: Some([1.9, 1.6]),
-        },
-    ];
-    let mut turn = 0;
-    for load in &loads {
-        // The peers have one entrance, whose figures count for both.
-        let [a, b, c, d, e, f] = bench.interleave(|at| {
-            let mut measure = |entrance| {
-                turn += 1;
-                groups[at].measure(entrance, load, load.count / bench.scale, turn)
-            };
-            let near = measure(0)?;
-            let far = if at == 0 { measure(1)? } else { near };
-            Ok([near[0], near[1], near[2], far[0], far[1], far[2]])
-        })?;
-        for (entrance, series) in ENTRANCES.iter().zip([[a, b, c], [d, e, f]]) {
-            add_rows(
-                table,
-                &format!("`redoubt node` through {entrance}, {}", load.unit),
-                load,
-                &series,
-            );
-        }
-    }
-    Ok(())
-}
-
-fn add_rows(
-    table: &mut Table,
-    name: &str,
-    load: &Workload<'_>,
-    [cpu, segments, rate]: &[Series; 3],
-) {
-    table.add(&format!("{name}: CPU, µs"), cpu);
-    table.add(&format!("{name}: TCP segments"), segments);
-    table.add_rate(&format!("{name}: thousand/s"), rate);
-    if let Some(target) = load.cpu_target {
-        table.add_target(&format!("{name}: CPU"), &cpu.ratios(), target);
-    }
-    if matches!(load.unit, "GET" | "SET") {
-        table.add_rate_target(&format!("{name}: rate"), rate, [0.85, 0.95]);
-        table.add_limit(&format!("{name}: TCP segments (a count)"), &segments.0[0], 3.0);
-    }
-}
-
 /// Latencies with a round trip of 1 ms between the machines.
 fn distance(bench: &Bench, table: &mut Table) -> Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        println!("  SKIPPED: the run with 1 ms between machines needs root");
-        return Ok(());
-    }
     let (rounds, count) = (bench.rounds.to_string(), (1000 / bench.scale).to_string());
     let words = [&*bench.redis_benchmark.to_string_lossy(), &rounds, &count];
     let measured = run_script("bench_distance.py", "redoubt", &words)?;

@@ -73,6 +73,7 @@ pub struct Table {
     targets: String,
     commands: String,
     scenarios: String,
+    node: String,
 }
 
 impl Table {
@@ -80,6 +81,7 @@ impl Table {
         let (summary, targets, commands, scenarios) = Default::default();
         Table {
             is_profiled,
+            node: String::new(),
             names,
             report: Report::new("peers", "Ratios to the better peer."),
             summary,
@@ -92,6 +94,40 @@ impl Table {
     pub fn add(&mut self, what: &str, series: &Series) {
         self.report.add(Row::new(what, "x", None, median(&series.ratios())));
         self.scenarios += &format!("| {what} | {} |\n", series.cells());
+    }
+
+    /// A load on port 6379, with its [costs](super::costs::Costs) through each machine.
+    pub fn add_costs(&mut self, what: &str, entrances: &[[Series; 5]], cpu_target: Option<f64>) {
+        if self.node.is_empty() {
+            self.node = "\n| Port 6379 | CPU | Time | Rounds | System calls | Wake-ups |\n|---|---|---|---|---|---|\n".into();
+        }
+        let each = |show: &dyn Fn(&[Series; 5]) -> String| {
+            Vec::from_iter(entrances.iter().map(show)).join(", ")
+        };
+        let [cpu, time] =
+            [0, 1].map(|at| each(&|costs| with_spread(&[median(&costs[at].ratios())])));
+        let own = |at: usize| each(&|costs| figure(median(&costs[at].0[0])));
+        let peer = |at: usize| {
+            figure(
+                entrances[0][at].0[1..]
+                    .iter()
+                    .map(|rounds| median(rounds))
+                    .fold(f64::NAN, f64::min),
+            )
+        };
+        self.node += &format!(
+            "| {what} | {cpu} | {time} | {} | {}; {} | {}; {} |\n",
+            own(2),
+            own(3),
+            peer(3),
+            own(4),
+            peer(4)
+        )
+        .replace("NaN", "-");
+        let worst = entrances.iter().map(|costs| median(&costs[0].ratios())).fold(0.0, f64::max);
+        cpu_target.into_iter().for_each(|most| {
+            self.hold_to(&format!("Port 6379, {what}: CPU"), worst, Bound::AtMost(most))
+        });
     }
 
     /// A row that the peers have no figure for.
@@ -124,9 +160,14 @@ impl Table {
     }
 
     fn judge(&mut self, what: &str, ratio: f64, shown: &str, bound: Bound) {
+        self.summary += &format!("| {what} | {shown} |\n");
+        self.hold_to(what, ratio, bound);
+    }
+
+    /// A target for a ratio that a table shows already.
+    pub fn hold_to(&mut self, what: &str, ratio: f64, bound: Bound) {
         self.report.add(Row::new(what, "x", None, ratio).within(bound));
         let verdict = if bound.holds(ratio) { "met" } else { "**missed**" };
-        self.summary += &format!("| {what} | {shown} |\n");
         self.targets += &format!("| {what} | {}, {verdict} |\n", bound.text());
     }
 
@@ -153,12 +194,12 @@ impl Table {
     }
 
     pub fn into_report(self, about: &str) -> Report {
-        let Table { names, report, summary, targets, commands, scenarios, .. } = self;
+        let Table { names, report, summary, targets, commands, scenarios, node, .. } = self;
         let names = names.join(" / ");
         report.with_markdown(format!(
             "{about}\n\n| Summary | Ratio |\n|---|---|\n{summary}\n\
              Cells with several figures list {names}.\n\n\
-             | Scenario | Figures | Ratio |\n|---|---|---|\n{scenarios}{commands}{TARGETS}{targets}"
+             | Scenario | Figures | Ratio |\n|---|---|---|\n{scenarios}{node}{commands}{TARGETS}{targets}"
         ))
     }
 }

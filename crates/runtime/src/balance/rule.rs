@@ -7,7 +7,7 @@
 //! is a steadier figure than requests per second. Whether more would help shows only when those
 //! that serve have no idle moment left, and the machine has. Then it is tried, and kept if more requests
 //! are served. A neighbour's noise can look like a gain, so both numbers take turns until one of them has
-//! clearly won. While cores are free all workers serve, and nothing is tried.
+//! clearly won. While cores are free, busy workers get help without a trial.
 
 /// Time between two looks, ms.
 pub const WINDOW_MS: u64 = 100;
@@ -46,6 +46,22 @@ const OTHER_LOAD: f64 = 1.7;
 /// Shortest and longest time for which the outcome of a trial counts, ms.
 const HOLD_MS: (u64, u64) = (5_000, 60_000);
 
+/// Share of their time from which workers get help from free cores. The work is never spread evenly.
+const NEAR_SATURATED: f64 = 0.8;
+/// Share of their time up to which half of the workers take over from all. Merged work costs less, so they stay below the former.
+const COMFORTABLE: f64 = 0.7;
+/// For how long that must hold, ms.
+const SHRINK_AFTER_MS: u64 = 1000;
+
+/// How many threads serve a light load while cores are free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Policy {
+    /// All of them. That suits threads which answer their clients without waking each other.
+    All,
+    /// As few as can do the work. Otherwise each batch of requests would wake many threads, and each commit would again.
+    Fewest,
+}
+
 /// What the workers did since the last look.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Window {
@@ -77,6 +93,9 @@ struct Trial {
 /// Finds how many workers to use.
 #[derive(Debug)]
 pub struct Balancer {
+    policy: Policy,
+    /// When half of those that serve were last too few.
+    needed_at: u64,
     workers: usize,
     active: usize,
     trial: Option<Trial>,
@@ -94,11 +113,18 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// For so many workers, all of which serve at first.
-    pub fn new(workers: usize) -> Balancer {
+    /// How many workers are to serve.
+    pub fn active(&self) -> usize {
+        self.active
+    }
+
+    /// For so many workers.
+    pub fn new(workers: usize, policy: Policy) -> Balancer {
         Balancer {
+            policy,
+            needed_at: 0,
             workers,
-            active: workers,
+            active: if policy == Policy::All { workers } else { 1 },
             trial: None,
             recent: Vec::with_capacity(MEAN_OF),
             moving: false,
@@ -127,7 +153,20 @@ impl Balancer {
                 self.look(now);
             }
         }
+        if self.policy == Policy::Fewest {
+            self.shrink(now, window.busy);
+        }
         self.active
+    }
+
+    fn shrink(&mut self, now: u64, busy: f64) {
+        let half = self.active.div_ceil(2);
+        if half == self.active || self.trial.is_some() || busy > COMFORTABLE * half as f64 {
+            self.needed_at = now;
+        } else if now >= self.needed_at + SHRINK_AFTER_MS {
+            self.serve_with(((busy / COMFORTABLE).ceil() as usize).clamp(1, half));
+            self.needed_at = now;
+        }
     }
 
     fn look(&mut self, now: u64) {
@@ -146,12 +185,19 @@ impl Balancer {
         let has_syncs = self.recent.iter().all(|window| window.has_syncs);
         let saturated = if has_syncs { SATURATED_WITH_SYNCS } else { SATURATED };
         let idle = mean(|w| w.idle);
+        let with_free_cores =
+            (self.active + ((idle - IDLE_CORES_MIN) as usize).min(self.active)).min(self.workers);
         let is_crowded = idle < IDLE_CORES_MIN && busy < HALF_IDLE * self.active as f64;
         if (waited > SHORT_OF_CORES || is_crowded)
             && needed < self.active
             && now >= self.no_less_until
         {
             self.serve_with(needed.max(1));
+        } else if busy > NEAR_SATURATED * self.active as f64
+            && waited <= SHORT_OF_CORES
+            && with_free_cores > self.active
+        {
+            self.serve_with(with_free_cores);
         } else if wanted > saturated * self.active as f64
             && self.active < self.workers
             && idle > (WORTH_A_TRIAL * busy).max(IDLE_CORES_MIN)
@@ -235,6 +281,45 @@ mod tests {
         Window { rate: rate * 1e6, busy: rate * worker_us, waited, idle, has_syncs: false }
     }
 
+    /// A load that needs so many cores of one worker. Each further worker makes it dearer, up to 3.5 times with 16.
+    fn free_machine(cores: usize, demand: f64, active: usize) -> Window {
+        let cost = 1.0 + (active as f64 - 1.0) / (6.0 * demand.max(1.0).powi(2));
+        let busy = (demand * cost).min(active as f64);
+        Window {
+            rate: 1e5 * busy / cost,
+            busy,
+            waited: 0.01,
+            idle: cores as f64 - busy,
+            has_syncs: false,
+        }
+    }
+
+    #[test]
+    fn the_fewest_workers_follow_the_load_on_any_machine() {
+        for cores in 2..=64 {
+            let (mut balancer, mut now) = (Balancer::new(cores, Policy::Fewest), 0);
+            let mut run = |demand: f64, windows: u64| {
+                let (seen, rate) = drive(&mut balancer, now, windows, |active| {
+                    free_machine(cores, demand, active)
+                });
+                now += windows * WINDOW_MS;
+                (seen.iter().filter(|count| **count > 0).count(), balancer.active, rate / 1e5)
+            };
+            for light in [0.0, 0.1, 0.5] {
+                assert!(matches!(run(light, 100), (1, 1, _)), "{cores} cores");
+                assert!(
+                    run(1.5, 9).1 > 1,
+                    "a saturated worker gets help within a second, on {cores} cores"
+                );
+                let heavy = cores as f64 * 0.8;
+                run(heavy, 40);
+                let (counts, _, served) = run(heavy, 100);
+                assert!(counts == 1 && served > 0.99 * heavy, "{cores} cores serve {served}");
+                assert_eq!(run(light, 60).1, 1, "{cores} cores");
+            }
+        }
+    }
+
     #[test]
     fn two_workers_never_serve_less_than_one() {
         let mut random = Prng::new(1);
@@ -244,7 +329,7 @@ mod tests {
         {
             let (one, two) =
                 (two_cores(client_us, worker_us, 1), two_cores(client_us, worker_us, 2));
-            let (seen, rate) = drive(&mut Balancer::new(2), 0, 600, |active| {
+            let (seen, rate) = drive(&mut Balancer::new(2, Policy::All), 0, 600, |active| {
                 let window = two_cores(client_us, worker_us, active);
                 Window { rate: window.rate * noise(), busy: window.busy * noise(), ..window }
             });
@@ -258,7 +343,7 @@ mod tests {
     #[test]
     fn a_neighbours_noise_is_not_taken_for_a_gain() {
         let (mut random, mut left, mut noise) = (Prng::new(1), 0, 1.0);
-        let (seen, _) = drive(&mut Balancer::new(2), 0, 20_000, |active| {
+        let (seen, _) = drive(&mut Balancer::new(2, Policy::All), 0, 20_000, |active| {
             if left == 0 {
                 (left, noise) = (5, 0.67 + random.below(330) as f64 / 1000.0);
             }
@@ -273,7 +358,9 @@ mod tests {
 
     #[test]
     fn workers_that_are_in_the_way_get_nothing_soon() {
-        let (seen, _) = drive(&mut Balancer::new(2), 0, 600, |active| two_cores(13.0, 9.0, active));
+        let (seen, _) = drive(&mut Balancer::new(2, Policy::All), 0, 600, |active| {
+            two_cores(13.0, 9.0, active)
+        });
         assert_eq!(seen, [0, 598, 2]);
     }
 
@@ -281,14 +368,14 @@ mod tests {
     fn half_idle_workers_are_merged_only_on_a_busy_machine() {
         for (idle, serving) in [(0.2, 1), (4.0, 2)] {
             let window = Window { rate: 25e3, busy: 0.9, waited: 0.05, idle, has_syncs: false };
-            let (seen, _) = drive(&mut Balancer::new(2), 0, 600, |_| window);
+            let (seen, _) = drive(&mut Balancer::new(2, Policy::All), 0, 600, |_| window);
             assert!(seen[serving] >= 598, "{seen:?}");
         }
     }
 
     #[test]
     fn a_machine_without_an_idle_moment_is_not_tried_with_more() {
-        let mut balancer = Balancer::new(2);
+        let mut balancer = Balancer::new(2, Policy::All);
         drive(&mut balancer, 0, 10, |active| two_cores(9.0, 9.0, active));
         let (seen, _) = drive(&mut balancer, 1000, 6000, |active| two_cores(9.0, 9.0, active));
         assert_eq!(seen, [0, 6000, 0]);
@@ -296,7 +383,7 @@ mod tests {
 
     #[test]
     fn free_cores_are_used_and_nothing_is_tried() {
-        let (seen, _) = drive(&mut Balancer::new(8), 0, 600, |active| Window {
+        let (seen, _) = drive(&mut Balancer::new(8, Policy::All), 0, 600, |active| Window {
             rate: 100_000.0 * active as f64,
             busy: active as f64,
             waited: 0.01,
@@ -308,7 +395,7 @@ mod tests {
 
     #[test]
     fn cores_that_become_free_are_used() {
-        let mut balancer = Balancer::new(8);
+        let mut balancer = Balancer::new(8, Policy::All);
         drive(&mut balancer, 0, 100, |active| two_cores(13.0, 9.0, active));
         assert_eq!(balancer.active, 1);
         drive(&mut balancer, 10_000, 50, |active| Window {
@@ -324,17 +411,18 @@ mod tests {
     #[test]
     fn a_worker_that_rests_only_for_syncs_gets_help() {
         for has_syncs in [false, true] {
-            let (seen, _) = drive(&mut Balancer::new(2), 0, 600, |active| match active {
-                1 => Window { rate: 520e3, busy: 0.89, waited: 0.01, idle: 0.6, has_syncs },
-                _ => Window { rate: 600e3, busy: 1.12, waited: 0.33, idle: 0.3, has_syncs },
-            });
+            let (seen, _) =
+                drive(&mut Balancer::new(2, Policy::All), 0, 600, |active| match active {
+                    1 => Window { rate: 520e3, busy: 0.89, waited: 0.01, idle: 0.6, has_syncs },
+                    _ => Window { rate: 600e3, busy: 1.12, waited: 0.33, idle: 0.3, has_syncs },
+                });
             assert!(seen[1 + usize::from(has_syncs)] > 500, "{seen:?}");
         }
     }
 
     #[test]
     fn another_load_is_judged_anew_at_once() {
-        let mut balancer = Balancer::new(2);
+        let mut balancer = Balancer::new(2, Policy::All);
         for start in [0, 40_000, 80_000] {
             let (seen, _) = drive(&mut balancer, start, 200, |active| two_cores(13.0, 9.0, active));
             assert!(seen[1] > 190, "{seen:?}");
@@ -346,7 +434,7 @@ mod tests {
 
     #[test]
     fn a_load_that_ends_during_a_trial_changes_nothing() {
-        let mut balancer = Balancer::new(4);
+        let mut balancer = Balancer::new(4, Policy::All);
         balancer.active = 1;
         let mut now = 0;
         while balancer.trial.is_none() {
@@ -359,7 +447,7 @@ mod tests {
 
     #[test]
     fn many_workers_go_down_to_what_the_machine_has() {
-        let mut balancer = Balancer::new(8);
+        let mut balancer = Balancer::new(8, Policy::All);
         drive(&mut balancer, 0, 100, |active| {
             let over = active.saturating_sub(2) as f64;
             Window {
