@@ -40,6 +40,8 @@ const BUSY_MS: u64 = 50;
 const IDLE_MS: u64 = 200;
 /// The pause after a failed save.
 const RETRY_MS: u64 = 500;
+const STALE_PASSWORD: &str = "Its REDOUBT_PASSWORD is not the group's password, and does not change that: `redoubt group password` does. Give it \
+    the current one, which it needs to rejoin after losing its directory.";
 
 /// See the module's documentation.
 pub struct Controller {
@@ -293,8 +295,14 @@ impl Controller {
             users_stamp: stamp,
             ..self.formation.card()
         };
-        if self.options.has_password && users.iter().any(User::is_open_default) {
-            card.add_remark(Code::NoPassword, NO_PASSWORD.into());
+        if let Some((name, hash)) = &self.options.password {
+            let accepts =
+                |user: &User| user.name == *name && (user.is_open || user.hashes.contains(hash));
+            if users.iter().any(User::is_open_default) {
+                card.add_remark(Code::NoPassword, NO_PASSWORD.into());
+            } else if local.has_current_users && !users.iter().any(accepts) {
+                card.add_remark(Code::Options, STALE_PASSWORD.into());
+            }
         }
         let view = self.formation.view(&card, local.unix_ms);
         let (status, is_isolated): (Status, _) =

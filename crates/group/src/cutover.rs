@@ -16,6 +16,9 @@
 //!    Only a machine that has marked it, and still has that data, is promoted.
 //! 3. From `Holding` until an abort, a machine sends the source no request and starts no sync with it. A source that restarts
 //!    can therefore neither take writes from port 6379 nor replace the copies.
+//!
+//! A *takeover* gives up a dead source, and with it invariant 2. Each machine that answers holds its requests, and marks `Commit` if
+//! it then fails to reach the source. It needs all of those votes, and never touches the source.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +33,7 @@ const DRAIN_MS: u64 = 2000;
 /// How long the first master may be missing before another machine takes its place.
 const TAKEOVER_MS: u64 = 1000;
 
-/// Work for the driver. All but `Flush` fail unless they reach the attempt's own process, and that is a master or has its fence.
+/// Work for the driver. All but `Flush` and `ConfirmGone` fail unless they reach the attempt's own process, and that is a master or has its fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Check the source once more, and copy its users and settings.
@@ -41,6 +44,8 @@ pub enum Task {
     Fence,
     /// Put this machine's data on disk.
     Flush,
+    /// Fail if it answers without a fence.
+    ConfirmGone,
     /// End the pause and the fence. A source that has restarted is left alone, because it may have less than the machines.
     Undo,
 }
@@ -149,7 +154,9 @@ impl Cutover {
     }
 
     fn owes_undo(&self, attempt: &Attempt) -> bool {
-        attempt.marks.contains_key(&self.me) && self.result(Task::Undo).is_none()
+        !attempt.is_takeover
+            && attempt.marks.contains_key(&self.me)
+            && self.result(Task::Undo).is_none()
     }
 
     /// Whether this machine has all of the source's writes, so that it may be promoted.
@@ -158,7 +165,8 @@ impl Cutover {
         attempt.is_committed()
             && attempt.marks.get(&self.me) == Some(&Mark::Commit)
             && self.incarnation == Some(facts.incarnation)
-            && ends.is_some_and(|(own, end)| own.offset >= end.offset)
+            && (ends.is_some_and(|(own, end)| own.offset >= end.offset)
+                || (attempt.is_takeover && attempt.first.1 == self.me))
     }
 
     /// Whether its subscribers listen at the group's master.
@@ -194,7 +202,9 @@ impl Cutover {
         let task =
             if mark < Mark::Commit { self.advance(now, attempt, facts, &mut next) } else { None };
         // A node that has restarted without its files is at offset 0, where an idle source may be too.
-        let has_data = |own: &Position| own.offset > 0 || attempt.end.as_ref() == Some(own);
+        let has_data = |own: &Position| {
+            attempt.is_takeover || own.offset > 0 || attempt.end.as_ref() == Some(own)
+        };
         if next == Mark::Commit && facts.position.as_ref().is_some_and(has_data) {
             self.incarnation.get_or_insert(facts.incarnation);
         }
@@ -210,7 +220,9 @@ impl Cutover {
         mark: &mut Mark,
     ) -> Option<Task> {
         let has_all = attempt.end.is_some() && facts.position == attempt.end;
-        if has_all && self.result(Task::Flush).map(|it| &it.position) == attempt.end.as_ref() {
+        let is_flushed =
+            has_all && self.result(Task::Flush).map(|it| &it.position) == attempt.end.as_ref();
+        if is_flushed || self.result(Task::ConfirmGone).is_some() {
             *mark = Mark::Commit;
             return None;
         }
@@ -219,6 +231,7 @@ impl Cutover {
             return None;
         }
         let task = match mark {
+            _ if attempt.is_takeover => return Some(Task::ConfirmGone),
             _ if attempt.end.is_some() => return has_all.then_some(Task::Flush),
             _ if self.error.is_some() => return None,
             Mark::Asked => Task::Prepare,

@@ -23,7 +23,7 @@ use crate::wire::{
     Card, Found, Health, Holding, Id, Inherited, MACHINES_MIN, Machine, Offer, REVISION, Request,
     Roster, Saved, Sharding, sentinel_id, show_id,
 };
-pub use source::{Need, SourceKind};
+pub use source::{Need, SourceKind, different_sources};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use stdx::Address;
@@ -51,6 +51,8 @@ pub struct Settings {
     pub has_data: bool,
     /// `from`
     pub source: Option<SourceKind>,
+    /// The source is the directory itself, because of `adopt`.
+    pub is_adopting: bool,
 }
 
 /// A group whose sentinels are not machines.
@@ -161,6 +163,9 @@ impl Formation {
         }
         let entry = saved.roster.as_ref().and_then(|roster| roster.machines.get(&saved.id));
         let (serial, replaces) = entry.map_or((0, None), |entry| (entry.serial, entry.replaces));
+        if settings.source.is_none() {
+            (saved.source.was_empty, saved.source.warning) = (None, None);
+        }
         let literal = settings.seeds.iter().filter(|seed| seed.literal().is_some());
         let mut formation = Formation {
             resolved: literal.map(|seed| (seed.clone(), vec![seed.clone()])).collect(),
@@ -317,7 +322,11 @@ impl Formation {
                 }
             }
             Input::Request(
-                Request::Status | Request::Set(..) | Request::Verify(_) | Request::Cutover(_),
+                Request::Status
+                | Request::Set(..)
+                | Request::Verify(_)
+                | Request::Cutover(_)
+                | Request::TakeOver(_),
             ) => {}
             Input::Request(Request::Exchange(card)) => {
                 self.note_caller(&card);

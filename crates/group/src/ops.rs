@@ -11,6 +11,7 @@ mod remove;
 mod resize;
 mod set;
 mod switchover;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod verify;

@@ -58,6 +58,7 @@ pub fn judge(view: &View) -> Status {
             .into_iter()
             .flatten(),
     );
+    findings.extend(progress::resets(view));
     findings.extend(notes::all(view));
     let verified = sets.iter().map(|set| set.verification().map_or(0, |it| it.completed));
     let status = Status {

@@ -176,7 +176,11 @@ impl<'a> View<'a> {
     /// A possible loss that no operator has confirmed.
     pub fn unconfirmed_loss(&self) -> Option<Loss> {
         let losses = self.cards().filter_map(|card| card.health.vitals.as_ref()?.loss);
-        losses.filter(|loss| !self.roster.has_confirmed(*loss)).max()
+        // A takeover precedes the first record, and every generation.
+        losses
+            .chain(self.roster.has_taken_over().then_some([0, 1]))
+            .filter(|loss| !self.roster.has_confirmed(*loss))
+            .max()
     }
 
     /// Whether a machine that answers still accepts this one's secret from before the last change of a password.

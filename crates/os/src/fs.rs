@@ -128,6 +128,7 @@ pub struct Metadata {
     pub(crate) is_file: bool,
     pub(crate) is_dir: bool,
     pub(crate) permissions: Permissions,
+    pub(crate) modified: Option<std::time::Duration>,
 }
 
 impl From<std::fs::Metadata> for Metadata {
@@ -137,6 +138,7 @@ impl From<std::fs::Metadata> for Metadata {
             is_file: real.is_file(),
             is_dir: real.is_dir(),
             permissions: real.permissions(),
+            modified: real.modified().ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok()),
         }
     }
 }
@@ -156,6 +158,11 @@ impl Metadata {
     /// True for a directory.
     pub fn is_dir(&self) -> bool {
         self.is_dir
+    }
+
+    /// The Unix time of the last write, if the file system keeps it.
+    pub fn modified(&self) -> Option<std::time::Duration> {
+        self.modified
     }
 
     /// The mode bits.

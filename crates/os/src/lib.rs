@@ -22,6 +22,7 @@
 #[macro_use]
 mod dispatch;
 
+pub mod alias;
 pub mod cgroup;
 pub mod context;
 pub mod fs;

@@ -480,6 +480,7 @@ pub fn connect(
     patience: Duration,
 ) -> std::io::Result<TcpStream> {
     if_simulated!(socket::Stream::connect_timeout(*addr, source, patience).map(TcpStream::Sim));
+    let addr = &crate::alias::follow(*addr);
     let Some(ip) = source.filter(|ip| ip.is_ipv4() == addr.is_ipv4()) else {
         return TcpStream::connect_timeout(addr, patience);
     };

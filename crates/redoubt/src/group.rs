@@ -92,7 +92,7 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
-    /// End a block by going on with the machines that answer. Writes that only the others have are lost
+    /// End a block by going on with the machines that answer. Writes that only the others have, or only a dead --from server, are lost
     AcceptLoss {
         /// The same as --host
         #[arg(value_name = "HOST")]
@@ -153,6 +153,9 @@ struct Target {
     /// Connect with TLS
     #[arg(long, global = true)]
     tls: bool,
+    /// Refuse a certificate for another host name
+    #[arg(long, global = true)]
+    check_name: bool,
     /// Trust these CA certificates; implies --tls
     #[arg(long, alias = "tls-ca-cert-file", value_name = "FILE", global = true)]
     cacert: Option<String>,

@@ -115,6 +115,12 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 pub fn backup_main(args: Vec<OsString>) -> ExitCode {
     backup::main(args, |dir| {
         let saved = Saved::parse(&std::fs::read(dir.join(service::file::NAME)).ok()?).ok()?;
+        static HAIRPIN: std::sync::Once = std::sync::Once::new();
+        if let Some(me) = saved.roster.as_ref()?.machines.get(&saved.id) {
+            HAIRPIN.call_once(|| {
+                _ = service::hairpin::watch(&me.host, [me.port, me.data_port], &saved.local)
+            });
+        }
         // The servers of a group that is moving in know only the login with which the follower was started.
         (!saved.roster.as_ref()?.has_guests).then(|| service::file::login(&saved))
     })

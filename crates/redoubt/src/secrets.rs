@@ -55,6 +55,14 @@ fn mask(mut args: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
             start
         };
         let Some(start) = start else { continue };
+        if arg[..start].ends_with(b"://")
+            && let Some(end) = arg.iter().rposition(|byte| *byte == b'@').filter(|at| {
+                *at >= start && !arg[*at..].contains(&b' ') && !arg[*at..].contains(&b'?')
+            })
+        {
+            arg[start..end].fill(b'*');
+            continue;
+        }
         let is_rule_list = arg[..start].ends_with(b" >");
         let is_pair = arg[..start].ends_with(b"auth-pass ");
         // One argument may hold a whole line, whose other words must stay.
@@ -94,6 +102,6 @@ mod tests {
             assert_eq!(super::mask(words("s")), words("*"), "{line}");
         }
         let masked = super::mask(vec![vec![], b"redis://me:s@host".to_vec()]);
-        assert_eq!(masked[1], b"redis://*********");
+        assert_eq!(masked[1], b"redis://****@host");
     }
 }

@@ -69,7 +69,7 @@ impl Driver {
         let (saved, disk) = (controller.formation().saved(), DiskProbe::default());
         let mut driver = Driver {
             options: Arc::clone(options),
-            moving: Moving::new(options, tls, events, saved.roster.as_ref()),
+            moving: Moving::new(options, tls, events, saved),
             repair: saved
                 .roster
                 .as_ref()
@@ -139,6 +139,12 @@ impl Driver {
                     .follower
                     .iter()
                     .for_each(|it| it.begin(ticket, self.controller.formation_mut()));
+            }
+            Event::Input(Input::Request(Request::TakeOver(ticket))) => {
+                self.moving
+                    .follower
+                    .iter()
+                    .for_each(|it| it.take_over(ticket, self.controller.formation_mut()));
             }
             Event::Input(input) => {
                 let action = self.controller.handle_input(now(), input);
@@ -332,6 +338,7 @@ impl Driver {
             (data.role().node(), saved.roster.as_ref(), self.events.clone());
         node.group_settings().set_moving_in(roster.is_some_and(|it| it.has_guests));
         node.access().become_machine();
+        data.role().guard_history(self.moving.guards_history(saved));
         if roster.is_some_and(Roster::awaits_origin) {
             node.ha().set_mandate(membership::Mandate::Withheld);
         }

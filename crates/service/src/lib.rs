@@ -21,6 +21,7 @@ mod driver;
 pub mod file;
 #[doc(hidden)]
 pub mod fuzz;
+pub mod hairpin;
 mod http;
 mod logins;
 mod machine;

@@ -86,7 +86,7 @@ fn local(options: &Options) -> Local {
 pub fn start(options: Options) -> Result<Handle<Service>, String> {
     Instance::new(options.dir()).start(move || {
         log::set_role(b'G');
-        let (options, dir) = (Arc::new(options), os::folder());
+        let (mut options, dir) = (options, os::folder());
         let tls = Arc::new(Tls::default());
         if options.has_tls() {
             tls.load(&server::io::tls::options(&options.config), options.config.http_tls)?;
@@ -97,11 +97,25 @@ pub fn start(options: Options) -> Result<Handle<Service>, String> {
         roles::check_ports(&options)?;
         let stored = file::read(&dir).map_err(|why| format!("{why} {}", file::REJOIN))?;
         let mut saved = stored.clone().unwrap_or_else(|| Saved::new(random_seed(), random_hex(64)));
-        let adapter = adapter::choose(&options);
-        let place = adapter.place(&saved)?;
+
         saved.local = local(&options);
         if let Some(copies) = saved.imported.take_if(|_| saved.roster.is_none()) {
             moving::files::discard(&copies, &options);
+        }
+        if saved.roster.is_none() {
+            if options.adopts && moving::files::can_adopt(&options, stored.is_some()) {
+                options.from = Some(Source::File(options.dir()));
+            }
+            saved.source.warning = match &options.from {
+                Some(Source::File(path)) => moving::files::why_outdated(path, &options),
+                _ => None,
+            };
+        }
+        let options = Arc::new(options);
+        let adapter = adapter::choose(&options);
+        let place = adapter.place(&saved)?;
+        if let Some(host) = &options.announce {
+            crate::hairpin::watch(host, [options.port, options.data_port], &saved.local)?;
         }
         let ((events, inbox), (roles, board)) = (channel(), Default::default());
         http::start(&options, adapter.console_port(), &tls, &roles, &board)?;
@@ -155,6 +169,7 @@ fn formation(options: &Options, saved: Saved, place: Option<Place>) -> Formation
         seeds: options.peers.clone(),
         expect: options.expect,
         sharding: options.sharding.clone(),
+        is_adopting: options.adopts && options.from.is_some(),
         has_fixed_host: options.host().is_some(),
         source: options.from.as_ref().map(Source::kind),
         has_data: saved.roster.is_none()

@@ -5,14 +5,19 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `intake`, `files` | Before there is a group: checking the source, and loading a file |
+//! | `intake`, `choice`, `files` | Before there is a group: checking the source, and loading a file |
 //! | `follower` | The driver of [`group::cutover`], which steers this machine's roles |
-//! | `agent`, `source`, `settings` | The thread that talks to that server |
+//! | `agent`, `access`, `source` | The thread that talks to that server |
+//! | `settings`, `scripts`, `differences` | What comes along, and what does not |
 
+mod access;
 mod agent;
+pub(crate) mod choice;
+mod differences;
 pub(crate) mod files;
 mod follower;
 mod intake;
+mod scripts;
 mod settings;
 mod source;
 
@@ -22,7 +27,7 @@ use crate::roles::Roles;
 use crate::{Options, lock};
 use follower::Follower;
 use group::formation::Formation;
-use group::wire::{Origin, Roster};
+use group::wire::{Origin, Roster, Saved};
 use intake::Intake;
 use membership::Mandate;
 use os::mpsc::Sender;
@@ -38,6 +43,8 @@ pub(crate) struct Moving {
     events: Sender<Event>,
     pub intake: Intake,
     pub follower: Option<Follower>,
+    /// See [`Moving::guards_history`].
+    has_source_data: bool,
     /// Whom the data node may sync with.
     pub masters: Arc<Mutex<Masters>>,
 }
@@ -47,8 +54,9 @@ impl Moving {
         options: &Arc<Options>,
         tls: &Arc<Tls>,
         events: &Sender<Event>,
-        roster: Option<&Roster>,
+        saved: &Saved,
     ) -> Moving {
+        let roster = saved.roster.as_ref();
         let masters =
             if roster.is_some_and(Roster::awaits_origin) { Masters::None } else { Masters::Any };
         Moving {
@@ -57,6 +65,7 @@ impl Moving {
             tls: Arc::clone(tls),
             events: events.clone(),
             follower: None,
+            has_source_data: !saved.has_served,
             masters: Arc::new(Mutex::new(masters)),
         }
     }
@@ -67,6 +76,12 @@ impl Moving {
             && !self.follower.as_ref().is_some_and(Follower::has_first_master)
     }
 
+    /// Whether the data node's copy of the source may have writes that its next master lacks.
+    pub fn guards_history(&self, saved: &Saved) -> bool {
+        self.has_source_data
+            && saved.roster.as_ref().is_some_and(|it| it.follows_source() || it.has_taken_over())
+    }
+
     /// Call it only while [`Formation::saved`] is on disk. An error is why the machine must exit.
     pub fn step(
         &mut self,
@@ -75,6 +90,7 @@ impl Moving {
         roles: &Roles,
     ) -> Result<(), String> {
         self.intake.step(now, formation, roles)?;
+        roles.node().into_iter().for_each(|node| note_unread_source(formation, node));
         let Some((roster, data)) = formation.saved().roster.as_ref().zip(roles.data.as_ref())
         else {
             return Ok(());
@@ -89,17 +105,23 @@ impl Moving {
         };
         if let (Some(Origin::Server(server)), None) = (&roster.origin, &self.follower) {
             // After the cutover the source is watched for as long as --from names it.
-            if roster.source().or(self.options.from.as_ref().and_then(Source::server))
-                == Some(server)
+            let own = self.options.from.as_ref().and_then(Source::server);
+            let known = formation.saved().source.known.as_ref().map(|it| &it.server);
+            if roster.source().is_some()
+                || own.is_some_and(|own| own == server || Some(own) == known)
             {
-                let (access, me) =
-                    (source::Access::new(server, &self.options, &self.tls)?, formation.me().id);
+                let access = access::Access::new(
+                    own.or(known).unwrap_or(server),
+                    &self.options,
+                    &self.tls,
+                    roster.has_guarded_move,
+                )?;
                 self.follower = Some(Follower::start(
                     &self.options,
                     &self.tls,
                     access,
                     data.clone(),
-                    me,
+                    formation.saved(),
                     &self.events,
                 )?);
             }
@@ -107,12 +129,39 @@ impl Moving {
         if let Some(follower) = &mut self.follower {
             rules = follower.prepare(now, formation);
         }
+        self.has_source_data &= !formation.health().is_member;
+        data.role().guard_history(self.guards_history(formation.saved()));
         *lock(&self.masters) = rules.0;
         data.role().node().ha().set_mandate(rules.1);
         if let Some((follower, router)) = self.follower.as_mut().zip(roles.router.as_ref()) {
-            follower.step(now, formation, router.role().steering());
+            follower.step(now, formation, router.role())?;
         }
         Ok(())
+    }
+}
+
+/// Records whether the group was empty when a `--from` appeared that it will never read.
+fn note_unread_source(formation: &mut Formation, node: &node::Node) {
+    if !formation.has_unread_source()
+        || formation.saved().source.was_empty.is_some()
+        || node.persistence().is_loading()
+    {
+        return;
+    }
+    let (health, others) = (formation.health(), formation.member_cards());
+    let is_current = |it: &group::wire::Health| it.why_no_copy().is_none();
+    let is_known = match formation.me().place {
+        None => formation.saved().has_served || is_current(health),
+        Some(_) => {
+            formation.hears_all()
+                && is_current(health)
+                && others.iter().all(|it| is_current(&it.health))
+        }
+    };
+    if is_known {
+        let has_keys =
+            node.recent_key_count() > 0 || others.iter().any(|it| it.health.keys > Some(0));
+        formation.source_notes().was_empty = Some(!has_keys && node.keyspace().key_count() == 0);
     }
 }
 

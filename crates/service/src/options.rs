@@ -40,8 +40,10 @@ Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a fi
   --peers HOST[:PORT],...       The machines, with their Sentinel ports. Once the group exists, any of them will do
   --expect N                    The number of machines, if one name stands for all. 1 founds a group alone, which others join later
   --from HOST:PORT|URL          Move in from a running Redis, Valkey or Redoubt; `redoubt group cutover` ends the move
-  --from FILE                   Begin with the data of an RDB file or AOF directory
+  --from FILE|DIR               Begin with the data of an RDB file, an AOF, or a server's directory
+  --adopt                       Begin with the files that Redis has left in --dir, or empty if there are none
   --from-ca-cert-file FILE      The CA of a rediss:// source [default: the group's, or the system's]
+  --from-check-name yes|no      Its certificate must have its name [default: yes with the system's CAs]
   --shards N                    Found N shards of three machines each. Further machines are spares
   --spread DB,...               With shards: the databases whose keys are spread over all. Each other one stays whole [default: none]
   --replace-after SECONDS       With shards: how long a machine may be silent before a spare takes its place [default: 300]
@@ -96,6 +98,8 @@ const OWN: &[&str] = &[
     "close-on-gap",
     "from",
     "from-ca-cert-file",
+    "from-check-name",
+    "adopt",
     "password",
     "announce",
     "port",
@@ -152,6 +156,9 @@ pub struct Options {
     pub replace_after_secs: u64,
     pub from: Option<Source>,
     pub from_ca_file: Option<String>,
+    /// `from-check-name`
+    pub checks_source_name: Option<bool>,
+    pub adopts: bool,
     /// The directives that were given.
     pub(crate) given: Vec<&'static str>,
     pub password: Option<String>,
@@ -243,6 +250,8 @@ impl Options {
             from_ca_file: sources
                 .get("from-ca-cert-file")
                 .map(|path| os::folder().join(path).to_string_lossy().into()),
+            checks_source_name: sources.yes_or_no("from-check-name"),
+            adopts: sources.yes_or_no("adopt").unwrap_or(false),
             given: loaded.given.keys().copied().collect(),
             sharding: sharding::parse(&sources, &loaded),
             replace_after_secs: sources.time("replace-after", Seconds, 1).unwrap_or(300),
@@ -291,6 +300,10 @@ impl Options {
         let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
         let tls_parts = [!config.tls_cert_file.is_empty(), !config.tls_key_file.is_empty(), has_ca];
         let complaints = [
+            (
+                self.adopts && (self.from.is_some() || self.sharding.is_some()),
+                "adopt goes neither with `from` nor with `shards`.",
+            ),
             (
                 self.sharding.is_some()
                     && matches!(&self.from, Some(Source::File(path)) if crate::moving::files::is_in_the_way(path, self)),
@@ -385,7 +398,10 @@ impl Options {
             isolation_secs: self.isolation_timeout_secs,
             verify_interval_secs: self.verify_interval_secs,
             replace_after_secs: self.replace_after_secs,
-            has_password: self.password.is_some(),
+            password: self
+                .password
+                .as_ref()
+                .map(|it| (self.admin_user.clone(), crate::hash(it.as_bytes()))),
         }
     }
 
@@ -495,8 +511,13 @@ fn load_directives(sources: &Sources) -> Result<Loaded, String> {
     }
     let config = &given.config;
     let for_backup = sources.get("backup-to").map_or("", |_| BACKUP_DEFAULTS);
-    let mut text =
-        [DEFAULTS.as_bytes(), for_backup.as_bytes(), &sources.directives, b"\n"].concat();
+    let mut text = [
+        DEFAULTS.as_bytes(),
+        for_backup.as_bytes(),
+        &sources.directives,
+        b"\npidfile \"\"\ndaemonize no\n",
+    ]
+    .concat();
     for row in PATHS.iter().filter_map(|name| config::Directive::find(name.as_bytes())) {
         let path = config::Text::from(row.show(config));
         if !path.is_empty() || row.name == "dir" {
@@ -521,5 +542,6 @@ fn load_directives(sources: &Sources) -> Result<Loaded, String> {
     let describe = |error: LoadError| error.to_string();
     let loaded = config_file::load(&text, false).map_err(describe)?;
     node::check_user_lines(&loaded.users, &loaded.config).map_err(describe)?;
-    Ok(Loaded { given: given.given, warnings: given.warnings, ..loaded })
+    let warnings = given.warnings.iter().cloned().chain(mistakes::ignored_lines(config)).collect();
+    Ok(Loaded { given: given.given, warnings, ..loaded })
 }

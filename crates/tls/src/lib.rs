@@ -19,6 +19,7 @@ pub use channel::{Channel, Wire};
 pub use settings::{
     ClientAuth, ClientOptions, ClientSettings, Files, ServerOptions, ServerSettings, Settings,
 };
+pub use trust::WRONG_NAME;
 
 /// Words for an error of the protocol. Certificates that are refused are named as OpenSSL names
 /// them, which is what scripts look for.

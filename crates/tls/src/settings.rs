@@ -4,7 +4,7 @@ use crate::certificate::Certificate;
 use crate::ciphers;
 use crate::pem::Pem;
 use crate::tickets::Sessions;
-use crate::trust::{Clients, Servers, Trusted};
+use crate::trust::{Clients, Names, Servers, Trusted};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
@@ -96,6 +96,8 @@ pub struct ClientOptions {
     pub ciphersuites: String,
     /// A name is told to the server.
     pub with_name: bool,
+    /// The certificate must have the name that is connected to.
+    pub checks_name: bool,
 }
 
 /// How connections of clients are taken.
@@ -172,7 +174,8 @@ impl Settings {
         let lacks_root = trusted.lacks_root();
         let server = server(options, &versions, &provider, for_clients, trusted.clone(), now)
             .map_err(mismatch)?;
-        let client = client(&versions, &provider, Some(for_servers), Some(trusted), false)?;
+        let client =
+            client(&versions, &provider, Some(for_servers), Some(trusted), false, Names::Ignore)?;
         let notes = ciphers::unknown(&options.ciphers, &options.ciphersuites)
             .into_iter()
             .map(|name| format!("The cipher '{name}' is not supported and is ignored."))
@@ -190,6 +193,25 @@ impl Settings {
 impl ClientSettings {
     /// Settings of a command line. The error is what redis-cli would say.
     pub fn new(options: &ClientOptions, files: &dyn Files) -> Result<ClientSettings, String> {
+        ClientSettings::reporting(options, files, |_| {})
+    }
+
+    /// The same. `report` gets the name of a server that the system's CAs have certified only for another, unless that is refused.
+    pub fn reporting(
+        options: &ClientOptions,
+        files: &dyn Files,
+        report: impl Fn(&str) + Send + Sync + 'static,
+    ) -> Result<ClientSettings, String> {
+        let names = match options {
+            _ if options.checks_name && options.insecure => {
+                return Err("--check-name does not go with --insecure".into());
+            }
+            _ if options.checks_name => Names::Refuse,
+            _ if options.cacert.is_empty() && options.cacertdir.is_empty() => {
+                Names::Report(Box::new(report))
+            }
+            _ => Names::Ignore,
+        };
         let provider = ciphers::provider("", &options.ciphersuites)
             .map_err(|_| "Error while configuring ciphersuites")?;
         let suites = provider.cipher_suites;
@@ -221,7 +243,7 @@ impl ClientSettings {
             ),
             _ => return Err("Client cert and key must both be specified or skipped".into()),
         };
-        client(&versions, &provider, identity, trusted, options.with_name)
+        client(&versions, &provider, identity, trusted, options.with_name, names)
     }
 }
 
@@ -265,13 +287,14 @@ fn client(
     identity: Option<Arc<SingleCertAndKey>>,
     trusted: Option<Trusted>,
     with_name: bool,
+    names: Names,
 ) -> Result<ClientSettings, String> {
     let algorithms = provider.signature_verification_algorithms;
     let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(versions)
         .map_err(mismatch)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers { trusted, algorithms }));
+        .with_custom_certificate_verifier(Arc::new(Servers { trusted, algorithms, names }));
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),

@@ -1,6 +1,6 @@
 //! Verifies peers' certificates. As in Redis, a chain must end at a self-signed certificate of the CA file; the file's
 //! other certificates only complete chains. Unlike in Redis, an intermediate whose issuer is not in the file ends a
-//! chain too, and passes the same checks as a root. Names are not compared with the address that was connected to.
+//! chain too, and passes the same checks as a root. Names are compared only as [`Names`] says.
 
 use crate::certificate::Certificate;
 use crate::pem::Pem;
@@ -188,11 +188,29 @@ fn parse(der: &[u8]) -> Result<Certificate, Refused> {
     Certificate::parse(der).ok_or_else(|| Refused("malformed certificate".into()))
 }
 
+/// How the error begins for a certificate that lacks the server's name.
+pub const WRONG_NAME: &str = "the certificate is not for";
+
+/// What becomes of a certificate for another name than the one that was connected to.
+pub(crate) enum Names {
+    Ignore,
+    /// It is accepted, and this gets the name.
+    Report(Box<dyn Fn(&str) + Send + Sync>),
+    Refuse,
+}
+
+impl std::fmt::Debug for Names {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::mem::discriminant(self).fmt(f)
+    }
+}
+
 /// How servers prove themselves to us.
 #[derive(Debug)]
 pub(crate) struct Servers {
     /// Nothing: any certificate will do.
     pub(crate) trusted: Option<Trusted>,
+    pub(crate) names: Names,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -201,12 +219,23 @@ impl ServerCertVerifier for Servers {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
+        name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
         trusted.verify(end_entity, intermediates, Purpose::Server, now, &self.algorithms)?;
+        let has_name = || {
+            EndEntityCert::try_from(end_entity)
+                .is_ok_and(|leaf| leaf.verify_is_valid_for_subject_name(name).is_ok())
+        };
+        match &self.names {
+            Names::Report(report) if !has_name() => report(&name.to_str()),
+            Names::Refuse if !has_name() => {
+                return Err(Refused(format!("{WRONG_NAME} {}", name.to_str())).into());
+            }
+            _ => {}
+        }
         Ok(ServerCertVerified::assertion())
     }
 

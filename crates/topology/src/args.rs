@@ -32,6 +32,9 @@ pub struct TlsArgs {
     /// Trust any certificate
     #[arg(long, requires = "tls")]
     insecure: bool,
+    /// Refuse a certificate for another host name
+    #[arg(long, requires = "tls")]
+    check_name: bool,
     /// The client certificate
     #[arg(long, value_name = "FILE", requires_all = ["tls", "key"])]
     cert: Option<String>,
@@ -60,13 +63,15 @@ impl TlsArgs {
             cacertdir: self.cacertdir.unwrap_or_default(),
             system_trust: system_trust(),
             insecure: self.insecure,
+            checks_name: self.check_name,
             cert: self.cert.unwrap_or_default(),
             key: self.key.unwrap_or_default(),
             ciphers: self.tls_ciphers.unwrap_or_default(),
             ciphersuites: self.tls_ciphersuites.unwrap_or_default(),
             with_name: self.sni.is_some(),
         };
-        let (settings, sni) = (tls::ClientSettings::new(&options, &Disk)?, self.sni);
+        let (settings, sni) =
+            (tls::ClientSettings::reporting(&options, &Disk, warn_of_name)?, self.sni);
         Ok(Some(Arc::new(move |host| {
             tls::Channel::connect(&settings, sni.as_deref().unwrap_or(host))
         })))
@@ -148,6 +153,22 @@ pub fn parse<T: clap::Parser>(args: impl IntoIterator<Item = OsString>) -> T {
         }
         error.exit()
     })
+}
+
+/// Says once that a certificate for another name was accepted.
+pub fn warn_of_name(name: &str) {
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    WARNED.call_once(|| {
+        eprintln!(
+            "Warning: {} {name}, so the server may be an impostor. --check-name refuses it.",
+            tls::WRONG_NAME
+        )
+    });
+}
+
+/// Whether `SSL_CERT_FILE` replaces the system's bundle.
+pub fn has_named_trust() -> bool {
+    std::env::var("SSL_CERT_FILE").is_ok_and(|path| std::fs::File::open(path).is_ok())
 }
 
 /// The files in which the system may keep its trusted certificates.

@@ -20,6 +20,7 @@
 pub mod args;
 mod cluster;
 mod discovery;
+mod guard;
 mod link;
 mod map;
 mod record;
@@ -34,6 +35,7 @@ mod watcher;
 
 pub use cluster::{ClusterNode, SLOTS};
 pub use discovery::{Answer, Discovery, Input, Notice, Output, Source, Target};
+pub use guard::Guard;
 pub use link::{Cause, Failure, Kind, Link, Login, Member, Options, Tls, Trust, is_denial};
 pub use map::{Claim, Health, Liveness, Stage, Topology};
 pub use record::{Info, Instance, Record, Replica, items, records, text};

@@ -123,6 +123,8 @@ pub struct Topology {
     pub(crate) has_source: bool,
     /// Present once a move has begun. Discovery never sets it.
     pub stage: Option<std::sync::Arc<Stage>>,
+    /// Present while the master is the source of a move. Discovery never sets it.
+    pub guard: Option<std::sync::Arc<crate::Guard>>,
 }
 
 /// Runs of slots with one owner. A later claim overrides an earlier one, and `None` leaves the slots without an owner.

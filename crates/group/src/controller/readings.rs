@@ -78,8 +78,8 @@ pub struct Options {
     pub verify_interval_secs: u64,
     /// `replace-after`
     pub replace_after_secs: u64,
-    /// It has been given a password.
-    pub has_password: bool,
+    /// The user and the hash of the password that it has been given.
+    pub password: Option<(String, String)>,
 }
 
 /// What the cluster node of a machine with shards says of itself, beyond its report.

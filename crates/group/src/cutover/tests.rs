@@ -24,7 +24,7 @@ impl Source {
             && self.fence.is_none_or(|it| it == attempt.ticket);
         match task {
             Task::Undo if is_ours => (self.fence, self.paused_until) = (None, now),
-            Task::Undo => {}
+            Task::Undo | Task::ConfirmGone => {}
             _ if !is_ours => return Err("another process".into()),
             Task::Pause => self.paused_until = now + TIMEOUT_MS,
             Task::Fence => {
@@ -267,5 +267,31 @@ fn a_machine_that_has_lost_its_data_since_its_vote_is_not_complete() {
         cutover.step(MonoMs(0), &mut attempt, &facts);
         assert_eq!(cutover.is_complete(&attempt, &facts), is_complete, "{facts:?}");
         assert!(!cutover.is_complete(&attempt, &Facts { incarnation: 1, ..facts }));
+    }
+}
+
+#[test]
+fn a_takeover_needs_every_voter_to_miss_the_source() {
+    for reacher in [None, Some(3)] {
+        let marks = [1, 2, 3].map(|id| (id, Mark::Asked)).into();
+        let mut attempt = Attempt { marks, first: (0, 2), is_takeover: true, ..Attempt::default() };
+        let facts =
+            Facts { heard: vec![1, 2, 3], position: Some(Position::default()), ..Facts::default() };
+        let parts = [1, 2, 3].map(|id| {
+            let mut part = Cutover::new(MonoMs(0), id);
+            assert_eq!((part.route(&attempt), attempt.is_committed()), (Route::Leaving, false));
+            assert_eq!(part.step(MonoMs(0), &mut attempt, &facts), Some(Task::ConfirmGone));
+            part.finish(
+                Task::ConfirmGone,
+                if reacher == Some(id) { Err("It answers.".into()) } else { Ok(Done::default()) },
+            );
+            assert_eq!(part.step(MonoMs(0), &mut attempt, &facts), None);
+            part
+        });
+        assert_eq!(parts[0].route(&attempt) == Route::Source, reacher.is_some());
+        assert_eq!(
+            parts.map(|it| it.is_complete(&attempt, &facts)),
+            [false, reacher.is_none(), false]
+        );
     }
 }

@@ -18,7 +18,7 @@ impl Formation {
     pub(super) fn found(&mut self) -> Result<(), String> {
         let listed = self.settings.expect.unwrap_or(self.settings.seeds.len());
         if self.settings.has_data {
-            return Err("The directory holds data of another server, and no peer has a group. To begin with that data, add --from with the path of its RDB file or AOF directory. Otherwise use another, empty directory.".into());
+            return Err("The directory holds data of another server, and no peer has a group. To begin with that data, add --adopt, or --from with the path of its RDB file or AOF directory. Otherwise use another, empty directory.".into());
         }
         self.check_shard_count(listed)?;
         let is_alone = self.settings.expect == Some(1);
@@ -85,6 +85,7 @@ impl Formation {
                 sharding: self.settings.sharding.clone(),
                 machines: machines.map(|machine| (machine.id, machine)).collect(),
                 alone_since: is_alone.then_some(self.me.started),
+                has_guarded_move: matches!(origin, Some(crate::wire::Origin::Server(_))),
                 origin,
                 ..Roster::default()
             });

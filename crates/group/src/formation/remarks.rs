@@ -10,6 +10,16 @@ impl Formation {
             return;
         };
         self.advice().into_iter().for_each(|text| card.add_remark(Code::Options, text));
+        self.saved
+            .source
+            .warning
+            .iter()
+            .for_each(|text| card.add_remark(Code::Options, text.clone()));
+        if self.has_unread_source() && self.saved.source.was_empty == Some(true) {
+            let text = "has NOT READ its --from, because its directory already held a group, which was empty. To move in, stop the machines, move their \
+                        directories away, and start them again. To keep this group, remove --from.";
+            card.add_remark(Code::UnreadSource, text.into());
+        }
         self.strangers(roster).into_iter().for_each(|text| card.add_remark(Code::OtherGroup, text));
     }
 
@@ -72,7 +82,13 @@ impl Formation {
                 "It tells Sentinel clients a loopback address until another machine joins. For remote ones, set --announce.",
             ),
             (
+                self.has_unread_source() && self.saved.source.was_empty == Some(false),
+                "Remove its --from, which has no effect in an existing group, and was never read. `redoubt backup restore` adds the keys of a file.",
+            ),
+            (
                 self.settings.source.is_some()
+                    && !self.settings.is_adopting
+                    && roster.origin.is_some()
                     && roster.is_established
                     && roster.source().is_none()
                     && roster.file_holder().is_none(),

@@ -3,7 +3,7 @@
 
 use super::Formation;
 use super::founding::Peers;
-use crate::wire::{Attempt, Card, Found, Id, Origin, Roster, Server};
+use crate::wire::{Attempt, Card, Found, Id, KnownSource, Origin, Roster, Server, SourceNotes};
 use std::task::Poll;
 
 /// What a machine without a group needs done about its source.
@@ -36,6 +36,18 @@ impl Formation {
     /// See [`Saved::imported`](Saved::imported).
     pub fn set_imported(&mut self, files: Vec<std::path::PathBuf>) {
         self.saved.imported = Some(files);
+    }
+
+    /// See [`Saved::source`](crate::wire::Saved::source).
+    pub fn source_notes(&mut self) -> &mut SourceNotes {
+        &mut self.saved.source
+    }
+
+    /// Whether the machine has a `--from`, and its group was founded without any.
+    pub fn has_unread_source(&self) -> bool {
+        self.settings.source.is_some()
+            && !self.settings.is_adopting
+            && self.saved.roster.as_ref().is_some_and(|it| it.origin.is_none())
     }
 
     /// Adds this machine's part of a cutover to the roster.
@@ -87,7 +99,7 @@ impl Formation {
                 Some(found) => {
                     let (_, first_name, first) = *chosen.get_or_insert((*id, name, found));
                     if let Some((one, other)) =
-                        first.describe().zip(found.describe()).filter(|_| first != found)
+                        first.describe().zip(found.describe()).filter(|_| !first.is_same(found))
                     {
                         return Err(format!(
                             "The machines have different sources: {first_name} has {one}, and {name} has {other}. Give all the same --from."
@@ -128,7 +140,10 @@ impl Formation {
     pub(super) fn fits_origin(&mut self, roster: &Roster) -> Result<bool, String> {
         self.check_source(roster)?;
         let is_holder = roster.origin == Some(Origin::File(self.me.id));
+        let is_listed = roster.machines.contains_key(&self.me.id);
         match &self.settings.source {
+Some(SourceKind::Server(own)) if roster.source().is_some_and(|server| server != own) => self.is_same_server(roster, is_listed),
+_ if self.settings.is_adopting && !is_listed => Err("The directory holds data of another server, and only a new group can adopt it. To join, use an empty directory.".into()),
             Some(SourceKind::File) if is_holder => Ok(self.has_loaded_file()),
             _ if is_holder => Err("The new group waits for this machine's file. Start it with its --from again.".into()),
             _ if self.need == Need::Load => {
@@ -138,14 +153,46 @@ impl Formation {
         }
     }
 
-    /// Refuses another `--from` than the one that the group still follows.
+    /// For a newcomer that has another name for the source than the roster. A founder has compared the processes already.
+    fn is_same_server(&mut self, roster: &Roster, is_founder: bool) -> Result<bool, String> {
+        self.need = self.need.max(Need::Check);
+        let (server, run_id) = match &self.found {
+            Found::Server(server, run_id) => (server.clone(), run_id.clone()),
+            Found::Refused(why) => return Err(why.clone()),
+            Found::Pending(why) | Found::Absent(why) => {
+                self.problems.push(why.clone());
+                return Ok(false);
+            }
+            Found::Nothing | Found::File(_) => return Ok(false),
+        };
+        if !is_founder && !self.is_members_source(&run_id) {
+            return roster.source().map_or(Ok(true), |it| Err(different_sources(it)));
+        }
+        self.saved.source.known = Some(KnownSource { server, address: None, run_id });
+        Ok(true)
+    }
+
+    /// Whether another machine follows this process.
+    pub fn is_members_source(&self, run_id: &str) -> bool {
+        self.heard
+            .values()
+            .filter_map(|(_, card)| card.moving.as_ref())
+            .any(|it| it.run_id == run_id)
+    }
+
+    /// Refuses a file while the group follows a server. Only that server can show whether another name means the same one.
     pub(super) fn check_source(&self, roster: &Roster) -> Result<(), String> {
         match roster.source().zip(self.settings.source.as_ref()) {
-            Some((server, own)) if *own != SourceKind::Server(server.clone()) => Err(format!(
-                "The machines have different sources: the group is moving in from {server}. Give this machine the same --from. To \
-                 start over with another, move all directories away."
-            )),
+            Some((server, SourceKind::File)) => Err(different_sources(server)),
             _ => Ok(()),
         }
     }
+}
+
+/// Why a machine with another source than its group's must exit.
+pub fn different_sources(server: &Server) -> String {
+    format!(
+        "The machines have different sources: the group is moving in from {server}. Give this machine the same --from. To \
+         start over with another, move all directories away."
+    )
 }

@@ -36,7 +36,7 @@ impl Cutover {
 }
 
 fn plan(view: &View, source: &Server, first: &Card) -> Plan {
-    let Progress { users, settings, .. } = first.moving.clone().unwrap_or_default();
+    let Progress { users, settings, memory, .. } = first.moving.clone().unwrap_or_default();
     let settings =
         if settings.is_empty() { "none".into() } else { printable(&settings.join(", ")) };
     let mut lines = vec![
@@ -46,6 +46,8 @@ fn plan(view: &View, source: &Server, first: &Card) -> Plan {
         "3. Fence the source with REPLICAOF and CONFIG REWRITE, so that it refuses writes.".into(),
         format!("4. Make {} the master, in sync mode, and release the requests.", first.me.title()),
     ];
+    lines.extend(memory.as_deref().map(printable));
+    lines.extend(progress::resets(view).iter().map(|it| format!("Warning: {}", it.text)));
     lines.extend(progress::warnings(view).iter().map(|text| format!("Warning: {text}")));
     Plan { lines, is_output: false, needs_yes: true }
 }
@@ -60,6 +62,7 @@ fn outcome(view: &View, source: &Server) -> Option<Step> {
     }
     let master = view.root_master().filter(|_| attempt.is_over)?.me.title();
     let fence = match attempt.is_fence_saved {
+        _ if attempt.is_takeover => format!("{source} was given up, and has no fence."),
         true => format!("{source} has saved its fence."),
         false => format!("Warning: {}", progress::unsaved_fence(source)),
     };

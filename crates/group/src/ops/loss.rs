@@ -1,8 +1,9 @@
 //! `redoubt group accept-loss` and `confirm-loss`
 
+use super::takeover::Takeover;
 use super::{Call, Operation, Plan, Step, order_failover, spread};
 use crate::verdict;
-use crate::view::{ReplicaSet, View};
+use crate::view::{Phase, ReplicaSet, View};
 use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId};
 use stdx::MonoMs;
 
@@ -20,6 +21,8 @@ pub struct AcceptLoss {
     lost: Option<Vec<Id>>,
     ordered_at: Option<MonoMs>,
     attempt: usize,
+    /// Present if the group was still moving in.
+    takeover: Option<Takeover>,
 }
 
 fn amount(Holding { keys, offset, .. }: Holding) -> String {
@@ -31,7 +34,7 @@ fn amount(Holding { keys, offset, .. }: Holding) -> String {
 }
 
 /// What a machine is known to hold.
-fn holding(view: &View, machine: &Machine) -> String {
+pub(super) fn holding(view: &View, machine: &Machine) -> String {
     if let Some(card) = view.card(machine.id) {
         let holding = card.health.holding();
         return holding
@@ -158,8 +161,12 @@ fn outcome(view: &View) -> String {
 
 impl Operation for AcceptLoss {
     type Output = String;
+    const RUNS_DURING_MOVE: bool = true;
 
     fn next(&mut self, now: MonoMs, view: &View) -> Step {
+        if matches!(view.phase(), Phase::Following(_)) || self.takeover.is_some() {
+            return self.takeover.get_or_insert_default().next(view);
+        }
         if let Some(why) = why_not_blocked(view).filter(|_| self.ordered_at.is_none()) {
             return Step::Refuse(format!("{why} Nothing was changed."));
         }

@@ -43,7 +43,8 @@ pub fn why_set_is_blocked(set: ReplicaSet) -> String {
         MOST_ARE_DOWN.into()
     } else if let Phase::Following(source) = set.view.phase() {
         format!(
-            "the source {source} does not serve, or a cutover waits for machines. `redoubt group status` says which."
+            "the source {source} does not serve, or a cutover waits for machines. `redoubt group status` says which. If the source is gone for good, \
+             `redoubt group accept-loss` goes on with the machines' data."
         )
     } else if set.cards().next().is_none() {
         "none of its machines answers. Start them with their directories. If those are lost, `redoubt group accept-loss` goes on \

@@ -1,4 +1,4 @@
-//! The findings that change no exit status.
+//! The findings that change no exit status, and the remarks of single machines.
 
 use super::machine::removal;
 use super::{Finding, progress};
@@ -37,6 +37,7 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
 
 fn remarks(card: &Card) -> impl Iterator<Item = Finding> {
     card.all_remarks().into_iter().map(|Remark { code, text }| match code {
+        Code::UnreadSource => Finding::failure(code, &text).about(&card.me),
         Code::NoPassword => Finding::note(code, &text),
         _ => Finding {
             machine: Some(card.me.id),
@@ -90,7 +91,14 @@ fn foreign_file(card: &Card) -> Option<Finding> {
 }
 
 fn set_aside(card: &Card) -> Option<Finding> {
-    let paths = Some(&card.health.set_aside).filter(|paths| !paths.is_empty())?.join(", ");
+    let paths = Vec::from_iter(
+        card.health
+            .set_aside
+            .iter()
+            .map(String::as_str)
+            .filter(|path| !progress::is_of_source(path)),
+    );
+    let paths = Some(paths).filter(|paths| !paths.is_empty())?.join(", ");
     let text = format!(
         "has set aside {paths}, which may hold writes that the group lacks. `redoubt backup restore` reads an intact RDB or AOF. \
          Afterwards move the files elsewhere."

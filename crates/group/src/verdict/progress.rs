@@ -1,7 +1,8 @@
 //! What the operator is told about a move from a server.
 
+use super::Finding;
 use crate::view::View;
-use crate::wire::{Machine, Progress, Server, show_id};
+use crate::wire::{Card, Code, Machine, Progress, Server, show_id};
 use std::collections::BTreeSet;
 use stdx::printable;
 
@@ -38,6 +39,38 @@ pub fn obstacles(view: &View) -> Vec<String> {
     view.roster.active().filter_map(obstacle).collect()
 }
 
+/// Whether this entry of [`Health::set_aside`](crate::wire::Health::set_aside) holds an earlier history of the source.
+pub(super) fn is_of_source(path: &str) -> bool {
+    path.rsplit('/').next().is_some_and(|name| name.starts_with("source-"))
+}
+
+/// The copies that machines have kept when the source's history broke, as at a restart.
+pub fn resets(view: &View) -> Vec<Finding> {
+    let of = |card: &Card| {
+        let paths = Vec::from_iter(
+            card.health
+                .set_aside
+                .iter()
+                .filter(|path| is_of_source(path))
+                .map(|path| printable(path)),
+        );
+        let text = format!(
+            "has set its earlier data aside as {}, because the source has restarted or was given up. The group MAY LACK KEYS from before that. \
+                 `redoubt backup restore {} --to {}` adds the missing ones. Afterwards move the files elsewhere.",
+            paths.join(", "),
+            paths.first()?,
+            card.me.address()
+        );
+        let when = if view.roster.source().is_some() {
+            " The restore has to wait for the cutover."
+        } else {
+            ""
+        };
+        Some(Finding::warning(Code::SourceReset, &format!("{text}{when}")).about(&card.me))
+    };
+    view.cards().filter_map(of).collect()
+}
+
 /// What the operator should know of the source, before and after the cutover.
 pub fn warnings(view: &View) -> Vec<String> {
     let views: Vec<&Progress> = view.cards().filter_map(|card| card.moving.as_ref()).collect();
@@ -61,7 +94,7 @@ pub(super) fn notes(view: &View) -> Vec<String> {
     match (roster.source(), roster.cutover.as_ref().filter(|it| it.failure().is_none())) {
         (None, _) => {}
         (Some(source), Some(attempt)) => notes.push(format!(
-            "The cutover from {source} is {}, and requests are held. If that lasts, start the missing machines.",
+            "The cutover from {source} is {}, and requests are held. If that lasts, start the missing machines. If they are lost, see `redoubt group accept-loss`.",
             if attempt.is_committed() { "waiting for the first master" } else { "waiting for the machines' votes" }
         )),
         (Some(_), None) => {

@@ -48,11 +48,16 @@ pub struct Attempt {
     pub first: (u64, Id),
     /// The routers lead to the group's own master.
     pub is_over: bool,
+    /// It gives up a source that no voter reaches. The voters are the machines that answered, and it needs all of them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_takeover: bool,
 }
 
 impl Attempt {
     pub(crate) fn is_most(&self, has: impl Fn(&Mark) -> bool) -> bool {
-        self.marks.values().filter(|mark| has(mark)).count() > self.marks.len() / 2
+        let needed =
+            if self.is_takeover { self.marks.len().max(1) } else { self.marks.len() / 2 + 1 };
+        self.marks.values().filter(|mark| has(mark)).count() >= needed
     }
 
     /// Whether most machines have marked `Commit`.
@@ -89,6 +94,7 @@ impl Attempt {
                 own.is_fence_saved |= self.is_fence_saved;
                 own.first = own.first.max(self.first);
                 own.is_over |= self.is_over;
+                own.is_takeover |= self.is_takeover;
             }
             Some(own) if rank(own) > rank(self) => {}
             _ => *place = Some(self.clone()),
@@ -117,4 +123,12 @@ pub struct Progress {
     pub is_complete: bool,
     /// Its subscribers have moved to that master.
     pub has_arrived: bool,
+    /// Its last look has found no source, or a fenced one. Release 0.3.0 never says so.
+    pub misses_source: bool,
+    /// The source's process, if it has reached one.
+    pub run_id: String,
+    /// The replication ID of its data.
+    pub history: String,
+    /// The memory that the data takes on both sides, as a sentence.
+    pub memory: Option<String>,
 }

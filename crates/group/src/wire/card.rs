@@ -53,6 +53,8 @@ pub enum Request {
     Verify(u64),
     /// Begin a cutover with this ticket.
     Cutover(u64),
+    /// Begin to give up the source, with this ticket and this machine as the first master.
+    TakeOver(u64),
     /// Stop warning of this possible loss.
     ConfirmLoss(Loss),
 }
@@ -223,6 +225,7 @@ impl Request {
             | Request::ConfirmLoss(_)
             | Request::Verify(_)
             | Request::Cutover(_)
+            | Request::TakeOver(_)
             | Request::Remove(_)
             | Request::Rotate(_) => {}
         }

@@ -48,6 +48,12 @@ pub enum Found {
 }
 
 impl Found {
+    /// Whether both are the same source, under any name.
+    pub(crate) fn is_same(&self, other: &Found) -> bool {
+        matches!((self, other), (Found::Server(_, own), Found::Server(_, its)) if own == its)
+            || self == other
+    }
+
     /// A usable source, in words.
     pub(crate) fn describe(&self) -> Option<String> {
         match self {
@@ -75,5 +81,34 @@ impl Origin {
             Origin::Server(server) => stdx::is_host(&server.host),
             Origin::File(_) => true,
         }
+    }
+}
+
+/// A source as a machine has last reached it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownSource {
+    /// The machine's own spelling, which may differ from the roster's.
+    pub server: Server,
+    /// Where that has led.
+    pub address: Option<std::net::SocketAddr>,
+    /// The process there.
+    pub run_id: String,
+}
+
+/// What a machine remembers about its own `--from`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceNotes {
+    /// See [`KnownSource`].
+    pub known: Option<KnownSource>,
+    /// For an option that came after the founding: whether the group had no keys then.
+    pub was_empty: Option<bool>,
+    /// Why the file that it has loaded may be outdated.
+    pub warning: Option<String>,
+}
+
+impl SourceNotes {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == SourceNotes::default()
     }
 }

@@ -157,6 +157,9 @@ pub struct Roster {
     pub alone_since: Option<u64>,
     /// Present if it was founded with `--from`.
     pub origin: Option<Origin>,
+    /// The group's password guards the client port during the move, and the source's name is checked. Moves of 0.3.0 lack both.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_guarded_move: bool,
     /// The latest attempt to end the move from a server.
     pub cutover: Option<Attempt>,
     /// The last possible loss that an operator has confirmed.
@@ -238,6 +241,11 @@ impl Roster {
         }
     }
 
+    /// Whether it has gone on without its source.
+    pub fn has_taken_over(&self) -> bool {
+        self.cutover.as_ref().is_some_and(|it| it.is_takeover && it.is_committed())
+    }
+
     /// Whether the data nodes still log in to that server.
     pub fn follows_source(&self) -> bool {
         self.source().is_some() && !self.cutover.as_ref().is_some_and(Attempt::is_committed)
@@ -291,6 +299,7 @@ impl Roster {
         }
         self.is_established |= other.is_established;
         self.has_isolation_default |= other.has_isolation_default;
+        self.has_guarded_move |= other.has_guarded_move;
         self.has_guests &= other.has_guests;
         if let Some((ours, theirs)) = self.sharding.as_mut().zip(other.sharding.as_ref()) {
             ours.merge(theirs);

@@ -1,6 +1,6 @@
 //! The contents of `redoubt-machine`: a machine's identity, secret and roster.
 
-use super::{Id, Roster, Verification};
+use super::{Id, Roster, SourceNotes, Verification};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -39,6 +39,9 @@ pub struct Saved {
     pub imported: Option<Vec<PathBuf>>,
     /// It has stopped for an older group, and listens for that before it serves again.
     pub was_displaced: bool,
+    /// See [`SourceNotes`].
+    #[serde(skip_serializing_if = "SourceNotes::is_empty")]
+    pub source: SourceNotes,
     /// How a tool on this machine connects.
     pub local: Local,
 }

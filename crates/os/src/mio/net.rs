@@ -22,6 +22,7 @@ impl TcpStream {
     /// Starts connecting, from `source` if that is of the same family. An event reports the result.
     pub fn connect_from(addr: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
         if_simulated!(socket::Stream::connect(addr, source).map(TcpStream::Sim));
+        let addr = crate::alias::follow(addr);
         let socket = nonblocking_socket(addr)?;
         socket.set_tcp_nodelay(true)?;
         if let Some(ip) = source.filter(|ip| ip.is_ipv4() == addr.is_ipv4()) {

@@ -26,6 +26,7 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
     };
     let cacert = target.cacert.clone().or(variable("REDOUBT_TLS_CA_CERT_FILE"));
     let mut tls_args = Vec::from_iter((target.tls || cacert.is_some()).then(|| "--tls".to_owned()));
+    tls_args.extend(target.check_name.then(|| "--check-name".to_owned()));
     for (flag, path) in [("--cacert", &cacert), ("--cert", &target.cert), ("--key", &target.key)] {
         tls_args.extend(path.iter().map(|path| format!("{flag}={path}")));
     }

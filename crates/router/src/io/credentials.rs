@@ -64,7 +64,7 @@ fn load_tls(tls: &Tls, options: &Options) -> Option<Result<(), String>> {
     }
     if !(serves || options.tls_upstream && options.tls_cert_file.is_some()) {
         let client = tls::ClientOptions { cacert, cert, key, ..Default::default() };
-        return options.tls_upstream.then(|| tls.load_client(&client));
+        return options.tls_upstream.then(|| tls.load_client(&client, |_| {}));
     }
     let password = options.tls_key_password.clone().unwrap_or_default().into_bytes();
     let server = tls::ServerOptions {

@@ -35,6 +35,7 @@ pub struct Router {
     loops: Arc<Loops>,
     discovery: Arc<topology::Watcher>,
     endpoint: Arc<http::Endpoint>,
+    common: Arc<crate::session::Common>,
 }
 
 /// Starts a router, and returns when it listens.
@@ -72,9 +73,9 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
         controls.set_login(credentials.login.clone());
         let parts = Parts { options, credentials, controls, discovery, loops, common, descriptors };
         spawn_loops(&parts, inboxes, listeners)?;
-        let Parts { options, credentials, controls, discovery, loops, .. } = parts;
+        let Parts { options, credentials, controls, discovery, loops, common, .. } = parts;
         Instance::current().set_ready();
-        Ok(Router { options, credentials, controls, loops, discovery, endpoint })
+        Ok(Router { options, credentials, controls, loops, discovery, endpoint, common })
     })
 }
 
@@ -120,6 +121,16 @@ impl Router {
     /// For how long it has failed to reach a master that is not reported down, in milliseconds.
     pub fn unreachable_ms(&self) -> u64 {
         self.loops.all.iter().map(|it| it.stats.unreachable_ms.get()).max().unwrap_or(0)
+    }
+
+    /// The scripts that its clients have loaded, or run by their hashes.
+    pub fn scripts(&self) -> Vec<Box<[u8]>> {
+        self.common.named_scripts()
+    }
+
+    /// The hashes that its clients have run on the source of a move, and whose scripts it has never seen.
+    pub fn unseen_scripts(&self) -> Vec<String> {
+        self.common.unseen_scripts()
     }
 
     /// How to lead its clients elsewhere.

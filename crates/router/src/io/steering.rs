@@ -19,6 +19,8 @@ pub struct Detour {
     pub master: Option<(SocketAddr, String)>,
     /// That master's name and TLS settings, if it is no member. A member is used only until the sentinels name one.
     pub source: Option<(String, Option<Arc<Tls>>)>,
+    /// Present with `source`.
+    pub guard: Option<Arc<topology::Guard>>,
 }
 
 #[derive(Default)]
@@ -53,6 +55,7 @@ impl State {
     fn publish(&self) {
         let mut topology = self.topology();
         topology.stage.clone_from(&self.stage);
+        topology.guard = self.detour.as_ref().and_then(|it| it.guard.clone());
         if let Some(publish) = &self.publish {
             publish(topology);
         }
@@ -70,7 +73,7 @@ impl Steering {
 
     /// Replaces the detour.
     pub fn set(&self, detour: Detour) {
-        let outline = |it: &Detour| (it.stage, it.master.clone(), it.source.is_some());
+        let outline = |it: &Detour| (it.stage, it.master.clone(), it.guard.clone());
         let state = &mut *self.state();
         if state.detour.as_ref().map(outline) == Some(outline(&detour)) {
             return;

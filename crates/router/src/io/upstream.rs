@@ -159,6 +159,8 @@ impl Upstream {
         // Machines that share a host differ by their loopback addresses. A machine's router connects from its own, as its data node
         // and sentinel do.
         let source = match self.options.bind[..] {
+            // A source in protected mode accepts only the usual one.
+            _ if self.credentials.steering.source_at(node).is_some() => None,
             [ip] if self.options.is_embedded && ip.is_loopback() && node.ip().is_loopback() => {
                 Some(ip)
             }

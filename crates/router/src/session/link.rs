@@ -95,6 +95,8 @@ pub struct Link {
     pub(super) knows_databases: bool,
     /// A busy node has refused a part of the setup, so the link is only good for ending the script.
     pub(super) lacks_state: bool,
+    /// The node would serve without a login, and accept any password of the default user.
+    pub(super) needs_no_login: bool,
 }
 
 impl Link {
@@ -200,6 +202,7 @@ impl Session {
             database_number: None,
             knows_databases: false,
             lacks_state: false,
+            needs_no_login: false,
         });
         self.start_setup(cx, self.links.len() - 1);
         self.links.len() - 1

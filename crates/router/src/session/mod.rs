@@ -36,6 +36,7 @@ mod resume;
 mod scripts;
 mod send;
 mod setup;
+mod source;
 mod stage;
 mod state;
 mod subscriber;

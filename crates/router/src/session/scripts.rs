@@ -8,7 +8,7 @@
 
 use super::link::{Expected, Health, Link};
 use super::setup::Setup;
-use super::{Context, Session};
+use super::{Common, Context, Session};
 use crate::command::{Command, Kind};
 use crate::{frame, lock};
 use resp::Args;
@@ -70,6 +70,8 @@ pub struct Scripts {
     entries: BTreeMap<Hash, Entry>,
     bytes: usize,
     uses: u64,
+    /// See [`Common::unseen_scripts`].
+    unseen: std::collections::BTreeSet<Hash>,
 }
 
 impl Scripts {
@@ -96,6 +98,24 @@ impl Scripts {
 
     fn load_command(&self, hash: &Hash) -> Option<Vec<u8>> {
         Some(frame::command([&b"SCRIPT"[..], b"LOAD", &self.entries.get(hash)?.source]))
+    }
+}
+
+impl Common {
+    pub fn named_scripts(&self) -> Vec<Box<[u8]>> {
+        lock(&self.scripts)
+            .entries
+            .values()
+            .filter(|it| it.rank.is_named)
+            .map(|it| it.source.clone())
+            .collect()
+    }
+
+    /// The hashes that were sent to the source of a move, and are not in the store.
+    pub fn unseen_scripts(&self) -> Vec<String> {
+        let Scripts { entries, unseen, .. } = &mut *lock(&self.scripts);
+        unseen.retain(|hash| !entries.contains_key(hash));
+        unseen.iter().map(|hash| hash.map(|byte| format!("{byte:02x}")).concat()).collect()
     }
 }
 
@@ -145,6 +165,10 @@ impl Session {
                 return Some(source_in(command, args).is_some_and(is_new));
             }
         };
+        if cx.topology.guard.is_some() && command.kind == Kind::Script {
+            let unseen = &mut lock(&cx.common.scripts).unseen;
+            unseen.extend(parse_hash(&hashes[0]).filter(|_| unseen.len() < HASHES_MAX));
+        }
         let is_ready = is_settled
             && self.search_shards(cx, &hashes)
             && hashes.iter().all(|hash| self.note_hash(cx, hash));

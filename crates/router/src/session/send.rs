@@ -69,7 +69,7 @@ impl Session {
                 if self.queue.can_deliver() { return } else { continue }
             }
             let Some(at) = link else { return };
-            match self.refusal_on(number, at) {
+            match self.refusal_of_guard(cx, number, at).or_else(|| self.refusal_on(number, at)) {
                 Some(reply) => self.queue.settle(number, &reply),
                 None => self.transmit(cx, number, at),
             }
@@ -246,8 +246,10 @@ impl Session {
             guarded
         } else if traits.kind == Kind::Watch {
             self.ask_for_marks(number, at)
+        } else if traits.may_block {
+            self.prepare_blocking(cx, number, at)
         } else {
-            traits.may_block.then(|| self.prepare_blocking(cx, number, at)).flatten()
+            self.for_source(cx, number)
         };
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {

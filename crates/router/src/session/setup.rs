@@ -8,7 +8,7 @@
 
 use super::lease::Step;
 use super::link::{Expected, Health, Link, SETUP_MS};
-use super::{Context, Session};
+use super::{Context, Session, source};
 use crate::command::{Kind, Topic};
 use crate::{frame, replay};
 use keyspace::Database;
@@ -208,7 +208,10 @@ impl Session {
             return;
         }
         if let Some(login) = &state.login {
-            link.send_setup(Setup::Login, login);
+            link.send_setup(
+                Setup::Login,
+                source::translate_login(cx, login).as_ref().unwrap_or(login),
+            );
         }
         for command in state.settings() {
             link.send_setup(Setup::Restore, command);
@@ -331,11 +334,14 @@ impl Session {
             }
             (_, Some(_)) if is_check => self.is_closed = true,
             (_, Some(error)) => self.fail(error.to_owned()),
-            (Setup::Probe, None) if self.is_guarded => self.fail(DENIED.into()),
+            (Setup::Probe, None) if self.is_guarded && !source::needs_login(cx) => {
+                self.fail(DENIED.into())
+            }
             (Setup::Probe | Setup::Verify | Setup::Role, None) => {
                 is_usable = frame::field(reply, "role").and_then(frame::string) == Some(b"master");
                 if setup == Setup::Probe {
-                    self.nodes_need_login = Some(false);
+                    self.nodes_need_login = Some(source::needs_login(cx));
+                    self.links[at].needs_no_login = true;
                 }
             }
             (Setup::Tracking, None) => self.resume_tracking(),

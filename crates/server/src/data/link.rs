@@ -342,12 +342,14 @@ impl LinkDriver {
         let settings = shared.node.shared_settings();
         let masters = self.tools.supervisor.as_ref().map(|it| (it.masters)()).unwrap_or_default();
         let own_tls = settings.config.tls_replication.then(|| Arc::clone(&shared.tls));
+        let (name, may_bind) = (masters.name_of(&host), masters.takes_any_address());
         let tls = masters.admit(&(host.clone(), port), own_tls);
-        let source = settings.config.bind_source_addr.non_empty().map(|text| {
-            let text = String::from_utf8_lossy(text);
-            text.parse::<std::net::IpAddr>()
-                .map_err(|_| format!("`bind-source-addr {text}` is not an address"))
-        });
+        let source =
+            settings.config.bind_source_addr.non_empty().filter(|_| may_bind).map(|text| {
+                let text = String::from_utf8_lossy(text);
+                text.parse::<std::net::IpAddr>()
+                    .map_err(|_| format!("`bind-source-addr {text}` is not an address"))
+            });
         let unsent = request.clone();
         let spawned = runtime::spawn("connect", move || {
             let connected = tls.and_then(|tls| {
@@ -363,7 +365,7 @@ impl LinkDriver {
             });
             let result = connected.and_then(|(mut tcp, tls)| {
                 let channel =
-                    tls.map(|tls| tls.connect_and_wait(&mut tcp, &host, CONNECT_PATIENCE));
+                    tls.map(|tls| tls.connect_and_wait(&mut tcp, &name, CONNECT_PATIENCE));
                 let channel = channel.transpose()?.map(Box::new);
                 Ok(Box::new(Connected { tcp, channel }))
             });

@@ -124,6 +124,11 @@ impl Server {
     pub fn set_aside(&self) -> Vec<std::path::PathBuf> {
         self.tools.set_aside.listed()
     }
+
+    /// See [`set_aside::SetAside::guard_history`].
+    pub fn guard_history(&self, is_on: bool) {
+        self.tools.set_aside.guard_history(is_on);
+    }
 }
 
 /// What `redoubt node` decides for its data server.

@@ -1,13 +1,14 @@
 //! The directory `set-aside`: data and files that a node gives up, kept for the operator. The server never loads them.
 //!
 //! An entry is named after its cause and numbers that grow. The newest [`KEPT`] of each cause stay, so that routine repairs never
-//! displace the data of a loss. A machine keeps the data of every loss, and every file that somebody else has put in its way.
+//! displace the data of a loss. A machine keeps the data of every loss and of every move, and every file that somebody else has put in its way.
 
 use super::delete;
 use os::fs;
 use runtime::state_file::{self, sync_dir_of};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
 
 const KEPT: usize = 2;
@@ -15,6 +16,7 @@ const LOSS: &str = "loss";
 const DIFFERING: &str = "differing";
 const DAMAGED: &str = "damaged";
 const FOUND: &str = "found";
+const SOURCE: &str = "source";
 
 /// Why a full sync must not simply overwrite the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,22 +25,38 @@ pub enum Cause {
     Loss([u64; 2]),
     /// It differs from most copies.
     Differing,
+    /// It came from the source of a move, and the next master has another history. This is its replication ID and offset.
+    Source(replication::ReplId, u64),
 }
 
 /// See the module's documentation.
+#[derive(Default)]
 pub struct SetAside {
     dir: PathBuf,
     /// The entries at the last look.
     listed: Mutex<Vec<PathBuf>>,
+    /// See [`SetAside::guard_history`].
+    guards_history: AtomicBool,
+    /// The last entry of [`Cause::Source`], so that a sync that is tried again makes no second one.
+    last_of_source: Mutex<Option<(Cause, PathBuf)>>,
 }
 
 impl SetAside {
     /// That of the current directory, for a node whose files end in `suffix`.
     pub fn open(suffix: &str) -> SetAside {
         let dir = os::folder().join(format!("set-aside{suffix}"));
-        let aside = SetAside { dir, listed: Mutex::default() };
+        let aside = SetAside { dir, ..SetAside::default() };
         aside.refresh();
         aside
+    }
+
+    /// Says whether a full sync from another history must keep the data, although no sync record tells of a loss.
+    pub fn guard_history(&self, is_on: bool) {
+        self.guards_history.store(is_on, SeqCst);
+    }
+
+    pub(super) fn guards_history(&self) -> bool {
+        self.guards_history.load(SeqCst)
     }
 
     /// The entries, without waiting for the disk.
@@ -48,8 +66,9 @@ impl SetAside {
 
     /// Looks at the directory again.
     pub fn refresh(&self) {
-        let entries =
-            [LOSS, DIFFERING, DAMAGED, FOUND].into_iter().flat_map(|cause| self.entries(cause));
+        let entries = [LOSS, DIFFERING, DAMAGED, FOUND, SOURCE]
+            .into_iter()
+            .flat_map(|cause| self.entries(cause));
         let paths = entries.map(|(_, path)| path).collect();
         *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
@@ -87,12 +106,22 @@ impl SetAside {
             Cause::Loss([generation, epoch]) => {
                 (LOSS, self.dir.join(format!("{LOSS}-{generation}-{epoch}.rdb")))
             }
+            Cause::Source(..) => {
+                let mut last = self.last_of_source.lock().unwrap_or_else(PoisonError::into_inner);
+                last.take_if(|(earlier, _)| *earlier != cause);
+                (
+                    SOURCE,
+                    last.get_or_insert_with(|| (cause, self.next(SOURCE).with_extension("rdb")))
+                        .1
+                        .clone(),
+                )
+            }
             Cause::Differing => (DIFFERING, self.next(DIFFERING).with_extension("rdb")),
         };
         let dir = path.with_extension("");
         if !fs::exists(&path)? && size_of(&dir) == 0 {
             create_dir(&self.dir).and_then(|()| write(&path))?;
-            if name != LOSS || runtime::Instance::current().copies().is_none() {
+            if name == DIFFERING || runtime::Instance::current().copies().is_none() {
                 self.prune(name, &path);
             }
         }
@@ -119,7 +148,7 @@ impl SetAside {
             // The AOF's directory may be on another disk.
             Err(error) if error.kind() == ErrorKind::CrossesDevices => keep_in(&SetAside {
                 dir: files[0].with_file_name("set-aside"),
-                listed: Mutex::default(),
+                ..SetAside::default()
             })?,
             result => result?,
         };

@@ -1,7 +1,7 @@
 //! The thread that watches the source and runs the cutover's tasks, one at a time and in order.
 
 use super::settings::{self, Carried};
-use super::source::{Connection, Report};
+use super::source::{Connection, Report, is_gone};
 use crate::Options;
 use crate::board::Event;
 use group::cutover::{Done, Task};
@@ -24,7 +24,8 @@ pub enum Job {
 }
 
 pub enum News {
-    Seen(Result<Report, String>, Carried),
+    /// The last field is [`is_gone`].
+    Seen(Result<Report, String>, Carried, bool),
     /// The attempt's ticket, and the task with its result.
     Done(u64, Task, Result<Done, String>),
 }
@@ -39,10 +40,14 @@ impl Agent {
     pub fn run(mut self, jobs: &Receiver<Job>, news: &Sender<News>, events: &Sender<Event>) {
         while let Ok(job) = jobs.recv() {
             _ = news.send(match job {
-                Job::Look { copies_users } => match self.look(copies_users) {
-                    Ok((report, carried)) => News::Seen(Ok(report), carried),
-                    Err(why) => News::Seen(Err(why), Carried::default()),
-                },
+                Job::Look { copies_users } => {
+                    let report = self.connection.report();
+                    let is_gone = is_gone(&report);
+                    match self.look(report, copies_users) {
+                        Ok((report, carried)) => News::Seen(Ok(report), carried, is_gone),
+                        Err(why) => News::Seen(Err(why), Carried::default(), is_gone),
+                    }
+                }
                 Job::Run(task, attempt) => {
                     News::Done(attempt.ticket, task, self.perform(task, &attempt))
                 }
@@ -51,9 +56,12 @@ impl Agent {
         }
     }
 
-    fn look(&mut self, copies_users: bool) -> Result<(Report, Carried), String> {
-        let mut report =
-            self.connection.report().map_err(|failure| self.connection.explain(&failure))?;
+    fn look(
+        &mut self,
+        report: Result<Report, topology::Failure>,
+        copies_users: bool,
+    ) -> Result<(Report, Carried), String> {
+        let mut report = report.map_err(|failure| self.connection.explain(&failure))?;
         let carried = (copies_users && report.obstacle.is_none()).then(|| self.copy_users());
         let carried =
             carried.and_then(|result| result.map_err(|why| report.obstacle = Some(why)).ok());
@@ -90,8 +98,12 @@ impl Agent {
                 .map_err(|why| format!("A machine cannot write its AOF: {why}."))?;
             return Ok(Done { position, is_fence_saved: false });
         }
+        if task == Task::ConfirmGone {
+            return self.connection.confirm_gone();
+        }
         if task == Task::Prepare {
-            self.look(true)?.0.obstacle.map_or(Ok(()), Err)?;
+            let report = self.connection.report();
+            self.look(report, true)?.0.obstacle.map_or(Ok(()), Err)?;
         }
         self.connection.run(task, attempt).map_err(|failure| self.connection.explain(&failure))
     }

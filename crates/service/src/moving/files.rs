@@ -1,5 +1,6 @@
 //! `--from FILE`: copies an RDB or AOF into the machine's directory, where its data node loads it like its own.
 
+use super::choice;
 use crate::Options;
 use crate::file::{self, EARLIER_DIR};
 use group::wire::Found;
@@ -18,17 +19,9 @@ struct Parts {
 }
 
 impl Parts {
-    fn find(path: &Path) -> io::Result<Parts> {
+    fn find(path: &Path, options: &Options) -> io::Result<Parts> {
         let is_manifest = |path: &Path| path.extension().is_some_and(|it| it == "manifest");
-        let mut path = path.to_owned();
-        if fs::metadata(&path)?.is_dir() {
-            let entries = fs::read_dir(&path)?.flatten().map(|entry| entry.path());
-            let manifests =
-                <[PathBuf; 1]>::try_from(entries.filter(|it| is_manifest(it)).collect::<Vec<_>>());
-            [path] = manifests.or(Err(io::Error::other(
-                "it does not hold exactly one AOF manifest. Name the RDB file, the AOF directory or its manifest",
-            )))?;
-        }
+        let path = chosen(path, options)?;
         let mut paths = vec![path.clone()];
         if is_manifest(&path) {
             let manifest =
@@ -64,6 +57,26 @@ impl Parts {
     }
 }
 
+fn chosen(path: &Path, options: &Options) -> io::Result<PathBuf> {
+    choice::pick(&locate(path, options), &options.config, options.given.contains(&"appendonly"))
+}
+
+/// Why the source may lack the newest data of the server that wrote it.
+pub fn why_outdated(path: &Path, options: &Options) -> Option<String> {
+    let why = choice::why_outdated(&chosen(path, options).ok()?, &options.config)?;
+    Some(if is_in_the_way(path, options) {
+        format!("{why} Both are now in {EARLIER_DIR}.")
+    } else {
+        why
+    })
+}
+
+/// Whether `adopt` finds something. After `has_started`, an earlier attempt may have set the files aside.
+pub fn can_adopt(options: &Options, has_started: bool) -> bool {
+    let has_data = |dir: PathBuf| choice::has_data(&dir, &options.config);
+    has_data(options.dir()) || (has_started && has_data(options.dir().join(EARLIER_DIR)))
+}
+
 pub fn refusal(path: &Path, why: &str) -> String {
     format!(
         "Cannot use --from {}: {}.",
@@ -75,8 +88,12 @@ pub fn refusal(path: &Path, why: &str) -> String {
 /// Whether the source is among the files of a server that had this directory. Those are set aside before it is copied.
 pub fn is_in_the_way(path: &Path, options: &Options) -> bool {
     let files = file::server_files(&options.dir(), &options.config);
-    fs::canonicalize(path)
-        .is_ok_and(|path| files.iter().flat_map(fs::canonicalize).any(|it| path.starts_with(it)))
+    fs::canonicalize(path).is_ok_and(|path| {
+        files
+            .iter()
+            .flat_map(fs::canonicalize)
+            .any(|it| path.starts_with(&it) || it.parent() == Some(&path))
+    })
 }
 
 /// Where the source is, in case it has been set aside.
@@ -84,7 +101,12 @@ fn locate(path: &Path, options: &Options) -> PathBuf {
     let dir = fs::canonicalize(options.dir()).ok();
     let parent = path.ancestors().find(|it| fs::canonicalize(it).ok() == dir);
     let aside = parent.and_then(|it| Some(it.join(EARLIER_DIR).join(path.strip_prefix(it).ok()?)));
-    aside.filter(|_| fs::metadata(path).is_err()).unwrap_or(path.into())
+    let is_emptied = |aside: &Path| {
+        parent == Some(path)
+            && fs::metadata(aside).is_ok()
+            && file::server_files(path, &options.config).is_empty()
+    };
+    aside.filter(|aside| fs::metadata(path).is_err() || is_emptied(aside)).unwrap_or(path.into())
 }
 
 pub fn examine(path: &Path, options: &Options) -> Found {
@@ -95,7 +117,7 @@ pub fn examine(path: &Path, options: &Options) -> Found {
             "there is no such file. A server is named as HOST:PORT",
         ));
     }
-    let checksum = Parts::find(&at).and_then(|parts| parts.checksum());
+    let checksum = Parts::find(path, options).and_then(|parts| parts.checksum());
     checksum
         .map_or_else(|error| Found::Refused(refusal(path, &os::sys::reason(&error))), Found::File)
 }
@@ -115,7 +137,7 @@ impl Plan {
         if !earlier.is_empty() {
             file::set_aside(&dir, &earlier)?;
         }
-        let Parts { paths, begins_with_rdb } = Parts::find(&locate(path, options))?;
+        let Parts { paths, begins_with_rdb } = Parts::find(path, options)?;
         if !config.appendonly {
             return match &paths[..] {
                 [rdb] if begins_with_rdb && rdb.extension().is_some_and(|it| it == "rdb") => {

@@ -1,33 +1,34 @@
 //! Drives the [`Cutover`] of one machine: points its data node and router at the source, and later at the first master.
 
+mod looks;
+
+use super::access::Access;
 use super::agent::{Agent, Job, News, position_of};
-use super::source::{self, Access, Connection, Report};
+use super::settings::Password;
+use super::source::{Connection, Report};
 use crate::Options;
 use crate::board::Event;
 use crate::orders::Orders;
 use group::controller::Command;
 use group::cutover::{Cutover, Facts, Route, TIMEOUT_MS};
 use group::formation::Formation;
-use group::verdict::progress;
-use group::wire::{Attempt, Health, Id, MACHINES_MIN, Mark, Progress};
+
+use group::wire::{Attempt, Health, MACHINES_MIN, Mark, Progress, Saved};
 use membership::Mandate;
 use node::Node;
 use os::mpsc::{Receiver, Sender, channel};
-use router::{Detour, Steering};
+use router::{Detour, Router};
 use runtime::tls::Tls;
 use runtime::{Handle, log};
 use server::data::Masters;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use stdx::MonoMs;
-use topology::{Address, Stage};
+use topology::{Address, Guard, Login, Stage};
 
 /// The pause between two looks at the source, and before an order is repeated.
 const PERIOD_MS: u64 = 1000;
-/// A machine that is further behind would lengthen the cutover's pause.
-const LAG_BYTES_MAX: u64 = 32 << 20;
-/// The most hosts of clients that a card lists.
-const HOSTS_MAX: usize = 50;
 
 /// A master to follow, or none.
 type Upstream = Option<(String, u16)>;
@@ -55,6 +56,15 @@ pub struct Follower {
     /// The source answers as a master, or a cutover has only just begun to hold the requests.
     is_routing: bool,
     progress: Progress,
+    /// This machine's name for the source is known to mean the group's source.
+    is_confirmed: bool,
+    password: Password,
+    /// The data node has the source's data.
+    is_in_step: bool,
+    /// Whether the first master has got this machine's scripts.
+    has_sent_scripts: Option<Arc<AtomicBool>>,
+    connection: topology::Options,
+    events: Sender<Event>,
     /// What the others last heard at once.
     announced: ([bool; 5], u64),
 }
@@ -65,15 +75,26 @@ impl Follower {
         tls: &Arc<Tls>,
         access: Access,
         data: Handle<server::data::Server>,
-        me: Id,
+        saved: &Saved,
         events: &Sender<Event>,
     ) -> Result<Follower, String> {
         let ((jobs, inbox), (outbox, news), wake) = (channel(), channel(), events.clone());
-        let connection = Connection::new(Arc::clone(options), access.clone(), me);
+        let connection = Connection::new(Arc::clone(options), access.clone(), saved.id)
+            .of_member(saved.source.known.clone());
+        let names = [
+            saved.roster.as_ref().and_then(|it| it.source()),
+            saved.source.known.as_ref().map(|it| &it.server),
+        ];
         let agent = Agent { options: Arc::clone(options), connection, data: data.clone() };
         runtime::spawn("source", move || agent.run(&inbox, &outbox, &wake))?;
         let unasked = "It has not reached the source yet.".to_owned();
         Ok(Follower {
+            is_confirmed: names[0].is_none() || names.contains(&Some(&access.server)),
+            password: Password::default(),
+            is_in_step: false,
+            has_sent_scripts: None,
+            connection: options.connection(tls),
+            events: events.clone(),
             orders: Orders::new(
                 options.local(options.data_port),
                 options.connection(tls),
@@ -108,7 +129,7 @@ impl Follower {
         health.source =
             self.is_routing.then(|| (self.access.server.host.clone(), self.access.server.port));
         health.follows_source = match self.route {
-            Route::Source => self.progress.obstacle.is_none(),
+            Route::Source => self.is_in_step,
             _ => self.is_routing,
         };
     }
@@ -151,13 +172,38 @@ impl Follower {
         });
     }
 
+    /// Begins a takeover, in place of any attempt that is stuck. If that one is committed, the source is out of use and no vote is needed.
+    pub fn take_over(&self, ticket: u64, formation: &mut Formation) {
+        let Some(roster) = formation.saved().roster.as_ref().filter(|it| it.awaits_origin()) else {
+            return;
+        };
+        if roster.cutover.as_ref().is_some_and(|it| it.ticket == ticket) {
+            return;
+        }
+        let (me, mark) =
+            (formation.me().id, if roster.follows_source() { Mark::Asked } else { Mark::Commit });
+        let voters = formation.member_cards().into_iter().map(|card| card.me.id).chain([me]);
+        let attempt = Attempt {
+            serial: roster.cutover.as_ref().map_or(1, |it| it.serial.saturating_add(1)),
+            ticket,
+            marks: voters.map(|id| (id, mark.clone())).collect(),
+            first: (0, me),
+            is_takeover: true,
+            ..Attempt::default()
+        };
+        formation.note_cutover(&attempt);
+    }
+
     /// Decides whom the data node may follow, and whether it may write the first record. That must be in force before the step.
     pub fn prepare(&mut self, now: MonoMs, formation: &Formation) -> (Masters, Mandate) {
         let Some(roster) = &formation.saved().roster else {
             return (Masters::None, Mandate::Withheld);
         };
         roster.cutover.iter().for_each(|attempt| self.follow_attempt(now, attempt, formation));
-        let source = (self.access.server.host.clone(), self.access.server.port);
+        // By address, because the name may come to mean the group.
+        let address = formation.saved().source.known.as_ref().and_then(|it| it.address);
+        let name = (self.access.server.host.clone(), self.access.server.port);
+        let source = address.map_or(name, |at| (at.ip().to_string(), at.port()));
         let (cards, me) = (formation.member_cards(), formation.me().id);
         let first = formation.first_master().map(|first| first.id);
         let leads = first == Some(me) && self.progress.is_complete;
@@ -176,13 +222,14 @@ impl Follower {
             self.node().set_own_login(user.as_bytes(), password.as_bytes());
             (
                 Some(Some(source.clone())),
-                Masters::Source(source, self.access.tls.clone()),
+                Masters::Source(source, self.access.server.host.clone(), self.access.tls.clone()),
                 Mandate::Withheld,
             )
         } else if roster.is_established && self.upstream() != Some(source) {
             (None, Masters::Any, Mandate::Usual)
         } else if leads {
-            let voters = (cards.len() + 1).min(MACHINES_MIN).max(roster.active().count() / 2 + 1);
+            let least = if roster.has_taken_over() { 1 } else { roster.active().count() / 2 + 1 };
+            let voters = (cards.len() + 1).min(MACHINES_MIN).max(least);
             let is_monitored = formation.health().master.is_some();
             (
                 Some(None),
@@ -244,12 +291,20 @@ impl Follower {
         }
     }
 
-    pub fn step(&mut self, now: MonoMs, formation: &mut Formation, steering: &Steering) {
-        self.take_news(now, formation, steering);
-        steering.set(self.detour(formation));
+    /// An error is why the machine must exit.
+    pub fn step(
+        &mut self,
+        now: MonoMs,
+        formation: &mut Formation,
+        router: &Router,
+    ) -> Result<(), String> {
+        self.take_news(now, formation, router)?;
+        let (steering, detour) = (router.steering(), self.detour(formation));
+        let is_waiting_for_scripts = self.send_scripts(&detour, formation, router);
+        steering.set(detour);
         self.order_data_node(now, formation);
         let attempt = formation.saved().roster.as_ref().and_then(|it| it.cutover.clone());
-        let facts = self.facts(formation, steering.is_settled());
+        let facts = self.facts(formation, steering.is_settled() && !is_waiting_for_scripts);
         if let Some((mut attempt, (_, cutover))) =
             attempt.filter(|it| !it.is_over).zip(self.cutover.as_mut())
         {
@@ -260,12 +315,17 @@ impl Follower {
             formation.note_cutover(&attempt);
         }
         if !self.is_urgent(now) && self.look_at.take_if(|at| *at <= now).is_some() {
-            _ = self.jobs.send(Job::Look { copies_users: self.route == Route::Source });
+            _ = self
+                .jobs
+                .send(Job::Look { copies_users: self.route == Route::Source && self.is_confirmed });
         }
         let has_source =
             self.report.as_ref().is_ok_and(|it| it.info.is_master()) && self.process.is_some();
         self.is_routing = (self.route == Route::Source && has_source) || self.is_urgent(now);
-        self.progress.obstacle = (self.route != Route::Group).then(|| self.obstacle()).flatten();
+        let obstacle = (self.route != Route::Group).then(|| self.obstacle()).flatten();
+        self.is_in_step = obstacle.is_none();
+        self.progress.obstacle = obstacle.or_else(|| self.memory()?.obstacle());
+        self.progress.history = position_of(self.node()).replid;
         let (Progress { is_complete, has_arrived, obstacle, .. }, health) =
             (&self.progress, formation.health());
         let state = (
@@ -275,55 +335,42 @@ impl Follower {
         if std::mem::replace(&mut self.announced, state) != state {
             formation.announce();
         }
+        Ok(())
     }
 
-    fn take_news(&mut self, now: MonoMs, formation: &Formation, steering: &Steering) {
-        while let Ok(news) = self.news.try_recv() {
-            match news {
-                News::Done(ticket, task, result) => {
-                    if let Some((_, cutover)) = self.cutover.as_mut().filter(|it| it.0 == ticket) {
-                        cutover.finish(task, result);
-                    }
-                }
-                News::Seen(report, carried) => {
-                    (self.report, self.look_at) = (report, Some(now + PERIOD_MS));
-                    self.progress.users = carried.users.len();
-                    self.progress.settings = carried.directives.into_keys().collect();
-                    self.progress.warnings = carried.warnings;
-                    self.describe_source(formation, steering);
-                }
-            }
-        }
-        if let Ok(report) = &self.report
-            && self.route == Route::Source
-            && (formation.hears_most() || formation.machines().len() < MACHINES_MIN)
-        {
-            self.process = Some((report.peer, report.info.get("run_id").into()));
-        }
+    /// True until the first master has them.
+    fn send_scripts(&mut self, detour: &Detour, formation: &Formation, router: &Router) -> bool {
+        let Some((master, _)) =
+            detour.master.as_ref().filter(|_| detour.source.is_none() && self.process.is_some())
+        else {
+            return false;
+        };
+        !self
+            .has_sent_scripts
+            .get_or_insert_with(|| {
+                let connection = topology::Options {
+                    login: Some(crate::file::login(formation.saved())),
+                    ..self.connection.clone()
+                };
+                super::scripts::load(router.scripts(), *master, connection, self.events.clone())
+            })
+            .load(SeqCst)
     }
 
-    fn describe_source(&mut self, formation: &Formation, steering: &Steering) {
-        let (offset, progress, server) =
-            (self.node().log().offset(), &mut self.progress, &self.access.server);
-        progress.clients.clear();
-        let Ok(Report { info, clients, .. }) = &self.report else { return };
-        progress.lag = source::position_of(info).offset.saturating_sub(offset);
-        let own = steering.own_links(clients);
-        for client in clients {
-            let counts = progress.clients.entry(client.ip().to_string()).or_default();
-            *counts = (counts.0 + 1, counts.1 + u64::from(own.contains(client)));
-        }
-        while progress.clients.len() > HOSTS_MAX {
-            progress.clients.pop_last();
-        }
-        let attempt = formation.saved().roster.as_ref().and_then(|it| it.cutover.as_ref());
-        let can_save = !info.get("config_file").is_empty();
-        progress.warnings.extend(match attempt.filter(|it| it.is_over) {
-            Some(_) if info.is_master() => {
-                Some(format!("The former source {server} accepts writes again, and the group does not get them. Stop it."))
+    /// How the router treats logins while it leads to the source.
+    fn guard(&self, formation: &Formation) -> Guard {
+        let (own, is_guarded) = (
+            self.options.admin_login(),
+            formation.saved().roster.as_ref().is_some_and(|it| it.has_guarded_move),
+        );
+        let stand_in = match self.password {
+            Password::Valid => None,
+            Password::Needless => {
+                Some(Login { user: Some("default".into()), password: b"none".into() })
             }
-            attempt => (!attempt.map_or(can_save, |it| it.is_fence_saved)).then(|| progress::unsaved_fence(server)),
-        });
+            Password::Unknown => self.access.login.clone(),
+        };
+        Guard { needs_login: is_guarded && own.is_some(), own, stand_in }
     }
 
     fn detour(&self, formation: &Formation) -> Detour {
@@ -334,7 +381,12 @@ impl Follower {
         };
         if matches!(self.route, Route::Source | Route::Leaving) {
             let (host, tls) = (self.access.server.host.clone(), self.access.tls.clone());
-            return Detour { stage, master: self.process.clone(), source: Some((host, tls)) };
+            return Detour {
+                stage,
+                master: self.process.clone(),
+                source: Some((host, tls)),
+                guard: Some(Arc::new(self.guard(formation))),
+            };
         }
         let others = formation.member_cards().into_iter().map(|card| (&card.me, &card.health));
         let master = others
@@ -343,7 +395,7 @@ impl Follower {
         let master = master.and_then(|(it, health)| {
             Some((Address::new(&it.host, it.data_port).literal()?, health.run_id.clone()))
         });
-        Detour { stage, master, source: None }
+        Detour { stage, master, source: None, guard: None }
     }
 
     fn order_data_node(&mut self, now: MonoMs, formation: &Formation) {
@@ -362,34 +414,5 @@ impl Follower {
                 Command::Follow(wanted),
             );
         }
-    }
-
-    fn obstacle(&self) -> Option<String> {
-        let (node, info) = match &self.report {
-            Err(why) | Ok(Report { obstacle: Some(why), .. }) => return Some(why.clone()),
-            Ok(report) => (self.node(), &report.info),
-        };
-        let is_synced = node.repl().is_link_up()
-            && position_of(node).replid == source::position_of(info).replid;
-        Some(if self.route != Route::Source {
-            "It takes part in a cutover.".into()
-        } else if let Some(fault) = node.repl().link().fault() {
-            format!("It cannot apply the source's data: {fault}.")
-        } else if !is_synced {
-            let databases = info.0.0.iter().filter(|(name, _)| name.starts_with("db"));
-            let counts = databases
-                .filter_map(|(_, line)| topology::Record::from_list(line).number::<u64>("keys"));
-            let keys = counts.fold(0, u64::saturating_add);
-            format!(
-                "It is syncing, and has {} of {keys} keys. If that stands still, see its log.",
-                node.recent_key_count()
-            )
-        } else if self.options.config.appendonly && node.log().synced_stream_offset().is_none() {
-            "It is writing its first AOF.".into()
-        } else if self.progress.lag > LAG_BYTES_MAX {
-            format!("It is {} MiB behind.", self.progress.lag >> 20)
-        } else {
-            format!("The data {}", super::memory_shortage(node.counted_memory(), &self.options)?)
-        })
     }
 }

@@ -1,7 +1,8 @@
 //! What a machine does about `--from` before it has a group: it checks the source, and loads it if that is a file.
 
+use super::access::Access;
 use super::files::{self, Plan};
-use super::source::{Access, Connection};
+use super::source::Connection;
 use crate::Options;
 use crate::board::Event;
 use crate::origin::Source;
@@ -93,7 +94,7 @@ impl Intake {
             }
             Source::Server(server, _) => server,
         };
-        let access = Access::new(&server, &options, &self.tls)?;
+        let access = Access::new(&server, &options, &self.tls, true)?;
         let mut connection = Connection::new(options, access, formation.me().run);
         runtime::spawn("source", move || {
             loop {

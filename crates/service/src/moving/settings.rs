@@ -1,9 +1,20 @@
 //! Which of the source's users and settings become the group's.
 
+use super::differences;
 use crate::{Options, hash};
 use config::{Config, Directive};
 use std::collections::BTreeMap;
 use topology::{Failure, Link, Record, items, printable};
+
+/// What a source makes of the group's password.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Password {
+    #[default]
+    Valid,
+    /// Its default user accepts any.
+    Needless,
+    Unknown,
+}
 
 /// The source's users and settings, as the group takes them.
 #[derive(Debug, Default)]
@@ -13,6 +24,8 @@ pub struct Carried {
     pub directives: BTreeMap<String, Vec<u8>>,
     /// What will differ after the cutover.
     pub warnings: Vec<String>,
+    /// What the source makes of the group's password.
+    pub password: Password,
 }
 
 /// The inner error is why the users cannot come along.
@@ -20,7 +33,13 @@ pub fn read(link: &mut Link, options: &Options) -> Result<Result<Carried, String
     let (users, config) =
         (link.require(&["ACL", "LIST"])?, link.optional(&["CONFIG", "GET", "*"])?);
     let lines = items(&users).iter().filter_map(|line| line.as_bytes());
-    Ok(choose(lines, &Record::from_pairs(&config), options))
+    let (config, disabled) = (Record::from_pairs(&config), differences::disabled_commands(link)?);
+    Ok(choose(lines, &config, options).map(|mut carried| {
+        carried.warnings.extend(
+            differences::limits(&config, &carried.directives, &options.config).chain(disabled),
+        );
+        carried
+    }))
 }
 
 fn choose<'a>(
@@ -86,15 +105,17 @@ impl Carried {
             rules.split(|byte| *byte == b' ').any(|it| it == word.as_bytes())
         };
         let default = self.users.entry("default".into()).or_default();
-        if has(default, "on") && has(default, "nopass") {
+        let is_open = has(default, "on") && has(default, "nopass");
+        if is_open {
             *default = "off".into();
-            self.warnings.push(format!(
-                "The source needs no password, but the group does. Clients must log in as '{admin}' after the cutover. \
-                 `AUTH default PASSWORD` is accepted by the source too."
-            ));
         }
         let rule = format!("#{}", hash(password.as_bytes()));
         let rules = self.users.entry(admin.into()).or_default();
+        self.password = match () {
+            () if is_open => Password::Needless,
+            () if has(rules, "on") && has(rules, &rule) => Password::Valid,
+            () => Password::Unknown,
+        };
         let limits = ["-@admin", "-@dangerous", "-@slow", "-acl", "-acl|setuser"];
         if !has(rules, "on") || has(rules, "nopass") {
             *rules = format!("on {rule} ~* &* +@all").into();

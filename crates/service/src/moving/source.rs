@@ -2,18 +2,16 @@
 //!
 //! The fence is REPLICAOF to a closed port on the source's own host. Its offset freezes, and it refuses writes and new syncs.
 
+use super::access::Access;
 use crate::Options;
-use crate::origin::Source;
 use group::cutover::{Done, TIMEOUT_MS, Task};
-use group::wire::{Attempt, Found, Id, Position, Server, show_id};
-use os::time::Duration;
+use group::wire::{Attempt, Found, Id, KnownSource, Position, show_id};
+
 use resp::Value;
-use runtime::tls::Tls;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
-use topology::{
-    Cause, Failure, Info, Link, Login, Member, Record, Unsupported, items, printable, text,
-};
+use topology::{Cause, Failure, Info, Link, Record, Unsupported, items, printable, text};
 
 const FENCE_PORT: u16 = 1;
 /// The start of these connections' names.
@@ -42,40 +40,6 @@ pub fn position_of(info: &Info) -> Position {
     }
 }
 
-/// How the roles of a machine reach the source.
-#[derive(Clone)]
-pub struct Access {
-    pub server: Server,
-    pub login: Option<Login>,
-    pub tls: Option<Arc<Tls>>,
-}
-
-impl Access {
-    pub fn new(server: &Server, options: &Options, own_tls: &Arc<Tls>) -> Result<Access, String> {
-        let login = match &options.from {
-            Some(Source::Server(own, Some(login))) if own == server => Some(login.clone()),
-            _ => options.guest_login(),
-        };
-        // With a user's name, a server without a password accepts any.
-        let login = login.map(|it| Login { user: it.user.or(Some("default".into())), ..it });
-        let tls = match &options.from_ca_file {
-            _ if !server.is_tls => None,
-            None if options.has_tls() => Some(Arc::clone(own_tls)),
-            file => {
-                let tls = Arc::new(Tls::default());
-                tls.load_client(&tls::ClientOptions {
-                    cacert: file.clone().unwrap_or_default(),
-                    system_trust: topology::args::system_trust(),
-                    with_name: true,
-                    ..Default::default()
-                })?;
-                Some(tls)
-            }
-        };
-        Ok(Access { server: server.clone(), login, tls })
-    }
-}
-
 /// What the source says of itself.
 #[derive(Clone, Debug)]
 pub struct Report {
@@ -87,6 +51,26 @@ pub struct Report {
     pub obstacle: Option<String>,
 }
 
+/// Whether a look has found no server that could take writes. One that refuses the login may well do so.
+pub fn is_gone(report: &Result<Report, Failure>) -> bool {
+    match report {
+        Ok(report) => fence_of(&report.info).is_some() && !is_writable(&report.info),
+        Err(Failure::Unreachable(cause)) => {
+            !matches!(cause, Cause::Reply(_) | Cause::NotTls(_))
+                && !cause.as_str().contains("certificate")
+        }
+        Err(_) => false,
+    }
+}
+
+pub fn is_writable(info: &Info) -> bool {
+    info.is_master() || info.get("slave_read_only") == "0"
+}
+
+fn has_wrong_name(failure: &Failure) -> bool {
+    failure.to_string().contains(tls::WRONG_NAME)
+}
+
 pub struct Connection {
     options: Arc<Options>,
     access: Access,
@@ -94,25 +78,42 @@ pub struct Connection {
     link: Option<Link>,
     /// The run ID of the process whose keys were checked.
     scanned: String,
+    /// See [`Access::open`].
+    has_group: bool,
+    known: Option<KnownSource>,
 }
 
 impl Connection {
     pub fn new(options: Arc<Options>, access: Access, me: Id) -> Connection {
         let name = format!("{NAME}{}", show_id(me));
-        Connection { options, access, name, link: None, scanned: String::new() }
+        Connection {
+            options,
+            access,
+            name,
+            link: None,
+            scanned: String::new(),
+            has_group: false,
+            known: None,
+        }
+    }
+
+    /// The same for a member of a group.
+    pub fn of_member(self, known: Option<KnownSource>) -> Connection {
+        Connection { has_group: true, known, ..self }
+    }
+
+    /// Fails if anything answers in the source's place, unless that is fenced.
+    pub fn confirm_gone(&mut self) -> Result<Done, String> {
+        self.link = None;
+        if is_gone(&self.report()) {
+            Ok(Done::default())
+        } else {
+            Err(format!("A machine reaches the source {}.", self.access.server))
+        }
     }
 
     fn open(&self) -> Result<Link, Failure> {
-        let tls = self.access.tls.clone();
-        let options = topology::Options {
-            login: self.access.login.clone(),
-            is_strict: true,
-            tls: tls.map(|tls| Arc::new(move |host: &str| tls.connect(host)) as topology::Tls),
-            timeout: Duration::from_secs(3),
-            source: self.options.source(),
-            ..Default::default()
-        };
-        let mut link = Link::open(&Member::seed(self.access.server.address()), &options)?;
+        let mut link = self.access.open(&self.options, self.has_group, self.known.as_ref())?;
         // A command that timed out on an earlier connection must not run after those on this one.
         for client in clients(&mut link)?.iter().filter(|it| it.get("name") == self.name) {
             link.require(&["CLIENT", "KILL", "ID", client.get("id")])?;
@@ -136,6 +137,9 @@ impl Connection {
         let (server, why) = (&self.access.server, printable(&failure.to_string()));
         let why = why.trim_end_matches('.');
         match failure {
+            _ if has_wrong_name(failure) => format!(
+                "The source {server} cannot be used: {why}. Put the certificate's name in --from, or accept any with --from-check-name no."
+            ),
             Failure::Denied(_) if why.starts_with("NOPERM") => {
                 format!(
                     "The source {server} denies a command ({why}). Put a user with all rights in the URL. {BY_FILE}"
@@ -173,11 +177,19 @@ impl Connection {
                 obstacle,
             })
         })
+        .inspect(|report| {
+            self.known = Some(KnownSource {
+                server,
+                address: Some(report.peer),
+                run_id: report.info.get("run_id").into(),
+            })
+        })
     }
 
     /// Everything that is checked before a group is founded.
     pub fn examine(&mut self) -> Found {
         self.try_examine().unwrap_or_else(|failure| match &failure {
+            _ if has_wrong_name(&failure) => Found::Refused(self.explain(&failure)),
             Failure::Unreachable(why) if !why.as_str().starts_with("ERR unknown") => {
                 Found::Pending(self.explain(&failure))
             }
@@ -249,6 +261,9 @@ impl Connection {
                     return Ok(Done { position: position_of(&info(link)?), is_fence_saved: false });
                 }
                 Task::Fence => {
+// It has no effect on a master, so an abort need not undo it. If CONFIG is disabled, the check below decides.
+link.client.call(&["CONFIG", "SET", "replica-read-only", "yes"])?;
+
                     // One write, so that a source that dies next has still told its offset.
                     let mut requests = Vec::new();
                     resp::encode_command(
@@ -261,9 +276,12 @@ impl Connection {
                     let after = Some(Info::parse(&text(&link.client.receive()?)))
                         .filter(has_fence)
                         .ok_or_else(changed)?;
+// A refusal comes before the pause. Silence proves nothing, since a source that has died is fenced too.
+let mut accepts = || link.client.call(&["DEL", &format!("{NAME}{host}")]).is_ok_and(|reply| !matches!(reply, Value::Error(_)));
+if is_writable(&after) || accepts() { return Err(Failure::other("it still accepts writes behind the fence. Set its replica-read-only to yes")); }
                     return Ok(Done { position: position_of(&after), is_fence_saved: false });
                 }
-                Task::Prepare | Task::Pause | Task::Flush => {}
+                Task::Prepare | Task::Pause | Task::Flush | Task::ConfirmGone => {}
             }
             Ok(Done { position: position_of(&before), is_fence_saved: false })
         })

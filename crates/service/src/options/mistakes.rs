@@ -6,11 +6,9 @@ use std::net::IpAddr;
 use topology::printable;
 
 /// Directives that this mode sets itself, with what to use instead.
-const MANAGED: [(&str, &str); 8] = [
+const MANAGED: [(&str, &str); 6] = [
     ("replicaof", "the group chooses its master, and `from` moves in from another server"),
     ("cluster-enabled", "a group is not a cluster, unless it has `shards`"),
-    ("daemonize", "use a service manager"),
-    ("pidfile", "use a service manager"),
     ("tls-port", "with tls-cert-file, every port uses TLS"),
     ("replica-announce-ip", "use `announce`"),
     ("replica-announce-port", "use `data-port`"),
@@ -41,6 +39,14 @@ pub fn refused_lines(given: &Loaded) -> Vec<LoadError> {
     let why = "`rename-command` lines do not apply to `redoubt node`. Deny the command in a `user` line instead.";
     errors.extend(given.renames.iter().map(|line| line.error(why)));
     errors
+}
+
+/// The lines of a stock file that only concern how Redis is started.
+pub fn ignored_lines(given: &config::Config) -> impl Iterator<Item = String> {
+    let names = [("daemonize", given.daemonize), ("pidfile", !given.pidfile.is_empty())]
+        .into_iter()
+        .filter(|it| it.1);
+    names.map(|(name, _)| format!("`{name}` is ignored: `redoubt node` stays in the foreground, for a service manager. Remove it."))
 }
 
 /// What starts, but probably not as its author expects.

@@ -84,7 +84,7 @@ impl Sources {
             values.extend(args.next_if(|_| first.is_none() && SECRETS.contains(&name)).cloned());
             values
                 .extend(std::iter::from_fn(|| args.next_if(|arg| !arg.starts_with("--")).cloned()));
-            if values.is_empty() && name == "open-sentinel" {
+            if values.is_empty() && ["open-sentinel", "adopt"].contains(&name) {
                 values.push("yes".into());
             }
             let name = printable(&name.to_ascii_lowercase());
@@ -189,7 +189,11 @@ impl Sources {
                 (name, values.concat())
             }
             (_, Some(name), [path]) => {
-                (name, read_secret(path, read).map_err(|why| format!("{origin}: {why}."))?)
+                let secret = read_secret(path, read).map_err(|why| format!("{origin}: {why}."))?;
+                if secret.trim() != secret {
+                    self.warnings.push(format!("{origin}: the line begins or ends with spaces, which count as part of the password."));
+                }
+                (name, secret)
             }
             _ => return Err(format!("{origin} takes one value.")),
         };

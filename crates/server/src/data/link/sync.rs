@@ -114,7 +114,8 @@ impl LinkDriver {
         same_history: bool,
     ) {
         let kept = node.repl().link().keeps_data();
-        let cause = why_set_aside(node).filter(|cause| *cause == Cause::Differing || !same_history);
+        let cause = why_set_aside(node, &self.tools)
+            .filter(|cause| *cause == Cause::Differing || !same_history);
         let has_disk_failed = node.repl().link().has_disk_failed();
         let beside = match node.settings().config.repl_diskless_load {
             // It may have to wait for long, and the node has to answer meanwhile.

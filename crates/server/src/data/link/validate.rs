@@ -36,18 +36,21 @@ pub fn may_have_data(node: &Node) -> bool {
 }
 
 /// Why the data must be set aside before a full sync replaces it.
-pub fn why_set_aside(node: &Node) -> Option<Cause> {
+pub fn why_set_aside(node: &Node, tools: &Tools) -> Option<Cause> {
     let config = &node.shared_settings().config;
     let stays_off_disk = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
     let differs = node.repl().link().has_wrong_data();
     let cause = node.ha().unsettled_loss().map(Cause::Loss).or(differs.then_some(Cause::Differing));
-    cause.filter(|_| !stays_off_disk && may_have_data(node))
+    let of_source = || Cause::Source(node.log().ids().replid, node.log().offset());
+    cause
+        .or_else(|| tools.set_aside.guards_history().then(of_source))
+        .filter(|_| !stays_off_disk && may_have_data(node))
 }
 
 /// Without space for the copy, a machine moves its AOF instead, if that may be the only one with some writes. In other cases the sync
 /// goes on without the copy: waiting would not cure that, and the group needs this node.
 fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
-    let is_needed = tools.supervisor.is_some() && matches!(cause, Cause::Loss(_));
+    let is_needed = tools.supervisor.is_some() && cause != Cause::Differing;
     let kept = tools.set_aside.keep_data(cause, |path| {
         let (answer, done) = os::mpsc::channel();
         tools.snapshot(Job::Copy(path.to_owned(), answer));
@@ -67,6 +70,9 @@ fn set_aside(tools: &Tools, cause: Cause) -> Result<(), String> {
     });
     let what = match cause {
         Cause::Loss(_) => "This node's data may have writes that the new master lacks",
+        Cause::Source(..) => {
+            "This node's data from the source may have writes that its master now lacks"
+        }
         Cause::Differing => "This node's data differs from that of most copies",
     };
     crate::log::warning(&match kept {
