@@ -311,6 +311,8 @@ impl StreamApplier {
             // It is noted already.
             self.session.info.held.store(false, Relaxed);
         } else {
+            // With room for the EXEC, a large value is not moved again.
+            worker.verbatim.reserve(consumed + self.exec_bytes);
             worker.verbatim.extend_from_slice(bytes);
             let place = worker.verbatim.len() - consumed..worker.verbatim.len();
             if worker.applied.for_routers.note(&node.replay, &args, place.clone()) {

@@ -77,6 +77,14 @@ impl Stream {
         }
     }
 
+    /// The same for several parts, none of them empty. A plain socket takes them in one system call.
+    pub fn write_parts(&mut self, parts: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        match self {
+            Stream::Tcp(stream) if parts.len() > 1 => stream.write_vectored(parts),
+            stream => stream.write(&parts[0]),
+        }
+    }
+
     /// See [`channel::Channel::hand_over`].
     #[inline]
     pub fn hand_over(&mut self, buffer: &mut Vec<u8>) -> bool {

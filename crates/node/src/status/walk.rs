@@ -72,8 +72,26 @@ fn by_routed(db: &DbStripe, all: &DbSums, sampled: Option<&[u8]>) -> BTreeMap<Da
     split
 }
 
-/// Keys looked at per stripe and database to find one for the mean time to live.
-const TTL_TRIES: usize = 16;
+/// Buckets looked at per stripe and database to find a key for the mean time to live.
+const TTL_BUCKETS: usize = 3;
+
+fn sample_volatile<'a>(
+    db: &'a DbStripe,
+    now: i64,
+    rng: &mut Prng,
+) -> Option<&'a structures::Entry> {
+    if db.volatile() == 0 {
+        return None;
+    }
+    let has_time_left = |entry: &&structures::Entry| entry.stamp().is_some_and(|at| at > now);
+    let mut found = db.table().random(rng).filter(has_time_left);
+    if found.is_none() {
+        db.table().random_buckets(rng, TTL_BUCKETS, |entry| {
+            found = found.or_else(|| Some(entry).filter(has_time_left))
+        });
+    }
+    found
+}
 
 /// The figures of one stripe. `totals.dbs` is unused, because most databases are empty.
 #[derive(Default)]
@@ -108,9 +126,7 @@ impl Node {
             if db.is_empty() {
                 continue;
             }
-            let tries = if db.volatile() == 0 { 0 } else { TTL_TRIES };
-            let mut drawn = (0..tries).filter_map(|_| db.table().random(rng));
-            let sampled = drawn.find(|entry| entry.stamp().is_some_and(|at| at > now));
+            let sampled = sample_volatile(db, now, rng);
             let expiry = sampled.and_then(structures::Entry::stamp);
             let figures = DbSums {
                 keys: db.len() as u64,

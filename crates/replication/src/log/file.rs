@@ -25,8 +25,8 @@ use super::record::{self, AppendRecord, LargeParts, Part};
 pub enum FilePiece {
     /// Small commands, one behind the other.
     Small(Vec<u8>),
-    /// One big part, which the replication stream may hold, too.
-    Large(Arc<Vec<u8>>),
+    /// One big part, in a block that the replication stream may hold, too.
+    Large(Arc<Vec<u8>>, Range<usize>),
 }
 
 impl std::ops::Deref for FilePiece {
@@ -35,7 +35,7 @@ impl std::ops::Deref for FilePiece {
     fn deref(&self) -> &[u8] {
         match self {
             FilePiece::Small(bytes) => bytes,
-            FilePiece::Large(bytes) => bytes,
+            FilePiece::Large(bytes, place) => &bytes[place.clone()],
         }
     }
 }
@@ -143,12 +143,12 @@ impl FileLane {
         self.pending += bytes.len();
     }
 
-    fn push_large(&mut self, bytes: Arc<Vec<u8>>) {
+    fn push_large(&mut self, place: Range<usize>, bytes: Arc<Vec<u8>>) {
         self.tell_messages();
         self.seal();
-        self.end += bytes.len() as u64;
-        self.pending += bytes.len();
-        self.pieces.push(FilePiece::Large(bytes));
+        self.end += place.len() as u64;
+        self.pending += place.len();
+        self.pieces.push(FilePiece::Large(bytes, place));
     }
 
     #[inline]
@@ -259,7 +259,7 @@ impl FileLane {
             self.select(db);
         }
         match large {
-            Some(bytes) => self.push_large(bytes),
+            Some(bytes) => self.push_large(0..bytes.len(), bytes),
             None => self.push(part.commands),
         }
     }
@@ -272,8 +272,8 @@ impl FileLane {
         large: Option<&Arc<Vec<u8>>>,
     ) {
         self.select(part.db);
-        match large.filter(|_| part.place.len() == bytes.len()) {
-            Some(all) => self.push_large(Arc::clone(all)),
+        match large.filter(|_| part.place.len() > bytes.len() / 2) {
+            Some(all) => self.push_large(part.place.clone(), Arc::clone(all)),
             None => self.push(&bytes[part.place.clone()]),
         }
         self.selected_db = Some(part.db_after);

@@ -324,7 +324,10 @@ impl Client {
                 Phase::Flushing { .. }
                     if self.session.output.is_empty() && self.socket.is_flushed() =>
                 {
-                    self.socket.end_output(End::AfterRequests);
+                    // A plain socket whose input has ended is closed at once.
+                    if self.has_input || self.socket.is_tls() {
+                        self.socket.end_output(End::AfterRequests);
+                    }
                     Phase::Lingering { since: now }
                 }
                 Phase::Lingering { .. } if !self.has_input => return Some(now),

@@ -155,6 +155,10 @@ impl Socket {
         self.stream.unsent() == 0
     }
 
+    pub fn is_tls(&self) -> bool {
+        self.stream.is_tls()
+    }
+
     pub fn is_handshaking(&self) -> bool {
         self.stream.is_handshaking()
     }

@@ -3,6 +3,17 @@
 const HEADER_BYTES: usize = 7;
 /// The longest payload.
 pub const PAYLOAD_MAX: usize = 16 << 10;
+
+fn header(kind: u8, channel: u32, len: usize) -> [u8; HEADER_BYTES] {
+    debug_assert!(len <= PAYLOAD_MAX);
+    let ([a, b, c, d], [low, high]) = (channel.to_le_bytes(), (len as u16).to_le_bytes());
+    [kind, a, b, c, d, low, high]
+}
+
+/// What precedes the payload of a [`Frame::Data`].
+pub fn data_header(channel: u32, payload: &[u8]) -> [u8; HEADER_BYTES] {
+    header(b'D', channel, payload.len())
+}
 /// The longest address of a client.
 pub const ADDRESS_MAX: usize = 128;
 
@@ -40,10 +51,11 @@ impl<'a> Frame<'a> {
     #[inline]
     pub fn encode(self, channel: u32, out: &mut Vec<u8>) {
         let mut put = |kind: u8, parts: &[&[u8]]| {
-            let len: usize = parts.iter().map(|part| part.len()).sum();
-            debug_assert!(len <= PAYLOAD_MAX);
-            let ([a, b, c, d], [low, high]) = (channel.to_le_bytes(), (len as u16).to_le_bytes());
-            out.extend_from_slice(&[kind, a, b, c, d, low, high]);
+            out.extend_from_slice(&header(
+                kind,
+                channel,
+                parts.iter().map(|part| part.len()).sum(),
+            ));
             parts.iter().for_each(|part| out.extend_from_slice(part));
         };
         match self {

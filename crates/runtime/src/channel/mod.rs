@@ -390,12 +390,15 @@ impl Drop for Channel {
     fn drop(&mut self) {
         self.counting = self.count_memory();
         let mut own = lock(&self.own);
+        let is_peer_gone = own.is_closed && own.error.is_none();
         (own.inbox, own.owner, own.is_closed) = (VecDeque::new(), None, true);
         own.input_loan = None;
         drop(own);
         if let Peer::Remote(trunk, id) = &self.peer {
             trunk.forget(*id);
         }
-        self.send(Frame::Close);
+        if !is_peer_gone {
+            self.send(Frame::Close);
+        }
     }
 }

@@ -1,11 +1,13 @@
 //! One socket that carries many channels. One event loop reads it, and each loop that owns one of its channels writes to it.
 
-use super::frame::{Frame, PAYLOAD_MAX, Violation};
+use super::frame::{Frame, PAYLOAD_MAX, Violation, data_header};
 use super::handshake::Welcome;
-use super::{Channel, Endpoint, Peer, Pool, Ready, Selector, SharedEndpoint, Side, lock};
+use super::{
+    Channel, Endpoint, LARGE_BYTES, Peer, Pool, Ready, Selector, SharedEndpoint, Side, lock,
+};
 use crate::stream::Stream;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::sync::{Arc, Mutex};
 use stdx::MonoMs;
 
@@ -68,8 +70,42 @@ impl Core {
         caller.flush_later(self);
     }
 
+    /// Writes the output and then `data` from the caller's buffer, and copies only what the socket does not take.
+    /// False if the socket is busy or encrypts.
+    fn send_directly(&self, id: u32, data: &[u8]) -> bool {
+        let mut socket = lock(&self.socket);
+        let Socket { stream: Some(stream @ Stream::Tcp(_)), bytes, sent } = &mut *socket else {
+            return false;
+        };
+        let mut output = lock(&self.output);
+        if *sent < bytes.len() || !output.is_open || !output.waiting.is_empty() {
+            return false;
+        }
+        let earlier = std::mem::take(&mut output.bytes);
+        drop(output);
+        let frames: Vec<_> =
+            data.chunks(PAYLOAD_MAX).map(|part| (data_header(id, part), part)).collect();
+        let framed = frames.iter().flat_map(|(header, part)| [&header[..], part]);
+        let mut parts: Vec<_> = Some(&earlier[..])
+            .filter(|it| !it.is_empty())
+            .into_iter()
+            .chain(framed)
+            .map(IoSlice::new)
+            .collect();
+        let (written, mut left) = (stream.write_parts(&parts).unwrap_or(0), &mut parts[..]);
+        IoSlice::advance_slices(&mut left, written);
+        bytes.clear();
+        *sent = 0;
+        left.iter().for_each(|part| bytes.extend_from_slice(part));
+        true
+    }
+
     /// False if the channel has to wait for an event.
     pub fn send_data(self: &Arc<Self>, id: u32, bytes: &[u8], caller: &Selector) -> bool {
+        if bytes.len() >= LARGE_BYTES && self.send_directly(id, bytes) {
+            caller.flush_later(self);
+            return true;
+        }
         let mut output = lock(&self.output);
         if output.bytes.len() >= OUTPUT_BYTES && output.waiting.is_empty() {
             drop(output);
@@ -274,7 +310,15 @@ impl Trunk {
                     channels.insert(id, Arc::clone(&endpoint));
                     arrivals.push(Arrival::Channel(self.channel(id, endpoint), client.into()));
                 }
-                (_, Some(endpoint)) => lock(endpoint).apply(frame, &self.selector)?,
+                (_, Some(endpoint)) => {
+                    let mut endpoint = lock(endpoint);
+                    if matches!(frame, Frame::Data(part) if part.len() == PAYLOAD_MAX)
+                        && endpoint.inbox.is_empty()
+                    {
+                        endpoint.inbox.reserve(PAYLOAD_MAX + data_ahead(id, input));
+                    }
+                    endpoint.apply(frame, &self.selector)?;
+                }
                 // This end has closed the channel.
                 (_, None) => {}
             }
@@ -352,6 +396,17 @@ impl Drop for Trunk {
         *lock(&self.core.socket) = Socket::default();
         lock(&self.core.channels).values().for_each(|it| lock(it).lose(None, &self.selector));
     }
+}
+
+/// The bytes of data for one channel with which `input` begins.
+fn data_ahead(channel: u32, mut input: &[u8]) -> usize {
+    let mut bytes = 0;
+    while let Ok(Some((id, Frame::Data(part)))) = Frame::parse(&mut input)
+        && id == channel
+    {
+        bytes += part.len();
+    }
+    bytes
 }
 
 /// `None` for a login that no frame can hold.

@@ -109,7 +109,7 @@ pub fn run(shared: &Arc<Shared>, tools: &Tools) {
         tools.aof.watch(node);
         node.check_tracking();
         node.do_later();
-        if memory_cron.run(node, ROUND) {
+        if memory_cron.run(node, ROUND, is_active || round.is_multiple_of(40)) {
             active_in = round;
         }
         if round.is_multiple_of(40) && !tools.set_aside.listed().is_empty() {

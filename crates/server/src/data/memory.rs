@@ -58,10 +58,10 @@ impl MemoryCron {
     }
 
     /// One round, after a sleep of `slept`. True while defragmentation runs.
-    pub fn run(&mut self, node: &Node, slept: Duration) -> bool {
+    pub fn run(&mut self, node: &Node, slept: Duration, may_have_changed: bool) -> bool {
         self.follow_limit(node);
         let budget = node.settings().memory;
-        if budget.hard > 0 {
+        if budget.hard > 0 && (may_have_changed || node.is_near_hard_limit()) {
             if node.is_near_hard_limit() {
                 memory::purge();
             }

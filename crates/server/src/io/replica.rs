@@ -6,6 +6,7 @@ use os::sync::{Condvar, Mutex};
 use os::time::Duration;
 use replication::{Chunk, ConnId, Cursor, JobId, MasterInput};
 use std::collections::VecDeque;
+use std::io::IoSlice;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 use stdx::MonoMs;
@@ -292,7 +293,7 @@ fn pump_feed(
                 }
             }
             let Some((chunk, done)) = current else { break Pumped::Waits };
-            match write_some(conn, &chunk[*done..]) {
+            match write_some(conn, &[IoSlice::new(&chunk[*done..])]) {
                 Ok(0) => break Pumped::Waits,
                 Ok(n) => {
                     sent += n;
@@ -317,26 +318,12 @@ fn pump_feed(
                 Ok(_) => {}
                 Err(_) => break Pumped::Broken,
             }
-            let mut blocked = None;
-            for chunk in chunks.iter() {
-                match write_all_it_takes(conn, chunk) {
-                    Ok(n) => {
-                        sent += n;
-                        cursor.advance(n);
-                        if n < chunk.len() {
-                            blocked = Some(Pumped::Waits);
-                            break;
-                        }
-                    }
-                    Err(()) => {
-                        blocked = Some(Pumped::Broken);
-                        break;
-                    }
-                }
-            }
-            if let Some(result) = blocked {
+            let Ok((written, is_all)) = write_chunks(conn, chunks) else { break Pumped::Broken };
+            sent += written;
+            cursor.advance(written);
+            if !is_all {
                 chunks.clear();
-                break result;
+                break Pumped::Waits;
             }
         },
     };
@@ -345,9 +332,9 @@ fn pump_feed(
 }
 
 /// Writes as much as the socket takes; 0 means none for now.
-fn write_some(conn: &mut Conn, bytes: &[u8]) -> Result<usize, ()> {
+fn write_some(conn: &mut Conn, parts: &[IoSlice<'_>]) -> Result<usize, ()> {
     loop {
-        return match conn.stream.write(bytes) {
+        return match conn.stream.write_parts(parts) {
             Ok(0) => Err(()),
             Ok(n) => Ok(n),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(0),
@@ -357,15 +344,19 @@ fn write_some(conn: &mut Conn, bytes: &[u8]) -> Result<usize, ()> {
     }
 }
 
-fn write_all_it_takes(conn: &mut Conn, bytes: &[u8]) -> Result<usize, ()> {
-    let mut done = 0;
-    while done < bytes.len() {
-        match write_some(conn, &bytes[done..])? {
-            0 => break,
-            n => done += n,
+/// Returns how many bytes the socket has taken, and whether those were all. Each separate write would wake the replica.
+fn write_chunks(conn: &mut Conn, chunks: &[Chunk]) -> Result<(usize, bool), ()> {
+    let mut parts: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+    let (mut left, mut done) = (&mut parts[..], 0);
+    while !left.is_empty() {
+        let written = write_some(conn, left)?;
+        if written == 0 {
+            break;
         }
+        done += written;
+        IoSlice::advance_slices(&mut left, written);
     }
-    Ok(done)
+    Ok((done, left.is_empty()))
 }
 
 #[cfg(test)]
