@@ -17,6 +17,7 @@ QUICK_PLANS = {
     "one": f"found:tls=no, config, kill:{AT_ONCE}, add",
     "group": f"found:tls=yes, password:overlap=30d, replace:target=master:{AT_ONCE}, flush",
     "shards": f"found:tls=no:shards=1, acl, kill:target=master:{AT_ONCE}",
+    "move": "found:tls=no, restart_source:empty=1, lose_source:restarts=1",
 }
 LAST_RELEASE = list(RELEASES)[-1]
 
@@ -60,6 +61,8 @@ def test_a_long_life(world, shape, seed):
 @pytest.mark.root
 @pytest.mark.skipif(not RELEASES[LAST_RELEASE], reason="needs the releases: cargo xtask test --full --only upgrade")
 def test_an_upgraded_life(world, shape, seed):
+    if shape == "move":
+        pytest.skip("the last release does not survive the faults of a move")
     live_long(world, shape, seed, LAST_RELEASE, steps=15)
 
 

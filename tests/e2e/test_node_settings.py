@@ -28,8 +28,8 @@ def test_one_message_lists_every_line_to_change(world, subcommand, status):
              'rename-command KEYS ""', "pasword hidden", "error-grace soon", "timeout 500ms", "loadmodule json.so"]
     code, output = run(world, subcommand, "\n".join(lines), "--peers", "a,b,c")
     assert code == status
-    assert [n for n in range(1, 11) if f"node.conf, line {n}:" in output] == [3, 4, 6, 7, 8, 9, 10], output
-    for part in ["only loopback", "`appendonly no`", "did you mean 'password'", "whole seconds"]:
+    assert [n for n in range(1, 11) if f"node.conf, line {n}:" in output] == [6, 7, 8, 9, 10], output
+    for part in ["`pidfile` is ignored", "only loopback", "`appendonly no`", "did you mean 'password'", "whole seconds"]:
         assert part in output
 
 

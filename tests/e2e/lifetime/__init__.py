@@ -11,9 +11,11 @@
 | `changes`      | Actions on users, settings and data                         |
 | `faults`       | Actions that break machines                                 |
 | `operations`   | Actions that change the machines on purpose                 |
+| `moves`        | Actions of a group that moves in from Redis                 |
 | `runner`       | The loop over the steps                                     |
 """
 
 import pytest
 
-pytest.register_assert_rewrite(*(f"lifetime.{name}" for name in ("backups", "life", "changes", "faults", "operations")))
+for name in "backups", "life", "changes", "faults", "operations", "moves":
+    pytest.register_assert_rewrite(f"lifetime.{name}")

@@ -43,7 +43,7 @@ class Backups:
 
     def writers(self):
         """The machine whose child process writes the archive, unless that is changing."""
-        if follower := self.archive.list()["follower"]:
+        if not self.fleet.source and (follower := self.archive.list()["follower"]):
             with contextlib.suppress(ProcessLookupError):
                 return [machine for machine in self.fleet.machines if machine.pid == os.getpgid(follower["pid"])]
         return []
@@ -55,11 +55,15 @@ class Backups:
         self.archive.environment["REDISCLI_AUTH"] = self.fleet.passwords["default"]
         self._restore(series, "--to", machine.address, *self.fleet.tool_options(), *words)
 
+    def restore_to_file(self, series, *words):
+        file, layout = self.reader.dir / "dump.rdb", ["--real-databases"] if self.fleet.shards else []
+        self._restore(series, *words, "--output", file, *layout)
+        return file
+
     def rehearse(self, recorded):
         """Restores a moment to a file, and reads that with a single server."""
         self.wait_past(recorded.time)
-        file, layout = self.reader.dir / "dump.rdb", ["--real-databases"] if self.fleet.shards else []
-        self._restore(recorded.series, "--until", f"@{recorded.time / 1000:.3f}", "--output", file, *layout)
+        file = self.restore_to_file(recorded.series, "--until", f"@{recorded.time / 1000:.3f}")
         restored = read_data(self.reader.start())
         assert restored == recorded.data, f"the restore of the moment {recorded.time} differs"
         self.reader.kill9()

@@ -2,7 +2,7 @@
 
 from lifetime.backups import read_data
 from lifetime.known_faults import is_known
-from lifetime.plan import action
+from lifetime.plan import ANY_PHASE, action
 
 SETTINGS = {
     "maxmemory": [200 << 20, 300 << 20],
@@ -47,7 +47,7 @@ def acl(life, step):
         add_user(life, step, f"guest{next(life.serials)}")
 
 
-@action(1)
+@action(1, phases=ANY_PHASE)
 def function(life, step):
     life.function_version = next(life.serials)
     code = f"#!lua name=app\nredis.register_function('version', function() return {life.function_version} end)"

@@ -274,6 +274,11 @@ class Clients:
         yield
         self.is_paused = False
 
+    def disconnect(self):
+        """The load must be paused."""
+        for client in self.all:
+            client._disconnect()
+
     def audit(self, data):
         for client in self.all:
             client.audit(data)

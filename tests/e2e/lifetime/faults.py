@@ -10,7 +10,7 @@ from lasting_support import delete, firewall, limping
 from lifetime.backups import read_data
 from lifetime.known_faults import is_known
 from lifetime.life import Life
-from lifetime.plan import ACTIONS, action
+from lifetime.plan import ACTIONS, ANY_PHASE, action
 from node_support import SETTLE
 from sync_support import others
 
@@ -52,7 +52,7 @@ def start_all(life, step):
         machine.start()
 
 
-@action(4)
+@action(4, phases=ANY_PHASE)
 def kill(life, step):
     machine = life.victim(step)
     if not life.is_redundant() and life.is_needed(machine):
@@ -63,7 +63,7 @@ def kill(life, step):
     machine.start()
 
 
-@action(2)
+@action(2, phases=ANY_PHASE)
 def freeze(life, step):
     machine = life.victim(step)
     machine.signal_all(signal.SIGSTOP)

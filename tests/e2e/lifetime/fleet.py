@@ -96,6 +96,8 @@ class Fleet:
         self.world, self.shards, self.machines = world, 0, []
         self.passwords, self.archive = {"default": PASSWORD}, world.dir / "archive"
         self.has_tls = self.has_zones = False
+        # The Redis that the group follows, until the move ends.
+        self.source = None
         self._hosts, self._ca = [], make(world.dir, "ca")
         self.trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.trust.check_hostname = False
@@ -128,6 +130,8 @@ class Fleet:
     def options(self, machine):
         words = ["--bind", machine.ip, "--maxmemory", "256mb"]
         words += ["--backup-to", self.archive, "--backup-interval", "1s", "--backup-snapshot-every", "2m"]
+        if self.source:
+            words += ["--from", f"{self.source.ip}:{self.source.port}"]
         if self.shards:
             words += ["--shards", self.shards, "--spread", 0]
         if self.has_zones:

@@ -13,7 +13,7 @@ from lifetime.plan import ACTIONS
 from node_support import SETTLE
 from stored import pairs
 
-SHAPES = ("one", "group", "shards")
+SHAPES = ("one", "group", "shards", "move")
 
 
 class Life:
@@ -62,6 +62,12 @@ class Life:
         self.machines.clear()
         for machine in [self.fleet.plan_machine(kind) for _ in range(count)]:
             machine.start()
+        if self.fleet.source:
+            self.settle()
+        else:
+            self.begin_series()
+
+    def begin_series(self):
         self.backups.series += 1
         self.settle()
         self.backups.wait_past(now())
@@ -141,6 +147,8 @@ class Life:
             machine.group("confirm-loss")
         if not self.is_redundant():
             codes.discard("few-machines")
+        if self.fleet.source:
+            codes.discard("moving-in")
         if codes or sorted(entry["host"] for entry in status["machines"]) != sorted(it.ip for it in self.machines):
             raise OSError(status)
         return status
@@ -167,8 +175,10 @@ class Life:
             wait_until(lambda: self._has_users_and_settings(machine), what, SETTLE, 0.3)
         # Just after a short fault, the first status may have been older than the group's reaction.
         self.settle()
-        self.rng.choice(self.machines).group("verify")
+        if not self.fleet.source:
+            self.rng.choice(self.machines).group("verify")
         with self.quiet() as data:
-            self.backups.record(data)
+            if not self.fleet.source:
+                self.backups.record(data)
         self.clients.disturbed.clear()
         self.may_announce_loss = False

@@ -9,7 +9,8 @@ from harness import PRODUCT, wait_until
 from lifetime.changes import add_user, function
 from lifetime.faults import start_all, stay_away
 from lifetime.life import Life
-from lifetime.plan import ACTIONS, action
+from lifetime.moves import begin_move
+from lifetime.plan import ACTIONS, ANY_PHASE, action
 from node_support import SETTLE
 from sync_support import others
 
@@ -19,13 +20,17 @@ def found(life, step):
     life.fleet.has_tls = step.whether("tls", one_in=3)
     if life.shape == "shards":
         life.fleet.shards, life.fleet.has_zones = step.choose("shards", [1, 2, 2, 2]), step.whether("zones")
-    life.found(1 if life.shape == "one" else 3 * max(life.fleet.shards, 1), life.first_kind)
-    add_user(life, step, "shop")
+    if life.shape == "move":
+        life.passwords["shop"] = "shop-secret"
+        begin_move(life)
+    else:
+        life.found(1 if life.shape == "one" else 3 * max(life.fleet.shards, 1), life.first_kind)
+        add_user(life, step, "shop")
     function(life, step)
     life.clients.start()
 
 
-@action(3)
+@action(3, phases=ANY_PHASE)
 def restart(life, step):
     machine = life.victim(step)
     machine.shut_down()
@@ -33,7 +38,7 @@ def restart(life, step):
     machine.start()
 
 
-@action(1)
+@action(1, phases=ANY_PHASE)
 def change_address(life, step):
     machine = life.victim(step)
     machine.shut_down()
@@ -51,7 +56,7 @@ def stop_all(life, step):
             machine.fails(code=0)
 
 
-@action(2, when=lambda life: len(life.machines) > 1)
+@action(2, when=lambda life: len(life.machines) > 1, phases=ANY_PHASE)
 def restart_all(life, step):
     stop_all(life, step)
     start_all(life, step)

@@ -13,12 +13,17 @@ class Action:
 
 
 ACTIONS = {}
+# Before the cutover of a move, and at all other times.
+MOVE, GROUP = ANY_PHASE = ("move", "group")
 
 
-def action(weight, when=lambda life: True):
+def action(weight, when=lambda life: True, phases=(GROUP,)):
     """Registers a function of the life and the step. `weight` is a number, or like `when` a function of the life."""
+    def is_possible(life):
+        return (MOVE if life.fleet.source else GROUP) in phases and when(life)
+
     def register(run):
-        ACTIONS[run.__name__] = Action(run, weight if callable(weight) else lambda life: weight, when)
+        ACTIONS[run.__name__] = Action(run, weight if callable(weight) else lambda life: weight, is_possible)
         return run
     return register
 

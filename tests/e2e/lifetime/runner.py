@@ -9,7 +9,7 @@ from lifetime.plan import ACTIONS, Step
 
 
 def random_plan(life, count):
-    """Each action is drawn when the one before has ended. A rolling upgrade is completed in further steps."""
+    """Each action is drawn when the one before has ended. A rolling upgrade or a move is completed in further steps."""
     rng = random.Random(f"{life.shape} {life.first_kind} {life.seed}")
     yield "found"
     for _ in range(count):
@@ -17,6 +17,8 @@ def random_plan(life, count):
         yield rng.choices(names, [ACTIONS[name].weight(life) for name in names])[0]
     while life.older_machines():
         yield "upgrade"
+    if life.fleet.source:
+        yield "cutover"
 
 
 def parse_plan(plan):
@@ -32,9 +34,9 @@ def run_step(life, step, number):
     life.check()
     # The newest moment is restored after the next step, whose fault may thus hit before the archive has it.
     backups = life.backups
-    if number > 0:
+    if len(backups.moments) > 1:
         backups.rehearse(backups.moments[-2])
-    if number % 5 == 4:
+    if number % 5 == 4 and len(backups.moments) > 2:
         backups.rehearse(life.rng.choice(backups.moments[:-2]))
         backups.archive.run("verify")
 
