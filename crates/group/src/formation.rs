@@ -326,7 +326,7 @@ impl Formation {
                 | Request::Set(..)
                 | Request::Verify(_)
                 | Request::Cutover(_)
-                | Request::TakeOver(_),
+                | Request::TakeOver(..),
             ) => {}
             Input::Request(Request::Exchange(card)) => {
                 self.note_caller(&card);

@@ -140,11 +140,11 @@ impl Driver {
                     .iter()
                     .for_each(|it| it.begin(ticket, self.controller.formation_mut()));
             }
-            Event::Input(Input::Request(Request::TakeOver(ticket))) => {
+            Event::Input(Input::Request(Request::TakeOver(ticket, voters))) => {
                 self.moving
                     .follower
                     .iter()
-                    .for_each(|it| it.take_over(ticket, self.controller.formation_mut()));
+                    .for_each(|it| it.take_over(ticket, voters, self.controller.formation_mut()));
             }
             Event::Input(input) => {
                 let action = self.controller.handle_input(now(), input);

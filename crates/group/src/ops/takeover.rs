@@ -4,7 +4,7 @@ use super::loss::holding;
 use super::{Call, Plan, Step};
 use crate::verdict::progress;
 use crate::view::View;
-use crate::wire::{Card, Id, Origin, Request, Server};
+use crate::wire::{Card, Id, Mark, Origin, Request, Server};
 use stdx::printable;
 
 /// The first master and the ticket, once the operator has seen the plan.
@@ -48,10 +48,15 @@ impl Takeover {
         else {
             return Step::send(
                 first,
-                Call::Request(Request::TakeOver(ticket)),
-                "the machines vote",
+                Call::Request(Request::TakeOver(ticket, view.cards().count())),
+                "the best machine hears the same machines as this command",
             );
         };
+        if attempt.marks.iter().any(|(id, mark)| *mark == Mark::Asked && view.card(*id).is_none()) {
+            return Step::NotYet(
+                "A machine has failed before it voted. Start it, or run this command again.".into(),
+            );
+        }
         match (attempt.failure(), view.root_master().filter(|_| attempt.is_over)) {
             (Some(why), _) => {
                 Step::Refuse(format!("The source was not given up. {}", printable(why)))

@@ -54,7 +54,8 @@ pub enum Request {
     /// Begin a cutover with this ticket.
     Cutover(u64),
     /// Begin to give up the source, with this ticket and this machine as the first master.
-    TakeOver(u64),
+    /// It has no effect unless the machine hears as many machines as the operator, whose number follows.
+    TakeOver(u64, usize),
     /// Stop warning of this possible loss.
     ConfirmLoss(Loss),
 }
@@ -225,7 +226,7 @@ impl Request {
             | Request::ConfirmLoss(_)
             | Request::Verify(_)
             | Request::Cutover(_)
-            | Request::TakeOver(_)
+            | Request::TakeOver(..)
             | Request::Remove(_)
             | Request::Rotate(_) => {}
         }

@@ -173,11 +173,13 @@ impl Follower {
     }
 
     /// Begins a takeover, in place of any attempt that is stuck. If that one is committed, the source is out of use and no vote is needed.
-    pub fn take_over(&self, ticket: u64, formation: &mut Formation) {
+    pub fn take_over(&self, ticket: u64, voters: usize, formation: &mut Formation) {
         let Some(roster) = formation.saved().roster.as_ref().filter(|it| it.awaits_origin()) else {
             return;
         };
-        if roster.cutover.as_ref().is_some_and(|it| it.ticket == ticket) {
+        if roster.cutover.as_ref().is_some_and(|it| it.ticket == ticket)
+            || formation.member_cards().len() + 1 != voters
+        {
             return;
         }
         let (me, mark) =
