@@ -207,6 +207,13 @@ def test_one_line_adopts_the_files_of_redis_or_starts_empty(world):
 
 
 @FULL
+def test_an_adopted_configuration_without_an_aof_keeps_the_save_points_of_redis(world):
+    machine = Machine(world, "--expect", 1, "--adopt", "--appendonly", "no").start()
+    wait_whole([machine])
+    assert machine.cmd("CONFIG", "GET", "save") == ["save", "3600 1 300 100 60 10000"]
+
+
+@FULL
 def test_the_plan_names_what_changes_and_the_fence_holds(world):
     old = source(world, "databases 32", "maxclients 900", "rename-command FLUSHALL ''", "replica-read-only no")
     reader = world.server("redis", f"replicaof {old.ip} {old.port}", f"masterauth {PASSWORD}")

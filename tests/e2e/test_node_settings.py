@@ -29,7 +29,7 @@ def test_one_message_lists_every_line_to_change(world, subcommand, status):
     code, output = run(world, subcommand, "\n".join(lines), "--peers", "a,b,c")
     assert code == status
     assert [n for n in range(1, 11) if f"node.conf, line {n}:" in output] == [6, 7, 8, 9, 10], output
-    for part in ["`pidfile` is ignored", "only loopback", "`appendonly no`", "did you mean 'password'", "whole seconds"]:
+    for part in ["only loopback", "`appendonly no`", "did you mean 'password'", "whole seconds"]:
         assert part in output
 
 
@@ -46,6 +46,8 @@ def test_a_good_file_has_no_warning(world):
     ("", {"REDIS_AOF_ENABLED": "no"}, "Set REDOUBT_APPENDONLY instead"),
     ("", {"REDOUBT_PASSWORD": "hidden "}, "it is used as given"),
     ("peers a:6379,b:6379,c:6379", {}, "Write a alone"),
+    ("pidfile /run/redis.pid", {}, "`pidfile` is ignored"),
+    ("appendonly no", {}, "every write since their start"),
     ("requirepass hidden-too", {}, "`requirepass` is ignored"),
     ("down-after-milliseconds 5", {}, "write 5s"),
     ("cluster-node-timeout 1s", {}, "not a cluster"),

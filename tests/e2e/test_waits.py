@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import os
+import shutil
 
 import pytest
 
@@ -103,6 +104,24 @@ def test_pipelined_transactions_run_once_and_in_their_databases_through_switchov
                 assert results == [[count + n, 1] for n in range(1, 11)] * 2
             count += 10
         changes.result()
+
+
+def test_with_shards_a_refused_multi_is_an_error_and_no_reason_to_retry(world):
+    machine = Group(world, "shards").start().machines[0]
+    client = connect(machine, "ACL SETUSER rw on >word ~* +@all -multi", "AUTH rw word")
+    assert "'multi'" in str(pipeline(client, *TRANSACTION)[-1])
+    assert client.command("GET", "{a}n") == b"1"
+
+
+def test_a_replica_writes_large_values_to_its_aof_intact(world):
+    _, replica, _ = Group(world, "three").start().members()
+    client, values = connect(replica), {size: os.urandom(size) for size in (32_700, 100_000, 3 * MIB)}
+    assert all(client.command("SET", size, value) == b"OK" for size, value in values.items())
+    assert all(client.command("GET", size) == value for size, value in values.items())
+    replica.stop()
+    reader = world.server("redis", "appendonly yes", start=False)
+    shutil.copytree(replica.data / "appendonlydir", reader.dir / "appendonlydir")
+    assert reader.start().raw().command("MGET", *values) == list(values.values())
 
 
 def test_a_client_that_never_reads_stays_within_its_limits(world):

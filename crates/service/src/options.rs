@@ -511,8 +511,14 @@ fn load_directives(sources: &Sources) -> Result<Loaded, String> {
     }
     let config = &given.config;
     let for_backup = sources.get("backup-to").map_or("", |_| BACKUP_DEFAULTS);
+    // Redis's stock file relies on save points that it does not spell out.
+    let keeps_snapshots = sources.yes_or_no("adopt") == Some(true)
+        && given.given.contains_key("appendonly")
+        && !config.appendonly
+        && !given.given.contains_key("save");
     let mut text = [
         DEFAULTS.as_bytes(),
+        if keeps_snapshots { b"save 3600 1 300 100 60 10000\n" } else { b"" },
         for_backup.as_bytes(),
         &sources.directives,
         b"\npidfile \"\"\ndaemonize no\n",

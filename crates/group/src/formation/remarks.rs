@@ -92,7 +92,11 @@ impl Formation {
                     && roster.is_established
                     && roster.source().is_none()
                     && roster.file_holder().is_none(),
-                "Remove its --from, which has no effect in an existing group.",
+                if roster.has_taken_over() {
+                    "Remove its --from once the former source can no longer return."
+                } else {
+                    "Remove its --from, which has no effect in an existing group."
+                },
             ),
         ];
         advice.into_iter().filter(|it| it.0).map(|it| it.1.into()).collect()

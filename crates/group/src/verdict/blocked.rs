@@ -43,7 +43,7 @@ pub fn why_set_is_blocked(set: ReplicaSet) -> String {
         MOST_ARE_DOWN.into()
     } else if let Phase::Following(source) = set.view.phase() {
         format!(
-            "the source {source} does not serve, or a cutover waits for machines. `redoubt group status` says which. If the source is gone for good, \
+            "the source {source} does not serve, or a cutover waits for machines. If the source is gone for good, \
              `redoubt group accept-loss` goes on with the machines' data."
         )
     } else if set.cards().next().is_none() {

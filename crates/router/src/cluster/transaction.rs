@@ -103,6 +103,10 @@ pub fn outcome(replies: &[u8]) -> Option<&[u8]> {
 
 /// The reply to the client's EXEC.
 pub fn merge(scope: Scope<'_>, placements: &[Placement], replies: &[Vec<u8>]) -> Option<Vec<u8>> {
+    // A lost connection would make the client repeat the commands that have run.
+    if let Some(refused) = replies.iter().find(|replies| outcome(replies).is_none()) {
+        return frame::error(frame::frames(refused).next()?).map(partial);
+    }
     let outcomes: Vec<_> = replies.iter().map(|replies| outcome(replies)).collect::<Option<_>>()?;
     if let Some(error) = outcomes.iter().find_map(|outcome| frame::error(outcome)) {
         return Some(if !outcomes.iter().all(|outcome| frame::is_error(outcome)) {

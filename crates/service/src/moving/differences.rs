@@ -104,7 +104,9 @@ impl Memory {
             0 => show_bytes(used),
             _ => format!("{} of {}", show_bytes(used), show_bytes(limit)),
         });
-        format!("Memory: the data takes {source} on the source, and {own} on a machine.")
+        format!(
+            "Memory: the data takes {source} on the source, and {own} on a machine, with room for its replication backlog."
+        )
     }
 
     fn is_worse_at(&self, percent: u64) -> bool {

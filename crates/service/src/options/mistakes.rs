@@ -64,7 +64,11 @@ pub fn warnings(options: &Options, loaded: &Loaded) -> Vec<String> {
             "`bind` has only loopback addresses, which other machines cannot reach. Remove it, or add this machine's address.",
         ),
         (
-            is_given("appendonly") && !config.appendonly,
+            is_given("appendonly") && !config.appendonly && config.save.is_empty(),
+            "With `appendonly no` and no save points, a crash of all machines loses every write since their start. Remove it or set `save`, unless this is a cache.",
+        ),
+        (
+            is_given("appendonly") && !config.appendonly && !config.save.is_empty(),
             "With `appendonly no`, a crash of all machines loses every write since the last snapshot. Remove it, unless this is a cache.",
         ),
         (

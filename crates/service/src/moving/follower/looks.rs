@@ -121,10 +121,14 @@ impl Follower {
             let counts = databases
                 .filter_map(|(_, line)| topology::Record::from_list(line).number::<u64>("keys"));
             let keys = counts.fold(0, u64::saturating_add);
-            format!(
-                "It is syncing, and has {} of {keys} keys. If that stands still, see its log.",
-                node.recent_key_count()
-            )
+            match node.recent_key_count() {
+                own if own > keys => format!(
+                    "It still has {own} keys, and the source only {keys}. KEEP ITS DIRECTORY, which may hold the only copy. If the source has restarted, the machine needs free disk space to set that aside."
+                ),
+                own => format!(
+                    "It is syncing, and has {own} of {keys} keys. If that stands still, see its log."
+                ),
+            }
         } else if self.options.config.appendonly && node.log().synced_stream_offset().is_none() {
             "It is writing its first AOF.".into()
         } else if self.progress.lag > LAG_BYTES_MAX {
