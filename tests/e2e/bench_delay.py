@@ -1,4 +1,4 @@
-"""Delays every loopback packet by the given seconds, until the input ends. Run it only in a network namespace of its own.
+"""Delays every loopback packet by the given seconds, until the input ends. It needs its own network namespace.
 
 Packets pass through a TAP device and this process, because not every kernel has netem.
 """

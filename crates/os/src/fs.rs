@@ -138,7 +138,10 @@ impl From<std::fs::Metadata> for Metadata {
             is_file: real.is_file(),
             is_dir: real.is_dir(),
             permissions: real.permissions(),
-            modified: real.modified().ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok()),
+            modified: real
+                .modified()
+                .ok()
+                .and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok()),
         }
     }
 }

@@ -39,8 +39,7 @@ fn snapshot_time(rdb: &Path) -> Option<Duration> {
     File::open(rdb).ok()?.take(512).read_to_end(&mut head).ok()?;
     let stored =
         head.windows(FIELD.len() + 4).find_map(|it| it.strip_prefix(FIELD)?.try_into().ok());
-    let began = stored
-        .map(|bytes| Duration::from_secs(u64::from(u32::from_le_bytes(bytes)) + 1));
+    let began = stored.map(|bytes| Duration::from_secs(u64::from(u32::from_le_bytes(bytes)) + 1));
     began.into_iter().chain(modified(rdb)).min()
 }
 
