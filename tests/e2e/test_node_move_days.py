@@ -185,7 +185,8 @@ def test_a_directory_gives_the_newest_data_and_an_older_file_a_warning(world):
     for machine, value, words in zip(machines, ["newer", "older", None], ["", "older than", "one part"], strict=True):
         wait_whole([machine])
         assert machine.cmd("GET", "k") == value
-        assert ("MAY BE MISSING" in wait_note(machine, words)) == ("MAY BE MISSING" in machine.log()) == bool(words)
+        assert ("MAY BE MISSING" in wait_note(machine, words)) == bool(words)
+        machine.wait_log(words or "The group is ok")
 
 
 def test_one_line_adopts_the_files_of_redis_or_starts_empty(world):
