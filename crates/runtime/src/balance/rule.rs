@@ -48,6 +48,8 @@ const HOLD_MS: (u64, u64) = (5_000, 60_000);
 
 /// Share of their time from which workers get help from free cores. The work is never spread evenly.
 const NEAR_SATURATED: f64 = 0.8;
+/// Share of its time that a core is idle, from which it counts as free.
+const FREE_CORE: f64 = 0.9;
 /// Share of their time up to which half of the workers take over from all. Merged work costs less, so they stay below the former.
 const COMFORTABLE: f64 = 0.7;
 /// For how long that must hold, ms.
@@ -186,7 +188,7 @@ impl Balancer {
         let saturated = if has_syncs { SATURATED_WITH_SYNCS } else { SATURATED };
         let idle = mean(|w| w.idle);
         let with_free_cores =
-            (self.active + ((idle - IDLE_CORES_MIN) as usize).min(self.active)).min(self.workers);
+            (self.active + ((idle / FREE_CORE) as usize).min(self.active)).min(self.workers);
         let is_crowded = idle < IDLE_CORES_MIN && busy < HALF_IDLE * self.active as f64;
         if (waited > SHORT_OF_CORES || is_crowded)
             && needed < self.active
