@@ -2,6 +2,7 @@
 
 import os
 import re
+import threading
 
 import pytest
 
@@ -105,6 +106,23 @@ def test_an_older_flush_is_not_taken_for_one_that_the_archive_lacks(world):
     assert "--before-flush=N" in archive.restore(source, "--before-flush", status=1)
     assert source.cmd("DBSIZE") == 0
     assert "Restored 1 keys" in archive.restore(source, "--before-flush=1")
+
+
+@pytest.mark.full
+def test_a_restore_waits_for_the_follower_that_takes_over(world):
+    source, archive = world.server(PRODUCT), Archive(world)
+    follower = archive.follow(source)
+    source.cmd("SET", "old", 1)
+    source.cmd("FLUSHALL")
+    source.cmd("SET", "new", 1)
+    archive.wait_current()
+    follower.stop()
+    source.cmd("FLUSHALL")
+    standby = threading.Timer(1, archive.follow, [source])
+    standby.start()
+    archive.restore(source, "--before-flush")
+    standby.join()
+    assert source.cmd("KEYS", "*") == ["new"]
 
 
 @pytest.mark.parametrize("directory", ["snapshots", "log"])

@@ -12,6 +12,8 @@ use crate::time::{self, show};
 
 /// The least time that a follower gets before a restore is refused.
 const CATCH_UP: Duration = Duration::from_secs(15);
+/// How long after an archive's end a standby may still take over from a follower that was shut down.
+const HANDOVER_MS: i64 = 10_000;
 
 /// Returns the index, and the time at which the restore began: by the masters' clocks if they are the target.
 pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
@@ -29,9 +31,11 @@ pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
         let is_coming = index.writer.is_running(time::now())
             && index.generation < first + 5
             && began.elapsed() < lease;
-        // An archive whose follower was shut down is expected to be behind, and gets only a warning.
+        // An archive that no standby takes over is expected to be behind, and gets only a warning.
+        let now = present + began.elapsed().as_millis() as i64;
+        let has_follower = index.writer.lease_ms > 0 || index.newest() > Some(now - HANDOVER_MS);
         let may_mistake_flush = matches!(moment, Moment::BeforeFlush(None))
-            && index.writer.lease_ms > 0
+            && has_follower
             && own
                 .is_some_and(|own| own.masters.iter().any(|it| is_ahead(&it.report.info, &index)));
         if !is_coming && !may_mistake_flush {
