@@ -174,7 +174,9 @@ def test_the_printed_way_out_of_full_disks_loses_nothing(world, shape):
             acknowledged = first.cmd("INCR", "n")
     wait_finding(group, "disk", "move appendonlydir")
     for machine in group.machines:
-        shutil.move(machine.data / "appendonlydir", machine.dir / "elsewhere")
+        shutil.copytree(machine.data / "appendonlydir", machine.dir / "elsewhere")
+        # The machine may begin its new AOF before the directory is gone.
+        shutil.rmtree(machine.data / "appendonlydir", ignore_errors=True)
     group.settle()
     restart(group)
     assert first.cmd("DBSIZE") == 61 and int(first.cmd("GET", "n")) >= acknowledged > 0
