@@ -53,12 +53,17 @@ impl Site {
 
 #[test]
 fn random_faults_leave_every_request_applied_once() {
-    for seed in seeds(3) {
-        for topology in [Topology::Three, Topology::Two, Topology::Cluster] {
+    for topology in [Topology::Three, Topology::Two, Topology::Cluster] {
+        let mut audited = 0;
+        for seed in seeds(3) {
             let mut world = run(topology, seed, None);
             world.assert_clean();
-            assert!(world.report().get("jobs delivered") > 0, "{}", world.log_text());
+            if world.report().get("beyond the promise: loss announced") == 0 {
+                assert!(world.report().get("jobs delivered") > 0, "{}", world.log_text());
+                audited += 1;
+            }
         }
+        assert!(audited > 0, "every run has announced a loss, so none was audited");
     }
 }
 

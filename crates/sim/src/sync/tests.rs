@@ -158,6 +158,8 @@ fn a_switchover_holds_one_election() {
         let elections = |world: &World| world.lines(None, "Asking").len();
         for _ in 0..4 {
             wait_for_start(&mut world, &options).unwrap();
+            // The sentinels hear of the full in-sync set after the master.
+            world.run_ms(100);
             let (before, old) = (elections(&world), world.masters());
             // The other replica hears of the vacancy before the target hears from the master.
             world.must(3, &["SENTINEL", "FAILOVER", group::NAME, "COORDINATED"]);

@@ -63,8 +63,8 @@ for (const [kind, connecting] of Object.entries(kinds)) {
     test("delayed jobs wait, and by priority", { timeout: 60_000 }, async () => {
       const jobs = queue("delayed");
       const started = Date.now();
-      await jobs.add("late", {}, { delay: 600 });
-      await jobs.add("sooner", {}, { delay: 200 });
+      await jobs.add("late", {}, { delay: 600, timestamp: started });
+      await jobs.add("sooner", {}, { delay: 200, timestamp: started });
       const far = await jobs.add("never", {}, { delay: 3_600_000 });
       assert.equal((await jobs.getJobCounts("delayed")).delayed, 3);
       const seen = [];
