@@ -187,9 +187,10 @@ impl Node {
             session.user.name()
         };
         // A router greets and checks the node on each client's connection.
+        let is_check = args.len() <= 2 && session.info.via.is_some();
         let is_setup = command.spec.name == "hello"
-            && args.is(1, "2")
-            && (args.is(2, "router") || (args.len() == 2 && session.info.via.is_some()));
+            && (args.len() == 1 || args.is(1, "2"))
+            && (args.is(2, "router") || is_check);
         let is_internal = self.access.is_member(user) || (is_setup && self.access.is_machine());
         self.monitors.send(self, &line, is_internal);
     }
