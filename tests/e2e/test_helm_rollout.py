@@ -134,7 +134,7 @@ def test_without_the_guard_it_does_and_an_upgrade_needs_no_new_rights(world):
     assert "set rolloutGuard=true" in site.deploy("image.tag=new")
     site.wait_tags("old", "old", "new")
     policies = site.api.call("/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies")
-    assert policies.get("items") == [], policies
+    assert (policies["kind"], policies.get("items", [])) == ("ValidatingAdmissionPolicyList", [])
     site.deploy("image.tag=new", "rolloutGuard=true")
     assert "rolloutGuard" not in site.deploy("image.tag=new")
     wait_until(lambda: site.refuses(1), "the policies are in force", every=0.2)
