@@ -424,7 +424,8 @@ def test_protected_mode_in_a_network(tmp_path):
         docker("rm", "-f", "-v", name)
 
 
-def test_a_volume_of_the_common_image_opens(tmp_path):
+@pytest.fixture
+def old_volume(tmp_path):
     """Files of user 999 with mode 0600, in a folder of that user."""
     data = tmp_path / "data"
     data.mkdir()
@@ -444,17 +445,33 @@ def test_a_volume_of_the_common_image_opens(tmp_path):
     for path in (data, data / "dump.rdb"):
         os.chown(path, 999, 999)
     # The folder of a test run is root's alone.
-    volume = f"redoubt-old-{os.getpid()}"
-    name = f"redoubt-volume-{os.getpid()}"
+    volume = f"old{os.getpid()}_redis-data"
     docker("volume", "create", volume)
+    run("cp", "-a", f"{data}/.", json.loads(docker("volume", "inspect", volume))[0]["Mountpoint"])
+    yield volume
+    docker("volume", "rm", "-f", volume, check=False)
+
+
+def test_a_volume_of_the_common_image_opens(old_volume):
+    name = f"redoubt-volume-{os.getpid()}"
     try:
-        place = json.loads(docker("volume", "inspect", volume))[0]["Mountpoint"]
-        run("cp", "-a", f"{data}/.", place)
-        docker("run", "-d", "--name", name, "-e", "REDIS_PASSWORD=x", "-v", f"{volume}:/data", IMAGE)
+        docker("run", "-d", "--name", name, "-e", "REDIS_PASSWORD=x", "-v", f"{old_volume}:/data", IMAGE)
         wait_until(
             lambda: docker("exec", name, "redis-cli", "-a", "x", "--no-auth-warning", "get", "old", check=False).strip()
             == "data", "the old data is there",
         )
     finally:
         docker("rm", "-f", name, check=False)
-        docker("volume", "rm", "-f", volume, check=False)
+
+
+def test_the_manuals_compose_file_adopts_that_volume(old_volume, tmp_path):
+    block = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/guide/moving-in.md").read_text(), re.S)[1]
+    (tmp_path / "docker-compose.yml").write_text(block.replace("image: redoubt", f"image: {IMAGE}"))
+    stack = Stack(tmp_path, old_volume.split("_")[0], "secret")
+    for start in ("1", "2"):
+        try:
+            stack.compose("up", "-d")
+            wait_until(lambda: stack.cli(stack.container("redis"), "get", "old") == "data", "the old data is there")
+            assert stack.cli(stack.container("redis"), "incr", "starts") == start
+        finally:
+            stack.compose("down")
