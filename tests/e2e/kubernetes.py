@@ -143,7 +143,7 @@ class Pod:
         return next(port["containerPort"] for port in self.container["ports"] if port["name"] == name)
 
     def _environment_and_arguments(self):
-        fields, values = {"metadata.name": self.name, "status.podIP": self.host.ip}, {}
+        fields, values = {"metadata.name": self.name, "status.podIP": self.host.ip, "spec.nodeName": "host"}, {}
 
         def expand(text):
             return re.sub(r"\$\$|\$\((\w+)\)", lambda match: values[match[1]] if match[1] else "$", text)

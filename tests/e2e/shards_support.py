@@ -11,7 +11,8 @@ from node_support import SETTLE, Machine
 class Shards:
     """Machine n is in zone n % 3."""
 
-    def __init__(self, world, shards, *args, count=None):
+    def __init__(self, world, shards, *args, count=None, has_zones=True):
+        self.has_zones = has_zones
         self.world, self.args, self.machines = world, ["--shards", shards, *args], []
         self.founders = [self._plan() for _ in range(count or 3 * shards)]
         for machine in self.founders:
@@ -19,7 +20,8 @@ class Shards:
 
     def _plan(self, zone=None):
         zone, bus_port = zone or f"z{len(self.machines) % 3}", free_port()
-        machine = Machine(self.world, *self.args, "--availability-zone", zone, "--cluster-port", bus_port)
+        placement = ["--availability-zone", zone] if self.has_zones else []
+        machine = Machine(self.world, *self.args, *placement, "--cluster-port", bus_port)
         machine.zone, machine.bus_port = zone, bus_port
         self.machines.append(machine)
         return machine
@@ -65,6 +67,13 @@ class Shards:
         entries = [entry for entry in self.settle()["machines"] if entry["shard"] == shard]
         by_port = {machine.port: machine for machine in self.machines}
         return [by_port[entry["port"]] for entry in sorted(entries, key=lambda entry: entry["role"])]
+
+    def shard_of(self, db):
+        return next(it["number"] for it in self.settle()["shards"] if db in it["databases"])
+
+    def databases(self):
+        """The whole databases of each shard."""
+        return [it["databases"] for it in self.settle()["shards"]]
 
     def client(self, db=0, machine=None):
         machine = machine or self.running()[0]

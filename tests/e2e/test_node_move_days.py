@@ -39,6 +39,20 @@ def write(old, machines, key):
         wait_until(lambda: it.at(it.data_port, "GET", key) == "1", f"{it.name} has {key}", SETTLE)
 
 
+@pytest.mark.parametrize(("hides", "exists"), [("yes", 0), ("no", 1)])
+def test_scripts_of_the_source_can_be_hidden(world, hides, exists):
+    old = source(world)
+    [machine] = follow(world, address(old), "--from-hide-scripts", hides, count=1)
+    assert machine.at(machine.port, "SCRIPT", "EXISTS", old.cmd("SCRIPT", "LOAD", "return 1")) == [exists]
+
+
+def test_the_plan_warns_of_oom(world):
+    old = source(world)
+    old.cmd("SETRANGE", "large", 12_000_000, "x")
+    [machine] = follow(world, address(old), "--maxmemory", "10mb", count=1)
+    wait_until(lambda: "WILL REFUSE WRITES" in machine.group("cutover", code=None), "the plan warns", SETTLE, 0.3)
+
+
 def test_data_outlives_three_empty_restarts_of_the_source(world):
     old = source(world)
     [machine] = follow(world, address(old), count=1)

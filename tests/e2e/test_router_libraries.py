@@ -11,6 +11,7 @@ from harness import wait_until
 from node_support import PASSWORD, found, master_of
 from programs import LIBS, Aside
 from router_support import OverCluster, Router, move_key_by_key
+from shards_support import Shards
 from sync_support import RECOVERY, others, owner_of, sync_group, wait_healthy
 from test_cluster import address
 from test_lib_node import packages
@@ -85,8 +86,33 @@ def test_no_library_notices_a_crash_or_a_stall(world):
     assert router.metric("unknown_outcomes_total") == router.metric("subscriber_gaps_total") == 0
 
 
-def test_job_queues_lose_nothing_through_ten_changes_of_master(world):
-    machines = found(world)
+def test_no_library_notices_a_crash_or_a_stall_of_a_shard(world):
+    shards = Shards(world, 2, "--down-after-milliseconds", 2000, count=7).start()
+    [entrance] = shards.members(None)
+    programs, workers = start_libraries(world, f"redis://:{PASSWORD}@{address(entrance)}")
+    wait_rounds(programs, workers)
+    for turn, fault in enumerate((["kill"] * KILLS_PER_STALL + ["stall"]) * 2):
+        old, *replicas = shards.members(1 + turn % 2)
+        old.kill9() if fault == "kill" else old.pause()
+        wait_until(lambda: any(it.at(it.data_port, "ROLE")[0] == "master" for it in replicas), "a failover", RECOVERY)
+        old.start() if fault == "kill" else old.resume()
+        wait_rounds(programs, workers)
+    for count in 1, 2:
+        shards.settle()
+        entrance.group("shards", count, "--yes")
+        wait_rounds(programs, workers)
+    finish(world, programs, workers)
+    assert "disconnected:" not in entrance.log()
+
+
+@pytest.mark.parametrize("has_shards", [False, True], ids=["group", "shards"])
+def test_job_queues_lose_nothing_through_ten_changes_of_master(world, has_shards):
+    shards = Shards(world, 2).start() if has_shards else None
+    machines = shards.members(shards.shard_of(2)) if shards else found(world)
+
+    def master():
+        return shards.members(shards.shard_of(2))[0] if shards else master_of(machines)
+
     url, other = (f"redis://:{PASSWORD}@{address(machine)}" for machine in machines[:2])
     copy_scripts(world)
 
@@ -105,12 +131,12 @@ def test_job_queues_lose_nothing_through_ten_changes_of_master(world):
     # Only the third machine has no clients, and so may end.
     third = machines[2]
     for end in [third.stop, third.kill9, third.stop, third.kill9, third.stop]:
-        if master_of(machines) is third:
-            third.group("switchover")
-            master_of(machines)
+        if master() is third:
+            third.group("switchover", "--to", machines[0].address)
+            master()
         third.group("switchover", "--to", third.address)
         wait_rounds(programs, workers)
-        assert master_of(machines) is third
+        assert master() is third
         end()
         wait_rounds(programs, workers)
         third.start()

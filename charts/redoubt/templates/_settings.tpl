@@ -93,7 +93,7 @@ REDOUBT_HTTP_TLS: true
 {{- define "redoubt.secretConfig" -}}
 {{- $found := dict -}}
 {{- range $directive, $value := (get (first .).Values (last .)).config -}}
-{{- if regexMatch "(?i)(pass|password|auth)$|^user$" $directive -}}
+{{- if or (and (eq (lower $directive) "from") (contains "@" (toString $value))) (regexMatch "(?i)(pass|password|auth)$|^user$" $directive) -}}
 {{- $_ := set $found $directive (kindIs "string" $value | ternary (toString $value) (toJson $value) | b64enc) -}}
 {{- end -}}
 {{- end -}}
@@ -122,6 +122,8 @@ REDOUBT_HTTP_TLS: true
 {{- /* Where Kubernetes does not copy this label from the host, it is empty. */}}
 - name: REDOUBT_AVAILABILITY_ZONE
   valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+- name: REDOUBT_PHYSICAL_HOST
+  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
 {{- end }}
 {{- else }}
 {{- $variables = include "redoubt.variables" . | fromYaml }}

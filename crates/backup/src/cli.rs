@@ -15,7 +15,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use topology::args::ConnectArgs;
 use topology::{Address, Login};
 
-use crate::archive::{Archive, Key};
+use crate::archive::{Archive, Key, Ranges};
 use crate::follow::{FollowOptions, Follower, Phase, writer};
 use crate::restore::local::Files;
 use crate::restore::{Archived, End, Filter, Mode, Moment, Restore, Source, confirm};
@@ -142,6 +142,9 @@ struct RestoreArgs {
     /// The moment: ISO 8601, a local time, "10m ago" or @UNIX-SECONDS [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     until: Option<i64>,
+    /// The newest moment that is not after this time, also if the time itself is in a gap
+    #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with_all = ["until", "before_flush"])]
+    before: Option<i64>,
     /// The moment before the last FLUSHALL or FLUSHDB (of --db), or before the one that `list` numbers N
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true)]
     #[arg(conflicts_with = "until", value_parser = clap::value_parser!(u32).range(1..))]
@@ -177,6 +180,9 @@ struct RestoreArgs {
     /// Restore that database into this one
     #[arg(long, value_name = "N", requires = "db")]
     into_db: Option<usize>,
+    /// Only keys in these hash slots, such as those of a lost shard: 0-99,512
+    #[arg(long, value_name = "RANGES", value_parser = parse_slots)]
+    slots: Option<Ranges>,
     /// Only keys that match this glob pattern
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<OsString>,
@@ -218,6 +224,18 @@ impl GroupArgs {
         };
         Ok(Servers::new(seeds, master, Arc::new(access)))
     }
+}
+
+pub(crate) fn parse_slots(text: &str) -> Result<Ranges> {
+    let slot = |word: &str| word.trim().parse().ok().filter(|slot| *slot < stdx::SLOTS);
+    let ranges = text.split(',').map(|range| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        slot(first).zip(slot(last)).filter(|(first, last)| first <= last)
+    });
+    ranges
+        .collect::<Option<_>>()
+        .map(crate::archive::merged)
+        .context("expected slots from 0 to 16383, such as 0-99,512")
 }
 
 fn read_password(path: &Path) -> Result<OsString> {
@@ -308,13 +326,20 @@ fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {
             series: args.series,
             with_discarded: args.with_discarded,
             target: None,
+            scope: args.slots.clone(),
         })),
     };
     let restore = Restore {
         source,
-        moment: args.until.map(Moment::At).or(before_flush).unwrap_or(Moment::Newest),
+        moment: args
+            .until
+            .map(Moment::At)
+            .or(args.before.map(Moment::Before))
+            .or(before_flush)
+            .unwrap_or(Moment::Newest),
         filter: Filter {
             db: args.db.map(|db| (db, args.into_db.unwrap_or(db))),
+            slots: args.slots,
             pattern: args.pattern.map(OsString::into_vec),
         },
         mode: if args.replace { Mode::Replace } else { args.merge.map_or(Mode::Skip, Mode::Merge) },

@@ -94,6 +94,7 @@ impl Dataset {
             may_block: false,
             in_script: false,
             marks_cursors: false,
+            hides_pinned: false,
             tenure: 0,
             from_master: true,
             recorded: false,

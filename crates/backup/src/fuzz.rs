@@ -11,7 +11,7 @@ pub fn parsers(data: &[u8]) {
     _ = (crate::time::parse(&text), text.parse::<crate::Location>(), Name::parse(&text));
     let image = [b"redoubt-settings 1 stamp 1 2 3 offset 4 ", data, b" end"].concat();
     _ = [data, &image].map(crate::settings::Settings::parse);
-    _ = crate::restore::local::time_of(data);
+    _ = (crate::restore::local::time_of(data), crate::cli::parse_slots(&text));
     for key in [None, Key::new(&[0; 32]).ok()] {
         if let Ok((_, contents)) = object::unpack(data, key.as_ref(), "name") {
             _ = contents.take(1 << 20).read_to_end(&mut Vec::new());

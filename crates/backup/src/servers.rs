@@ -14,6 +14,8 @@ pub type Access = Arc<dyn Fn() -> Options + Send + Sync>;
 /// How to reach a group or cluster. It remembers the members that it has seen, for when the seeds are down.
 #[derive(Clone)]
 pub struct Servers {
+    /// The only slots of a cluster that need a master, for [`Servers::owners`].
+    pub(crate) scope: Option<crate::archive::Ranges>,
     seeds: Vec<Member>,
     group: Option<String>,
     access: Access,
@@ -79,7 +81,7 @@ impl Servers {
     /// The seeds are any sentinels or nodes. `group` is needed if the sentinels monitor several.
     pub fn new(seeds: Vec<Address>, group: Option<String>, access: Access) -> Servers {
         let seeds = seeds.into_iter().map(Member::seed).collect();
-        Servers { seeds, group, access, members: Vec::new(), ids: BTreeSet::new() }
+        Servers { scope: None, seeds, group, access, members: Vec::new(), ids: BTreeSet::new() }
     }
 
     /// For the next connection.
@@ -89,7 +91,31 @@ impl Servers {
 
     /// The master of every slot.
     pub(crate) fn owners(&mut self) -> Result<Layout> {
-        self.find(false)
+        self.find(false).or_else(|error| {
+            let Some(scope) = self.scope.clone() else { return Err(error) };
+            let is_owned = |live: &Layout, slot| {
+                live.masters
+                    .iter()
+                    .flat_map(|it| &it.slots)
+                    .filter(|run| run.contains(&slot))
+                    .count()
+                    == 1
+            };
+            let mut live = self
+                .find(true)
+                .ok()
+                .filter(|live| {
+                    scope.iter().flat_map(|it| it.0..=it.1).all(|slot| is_owned(live, slot))
+                })
+                .ok_or(error)?;
+            live.masters.retain(|master| {
+                master
+                    .slots
+                    .iter()
+                    .any(|run| scope.iter().any(|it| it.0 <= *run.end() && *run.start() <= it.1))
+            });
+            Ok(live)
+        })
     }
 
     /// The masters that can be followed now.

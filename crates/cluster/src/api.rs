@@ -212,6 +212,8 @@ pub enum Output {
     Deliver {
         /// SPUBLISH instead of PUBLISH.
         sharded: bool,
+        /// Routers' subscribers get it from the sender's log.
+        is_logged: bool,
         /// The channel.
         channel: Vec<u8>,
         /// The message.

@@ -396,22 +396,35 @@ impl Cluster {
         }
     }
 
-    /// PUBLISH goes to every node, SPUBLISH to the other nodes of this shard.
-    pub fn publish(&mut self, now: crate::api::Now, sharded: bool, channel: &[u8], message: &[u8]) {
+    /// PUBLISH goes to every node, SPUBLISH to the other nodes of this shard. See [`crate::bus::LOGGED`] for `is_logged`.
+    pub fn publish(
+        &mut self,
+        now: crate::api::Now,
+        sharded: bool,
+        is_logged: bool,
+        channel: &[u8],
+        message: &[u8],
+    ) {
         self.begin(now);
-        let body = Body::Publish { sharded, channel: channel.to_vec(), message: message.to_vec() };
-        if sharded {
-            let master = self.me().master.unwrap_or(self.me);
-            let shard: Vec<Ix> = self
-                .nodes
-                .iter()
-                .filter(|(ix, node)| **ix == master || node.master == Some(master))
-                .map(|(ix, _)| *ix)
-                .collect();
-            shard.into_iter().for_each(|ix| self.send_to(ix, &body));
-        } else {
-            self.broadcast(&body);
-        }
+        let mut header = self.header();
+        header.message_flags |= if is_logged { crate::bus::LOGGED } else { 0 };
+        let bytes = encode(
+            &header,
+            &Body::Publish { sharded, channel: channel.to_vec(), message: message.to_vec() },
+        );
+        let master = self.me().master.unwrap_or(self.me);
+        let shard =
+            self.nodes.iter().filter(|(ix, node)| **ix == master || node.master == Some(master));
+        // With `--shards`, a router publishes on the shard of its client's database.
+        let is_foreign =
+            self.is_managed && self.owner_of(stdx::key_hash_slot(channel)) != Some(master);
+        let conns = match sharded && !is_foreign {
+            true => {
+                shard.filter_map(|(_, node)| Some(node.link.filter(|link| link.up)?.conn)).collect()
+            }
+            false => self.links(),
+        };
+        conns.into_iter().for_each(|conn| self.send_bytes(conn, bytes.clone()));
         self.finish();
     }
 

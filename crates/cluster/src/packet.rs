@@ -54,7 +54,9 @@ impl Cluster {
             }
             Body::Publish { sharded, channel, message } => {
                 if sender.is_some() {
-                    self.out.push_back(Output::Deliver { sharded, channel, message });
+                    let is_logged =
+                        self.is_managed && header.message_flags & crate::bus::LOGGED != 0;
+                    self.out.push_back(Output::Deliver { sharded, is_logged, channel, message });
                 }
             }
             Body::AuthRequest => {

@@ -257,7 +257,7 @@ fn joins_a_cluster_of_real_nodes() {
     reals[1].ask("PUBLISH news hello");
     ours.until("a message arrives", |ours| {
         ours.outputs.iter().any(|output| {
-            matches!(output, Output::Deliver { sharded: false, channel, message }
+            matches!(output, Output::Deliver { sharded: false, channel, message, .. }
                 if channel == b"news" && message == b"hello")
         })
     });

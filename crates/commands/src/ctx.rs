@@ -37,6 +37,8 @@ pub struct Env {
     pub from_master: bool,
     /// The client's next command may reach another server, so its cursors must name this process.
     pub marks_cursors: bool,
+    /// Walks and counts leave out the keys of pinned databases, unless a pattern spells out their prefix.
+    pub hides_pinned: bool,
     /// In sync mode, a number that grows with each election; otherwise 0.
     pub tenure: u64,
     /// False if nobody will ask for the effects of commands: there is no need to describe them.

@@ -90,6 +90,31 @@ fn name_positions(spec: &CommandSpec, args: &Args<'_>) -> SmallVec<[usize; 8]> {
     positions
 }
 
+/// Whether a pattern of KEYS or SCAN was written for the stored names of pinned databases.
+pub fn spells_prefix(pattern: &[u8]) -> bool {
+    pattern.windows(9).any(|it| it == b"{redoubt-")
+}
+
+/// The numbers of the databases whose keys a command in a node's database 0 names, or else 0. `None` if a pattern may reach any.
+pub fn databases_named(spec: &CommandSpec, args: &Args<'_>) -> Option<SmallVec<[u16; 2]>> {
+    let mut numbers = SmallVec::new();
+    for name in name_positions(spec, args).into_iter().filter_map(|at| args.get(at)) {
+        match Database::split(name).0 {
+            Database::Spread if is_about_database(spec) && spells_prefix(name) => return None,
+            database if numbers.last() == Some(&database.number()) => {}
+            database => numbers.push(database.number()),
+        }
+    }
+    numbers.extend(numbers.is_empty().then_some(0));
+    Some(numbers)
+}
+
+/// A cluster node logs the removal of this key, which does not exist, before a FLUSHDB that it logs as UNLINKs. Any replica accepts that.
+pub const FLUSH_MARK: &[u8] = b"\xffredoubt-flushdb";
+
+/// What a router sends to every master before it empties a spread database. It gets a syntax error if the user may run FLUSHDB.
+pub const FLUSH_PROBE: [&str; 3] = ["FLUSHDB", "permission", "check"];
+
 fn rename(spec: &CommandSpec, args: &Args<'_>, new: impl Fn(&[u8]) -> Vec<u8>) -> OwnedArgs {
     let mut positions = name_positions(spec, args).into_iter().peekable();
     let mut renamed = OwnedArgs::default();

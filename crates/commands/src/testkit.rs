@@ -64,6 +64,7 @@ impl Default for Kit {
                 may_block: true,
                 in_script: false,
                 marks_cursors: false,
+                hides_pinned: false,
                 tenure: 0,
                 from_master: false,
                 recorded: true,

@@ -30,6 +30,7 @@ pub use load::{
 pub use memory::{Databases, Maxmemory};
 pub use reference::reference_page;
 pub use rewrite::{NO_CONFIG_FILE, REWRITE_MARKER, Rewrite};
+pub use shared::OPEN_BUS;
 pub use syntax::normalize;
 pub use text::{Text, push_quoted, split_words};
 pub use textfile::redact;

@@ -64,6 +64,10 @@ impl Directive {
     }
 }
 
+/// What the start and `doctor` say of a plain cluster with `group-settings yes`, unless its bus needs a certificate.
+pub const OPEN_BUS: &str = "The cluster bus has no login, and with `group-settings yes` whoever reaches the bus can supply the cluster's users. \
+    Set `tls-cluster yes` with `tls-auth-clients yes`, or let a firewall admit only the nodes to the bus port.";
+
 #[cfg(test)]
 mod tests {
     use super::*;

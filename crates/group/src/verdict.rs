@@ -45,6 +45,7 @@ pub fn judge(view: &View) -> Status {
             data::difference(set),
             placement::zones(set),
             placement::large_database(set),
+            placement::unbalanced(set),
         ];
         // A shard's findings are told apart by its master.
         let master = set.lead().map(|lead| lead.master);

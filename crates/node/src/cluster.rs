@@ -25,7 +25,7 @@ use role::{Endpoint, Input};
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// Distance between the port for clients and that of the bus.
@@ -48,6 +48,8 @@ pub struct ClusterSide {
     routes: ArcSwapOption<Routes>,
     /// The machine's `view_version` that `routes` shows.
     published: AtomicU64,
+    /// `routes` has a slot that this node serves and is not handing over.
+    has_slots: AtomicBool,
     /// Until when `routes` can be trusted, microseconds of the monotonic clock: a master that stood still
     /// for longer may have been replaced.
     trusted_until: AtomicU64,
@@ -83,6 +85,10 @@ impl ClusterSide {
     #[inline]
     pub fn is_on(&self) -> bool {
         self.machine.get().is_some()
+    }
+
+    pub(crate) fn has_slots(&self) -> bool {
+        self.has_slots.load(Ordering::Acquire)
     }
 
     /// Where commands go.
@@ -283,6 +289,9 @@ impl Node {
         if self.cluster.routes.load().as_deref() == Some(&routes) {
             return;
         }
+        let has_slots = !routes.replica
+            && (0..cluster::SLOTS).any(|slot| routes.is_mine(slot) && !routes.is_held(slot));
+        self.cluster.has_slots.store(has_slots, Ordering::Release);
         let routes = Arc::new(routes);
         let old = self.cluster.routes.swap(Some(Arc::clone(&routes)));
         self.cluster.slot_stats.note_routes(old.as_deref(), &routes);

@@ -46,7 +46,7 @@ pub enum Next {
     Continue,
     /// Waits: no request is read until a message answers.
     Blocked,
-    /// The request may take long and was not run, or only the first half of a SORT was. It is to be
+    /// The request may take long and was not run, or only a part of a SORT or FLUSHDB was. It is to be
     /// given again outside the event loop.
     Long,
     /// The request was not run because a lock is taken. It is to be given again.
@@ -144,6 +144,7 @@ impl Node {
             session.info.held.store(!is_put_off, Relaxed);
             return next;
         }
+        session.flush_slot = 0;
         if session.asking && session.multi.is_none() {
             // It counts for one command. Source: redis 7.0 `networking.c:resetClient`.
             session.asking = prepared.command.is_some_and(|command| command.spec.name == "asking");
@@ -261,7 +262,13 @@ impl Node {
         {
             self.tell_monitors(worker, session, command, args);
         }
-        let next = self.execute(worker, session, command, prepared.place, args, reply);
+        let mut next = self.execute(worker, session, command, prepared.place, args, reply);
+        while next == Next::Long && session.flush_slot != 0 && worker.mode != Mode::EventLoop {
+            self.write_file();
+            self.wake_streams(usize::MAX);
+            self.host.give_way();
+            next = self.execute(worker, session, command, prepared.place, args, reply);
+        }
         if worker.needs.copies.is_some() {
             self.await_own_keys(worker, command, prepared.place, args);
         }
@@ -441,6 +448,10 @@ impl Node {
                 Next::Blocked
             }
             Ok(Outcome::Waiting) => Next::Blocked,
+            Ok(Outcome::Step) => {
+                reply.rewind(mark);
+                Next::Long
+            }
             Ok(Outcome::Sort(sort)) => {
                 session.half_sorted = Some(HalfSorted::new(sort, start_us));
                 Next::Long
@@ -551,9 +562,24 @@ impl Node {
                 if omits_strings {
                     reply.set_limit(Some(reply.len()));
                 }
+                let is_routed = worker.routes.is_some() && !is_replicated;
+                let is_cluster_client = is_routed && numbered::is_cluster_client(self, session);
+                env.hides_pinned = is_cluster_client
+                    && command.spec.flags.contains(Flags::WALKS)
+                    && !numbered::walks_everything(&worker.settings.config, &session.info);
+                let flushes = is_routed && command.spec.name == "flushdb";
+                let (begins_flush, is_atomic) =
+                    (flushes && session.flush_slot == 0 && env.recorded, in_exec || env.in_script);
                 let rng = &mut worker.rng;
                 let mut ctx = Ctx { keys: &mut *keys, reply, rng, env };
                 let result = match numbered::confinement(&session.info, command, args) {
+                    None if flushes && is_cluster_client => numbered::flush_spread(
+                        &mut ctx,
+                        args,
+                        &mut session.flush_slot,
+                        is_atomic,
+                        run,
+                    ),
                     None => run(&mut ctx, args),
                     Some(database) => {
                         let admitted = (worker.routes.as_deref(), worker.era);
@@ -563,12 +589,16 @@ impl Node {
                 if omits_strings {
                     reply.set_limit(None);
                 }
+                if begins_flush {
+                    numbered::mark_flush(self, session, args, result.is_ok(), &mut worker.record);
+                }
                 match result {
                     Ok(Effect::Block(mut block)) => {
                         let done = std::mem::take(&mut block.done);
                         (Ok(Effect::of(done)), Outcome::Wait(block))
                     }
                     Ok(Effect::Sort(sort)) => (Ok(Effect::None), Outcome::Sort(sort)),
+                    Ok(effect) if session.flush_slot != 0 => (Ok(effect), Outcome::Step),
                     Ok(effect) => (Ok(effect), Outcome::Done),
                     Err(error) => {
                         if let Some(detail) = error.detail() {
@@ -680,6 +710,8 @@ enum Outcome {
     Waiting,
     /// The second half of a long SORT is still to be done.
     Sort(Box<commands::LongSort>),
+    /// A FLUSHDB has more slots to empty.
+    Step,
     /// Nothing was done; it is to start again.
     Again,
 }

@@ -57,6 +57,8 @@ pub trait Host: Send + Sync {
     fn now(&self) -> crate::Now;
     /// The monotonic clock alone, as [`crate::Now::mono_us`]: read after every command.
     fn mono_us(&self) -> u64;
+    /// Lets parked commands take their stripes, between two steps of a long one.
+    fn give_way(&self) {}
     /// Writes a log line: level 0 debug, 1 verbose, 2 notice, 3 warning.
     fn log(&self, level: u8, line: &str);
     /// Writes a log line that a machine may demote.

@@ -1,8 +1,9 @@
 //! What a node of `redoubt node --shards` knows of its group, and measures for it.
 
 use crate::lock;
+use structures::Entry;
 
-use keyspace::{Database, DbStripe, Keyspace, StripeMask};
+use keyspace::{Database, DbStripe, Evictable, Keyspace, StripeMask};
 use resp::info::Fields;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, OnceLock};
@@ -68,51 +69,65 @@ pub struct Sizes {
     pub whole: BTreeMap<u16, u64>,
     /// The number and the bytes of the keys with plain names.
     pub plain: BTreeMap<u16, (u64, u64)>,
+    /// The bytes that may be evicted, of the keys with plain names and of the whole databases.
+    pub evictable: (u64, u64),
 }
 
 impl Sizes {
     /// Samples one stripe after another. `None` if one is taken and `gives_up` says so.
     pub fn sample(
         keyspace: &Keyspace,
+        settings: &crate::Settings,
         prng: &mut Prng,
         gives_up: &dyn Fn() -> bool,
     ) -> Option<Sizes> {
         let mut sizes = Sizes::default();
+        let rule = settings.evicts().then(|| settings.evictable());
         for index in 0..keyspace.stripes() {
             let mut held = keyspace.hold_unless(StripeMask::of(index), gives_up)?;
             for number in 0..keyspace.databases() {
-                sizes.add(number as u16, held.stripe(index).db(number), prng);
+                sizes.add(number as u16, held.stripe(index).db(number), rule.as_ref(), prng);
             }
         }
         Some(sizes)
     }
 
-    fn add(&mut self, number: u16, db: &DbStripe, prng: &mut Prng) {
+    fn add(&mut self, number: u16, db: &DbStripe, rule: Option<&Evictable<'_>>, prng: &mut Prng) {
         let mut plain = db.len();
+        let measure = |database: u16, entry: &Entry| {
+            let may_go = rule.is_some_and(|it| {
+                it.has_database(database.into()) && (!it.volatile || entry.stamp().is_some())
+            });
+            (commands::mem::usage(entry, ELEMENT_SAMPLES), may_go)
+        };
         for (whole, keys, _) in db.pinned().filter(|_| number == 0) {
             let (database, mut sizes) = (Database::Pinned(whole), Vec::new());
             db.walk_slot(database.slot().unwrap_or(0), &mut |entry| {
-                sizes.extend(
-                    database
-                        .visible(entry.key())
-                        .map(|_| commands::mem::usage(entry, ELEMENT_SAMPLES)),
-                );
+                sizes.extend(database.visible(entry.key()).map(|_| measure(whole, entry)));
                 sizes.len() < WHOLE_SAMPLES.min(keys)
             });
-            self.whole.insert(whole, scale(&sizes, keys));
+            let (bytes, evictable) = scale(&sizes, keys);
+            self.whole.insert(whole, bytes);
+            self.evictable.1 += evictable;
             plain -= keys;
         }
         if plain > 0 {
             let drawn = (0..SPREAD_SAMPLES).filter_map(|_| db.table().random(prng));
             let drawn = drawn.filter(|entry| Database::Spread.visible(entry.key()).is_some());
-            let sizes: Vec<usize> =
-                drawn.map(|entry| commands::mem::usage(entry, ELEMENT_SAMPLES)).collect();
+            let (bytes, evictable) =
+                scale(&Vec::from_iter(drawn.map(|entry| measure(number, entry))), plain);
+            self.evictable.0 += evictable;
             let sum = self.plain.entry(number).or_default();
-            *sum = (sum.0 + plain as u64, sum.1 + scale(&sizes, plain));
+            *sum = (sum.0 + plain as u64, sum.1 + bytes);
         }
     }
 }
 
-fn scale(sizes: &[usize], keys: usize) -> u64 {
-    (sizes.iter().sum::<usize>() / sizes.len().max(1)) as u64 * keys as u64
+/// The bytes of so many keys like the samples, and of those that may be evicted.
+fn scale(samples: &[(usize, bool)], keys: usize) -> (u64, u64) {
+    let total = |only_evictable: bool| {
+        let bytes: usize = samples.iter().filter(|it| it.1 || !only_evictable).map(|it| it.0).sum();
+        (bytes / samples.len().max(1)) as u64 * keys as u64
+    };
+    (total(false), total(true))
 }

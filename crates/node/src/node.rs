@@ -67,6 +67,8 @@ pub struct Node {
     pub(crate) pubsub: PubSub,
     /// The subscriptions of `ROUTER EVENTS`.
     pub(crate) router_events: PubSub,
+    /// Who follows this shard's ring; see [`crate::replay::Feed`].
+    pub(crate) feeds: PubSub,
     pub(crate) replay: crate::replay::Replay,
     /// Client-side caching.
     pub(crate) tracking: crate::Tracking,
@@ -196,6 +198,7 @@ impl Node {
             clients,
             pubsub: PubSub::default(),
             router_events: PubSub::default(),
+            feeds: PubSub::default(),
             replay: Default::default(),
             tracking: crate::Tracking::new(options.stripes, started as u64),
             mailboxes: options.mailboxes,
@@ -404,6 +407,7 @@ fn derive_settings(
         may_block: true,
         in_script: false,
         marks_cursors: false,
+        hides_pinned: false,
         tenure: 0,
         from_master: false,
         recorded: true,

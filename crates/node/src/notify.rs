@@ -48,16 +48,33 @@ fn messages(
     }
 }
 
-/// Adds events to the record of their change.
-pub(crate) fn log_events(notify: u32, events: &[KeyEvent], record: &mut Record) {
-    for event in events {
-        messages(notify, event, (event.db, &event.key), |channel, message| {
-            record.push_event(channel, message)
-        });
-    }
-}
-
 impl Node {
+    /// The database and key of an event as a router's client sees them, if it does.
+    fn routed_name<'a>(&self, event: &'a KeyEvent, is_move: bool) -> Option<(usize, &'a [u8])> {
+        match event.db {
+            db if !self.cluster.is_on() => Some((db, &event.key)),
+            _ if is_move => None,
+            0 => Some(split_numbered(&event.key)).map(|(db, key)| (db.into(), key)),
+            db => self.managed.spreads(db).then_some((db, &event.key)),
+        }
+    }
+
+    /// Adds events to the record of their change.
+    pub(crate) fn log_events(
+        &self,
+        notify: u32,
+        events: &[KeyEvent],
+        is_move: impl Fn(&KeyEvent) -> bool,
+        record: &mut Record,
+    ) {
+        for event in events {
+            let Some(name) = self.routed_name(event, is_move(event)) else { continue };
+            messages(notify, event, name, |channel, message| {
+                record.push_numbered(|out| ::replay::encode_event(out, channel, message))
+            });
+        }
+    }
+
     /// Whether routers' subscribers get this master's events from the log, so that they can resume on a successor.
     #[inline]
     pub(crate) fn logs_events(&self) -> bool {
@@ -66,7 +83,7 @@ impl Node {
 
     /// Publishes the events of keys that changed. Messages for the connection `own` go to `own_out`.
     ///
-    /// `is_logged`: they went to [`log_events`] too. An event that `is_move` only says that a key has come from another node
+    /// `is_logged`: they went to [`Node::log_events`] too. An event that `is_move` only says that a key has come from another node
     /// or gone there, which a router's client does not see.
     pub(crate) fn publish_events(
         &self,
@@ -79,7 +96,11 @@ impl Node {
     ) {
         // A subscriber that is still on a former master gets these events from the successor.
         let is_numbered = is_logged || (self.replay.has_ring() && self.is_replica());
-        let audience = if is_numbered { Audience::Unnumbered } else { Audience::Unrouted };
+        let audience = if is_numbered && !self.cluster.is_on() {
+            Audience::Unnumbered
+        } else {
+            Audience::Unrouted
+        };
         for event in events {
             if self.pubsub.has_listeners() {
                 messages(notify, event, (event.db, &event.key), |channel, message| {
@@ -88,15 +109,9 @@ impl Node {
                 });
             }
             if self.router_events.has_listeners()
-                && (event.db == 0 || self.managed.spreads(event.db))
-                && !is_move(event)
+                && let Some(name) = self.routed_name(event, is_move(event))
             {
-                let (db, key) = if event.db == 0 {
-                    split_numbered(&event.key)
-                } else {
-                    (event.db as u16, &event.key[..])
-                };
-                messages(notify, event, (db.into(), key), |channel, message| {
+                messages(notify, event, name, |channel, message| {
                     let event = Event { shard: false, channel, message };
                     self.router_events.publish_to(self, Audience::Routed, &event, 0, own_out);
                 });

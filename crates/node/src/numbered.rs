@@ -6,21 +6,23 @@
 //! Invariant: such a command runs only while its whole slot is on this node. So no key that it finds by itself is elsewhere.
 
 mod command;
+mod flush;
 mod patterns;
 mod script;
 mod walk;
 mod watches;
 
 pub(crate) use command::{forget_events, run as run_command, select};
+pub(crate) use flush::mark as mark_flush;
 pub(crate) use script::{refuse_in_script, strip_reply};
-pub(crate) use walk::{confinement, run as run_confined, sweep};
+pub(crate) use walk::{confinement, flush_spread, run as run_confined, sweep};
 pub(crate) use watches::{Claim, Watches};
 
 use crate::registry::CommandRef;
 use crate::session::Multi;
-use crate::{ClientInfo, Node, UserCell};
+use crate::{ClientInfo, Node, Session, UserCell};
 use acl::Denied;
-use commands::numbered::{is_about_database, to_plain};
+use commands::numbered::{databases_named, is_about_database, to_plain};
 use commands::{Flags, Group, keys_of};
 use keyspace::Database;
 use resp::Args;
@@ -35,6 +37,8 @@ pub struct Marks {
     /// A [`command::Layout`], or 0.
     layout: AtomicU8,
     has_events: AtomicBool,
+    /// The node belongs to a group with shards, where messages move with their slots.
+    has_shards: AtomicBool,
 }
 
 impl Marks {
@@ -64,7 +68,15 @@ impl Marks {
         self.layout.load(Relaxed) != 0
     }
 
-    /// Whether it has subscribed with `ROUTER EVENTS`.
+    pub(crate) fn has_shards(&self) -> bool {
+        self.has_shards.load(Relaxed)
+    }
+
+    pub(crate) fn set_listening(&self, listens: bool) {
+        self.has_events.store(listens, Relaxed);
+    }
+
+    /// Whether it has subscribed with `ROUTER EVENTS` or `ROUTER FEED`.
     pub(crate) fn has_events(&self) -> bool {
         self.has_events.load(Relaxed)
     }
@@ -84,7 +96,9 @@ pub(crate) fn whole_slot(
         return walk::spread_cursor(command, args).map(walk::slot_of).or(swept);
     }
     let finds_keys = |command: CommandRef| {
-        command.spec.flags.contains(Flags::NO_MANDATORY_KEYS) || is_about_database(command.spec)
+        command.spec.flags.contains(Flags::NO_MANDATORY_KEYS)
+            || is_about_database(command.spec)
+            || (matches!(command.spec.name, "publish" | "spublish") && client.numbered.has_shards())
     };
     let is_needed = match queue {
         Some(multi) => multi.queue.iter().any(|(command, _)| finds_keys(command)),
@@ -94,8 +108,7 @@ pub(crate) fn whole_slot(
     if is_needed { database.slot() } else { None }
 }
 
-/// The command with plain names, if it stays in the pinned database. Anybody can claim to be a router, so to ACL rules any other
-/// command is one in database 0.
+/// The command with plain names, if it stays in the pinned database. Anybody can claim to be a router, so that claim alone grants nothing.
 fn confined(database: Database, command: CommandRef, args: &Args<'_>) -> Option<resp::OwnedArgs> {
     to_plain(database, command.spec, args).filter(|_| command.spec.group != Group::Cluster)
 }
@@ -110,7 +123,39 @@ pub(crate) fn acl_database(
     confined(database, command, args).map(|_| database.number().into())
 }
 
+/// Whether this is a cluster client in a spread database 0, where the keys of whole databases are stored too.
+#[inline]
+pub(crate) fn is_cluster_client(node: &Node, session: &Session) -> bool {
+    session.db == 0 && node.managed.spreads(0) && !session.info.is_router.load(Relaxed)
+}
+
+/// Whether such a client's walks and counts include those keys.
+pub(crate) fn walks_everything(config: &config::Config, client: &ClientInfo) -> bool {
+    config.walk_whole_databases || crate::lock(&client.names).name == stdx::STORED_NAMES_CLIENT
+}
+
 impl Node {
+    /// Judges a command in each database whose keys it names.
+    fn check_stored_names(
+        &self,
+        client: &ClientInfo,
+        user: &UserCell,
+        db: usize,
+        command: CommandRef,
+        args: &Args<'_>,
+    ) -> Result<(), Denied> {
+        let check = |db| self.check_user(user, db, command, args);
+        if db != 0 || !(self.managed.is_on() || client.numbered.database().is_some()) {
+            return check(db);
+        }
+        let flushes_all =
+            command.spec.name == "flushdb" && self.managed.is_on() && !self.managed.spreads(0);
+        match databases_named(command.spec, args).filter(|_| !flushes_all) {
+            Some(named) => named.into_iter().map(usize::from).try_for_each(check),
+            None => (0..self.settings().config.databases as usize).try_for_each(check),
+        }
+    }
+
     /// [`Node::check_user`] for a connection. In a pinned database, key patterns may match the stored names or the plain ones.
     #[inline]
     pub(crate) fn check_client(
@@ -133,7 +178,7 @@ impl Node {
         let Some((database, plain)) =
             database.and_then(|it| Some((it, confined(it, command, args)?)))
         else {
-            return self.check_user(user, db, command, args);
+            return self.check_stored_names(client, user, db, command, args);
         };
         let (db, plain) = (database.number().into(), plain.as_args());
         // A pattern that was written for another database's stored names gives nothing here.

@@ -105,10 +105,10 @@ impl Record {
         }
     }
 
-    /// Adds one message of a keyspace event, for routers' subscribers.
-    pub(crate) fn push_event(&mut self, channel: &[u8], message: &[u8]) {
+    /// Adds a message that is only for routers' subscribers.
+    pub(crate) fn push_numbered(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let start = self.bytes.len();
-        self.push(None, Targets::REPLICAS, |bytes| ::replay::encode_event(bytes, channel, message));
+        self.push(None, Targets::REPLICAS, encode);
         self.messages.push(start..self.bytes.len());
     }
 
@@ -279,7 +279,7 @@ impl Node {
             let mut record = Record::default();
             push(&mut record);
             if is_logged {
-                crate::notify::log_events(notify, events, &mut record);
+                self.log_events(notify, events, |_| is_move, &mut record);
             }
             backup::mark_removal(self);
             let parts = parts_of(&record.parts, &record.bytes);

@@ -105,7 +105,7 @@ impl Event<'_> {
     }
 
     /// As a listener to the channel, or to a pattern, hears it.
-    fn encode(&self, pattern: Option<&[u8]>, reply: &mut Reply) {
+    pub(crate) fn encode(&self, pattern: Option<&[u8]>, reply: &mut Reply) {
         match pattern {
             None => {
                 reply.push(3);
@@ -236,7 +236,35 @@ impl PubSub {
         self.publish_to(node, Audience::All, &Event { shard, channel, message }, own, own_out)
     }
 
-    /// The same for some of the listeners. It still counts them all.
+    /// The same for a message from the cluster bus.
+    pub fn relay(
+        &self,
+        node: &crate::Node,
+        shard: bool,
+        is_logged: bool,
+        channel: &[u8],
+        message: &[u8],
+    ) {
+        let audience = if is_logged { Audience::Unnumbered } else { Audience::All };
+        self.publish_to(node, audience, &Event { shard, channel, message }, 0, &mut Vec::new());
+    }
+
+    /// The number of subscriptions of an audience that a message matches.
+    pub(crate) fn receivers(&self, audience: Audience, event: &Event<'_>) -> usize {
+        if !self.has_listeners() {
+            return 0;
+        }
+        let tables = lock(&self.tables);
+        let named = if event.shard { &tables.shards } else { &tables.channels };
+        let patterns = tables
+            .patterns
+            .iter()
+            .filter(|it| !event.shard && stdx::glob_match(it.0, event.channel, false));
+        let all = patterns.map(|it| it.1).chain(named.get(event.channel));
+        all.flat_map(Listeners::values).filter(|client| audience.includes(client)).count()
+    }
+
+    /// Sends a message to some of the listeners. It still counts them all.
     pub(crate) fn publish_to(
         &self,
         node: &crate::Node,

@@ -1,16 +1,18 @@
 //! Connects the crate [`::replay`] to commands, workers and connections.
 
 mod command;
+mod feed;
 mod host;
 #[cfg(test)]
 mod tests;
 mod watch;
 
-pub use ::replay::{AUX, Flaw, Replay, RouterMarks, SCRIPTS_AUX, fuzz};
+pub use ::replay::{AUX, Flaw, Place, Replay, RouterMarks, SCRIPTS_AUX, fuzz};
 pub(crate) use ::replay::{
     Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
 };
 pub(crate) use command::run as run_command;
+pub(crate) use feed::{Feed, forget as forget_feed};
 pub(crate) use watch::mark as mark_watched;
 
 use crate::command::pubsub::HELLO_CHANNEL;
@@ -104,7 +106,7 @@ pub(crate) fn conclude(
 #[inline]
 pub(crate) fn is_numbered_message(node: &Node, channel: &[u8]) -> bool {
     (node.in_sync().is_on() || node.replay.has_ring())
-        && !node.cluster.is_on()
+        && (!node.cluster.is_on() || (node.replay.has_ring() && node.cluster.has_slots()))
         && channel != HELLO_CHANNEL
 }
 
@@ -138,4 +140,10 @@ pub(crate) fn whole(reply: &Reply, mark: ReplyMark) -> &[u8] {
 /// Any free stripe. Role changes and snapshots take all of them.
 fn any_stripe(node: &Node) -> Option<Held<'_>> {
     (0..node.keyspace.stripes()).find_map(|stripe| node.keyspace.try_hold_one(stripe))
+}
+
+pub(crate) fn write_place(reply: &mut Reply, place: Place) {
+    reply.array(2);
+    reply.integer(place.ring as i64);
+    reply.integer(place.position as i64);
 }

@@ -104,6 +104,10 @@ pub struct Session {
     pub shards: BTreeSet<Vec<u8>>,
     /// Subscriptions of `ROUTER EVENTS`.
     pub(crate) events: BTreeSet<(Topic, Vec<u8>)>,
+    /// The subscriptions of `ROUTER FEED`.
+    pub(crate) feed: crate::replay::Feed,
+    /// The slot at which the running FLUSHDB goes on; 0 if none is unfinished.
+    pub(crate) flush_slot: u16,
     /// Bytes of all names subscribed to.
     pub topic_bytes: usize,
     /// Bytes that the connection holds beside its buffers.
@@ -143,7 +147,7 @@ pub struct Session {
     pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
     /// Present while a router numbers its commands.
     pub(crate) numbering: Option<Box<crate::replay::Numbering>>,
-    /// The running WATCH came as `ROUTER MARK WATCH`.
+    /// The running WATCH or CLIENT KILL came after `ROUTER MARK`.
     pub(crate) wants_marks: bool,
     /// It is a replica that has asked for the table of routers' sessions.
     pub(crate) lacks_table: bool,
@@ -154,6 +158,15 @@ pub struct Session {
 }
 
 impl Session {
+    /// Whether it waits for messages, itself or for a router's client.
+    pub fn listens(&self) -> bool {
+        self.subscriptions() > 0 || self.listens_for_router()
+    }
+
+    pub(crate) fn listens_for_router(&self) -> bool {
+        !self.events.is_empty() || !self.feed.is_empty()
+    }
+
     /// Who sent CLIENT KILL may have its answer already: nothing more is run, but for the second half of a MIGRATE.
     #[inline]
     pub(crate) fn is_killed(&self) -> bool {
@@ -205,6 +218,8 @@ impl Session {
             patterns: BTreeSet::new(),
             shards: BTreeSet::new(),
             events: BTreeSet::new(),
+            feed: Default::default(),
+            flush_slot: 0,
             topic_bytes: 0,
             held_bytes: 0,
             reply_mode: ReplyMode::On,

@@ -23,6 +23,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Whether the node evicts keys when it is full.
+    pub(crate) fn evicts(&self) -> bool {
+        self.memory.data > 0 && self.config.maxmemory_policy != config::MaxmemoryPolicy::Noeviction
+    }
+
     /// Which keys eviction may take, unless the policy is `noeviction`.
     pub(crate) fn evictable(&self) -> keyspace::Evictable<'_> {
         keyspace::Evictable {

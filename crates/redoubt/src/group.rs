@@ -74,6 +74,12 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Move whole databases to the shards that have room, beside the load. Shows its plan and asks
+    Rebalance {
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Make another machine the master, without losing a write
     Switchover {
         /// The same as --host
@@ -213,6 +219,7 @@ fn run(command: Command, target: &Target) -> Result<ExitCode, String> {
     let is_confirmed = matches!(
         command,
         Command::Shards { yes: true, .. }
+            | Command::Rebalance { yes: true }
             | Command::Cutover { yes: true, .. }
             | Command::AcceptLoss { yes: true, .. }
     );
@@ -224,6 +231,7 @@ fn run(command: Command, target: &Target) -> Result<ExitCode, String> {
         Command::Add { machine } => operator.add(&machine, &target::parse_address(&machine)?),
         Command::Remove { machine } => operator.remove(&machine),
         Command::Shards { count, .. } => operator.run(Resize::new(count.into())),
+        Command::Rebalance { .. } => operator.run(Resize::rebalance()),
         Command::Switchover { to, .. } => operator.switch_over(to.as_deref()),
         Command::Cutover { .. } => operator.run(Cutover::new(random_seed())),
         Command::AcceptLoss { .. } => operator.run(AcceptLoss::default()),

@@ -17,6 +17,14 @@ pub trait Host {
     fn is_replica(&self) -> bool;
     /// Whether it is in sync mode.
     fn is_sync(&self) -> bool;
+    /// Whether it belongs to a group with shards.
+    fn is_shard(&self) -> bool;
+    /// Whether it serves a slot of that group.
+    fn has_slots(&self) -> bool;
+    /// The time.
+    fn now(&self) -> stdx::MonoMs;
+    /// A random number from 1 to 2^60.
+    fn new_id(&self) -> u64;
     /// Whether it is a master that routers can resume on.
     fn is_serving(&self) -> bool;
     /// Whether a pause keeps the log from growing.

@@ -30,7 +30,7 @@ mod watch;
 mod write;
 
 pub use host::{Client, Host};
-pub use messages::{Message, encode_event, wrap};
+pub use messages::{Message, Place, Start, encode_event, wrap};
 pub use numbering::{Ending, Numbering, Slip, is_refusal};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
 pub use sessions::Resumed;
@@ -202,6 +202,7 @@ impl Replay {
         table.clear();
         if let Some(image) = aux.and_then(|aux| aux.strip_prefix(b"\0")) {
             table.apply(image, host.ring_bytes());
+            table.ring.stamp(host);
         }
         table.interrupt_listeners(host);
         self.publish(&table);

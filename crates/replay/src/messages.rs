@@ -6,14 +6,18 @@
 //!
 //! A keyspace event is logged as an SPUBLISH on a reserved shard channel. Older releases count it like any message, so positions stay
 //! equal. No pattern matches a shard channel, so a replica's subscribers get only the replica's own event.
+//!
+//! A shard logs every message in that way, because its replicas' own subscribers get theirs from the cluster bus. Its ring never ends.
 
 use crate::record::{Record, Strings, push_string};
 use crate::table::Table;
 use crate::{Client, Flaw, Host, Replay};
+use replication::AppendRecord;
 use resp::{Decoded, Decoder, Limits, Protocol, Reply};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use stdx::MonoMs;
 
 /// Roughly what a stored message costs beyond its bytes.
 const MESSAGE_BYTES: usize = 32;
@@ -24,6 +28,11 @@ const IMAGE_BYTES: usize = 256 << 10;
 pub(crate) const IDLE_SECS: u64 = 600;
 /// Precedes the channel of a keyspace event.
 const EVENT_PREFIX: &[u8] = b"\xffe";
+/// In a shard, these precede the channels of PUBLISH and SPUBLISH.
+const SHARD_PREFIXES: [&[u8]; 2] = [b"\xffp", b"\xffs"];
+const BARRIER_CHANNEL: &[u8] = b"\xffb";
+/// The time of a message until [`Ring::stamp`] reads the clock.
+const UNSTAMPED: MonoMs = MonoMs(u64::MAX);
 
 /// Encodes the command that logs one message of a keyspace event.
 pub fn encode_event(out: &mut Vec<u8>, channel: &[u8], message: &[u8]) {
@@ -41,6 +50,40 @@ pub struct Message<'a> {
     pub message: &'a [u8],
 }
 
+impl Message<'_> {
+    /// Encodes the command by which a shard logs it.
+    pub fn encode_for_shard(&self, out: &mut Vec<u8>) {
+        let channel = [SHARD_PREFIXES[usize::from(self.shard)], self.channel].concat();
+        resp::encode_command(out, &[&b"SPUBLISH"[..], &channel, self.message]);
+    }
+}
+
+/// A position in a ring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The ring's ID.
+    pub ring: u64,
+    /// The number of a message.
+    pub position: u64,
+}
+
+/// Where a subscriber begins.
+#[derive(Clone, Copy, Debug)]
+pub enum Start {
+    /// With the next message.
+    Now,
+    /// After the last message that it has seen.
+    After(Place),
+    /// With the first message that reached this node at or after this time.
+    Since(MonoMs),
+}
+
+enum Entry<'a> {
+    Message(Message<'a>),
+    /// Slots have come from another shard, whose messages up to this place precede all later messages here.
+    Barrier(Place),
+}
+
 #[derive(Default)]
 pub(crate) struct Ring {
     /// Tells it from earlier rings; 0 while there is none.
@@ -48,8 +91,10 @@ pub(crate) struct Ring {
     /// The number of the last message.
     pub position: u64,
     pub bytes: usize,
-    /// Encoded PUBLISH and SPUBLISH commands, oldest first.
-    messages: VecDeque<Box<[u8]>>,
+    /// Encoded PUBLISH and SPUBLISH commands, oldest first, each with the time of its arrival.
+    messages: VecDeque<(Box<[u8]>, MonoMs)>,
+    /// No message that it lacks is newer than this.
+    dropped_at: Option<MonoMs>,
     /// Bytes that were added since all subscribers were told the position.
     untold: usize,
     /// The position that they were told.
@@ -71,7 +116,27 @@ pub(crate) struct Listener {
 
 impl Ring {
     pub fn new(id: u64, position: u64) -> Ring {
-        Ring { id, position, ..Ring::default() }
+        Ring { id, position, dropped_at: (position > 0).then_some(UNSTAMPED), ..Ring::default() }
+    }
+
+    /// Gives the new messages their time.
+    #[inline]
+    pub fn stamp(&mut self, host: &impl Host) {
+        let times = self.messages.iter_mut().rev().map(|it| &mut it.1).chain(&mut self.dropped_at);
+        times.take_while(|time| **time == UNSTAMPED).for_each(|time| *time = host.now());
+    }
+
+    /// How many of the kept messages precede a start. `None` if a later one is missing.
+    fn index_of(&self, start: Start) -> Option<usize> {
+        match start {
+            Start::Now => Some(self.messages.len()),
+            Start::After(Place { ring, position }) => {
+                let missed = self.position.checked_sub(position).filter(|_| ring == self.id)?;
+                self.messages.len().checked_sub(missed.try_into().ok()?)
+            }
+            Start::Since(time) => (self.dropped_at < Some(time))
+                .then(|| self.messages.partition_point(|it| it.1 < time)),
+        }
     }
 
     /// Whether a quiet subscriber's position may soon be of no use: on a node with only a copy of the ring, or for keyspace events.
@@ -86,12 +151,13 @@ impl Ring {
 
     pub fn push(&mut self, command: &[u8], bytes_max: usize) {
         self.position += 1;
-        self.messages.push_back(command.into());
+        self.messages.push_back((command.into(), UNSTAMPED));
         self.bytes += command.len() + MESSAGE_BYTES;
         self.untold += command.len() + MESSAGE_BYTES;
         while self.bytes > bytes_max
-            && let Some(oldest) = self.messages.pop_front()
+            && let Some((oldest, time)) = self.messages.pop_front()
         {
+            self.dropped_at = Some(time);
             self.bytes -= oldest.len() + MESSAGE_BYTES;
         }
     }
@@ -103,40 +169,65 @@ impl Ring {
             bytes += len;
             bytes <= IMAGE_BYTES
         };
-        let count = self.messages.iter().rev().map(|message| message.len()).map(fits);
+        let count = self.messages.iter().rev().map(|(message, _)| message.len()).map(fits);
         let count = count.take_while(|fits| *fits).count();
         let (position, messages) = (self.position - count as u64, Strings(&[]));
         let mut out = Record::Ring { id: self.id, position, messages }.to_vec();
         let newest = self.messages.range(self.messages.len() - count..);
-        newest.for_each(|message| push_string(&mut out, message));
+        newest.for_each(|(message, _)| push_string(&mut out, message));
         out
     }
 
-    /// Visits the messages after `position`. False if some are no longer here.
-    pub fn catch_up(&mut self, position: u64, mut visit: impl FnMut(u64, Message<'_>)) -> bool {
-        let missed = self.position.checked_sub(position).and_then(|n| usize::try_from(n).ok());
-        let Some(start) = missed.and_then(|missed| self.messages.len().checked_sub(missed)) else {
-            return false;
-        };
-        for (command, number) in self.messages.range(start..).zip(position + 1..) {
-            if let Some(message) = parse(&mut self.decoder, command) {
-                visit(number, message);
+    /// Appends the pushes for the messages from this index on. `encode` gives a client's frames of one message.
+    fn catch_up(
+        &mut self,
+        index: usize,
+        is_shard: bool,
+        encode: impl Fn(Message<'_>, MonoMs) -> Vec<u8>,
+        out: &mut Vec<u8>,
+    ) {
+        let first = self.position + 1 - (self.messages.len() - index) as u64;
+        for ((command, time), number) in self.messages.range(index..).zip(first..) {
+            match parse(&mut self.decoder, command, is_shard) {
+                Some(Entry::Message(message)) => {
+                    let frames = encode(message, *time);
+                    if !frames.is_empty() {
+                        out.extend(wrap(number, &frames));
+                    }
+                }
+                Some(Entry::Barrier(place)) => out.extend(wrap_barrier(number, place)),
+                None => {}
             }
         }
-        true
     }
 }
 
-fn parse<'a>(decoder: &'a mut Decoder, command: &'a [u8]) -> Option<Message<'a>> {
+fn parse<'a>(decoder: &'a mut Decoder, command: &'a [u8], is_shard: bool) -> Option<Entry<'a>> {
     decoder.start_over();
     let limits = Limits { bulk_max: u64::MAX, authenticated: true };
     let Ok(Decoded::Request { .. }) = decoder.decode(command, &limits) else { return None };
     let args = decoder.args(command);
     let (shard, channel, message) = (args.is(0, "spublish"), args.get(1)?, args.get(2)?);
-    Some(match channel.strip_prefix(EVENT_PREFIX).filter(|it| shard && it.starts_with(b"__")) {
-        Some(channel) => Message { shard: false, channel, message },
-        None => Message { shard, channel, message },
-    })
+    let (shard, channel) = match channel.split_at_checked(EVENT_PREFIX.len()).filter(|_| shard) {
+        Some((EVENT_PREFIX, rest)) if rest.starts_with(b"__") => (false, rest),
+        Some((BARRIER_CHANNEL, ring)) if is_shard => {
+            return Some(Entry::Barrier(Place {
+                ring: stdx::parse_u64(ring)?,
+                position: stdx::parse_u64(message)?,
+            }));
+        }
+        Some((prefix, rest)) if is_shard => (prefix == SHARD_PREFIXES[1], rest),
+        _ => (shard, channel),
+    };
+    Some(Entry::Message(Message { shard, channel, message }))
+}
+
+fn wrap_barrier(position: u64, after: Place) -> Vec<u8> {
+    let mut push = Reply::new(Protocol::Resp3);
+    push.push(4);
+    push.text("position");
+    [position, after.ring, after.position].into_iter().for_each(|it| push.integer(it as i64));
+    push.into_bytes()
 }
 
 /// The push that gives a router a position, and the frames that its client gets of that message. It is a RESP3 push in any protocol.
@@ -153,8 +244,17 @@ impl Table {
     /// Numbers a message that this master has just logged, and sends it to the routers' subscribers.
     pub fn deliver(&mut self, host: &impl Host, command: &[u8], ring_bytes: usize) {
         self.ring.push(command, ring_bytes);
-        if let Some(message) = parse(&mut self.ring.decoder, command) {
-            host.deliver(self.ring.position, message);
+        self.ring.stamp(host);
+        match parse(&mut self.ring.decoder, command, host.is_shard()) {
+            Some(Entry::Message(message)) => host.deliver(self.ring.position, message),
+            Some(Entry::Barrier(place)) => {
+                for Listener { client, .. } in
+                    self.listeners.values().filter(|it| it.client.is_subscribed())
+                {
+                    host.push(&**client, wrap_barrier(self.ring.position, place));
+                }
+            }
+            None => {}
         }
         if self.ring.untold > ring_bytes / 4 {
             self.tell_listeners(host);
@@ -202,34 +302,76 @@ impl Replay {
         self.lock().ring.position
     }
 
-    /// Passes the messages after `from`, a ring and a position, to `missed`, and delivers all later ones to the client. Returns the ring
-    /// and its position; `None` if some messages are no longer kept. The caller has a stripe of a serving master.
+    /// The place of the last message, which all subscribers are told too. The node must be serving.
+    pub fn announce_place(&self, host: &impl Host) -> Place {
+        let mut table = self.lock();
+        table.tell_listeners(host);
+        Place { ring: table.ring.id, position: table.ring.position }
+    }
+
+    /// Makes subscribers reach this place in another shard's ring before they take a later message of this one. False if the node
+    /// takes no writes now.
+    pub fn log_barrier(&self, host: &impl Host, after: Place) -> bool {
+        let (mut command, mut is_logged) = (Vec::new(), false);
+        let channel = [BARRIER_CHANNEL, after.ring.to_string().as_bytes()].concat();
+        resp::encode_command(
+            &mut command,
+            &[&b"SPUBLISH"[..], &channel, after.position.to_string().as_bytes()],
+        );
+        self.if_writable(host, |table| {
+            self.begin_ring(host, table, true);
+            host.log().append(&AppendRecord::new(&[crate::part(&command)]));
+            table.deliver(host, &command, host.ring_bytes());
+            host.log_grew();
+            is_logged = true;
+        });
+        is_logged
+    }
+
+    /// Logs a new ring unless there is one.
+    pub(crate) fn begin_ring(&self, host: &impl Host, table: &mut Table, takes_events: bool) {
+        if table.ring.id == 0 {
+            // A shard that has slots may have published before, which position 0 would deny.
+            let position = u64::from(host.is_shard() && host.has_slots());
+            self.log(
+                host,
+                table,
+                &Record::Ring { id: host.new_id(), position, messages: Strings(&[]) },
+            );
+            table.ring.stamp(host);
+            table.ring.events_idle_secs = if takes_events { 0 } else { IDLE_SECS };
+            self.publish(table);
+        }
+    }
+
+    /// Appends the pushes for the missed messages to `out`, and delivers all later ones to the client. `encode` gives the client's
+    /// frames of a message. Returns the present place; `None` if some messages are no longer kept. The caller has a stripe of a serving master.
     pub fn listen(
         &self,
         host: &impl Host,
         client: Arc<dyn Client>,
-        from: Option<(u64, u64)>,
-        new_id: impl FnOnce() -> u64,
-        missed: impl FnMut(u64, Message<'_>),
-    ) -> Option<(u64, u64)> {
+        start: Start,
+        encode: impl Fn(Message<'_>, MonoMs) -> Vec<u8>,
+        out: &mut Vec<u8>,
+    ) -> Option<Place> {
         let table = &mut *self.lock();
         let hears_events = client.marks().hears_events.load(Relaxed);
-        if let Some((id, position)) = from {
-            let lacks_events = hears_events && Some(position) <= table.ring.events_ended_at;
-            if id != table.ring.id || lacks_events || !table.ring.catch_up(position, missed) {
-                table.counts.subscriber_gaps += 1;
-                return None;
+        let mut lacks_events = false;
+        match start {
+            Start::After(place) => {
+                lacks_events = hears_events && Some(place.position) <= table.ring.events_ended_at
             }
-            table.counts.subscriber_resumes += 1;
-        } else if table.ring.id == 0 {
-            let record = Record::Ring { id: new_id(), position: 0, messages: Strings(&[]) };
-            self.log(host, table, &record);
-            table.ring.events_idle_secs = if hears_events { 0 } else { IDLE_SECS };
-            self.publish(table);
+            _ => self.begin_ring(host, table, hears_events || host.is_shard()),
         }
+        let Some(index) = table.ring.index_of(start).filter(|_| !lacks_events) else {
+            table.counts.subscriber_gaps += 1;
+            return None;
+        };
+        table.ring.catch_up(index, host.is_shard(), encode, out);
+        table.counts.subscriber_resumes += u64::from(matches!(start, Start::After(_)));
         client.marks().is_listening.store(true, Relaxed);
         table.listeners.insert(client.id(), Listener { client, told: table.ring.position });
-        Some((table.ring.id, table.ring.position))
+        Some(Place { ring: table.ring.id, position: table.ring.position })
     }
 
     /// From now on the client gets messages like any other.

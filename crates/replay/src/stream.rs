@@ -82,6 +82,7 @@ impl Replay {
                 Arrival::Filler => table.clear(),
             }
         }
+        table.ring.stamp(host);
         append(bytes);
         // Without a stripe nothing excludes a promotion, after which it is unknown whether the log took the bytes.
         if host.log().tenure() != tenure {

@@ -26,7 +26,7 @@ impl Replay {
     /// Does what is due. It never waits for a stripe.
     pub fn tend(&self, host: &impl Host, now: MonoMs) {
         let due = self.next_upkeep.load(Relaxed);
-        if !self.is_in_use()
+        if !(self.is_in_use() || host.is_shard())
             || now.0 < due
             || self.next_upkeep.compare_exchange(due, now.0 + ROUND_MS, Relaxed, Relaxed).is_err()
         {
@@ -50,6 +50,9 @@ impl Replay {
         self.if_writable(host, |table| {
             if table.owes_image {
                 self.log_image(host, table);
+            }
+            if host.is_shard() && host.is_sync() && host.log().wants_stream() {
+                self.begin_ring(host, table, true);
             }
             if ends_ring {
                 self.log(host, table, &Record::Ring { id: 0, position: 0, messages: Strings(&[]) });
@@ -110,6 +113,10 @@ fn note_connections(host: &impl Host, table: &mut Table, now: MonoMs) {
         entry.idle_since = (is_serving && !is_used()).then(|| entry.idle_since.unwrap_or(now));
     }
     table.listeners.retain(|id, _| host.client(*id).is_some());
+    if host.is_shard() {
+        // A subscriber that could not reach this shard yet counts on its ring too.
+        return;
+    }
     let is_idle = is_serving && table.listeners.is_empty();
     table.ring.idle_secs = if is_idle { table.ring.idle_secs + 1 } else { 0 };
     let ring = &mut table.ring;

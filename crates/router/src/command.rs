@@ -125,6 +125,10 @@ impl Command {
         }
     }
 
+    pub fn publishes(&self) -> bool {
+        matches!(self.spec.name, "publish" | "spublish")
+    }
+
     /// Whether a client sends it to learn its own ID.
     pub fn tells_id(&self) -> bool {
         matches!(self.spec.name, "client|id" | "client|info")
@@ -156,6 +160,8 @@ const TABLE: &[(Kind, Flags, &str)] = &[
         "asking bgrewriteaof bgsave debug failover migrate move readonly readwrite",
     ),
     (Kind::Admin, WRITE, "replicaof restore-asking save shutdown slaveof swapdb trimslots"),
+    // As a write it would need a replay session, which a paused master cannot open.
+    (Kind::Admin, READ, "client|unpause"),
     (Kind::Plain, READ, "command echo lastsave lolwut ping pubsub role time"),
     (Kind::Plain, READ, "acl|cat acl|dryrun acl|genpass acl|getuser acl|list acl|users acl|whoami"),
     (Kind::Plain, READ, "client|getname client|getredir client|id client|info client|list"),

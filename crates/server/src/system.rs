@@ -52,6 +52,10 @@ impl System {
 }
 
 impl Host for System {
+    fn give_way(&self) {
+        os::thread::sleep(os::time::Duration::from_millis(1));
+    }
+
     fn now(&self) -> Now {
         let mono_us = self.mono_us();
         let unix_us = SystemTime::now()

@@ -44,11 +44,13 @@ Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a fi
   --adopt                       Begin with the files that Redis has left in --dir, or empty if there are none
   --from-ca-cert-file FILE      The CA of a rediss:// source [default: the group's, or the system's]
   --from-check-name yes|no      Its certificate must have its name [default: yes with the system's CAs]
+  --from-hide-scripts yes|no    SCRIPT EXISTS denies scripts that only the source has, so clients load them again [default: yes]
   --shards N                    Found N shards of three machines each. Further machines are spares
   --spread DB,...               With shards: the databases whose keys are spread over all. Each other one stays whole [default: none]
   --replace-after SECONDS       With shards: how long a machine may be silent before a spare takes its place [default: 300]
   --close-on-gap yes|no         With shards: disconnect subscribers that may have missed a message [default: yes]
   --availability-zone ZONE      With shards: each has its copies in different zones [default: the host]
+  --physical-host NAME          With shards and no zone: the host of this container, so that copies are kept apart [default: its address]
   --dir DIR                     Holds the data and the machine's identity [default: the working directory]
   --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
   --password-file FILE
@@ -99,6 +101,8 @@ const OWN: &[&str] = &[
     "from",
     "from-ca-cert-file",
     "from-check-name",
+    "from-hide-scripts",
+    "physical-host",
     "adopt",
     "password",
     "announce",
@@ -156,6 +160,10 @@ pub struct Options {
     pub replace_after_secs: u64,
     pub from: Option<Source>,
     pub from_ca_file: Option<String>,
+    /// `from-hide-scripts`
+    pub hides_source_scripts: bool,
+    /// `physical-host`
+    pub physical_host: Option<String>,
     /// `from-check-name`
     pub checks_source_name: Option<bool>,
     pub adopts: bool,
@@ -250,6 +258,8 @@ impl Options {
             from_ca_file: sources
                 .get("from-ca-cert-file")
                 .map(|path| os::folder().join(path).to_string_lossy().into()),
+            hides_source_scripts: sources.yes_or_no("from-hide-scripts").unwrap_or(true),
+            physical_host: sources.get("physical-host").map(topology::printable),
             checks_source_name: sources.yes_or_no("from-check-name"),
             adopts: sources.yes_or_no("adopt").unwrap_or(false),
             given: loaded.given.keys().copied().collect(),

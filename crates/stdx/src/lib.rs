@@ -27,7 +27,9 @@ pub use num::{
 pub use prng::Prng;
 pub use routine::Routine;
 pub use size::class_size;
-pub use slot::{NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, key_hash_slot, pinned_slot};
+pub use slot::{
+    NUMBERED_PREFIX, PINNED_0_PREFIX, SLOTS, STORED_NAMES_CLIENT, key_hash_slot, pinned_slot,
+};
 pub use text::{password_hash, printable, show_spread};
 pub use time::{MonoMs, UnixMs};
 pub use views::{CANONICAL_VIEW, ViewAddrs, is_view_name, parse_host_port, show_host_port};

@@ -6,6 +6,8 @@ pub const SLOTS: u16 = 16384;
 pub const NUMBERED_PREFIX: &str = "{redoubt-db";
 /// The whole prefix for database 0.
 pub const PINNED_0_PREFIX: &str = "{redoubt-pin0}";
+/// The client name with which a tool asks a node of a group with shards for the stored names of all databases.
+pub const STORED_NAMES_CLIENT: &str = "redoubt-stored-names";
 
 /// The slot that holds all keys of a pinned database.
 pub fn pinned_slot(database: u16) -> u16 {

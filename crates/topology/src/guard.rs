@@ -11,6 +11,8 @@ pub struct Guard {
     pub own: Option<Login>,
     /// What that server gets in its place, unless it accepts the group's.
     pub stand_in: Option<Login>,
+    /// SCRIPT EXISTS denies the scripts that only that server has.
+    pub hides_scripts: bool,
 }
 
 impl std::fmt::Debug for Guard {

@@ -26,6 +26,7 @@ mod map;
 mod record;
 mod report;
 mod resolve;
+pub mod sharded;
 pub mod spread;
 mod survey;
 mod sync;

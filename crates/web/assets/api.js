@@ -43,6 +43,7 @@
  * @property {Status | null} status
  * @property {Record<string, Member | undefined>} members
  * @property {Fields[]} migrations
+ * @property {Record<string, number>} databases
  * @property {number} time
  * @property {string | null} user
  * @property {boolean} is_truncated

@@ -86,6 +86,7 @@ function nodeCard(state, group, address) {
     { "data-key": address, onclick: () => showMember(state, address) },
     h("span.row", {}, h("b", {}, nameOf(state, address)), badge(problem ? "bad" : node?.follows ? "" : "accent", problem || role)),
     h("small.muted", {}, figures.join(" · ")),
+    node?.info.group_zone && h("small.muted", {}, `Zone ${node.info.group_zone}`),
     votes.length > 0 && h("small.muted.votes", {}, votes, `up for ${seenUp} of ${votes.length} sentinels`),
   );
 }

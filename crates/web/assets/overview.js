@@ -8,7 +8,7 @@ import { latestFailover } from "./failovers.js";
 import { nameOf, plural } from "./format.js";
 import { servicePanels } from "./services.js";
 import { settingsBanner } from "./settings.js";
-import { SLOTS, colorOf, slotCount, slotPanel } from "./slots.js";
+import { SLOTS, colorOf, databasesIn, slotCount, slotPanel } from "./slots.js";
 
 /** @import {Failover, Group, State, Status} from "./api.js" */
 
@@ -108,8 +108,10 @@ function groupPanel(state, group, index) {
   const { name, tone, copies, minimum, pending, lossEpoch, reason, detail, remedy } = modeOf(state, group);
   const verdict = group.status ?? state.status;
   const headline = tone === "bad" ? "Writes are blocked" : pending ? `The change to ${pending} is pending` : "Degraded";
+  const whole = databasesIn(state, group.slots);
   const notes = [
     group.slots.length > 0 && plural(slotCount([group]), "slot"),
+    whole.length > 0 && `${whole.length === 1 ? "database" : "databases"} ${whole.join(", ")}`,
     copies && `${copies} in-sync ${copies === "1" ? "copy" : "copies"}${minimum ? `, minimum ${minimum}` : ""}`,
   ];
   return panel(

@@ -28,6 +28,40 @@ function block(kind, [first, last = first], owner) {
   return h(`rect.${kind}`, place, h("title", {}, `${first}–${last}: ${owner}`));
 }
 
+/**
+ * The numbers of the whole databases in these slots.
+ * @param {State} state
+ * @param {number[][]} ranges
+ */
+export const databasesIn = (state, ranges) =>
+  Object.entries(state.databases)
+    .filter(([, slot]) => ranges.some(([first, last = first]) => first <= slot && slot <= last))
+    .map(([number]) => number);
+
+/** @param {string} slots */
+const rangesOf = (slots) => slots.split(/[ ,]+/).map((range) => range.split("-").map(Number));
+
+/**
+ * @param {State} state
+ * @param {string} slots
+ */
+function cargo(state, slots) {
+  if (!Object.keys(state.databases).length) return `${/\D/.test(slots) ? "Slots" : "Slot"} ${slots}`;
+  const whole = databasesIn(state, rangesOf(slots));
+  const others = rangesOf(slots).reduce((total, [first, last = first]) => total + last - first + 1, 0) - whole.length;
+  const named = `${whole.length === 1 ? "Database" : "Databases"} ${whole.join(", ")}`;
+  return [whole.length > 0 && named, others > 0 && plural(others, "slot")].filter(Boolean).join(" and ");
+}
+
+/**
+ * @param {State} state
+ * @param {string} address
+ */
+function party(state, address) {
+  const shard = Number(state.members[address]?.info.group_shard);
+  return shard ? `Shard ${shard}` : nameOf(state, address);
+}
+
 /** @param {State} state */
 export function slotPanel(state) {
   const owned = state.groups.flatMap((group, index) => {
@@ -35,12 +69,10 @@ export function slotPanel(state) {
     return group.slots.map((range) => block(kind, range, `${group.name}, ${nameOf(state, group.master)}`));
   });
   const active = state.migrations.filter((one) => FINAL_TONES[one.state] === undefined);
-  const moving = active.flatMap((one) =>
-    one.slots.split(/[ ,]+/).map((range) => block("moving", range.split("-").map(Number), "migrating")),
-  );
+  const moving = active.flatMap((one) => rangesOf(one.slots).map((range) => block("moving", range, "migrating")));
   const rows = state.migrations.slice(0, active.length + FINISHED_SHOWN).map((one) => [
-    `${/\D/.test(one.slots) ? "Slots" : "Slot"} ${one.slots}`,
-    `${nameOf(state, one.source)} → ${nameOf(state, one.dest)}`,
+    cargo(state, one.slots),
+    `${party(state, one.source)} → ${party(state, one.dest)}`,
     badge(FINAL_TONES[one.state] ?? "warn", one.state),
     one.last_error || (one.copied_keys && `${plural(+one.copied_keys, "key")}, ${bytes(+one.copied_bytes)}`),
   ]);

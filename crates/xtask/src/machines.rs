@@ -1,4 +1,4 @@
-//! Three machines of `redoubt node` on free ports of the loopback interface.
+//! Machines of `redoubt node` on free ports of the loopback interface.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,31 +14,48 @@ pub struct Machines {
     /// Each has its client port.
     pub servers: Vec<Server>,
     program: Program,
-    /// The data port and the Sentinel port of each.
-    ports: Vec<[u16; 2]>,
+    /// The data, Sentinel and bus port of each.
+    ports: Vec<[u16; 3]>,
+    shards: Option<usize>,
     directives: Vec<(&'static str, &'static str)>,
 }
 
 impl Machines {
-    /// Starts them, and does not wait.
+    /// Starts three, and does not wait.
     pub fn launch(binary: &Path, directives: &[(&'static str, &'static str)]) -> Result<Machines> {
-        let ports = (0..3).map(|_| Ok([free_port()?, free_port()?])).collect::<Result<_>>()?;
+        Machines::with_shards(binary, directives, None)
+    }
+
+    /// The same with three for each shard.
+    pub fn with_shards(
+        binary: &Path,
+        directives: &[(&'static str, &'static str)],
+        shards: Option<usize>,
+    ) -> Result<Machines> {
+        let count = 3 * shards.unwrap_or(1);
+        let ports = (0..count)
+            .map(|_| Ok([free_port()?, free_port()?, free_port()?]))
+            .collect::<Result<_>>()?;
         let mut all = Machines {
             servers: Vec::new(),
             program: Program::machine(binary),
             ports,
+            shards,
             directives: directives.to_vec(),
         };
-        (0..3).try_for_each(|at| all.start(at))?;
+        (0..count).try_for_each(|at| all.start(at))?;
         Ok(all)
     }
 
     /// Starts one machine, with its directory if it has run before.
     pub fn start(&mut self, at: usize) -> Result<()> {
-        let peers = [0, 1, 2].map(|at| self.address(at)).join(",");
-        let [data, sentinel] = self.ports[at].map(|port| port.to_string());
+        let peers = Vec::from_iter((0..self.ports.len()).map(|at| self.address(at))).join(",");
+        let [data, sentinel, bus] = self.ports[at].map(|port| port.to_string());
         let own = [("peers", &*peers), ("data-port", &data), ("sentinel-port", &sentinel)];
-        let directives = [&own[..], &self.directives].concat();
+        let (shards, mut directives) =
+            (self.shards.map(|it| it.to_string()), [&own[..], &self.directives].concat());
+        directives
+            .extend(shards.iter().flat_map(|count| [("shards", &**count), ("cluster-port", &bus)]));
         match self.servers.get_mut(at) {
             Some(server) => server.restart(&self.program, &directives)?,
             None => self.servers.push(Server::launch(&self.program, &directives)?),
@@ -56,6 +73,20 @@ impl Machines {
         Client::connect(self.ports[at][0], TIMEOUT)
     }
 
+    /// The masters that have replicas.
+    pub fn masters(&self) -> Vec<usize> {
+        let replicas = |at| self.data_node(at)?.info_field("replication", "connected_slaves");
+        (0..self.servers.len()).filter(|at| replicas(*at).is_ok_and(|it| it != "0")).collect()
+    }
+
+    /// A replica of this master.
+    pub fn replica_of(&self, master: usize) -> Result<usize> {
+        let port = |at| self.data_node(at)?.info_field("replication", "master_port");
+        (0..self.servers.len())
+            .find(|at| port(*at).is_ok_and(|it| it == self.ports[master][0].to_string()))
+            .context("no replica")
+    }
+
     /// Waits until all three are in sync, and returns the master.
     pub fn wait_whole(&self) -> Result<usize> {
         let master = retry(Duration::from_millis(100), || {
@@ -64,7 +95,9 @@ impl Machines {
                 ensure!(copies == "3", "the group has {copies} copies");
             }
             let role = |at| self.data_node(at)?.info_field("replication", "role");
-            (0..3).find(|at| role(*at).is_ok_and(|role| role == "master")).context("no master")
+            (0..self.servers.len())
+                .find(|at| role(*at).is_ok_and(|role| role == "master"))
+                .context("no master")
         });
         master.with_context(|| self.servers[0].log_tail())
     }

@@ -247,7 +247,11 @@ fn compare(tier: Tier) -> Result<(Counts, bool)> {
     let mut runs: Vec<_> = (1..=seeds).map(|seed| seeded("redis-server", seed, None)).collect();
     runs.push(seeded("redis-server", 1, None).through_router());
     runs.push(seeded("redis-server", 1, None).through_cluster());
-    runs.push(seeded("redis-server", 1, None).across_failovers(4 * seeds));
+    runs.push(seeded("redis-server", 1, None).across_failovers(4 * seeds, None));
+    let shards = (1..=2).filter(|_| tier.is_long());
+    runs.extend(
+        shards.map(|it| seeded("redis-server", 1, None).across_failovers(4 * seeds, Some(it))),
+    );
     if let Some(why) = newer::missing() {
         summary::skip("diff against newer servers", why);
     } else {

@@ -3,7 +3,6 @@
 | Module         | Job                                                         |
 |----------------|-------------------------------------------------------------|
 | `plan`         | Steps, their choices and their text; the table of actions   |
-| `known_faults` | What the product gets wrong, and the test avoids or excuses |
 | `fleet`        | The machines and the operator's tools                       |
 | `clients`      | The load, which checks every reply                          |
 | `backups`      | Recorded moments, and their restores                        |

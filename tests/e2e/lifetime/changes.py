@@ -1,7 +1,6 @@
 """Actions on users, settings and data."""
 
 from lifetime.backups import read_data
-from lifetime.known_faults import is_known
 from lifetime.plan import ANY_PHASE, action
 
 SETTINGS = {
@@ -98,8 +97,7 @@ def rewrite(life, step):
 @action(2)
 def flush(life, step):
     """Somebody flushes by mistake, and the operator undoes that from the archive."""
-    commands = ["FLUSHALL"] if life.is_sharded() and is_known("sharded-flushdb") else ["FLUSHALL", "FLUSHDB"]
-    command, machine = step.choose("command", commands), life.entrance(step)
+    command, machine = step.choose("command", ["FLUSHALL", "FLUSHDB"]), life.entrance(step)
     with life.quiet() as data:
         connection = machine.raw(db=1)
         assert (connection.command(command), connection.command("DBSIZE")) == (b"OK", 0)

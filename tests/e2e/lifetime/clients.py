@@ -9,7 +9,6 @@ import traceback
 
 from backup_support import Load
 from harness import PATIENCE, RespError, wait_until
-from lifetime.known_faults import is_known
 from node_support import SETTLE
 
 
@@ -207,13 +206,6 @@ class Subscriber(Client):
         super().__init__(clients)
         self.published, self.subscribed, self.last = publisher.published, None, None
 
-    def _is_excused(self):
-        return self.clients.fleet.shards and is_known("sharded-subscriber")
-
-    def may_notice(self, error):
-        is_disconnected = isinstance(error, OSError) and not isinstance(error, TimeoutError)
-        return super().may_notice(error) or (self._is_excused() and is_disconnected)
-
     def turn(self):
         if self.subscribed is not self.connection:
             self.call("SUBSCRIBE", "numbers")
@@ -228,7 +220,7 @@ class Subscriber(Client):
     def _see(self, number):
         if self.last is not None:
             is_complete = self.published.isdisjoint(range(self.last + 1, number))
-            assert is_complete or self._is_excused(), f"lost: {number} follows {self.last}"
+            assert is_complete, f"lost: {number} follows {self.last}"
             assert number > self.last or number not in self.published, f"doubled: {number} follows {self.last}"
         self.last = max(number, self.last or 0)
         self.progress += 1

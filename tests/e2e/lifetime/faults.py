@@ -8,7 +8,6 @@ from backup_support import now
 from harness import PRODUCT, wait_until
 from lasting_support import delete, firewall, limping
 from lifetime.backups import read_data
-from lifetime.known_faults import is_known
 from lifetime.life import Life
 from lifetime.plan import ACTIONS, ANY_PHASE, action
 from node_support import SETTLE
@@ -198,7 +197,7 @@ def comeback(life, step):
     machine.start()
 
 
-@action(1, when=lambda life: len(life.machines) == 3 and not (life.is_sharded() and is_known("lost-shard")))
+@action(1, when=lambda life: len(life.machines) == 3)
 def lose_two(life, step):
     survivor = life.choose_machine(step)
     lost = others(life.machines, survivor)

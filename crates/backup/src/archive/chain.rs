@@ -48,6 +48,17 @@ pub struct Flush {
     pub is_all: bool,
     /// The database of a FLUSHDB, if it is known.
     pub db: Option<u32>,
+    /// Present if `db` is one of the router's databases in a cluster, and no real one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routed: Option<Routed>,
+}
+
+/// How a cluster stores one of the router's databases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Routed {
+    Spread,
+    Whole,
 }
 
 impl Flush {
@@ -337,4 +348,17 @@ impl Chain {
         self.setbacks.retain(|setback| setback.0 >= offset);
         self.inexact.retain(|span| span.1 >= start);
     }
+}
+
+/// Sorts ranges, and joins those that touch.
+pub fn merged(mut ranges: Ranges) -> Ranges {
+    ranges.sort_unstable();
+    ranges.dedup_by(|next, last| {
+        let touches = next.0 <= last.1 + 1;
+        if touches {
+            last.1 = last.1.max(next.1);
+        }
+        touches
+    });
+    ranges
 }

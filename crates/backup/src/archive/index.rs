@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use group::wire::Rotation;
 use serde::{Deserialize, Serialize};
 
-use super::chain::Chain;
+use super::chain::{Chain, Ranges};
 use super::series::{Identity, Series};
 
 /// Names a snapshot, and the chain that begins with it: the writer's term, and a number that rises within that.
@@ -107,6 +107,9 @@ pub struct Index {
     /// The changes of passwords that writers have seen, oldest first. The users alone do not tell which password is to expire.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rotations: Vec<Rotation>,
+    /// For a reader: only these slots of a cluster are wanted, so points need no other shard.
+    #[serde(skip)]
+    pub scope: Option<Ranges>,
 }
 
 impl Index {

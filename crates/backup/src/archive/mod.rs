@@ -15,12 +15,12 @@ use std::io::Read;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 
-pub use chain::{Chain, Flush, Position, Ranges, Slots, Snapshot};
+pub use chain::{Chain, Flush, Position, Ranges, Routed, Slots, Snapshot, merged};
 pub use cipher::Key;
 pub use index::{Id, Index, Name, Writer};
 pub use record::Record;
 pub use series::{ADDRESS, Identity};
-pub use timeline::{FlushEvent, Part, Point, Span};
+pub use timeline::{FlushEvent, Part, Point, Span, has as has_slot};
 
 use crate::refusal;
 use crate::store::Store;

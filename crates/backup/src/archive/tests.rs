@@ -103,7 +103,13 @@ fn a_flush_of_several_shards_is_one_event() {
     let claims = |owned| [(0, owned, None), (900_000, owned, None)];
     let mut index = index(vec![shard(0, &claims((0, 49))), shard(1, &claims((50, 99)))]);
     for (at, time) in [(1, 10), (0, 500_000), (1, 500_020), (0, 500_030), (1, 500_040)] {
-        index.chains[at].note_flush(Flush { time, offset: time as u64, is_all: true, db: None });
+        index.chains[at].note_flush(Flush {
+            time,
+            offset: time as u64,
+            is_all: true,
+            db: None,
+            routed: None,
+        });
     }
     let events = index.flushes();
     let seen: Vec<_> = events.iter().map(|event| (event.time, event.shards.len())).collect();
@@ -122,7 +128,7 @@ fn a_flush_of_several_shards_is_one_event() {
 fn a_failover_discards_the_tail_with_its_flushes_and_snapshots() {
     let mut chain = chain(0, 100, 200);
     chain.snapshots.push(Snapshot { id: Id(1, 1), offset: 70, time: 190, ..Snapshot::default() });
-    chain.note_flush(Flush { time: 180, offset: 60, is_all: true, db: None });
+    chain.note_flush(Flush { time: 180, offset: 60, is_all: true, db: None, routed: None });
     chain.position.offset = 80;
     chain.add_segment(1);
     chain.switch("new", 50);

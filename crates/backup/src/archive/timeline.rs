@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::chain::{Chain, Flush, Ranges, Slots};
+use super::chain::{Chain, Flush, Ranges, Routed, Slots};
 use super::index::{Id, Index};
 
 const SLOTS: u16 = keyspace::SLOTS;
@@ -52,7 +52,7 @@ impl FlushEvent {
     }
 }
 
-fn has(ranges: &Ranges, slot: u16) -> bool {
+pub fn has(ranges: &Ranges, slot: u16) -> bool {
     ranges.get(ranges.partition_point(|range| range.1 < slot)).is_some_and(|range| range.0 <= slot)
 }
 
@@ -92,9 +92,19 @@ impl Index {
             let claims = chains.iter().map(|chain| chain.slots_around(time));
             let claims: Vec<_> = claims.collect::<Option<_>>()?;
             let ranges = claims.iter().flatten().flat_map(|s| [&s.owned, &s.open, &s.assigned]);
-            let edges = ranges.flatten().flat_map(|&(first, last)| [first, last.saturating_add(1)]);
+            let edges = ranges
+                .chain(&self.scope)
+                .flatten()
+                .flat_map(|&(first, last)| [first, last.saturating_add(1)]);
             for slot in edges.chain([0]).filter(|slot| *slot < SLOTS).collect::<BTreeSet<_>>() {
-                let (parts, is_certain) = holders(&claims, slot)?;
+                let (parts, is_certain) = match &self.scope {
+                    Some(scope) if !has(scope, slot) => (Vec::new(), true),
+                    // The slots of a lost shard are not empty for a reader who asks for them, but unknown.
+                    Some(_) if !claims.iter().any(|[before, _]| has(&before.owned, slot)) => {
+                        return None;
+                    }
+                    _ => holders(&claims, slot)?,
+                };
                 table.push((slot, parts));
                 is_exact &= is_certain;
             }
@@ -135,7 +145,16 @@ impl Index {
 
     /// The newest restorable moment.
     pub fn newest(&self) -> Option<i64> {
-        self.edges().into_iter().rev().map(|edge| edge - 1).find(|&at| self.point(at).is_some())
+        self.newest_until(i64::MAX)
+    }
+
+    /// The newest one that is not after `time`.
+    pub fn newest_until(&self, time: i64) -> Option<i64> {
+        self.edges()
+            .into_iter()
+            .rev()
+            .map(|edge| time.min(edge - 1))
+            .find(|&at| self.point(at).is_some())
     }
 
     /// The flushes, newest first.
@@ -147,9 +166,14 @@ impl Index {
         all.sort_by_key(|(_, flush)| Reverse((flush.time, flush.offset)));
         let mut events: Vec<FlushEvent> = Vec::new();
         for (chain, flush) in all {
-            match events.last_mut() {
+            let is_like = |other: &Flush| {
+                other.routed == flush.routed
+                    && (flush.routed.is_none() || other.concerns(flush.db.map(|db| db as usize)))
+            };
+            match events.iter_mut().rfind(|event| is_like(&event.shards[0].1)) {
                 Some(event)
                     if self.source.is_cluster
+                        && flush.routed != Some(Routed::Whole)
                         && event.time - flush.time <= SAME_FLUSH_MS
                         && event.shards.iter().all(|(other, _)| *other != chain) =>
                 {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use replication::Mark;
 
 use super::stream::Unit;
-use crate::archive::{Chain, Flush, Record};
+use crate::archive::{Chain, Record};
 
 /// Bounds further apart than this are inexact. A follower that keeps up is within one sample period.
 const EXACT_MS: i64 = 1500;
@@ -62,10 +62,7 @@ impl Recorder {
             Record { time, offset, db, commands: &unit.commands }.push_to(segment);
             chain.until = time;
             chain.log_bytes += unit.commands.len() as u64;
-            if let Some(is_all) = unit.flushes_all {
-                let db = unit.flushed_db(db);
-                chain.note_flush(Flush { time, offset, is_all, db });
-            }
+            unit.flush(time, offset, db).into_iter().for_each(|flush| chain.note_flush(flush));
         }
         chain.position.offset = offset;
         chain.position.db = unit.selects.or(chain.position.db);

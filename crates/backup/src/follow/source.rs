@@ -14,7 +14,7 @@ use resp::Value;
 use topology::{Address, ClusterNode, Failure, Info, Link, Master, Member, Options, items, text};
 
 use super::recorder::{Clock, Sample};
-use crate::archive::{Ranges, Slots};
+use crate::archive::{Ranges, Slots, merged};
 
 /// The longest silence of a master that prepares or sends a snapshot.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
@@ -269,16 +269,4 @@ fn own_slots(table: &str) -> Result<Slots> {
         assigned: merged(nodes.iter().flat_map(ends).collect()),
         masters: nodes.iter().filter(is_master).count(),
     })
-}
-
-fn merged(mut ranges: Ranges) -> Ranges {
-    ranges.sort_unstable();
-    ranges.dedup_by(|next, last| {
-        let touches = next.0 <= last.1 + 1;
-        if touches {
-            last.1 = last.1.max(next.1);
-        }
-        touches
-    });
-    ranges
 }

@@ -1,9 +1,12 @@
 //! Cuts a replication stream into units, after each of which a replica could stop: a command, or a whole transaction.
 
 use anyhow::{Result, ensure};
+use commands::numbered::FLUSH_MARK;
+use keyspace::Database;
 use replication::Mark;
 use resp::{Args, Decoded, Decoder};
 
+use crate::archive::{Flush, Routed};
 use crate::dataset::{STREAM_LIMITS, can_replay};
 use crate::settings;
 
@@ -26,6 +29,8 @@ pub struct Unit {
     pub flushes_all: Option<bool>,
     /// For each of its FLUSHDB, the database that it had selected by then.
     pub flushed: Vec<Option<u32>>,
+    /// The router's database whose flush it marks.
+    pub routed: Option<Database>,
     /// The name of a command that no restore could replay.
     pub unsupported: Option<String>,
 }
@@ -39,8 +44,18 @@ pub struct Splitter {
 }
 
 impl Unit {
-    /// The only database that it flushes, if that is known. It begins in `db`.
-    pub fn flushed_db(&self, db: Option<u32>) -> Option<u32> {
+    /// Its flush, if it has one. It begins in `db`.
+    pub fn flush(&self, time: i64, offset: u64, db: Option<u32>) -> Option<Flush> {
+        let (is_all, real) = (self.flushes_all?, self.flushed_db(db));
+        let (db, routed) = match self.routed.filter(|_| !is_all) {
+            Some(Database::Pinned(number)) => (Some(number.into()), Some(Routed::Whole)),
+            spread => (real, spread.map(|_| Routed::Spread)),
+        };
+        Some(Flush { time, offset, is_all, db, routed })
+    }
+
+    /// The only real database that it flushes, if that is known.
+    fn flushed_db(&self, db: Option<u32>) -> Option<u32> {
         let first = self.flushed.first()?.or(db);
         first.filter(|_| {
             self.flushes_all == Some(false) && self.flushed.iter().all(|it| it.or(db) == first)
@@ -64,7 +79,13 @@ impl Unit {
             return Ok(());
         }
         self.has_write = true;
-        if args.is(0, "flushall") || args.is(0, "flushdb") {
+        let marked = args
+            .get(1)
+            .filter(|_| args.is(0, "unlink"))
+            .map(Database::split)
+            .filter(|it| it.1 == FLUSH_MARK);
+        self.routed = self.routed.or(marked.map(|it| it.0));
+        if args.is(0, "flushall") || args.is(0, "flushdb") || marked.is_some() {
             self.flushed.push(self.selects);
             self.flushes_all = self.flushes_all.max(Some(args.is(0, "flushall")));
         } else if !can_replay(args) {

@@ -2,13 +2,14 @@
 
 use anyhow::{Result, anyhow};
 use indicatif::ProgressBar;
+use topology::spread;
 
 use super::state::Rebuilt;
 use super::{Moment, present};
-use crate::archive::{Archive, Index, Part, Record};
+use crate::archive::{Archive, Index, Part, Ranges, Record};
 use crate::dataset::{Build, Dataset};
 use crate::report::{say, show_series};
-use crate::servers::Layout;
+use crate::servers::{Layout, Servers};
 use crate::store::Unavailable;
 use crate::time::{self, show};
 
@@ -19,6 +20,47 @@ pub struct Archived {
     pub with_discarded: bool,
     /// The target's masters when the restore began.
     pub target: Option<Layout>,
+    /// See [`Index::scope`].
+    pub scope: Option<Ranges>,
+}
+
+impl Archived {
+    /// If the target is the archive's own cluster, lets a restore of some slots or of a whole database do without the other shards.
+    pub fn narrow(&mut self, servers: &mut Servers, db: Option<(usize, usize)>) -> Result<()> {
+        let is_partial = self.scope.is_some() || db.is_some();
+        let Some(target) = is_partial
+            .then(|| servers.sources().ok())
+            .flatten()
+            .filter(|it| it.identity.is_cluster)
+        else {
+            return Ok(());
+        };
+        let index = self.archive.index()?;
+        if !target.identity.is_same(&index.source)
+            || !(index.earlier.is_empty() || self.series == Some(index.number()))
+        {
+            return Ok(());
+        }
+        let info = &target.masters[0].report.info;
+        let spread = spread::parse(info.get(spread::INFO_FIELD))
+            .ok()
+            .filter(|_| info.has(spread::INFO_FIELD));
+        let slot_of = |db: usize| {
+            let number = u16::try_from(db)
+                .ok()
+                .filter(|it| spread.as_ref().is_some_and(|all| !all.contains(it)))?;
+            Some(vec![(stdx::pinned_slot(number), stdx::pinned_slot(number))])
+        };
+        self.scope = self.scope.take().or_else(|| slot_of(db?.0));
+        servers.scope = match db {
+            Some((from, into)) if from != into => slot_of(into),
+            _ => self.scope.clone(),
+        };
+        Ok(())
+    }
+    pub fn index(&self) -> Result<Index> {
+        Ok(Index { scope: self.scope.clone(), ..self.archive.index()? })
+    }
 }
 
 /// `db` is the only database that is wanted.
@@ -41,15 +83,23 @@ pub fn rebuild(
     if !whole.earlier.is_empty() {
         say!("Series:  {}", show_series(&index));
     }
-    if is_flush && is_cluster {
+    let flush = moment
+        .flush(&index, db)
+        .map(|event| event.shards[0].1)
+        .filter(|it| !is_cluster || it.routed.is_some());
+    let marks_flushes = source
+        .target
+        .as_ref()
+        .is_some_and(|it| it.masters.iter().all(|it| marks_flushes(&it.report.info)));
+    if is_flush && is_cluster && flush.is_none() && !marks_flushes {
         say!(
-            "Warning: a FLUSHDB through the router is not recorded as a flush; undo that with --until."
+            "Warning: a FLUSHDB through the router is not recorded as a flush by other servers or before Redoubt 0.4.0; undo that with --until."
         );
     }
     let (point, name) = moment.point(&index, db)?;
     say!("Point:   {name} ({} ago)", time::show_length(time::now() - point.time));
     if let Some(newest) = index.newest().filter(|newest| *newest < present)
-        && !matches!(moment, Moment::At(_))
+        && moment.time().is_none()
     {
         let what = if is_flush { "flush" } else { "write" };
         say!("Warning: the archive ends at {}, so it lacks any later {what}.", show(newest));
@@ -60,10 +110,13 @@ pub fn rebuild(
     let progress = super::progress("{spinner} Reading the archive: {bytes}, {bytes_per_sec}");
     let (reader, mut shards) =
         (Reader { archive, index: &index, time: point.time, build, progress }, Vec::new());
-    for parts in point.parts.chunks(std::thread::available_parallelism().map_or(1, usize::from)) {
+    let is_needed = |at| point.holders.iter().any(|it| it.1.contains(&at)) || index.scope.is_none();
+    let read =
+        |&(at, part)| if is_needed(at) { reader.shard(part) } else { Ok(Dataset::new(build)) };
+    let parts = Vec::from_iter(point.parts.iter().enumerate());
+    for parts in parts.chunks(std::thread::available_parallelism().map_or(1, usize::from)) {
         shards.extend(std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                parts.iter().map(|part| scope.spawn(|| reader.shard(part))).collect();
+            let threads: Vec<_> = parts.iter().map(|part| scope.spawn(|| read(part))).collect();
             let joined = threads
                 .into_iter()
                 .map(|thread| thread.join().map_err(|_| anyhow!("the replay has panicked"))?);
@@ -76,8 +129,7 @@ pub fn rebuild(
             show(time)
         );
     }
-    let flushed_db =
-        moment.flush(&index, db).filter(|_| !is_cluster).and_then(|event| event.shards[0].1.db);
+    let flushed_db = flush.and_then(|it| it.db);
     Ok(Rebuilt {
         time: Some(point.time),
         is_cluster: Some(is_cluster),
@@ -86,6 +138,10 @@ pub fn rebuild(
         rotations: whole.rotations.clone(),
         flushed_db,
     })
+}
+
+fn marks_flushes(master: &topology::Info) -> bool {
+    master.get("redoubt_version").split('.').map(|it| it.parse().unwrap_or(0u32)).ge([0, 4])
 }
 
 struct Reader<'a> {

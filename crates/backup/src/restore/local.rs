@@ -72,7 +72,7 @@ impl Files {
                 )
             })?);
         }
-        let until = if let Moment::At(time) = moment { Some(time) } else { None };
+        let until = moment.time();
         let replay = self.replay(until, flush.map(|it| it.offset), build)?;
         if let Some(until) = until {
             let first = replay.first_time.filter(|_| !replay.has_undated_writes);
@@ -211,12 +211,7 @@ impl Replay {
             return Ok(());
         }
         let offset = self.writes;
-        self.flushes.extend(unit.flushes_all.map(|is_all| Flush {
-            time,
-            offset,
-            is_all,
-            db: unit.flushed_db(db),
-        }));
+        self.flushes.extend(unit.flush(time, offset, db));
         self.dataset.apply(&Record { time, offset, db, commands: &unit.commands })
     }
 }

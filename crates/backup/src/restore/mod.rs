@@ -109,7 +109,7 @@ impl Restore {
             say!("Warning: the selection is empty. At this point the source has {held}.");
         }
         if let Some(flushed) = state.flushed_db.filter(|flushed| {
-            db.is_none() && state.sizes.keys().any(|it| it.db != *flushed as usize)
+            db.is_none() && state.sizes.keys().any(|it| it.number() != *flushed as usize)
         }) {
             say!(
                 "Warning: other databases are restored too; --db {flushed} restores only the flushed one."
@@ -154,6 +154,9 @@ impl Restore {
     }
 
     pub fn into_servers(mut self, mut servers: Servers) -> Result<()> {
+        if let Source::Archive(source) = &mut self.source {
+            source.narrow(&mut servers, self.filter.db)?;
+        }
         // A wrong address or login should not cost a whole replay.
         let layout = servers.owners().context("cannot reach the target")?;
         if let Source::Archive(source) = &mut self.source {

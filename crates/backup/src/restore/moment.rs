@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 
-use crate::archive::{FlushEvent, Index, Point};
+use crate::archive::{Flush, FlushEvent, Index, Point};
 use crate::report::show_series;
 use crate::time::show;
 
@@ -10,14 +10,22 @@ use crate::time::show;
 pub enum Moment {
     Newest,
     At(i64),
+    /// The newest point up to this time.
+    Before(i64),
     /// Before the last flush (1), the one before that (2), and so on. Without a number, the last of the wanted database.
     BeforeFlush(Option<usize>),
 }
 
 impl Moment {
+    /// The time that the user has given.
+    pub fn time(self) -> Option<i64> {
+        if let Moment::At(time) | Moment::Before(time) = self { Some(time) } else { None }
+    }
+
     /// The series with this number, or else the only one that has the moment.
     pub fn series(self, index: &Index, number: Option<u32>, db: Option<usize>) -> Result<Index> {
         let mut all = index.each_series();
+        all.iter_mut().for_each(|one| one.scope.clone_from(&index.scope));
         let listed: String = all.iter().map(|one| format!("\n  {}", show_series(one))).collect();
         if let Some(number) = number {
             let found = all.into_iter().find(|one| one.number() == number);
@@ -39,8 +47,12 @@ impl Moment {
     /// The flush that it names. In a cluster, a node's FLUSHDB empties all of the router's databases.
     pub fn flush(self, index: &Index, db: Option<usize>) -> Option<FlushEvent> {
         let Moment::BeforeFlush(number) = self else { return None };
-        let db = db.filter(|_| number.is_none() && !index.source.is_cluster);
-        let mut wanted = index.flushes().into_iter().filter(|event| event.shards[0].1.concerns(db));
+        let concerns = |flush: &Flush| {
+            number.is_some()
+                || (index.source.is_cluster && flush.routed.is_none())
+                || flush.concerns(db)
+        };
+        let mut wanted = index.flushes().into_iter().filter(|event| concerns(&event.shards[0].1));
         match number {
             Some(number) => wanted.nth(number - 1),
             // A database that was never flushed is restored to the moment of another's flush.
@@ -54,6 +66,7 @@ impl Moment {
         let (time, note) = match self {
             Moment::Newest => (newest, ", the newest point"),
             Moment::At(time) => (time, ""),
+            Moment::Before(time) => (index.newest_until(time).unwrap_or(time), ""),
             Moment::BeforeFlush(_) => return before_flush(index, self.flush(index, db), newest),
         };
         if let Some(point) = index.point(time) {
@@ -95,9 +108,14 @@ fn before_flush(
     };
     let name = format!("the {} of {}", event.name(), show(event.time));
     let point = index.point_before(event);
+    let hint = if index.source.is_cluster && index.scope.is_none() {
+        ". If a shard is down, --db or --slots chooses keys of the other shards"
+    } else {
+        ""
+    };
     let point = point.with_context(|| {
         format!(
-            "{name} is in a gap of the archive; `redoubt backup list` shows what can be restored"
+            "{name} is in a gap of the archive; `redoubt backup list` shows what can be restored{hint}"
         )
     })?;
     Ok((point, format!("just before {name}")))

@@ -90,6 +90,9 @@ pub fn scan(
     mut visit: impl FnMut(&mut Pipeline, usize, Vec<&[u8]>) -> Result<()>,
 ) -> Result<()> {
     for at in 0..pipeline.lanes.len() {
+        if state.target.spread.is_some() {
+            pipeline.lanes[at].call(&topology::spread::WALK_EVERYTHING.map(str::as_bytes))?;
+        }
         let keyspace = Info::parse(&text(&pipeline.lanes[at].call(&[b"INFO", b"keyspace"])?));
         let all = keyspace.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok());
         for db in all.filter(|db| {
@@ -192,7 +195,7 @@ impl Plan {
         let (Mode::Merge(end), ValueRef::List(list)) = (self.mode, item.entry.value()) else {
             return None;
         };
-        state.flushed_db.is_none_or(|db| db as usize == item.source.db).then_some((list, end))
+        state.flushed_db.is_none_or(|db| db as usize == item.source.number()).then_some((list, end))
     }
 
     /// The entry that the target should have under this key.

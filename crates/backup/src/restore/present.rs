@@ -17,13 +17,13 @@ const HANDOVER_MS: i64 = 10_000;
 
 /// Returns the index, and the time at which the restore began: by the masters' clocks if they are the target.
 pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
-    let (began, mut index) = (Instant::now(), source.archive.index()?);
+    let (began, mut index) = (Instant::now(), source.index()?);
     if source.series.is_some_and(|number| number != index.number()) {
         return Ok((index, time::now()));
     }
     let own = source.target.as_ref().filter(|target| target.identity.is_same(&index.source));
     let present = own.and_then(clock).unwrap_or_else(time::now);
-    let wanted = if let Moment::At(time) = moment { time.min(present) } else { present };
+    let wanted = moment.time().map_or(present, |time| time.min(present));
     let first = index.generation;
     let lease = Duration::from_millis(index.writer.lease_ms.min(60_000));
     while index.newest() < Some(wanted) {
@@ -47,7 +47,7 @@ pub fn wait(source: &Archived, moment: Moment) -> Result<(Index, i64)> {
             index.newest().map_or("none".into(), show)
         );
         std::thread::sleep(Duration::from_millis(200));
-        index = source.archive.index()?;
+        index = source.index()?;
     }
     Ok((index, present))
 }

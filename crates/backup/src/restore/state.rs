@@ -9,6 +9,7 @@ use structures::Entry;
 use structures::hash::hash_bytes;
 
 use super::naming::{Companion, Naming, Place};
+use crate::archive::{Ranges, has_slot};
 use crate::dataset::{Dataset, Extras};
 
 /// Which keys a restore is about, as the application sees them.
@@ -17,19 +18,22 @@ pub struct Filter {
     /// The source's database, and the one that it becomes.
     pub db: Option<(usize, usize)>,
     pub pattern: Option<Vec<u8>>,
+    /// The slots of the keys' stored names at the source.
+    pub slots: Option<Ranges>,
 }
 
 impl Filter {
     pub fn is_everything(&self) -> bool {
-        self.db.is_none() && self.pattern.is_none()
+        self.db.is_none() && self.pattern.is_none() && self.slots.is_none()
     }
 
     /// A pattern that spells out the router's prefix is about stored names.
     fn matches(&self, place: Place, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| match pattern.starts_with(b"{redoubt-") {
-            true => glob_match(pattern, &place.stored(key), false),
-            false => glob_match(pattern, key, false),
-        })
+        self.slots.as_ref().is_none_or(|slots| has_slot(slots, key_hash_slot(&place.stored(key))))
+            && self.pattern.as_ref().is_none_or(|pattern| match pattern.starts_with(b"{redoubt-") {
+                true => glob_match(pattern, &place.stored(key), false),
+                false => glob_match(pattern, key, false),
+            })
     }
 }
 

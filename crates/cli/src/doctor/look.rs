@@ -14,6 +14,8 @@ use crate::cluster::placement::{self, Placed};
 const DIRECTIVES: &[&str] = &[
     "save",
     "aclfile",
+    "tls-cluster",
+    "tls-auth-clients",
     "appendonly",
     "min-replicas-to-write",
     "requirepass",
@@ -101,6 +103,29 @@ fn ask_sentinel(link: &mut Link, report: &Report) -> Result<Vec<SentinelFacts>, 
     facts.collect()
 }
 
+/// A shard of `redoubt node`, by its number, zones and whole databases.
+fn shard_title(nodes: &[NodeFacts]) -> Option<String> {
+    let first = nodes.iter().find(|node| node.info.has("group_shard"))?;
+    let shard = first.cluster.iter().find(|line| line.is_myself)?.shard();
+    let owns = |slot| {
+        first
+            .cluster
+            .iter()
+            .any(|it| it.id == shard && it.slots.iter().any(|run| run.contains(&slot)))
+    };
+    let whole = Vec::from_iter(
+        topology::spread::whole_databases(&first.info)
+            .filter(|it| owns(it.1))
+            .map(|it| it.0.to_string()),
+    );
+    let zones = Vec::from_iter(
+        nodes.iter().map(|it| it.field("group_zone").to_owned()).filter(|it| !it.is_empty()),
+    );
+    let lists = [("zones", zones), ("databases", whole)].into_iter().filter(|it| !it.1.is_empty());
+    let details: String = lists.map(|(what, all)| format!(", {what} {}", all.join(" "))).collect();
+    Some(format!("Shard {}{details}", first.field("group_shard")))
+}
+
 /// One group for each shard of a cluster. A node that did not answer goes where the others list it.
 fn group_by_shard(nodes: &[NodeFacts]) -> Vec<Group> {
     let is_spare = |node: &NodeFacts| node.field("group_shard") == "0";
@@ -124,8 +149,8 @@ fn group_by_shard(nodes: &[NodeFacts]) -> Vec<Group> {
         Some(Placed::new(own, !own.slots.is_empty(), &node.info))
     };
     let mut risks = placement::risks(&nodes.iter().filter_map(place).collect::<Vec<_>>());
-    let group = |(name, nodes)| Group {
-        name,
+    let group = |(name, nodes): (String, Vec<NodeFacts>)| Group {
+        name: shard_title(&nodes).unwrap_or(name),
         nodes,
         first_master: first.cloned(),
         placement_risks: std::mem::take(&mut risks),

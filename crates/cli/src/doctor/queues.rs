@@ -37,6 +37,9 @@ pub fn inspect(link: &mut Link, node: &NodeFacts, keys_max: u64) -> EvictableQue
     let is_evictable =
         |db: u32| listed.is_empty() || listed.split(',').any(|n| n.parse() == Ok(db));
     let is_cluster = node.field("cluster_enabled") == "1";
+    if node.info.has(topology::spread::INFO_FIELD) {
+        _ = link.require(&topology::spread::WALK_EVERYTHING);
+    }
     for db in node.info.0.0.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()) {
         let has_numbered = is_cluster && db == 0;
         if has_numbered || is_evictable(db) {

@@ -166,6 +166,15 @@ pub fn findings(group: &Group) -> Vec<Finding> {
         .filter(|node| node.addr != master.addr)
         .for_each(|node| compare(node, master, true, &mut found));
     group.first_master.iter().for_each(|first| compare(master, first, false, &mut found));
+    let config = |name: &str| master.config.get(name).map(String::as_str);
+    let is_first = group.first_master.as_ref().is_some_and(|it| it.addr == master.addr);
+    if is_first
+        && !master.field("group_settings").is_empty()
+        && !master.info.has(topology::spread::INFO_FIELD)
+        && (config("tls-cluster"), config("tls-auth-clients")) != (Some("yes"), Some("yes"))
+    {
+        found.push(Finding { grade: Grade::Advice, text: config::OPEN_BUS.into() });
+    }
     let having = |state: &str| -> Vec<String> {
         nodes()
             .filter(|node| node.field("group_settings") == state)

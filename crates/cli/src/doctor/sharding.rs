@@ -3,14 +3,7 @@
 
 use super::facts::{Finding, Grade};
 use std::collections::BTreeSet;
-use topology::{Failure, Info, Kind, Link, Member, Options, text};
-
-/// Commands that port 6379 refuses, with what to do instead.
-const REFUSED: [(&str, &str); 3] = [
-    ("swapdb", "Switch between key prefixes, or RENAME within one database."),
-    ("move", "Use DUMP, RESTORE and DEL."),
-    ("monitor", "Send it to a machine's data port."),
-];
+use topology::{Failure, Info, Kind, Link, Member, Options, sharded, text};
 
 /// Commands whose keys must share a slot in a spread database.
 const SEVERAL_KEYS: &str = "eval evalsha eval_ro evalsha_ro fcall fcall_ro exec watch rename renamenx copy msetnx lmove blmove \
@@ -23,7 +16,6 @@ struct Usage {
     /// The hosts of the applications that are connected to a sentinel.
     sentinel_clients: BTreeSet<String>,
     redirects_tracking: bool,
-    has_subscribers: bool,
 }
 
 fn inspect(link: &mut Link) -> Result<Usage, Failure> {
@@ -46,8 +38,7 @@ fn inspect(link: &mut Link) -> Result<Usage, Failure> {
         {
             usage.sentinel_clients.extend(field("addr=").rsplit_once(':').map(|it| it.0.into()));
         }
-        usage.has_subscribers |=
-            link.kind == Kind::Node && !is_server && field("flags=").contains('P');
+
         usage.redirects_tracking |= field("redir=").parse().is_ok_and(|id: i64| id > 0);
     }
     Ok(usage)
@@ -62,7 +53,7 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
             Ok((_, usage)) => {
                 all.commands.extend(usage.commands);
                 all.sentinel_clients.extend(usage.sentinel_clients);
-                all.has_subscribers |= usage.has_subscribers;
+
                 all.redirects_tracking |= usage.redirects_tracking;
             }
             Err(why) => {
@@ -84,11 +75,18 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
             &format!("Sentinel discovery ends, and clients at {hosts} use it. {remedy}"),
         ),
     }
-    for (name, remedy) in REFUSED.iter().filter(|it| all.commands.contains(it.0)) {
-        add(
-            Grade::Risk,
-            &format!("{} has been used, and would be refused. {remedy}", name.to_uppercase()),
-        );
+    for (name, treatment, remedy) in sharded::commands() {
+        if treatment == sharded::Treatment::Refused
+            && all.commands.contains(&name.to_lowercase().replace(' ', "|"))
+        {
+            // A risk changes the exit status, which only these did in 0.3.0.
+            let grade = if ["SWAPDB", "MOVE", "MONITOR"].contains(&name) {
+                Grade::Risk
+            } else {
+                Grade::Advice
+            };
+            add(grade, &format!("{name} has been used, and would be refused. {remedy}."));
+        }
     }
     if all.redirects_tracking {
         add(
@@ -96,13 +94,7 @@ pub fn findings(seeds: &[Member], options: &Options) -> Vec<Finding> {
             "A client uses CLIENT TRACKING with REDIRECT, which would be refused. Use RESP3.",
         );
     }
-    if all.has_subscribers {
-        add(
-            Grade::Advice,
-            "Pub/Sub is in use. With shards, port 6379 disconnects subscribers when any master changes, so Celery with acks_late may \
-             repeat a task. See --close-on-gap.",
-        );
-    }
+
     if all.commands.contains("copy") {
         add(Grade::Advice, "COPY has been used. With its option DB it would be refused.");
     }

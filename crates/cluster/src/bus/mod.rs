@@ -53,6 +53,8 @@ pub const GOSSIP_BYTES: usize = 104;
 pub const PAUSED: u8 = 1;
 /// In the same place: a vote for a handover that somebody ordered, though the master is fine.
 pub const FORCE_ACK: u8 = 2;
+/// The same bit on a published message, between nodes of our kind: routers' subscribers get it from the sender's log.
+pub const LOGGED: u8 = 2;
 /// In the same place: the sender understands extensions.
 pub const EXTENSIONS: u8 = 4;
 /// In the same byte, between nodes of our kind: slots move key by key from or to this master.

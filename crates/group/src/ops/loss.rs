@@ -5,6 +5,7 @@ use super::{Call, Operation, Plan, Step, order_failover, spread};
 use crate::verdict;
 use crate::view::{Phase, ReplicaSet, View};
 use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId};
+use membership::Slots;
 use stdx::MonoMs;
 
 /// A shard's node drops the order while it still believes in its master.
@@ -19,6 +20,8 @@ pub struct AcceptLoss {
     survivors: Vec<(Option<ShardId>, Id)>,
     /// Present if slots are given up: the machines that had them.
     lost: Option<Vec<Id>>,
+    /// How to get their keys back.
+    advice: Option<String>,
     ordered_at: Option<MonoMs>,
     attempt: usize,
     /// Present if the group was still moving in.
@@ -113,7 +116,7 @@ impl AcceptLoss {
     }
 
     /// Removes the lost machines, and gives the slots without an owner to the first shard. `None` once every slot has one.
-    fn abandon(&self, view: &View) -> Option<Step> {
+    fn abandon(&mut self, view: &View) -> Option<Step> {
         const ADOPTED: &str = "the lost slots have a new owner";
         let (lost, layout) = self.lost.as_ref().zip(view.layout())?;
         if let Some(card) = lost.iter().find_map(|id| view.card(*id)) {
@@ -137,6 +140,13 @@ impl AcceptLoss {
                 return Some(Step::Wait(ADOPTED.into()));
             };
             let slots = Some(layout.missing_slots()).filter(|slots| !slots.is_empty())?;
+            if self.advice.is_none() {
+                // By the new owner's clock, so that the time precedes its first empty state in the archive.
+                self.advice = Some(restore_advice(
+                    &slots,
+                    view.card(first.master).and_then(|it| it.clock).unwrap_or(view.unix_ms),
+                ));
+            }
             Some(Step::send(
                 first.master,
                 Call::Request(Request::Order(Order::Adopt(slots))),
@@ -146,16 +156,26 @@ impl AcceptLoss {
     }
 }
 
-fn outcome(view: &View) -> String {
+/// The command that brings back the keys of lost slots, which had no new owner yet at this time.
+pub fn restore_advice(slots: &Slots, unix_ms: u64) -> String {
+    let ranges = Vec::from_iter(slots.0.iter().map(|(from, to)| format!("{from}-{to}"))).join(",");
+    let time = format!("@{}.{:03}", unix_ms / 1000, unix_ms % 1000);
+    format!(
+        "With a backup, `redoubt backup restore ARCHIVE --to ADDRESS --slots {ranges} --before {time}` brings the lost keys back, and leaves the other shards alone."
+    )
+}
+
+fn outcome(view: &View, advice: Option<&str>) -> String {
     match view.set(None).serving() {
         Some(master) => format!(
             "{} is the master now, and may lack acknowledged writes. Empty machines take the absent ones' places. One that returns \
              with its data sets that aside if it fits into half of its free disk space, and `redoubt group status` then names the file.",
             master.me.title()
         ),
-        None => "Every slot has a master again, and acknowledged writes may be missing. Empty machines take the absent ones' places, and \
-                 `redoubt backup restore` adds missing keys."
-            .into(),
+        None => format!(
+            "Every slot has a master again, and acknowledged writes may be missing. Empty machines take the absent ones' places. {}",
+            advice.unwrap_or("`redoubt backup restore` adds missing keys.")
+        ),
     }
 }
 
@@ -175,7 +195,7 @@ impl Operation for AcceptLoss {
         }
         self.revive(now, view)
             .or_else(|| self.abandon(view))
-            .unwrap_or_else(|| Step::Done(outcome(view)))
+            .unwrap_or_else(|| Step::Done(outcome(view, self.advice.as_deref())))
     }
 
     fn note_sent(&mut self, now: MonoMs) {

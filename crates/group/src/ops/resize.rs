@@ -1,19 +1,20 @@
-//! `redoubt group shards`. The machines do the work, so it goes on if the command is interrupted.
+//! `redoubt group shards` and `rebalance`. The machines do the work, so it goes on if the command is interrupted.
 
 use super::{Operation, Plan, Remaining, Step, spread};
 use crate::verdict;
 use crate::verdict::Severity;
 use crate::view::balance::{Move, count};
 use crate::view::{Layout, Presence, View};
-use crate::wire::{COPIES, Card, Code, Goal, Request, Roster, Sharding};
+use crate::wire::{COPIES, Card, Code, Request, Roster, Sharding};
 use std::collections::BTreeSet;
 use stdx::MonoMs;
 
-/// Changes the number of shards.
+/// Changes the number of shards, or only the places of the whole databases.
 pub struct Resize {
     wanted: usize,
+    is_rebalance: bool,
     /// The request, once the operator has seen its plan.
-    goal: Option<Goal>,
+    request: Option<Sharding>,
     slots_left: Option<usize>,
 }
 
@@ -32,10 +33,15 @@ pub fn show_bytes(bytes: u64) -> String {
 impl Resize {
     /// Asks for this many shards.
     pub fn new(wanted: usize) -> Resize {
-        Resize { wanted, goal: None, slots_left: None }
+        Resize { wanted, is_rebalance: false, request: None, slots_left: None }
     }
 
-    fn plan(&mut self, view: &View, mut layout: Layout) -> Step {
+    /// Keeps the number, and places the whole databases by their present sizes.
+    pub fn rebalance() -> Resize {
+        Resize { is_rebalance: true, ..Resize::new(0) }
+    }
+
+    fn plan(&mut self, view: &View, layout: &Layout) -> Step {
         let before = layout.sharding.goal;
         // A resize that is stuck can be turned back.
         if view.sets().iter().any(|set| set.is_blocked())
@@ -46,12 +52,17 @@ impl Resize {
                 "Nothing was changed, because slots move only while every shard has its copies. {why}"
             ));
         }
-        layout.sharding.goal =
-            Goal { serial: before.serial + 1, shards: self.wanted, is_reached: false };
+        let layout = layout.with_goal(self.wanted);
+        if self.is_rebalance && before.is_reached && layout.moves().is_empty() {
+            return Step::Done(
+                "Nothing was changed: moving a whole database would not make the shards more even."
+                    .into(),
+            );
+        }
         if let Err(why) = check(&layout) {
             return Step::Refuse(format!("Nothing was changed. {why}"));
         }
-        self.goal = Some(layout.sharding.goal);
+        self.request = Some(layout.sharding.clone());
         Step::Confirm(Plan { lines: describe(&layout), is_output: true, needs_yes: true })
     }
 
@@ -64,6 +75,14 @@ impl Resize {
             ));
         }
         if goal.is_reached {
+            if let Some(why) = self
+                .request
+                .iter()
+                .filter(|it| !it.goal.is_reached)
+                .find_map(|it| misplaced(it, layout))
+            {
+                return Step::NotYet(why);
+            }
             let spares = layout.members(None).count();
             let spares =
                 if spares == 0 { String::new() } else { format!(" Spare machines: {spares}.") };
@@ -96,23 +115,39 @@ impl Operation for Resize {
                     .into(),
             );
         };
-        self.goal = self.goal.or(Some(layout.sharding.goal).filter(|it| it.shards == self.wanted));
-        let Some(goal) = self.goal else { return self.plan(view, layout.clone()) };
+        if self.request.is_none() && self.is_rebalance {
+            self.wanted = layout.sharding.goal.shards;
+        } else if self.request.is_none() && layout.sharding.goal.shards == self.wanted {
+            self.request = Some(layout.sharding.clone());
+        }
+        let Some(Sharding { goal, placement, .. }) = self.request.clone() else {
+            return self.plan(view, layout);
+        };
         let missing = |_: &Card, roster: &Roster| {
             let known = roster.sharding.clone().filter(|it| it.goal < goal)?;
-            Some(Request::Amend(Sharding { goal, ..known }))
+            Some(Request::Amend(Sharding { goal, placement: placement.clone(), ..known }))
         };
         spread(view, "the request", missing).unwrap_or_else(|| self.follow(view, layout))
     }
 
     fn give_up(&mut self, view: &View, why: String) -> Result<String, String> {
-        let has_begun = view.layout().is_some_and(|it| Some(it.sharding.goal) == self.goal);
+        let has_begun = view
+            .layout()
+            .is_some_and(|it| Some(it.sharding.goal) == self.request.as_ref().map(|own| own.goal));
         Err(if has_begun {
             format!("{why} The machines keep trying. {}", obstacles(view))
         } else {
             why
         })
     }
+}
+
+/// Names a database with keys that is not where the request wanted it. A planner of 0.3.0, or a later request, may have chosen otherwise.
+fn misplaced(request: &Sharding, layout: &Layout) -> Option<String> {
+    request.databases.whole().find_map(|(number, slot)| {
+        let (planned, shard) = request.planned_shard(number).zip(layout.owner(slot))?;
+        (planned != shard.number() && layout.load(shard)?.whole.contains_key(&number)).then(|| format!("The plan was not carried out: database {number} is on shard {shard}, and not on shard {planned}. `redoubt group rebalance` makes a new plan."))
+    })
 }
 
 fn shards(count: usize) -> String {
@@ -146,11 +181,15 @@ fn check(layout: &Layout) -> Result<(), String> {
 
 fn describe(layout: &Layout) -> Vec<String> {
     let (wanted, present) = (layout.sharding.goal.shards, layout.shards());
-    let mut lines = vec![format!("From {} to {wanted}:", shards(present.len()))];
+    let mut lines = vec![if present.len() == wanted {
+        format!("Within {}:", shards(wanted))
+    } else {
+        format!("From {} to {wanted}:", shards(present.len()))
+    }];
     lines.extend(
         layout.unopened().iter().map(|number| format!("  Form shard {number} from three spares")),
     );
-    lines.extend(layout.moves().iter().map(|Move { from, to, slots, bytes, database }| {
+    lines.extend(layout.moves().iter().map(|Move { from, to, slots, bytes, database, .. }| {
         let what = database.map_or(format!("{} of the slots", count(slots)), |number| {
             format!("database {number}")
         });
@@ -161,6 +200,10 @@ fn describe(layout: &Layout) -> Vec<String> {
             .iter()
             .skip(wanted)
             .map(|shard| format!("  Make spares of the machines of shard {shard}")),
+    );
+    let full = layout.shares().into_iter().filter(|it| it.evicts_for(&layout.moves()));
+    lines.extend(
+        full.map(|it| format!("Warning: shard {} will evict keys to make room.", it.shard)),
     );
     let in_zone =
         |zone: &String| layout.machines.iter().filter(|it| it.zone == *zone).count().min(wanted);

@@ -34,6 +34,10 @@ pub struct Move {
     pub slots: Slots,
     /// The estimated size of their keys.
     pub bytes: u64,
+    /// The part of that which the target may evict between two migrations.
+    pub evictable: u64,
+    /// The most bytes for one migration.
+    pub batch_bytes: u64,
     /// The whole database with keys that is in them.
     pub database: Option<u16>,
 }
@@ -41,17 +45,26 @@ pub struct Move {
 impl Move {
     /// The slots of its first migration.
     pub fn batch(&self) -> Slots {
-        let batches = self.bytes.div_ceil(BATCH_BYTES).max(1);
+        let batches = self.bytes.div_ceil(self.batch_bytes).max(1);
         take_last(&mut self.slots.clone(), count(&self.slots).div_ceil(batches as usize))
     }
 }
 
 impl Share {
+    /// Whether these moves make it evict keys.
+    pub fn evicts_for(&self, moves: &[Move]) -> bool {
+        let incoming: u64 = moves.iter().filter(|it| it.to == self.shard).map(|it| it.bytes).sum();
+        incoming > 0 && self.load.limit.is_some_and(|limit| self.load.used + incoming > limit)
+    }
+
     /// The memory that it needs for these moves, if they bring it data and that is more than it has.
     pub fn overflow(&self, moves: &[Move]) -> Option<u64> {
-        let incoming: u64 = moves.iter().filter(|it| it.to == self.shard).map(|it| it.bytes).sum();
+        let moves = || moves.iter().filter(|it| it.to == self.shard);
+        // Keys cannot be evicted while they are being copied.
+        let in_transit = moves().map(|it| it.evictable.min(it.batch_bytes)).max().unwrap_or(0);
+        let incoming = moves().map(|it| it.bytes - it.evictable).sum::<u64>() + in_transit;
         // The sizes are estimates.
-        let needed = self.load.used + incoming + incoming / 10;
+        let needed = self.load.fixed() + incoming + incoming / 10;
         (incoming > 0 && needed > self.load.limit?).then_some(needed)
     }
 }
@@ -111,13 +124,21 @@ fn spread_moves(shares: &[Share], kept: usize, whole: &Slots) -> Vec<Move> {
         for (from, source) in shares.iter().enumerate() {
             let amount = lacking.min(count(&owned[from]).saturating_sub(quota(from)));
             lacking -= amount;
-            moves.extend((amount > 0).then(|| Move {
-                from: source.shard,
-                to: target.shard,
-                slots: take_last(&mut owned[from], amount),
-                bytes: source.load.spread * amount as u64 / before[from] as u64,
-                database: None,
-            }));
+            moves.extend(
+                (amount > 0).then(|| Move {
+                    from: source.shard,
+                    to: target.shard,
+                    slots: take_last(&mut owned[from], amount),
+                    bytes: source.load.spread * amount as u64 / before[from] as u64,
+                    evictable: (source.load.spread - source.load.fixed_spread()) * amount as u64
+                        / before[from] as u64,
+                    batch_bytes: target
+                        .load
+                        .limit
+                        .map_or(BATCH_BYTES, |limit| (limit / 4).clamp(1, BATCH_BYTES)),
+                    database: None,
+                }),
+            );
         }
     }
     moves
@@ -129,7 +150,18 @@ fn weight(bytes: u64) -> u64 {
     bytes & !((1 << (bytes.ilog2() - 2)) - 1)
 }
 
-/// Gives each database, largest first, to the shard that has least so far. It stays if that gains little, or would not fit.
+/// How much less room for whole databases each shard has than the best one. Small differences are noise.
+fn handicaps(shares: &[Share]) -> Vec<u64> {
+    let room = |share: &Share| Some(share.load.limit?.saturating_sub(share.load.fixed_spread()));
+    let most = shares.iter().filter_map(room).max().unwrap_or(0);
+    shares
+        .iter()
+        .map(|share| room(share).map(|own| most - own).filter(|less| *less > most / 4).unwrap_or(0))
+        .collect()
+}
+
+/// Gives each database to its planned shard. Without a plan each goes, largest first,
+/// to the shard that has least so far. It stays if that gains little, or would not fit.
 fn add_whole_moves(shares: &[Share], kept: usize, sharding: &Sharding, moves: &mut Vec<Move>) {
     let locate = |(number, slot)| {
         let owner = shares.iter().position(|share| contains(&share.slots, slot))?;
@@ -137,19 +169,30 @@ fn add_whole_moves(shares: &[Share], kept: usize, sharding: &Sharding, moves: &m
     };
     let mut databases: Vec<_> = sharding.databases.whole().filter_map(locate).collect();
     databases.sort_by_key(|&(number, .., bytes)| (Reverse(weight(bytes)), number));
-    let mut placed = vec![0; kept];
+    let mut placed = if moves.is_empty() { handicaps(&shares[..kept]) } else { vec![0; kept] };
     for (number, slot, owner, bytes) in databases {
         let (from, database) = (shares[owner].shard, (bytes > 0).then_some(number));
-        let move_to =
-            |to: usize| Move { from, to: shares[to].shard, slots: single(slot), bytes, database };
+        let move_to = |to: usize| Move {
+            from,
+            to: shares[to].shard,
+            slots: single(slot),
+            bytes,
+            evictable: 0,
+            batch_bytes: BATCH_BYTES,
+            database,
+        };
         let overflows = |to: usize| {
             to != owner
                 && bytes > 0
                 && shares[to].overflow(&[&moves[..], &[move_to(to)]].concat()).is_some()
         };
         let Some(best) = (0..kept).min_by_key(|to| (overflows(*to), placed[*to])) else { return };
+        let planned =
+            (0..kept).find(|to| Some(shares[*to].shard.number()) == sharding.planned_shard(number));
+        let is_close = || placed[owner] <= placed[best] + weight(bytes) / 2;
         let stays = owner < kept
-            && (sharding.goal.is_reached || placed[owner] <= placed[best] + weight(bytes) / 2);
+            && (sharding.goal.is_reached || planned.map_or_else(is_close, |to| to == owner));
+        let best = planned.unwrap_or(best);
         placed[if stays { owner } else { best }] += weight(bytes);
         if stays {
             continue;

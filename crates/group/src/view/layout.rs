@@ -1,7 +1,7 @@
 //! A group with shards, as its roster and cards show it. The planner, the status and the metrics all read this.
 
 use crate::view::balance::{self, Move, Share};
-use crate::wire::{COPIES, Health, Id, Lead, Load, Machine, Roster, ShardId, Sharding};
+use crate::wire::{COPIES, Goal, Health, Id, Lead, Load, Machine, Roster, ShardId, Sharding};
 use membership::Slots;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,11 @@ impl Layout {
             let lead = shard.and_then(|shard| leads.get(&shard));
             (health.is_some() || !roster.is_replaced(machine)).then(|| Member {
                 id,
-                zone: machine.zone().unwrap_or(&machine.host).to_owned(),
+                zone: machine
+                    .zone()
+                    .or(machine.place.as_ref().and_then(|it| it.host.as_deref()))
+                    .unwrap_or(&machine.host)
+                    .to_owned(),
                 shard,
                 presence: if health.is_some() { Presence::Heard } else { Presence::Silent },
                 is_copy: health.is_some_and(Health::is_copy)
@@ -155,8 +159,7 @@ impl Layout {
 
     /// The shard that changes users and settings, if its master answers.
     pub fn root(&self) -> Option<ShardId> {
-        let is_root = |lead: &Lead| balance::contains(&lead.slots, 0);
-        self.leads.iter().find_map(|(shard, lead)| is_root(lead).then_some(*shard))
+        self.owner(0)
     }
 
     /// The numbers of the shards that the goal still needs.
@@ -188,6 +191,34 @@ impl Layout {
     /// The migrations that lead to the goal.
     pub fn moves(&self) -> Vec<Move> {
         balance::moves(&self.shares(), &self.sharding)
+    }
+
+    /// The shard that has a slot.
+    pub fn owner(&self, slot: u16) -> Option<ShardId> {
+        self.leads
+            .iter()
+            .find_map(|(shard, lead)| balance::contains(&lead.slots, slot).then_some(*shard))
+    }
+
+    /// The layout right after a request for this number of shards, with a place for each whole database.
+    pub fn with_goal(&self, shards: usize) -> Layout {
+        let (mut next, serial) = (self.clone(), self.sharding.goal.serial + 1);
+        next.sharding.goal = Goal { serial, shards, is_reached: false };
+        let moves = next.moves();
+        let target = |slot| {
+            moves
+                .iter()
+                .find(|it| balance::contains(&it.slots, slot))
+                .map(|it| it.to)
+                .or(self.owner(slot))
+        };
+        let places = self
+            .sharding
+            .databases
+            .whole()
+            .filter_map(|(number, slot)| Some((number, target(slot)?.number())));
+        next.sharding.placement = Some((serial, places.collect()));
+        next
     }
 
     /// Whether every slot has a master, and every shard its copies.

@@ -86,14 +86,23 @@ pub struct Sharding {
     pub is_filled: bool,
     /// The possible losses that an operator has confirmed. Those of different shards have no order.
     pub confirmed_losses: BTreeSet<Loss>,
+    /// The plan that the operator has agreed to: its goal's serial, and the number of each whole database's shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<(u64, BTreeMap<u16, u8>)>,
 }
 
 impl Sharding {
+    /// The number of the shard that the present goal has for a whole database.
+    pub fn planned_shard(&self, database: u16) -> Option<u8> {
+        self.placement.as_ref().filter(|it| it.0 == self.goal.serial)?.1.get(&database).copied()
+    }
+
     /// Adds what another copy knows.
     pub fn merge(&mut self, other: &Sharding) {
         self.goal = self.goal.max(other.goal);
         self.leaving.extend(&other.leaving);
         self.is_filled |= other.is_filled;
+        self.placement = self.placement.take().max(other.placement.clone());
         self.confirmed_losses.extend(&other.confirmed_losses);
     }
 
@@ -112,6 +121,9 @@ impl Sharding {
 pub struct Place {
     /// `availability-zone`; empty for none.
     pub zone: String,
+    /// `physical-host`. Unlike a zone it may change, so it does not decide whose place a new machine takes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// The address of its cluster bus, which takes no names.
     pub ip: Option<IpAddr>,
     /// The port of that.
@@ -152,6 +164,32 @@ pub struct Load {
     pub whole: BTreeMap<u16, u64>,
     /// The number of keys that cluster clients have written to a database that is not spread.
     pub stray_keys: u64,
+    /// The part of `used` that eviction can free.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evictable: Option<Evictable>,
+}
+
+/// Bytes of keys that may be evicted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Evictable {
+    /// In the spread databases.
+    pub spread: u64,
+    /// In the whole ones.
+    pub whole: u64,
+}
+
+impl Load {
+    /// What stays in memory however much is evicted.
+    pub fn fixed(&self) -> u64 {
+        let Evictable { spread, whole } = self.evictable.unwrap_or_default();
+        self.used.saturating_sub(spread).saturating_sub(whole)
+    }
+
+    /// The same for its part of the spread databases.
+    pub fn fixed_spread(&self) -> u64 {
+        self.spread.saturating_sub(self.evictable.unwrap_or_default().spread)
+    }
 }
 
 /// The part of a machine's card.

@@ -12,6 +12,7 @@ use stdx::MonoMs;
 pub(super) struct GatedMessage {
     needs: Dependency,
     is_sharded: bool,
+    is_logged: bool,
     channel: Vec<u8>,
     text: Vec<u8>,
 }
@@ -23,15 +24,24 @@ impl Ha<'_> {
     }
 
     /// Sends a published message to the other nodes, in sync mode once the writes before it are committed.
-    pub fn publish_on_bus(&self, gates_reads: bool, is_sharded: bool, channel: &[u8], text: &[u8]) {
+    pub fn publish_on_bus(
+        &self,
+        gates_reads: bool,
+        is_sharded: bool,
+        is_logged: bool,
+        channel: &[u8],
+        text: &[u8],
+    ) {
         let needs = self.push_dependency(gates_reads);
         if !needs.copies.is_some() {
-            return self
-                .call_cluster(|machine, now| machine.publish(now, is_sharded, channel, text));
+            return self.call_cluster(|machine, now| {
+                machine.publish(now, is_sharded, is_logged, channel, text)
+            });
         }
         lock(&self.sync.messages).push_back(GatedMessage {
             needs,
             is_sharded,
+            is_logged,
             channel: channel.to_vec(),
             text: text.to_vec(),
         });
@@ -49,7 +59,13 @@ impl Ha<'_> {
             is_first &= self.may_send(&mut message.needs);
             if is_first {
                 self.call_cluster(|machine, now| {
-                    machine.publish(now, message.is_sharded, &message.channel, &message.text)
+                    machine.publish(
+                        now,
+                        message.is_sharded,
+                        message.is_logged,
+                        &message.channel,
+                        &message.text,
+                    )
                 });
             }
             !is_first

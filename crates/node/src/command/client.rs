@@ -225,7 +225,7 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
     let (own, now) = (cx.session.id(), cx.worker.now.mono().0);
     // After a switchover the node disconnects its clients itself, between their requests.
     let spares = cx.node.role().writes() == role::Writes::Forward && cx.session.info.is_sentinel();
-    let mut killed = 0;
+    let mut killed = Vec::new();
     let mut after = After::Done;
     for client in cx.node.clients.all() {
         if client.killed.load(Relaxed) || !filter.matches(&client, own, now) {
@@ -235,7 +235,7 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
         if cx.session.info.is_router.load(Relaxed) && filter.spares_member(cx.node, &client) {
             continue;
         }
-        killed += 1;
+        killed.push(client.public_id());
         if spares && client.id != own {
             continue;
         }
@@ -254,10 +254,15 @@ fn kill(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             cx.node.kill_client(&client);
         }
     }
-    match (args.len(), killed) {
+    match (args.len(), killed.len()) {
+        // A router's client has a connection to each shard, and counts once.
+        (_, count) if cx.session.wants_marks => {
+            cx.reply.array(count);
+            killed.iter().for_each(|id| cx.reply.integer(*id as i64));
+        }
         (3, 0) => return Err(CommandError::new("ERR No such client")),
         (3, _) => cx.reply.ok(),
-        _ => cx.reply.integer(killed),
+        (_, count) => cx.reply.count(count),
     }
     Ok(after)
 }

@@ -91,7 +91,7 @@ fn subscribe(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, topic: Topic) -> Result 
 }
 
 /// What confirms a subscription and its end, by topic.
-const WORDS: [(&str, &str); 3] =
+pub(crate) const WORDS: [(&str, &str); 3] =
     [("subscribe", "unsubscribe"), ("psubscribe", "punsubscribe"), ("ssubscribe", "sunsubscribe")];
 
 /// Subscriptions as a confirmation counts them: those to shard channels apart.
@@ -274,9 +274,16 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     let own = cx.session.id();
     let (channel, message) = (args.at(1), args.at(2));
     let (node, from_master) = (cx.node, cx.session.info.master.load(Relaxed));
+    if from_master && node.managed.is_on() {
+        // This is the ring's copy. The node's own subscribers get the message from the bus.
+        cx.reply.count(0);
+        return Ok(After::Done);
+    }
     // A shorter message takes about as much as each subscription has already.
     if !shard && args.encoded_len() >= 512 {
-        cx.reply.quota().take_with(|| args.encoded_len() * node.pubsub.copies(channel))?;
+        cx.reply.quota().take_with(|| {
+            args.encoded_len() * (node.pubsub.copies(channel) + node.feeds.copies(channel))
+        })?;
     }
     if cx.in_exec || cx.session.numbering.is_some() {
         node.before_push(cx.worker);
@@ -289,7 +296,15 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
         false => Audience::All,
     };
     let event = Event { shard, channel, message };
-    let receivers = node.pubsub.publish_to(node, audience, &event, own, &mut cx.session.after);
+    let mut receivers = node.pubsub.publish_to(node, audience, &event, own, &mut cx.session.after);
+    let is_fed = audience == Audience::Unnumbered && node.managed.is_on();
+    if is_fed {
+        receivers =
+            node.pubsub.receivers(audience, &event) + node.feeds.receivers(Audience::All, &event);
+        cx.worker.record.push_numbered(|out| {
+            ::replay::Message { shard, channel, message }.encode_for_shard(out)
+        });
+    }
     cx.reply.count(receivers);
     if receivers > 0 {
         // Or a slow disk would let messages pile up until their listeners are dropped.
@@ -300,7 +315,7 @@ fn send(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>, shard: bool) -> Result {
     }
     if cx.node.cluster.is_on() {
         // Replicas hear of it as every other node does.
-        cx.node.ha().publish_on_bus(cx.worker.gates_reads, shard, channel, message);
+        cx.node.ha().publish_on_bus(cx.worker.gates_reads, shard, is_fed, channel, message);
         return Ok(After::Done);
     }
     Ok(After::Propagate)

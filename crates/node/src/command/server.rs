@@ -423,6 +423,7 @@ impl Node {
         super::transactions::end(self, session);
         super::pubsub::unsubscribe_all(self, session);
         crate::numbered::forget_events(self, session);
+        crate::replay::forget_feed(self, session);
         self.tracking.disable(&self.keyspace, session);
         self.stop_monitor(session);
         if let State::Blocked(waiting) = session.enter(State::Ready)

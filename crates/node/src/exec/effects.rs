@@ -88,7 +88,7 @@ impl Node {
             };
             let notify = worker.settings.notify;
             if logs_events {
-                crate::notify::log_events(notify, &changes.events, &mut worker.record);
+                self.log_events(notify, &changes.events, is_move, &mut worker.record);
             }
             self.publish_events(notify, &changes.events, logs_events, is_move, own.id, own.after);
         }

@@ -28,13 +28,26 @@ struct About<'a> {
     /// All names are those of shard channels, not of keys.
     channels: bool,
     migrates: bool,
+    /// The client's SPUBLISH belongs to its database, like its PUBLISH.
+    has_shards: bool,
 }
 
 impl<'a> About<'a> {
     /// `queue`: EXEC's commands.
-    fn of(queue: Option<&'a Multi>, command: CommandRef, args: &Args<'a>) -> About<'a> {
+    fn of(
+        session: &Session,
+        queue: Option<&'a Multi>,
+        command: CommandRef,
+        args: &Args<'a>,
+    ) -> About<'a> {
         let (names, flags) = (SmallVec::new(), Flags::empty());
-        let mut about = About { names, flags, channels: false, migrates: false };
+        let mut about = About {
+            has_shards: session.info.numbered.has_shards(),
+            names,
+            flags,
+            channels: false,
+            migrates: false,
+        };
         match queue {
             Some(multi) => {
                 multi.queue.iter().for_each(|(command, args)| about.add(command, &args.as_args()));
@@ -48,6 +61,9 @@ impl<'a> About<'a> {
         let spec = command.spec;
         self.flags |= spec.flags;
         self.migrates |= spec.name == "migrate";
+        if self.has_shards && spec.name == "spublish" {
+            return;
+        }
         if spec.group == Group::Pubsub && !spec.keys.is_empty() {
             self.channels |= self.names.is_empty();
             let last = if spec.name == "spublish" { 1 } else { args.len() - 1 };
@@ -91,7 +107,7 @@ impl Node {
         }
         let queue = session.multi.as_ref().filter(|_| command.spec.name == "exec");
         if !self.cluster.is_trusted(worker.now.mono_us) {
-            let about = About::of(queue, command, args);
+            let about = About::of(session, queue, command, args);
             let whole = whole_slot(&session.info, queue, command, args);
             if (!about.names.is_empty() && !about.channels) || whole.is_some() {
                 return Some(CommandError::owned(Redirect::DownState.to_string()));
@@ -138,7 +154,7 @@ impl Node {
         args: &Args<'_>,
         keys: Option<&Keys<'_>>,
     ) -> Option<CommandError> {
-        let about = About::of(queue, command, args);
+        let about = About::of(session, queue, command, args);
         let (first, whole) = (about.names.first(), whole_slot(&session.info, queue, command, args));
         if first.is_none() && whole.is_none() {
             return None;
@@ -230,7 +246,7 @@ impl Node {
         if routes.any_held() && empties(command) && session.info.numbered.pinned().is_none() {
             return Err(NOT_LOCAL);
         }
-        let about = About::of(None, command, args);
+        let about = About::of(session, None, command, args);
         let Some(first) = about.names.first().map(|name| key_hash_slot(name)) else {
             return Ok(());
         };
@@ -274,7 +290,7 @@ fn is_held(routes: &Routes, session: &Session, command: CommandRef, args: &Args<
     if empties(command) || queue.is_some_and(|queue| queue.queue.iter().any(|(c, _)| empties(c))) {
         return !routes.down;
     }
-    let about = About::of(queue, command, args);
+    let about = About::of(session, queue, command, args);
     !about.channels && about.names.iter().any(|name| routes.is_held(key_hash_slot(name)))
 }
 

@@ -66,7 +66,7 @@ fn touches_alone(node: &Node, command: CommandRef, args: &Args<'_>) -> Touches {
         }
         _ if command.runs_script() => Touches::Writes,
         "function|list" | "function|dump" | "cluster|getkeysinslot" => Touches::Reads,
-        "cluster|syncslots" if args.is(2, "hold") => Touches::Reads,
+        "cluster|syncslots" if args.is(2, "hold") || args.is(2, "ring") => Touches::Reads,
         _ if node.changes_group(command, args) => Touches::Writes,
         _ if node.is_client_login(command, args) => Touches::Reads,
         _ => Touches::Nothing,

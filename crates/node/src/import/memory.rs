@@ -3,7 +3,7 @@
 use super::ImportApplier;
 use crate::Node;
 use cluster::{SLOTS, SlotSet};
-use config::MaxmemoryPolicy;
+
 use keyspace::{Database, Keys, StripeMask};
 use structures::Entry;
 
@@ -39,16 +39,18 @@ pub(crate) fn slot_bytes(
 }
 
 impl ImportApplier {
-    /// Refuses keys of this size unless they fit. A full cache may evict for them, except under `group-settings`.
+    /// Refuses keys of this size unless they fit. A full cache may evict for them, except in a plain cluster with `group-settings`.
     pub fn check_memory(node: &Node, needed: u64) -> Result<(), String> {
         let settings = node.shared_settings();
         let mut room = u64::try_from(node.free_memory()).unwrap_or(0);
         if settings.memory.data > 0 {
             room = room.min(settings.memory.data.saturating_sub(node.counted_memory()));
         }
-        let evicts = settings.memory.data > 0
-            && settings.config.maxmemory_policy != MaxmemoryPolicy::Noeviction;
-        if needed > room && evicts && !node.group_settings.is_on() {
+
+        if needed > room
+            && settings.evicts()
+            && (node.managed.is_on() || !node.group_settings.is_on())
+        {
             let rule = settings.evictable();
             let may_go = |db, entry: &Entry| {
                 let db = if db == 0 { Database::split(entry.key()).0.number().into() } else { db };

@@ -39,6 +39,7 @@ pub(crate) fn run(
                 reply.error(&why);
                 return Ok(Next::Close);
             }
+            session.info.numbered.has_shards.store(node.managed.is_on(), Relaxed);
             session.select(if is_spread { number.into() } else { 0 });
             session.info.numbered.set_database(if is_spread {
                 Database::Spread
@@ -99,7 +100,7 @@ fn events(node: &Node, worker: &Worker, session: &mut Session, args: &Args<'_>) 
         node.router_events.unsubscribe(topic, name, session.id());
         session.topic_bytes -= bytes;
     }
-    session.info.numbered.has_events.store(!session.events.is_empty(), Relaxed);
+    session.info.numbered.set_listening(session.listens_for_router());
     session.publish_state();
     Ok(())
 }

@@ -17,6 +17,8 @@ const SLOT_BITS: u32 = SLOTS.ilog2();
 const MARK_BITS: u32 = 16;
 /// Keys in each UNLINK that stands for a FLUSHDB in the log.
 const UNLINK_KEYS: usize = 1000;
+/// Keys after which a step of a cluster client's FLUSHDB ends.
+const FLUSHED_KEYS: usize = 10_000;
 /// Keys that one step of a sweep looks at: for KEYS and DBSIZE, and for FLUSHDB, which deletes them.
 const SWEPT_KEYS: [&[u8]; 2] = [b"10000", b"1000"];
 /// What a copy of a name takes besides its bytes.
@@ -74,7 +76,9 @@ pub(crate) fn run(
     let skips_unassigned = !node.settings().config.cluster_require_full_coverage;
     let mut walk = Walk { ctx, view: View { database, options }, mark, skips_unassigned };
     match (command.spec.name, database.slot()) {
-        ("flushdb", Some(slot)) => return walk.flush(slot, args),
+        ("flushdb", Some(slot)) => {
+            return walk.flush(slot..slot + 1, usize::MAX, args).map(|it| it.0);
+        }
         ("keys", Some(slot)) => walk.keys(slot, args.at(1)),
         ("dbsize", Some(slot)) => walk.size(slot),
         ("dbsize", None) if args.len() == 1 => walk.spread_size(),
@@ -95,6 +99,29 @@ pub(crate) fn run(
         return Err(CommandError::owned(Redirect::TryAgain.to_string()));
     }
     Ok(Effect::None)
+}
+
+/// A cluster client's FLUSHDB of the spread database, from `next_slot` on. Unless it `is_atomic`, it stops after some keys, so
+/// that other commands get the stripes. `next_slot` is 0 at the end. `flush_all` empties the node's database 0.
+#[cold]
+pub(crate) fn flush_spread(
+    ctx: &mut Ctx<'_, '_>,
+    args: &Args<'_>,
+    next_slot: &mut u16,
+    is_atomic: bool,
+    flush_all: commands::DataFn,
+) -> CommandResult {
+    let (first, mut has_pinned) = (std::mem::take(next_slot), false);
+    ctx.keys.each_stripe(|stripe| has_pinned |= stripe.db(0).pinned().next().is_some());
+    if first == 0 && !has_pinned {
+        return flush_all(ctx, args);
+    }
+    let view = View { database: Database::Spread, options: ctx.keys.options };
+    let mut walk = Walk { ctx, view, mark: 0, skips_unassigned: false };
+    let (effect, end) =
+        walk.flush(first..SLOTS, if is_atomic { usize::MAX } else { FLUSHED_KEYS }, args)?;
+    (ctx.keys.changes.flushed, *next_slot) = (true, end % SLOTS);
+    Ok(effect)
 }
 
 #[derive(Clone, Copy)]
@@ -226,34 +253,50 @@ impl Walk<'_, '_, '_> {
         Ok(())
     }
 
-    /// Replicas of any version get the names. Like a real FLUSHDB it publishes no events.
-    fn flush(&mut self, slot: u16, args: &Args<'_>) -> CommandResult {
+    /// Replicas of any version get the names. Like a real FLUSHDB it publishes no events. It takes no further slot
+    /// once it has `enough` keys, and also returns the first slot that it has left.
+    fn flush(
+        &mut self,
+        mut slots: std::ops::Range<u16>,
+        enough: usize,
+        args: &Args<'_>,
+    ) -> Result<(Effect, u16), CommandError> {
         if args.len() > 1 + usize::from(args.is(1, "sync") || args.is(1, "async")) {
             return Err(CommandError::SYNTAX);
         }
         let view = self.view;
         self.ctx.reply.quota().uses_reserve = true;
-        let (names, keys) = (self.names(slot, |entry| view.has(entry))?, &mut *self.ctx.keys);
+        let (mut by_slot, mut count) = (Vec::new(), 0);
+        while count < enough
+            && let Some(slot) = slots.next()
+        {
+            let names = self.names(slot, |entry| view.has(entry))?;
+            count += names.len();
+            by_slot.push(names);
+        }
+        let (names, keys) = (|| by_slot.iter().flatten(), &mut *self.ctx.keys);
         // The names go into the effect, its record and the log, once their keys are freed.
         self.ctx.reply.quota().take_with(|| {
-            let logged: usize = names.iter().map(|name| 3 * (name.len() + NAME_BYTES)).sum();
-            let entries = names.iter().filter_map(|name| keys.view(name));
+            let logged: usize = names().map(|name| 3 * (name.len() + NAME_BYTES)).sum();
+            let entries = names().filter_map(|name| keys.view(name));
             logged.saturating_sub(entries.map(|entry| commands::mem::usage(entry, 1)).sum())
         })?;
         keys.options.expire = ExpireRule::Ignore;
-        for name in &names {
+        for name in names() {
             keys.remove(name);
             keys.signal(name);
         }
         keys.options.expire = view.options.expire;
-        keys.dirty(names.len() as u64);
+        keys.dirty(count as u64);
         self.ctx.reply.ok();
         let unlink = |names: &[Box<[u8]>]| {
             let mut command = OwnedArgs::from_parts(&["UNLINK"]);
             names.iter().for_each(|name| command.push(name));
             command
         };
-        Ok(Effect::of(names.chunks(UNLINK_KEYS).map(unlink).collect()))
+        // A migration assigns each logged command to one slot.
+        let unlinks = by_slot.iter().flat_map(|names| names.chunks(UNLINK_KEYS)).map(unlink);
+        Ok((Effect::of(unlinks.collect()), slots.start))
     }
 
     /// Fills the page from a place in the slot. Returns the next place, or 0 at the slot's end.

@@ -4,7 +4,7 @@
 //! MULTI, subscriber mode and whatever applies to the next command, because they belong to the router and not to its client.
 
 use super::watch::Watched;
-use super::{any_stripe, wrap};
+use super::{any_stripe, feed, write_place};
 use crate::client::Claim;
 use crate::connection::HoldReason;
 use crate::exec::LOADING;
@@ -13,9 +13,10 @@ use crate::redirect::NOT_MASTER;
 use crate::{Mode, Next, Node, Session, Worker};
 use commands::CommandError;
 use keyspace::{Held, Keys, Obstacle, StripeMask};
-use replay::{Flaw, Resumed};
+use replay::{Flaw, Place, Resumed, Start};
 use resp::{Args, Reply};
 use std::sync::atomic::Ordering::Relaxed;
+use stdx::MonoMs;
 
 const NOT_SYNC: CommandError =
     CommandError::new("ERR Subscribers can be resumed only in a group in sync mode.");
@@ -58,10 +59,6 @@ pub(crate) fn run(
     })
 }
 
-fn new_id(node: &Node) -> u64 {
-    u64::from_str_radix(&node.host.random_hex(15), 16).unwrap_or_default().max(1)
-}
-
 /// Masters of one lineage hold all writes that their predecessors have acknowledged.
 pub(super) fn lineage(
     role::Appointment { ballot: [generation, ..], group, loss_epoch }: role::Appointment,
@@ -87,7 +84,11 @@ impl<'a> Call<'a> {
             }
             3 if args.is(1, "database") => self.about_databases(args),
             3 if args.is(1, "id") => self.keep_id(args.at(2)),
-            3.. if args.is(1, "mark") && args.is(2, "watch") => Ok(self.mark(&args.tail(2))),
+            3.. if args.is(1, "mark")
+                && (args.is(2, "watch") || (args.is(2, "client") && args.is(3, "kill"))) =>
+            {
+                Ok(self.mark(&args.tail(2)))
+            }
             _ if self.node.must_authenticate(self.session) => {
                 Err(CommandError::new("NOAUTH Authentication required."))
             }
@@ -97,8 +98,20 @@ impl<'a> Call<'a> {
             4.. if args.is(1, "watch") => self.watch(&args.tail(2)),
             2 if args.is(1, "invalidate") => self.invalidate(),
             2 if args.is(1, "subscriber") => self.subscriber(),
-            2 if args.is(1, "listen") => self.listen(None),
-            4 if args.is(1, "listen") => self.listen(Some((number(2)?, number(3)?))),
+            2 if args.is(1, "listen") => self.listen(Start::Now),
+            3 if args.is(1, "listen") => self.listen(Start::Since(MonoMs(number(2)?))),
+            4 if args.is(1, "listen") => {
+                self.listen(Start::After(Place { ring: number(2)?, position: number(3)? }))
+            }
+            4.. if args.is(1, "feed") => feed::change(
+                self.node,
+                self.worker,
+                self.session,
+                MonoMs(number(2)?),
+                &args.tail(3),
+                self.reply,
+            )
+            .map(|()| Next::Continue),
             2 if args.is(1, "plain") => self.plain(),
             _ => self.about_databases(args),
         }
@@ -122,18 +135,22 @@ impl<'a> Call<'a> {
 
     /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, the
     /// lineage, and whether the group has flushed its scripts. That last element also shows that the node has MARK, WATCH, ID and INVALIDATE.
+    /// A shard adds its monotonic clock, which shows that it has FEED.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
         let run = run_name(node);
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
-        self.reply.array(6);
+        self.reply.array(6 + usize::from(node.managed.is_on()));
         self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
         self.reply.integer(earlier.is_some_and(|id| node.replay.has_dismissed(node, id)).into());
         self.reply.text(&node.ha.appointment().map(lineage).unwrap_or_default());
         self.reply.integer(node.scripts.was_flushed_in_group().into());
+        if node.managed.is_on() {
+            self.reply.integer(self.worker.now.mono().0 as i64);
+        }
         Ok(Next::Continue)
     }
 
@@ -174,7 +191,7 @@ impl<'a> Call<'a> {
         Ok(Next::Continue)
     }
 
-    /// `MARK WATCH key...` is the client's WATCH. In sync mode it answers a mark for each key.
+    /// `MARK WATCH key...` is the client's WATCH. In sync mode it answers a mark for each key. `MARK CLIENT KILL ...` answers the clients' IDs.
     fn mark(self, watch: &Args<'_>) -> Next {
         self.session.wants_marks = true;
         let next = self.node.handle(self.worker, self.session, watch, self.reply);
@@ -250,7 +267,7 @@ impl<'a> Call<'a> {
     /// `OPEN keep-ms` answers the ID of a new session, which this connection now uses with attempt 0.
     fn open(self, keep_ms: u64) -> Result {
         self.while_serving(Needs::Log, |call| {
-            let (node, id) = (call.node, new_id(call.node));
+            let (node, id) = (call.node, replay::Host::new_id(call.node));
             let limit = call.worker.settings.config.replay_max_sessions as usize;
             let user = call.session.user.name();
             node.replay.open(node, id, user, keep_ms, limit).map_err(CommandError::new)?;
@@ -293,7 +310,7 @@ impl<'a> Call<'a> {
     }
 
     fn keeps_messages(&self) -> bool {
-        self.node.in_sync().is_on() && !self.node.cluster.is_on()
+        self.node.in_sync().is_on() && (!self.node.cluster.is_on() || self.node.managed.is_on())
     }
 
     /// `SUBSCRIBER` withholds logged messages until LISTEN, so that subscriptions can be restored in between.
@@ -306,8 +323,8 @@ impl<'a> Call<'a> {
         Ok(Next::Continue)
     }
 
-    /// `LISTEN [ring position]` sends the messages after that position and all later ones. It answers the ring and its position.
-    fn listen(self, from: Option<(u64, u64)>) -> Result {
+    /// `LISTEN [ring position | time]` sends the messages since then and all later ones. It answers the ring and its position.
+    fn listen(self, start: Start) -> Result {
         let marks = &self.session.info.router;
         if !self.keeps_messages() || !marks.is_subscriber() {
             marks.set_subscriber(false);
@@ -316,20 +333,25 @@ impl<'a> Call<'a> {
         let needs = if self.node.replay.has_ring() { Needs::Reads } else { Needs::Log };
         self.while_serving(needs, |call| {
             let node = call.node;
-            let missed = |number, message: replay::Message<'_>| {
-                let mut frames = Reply::new(call.session.protocol);
-                Event::from(message).encode_for(call.session, &mut frames);
-                if !frames.is_empty() {
-                    call.reply.buffer_mut().extend(wrap(number, frames.bytes()));
+            let encode = |message: replay::Message<'_>, time| {
+                let (event, mut frames) = (Event::from(message), Reply::new(call.session.protocol));
+                match node.managed.is_on() {
+                    true => call.session.feed.encode(&event, time, &mut frames),
+                    false => event.encode_for(call.session, &mut frames),
                 }
+                frames.into_bytes()
             };
-            let (ring, position) = node
-                .replay
-                .listen(node, call.session.info.clone(), from, || new_id(node), missed)
-                .ok_or(CommandError::new("GAP The missed messages are no longer kept."))?;
-            call.reply.array(2);
-            call.reply.integer(ring as i64);
-            call.reply.integer(position as i64);
+            let place = node.replay.listen(
+                node,
+                call.session.info.clone(),
+                start,
+                encode,
+                call.reply.buffer_mut(),
+            );
+            write_place(
+                call.reply,
+                place.ok_or(CommandError::new("GAP The missed messages are no longer kept."))?,
+            );
             Ok(())
         })
     }

@@ -34,6 +34,22 @@ impl Host for Node {
         self.in_sync().is_on()
     }
 
+    fn is_shard(&self) -> bool {
+        self.managed.is_on()
+    }
+
+    fn has_slots(&self) -> bool {
+        self.cluster.has_slots()
+    }
+
+    fn now(&self) -> stdx::MonoMs {
+        Node::now(self).mono()
+    }
+
+    fn new_id(&self) -> u64 {
+        u64::from_str_radix(&self.host.random_hex(15), 16).unwrap_or_default().max(1)
+    }
+
     fn is_serving(&self) -> bool {
         !self.ha.is_replica() && self.ha.sync_allows_writes()
     }
@@ -63,7 +79,8 @@ impl Host for Node {
 
     fn deliver(&self, position: u64, message: replay::Message<'_>) {
         let audience = Audience::Numbered(position);
-        self.pubsub.publish_to(self, audience, &message.into(), 0, &mut Vec::new());
+        let table = if self.managed.is_on() { &self.feeds } else { &self.pubsub };
+        table.publish_to(self, audience, &message.into(), 0, &mut Vec::new());
     }
 
     fn push(&self, client: &dyn Client, bytes: Vec<u8>) {
@@ -89,7 +106,7 @@ impl Client for ClientInfo {
     }
 
     fn is_subscribed(&self) -> bool {
-        ClientInfo::is_subscribed(self)
+        ClientInfo::is_subscribed(self) || self.numbered.has_events()
     }
 
     fn is_killed(&self) -> bool {

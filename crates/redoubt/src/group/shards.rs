@@ -20,7 +20,9 @@ pub fn columns<'a>(machines: impl Iterator<Item = &'a Machine>) -> impl Iterator
     rows.extend(machines.map(|it| {
         (
             it.shard().map_or("-".into(), |it| it.to_string()),
-            topology::printable(it.zone().unwrap_or("-")),
+            topology::printable(
+                it.zone().or(it.place.as_ref().and_then(|it| it.host.as_deref())).unwrap_or("-"),
+            ),
         )
     }));
     let width = rows.iter().map(|row| row.1.chars().count()).max().unwrap_or(0);

@@ -23,7 +23,7 @@ pub fn to_each<T: AsRef<[u8]>>(scope: Scope<'_>, words: &[T]) -> Vec<Part> {
 }
 
 /// To each master that is not reported down, that of the selected database first.
-fn to_live(scope: Scope<'_>, words: &[&[u8]]) -> Vec<Part> {
+pub fn to_live(scope: Scope<'_>, words: &[&[u8]]) -> Vec<Part> {
     let topology = scope.topology;
     let own = scope.database.slot().and_then(|slot| topology.owner(slot));
     let mut live: Vec<_> = topology.masters().iter().filter(|it| !topology.is_down(it.1)).collect();
@@ -117,10 +117,9 @@ pub fn without_help(scope: Scope<'_>, name: &str) -> Plan {
             parts.extend(database.slot().map(|slot| keys_in_slot(slot, PAGE)));
             Plan { parts, merge: Merge::RandomKey }
         }
-        // A real FLUSHDB would empty all databases. This one gets a syntax error if the user may run it.
-        _ => Plan {
-            parts: to_each(scope, &["FLUSHDB", "permission", "check"]),
-            merge: Merge::MayFlush,
-        },
+        // A real FLUSHDB would empty all databases.
+        _ => {
+            Plan { parts: to_each(scope, &commands::numbered::FLUSH_PROBE), merge: Merge::MayFlush }
+        }
     }
 }

@@ -3,7 +3,7 @@
 use super::scan::{Purpose, Scan};
 use super::sweep::{Goal, Sweeper};
 use super::transaction::{self, Placement};
-use super::{Part, Plan, SKIPPED, SYNTAX, Scope, UNCONFINED, global, info};
+use super::{Part, Plan, SKIPPED, SYNTAX, Scope, UNCONFINED, admin, global, info};
 use crate::frame::{self, map_strings};
 use commands::numbered::KeyNames;
 use keyspace::Database;
@@ -55,11 +55,16 @@ pub enum Merge {
     },
     Hello,
     Transaction(Vec<Placement>),
+    /// The other shards' part of the INFO commands in a transaction.
+    InfoInTransaction(transaction::Infos),
+    Admin(admin::Merger),
 }
 
 pub enum Merged {
     Reply(Vec<u8>),
     Continue(Plan),
+    /// The command has ended with this reply, and a plan that only reads makes the client's.
+    Amend(Vec<u8>, Plan),
     /// No reply would be truthful.
     Unknown,
 }
@@ -78,6 +83,9 @@ impl Merge {
         is_write: bool,
         random: u64,
     ) -> Merged {
+        if let Merge::InfoInTransaction(infos) = &self {
+            return infos.merge(scope, &replies).map_or(Merged::Unknown, Merged::Reply);
+        }
         let skipped = replies.extract_if(1.., |reply| reply == SKIPPED).count();
         if let Merge::Info { missing } = &mut self {
             *missing += skipped;
@@ -124,7 +132,14 @@ impl Merge {
             }
             Merge::Transaction(placements) => {
                 let reply = transaction::merge(scope, &placements, &replies);
-                return reply.map_or(Merged::Unknown, Merged::Reply);
+                return reply.map_or(Merged::Unknown, |reply| {
+                    transaction::add_infos(scope, placements, reply)
+                });
+            }
+            Merge::Admin(ref merger)
+                if merger.skips_errors() && !replies.iter().all(|it| frame::is_error(it)) =>
+            {
+                replies.retain(|it| !frame::is_error(it))
             }
             Merge::MayFlush => {
                 replies.retain(|reply| frame::error(reply) != Some(SYNTAX.as_bytes()))
@@ -164,6 +179,7 @@ impl Merge {
             | Merge::SelectByPatterns(_)
             | Merge::Kill
             | Merge::Sweep(_)
+            | Merge::InfoInTransaction(_)
             | Merge::Transaction(_) => out = replies.swap_remove(0),
             Merge::Strip(names) => names.strip(database, &replies[0], &mut out),
             Merge::Confined(_) => KeyNames::Shallow.strip(database, &replies[0], &mut out),
@@ -187,6 +203,7 @@ impl Merge {
                 values.iter().for_each(|value| out.extend_from_slice(value));
             }
             Merge::Union => out = frame::command(strings().collect::<BTreeSet<_>>()),
+            Merge::Admin(merger) => out = merger.merge(&replies)?,
             Merge::Concat => out = replies.concat(),
             Merge::Keys => out = frame::command(keys().collect::<BTreeSet<_>>()),
             Merge::IfShared(_, name) => {
@@ -225,16 +242,7 @@ impl Merge {
                 return scan(Purpose::Flush { has_deleted: true }, *cursor);
             }
             Merge::Info { missing } => {
-                // A verbatim string starts with its format.
-                let format: &[u8] = if replies[0].starts_with(b"=") { b"txt:" } else { b"" };
-                let text = |reply| {
-                    Some(String::from_utf8_lossy(frame::string(reply)?.strip_prefix(format)?))
-                };
-                let texts: Vec<_> =
-                    replies.iter().map(|reply| text(reply)).collect::<Option<_>>()?;
-                let text = info::merge(&texts, *missing, database.number());
-                resp::push_bulk(&mut out, &[format, text.as_bytes()].concat());
-                out[0] = replies[0][0];
+                out = map_texts(&replies, |texts| info::merge(texts, *missing, database.number()))?
             }
             Merge::Hello => {
                 map_strings(&replies[0], &mut out, |text| {
@@ -251,7 +259,26 @@ pub fn partial(error: &[u8]) -> Vec<u8> {
     frame::error_reply([b"PARTIAL The command was executed only in part: ", error].concat())
 }
 
-fn integer(value: i64) -> Vec<u8> {
+/// Makes one string from the texts of several, of the same type as the first.
+pub fn map_texts(
+    replies: &[impl AsRef<[u8]>],
+    merge: impl FnOnce(&[std::borrow::Cow<'_, str>]) -> String,
+) -> Option<Vec<u8>> {
+    let (mark, mut out) = (*replies.first()?.as_ref().first()?, Vec::new());
+    // A verbatim string starts with its format.
+    let format: &[u8] = if mark == b'=' { b"txt:" } else { b"" };
+    let texts = replies
+        .iter()
+        .map(|it| Some(String::from_utf8_lossy(frame::string(it.as_ref())?.strip_prefix(format)?)));
+    resp::push_bulk(
+        &mut out,
+        &[format, merge(&texts.collect::<Option<Vec<_>>>()?).as_bytes()].concat(),
+    );
+    out[0] = mark;
+    Some(out)
+}
+
+pub fn integer(value: i64) -> Vec<u8> {
     format!(":{value}\r\n").into_bytes()
 }
 

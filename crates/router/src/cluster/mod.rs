@@ -3,6 +3,7 @@
 //! Parts are addressed by slot, never by node, so that they follow a failover while they wait.
 //! `docs/internals/databases.md` describes what the nodes do for the router's databases.
 
+pub mod admin;
 mod global;
 pub mod guard;
 mod info;
@@ -47,6 +48,8 @@ pub struct Scope<'a> {
     pub databases: u16,
     pub protocol: Protocol,
     pub allows_unconfined_scripts: bool,
+    /// The nodes are those of `redoubt node --shards`.
+    pub has_shards: bool,
 }
 
 /// Commands for one node.
@@ -148,6 +151,10 @@ pub fn route(scope: Scope<'_>, command: &Command, args: &Args<'_>) -> Result<Rou
             let is_confined = !scope.allows_unconfined_scripts;
             let names = if is_confined { KeyNames::None } else { KeyNames::Anywhere };
             return Ok(Route::Renamed(Part::pinned(database, command, args, is_confined), names));
+        }
+        // One ring orders a database's messages. Slot 0 never moves.
+        _ if scope.has_shards && command.publishes() => {
+            return Ok(Route::Unchanged(database.slot().or(Some(0))));
         }
         _ if spec.name == "spublish" => return Ok(Route::Unchanged(Some(key_hash_slot(&args[1])))),
         _ if is_pinned && !spec.keys.is_empty() => {

@@ -1,7 +1,7 @@
 //! Transactions on a cluster. The router queues the commands itself, since their node is known only at EXEC.
 
-use super::merge::{Merge, fold, partial};
-use super::{CROSSSLOT, Part, Plan, Route, Scope, route, unsupported};
+use super::merge::{Merge, Merged, fold, map_texts, partial};
+use super::{CROSSSLOT, Part, Plan, Route, Scope, global, info, route, unsupported};
 use crate::command::{Command, Kind};
 use crate::frame;
 use commands::numbered::{KeyNames, is_about_database};
@@ -18,18 +18,30 @@ pub struct Placement {
     /// Indices of the plan's parts; the result is the next one of each.
     parts: Vec<usize>,
     names: KeyNames,
+    /// For INFO, the same question to the other shards, and the number of those that are down.
+    info: Option<(Vec<Part>, usize)>,
 }
 
 /// Refuses a command that cannot be part of a transaction.
-pub fn check(database: Database, command: &Command) -> Result<(), String> {
+pub fn check(scope: Scope<'_>, command: &Command) -> Result<(), String> {
     match command.kind {
-        _ if database != Database::Spread && is_about_database(&command.spec) => Ok(()),
+        Kind::Global | Kind::Wait
+            if scope.has_shards && topology::sharded::may_be_queued(command.spec.name) =>
+        {
+            Ok(())
+        }
+        _ if scope.database != Database::Spread && is_about_database(&command.spec) => Ok(()),
         Kind::Plain | Kind::Script | Kind::Unknown | Kind::Unwatch => Ok(()),
         _ => {
             let name = command.spec.name.to_uppercase().replace('|', " ");
             Err(unsupported(&format!("{name} inside MULTI")))
         }
     }
+}
+
+/// Whether a command runs wherever its transaction's keys are, and without any on the shard of its database.
+fn follows_database(scope: Scope<'_>, command: &Command) -> bool {
+    scope.has_shards && (command.publishes() || command.spec.name == "info")
 }
 
 fn pieces(
@@ -40,6 +52,9 @@ fn pieces(
     if is_about_database(&command.spec) {
         let part = Part::pinned(scope.database, command, args, true);
         return Ok((vec![part], KeyNames::of(&command.spec)));
+    }
+    if follows_database(scope, command) {
+        return Ok((vec![Part::new(None, args.iter())], KeyNames::None));
     }
     Ok(match route(scope, command, args)? {
         Route::Unchanged(slot) => (vec![Part::new(slot, args.iter())], KeyNames::None),
@@ -67,7 +82,8 @@ pub fn plan(
     }
     let mut parts: Vec<_> = slots.iter().map(|slot| Part::new(Some(*slot), ["MULTI"])).collect();
     if parts.is_empty() {
-        parts.push(Part::new(None, ["MULTI"]));
+        let needs_shard = queued.iter().any(|it| follows_database(scope, it.0));
+        parts.push(Part::new(needs_shard.then(|| scope.database.slot().unwrap_or(0)), ["MULTI"]));
     }
     let index_of: BTreeMap<u16, usize> = slots.into_iter().zip(0..).collect();
     let append = |part: &mut Part, bytes: Vec<u8>| {
@@ -75,8 +91,10 @@ pub fn plan(
         part.replies += 1;
     };
     let mut placements = Vec::new();
-    for (pieces, names) in commands {
-        let mut placement = Placement { parts: Vec::new(), names };
+    for ((pieces, names), (command, args)) in commands.into_iter().zip(queued) {
+        let info = (command.spec.name == "info")
+            .then(|| ask_others(scope, parts[0].slot, &args.as_args()));
+        let mut placement = Placement { parts: Vec::new(), names, info };
         for piece in pieces {
             let index = piece.slot.map_or(0, |slot| index_of[&slot]);
             parts[index].needs_help |= piece.needs_help;
@@ -133,4 +151,69 @@ pub fn merge(scope: Scope<'_>, placements: &[Placement], replies: &[Vec<u8>]) ->
         }
     }
     Some(out)
+}
+
+fn ask_others(scope: Scope<'_>, own: Option<u16>, args: &Args<'_>) -> (Vec<Part>, usize) {
+    if !info::adds_up(args) {
+        return (Vec::new(), 0);
+    }
+    let owner = |slot: Option<u16>| scope.topology.owner(slot?);
+    let all = global::to_live(scope, &Vec::from_iter(args.iter())).into_iter();
+    let others = Vec::from_iter(
+        all.filter(|it| owner(it.slot) != owner(own)).map(|it| Part { is_optional: true, ..it }),
+    );
+    let down = scope.topology.masters().len().saturating_sub(others.len() + 1);
+    (others, down)
+}
+
+/// The reply to an EXEC whose INFO commands describe only its own shard so far.
+pub struct Infos {
+    reply: Vec<u8>,
+    /// For each element that is an INFO, how many other shards are asked, and how many are down.
+    others: Vec<Option<(usize, usize)>>,
+}
+
+/// Completes the INFO commands in the reply to EXEC. The other shards are asked after the transaction.
+pub fn add_infos(scope: Scope<'_>, placements: Vec<Placement>, reply: Vec<u8>) -> Merged {
+    if placements.iter().all(|it| it.info.is_none()) || frame::elements(&reply).next().is_none() {
+        return Merged::Reply(reply);
+    }
+    let others = placements
+        .iter()
+        .map(|it| it.info.as_ref().map(|(parts, down)| (parts.len(), *down)))
+        .collect();
+    let (infos, parts) = (
+        Infos { reply, others },
+        Vec::from_iter(placements.into_iter().filter_map(|it| it.info).flat_map(|it| it.0)),
+    );
+    match parts.is_empty() {
+        true => infos.merge(scope, &[]).map_or(Merged::Unknown, Merged::Reply),
+        false => Merged::Amend(
+            infos.reply.clone(),
+            Plan { parts, merge: Merge::InfoInTransaction(infos) },
+        ),
+    }
+}
+
+impl Infos {
+    /// The transaction has run, so a shard that fails only counts as missing.
+    pub fn merge(&self, scope: Scope<'_>, mut replies: &[Vec<u8>]) -> Option<Vec<u8>> {
+        let mut out = Vec::new();
+        resp::push_array_len(&mut out, self.others.len());
+        for (element, others) in frame::elements(&self.reply).zip(&self.others) {
+            let merged = others.and_then(|(asked, down)| {
+                let answers = replies
+                    .split_off(..asked)?
+                    .iter()
+                    .map(Vec::as_slice)
+                    .filter(|it| !frame::is_error(it));
+                let all = Vec::from_iter([element].into_iter().chain(answers));
+                map_texts(&all, |texts| {
+                    info::merge(texts, down + asked + 1 - all.len(), scope.database.number())
+                })
+            });
+            out.extend_from_slice(merged.as_deref().unwrap_or(element));
+        }
+        replies.is_empty().then_some(out)
+    }
 }

@@ -46,6 +46,18 @@ impl Session {
                 self.enqueue(traits, plan, completion.change);
                 return self.queue.seal();
             }
+            Merged::Amend(reply, plan) => {
+                if let Some((command, args)) = completion.change {
+                    self.change_state(cx, command, args, &reply);
+                }
+                self.queue.carry(reply.len());
+                self.enqueue(
+                    Traits { kind: Kind::Global, is_silent: traits.is_silent, ..Traits::LOCAL },
+                    plan,
+                    None,
+                );
+                return self.queue.seal();
+            }
             Merged::Unknown => return self.disconnect("a node's replies do not fit its command"),
         };
         if let Some((command, args)) = completion.change {
@@ -58,6 +70,7 @@ impl Session {
             let names = self.events.concerned_by(traits.kind, &args.as_args());
             self.change_state(cx, command, args, &reply);
             self.forget_events(names);
+            self.settle_feeds(cx, traits.kind);
         }
         if !traits.is_silent {
             self.output.extend(&reply);

@@ -77,14 +77,17 @@ impl Events {
 impl Session {
     /// A SUBSCRIBE or PSUBSCRIBE enters the queue.
     pub(super) fn subscribe_to_events(&mut self, topic: Topic, args: &Args<'_>) {
-        for name in args.tail(1).iter().filter(|name| may_be_notified(topic, name)) {
-            let name = (topic, name.to_vec());
-            if !self.events.names.contains(&name) {
-                self.links.iter_mut().for_each(|link| link.send_events(&name, true));
-                self.events.names.insert(name);
-                self.events.is_pending = true;
-            }
+        for name in args.tail(1).iter() {
+            self.events.is_pending |= !self.feeds.is_on && self.add_event_name(topic, name);
         }
+    }
+
+    /// False if no link needs to be told.
+    pub(super) fn add_event_name(&mut self, topic: Topic, name: &[u8]) -> bool {
+        let name = (topic, name.to_vec());
+        let is_new = may_be_notified(topic, &name.1) && self.events.names.insert(name.clone());
+        self.links.iter_mut().filter(|_| is_new).for_each(|link| link.send_events(&name, true));
+        is_new
     }
 
     /// Whether that SUBSCRIBE may be sent: no event after its confirmation will be missed.
@@ -118,15 +121,15 @@ impl Session {
 
     /// Takes a push with the messages of one event.
     pub(super) fn on_event(&mut self, push: &[u8]) {
-        let messages = frame::elements(push).nth(1).and_then(frame::string).unwrap_or_default();
+        self.push_messages(
+            frame::elements(push).nth(1).and_then(frame::string).unwrap_or_default(),
+        );
+    }
+
+    /// Passes on those of these messages that the client subscribes to.
+    pub(super) fn push_messages(&mut self, messages: &[u8]) {
         for message in frame::frames(messages) {
-            let mut words = frame::elements(message).filter_map(frame::string);
-            let topic =
-                if words.next() == Some(b"pmessage") { Topic::Pattern } else { Topic::Channel };
-            if words
-                .next()
-                .is_some_and(|name| self.state.subscriptions.of(topic).contains_key(name))
-            {
+            if self.state.subscriptions.wants(message) {
                 let mark = if self.state.protocol == Protocol::Resp3 { b">" } else { b"*" };
                 self.push(&[&mark[..], &message[1..]].concat());
             }

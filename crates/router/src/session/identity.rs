@@ -1,4 +1,4 @@
-//! Keeps a client's ID in a sync group, and its cache valid while links come and go.
+//! Keeps a client's ID in a sync group, the same on all its shards, and its cache valid while links come and go.
 //!
 //! Invariant: once invalidations may have been missed, the cache is flushed after they flow again, or its connection closes. With
 //! REDIRECT the two connections may be on different routers, so each asks the node for that flush when it is restored.
@@ -34,10 +34,14 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub fn note_offer(&mut self, cx: &Context, offer: &Offer) {
-        if offer.keeps_state && offer.is_sync && !cx.settings.is_cluster {
-            self.connection.get_or_insert_with(|| offer.connection.clone());
-        }
+    /// False if the link has another ID than its client, because it was opened beside the first one.
+    pub fn note_offer(&mut self, cx: &Context, offer: &Offer, has_claimed: bool) -> bool {
+        let keeps_id = offer.keeps_state
+            && offer.is_sync
+            && (!cx.settings.is_cluster || cx.settings.spread.is_some());
+        !keeps_id
+            || *self.connection.get_or_insert_with(|| offer.connection.clone()) == offer.connection
+            || has_claimed
     }
 }
 
@@ -88,6 +92,7 @@ impl Session {
         if let Some(connection) = &self.identity.connection {
             let claim = frame::command([&b"ROUTER"[..], b"ID", connection]);
             self.links[at].send_setup(Setup::Replay(Step::Id), &claim);
+            self.links[at].has_claimed_id = true;
         }
     }
 

@@ -132,6 +132,9 @@ impl Session {
         if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
             return false;
         }
+        if cx.settings.spread.is_some() && !self.prepare_feeds(cx, command, &args) {
+            return false;
+        }
         if matches!(command.kind, Kind::Script | Kind::Global) {
             let Some(changes) = self.prepare_scripts(cx, command, &args) else { return false };
             call.changes_scripts = changes;
@@ -145,7 +148,7 @@ impl Session {
         }
         if let Some(transaction) = &mut self.state.transaction {
             transaction.has_write |= command.is_write();
-            transaction.publishes |= publishes(command);
+            transaction.publishes |= command.publishes();
             transaction.runs_script |= command.kind == Kind::Script;
             transaction.is_unlogged |= command.is_unlogged();
         }
@@ -182,7 +185,7 @@ impl Session {
             _ => Traits {
                 is_write: command.is_write(),
                 may_block: command.may_block(args),
-                publishes: publishes(command),
+                publishes: command.publishes(),
                 runs_script: command.kind == Kind::Script,
                 is_unlogged: command.is_unlogged(),
                 uses_database: command.uses_database(),
@@ -318,8 +321,4 @@ fn changes_users(args: &Args<'_>) -> bool {
 fn names_a_sentinel(args: &Args<'_>) -> bool {
     let name = args.get(2).filter(|_| args.is(1, "setname")).unwrap_or_default();
     name.starts_with(b"sentinel-") && (name.ends_with(b"-cmd") || name.ends_with(b"-pubsub"))
-}
-
-fn publishes(command: &Command) -> bool {
-    matches!(command.spec.name, "publish" | "spublish")
 }

@@ -37,6 +37,9 @@ pub enum Step {
     Reclaim,
     Resume,
     Listen,
+    /// LISTEN on a shard.
+    Follow,
+    Feed,
     Watch,
     Id,
     /// Makes WAIT count the earlier writes to this slot's shard.
@@ -58,6 +61,8 @@ pub struct Offer {
     pub keeps_state: bool,
     /// Its script cache has followed the group's since a SCRIPT FLUSH.
     pub has_flushed_scripts: bool,
+    /// From a shard that keeps messages: its clock, and the router's when that reading arrived.
+    pub clock: Option<(u64, MonoMs)>,
     /// When the link may next ask for the offer or for a session.
     ask_at: MonoMs,
     /// A pooled session was unknown, so the others may be too.
@@ -316,6 +321,8 @@ impl Session {
             Step::Watch => self.on_watch_restored(cx, at, refusal.is_some(), reply),
             Step::Id => self.on_id(cx, reply),
             Step::Listen => return self.on_listen(cx, at, refusal.is_some(), reply),
+            Step::Follow => return self.on_follow(cx, at, reply),
+            Step::Feed => return self.on_feed_changed(at, reply),
             Step::Inherit(_) if refusal.is_some() || reply.starts_with(b"-BUSY ") => {
                 self.backoff.fail(cx.now)
             }
@@ -341,6 +348,10 @@ impl Session {
         let flushed = frame::elements(reply).nth(5).and_then(frame::integer);
         let mut offer = Offer {
             keeps_state: flushed.is_some(),
+            clock: frame::elements(reply)
+                .nth(6)
+                .and_then(frame::integer)
+                .map(|ms| (ms.unsigned_abs(), cx.now)),
             has_flushed_scripts: is_sync && flushed == Some(1),
             is_sync,
             shard: text(shard),
@@ -353,7 +364,9 @@ impl Session {
         if !offer.allows(cx.settings.replay) {
             offer.ask_at = cx.now + RETRY_MS;
         }
-        self.identity.note_offer(cx, &offer);
+        if !self.identity.note_offer(cx, &offer, link.has_claimed_id) {
+            link.retire(cx);
+        }
         if offer.has_flushed_scripts {
             link.gate.cancel(Setup::LoggedScript);
         }

@@ -88,6 +88,10 @@ pub struct Link {
     pub(super) needs_header: bool,
     /// It has asked for messages with their positions.
     pub(super) is_subscriber: bool,
+    pub(super) listening: super::feeds::Listening,
+    pub(super) has_claimed_id: bool,
+    /// The number of the last request that it has carried.
+    pub(super) last_request: usize,
     /// What a cluster node was last told, and whether it understands that.
     pub(super) database: Database,
     /// Its number, or `None` if the node has to be told again.
@@ -198,6 +202,9 @@ impl Session {
             lease: None,
             needs_header: true,
             is_subscriber: false,
+            listening: Default::default(),
+            has_claimed_id: false,
+            last_request: 0,
             database: self.database(cx),
             database_number: None,
             knows_databases: false,
@@ -266,6 +273,8 @@ impl Session {
             let (is_master, is_down) =
                 (cx.topology.is_master(link.node), cx.topology.is_down(link.node));
             match link.health {
+                // A shard that has given its last slot away may still owe messages.
+                Health::Serving if !is_down && self.feeds.needs(link) && link.is_idle() => {}
                 _ if !is_master && (link.was_master || is_down) => link.retire(cx),
                 _ if is_down && cx.settings.is_cluster && link.is_idle() => link.retire(cx),
                 Health::Serving if is_down => {
@@ -284,7 +293,7 @@ impl Session {
             if cx.settings.is_cluster {
                 // The new owner of a slot does not know who has cached its keys.
                 self.invalidate_cache();
-                if cx.failover_at == Some(cx.now) {
+                if cx.failover_at == Some(cx.now) && !self.feeds.is_on {
                     self.note_lost_publisher(cx);
                 } else if !self.events.is_empty()
                     && cx
@@ -321,6 +330,9 @@ impl Session {
         // A cluster node's idle timeout says nothing about a client that is busy on other shards.
         let is_in_use = !cx.settings.is_cluster
             || !link.is_idle()
+            || self.feeds.needs(link)
+            || (cx.settings.spread.is_some()
+                && self.links.iter().all(|it| it.last_request <= link.last_request))
             || !self.state.subscriptions.on(Some(link.node)).is_empty();
         let mut closed_by = (link.health == Health::Serving && is_in_use).then_some(link.node);
         if let Some(offer) = &link.offer

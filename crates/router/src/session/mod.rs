@@ -24,6 +24,7 @@ mod deliver;
 mod drain;
 mod ending;
 mod events;
+mod feeds;
 mod identity;
 mod intake;
 mod invariants;
@@ -184,6 +185,7 @@ pub struct Session {
     /// Present while its subscriptions can be resumed.
     place: Option<subscriber::Place>,
     events: events::Events,
+    feeds: feeds::Feeds,
     blocking: blocking::Blocking,
     scripts: scripts::Used,
     identity: identity::Identity,
@@ -213,6 +215,7 @@ impl Session {
             self.recover(cx);
             self.deliver(cx);
             self.refuse_suspects(cx);
+            self.tend_feeds(cx);
             self.take_requests(cx);
             self.restore(cx);
             self.restore_watch(cx);
@@ -268,7 +271,7 @@ impl Session {
 
     fn reply_bytes(&self) -> usize {
         let unparsed: usize = self.links.iter().map(|link| link.input.len()).sum();
-        self.output.len() + self.queue.reply_bytes() + unparsed
+        self.output.len() + self.queue.reply_bytes() + unparsed + self.feeds.bytes()
     }
 
     /// Bytes of requests and replies that may not have arrived whole.
@@ -386,6 +389,7 @@ impl Session {
             databases: cx.settings.databases,
             protocol: self.state.protocol,
             allows_unconfined_scripts: cx.settings.allows_unconfined_scripts,
+            has_shards: cx.settings.spread.is_some(),
         }
     }
 }

@@ -124,7 +124,7 @@ impl Session {
 
     fn on_frame(&mut self, cx: &Context, at: usize, frame: &[u8]) {
         if let Some(word) = self.push_kind(at, frame) {
-            return self.on_push(cx, word, frame);
+            return self.on_push(cx, at, word, frame);
         }
         let link = &mut self.links[at];
         match link.expected.pop_front() {
@@ -165,8 +165,9 @@ impl Session {
         (is_push && confirmation.map(str::as_bytes) != Some(word)).then_some(word)
     }
 
-    fn on_push(&mut self, cx: &Context, word: &[u8], frame: &[u8]) {
+    fn on_push(&mut self, cx: &Context, at: usize, word: &[u8], frame: &[u8]) {
         match word {
+            b"position" if cx.settings.is_cluster => self.on_feed(at, frame),
             b"position" => self.on_position(frame),
             b"event" if cx.settings.is_cluster => self.on_event(frame),
             b"invalidate" if cx.settings.is_cluster => {
@@ -181,7 +182,9 @@ impl Session {
                 if self.state.subscriptions.of(Topic::Shard).contains_key(name) {
                     self.state.subscriptions.insert(Topic::Shard, name, None);
                     (self.needs_restore, self.wants_refresh) = (true, true);
-                    self.note_gap(cx);
+                    if !self.feeds.is_on {
+                        self.note_gap(cx);
+                    }
                 }
             }
             _ => self.push(frame),

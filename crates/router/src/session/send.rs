@@ -111,7 +111,7 @@ impl Session {
                         && !is_ordered(self.home)
                 }
                 Some(slot) => {
-                    traits.kind == Kind::Exec
+                    (traits.kind == Kind::Exec || cx.settings.spread.is_some())
                         && traits.publishes
                         && !is_ordered(cx.topology.owner(slot))
                 }
@@ -210,7 +210,7 @@ impl Session {
         let after_failover =
             cx.failover_at.filter(|_| match self.links[at].resumes_subscribers(cx) {
                 true => traits.names_clients,
-                false => traits.publishes,
+                false => traits.publishes || traits.names_clients,
             });
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
         ((self.links[at].is_ready() || self.may_follow_setup(number, at))
@@ -257,6 +257,7 @@ impl Session {
         }
         let sent = Sent { number: link.number(replies, traits.is_write), offset: link.output_end };
         link.write(changed.as_deref().unwrap_or(self.queue.bytes(number)));
+        link.last_request = number;
         link.expected.push_back(Expected::Request { number, frames_left: replies, sent });
         if matches!(traits.kind, Kind::Auth | Kind::Hello)
             && self.state.login.is_none()

@@ -242,6 +242,7 @@ impl Session {
     }
 
     fn resubscribe(&mut self, at: usize, topic: Topic, name: &[u8]) {
+        self.withhold_logged_messages(at);
         let link = &mut self.links[at];
         link.send_setup(
             Setup::Subscribe(topic),

@@ -92,7 +92,7 @@ impl Session {
         let command = cx.topology.guard.as_ref().map(|_| self.queue.bytes(number))?;
         match self.queue[number].traits.kind {
             Kind::Auth | Kind::Hello => translate_login(cx, command),
-            Kind::Global => {
+            Kind::Global if cx.topology.guard.as_ref()?.hides_scripts => {
                 let (mut words, scripts) = (words(command), lock(&cx.common.scripts));
                 let [first, second, hashes @ ..] = &mut words[..] else { return None };
                 let asks =

@@ -85,6 +85,17 @@ impl Subscriptions {
         &self.topics[topic as usize]
     }
 
+    /// Whether an encoded message is for one of them.
+    pub fn wants(&self, message: &[u8]) -> bool {
+        let mut words = frame::elements(message).filter_map(frame::string);
+        let topic = match words.next() {
+            Some(b"pmessage") => Topic::Pattern,
+            Some(b"smessage") => Topic::Shard,
+            _ => Topic::Channel,
+        };
+        words.next().is_some_and(|name| self.of(topic).contains_key(name))
+    }
+
     pub fn insert(&mut self, topic: Topic, name: &[u8], node: Option<SocketAddr>) {
         if self.topics[topic as usize].insert(name.to_vec(), node).is_none() {
             self.bytes += name.len() + ENTRY_BYTES;

@@ -47,6 +47,7 @@ impl Session {
 
     /// A SUBSCRIBE is about to be sent.
     pub(super) fn before_subscribing(&mut self, cx: &Context, at: usize) {
+        self.withhold_logged_messages(at);
         let link = &self.links[at];
         if link.resumes_subscribers(cx)
             && !link.is_subscriber
@@ -116,7 +117,7 @@ impl Session {
         let can_resume = self.place.is_some() || self.moves_without_gap(cx);
         if self.state.subscriptions.is_empty() {
             self.place = None;
-        } else if !lost.is_empty() && (!can_resume || misses_events()) {
+        } else if !lost.is_empty() && !self.feeds.is_on && (!can_resume || misses_events()) {
             self.note_gap(cx);
         }
     }

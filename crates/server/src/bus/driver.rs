@@ -334,9 +334,8 @@ impl Driver {
             Output::Close { conn } => self.close(conn.0),
             Output::Persist { token, text, .. } => self.disk.write(token, text.into_bytes()),
             Output::Log { level, line } => crate::log::write(log_level(level), &line),
-            Output::Deliver { sharded, channel, message } => {
-                let mut own = Vec::new();
-                node.pubsub().publish(node, sharded, &channel, &message, 0, &mut own);
+            Output::Deliver { sharded, is_logged, channel, message } => {
+                node.pubsub().relay(node, sharded, is_logged, &channel, &message)
             }
             Output::Sync { from, bytes } => node.ha().take_sync_message(from.to_string(), bytes),
             Output::SettingsNotice => node.group_settings().shards().wake(),

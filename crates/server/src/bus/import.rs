@@ -288,6 +288,7 @@ impl<'a> Import<'a> {
         let (last, begun) = self.hold(&particulars)?;
         // Clients wait for the end of this.
         while self.take_log(false)?.offset < last {}
+        self.order_messages()?;
         if self.link.node().in_sync().is_on() {
             self.hand_over_by_record()?
         } else {
@@ -327,6 +328,30 @@ impl<'a> Import<'a> {
                 return Ok(());
             }
         }
+    }
+
+    /// With shards, puts the messages that the slots will cause here after those that they have caused at the source.
+    fn order_messages(&mut self) -> Result<(), String> {
+        let (node, begun) = (self.link.node(), Instant::now());
+        if !node.managed().is_on() {
+            return Ok(());
+        }
+        let answer = match self.link.ask("RING", &[]) {
+            // Release 0.3.0 keeps no messages.
+            Err(why) if why.starts_with("ERR syntax") => return Ok(()),
+            answer => answer?,
+        };
+        let Some(&[Value::Int(ring), Value::Int(position)]) = answer.as_array() else {
+            return Err("no place in the ring of messages".into());
+        };
+        let after = node::replay::Place { ring: ring as u64, position: position as u64 };
+        while position > 0 && !node.replay().log_barrier(node, after) {
+            if begun.elapsed() > REPLICAS {
+                return Err("the target node does not accept writes".into());
+            }
+            sleep(LOOK / 4);
+        }
+        Ok(())
     }
 
     fn claim(&mut self) -> Result<(), String> {

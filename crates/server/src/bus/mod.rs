@@ -64,6 +64,12 @@ impl Bus {
         let port = port(config)?;
         let (file, conf) = NodesFile::open(config.cluster_config_file.as_path())?;
         let listeners = listen::bus(config, port)?;
+        if managed.is_none()
+            && config.group_settings
+            && !(config.tls_cluster && config.tls_auth_clients == config::TlsAuthClients::Yes)
+        {
+            crate::log::write(crate::log::WARNING, config::OPEN_BUS);
+        }
         let mut options = node::cluster_options(config, random_seed(), random_id()?, random_id()?);
         if let Some(managed) = &managed {
             (options.myid, options.shard) = (managed.id, managed.shard);

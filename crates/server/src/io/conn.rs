@@ -203,7 +203,7 @@ impl Conn {
     /// Source: redis 7.0 `timeout.c:clientsCronHandleTimeout`.
     pub fn idle_ms(&mut self, now_ms: u64) -> u64 {
         let session = &self.session;
-        let listens = session.subscriptions() > 0 || session.is_replica || session.is_monitor;
+        let listens = session.listens() || session.is_replica || session.is_monitor;
         if std::mem::take(&mut self.was_served) || listens || (self.is_waiting() && !self.closing) {
             self.served_at = now_ms;
         }

@@ -117,7 +117,12 @@ impl Adapter for Cluster {
             ));
         }
         let zone = self.options.config.availability_zone.to_str().into_owned();
-        Ok(self.options.bus_port().map(|bus_port| Place { zone, bus_port, ..last }))
+        Ok(self.options.bus_port().map(|bus_port| Place {
+            zone,
+            host: self.options.physical_host.clone(),
+            bus_port,
+            ..last
+        }))
     }
 
     fn console_port(&self) -> u16 {
@@ -193,6 +198,12 @@ impl Adapter for Cluster {
         sentinel.node().managed().show(with("group-data-node", show_host_port(&ip, me.data_port)));
         let mut own = with("group-shard", me.shard().unwrap_or_default().to_string());
         own.push((PORT_FIELD, me.sentinel_port.to_string()));
+        own.push((topology::spread::COUNT_FIELD, self.databases.count.to_string()));
+        own.extend(
+            me.zone()
+                .or(self.options.physical_host.as_deref())
+                .map(|zone| ("group-zone", topology::printable(zone))),
+        );
         node.managed().show(own);
     }
 
@@ -202,6 +213,7 @@ impl Adapter for Cluster {
         else {
             return false;
         };
+        let asked_at = node.now().unix().0.unsigned_abs();
         match action {
             ClusterAction::FollowRoster => {
                 self.logins.update(saved);
@@ -224,7 +236,10 @@ impl Adapter for Cluster {
                     log::warning("Taking over, because no replica reaches the master's data port.")
                 })
                 .is_ok(),
-            ClusterAction::Obey(order) => obey(node, order)
+            ClusterAction::Obey(order) => obey(node, order).inspect(|()| if let Order::Adopt(slots) = order {
+    let advice = group::ops::restore_advice(slots, asked_at);
+    log::warning(&format!("This shard takes over the slots of a lost shard, without their keys. {advice}"));
+})
                 .inspect_err(|why| log::warning(&format!("An operator's order was refused: {why}")))
                 .is_ok(),
         }

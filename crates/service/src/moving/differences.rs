@@ -114,13 +114,13 @@ impl Memory {
         is_above(self.own) && !is_above(self.source)
     }
 
-    /// Why the group would refuse writes that the source accepts.
-    pub fn obstacle(&self) -> Option<String> {
-        (self.policy == MaxmemoryPolicy::Noeviction && self.is_worse_at(100))
-            .then(|| format!("It would refuse writes with OOM. {} {REMEDY}", self.describe()))
-    }
-
     pub fn warning(&self) -> Option<String> {
+        if self.policy == MaxmemoryPolicy::Noeviction && self.is_worse_at(100) {
+            return Some(format!(
+                "After the cutover, the group WILL REFUSE WRITES with OOM. {} {REMEDY}",
+                self.describe()
+            ));
+        }
         (self.is_worse_at(90) || self.is_worse_at(100)).then(|| format!("The data is closer to maxmemory on the machines than on the source, so the group will evict keys or refuse writes sooner. {REMEDY}"))
     }
 }

@@ -326,7 +326,7 @@ impl Follower {
         self.is_routing = (self.route == Route::Source && has_source) || self.is_urgent(now);
         let obstacle = (self.route != Route::Group).then(|| self.obstacle()).flatten();
         self.is_in_step = obstacle.is_none();
-        self.progress.obstacle = obstacle.or_else(|| self.memory()?.obstacle());
+        self.progress.obstacle = obstacle;
         self.progress.history = position_of(self.node()).replid;
         let (Progress { is_complete, has_arrived, obstacle, .. }, health) =
             (&self.progress, formation.health());
@@ -372,7 +372,12 @@ impl Follower {
             }
             Password::Unknown => self.access.login.clone(),
         };
-        Guard { needs_login: is_guarded && own.is_some(), own, stand_in }
+        Guard {
+            needs_login: is_guarded && own.is_some(),
+            own,
+            stand_in,
+            hides_scripts: self.options.hides_source_scripts,
+        }
     }
 
     fn detour(&self, formation: &Formation) -> Detour {

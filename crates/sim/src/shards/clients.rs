@@ -15,7 +15,7 @@ use stdx::Prng;
 const KEYS: [&[&str]; 3] = [&["a", "b", "c", "d"], &["e", "f", "g"], &["h"]];
 const TIMEOUT_MS: u64 = 8000;
 
-fn connect(addr: SocketAddr, database: usize) -> Option<Connection> {
+pub(super) fn connect(addr: SocketAddr, database: usize) -> Option<Connection> {
     let mut connection = Connection::open(addr, 500).ok()?;
     connection.set_timeout(TIMEOUT_MS).ok()?;
     let mut succeeds =

@@ -52,6 +52,7 @@ impl Scene {
     }
 
     fn crash(&mut self, host: HostId) {
+        self.disturbed.push(host);
         if self.world.prng.chance(50) { self.world.kill(host) } else { self.world.power_off(host) }
     }
 
@@ -64,6 +65,7 @@ impl Scene {
     }
 
     fn wait_for_exit(&mut self, hosts: &[HostId]) -> Result<(), String> {
+        self.disturbed.extend(hosts);
         self.wait("the machines have exited", |world| {
             hosts.iter().all(|host| !world.sim.is_alive(*host))
         })
@@ -81,6 +83,7 @@ impl Scene {
             }),
         };
         let others: Vec<HostId> = self.all().into_iter().filter(|other| *other != host).collect();
+        self.disturbed.push(host);
         match self.world.prng.below(7) {
             0 => self.world.stall(host),
             1 => self.world.partition(&[host], &others),

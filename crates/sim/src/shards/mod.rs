@@ -5,6 +5,7 @@
 
 mod clients;
 mod episodes;
+mod messages;
 
 use crate::chaos::{hardware, pick};
 use crate::lasting::{self, Plan};
@@ -49,6 +50,8 @@ struct Scene {
     is_durable: bool,
     arguments: String,
     next_address: u8,
+    /// The machines that have had a fault.
+    disturbed: Vec<HostId>,
 }
 
 impl Scene {
@@ -70,8 +73,15 @@ impl Scene {
             if is_durable { "always" } else { "everysec" },
         );
         world.note(arguments.clone());
-        let mut scene =
-            Scene { world, hosts: Vec::new(), shards, is_durable, arguments, next_address: 0 };
+        let mut scene = Scene {
+            world,
+            hosts: Vec::new(),
+            shards,
+            is_durable,
+            arguments,
+            next_address: 0,
+            disturbed: Vec::new(),
+        };
         hosts.into_iter().for_each(|(host, zone)| scene.configure(host, zone));
         scene
     }
@@ -129,6 +139,7 @@ impl Scene {
     fn play(&mut self, episodes: &[episodes::Episode]) -> Result<(), String> {
         self.add_clients();
         self.found()?;
+        let messages = self.add_subscribers();
         for episode in episodes {
             self.settle()?;
             self.world.note(format!("episode {episode:?}"));
@@ -136,6 +147,7 @@ impl Scene {
             self.perform(*episode)?;
         }
         self.settle()?;
+        self.audit_messages(&messages)?;
         self.audit()
     }
 }

@@ -54,6 +54,8 @@ pub struct Overview {
     pub groups: Vec<Group>,
     members: BTreeMap<String, Summary>,
     migrations: Vec<Record>,
+    /// With `--shards`, each whole database and its slot.
+    databases: BTreeMap<u16, u16>,
     /// The verdict of `redoubt node` where no sentinel monitors a master: with shards, and during a move.
     status: Option<Status>,
 }
@@ -359,6 +361,11 @@ impl Overview {
             members: members.collect(),
             status,
             migrations: directory.migrations(table),
+            databases: directory
+                .members
+                .values()
+                .flat_map(|it| topology::spread::whole_databases(&it.report.info))
+                .collect(),
         }
     }
 

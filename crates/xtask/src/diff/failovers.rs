@@ -33,13 +33,20 @@ enum Change {
     Kill,
     Switchover,
     Stop,
+    Resize,
 }
 
 /// Returns the number of compared steps.
 pub fn run(options: &Options, seed: u64, count: u64) -> Result<u64> {
     println!("diff: seed {seed}, {count} changes of master");
     let redis = Server::start(&newer::program(&options.a)?, &[("hz", "100")])?;
-    let mut group = Machines::launch(&paths::redoubt_binary(), DIRECTIVES)?;
+    let mut group = Machines::with_shards(
+        &paths::redoubt_binary(),
+        DIRECTIVES,
+        options.shards.map(usize::from),
+    )?;
+    let machines = group.servers.len();
+    operate(&group, "status")?;
     group.wait_whole()?;
     for server in [&redis, &group.servers[0]] {
         for line in conversations::SETUP {
@@ -49,16 +56,24 @@ pub fn run(options: &Options, seed: u64, count: u64) -> Result<u64> {
     let (mut prng, mut steps) = (Prng::new(seed), 0);
     for round in 0..count {
         operate(&group, "status")?;
-        let master = group.wait_whole()?;
-        for (at, feature) in (0..3).zip(options.without.iter().cycle()) {
+        group.wait_whole()?;
+        let masters = group.masters();
+        let master = masters[prng.below(masters.len() as u64) as usize];
+        for (at, feature) in (0..machines).zip(options.without.iter().cycle()) {
             group.data_node(at)?.expect_ok(&["DEBUG", "REPLAY-WITHOUT", feature])?;
         }
         let change =
             [Change::Kill, Change::Switchover, Change::Stop][((seed + round) % 3) as usize];
+        // Two in a row, so that the other changes meet two shards.
+        let change =
+            if options.shards == Some(2) && round % 8 >= 6 { Change::Resize } else { change };
+        let ends = matches!(change, Change::Kill | Change::Stop);
         // A client of the machine that ends would lose its connection.
-        let stays = |at: &usize| *at != master || change == Change::Switchover;
-        let ports: Vec<_> = (0..3).filter(stays).map(|at| group.servers[at].port).collect();
-        let mut all = conversations::of_round(&mut prng, round);
+        let stays = |at: &usize| *at != master || !ends;
+        let ports: Vec<_> = (0..machines).filter(stays).map(|at| group.servers[at].port).collect();
+        let mut all = conversations::of_round(&mut prng, round, options.shards.is_some());
+        // The move of its slot aborts a transaction.
+        all.retain(|it| change != Change::Resize || it.topic != "watches");
         all.retain(|it| options.only.as_ref().is_none_or(|word| it.topic.contains(word)));
         let mut players = Vec::new();
         for conversation in &all {
@@ -70,7 +85,11 @@ pub fn run(options: &Options, seed: u64, count: u64) -> Result<u64> {
         together(&mut players, Player::play_to_cut);
         match change {
             Change::Kill => group.servers[master].kill(),
-            Change::Switchover => operate(&group, "switchover")?,
+            Change::Switchover => operate(
+                &group,
+                &format!("switchover --to {}", group.address(group.replica_of(master)?)),
+            )?,
+            Change::Resize => operate(&group, &format!("shards {} --yes", 1 + round % 2))?,
             Change::Stop => {
                 group.servers[master].signal(Signal::TERM)?;
                 retry(Duration::from_millis(10), || {
@@ -90,7 +109,7 @@ pub fn run(options: &Options, seed: u64, count: u64) -> Result<u64> {
             group.servers[(master + 1) % 3].log_tail()
         );
         steps += all.iter().map(|it| it.steps.len() as u64).sum::<u64>();
-        if change != Change::Switchover {
+        if ends {
             group.start(master)?;
         }
     }
@@ -102,7 +121,11 @@ pub fn run(options: &Options, seed: u64, count: u64) -> Result<u64> {
 fn operate(group: &Machines, verb: &str) -> Result<()> {
     retry(Duration::from_millis(200), || {
         let mut command = Command::new(paths::redoubt_binary());
-        command.args(["group", verb, "--host", &group.address(0)]).env_remove("REDOUBT_PASSWORD");
+        command
+            .arg("group")
+            .args(verb.split(' '))
+            .args(["--host", &group.address(0)])
+            .env_remove("REDOUBT_PASSWORD");
         let output = command.output()?;
         let text = [output.stdout, output.stderr].concat();
         ensure!(output.status.success(), "group {verb}: {}", String::from_utf8_lossy(&text));

@@ -68,6 +68,9 @@ pub struct Options {
     /// Instead, hold conversations with three machines of `redoubt node`, whose master changes so many times in the middle of them.
     #[arg(long, conflicts_with_all = ["router", "router_cluster", "additions", "b", "commands"])]
     failovers: Option<u64>,
+    /// Run --failovers with this number of shards. With two, every fourth change is a resize.
+    #[arg(long, requires = "failovers", value_parser = clap::value_parser!(u8).range(1..=2))]
+    shards: Option<u8>,
     /// Run --failovers without this feature, which must fail. It needs a development build.
     #[arg(long, requires = "failovers", value_parser = ["watch", "watch-search", "scripts", "events", "client-id", "invalidation"])]
     without: Option<String>,
@@ -85,8 +88,8 @@ impl Options {
     }
 
     /// The same run with `--failovers`.
-    pub fn across_failovers(self, count: u64) -> Options {
-        Options { failovers: Some(count), ..self }
+    pub fn across_failovers(self, count: u64, shards: Option<u8>) -> Options {
+        Options { failovers: Some(count), shards, ..self }
     }
 
     /// As [`Options::seeded`] with `--additions`.
@@ -108,6 +111,7 @@ impl Options {
             router: false,
             router_cluster: false,
             failovers: None,
+            shards: None,
             without: None,
         }
     }

@@ -9,17 +9,23 @@ use crate::family::common::*;
 use crate::{
     AclCategories, Command, CommandResult, CommandSpec, Ctx, DataFn, Effect, Flags, Group,
 };
-use keyspace::{ExpireRule, Keys};
+use keyspace::{Database, DbStripe, ExpireRule};
 use resp::Args;
 use stdx::glob_match;
 use structures::Entry;
 
 /// Whether a walk sees this entry: those whose time has come are left to the expiry cycle.
-fn visible(keys: &Keys<'_>) -> impl Fn(&Entry) -> bool + use<> {
-    let options = keys.options;
+fn visible(ctx: &Ctx<'_, '_>, pattern: &[u8]) -> impl Fn(&Entry) -> bool + use<> {
+    let (options, hides_pinned) =
+        (ctx.keys.options, ctx.env.hides_pinned && !crate::numbered::spells_prefix(pattern));
     move |entry| {
-        options.expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > options.now.0)
+        (options.expire == ExpireRule::Ignore || entry.stamp().is_none_or(|at| at > options.now.0))
+            && (!hides_pinned || Database::Spread.visible(entry.key()).is_some())
     }
+}
+
+fn size(db: &DbStripe, hides_pinned: bool) -> usize {
+    db.len() - if hides_pinned { db.pinned().map(|counts| counts.1).sum() } else { 0 }
 }
 
 /// KEYS pattern
@@ -34,7 +40,7 @@ pub const KEYS: Command<DataFn> = Command::new(
 
 fn keys(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let pattern = args.at(1);
-    let (db, visible, reply) = (ctx.keys.db, visible(ctx.keys), &mut *ctx.reply);
+    let (db, visible, reply) = (ctx.keys.db, visible(ctx, pattern), &mut *ctx.reply);
     let mark = reply.mark();
     let mut count = 0;
     for index in 0..ctx.keys.space().stripes() {
@@ -70,7 +76,7 @@ fn scan(ctx: &mut Ctx<'_, '_>, args: &Args<'_>) -> CommandResult {
     let cursors = Cursors::new(ctx.env);
     let start = cursors.position(args.at(1))?;
     let options = ScanOptions::parse(args, 2, ScanKind::Keys)?;
-    let (db, visible) = (ctx.keys.db, visible(ctx.keys));
+    let (db, visible) = (ctx.keys.db, visible(ctx, options.pattern.unwrap_or_default()));
     let stripes = ctx.keys.space().stripes() as u64;
     let (mut stripe, mut place) = (start % stripes, start / stripes);
     let (mark, items) = (ctx.reply.mark(), &mut *ctx.reply);
@@ -120,10 +126,10 @@ pub const RANDOMKEY: Command<DataFn> = Command::new(
 const RANDOM_TRIES: u32 = 100;
 
 fn randomkey(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
-    let (db, visible, rng) = (ctx.keys.db, visible(ctx.keys), &mut *ctx.rng);
+    let (db, visible, rng) = (ctx.keys.db, visible(ctx, b""), &mut *ctx.rng);
     for _ in 0..RANDOM_TRIES {
         let mut sizes = Vec::with_capacity(ctx.keys.space().stripes());
-        ctx.keys.each_stripe(|stripe| sizes.push(stripe.db(db).len() as u64));
+        ctx.keys.each_stripe(|stripe| sizes.push(size(stripe.db(db), ctx.env.hides_pinned) as u64));
         let total: u64 = sizes.iter().sum();
         if total == 0 {
             ctx.reply.null();
@@ -173,7 +179,7 @@ pub const DBSIZE: Command<DataFn> = Command::new(
 
 fn dbsize(ctx: &mut Ctx<'_, '_>, _: &Args<'_>) -> CommandResult {
     let (db, mut count) = (ctx.keys.db, 0);
-    ctx.keys.each_stripe(|stripe| count += stripe.db(db).len());
+    ctx.keys.each_stripe(|stripe| count += size(stripe.db(db), ctx.env.hides_pinned));
     ctx.reply.count(count);
     Ok(Effect::None)
 }

@@ -229,6 +229,13 @@ pub fn syncslots(cx: &mut NodeCtx<'_, '_>, args: &Args<'_>) -> Result {
             machine.give_slots(now, &id).map(|config_epoch| config_epoch.to_string())
         });
     }
+    if args.len() == 4 && args.is(2, "ring") {
+        if !cx.node.in_sync().is_serving() {
+            return Err(crate::exec::NOT_APPOINTED);
+        }
+        crate::replay::write_place(cx.reply, cx.node.replay.announce_place(cx.node));
+        return Ok(After::Done);
+    }
     let failed = args.len() == 5 && args.is(4, "failed");
     if (args.len() == 4 || failed) && args.is(2, "end") {
         return end(cx, &id, failed);

@@ -22,6 +22,13 @@ impl Session {
         if self.needs_login() && !matches!(traits.kind, Kind::Auth | Kind::Hello | Kind::Reset) {
             return Err("NOAUTH Authentication required.".into());
         }
+        if self.state.transaction.is_none()
+            && !self.state.is_resp2_subscriber()
+            && let Some(plan) = cluster::admin::plan(self.scope(cx), command, &args)
+        {
+            self.enqueue(traits, plan, None);
+            return Ok(());
+        }
         cluster::check(self.database(cx), command, &args)?;
         match traits.kind {
             Kind::Reset => self.forward(call, None),
@@ -113,7 +120,7 @@ impl Session {
                 self.enqueue(call.traits, plan, call.change());
             }
             _ => {
-                transaction::check(self.database(cx), call.command)?;
+                transaction::check(self.scope(cx), call.command)?;
                 self.answer(call, frame::QUEUED);
             }
         }

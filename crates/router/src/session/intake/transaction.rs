@@ -6,7 +6,7 @@
 //! A node that refuses MULTI runs the following commands one by one, as it would for a direct client. So in a group each counts as what
 //! it is, perhaps a write, until MULTI has succeeded. From then on the session is in the same state as if MULTI had gone alone.
 
-use super::{ARGUMENT_BYTES, publishes};
+use super::ARGUMENT_BYTES;
 use crate::cluster::{self, transaction};
 use crate::command::{self, Command, Kind};
 use crate::frame;
@@ -88,7 +88,7 @@ impl Session {
         let len = walk(decoder, input, |command, args| {
             count += 1;
             exec.is_write |= command.is_write();
-            exec.publishes |= publishes(command);
+            exec.publishes |= command.publishes();
             exec.runs_script |= command.kind == Kind::Script;
             command.kind != Kind::Script
                 || self.prepare_scripts(cx, command, args).map(|it| changes_scripts |= it).is_some()

@@ -183,7 +183,7 @@ fn may_move(conn: &Conn) -> bool {
     let plain = (is_streaming || (!session.is_replica && conn.feed.is_none()))
         && !session.is_monitor
         && !session.is_carried
-        && session.subscriptions() == 0
+        && !session.listens()
         && session.multi.is_none()
         && session.watch.is_none()
         && session.info.tracking.load(Ordering::Relaxed) == 0;

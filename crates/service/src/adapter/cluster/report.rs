@@ -5,7 +5,7 @@ use cluster::{NodeId, Standing};
 use group::controller;
 use group::formation::Formation;
 use group::view::balance;
-use group::wire::{Databases, Health, Id, Lead, Load, Report, ShardId};
+use group::wire::{Databases, Evictable, Health, Id, Lead, Load, Report, ShardId};
 use node::Node;
 use node::managed::Sizes;
 use std::collections::BTreeMap;
@@ -101,9 +101,12 @@ impl Reporter {
         if now >= self.sample_at || self.report.lead.as_ref() != Some(lead) {
             self.sample_at = now + SAMPLE_MS;
             let until = node.now().mono() + STRIPES_MS;
-            if let Some(sizes) =
-                Sizes::sample(node.keyspace(), &mut Prng::new(now.0), &|| node.now().mono() > until)
-            {
+            if let Some(sizes) = Sizes::sample(
+                node.keyspace(),
+                &node.shared_settings(),
+                &mut Prng::new(now.0),
+                &|| node.now().mono() > until,
+            ) {
                 self.sizes = sizes;
             }
         }
@@ -111,7 +114,9 @@ impl Reporter {
             self.databases.whole().filter(|(_, slot)| balance::contains(&lead.slots, *slot));
         let strays =
             self.sizes.plain.iter().filter(|(number, _)| !self.databases.spread.contains(number));
+        let (spread, whole) = self.sizes.evictable;
         Load {
+            evictable: (spread + whole > 0).then_some(Evictable { spread, whole }),
             spread: self.sizes.plain.values().map(|(_, bytes)| bytes).sum(),
             whole: owned
                 .filter_map(|(number, _)| Some((number, *self.sizes.whole.get(&number)?)))

@@ -19,6 +19,10 @@ const EACH: u64 = 6;
 /// One round in so many flushes scripts and databases. In the others, no flush can hide a stale cache.
 const FLUSH_EVERY: u64 = 8;
 
+/// With shards, an alternative that contains one of these is left out. The manual lists each as refused or different.
+const NOT_WITH_SHARDS: [&str; 7] =
+    ["MOVE %a", "DB 0", "SELECT 9", "MULTI; SELECT", "MULTI; SCRIPT", "MONITOR", "OPTIN"];
+
 type Topic = (&'static str, fn(&mut Draft<'_>));
 
 const TOPICS: [Topic; 10] = [
@@ -34,12 +38,12 @@ const TOPICS: [Topic; 10] = [
     ("cursors", cursors),
 ];
 
-pub fn of_round(prng: &mut Prng, round: u64) -> Vec<Conversation> {
+pub fn of_round(prng: &mut Prng, round: u64, has_shards: bool) -> Vec<Conversation> {
     let mut all = Vec::new();
     for (topic, write) in TOPICS {
         for index in 0..EACH {
             let prefix = format!("r{round}c{}:", all.len());
-            let mut draft = Draft { prng, round, index, prefix, steps: Vec::new() };
+            let mut draft = Draft { prng, has_shards, round, index, prefix, steps: Vec::new() };
             write(&mut draft);
             let steps = draft.steps;
             if steps.is_empty() {
@@ -56,6 +60,7 @@ pub fn of_round(prng: &mut Prng, round: u64) -> Vec<Conversation> {
 
 struct Draft<'a> {
     prng: &'a mut Prng,
+    has_shards: bool,
     round: u64,
     /// Among the conversations of its topic.
     index: u64,
@@ -66,7 +71,13 @@ struct Draft<'a> {
 impl Draft<'_> {
     /// Adds steps. `|` separates alternatives, of which one is chosen, and `;` its steps.
     fn add(&mut self, client: usize, action: Action, choices: &str) {
-        let choices: Vec<_> = choices.split(" | ").collect();
+        let is_supported = |choice: &&str| {
+            !self.has_shards || !NOT_WITH_SHARDS.iter().any(|it| choice.contains(it))
+        };
+        let choices: Vec<_> = choices.split(" | ").filter(is_supported).collect();
+        if choices.is_empty() {
+            return;
+        }
         for line in choices[self.prng.below(choices.len() as u64) as usize].split("; ") {
             self.steps.push((client, action, line.replace('%', &self.prefix)));
         }
@@ -129,7 +140,8 @@ fn scripts(it: &mut Draft<'_>) {
         &format!("SCRIPT LOAD {source} | EVAL {source} 1 %n | MULTI; EVAL {source} 1 %n; EXEC"),
     );
     it.call(2, if it.flushes() { "PING" } else { "MULTI; SCRIPT FLUSH; DISCARD" });
-    it.call(1, if it.flushes() { "SCRIPT FLUSH" } else { "PING" });
+    // With shards, another router may load a flushed script again.
+    it.call(1, if it.flushes() && !it.has_shards { "SCRIPT FLUSH" } else { "PING" });
     for client in [1, 2, 0, 1] {
         it.call(
             client,
@@ -180,7 +192,7 @@ fn events(it: &mut Draft<'_>) {
 }
 
 fn tracking(it: &mut Draft<'_>) {
-    let (is_broadcast, tracker) = (it.index % 2 == 1, usize::from(it.index >= 2));
+    let (is_broadcast, tracker) = (it.index % 2 == 1, usize::from(it.index >= 2 && !it.has_shards));
     let mode = if is_broadcast { " BCAST PREFIX %" } else { "" };
     if tracker == 0 {
         it.call(0, &format!("HELLO 3; CLIENT TRACKING ON{mode}"));

@@ -1,0 +1,89 @@
+//! The subscriptions by which a router follows a shard's ring for one client.
+//!
+//! The client's own subscription lives on one master, which confirms and lists it, and passes on only messages that no shard has logged.
+//! The router repeats it on every master as a *feed*, which carries that shard's logged messages and leaves the connection in its ordinary mode.
+
+use crate::command::pubsub::WORDS;
+use crate::pubsub::{Event, Topic};
+use crate::session::NAME_BYTES;
+use crate::{Node, Session, Worker};
+use commands::CommandError;
+use resp::{Args, Reply};
+use std::collections::BTreeMap;
+use stdx::MonoMs;
+
+const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
+
+/// For each topic, the names, and the time before which the client had not subscribed to them.
+#[derive(Debug, Default)]
+pub(crate) struct Feed([BTreeMap<Vec<u8>, MonoMs>; 3]);
+
+impl Feed {
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(BTreeMap::is_empty)
+    }
+
+    /// Writes a missed message once for each subscription that was in place at its `time`.
+    pub fn encode(&self, event: &Event<'_>, time: MonoMs, reply: &mut Reply) {
+        let topic = if event.shard { Topic::Shard } else { Topic::Channel };
+        if self.0[topic as usize].get(event.channel).is_some_and(|since| *since <= time) {
+            event.encode(None, reply);
+        }
+        for (pattern, since) in self.0[Topic::Pattern as usize].iter().filter(|_| !event.shard) {
+            if *since <= time && stdx::glob_match(pattern, event.channel, false) {
+                event.encode(Some(pattern), reply);
+            }
+        }
+    }
+}
+
+/// `FEED since command name...` applies a command of the SUBSCRIBE family, or PING. All earlier messages precede its reply.
+pub(super) fn change(
+    node: &Node,
+    worker: &mut Worker,
+    session: &mut Session,
+    since: MonoMs,
+    args: &Args<'_>,
+    reply: &mut Reply,
+) -> Result<(), CommandError> {
+    let added = TOPICS.into_iter().find(|it| args.is(0, WORDS[*it as usize].0));
+    let removed = TOPICS.into_iter().find(|it| args.is(0, WORDS[*it as usize].1));
+    if !node.managed.is_on() || (added.or(removed).is_none() && !args.is(0, "ping")) {
+        return Err(CommandError::SYNTAX);
+    }
+    if !node.in_sync().is_serving() {
+        return Err(crate::exec::NOT_APPOINTED);
+    }
+    // The client's own command gets the entry in ACL LOG.
+    if added.is_some()
+        && node.find_command(args).is_none_or(|it| node.check_session(session, it, args).is_err())
+    {
+        return Err(CommandError::new("NOPERM No permissions to access a channel"));
+    }
+    for (topic, name) in removed.into_iter().cycle().zip(args.tail(1).iter()) {
+        if session.feed.0[topic as usize].remove(name).is_some() {
+            node.feeds.unsubscribe(topic, name, session.id());
+            session.topic_bytes -= name.len() + NAME_BYTES;
+        }
+    }
+    // Before the position, so that every later barrier is pushed.
+    session.info.numbered.set_listening(added.is_some() || session.listens_for_router());
+    super::tell_position(node, worker, session);
+    for (topic, name) in added.into_iter().cycle().zip(args.tail(1).iter()) {
+        if session.feed.0[topic as usize].insert(name.to_vec(), since).is_none() {
+            node.feeds.subscribe(topic, name, &session.info);
+            session.topic_bytes += name.len() + NAME_BYTES;
+        }
+    }
+    session.publish_state();
+    reply.buffer_mut().append(&mut session.pushes);
+    reply.ok();
+    Ok(())
+}
+
+/// The connection has ended.
+pub(crate) fn forget(node: &Node, session: &mut Session) {
+    for (topic, names) in TOPICS.into_iter().zip(std::mem::take(&mut session.feed).0) {
+        names.keys().for_each(|name| _ = node.feeds.unsubscribe(topic, name, session.id()));
+    }
+}
