@@ -48,8 +48,8 @@ def test_scripts_of_the_source_can_be_hidden(world, hides, exists):
 
 def test_the_plan_warns_of_oom(world):
     old = source(world)
-    old.cmd("SETRANGE", "large", 12_000_000, "x")
     [machine] = follow(world, address(old), "--maxmemory", "10mb", count=1)
+    old.cmd("SETRANGE", "large", 12_000_000, "x")
     wait_until(lambda: "WILL REFUSE WRITES" in machine.group("cutover", code=None), "the plan warns", SETTLE, 0.3)
 
 

@@ -64,7 +64,13 @@ impl Context {
 
 impl Session {
     pub(super) fn may_skip(&self, cx: &Context, number: usize) -> bool {
-        self.queue[number].is_optional && cx.settings.spread.is_some()
+        let request = &self.queue[number];
+        // The reply to CLIENT KILL or ACL LOG cannot say that a shard is missing, so a shard that is only slow is waited for.
+        let has_failed =
+            self.backoff.failures > 0 && cx.now.since(self.backoff.until) < OPTIONAL_MS;
+        request.is_optional
+            && cx.settings.spread.is_some()
+            && (request.traits.kind == crate::command::Kind::Global || has_failed)
     }
 
     /// Whether this request, which cannot be sent or was refused, has been held long enough.
