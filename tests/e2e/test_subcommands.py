@@ -33,11 +33,18 @@ def test_bash_completes_subcommands_options_and_directives():
     for line, expected in [
         ("sent", "sentinel"), ("up --deta", "--detach"), ("cli --bigk", "--bigkeys"),
         ("server --maxmemory-pol", "--maxmemory-policy"), ("check-aof --f", "--fix"),
+        ("group rebal", "rebalance"), ("backup restore --before-f", "--before-flush"),
     ]:
         words = ["redoubt", *line.split()]
         call = f"COMP_WORDS=(redoubt {line}); COMP_CWORD={len(words) - 1}; _redoubt redoubt {words[-1]} {words[-2]}"
         shown = subprocess.check_output([machine.tool("bash")], input=f"{script}{call}; echo $COMPREPLY", text=True)
         assert shown.strip() == expected
+
+
+def test_every_subcommand_has_a_manual_page(tmp_path):
+    output("man", str(tmp_path))
+    for page, word in [("", "doctor"), ("-node", "peers"), ("-group-status", "strict"), ("-backup-restore", "until")]:
+        assert word in (tmp_path / f"redoubt{page}.1").read_text()
 
 
 JOIN = {"REDOUBT_CLUSTER_JOIN": "yes", "REDIS_NODES": "127.0.0.2 127.0.0.3 127.0.0.4"}

@@ -85,7 +85,7 @@ struct ArchiveArgs {
 #[derive(Args)]
 struct FollowArgs {
     /// Any sentinels or nodes, separated by commas
-    #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',')]
+    #[arg(value_name = "HOST:PORT", required_unless_present = "dir", value_delimiter = ',')]
     seeds: Vec<Address>,
     /// The archive: a directory or s3://BUCKET/PREFIX
     #[arg(long, value_name = "ARCHIVE")]
@@ -124,7 +124,7 @@ struct GroupArgs {
 }
 
 #[derive(Args)]
-#[command(group(ArgGroup::new("target").required(true).args(["to", "output"])))]
+#[command(group(ArgGroup::new("target").required(true).args(["to", "dir", "output"])))]
 #[command(
     after_help = "A restore is not atomic: clients see keys arrive one by one. Jobs that have finished since the moment\n\
     may return. Keys that have expired since are left out. In a cluster each shard is cut by its own master's\n\
@@ -172,7 +172,7 @@ struct RestoreArgs {
     #[arg(long, conflicts_with = "output")]
     pin_database_0: bool,
     /// In the file, make real databases of the router's, which a cluster stores in database 0 with prefixes
-    #[arg(long, conflicts_with = "to")]
+    #[arg(long, conflicts_with_all = ["to", "dir"])]
     real_databases: bool,
     /// Only this database
     #[arg(long, value_name = "N")]
@@ -207,6 +207,7 @@ impl GroupArgs {
     /// Each connection reads the files again. While one is unreadable, as in the middle of a renewal, the last contents count.
     fn servers(self, seeds: Vec<Address>, machine_login: MachineLogin) -> Result<Servers> {
         let GroupArgs { master, pass_file, machine_dir, connect } = self;
+        let finder = connect.clone();
         let load = move || {
             let password = pass_file.as_deref().map(read_password).transpose()?;
             let mut options =
@@ -214,7 +215,10 @@ impl GroupArgs {
             options.login = machine_dir.as_deref().and_then(machine_login).or(options.login);
             anyhow::Ok(options)
         };
-        let last = Mutex::new(load()?);
+        let first = load()?;
+        // Without shards, the client port serves these commands itself.
+        let seeds = finder.seeds(seeds, &first, true).map_err(|why| anyhow!(why))?;
+        let last = Mutex::new(first);
         let access = move || match load() {
             Ok(options) => {
                 last.lock().clone_from(&options);
@@ -244,6 +248,11 @@ fn read_password(path: &Path) -> Result<OsString> {
     while bytes.pop_if(|byte| b"\r\n".contains(byte)).is_some() {}
     ensure!(!bytes.is_empty(), "{} is empty", path.display());
     Ok(OsString::from_vec(bytes))
+}
+
+/// The definition of the command line.
+pub fn command() -> clap::Command {
+    <Cli as clap::CommandFactory>::command()
 }
 
 /// Runs `redoubt backup` with the arguments that follow that word.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
-use topology::args::{Disk, TlsArgs};
-use topology::{Address, Login};
+use topology::args::{ConnectArgs, Disk, TlsArgs, group_login, variable};
+use topology::{Address, Login, locate};
 use web::console::{DEFAULT_PORT, History, Router, Target};
 
 use crate::doctor::diagnose;
@@ -16,17 +16,17 @@ use crate::doctor::diagnose;
 /// Serve a web console for a running Sentinel group, cluster or replication group.
 ///
 /// Pass any member; the others are discovered. If the nodes need a login, the page asks for it.
-/// To record charts and failovers while nobody is logged in, set REDOUBT_CONSOLE_PASSWORD and, if needed, REDOUBT_CONSOLE_USER.
+/// To record charts and failovers while nobody is logged in, set REDOUBT_CONSOLE_PASSWORD and, if needed, REDOUBT_CONSOLE_USER. REDOUBT_PASSWORD works too.
 #[derive(Parser)]
 #[command(name = "redoubt console", bin_name = "redoubt console")]
 pub(crate) struct Options {
-    /// Sentinels or data nodes
-    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:26379")]
+    /// Sentinels, data nodes or any port of a machine [default: 127.0.0.1:26379]
+    #[arg(value_name = "HOST:PORT")]
     addresses: Vec<Address>,
     /// Routers to show, separated by commas
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     router: Vec<Address>,
-    /// Keep charts and failovers in this directory, so that they survive a restart
+    /// Keep charts and failovers in this directory, so that they survive a restart. A machine's directory, without addresses, names the group instead
     #[arg(long)]
     dir: Option<PathBuf>,
     /// The console's port; 0 picks a free one
@@ -62,10 +62,18 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn run(options: Options) -> Result<(), String> {
+fn run(mut options: Options) -> Result<(), String> {
     // The first process of a container ignores signals that it does not handle.
     let signals = signal_hook::iterator::Signals::new(signal_hook::consts::TERM_SIGNALS);
     let mut signals = signals.map_err(|error| error.to_string())?;
+    let machine = options
+        .dir
+        .take_if(|dir| options.addresses.is_empty() && dir.join(group::wire::FILE_NAME).exists());
+    let given = topology::Options { tls: options.tls.load()?, ..Default::default() };
+    let (seeds, connection) = match &machine {
+        Some(dir) => locate::from_directory(dir)?,
+        None => (ConnectArgs::default().seeds(options.addresses, &given, false)?, given),
+    };
     let history = match &options.dir {
         Some(dir) => {
             std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -74,16 +82,20 @@ fn run(options: Options) -> Result<(), String> {
         None => Arc::default(),
     };
     history.problem().iter().for_each(|problem| eprintln!("Warning: {problem}"));
-    let (login, routers) = (own_login()?, options.router);
+    let (login, routers) =
+        (own_login()?.or_else(|| machine.is_none().then(group_login)?), options.router);
     let router = |address: &Address| Router { name: None, address: address.clone() };
     let target = Target {
-        seeds: options.addresses,
-        tls: options.tls.load()?,
+        seeds,
+        tls: connection.tls,
         protected_mode: options.protected_mode == "yes",
         doctor: diagnose,
         control: None,
         history: Arc::clone(&history),
-        own_login: Box::new(move || login.clone()),
+        // A machine renews its secret.
+        own_login: Box::new(move || {
+            login.clone().or_else(|| locate::from_directory(machine.as_ref()?).ok()?.1.login)
+        }),
         routers: Box::new(move || routers.iter().map(router).collect()),
     };
     let tls = options.https_cert.zip(options.https_key).map(https).transpose()?;
@@ -100,7 +112,6 @@ fn run(options: Options) -> Result<(), String> {
 }
 
 fn own_login() -> Result<Option<Login>, String> {
-    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     match (variable("REDOUBT_CONSOLE_USER"), variable("REDOUBT_CONSOLE_PASSWORD")) {
         (Some(_), None) => Err("REDOUBT_CONSOLE_USER needs REDOUBT_CONSOLE_PASSWORD".into()),
         (user, password) => Ok(password.map(|password| Login { user, password: password.into() })),

@@ -59,3 +59,18 @@ pub fn dispatch(name: &str, args: Vec<OsString>) -> Option<ExitCode> {
         _ => return None,
     })
 }
+
+/// The definition of a subcommand's options. `None` for those that parse the command lines of Redis's tools.
+pub fn definition(name: &str) -> Option<clap::Command> {
+    use clap::CommandFactory;
+    Some(match name {
+        "doctor" => doctor::Options::command(),
+        "console" => console::Options::command(),
+        "drill" => drill::options::Options::command(),
+        "up" => up::options::UpOptions::command(),
+        "status" => up::options::StatusOptions::command(),
+        "kill" | "pause" | "resume" | "start" => up::options::NodeOptions::command(),
+        "down" => up::options::DownOptions::command(),
+        _ => return None,
+    })
+}

@@ -1,7 +1,6 @@
 //! `redoubt completions`: shell completion scripts.
 //!
-//! Several subcommands parse Redis's command lines without clap, so the options are taken from the
-//! one description that all of them have: their `--help`.
+//! Several subcommands parse Redis's command lines without clap, so their options are taken from their `--help`.
 
 use crate::subcommands;
 use clap::{Arg, ArgAction, Command, Parser, ValueHint};
@@ -14,7 +13,7 @@ use std::process::ExitCode;
 #[derive(Parser)]
 #[command(bin_name = "redoubt completions", no_binary_name = true)]
 #[command(after_help = "Example: source <(redoubt completions bash)")]
-struct Options {
+pub struct Options {
     /// The shell that will read the script
     shell: clap_complete::Shell,
 }
@@ -36,11 +35,13 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 }
 
 fn describe() -> io::Result<Command> {
-    let binary = std::env::current_exe()?;
     let mut root = Command::new("redoubt").version(env!("CARGO_PKG_VERSION"));
     for row in subcommands::all() {
-        let help = std::process::Command::new(&binary).args([row.name, "--help"]).output()?;
-        let mut names = long_options(String::from_utf8_lossy(&help.stdout).into_owned().leak());
+        if let Some(command) = row.definition() {
+            root = root.subcommand(command);
+            continue;
+        }
+        let mut names = long_options(row.help()?.leak());
         names.insert("help");
         if matches!(row.name, "node" | "server" | "sentinel" | "check-config" | "container") {
             names.extend(config::DIRECTIVES.iter().map(|directive| directive.name));

@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use topology::args::TlsArgs;
+use topology::args::{secret, variable};
 
 /// Show and steer a group of `redoubt node`.
 #[derive(Parser)]
@@ -26,7 +26,7 @@ use topology::args::TlsArgs;
     redoubt group status --dir /data\n  \
     REDOUBT_PASSWORD=secret redoubt group switchover --host 10.0.0.1"
 )]
-struct Cli {
+pub struct Cli {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
@@ -173,26 +173,6 @@ struct Target {
     key: Option<String>,
 }
 
-#[derive(Parser)]
-#[command(no_binary_name = true)]
-struct Tls {
-    #[command(flatten)]
-    args: TlsArgs,
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// The variable `name`, or the line of the file that `name_FILE` names.
-fn secret(name: &str) -> Result<Option<String>, String> {
-    let read = |path: String| service::options::read_secret(&path, &crate::machine::read);
-    let from_file = || variable(&format!("{name}_FILE")).map(read).transpose();
-    variable(name)
-        .map_or_else(from_file, |value| Ok(Some(value)))
-        .map_err(|why| format!("{name}_FILE: {why}"))
-}
-
 /// Runs the subcommand.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let Cli { command, mut target } = topology::args::parse(args);
@@ -223,8 +203,17 @@ fn run(command: Command, target: &Target) -> Result<ExitCode, String> {
             | Command::Cutover { yes: true, .. }
             | Command::AcceptLoss { yes: true, .. }
     );
-    let ((seeds, access), terminal) = (target::seeds(target)?, terminal::Stdio::new(is_confirmed));
-    let mut operator = Operator::find(seeds, access, target.timeout.into(), Box::new(terminal))?;
+    let (seeds, access) = target::seeds(target)?;
+    let find = |seeds| {
+        Operator::find(
+            seeds,
+            access.clone(),
+            target.timeout.into(),
+            Box::new(terminal::Stdio::new(is_confirmed)),
+        )
+    };
+    let mut operator = find(seeds.clone())
+        .or_else(|why| find(target::past_data_nodes(&seeds, &access).ok_or(why)?))?;
     let outcome = match command {
         Command::Status { json, strict, .. } => return Ok(status::show(&operator, json, strict)),
         Command::Verify { .. } => return verify(&mut operator),

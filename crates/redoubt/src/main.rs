@@ -12,6 +12,7 @@ mod completions;
 mod container;
 mod group;
 mod machine;
+mod man;
 mod program;
 mod secrets;
 mod subcommands;

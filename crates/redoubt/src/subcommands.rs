@@ -1,6 +1,7 @@
-//! The table of subcommands, from which dispatch, `--help` and the shell completions follow.
+//! The table of subcommands, from which dispatch, `--help`, the shell completions and the manual pages follow.
 
-use crate::{check, check_config, completions, container, group, machine, program};
+use crate::{check, check_config, completions, container, group, machine, man, program};
+use clap::CommandFactory;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -14,14 +15,16 @@ pub struct Subcommand {
     main: Option<Main>,
     /// The `--help` text, unless the subcommand prints its own.
     usage: Option<fn() -> String>,
+    /// Its options, if clap parses them and `main` is given.
+    definition: Option<fn() -> clap::Command>,
 }
 
 const fn tool(name: &'static str, summary: &'static str) -> Subcommand {
-    Subcommand { name, summary, main: None, usage: None }
+    Subcommand { name, summary, main: None, usage: None, definition: None }
 }
 
 const fn own(name: &'static str, summary: &'static str, main: Main) -> Subcommand {
-    Subcommand { name, summary, main: Some(main), usage: None }
+    Subcommand { name, summary, main: Some(main), usage: None, definition: None }
 }
 
 const SECTIONS: &[(&str, &[Subcommand])] = &[
@@ -30,7 +33,7 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
         &[
             own("node", "run one machine of a group that keeps itself available", machine::main)
                 .usage(|| service::options::USAGE.into()),
-            own("group", "show and steer such a group", group::main),
+            own("group", "show and steer such a group", group::main).defined(group::Cli::command),
         ],
     ),
     (
@@ -53,7 +56,8 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
                 .usage(|| config::usage().into()),
             own("sentinel", "a sentinel, like redis-sentinel", |args| program::server(args, true))
                 .usage(|| config::usage().into()),
-            own("router", "one address that always reaches the master", program::router),
+            own("router", "one address that always reaches the master", program::router)
+                .defined(router::Options::command),
         ],
     ),
     (
@@ -67,13 +71,17 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
                 "backup",
                 "back up continuously, and restore any moment",
                 crate::machine::backup_main,
-            ),
+            )
+            .defined(backup::command),
             own("check-config", "report every error in a configuration", check_config::main),
             own("check-aof", "check or repair an AOF", |args| check::aof::main(&args))
                 .usage(|| check::aof::HELP.into()),
             own("check-rdb", "check an RDB file", |args| check::rdb::main(&args))
                 .usage(|| check::rdb::HELP.into()),
-            own("completions", "print a shell completion script", completions::main),
+            own("completions", "print a shell completion script", completions::main)
+                .defined(completions::Options::command),
+            own("man", "write the manual pages into a directory", man::main)
+                .defined(man::Options::command),
         ],
     ),
     (
@@ -90,6 +98,24 @@ const SECTIONS: &[(&str, &[Subcommand])] = &[
 ];
 
 impl Subcommand {
+    const fn defined(self, definition: fn() -> clap::Command) -> Subcommand {
+        Subcommand { definition: Some(definition), ..self }
+    }
+
+    /// Its options and subcommands. `None` if it parses one of Redis's command lines, which only [`Subcommand::help`] describes.
+    pub fn definition(&self) -> Option<clap::Command> {
+        let command = self.definition.map(|it| it()).or_else(|| cli::definition(self.name))?;
+        Some(command.name(self.name).bin_name(format!("redoubt {}", self.name)).about(self.summary))
+    }
+
+    /// What its `--help` prints.
+    pub fn help(&self) -> std::io::Result<String> {
+        let output = std::process::Command::new(std::env::current_exe()?)
+            .args([self.name, "--help"])
+            .output()?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
     const fn usage(self, usage: fn() -> String) -> Subcommand {
         Subcommand { usage: Some(usage), ..self }
     }

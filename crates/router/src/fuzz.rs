@@ -13,6 +13,7 @@ pub(crate) fn context(ports: &[u16]) -> Context {
     });
     let settings = Settings {
         refuses_sentinels: true,
+        machine_ports: None,
         is_moving_in: Default::default(),
         is_cluster: ports.len() > 1,
         splits_transactions: true,

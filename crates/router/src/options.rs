@@ -136,6 +136,9 @@ pub struct Options {
     /// node's, so it turns sentinels away.
     #[arg(skip)]
     pub is_embedded: bool,
+    /// The Sentinel port of that machine.
+    #[arg(skip)]
+    pub sentinel_port: Option<u16>,
     /// That data node. Its `maxclients` replaces the option.
     #[arg(skip)]
     pub local_node: Option<Arc<dyn LocalNode>>,
@@ -160,6 +163,7 @@ impl Options {
     /// The defaults for the router of `redoubt node`, which asks this sentinel.
     pub fn embedded(sentinel: (String, u16)) -> Options {
         Options {
+            sentinel_port: Some(sentinel.1),
             sentinel: vec![sentinel],
             close_on_gap: true,
             // Replay also recalls blocked pops at a shutdown, so it is on in async mode too.
@@ -185,6 +189,9 @@ impl Options {
             reply_bytes_max: self.max_reply_bytes,
             replay: self.replay,
             closes_on_gap: self.close_on_gap,
+            machine_ports: self
+                .sentinel_port
+                .map(|sentinel| [self.port.max(self.tls_port), sentinel]),
             refuses_sentinels: self.is_embedded,
             is_moving_in: Arc::clone(&self.is_moving_in),
         }

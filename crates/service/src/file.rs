@@ -1,7 +1,7 @@
 //! A machine's directory: `redoubt-machine`, the lock, and an earlier server's files.
 
 use config::Config;
-use group::wire::{FILE_NAME, Saved, login_name};
+use group::wire::{FILE_NAME, Saved};
 use os::fs::{self, File};
 use runtime::state_file;
 use server::io::sealed;
@@ -38,12 +38,6 @@ pub(crate) fn write(saved: &Saved, dir: &Path) -> io::Result<()> {
 pub(crate) fn logins(saved: &Saved) -> Vec<topology::Login> {
     let secrets = [&saved.secret].into_iter().chain(&saved.renewal.former);
     secrets.map(|it| topology::Login { password: it.clone().into(), ..login(saved) }).collect()
-}
-
-/// The machine's own login.
-pub fn login(saved: &Saved) -> topology::Login {
-    let password = saved.secret.clone().into_bytes();
-    topology::Login { user: Some(login_name(saved.id)), password }
 }
 
 /// Creates a directory and its parents, durably.
@@ -116,3 +110,5 @@ pub(crate) fn set_aside(dir: &Path, files: &[PathBuf]) -> io::Result<()> {
     }
     state_file::sync_dir_of(&aside)
 }
+
+pub use topology::locate::login;

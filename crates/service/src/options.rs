@@ -37,45 +37,58 @@ Runs one machine of a group that keeps itself available. Use the same line on th
 Each option is also a variable (REDOUBT_DATA_PORT) or a line of FILE (data-port 6380). Any directive of a data server works too.
 Times may have units, as in 5s or 1h30m. `redoubt check-config FILE` checks a file without starting.
 
+Common options:
   --peers HOST[:PORT],...       The machines, with their Sentinel ports. Once the group exists, any of them will do
+  --dir DIR                     Holds the data and the machine's identity [default: the working directory]
+  --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
+  --password-file FILE
   --expect N                    The number of machines, if one name stands for all. 1 founds a group alone, which others join later
+  --http-port PORT              Metrics, probes and the console [default: none]
+  --backup-to ARCHIVE           Back up continuously, to a shared directory or s3://BUCKET/PREFIX
+
+Moving in:
   --from HOST:PORT|URL          Move in from a running Redis, Valkey or Redoubt; `redoubt group cutover` ends the move
   --from FILE|DIR               Begin with the data of an RDB file, an AOF, or a server's directory
   --adopt                       Begin with the files that Redis has left in --dir, or empty if there are none
   --from-ca-cert-file FILE      The CA of a rediss:// source [default: the group's, or the system's]
   --from-check-name yes|no      Its certificate must have its name [default: yes with the system's CAs]
   --from-hide-scripts yes|no    SCRIPT EXISTS denies scripts that only the source has, so clients load them again [default: yes]
+
+Shards:
   --shards N                    Found N shards of three machines each. Further machines are spares
-  --spread DB,...               With shards: the databases whose keys are spread over all. Each other one stays whole [default: none]
-  --replace-after SECONDS       With shards: how long a machine may be silent before a spare takes its place [default: 300]
-  --close-on-gap yes|no         With shards: disconnect subscribers that may have missed a message [default: yes]
-  --availability-zone ZONE      With shards: each has its copies in different zones [default: the host]
-  --physical-host NAME          With shards and no zone: the host of this container, so that copies are kept apart [default: its address]
-  --dir DIR                     Holds the data and the machine's identity [default: the working directory]
-  --password PASSWORD           The group's password. REDOUBT_PASSWORD or --password-file is safer
-  --password-file FILE
+  --spread DB,...               The databases whose keys are spread over all. Each other one stays whole [default: none]
+  --availability-zone ZONE      Each shard has its copies in different zones [default: the host]
+  --physical-host NAME          Without a zone: the host of this container, so that copies are kept apart [default: its address]
+  --replace-after SECONDS       How long a machine may be silent before a spare takes its place [default: 300]
+  --close-on-gap yes|no         Disconnect subscribers that may have missed a message [default: yes]
+
+Network:
   --bind ADDRESS ...            [default: all]
   --announce HOST               The address for other machines and for clients that use Sentinel [default: this machine's]
   --port PORT                   For plain clients; reaches the master from any machine [default: 6379]
-  --client-socket PATH          A Unix socket that does the same, with the permissions of --unixsocketperm
-  --router-threads N            Threads for the clients of both [default: half of the cores, up to 16]
   --data-port PORT              This machine's data node [default: --port + 1]
   --sentinel-port PORT          The Sentinel protocol [default: --port + 20000]
-  --http-port PORT              Metrics, probes and the console [default: none]
+  --client-socket PATH          A Unix socket that does the same as --port, with the permissions of --unixsocketperm
+  --router-threads N            Threads for the clients of that port and socket [default: half of the cores, up to 16]
+  --name NAME                   The group's name for Sentinel clients [default: mymaster]
+
+TLS and logins:
   --tls-cert-file FILE          With these three, every port uses TLS
   --tls-key-file FILE
   --tls-ca-cert-file FILE
-  --name NAME                   The group's name for Sentinel clients [default: mymaster]
+  --admin-user NAME             The user that the password belongs to [default: default]
   --open-sentinel yes|no        Let clients find the master without a login [default: no]
   --sentinel-password PASSWORD  A further password with which they may do so
-  --admin-user NAME             The user that the password belongs to [default: default]
+
+Failover and upkeep:
+  --down-after-milliseconds MS  How long the master may be silent [default: 1000]
+  --error-grace MS              How long it may be stuck in a command [default: 30000]
   --isolation-timeout SECONDS   Close the client port after this long without a master and most machines; 0 for never
                                 [default: 10; in a group founded by 0.2.0, never]
   --shutdown-notice SECONDS     How long it serves on after SIGTERM, if /readyz is polled [default: 5]
   --verify-interval SECONDS     How often the copies are compared; 0 for never [default: 86400]
-  --down-after-milliseconds MS  How long the master may be silent [default: 1000]
-  --error-grace MS              How long it may be stuck in a command [default: 30000]
-  --backup-to ARCHIVE           Back up continuously, to a shared directory or s3://BUCKET/PREFIX
+
+Backup:
   --backup-keep DURATION        How long points stay restorable [default: 7d]
   --backup-key-file FILE        Encrypt the archive
   --backup-snapshot-every DURATION

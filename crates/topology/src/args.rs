@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 
-use crate::{Login, Options, Tls};
+use crate::{Address, Login, Options, Tls, locate};
 
 /// Where systems keep the certificates that they trust.
 const SYSTEM_TRUST: [&str; 4] = [
@@ -53,6 +53,17 @@ pub struct TlsArgs {
 }
 
 impl TlsArgs {
+    /// Parses such options, and loads them.
+    pub fn from_words(words: &[String]) -> Result<Option<Tls>, String> {
+        let command = <TlsArgs as clap::Args>::augment_args(
+            clap::Command::new("redoubt").no_binary_name(true),
+        );
+        let args = command
+            .try_get_matches_from(words)
+            .and_then(|it| <TlsArgs as clap::FromArgMatches>::from_arg_matches(&it));
+        args.map_err(|error| error.to_string())?.load()
+    }
+
     /// Reads the certificates. `None` without `--tls`.
     pub fn load(self) -> Result<Option<Tls>, String> {
         if !self.tls {
@@ -82,7 +93,7 @@ impl TlsArgs {
 #[derive(Clone, Default, clap::Args)]
 #[command(next_help_heading = "Login")]
 pub struct ConnectArgs {
-    /// Password of the data nodes; REDISCLI_AUTH is safer
+    /// Password of the data nodes; REDISCLI_AUTH or REDOUBT_PASSWORD is safer
     #[arg(short = 'a', long = "pass", value_name = "PASSWORD")]
     password: Option<OsString>,
     /// User of the data nodes
@@ -94,6 +105,9 @@ pub struct ConnectArgs {
     /// User of the sentinels
     #[arg(long, value_name = "USER")]
     sentinel_user: Option<String>,
+    /// The directory of a machine of `redoubt node`, in place of the addresses, the login and the TLS options
+    #[arg(long, conflicts_with_all = ["password", "user", "tls"])]
+    dir: Option<std::path::PathBuf>,
     #[command(flatten)]
     tls: TlsArgs,
 }
@@ -105,9 +119,34 @@ impl ConnectArgs {
         ConnectArgs { password: password.or(self.password), ..self }
     }
 
+    /// The given addresses, or else those of the directory's group, or else the local Sentinel port. See [`locate::past_routers`] for `only_shards`.
+    pub fn seeds(
+        &self,
+        given: Vec<Address>,
+        options: &Options,
+        only_shards: bool,
+    ) -> Result<Vec<Address>, String> {
+        match &self.dir {
+            // The machine's secret is for its own group alone.
+            Some(_) if !given.is_empty() => Err("give either addresses or --dir".into()),
+            Some(dir) => Ok(locate::from_directory(dir)?.0),
+            None if given.is_empty() => Ok(vec![Address::new("127.0.0.1", locate::SENTINEL_PORT)]),
+            None => Ok(locate::past_routers(given, options, only_shards)),
+        }
+    }
+
     /// Reads the environment and the certificates.
-    pub fn load(self) -> Result<Options, String> {
-        let password = self.password.or_else(password_from_env);
+    pub fn load(mut self) -> Result<Options, String> {
+        if let Some(dir) = &self.dir {
+            return Ok(locate::from_directory(dir)?.1);
+        }
+        let mut password = self.password.or_else(password_from_env);
+        if password.is_none()
+            && let Some(login) = group_login()
+        {
+            (password, self.user) =
+                (Some(OsString::from_vec(login.password)), self.user.or(login.user));
+        }
         let sentinel_pass = (self.sentinel_pass)
             .or_else(|| std::env::var_os("REDISCLI_SENTINEL_AUTH"))
             .or_else(|| password.clone().filter(|_| self.sentinel_user.is_some()));
@@ -124,6 +163,47 @@ impl ConnectArgs {
 /// The password of the data nodes, if a variable has it.
 pub fn password_from_env() -> Option<OsString> {
     ["REDISCLI_AUTH", "VALKEYCLI_AUTH"].into_iter().find_map(std::env::var_os)
+}
+
+/// An environment variable that is not empty.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The same, or else the contents of the file that `NAME_FILE` names.
+pub fn secret(name: &str) -> Result<Option<String>, String> {
+    let read = |path: String| {
+        secret_in(
+            &tls::Files::read(&Disk, &path)
+                .map_err(|why| format!("cannot read {}: {why}", crate::printable(&path)))?,
+        )
+    };
+    let from_file = || variable(&format!("{name}_FILE")).map(read).transpose();
+    variable(name)
+        .map_or_else(from_file, |value| Ok(Some(value)))
+        .map_err(|why| format!("{name}_FILE: {why}"))
+}
+
+/// The one line of a file that holds a secret.
+pub fn secret_in(bytes: &[u8]) -> Result<String, String> {
+    let text = textfile::decode(bytes).map_err(|why| why.to_string())?;
+    let text = String::from_utf8(text).map_err(|_| "the file is not UTF-8")?;
+    match text.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>()[..] {
+        [line] => Ok(line.to_owned()),
+        _ => Err("the file must have exactly one line".into()),
+    }
+}
+
+/// The login from the variables of `redoubt node`. The tool may need none, so an unreadable file only causes a warning.
+pub fn group_login() -> Option<Login> {
+    let password =
+        secret("REDOUBT_PASSWORD").inspect_err(|why| eprintln!("Warning: {why}")).ok()??;
+    Some(Login { user: variable("REDOUBT_ADMIN_USER"), password: password.into() })
+}
+
+/// Whether the answer to a tool's question agrees.
+pub fn is_yes(answer: &str) -> bool {
+    ["y", "yes"].iter().any(|word| answer.trim().eq_ignore_ascii_case(word))
 }
 
 /// Whether a text that should be a host or an address is a URL or has a login, and so must not be shown.

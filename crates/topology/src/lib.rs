@@ -22,6 +22,7 @@ mod cluster;
 mod discovery;
 mod guard;
 mod link;
+pub mod locate;
 mod map;
 mod record;
 mod report;

@@ -303,9 +303,9 @@ pub fn confirm() -> Result<()> {
     eprint!("Continue? [y/N] ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ if answer.is_empty() => bail!("nothing was written; --yes goes ahead without asking"),
+    match answer.as_str() {
+        answer if topology::args::is_yes(answer) => Ok(()),
+        "" => bail!("nothing was written; --yes goes ahead without asking"),
         _ => bail!("nothing was written"),
     }
 }

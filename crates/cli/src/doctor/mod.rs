@@ -35,9 +35,9 @@ const QUICK_SCAN_KEYS: u64 = 10_000;
 /// when nobody answered. Advice alone is 0.
 #[derive(Parser)]
 #[command(name = "redoubt doctor", bin_name = "redoubt doctor")]
-struct Options {
-    /// Members, as HOST:PORT
-    #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:26379")]
+pub(crate) struct Options {
+    /// Sentinels, data nodes or any port of a machine, as HOST:PORT [default: 127.0.0.1:26379]
+    #[arg(value_name = "ADDRESS")]
     addresses: Vec<Address>,
     /// How many keys of each Redis or Valkey master to check for types that Redoubt cannot load, and of each evictable database for job queues; 0 checks all
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
@@ -53,13 +53,16 @@ struct Options {
 pub fn main(args: Vec<OsString>) -> ExitCode {
     let words = std::iter::once(OsString::from("redoubt doctor")).chain(args);
     let options: Options = topology::args::parse(words);
-    let seeds: Vec<_> = options.addresses.into_iter().map(Member::seed).collect();
-    let groups = match options.connection.load() {
-        Ok(connection) if options.for_shards => {
+    let found = options.connection.clone().load().and_then(|connection| {
+        let seeds = options.connection.seeds(options.addresses, &connection, false)?;
+        Ok((Vec::from_iter(seeds.into_iter().map(Member::seed)), connection))
+    });
+    let groups = match found {
+        Ok((seeds, connection)) if options.for_shards => {
             println!("With --shards:");
             return exit_code(list(&sharding::findings(&seeds, &connection), true));
         }
-        Ok(connection) => look::look(&seeds, &connection, options.scan_keys),
+        Ok((seeds, connection)) => look::look(&seeds, &connection, options.scan_keys),
         Err(why) => {
             eprintln!("redoubt doctor: {why}");
             return ExitCode::from(2);

@@ -8,7 +8,7 @@ mod group;
 mod health;
 mod load;
 mod network;
-mod options;
+pub(crate) mod options;
 mod process;
 mod report;
 mod router;

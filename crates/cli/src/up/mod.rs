@@ -21,7 +21,7 @@ mod layout;
 mod leftovers;
 mod model;
 mod notices;
-mod options;
+pub(crate) mod options;
 mod plan;
 mod snapshot;
 mod spawn;

@@ -36,6 +36,18 @@ fn show_status(options: &StatusOptions) -> Result<ExitCode, String> {
             print(&format!("{}\n", serde_json::json!({ "running": false, "dir": dir })))?;
         } else {
             eprintln!("{}", not_running(&layout));
+            let places = [
+                options.dir.clone(),
+                topology::args::variable("REDOUBT_DIR").unwrap_or(".".into()).into(),
+            ];
+            let dir = places
+                .into_iter()
+                .find(|dir| dir.join(group::wire::FILE_NAME).exists())
+                .unwrap_or("DIR".into());
+            eprintln!(
+                "For a machine of `redoubt node`, run `redoubt group status --dir {}`.",
+                dir.display()
+            );
         }
         return Ok(ExitCode::FAILURE);
     };

@@ -20,6 +20,7 @@ pub fn text(snapshot: &Snapshot) -> String {
         (Some(name), Some(address)) => out.push_str(&format!("master: {name} at {address}\n")),
         _ => out.push_str("master: the sentinels do not agree on one\n"),
     }
+    out.push_str(service(snapshot));
     if snapshot.ready {
         out.push_str("ready:  yes\n");
     } else {
@@ -57,7 +58,7 @@ pub fn text(snapshot: &Snapshot) -> String {
         nodes.add_row(row);
     }
     push_table(&mut out, &nodes);
-    if !snapshot.cluster {
+    if !snapshot.sentinels.is_empty() {
         push_table(&mut out, &sentinels(snapshot));
     }
     out.push_str("last events:\n");
@@ -67,6 +68,16 @@ pub fn text(snapshot: &Snapshot) -> String {
         out.push_str(&format!("  {time} {} {}\n", event.source, event.text));
     }
     out
+}
+
+/// In sync mode, one master's word tells whether clients are served. `ready` also waits for every other process.
+fn service(snapshot: &Snapshot) -> &'static str {
+    let states = || snapshot.nodes.iter().filter_map(|node| node.sync.as_ref());
+    match states().any(|sync| sync.master && ["ok", "degraded"].contains(&sync.state.as_str())) {
+        _ if snapshot.cluster || states().next().is_none() => "",
+        true => "serves: yes, clients can read and write\n",
+        false => "serves: no, clients have to wait for a master\n",
+    }
 }
 
 fn sentinels(snapshot: &Snapshot) -> Table {

@@ -1,15 +1,14 @@
 //! Where the group is, and how to log in: from the options, the variables or a directory.
 
-use super::{Target, Tls, secret, variable};
-use clap::Parser;
-use group::wire::Machine;
+use super::{Target, secret, variable};
+use group::wire::{Machine, PORT_FIELD};
 use service::operator::Access;
 use service::options::parse_peer;
 use std::path::PathBuf;
 use std::time::Duration;
+use topology::args::TlsArgs;
+use topology::locate::{SENTINEL_PORT, past_routers};
 use topology::{Address, Login, Options, Resolve};
-
-const SENTINEL_PORT: u16 = 26379;
 
 /// The machines to ask first, and how.
 pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
@@ -55,19 +54,25 @@ pub fn seeds(target: &Target) -> Result<(Vec<Address>, Access), String> {
             .map(String::from)
             .collect();
     }
-    for host in &hosts {
-        seeds.extend(parse_address(host)?.expand());
-    }
-    let tls = Tls::try_parse_from(tls_args).map_err(|error| error.to_string())?.args.load()?;
-    Ok((
-        seeds,
-        Access {
-            options: Options { tls, timeout: Duration::from_secs(2), ..Options::default() },
-            login,
-            password,
-            dir,
-        },
-    ))
+    let options = Options {
+        tls: TlsArgs::from_words(&tls_args)?,
+        timeout: Duration::from_secs(2),
+        ..Options::default()
+    };
+    let given = hosts.iter().map(|host| parse_address(host)).collect::<Result<_, _>>()?;
+    seeds.extend(past_routers(given, &options, false).iter().flat_map(Address::expand));
+    Ok((seeds, Access { options, login, password, dir }))
+}
+
+/// The Sentinel port of the first seed that is a machine's data port.
+pub fn past_data_nodes(seeds: &[Address], access: &Access) -> Option<Vec<Address>> {
+    let options = Options { login: access.password.clone(), ..access.options.clone() };
+    seeds.iter().filter(|at| access.dir.is_none() && at.port != SENTINEL_PORT).find_map(|at| {
+        let mut link = topology::Link::open(&topology::Member::seed(at.clone()), &options).ok()?;
+        let info = topology::Info::parse(&topology::text(&link.require(&["INFO", "server"]).ok()?));
+        let port = info.number(PORT_FIELD).filter(|_| info.number("tcp_port") == Some(at.port))?;
+        Some(vec![Address::new(&at.host, port)])
+    })
 }
 
 pub fn parse_address(text: &str) -> Result<Address, String> {

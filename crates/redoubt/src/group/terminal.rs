@@ -33,7 +33,7 @@ impl Terminal for Stdio {
         }
         eprint!("Type yes to go on: ");
         let mut answer = String::new();
-        let agrees = stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes";
+        let agrees = stdin().read_line(&mut answer).is_ok() && topology::args::is_yes(&answer);
         if agrees { Ok(()) } else { Err("Nothing was changed.".into()) }
     }
 

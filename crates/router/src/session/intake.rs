@@ -234,6 +234,16 @@ impl Session {
             _ if self.state.transaction.is_some() => {
                 return Err("ERR Command not allowed inside a transaction".into());
             }
+            "router"
+                if call.args.is(1, "machine")
+                    && let Some([client, sentinel]) = cx.settings.machine_ports =>
+            {
+                let has_shards = u8::from(cx.settings.spread.is_some());
+                self.answer(
+                    call,
+                    format!("*3\r\n:{client}\r\n:{sentinel}\r\n:{has_shards}\r\n").as_bytes(),
+                );
+            }
             "router" if call.args.len() != 2 || !call.args.is(1, "ping") => {
                 return Err("ERR The only subcommand of ROUTER is PING".into());
             }

@@ -86,6 +86,8 @@ pub struct Settings {
     pub replay: Replay,
     pub closes_on_gap: bool,
     pub refuses_sentinels: bool,
+    /// The client and Sentinel ports of the machine that this router is part of.
+    pub machine_ports: Option<[u16; 2]>,
     pub is_moving_in: Arc<AtomicBool>,
 }
 

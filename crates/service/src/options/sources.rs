@@ -271,10 +271,5 @@ impl Sources {
 /// The one line of a file.
 pub fn read_secret(path: &str, read: Read) -> Result<String, String> {
     let bytes = read(path).map_err(|why| format!("cannot read {}: {why}", printable(path)))?;
-    let text = textfile::decode(&bytes).map_err(|why| why.to_string())?;
-    let text = String::from_utf8(text).map_err(|_| "the file is not UTF-8")?;
-    match text.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>()[..] {
-        [line] => Ok(line.to_owned()),
-        _ => Err("the file must have exactly one line".into()),
-    }
+    topology::args::secret_in(&bytes)
 }
