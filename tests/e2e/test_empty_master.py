@@ -432,11 +432,11 @@ def test_a_replaced_master_that_is_started_again_acknowledges_nothing(world):
     old.wait_watched()
     old.kill9()
     group.wait_new_master(old)
-    began = time.monotonic()
-    old.start()
-    # It is sent away, unless this machine is so busy that no sentinel speaks within two seconds.
-    with contextlib.suppress(OSError):
-        assert old.raw().command("SET", "lost", 1) != b"OK" or time.monotonic() - began > 2
+    writer = old.start().raw()
+    # The demotion may close the connection.
+    with contextlib.suppress(ConnectionError):
+        assert writer.command("SET", "lost", 1) != b"OK"
+    assert group.wait_converged() is not old
 
 
 @pytest.mark.full
@@ -447,12 +447,19 @@ def test_a_master_in_doubt_hears_sentinels_and_overwrites_no_replica(world):
     master.cmd("SAVE")
     master.cmd("SET", "k:0", "new")
     same_data(master, replica)
-    began, since = time.monotonic(), replica.log_mark()
+    since = replica.log_mark()
     master.restart()
     master.cmd("PUBLISH", "__sentinel__:hello", "here again")
-    replica.wait_log("Trying a partial resynchronization", since)
-    time.sleep(0.2)
-    assert replica.cmd("GET", "k:0") == "new" or time.monotonic() - began > 2
+
+    def extend_the_pause():
+        """This message starts no pause, so the test fails if the restart began none or if PUBLISH waited for its end."""
+        return master.raw().command("PING", "__sentinel__:replaced")
+
+    wait_until(lambda: extend_the_pause() and "Trying a partial resynchronization" in replica.log()[since:], "the replica asks")
+    for _ in range(30):
+        extend_the_pause()
+        time.sleep(0.1)
+        assert replica.cmd("GET", "k:0") == "new"
     # Nobody decides.
     wait_until(lambda: replica.cmd("GET", "k:0") == "0", "it obeys")
 
@@ -464,12 +471,11 @@ def test_a_write_at_once_does_not_hide_an_empty_master_from_its_replica(world):
     for node in (master, replica):
         node.wait_watched()
     replica.pause()
-    began = time.monotonic()
     writer = quick_restart(master).raw()
     writer.send(encode("SET", "at once", 1))
     replica.resume()
     wait_until(lambda: "keys here are kept" in replica.log() or replica.cmd("DBSIZE") == 1, "the replica has decided")
-    assert replica.cmd("DBSIZE") == 100 or time.monotonic() - began > 2
+    assert replica.cmd("DBSIZE") == 100
 
 
 @pytest.mark.parametrize("kind", ["redis", PRODUCT])
@@ -651,14 +657,12 @@ def test_replicas_that_were_out_of_everybodys_sight_keep_their_data(world, down_
         node.wait_watched()
     for node in replicas:
         node.pause()
-    began = time.monotonic()
     restart_sentinels_around(group, lambda: quick_restart(old))
     assert old.cmd("SET", "new", 1) == "OK"
     time.sleep(1.5)
     for node in replicas:
         node.resume()
-    if time.monotonic() - began < 25:
-        wait_until(lambda: old.cmd("DBSIZE") == 100, "the old master has its data back")
+    wait_until(lambda: old.cmd("DBSIZE") == 100, "the old master has its data back")
 
 
 @pytest.mark.full
@@ -713,12 +717,10 @@ def test_a_replica_that_starts_first_waits_also_after_a_long_time_without_anybod
     master.cmd("SET", "late", 1)
     master.stop()
     time.sleep(6)
-    began = time.monotonic()
     replica.start()
     time.sleep(4)
     master.start()
-    is_in_time = time.monotonic() - began < 6
-    assert group.wait_converged().cmd("GET", "late") == "1" or not is_in_time
+    assert group.wait_converged().cmd("GET", "late") == "1"
 
 
 @pytest.mark.full
@@ -743,13 +745,11 @@ def test_a_replica_that_has_followed_an_empty_master_is_not_promoted_while_a_ric
     for node in (rich, blank):
         node.kill9()
     (blank.dir / "dump.rdb").unlink()
-    began = time.monotonic()
     wait_told(quick_restart(master))
     blank.start().wait_link_up()
     time.sleep(3)
     rich.start()
-    if time.monotonic() - began < 15:
-        wait_until(lambda: master.cmd("DBSIZE") == 100, "the old master has its data back", 60)
+    wait_until(lambda: master.cmd("DBSIZE") == 100, "the old master has its data back", 60)
 
 
 @pytest.mark.parametrize("lines", [(), ("requirepass secret", "masterauth secret")], ids=["open", "with a password"])

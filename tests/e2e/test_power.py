@@ -77,11 +77,15 @@ def test_everysec_loses_its_last_seconds_at_most(world):
     """A rewrite syncs, too: there is none but that at the end of some rounds."""
     node, disk = on_own_disk(world, "appendonly yes", "auto-aof-rewrite-percentage 0")
     rng, lost = random.Random(SEED), []
-    for _ in range(CUTS):
-        assert node.client().pipeline(transaction=False).flushall().waitaof(1, 0, 0).execute() == [True, [1, 0]]
+    for cut in range(CUTS):
+        pipeline = node.client().pipeline(transaction=False).flushall().set("synced", cut).waitaof(1, 0, 0)
+        assert pipeline.execute() == [True, True, [1, 0]]
         lost.append(lost_under_load(node, disk, lambda: wait_and_perhaps_rewrite(node, rng, 3.5)) or 0)
+        assert node.cmd("GET", "synced") == str(cut)
     print(f"{CUTS} failures under everysec: at most {max(lost):.3f} s are lost")
-    assert max(lost) <= 2 or not IS_LONG
+    # The seconds depend on the disk, so only a measuring run bounds them. The next test bounds the writes.
+    if IS_LONG:
+        assert max(lost) <= 2
 
 
 @pytest.mark.full

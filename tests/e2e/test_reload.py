@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -111,20 +112,27 @@ def test_who_reads_beside_reloads_sees_all_or_is_told_to_wait(world):
     for number in range(50):
         node.cmd("FUNCTION", "LOAD", library(f"l{number}", f"f{number}"))
     node.cmd("SET", "k", 1)
-    until = time.monotonic() + 3
+    until, served, done = time.monotonic() + 3, set(), threading.Event()
 
-    def read(_):
+    def read(reader):
         client = node.client()
-        while time.monotonic() < until:
+        while not done.is_set():
             with contextlib.suppress(redis.BusyLoadingError, redis.exceptions.ExecAbortError):
                 pipe = client.pipeline().eval_ro("for i = 1, 200000 do end", 0).fcall_ro("f49", 0).get("k")
                 assert pipe.execute() == [None, "l49", "1"]
+                served.add(reader)
+
+    def reload():
+        assert node.raw().command("DEBUG", "RELOAD") == b"OK"
+        return len(served) == 4 and time.monotonic() > until
 
     with ThreadPoolExecutor() as pool:
         readers = pool.map(read, range(4))
-        while time.monotonic() < until:
-            node.raw().command("DEBUG", "RELOAD")
-        list(readers)
+        try:
+            wait_until(reload, "every reader is served between reloads", every=0)
+        finally:
+            done.set()
+            list(readers)
     assert [node.cmd("FCALL_RO", f"f{number}", 0) for number in range(50)] == [f"l{number}" for number in range(50)]
 
 

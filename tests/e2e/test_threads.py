@@ -62,8 +62,8 @@ def test_a_time_to_live_begins_when_the_wait_for_the_key_is_over(node):
     holder, locker = clients(node, 2)
     begun = time.time()
     start(node, holder, "redis.call('set', KEYS[1], 'first') " + SPIN, "k")
-    has_waited = locker.command("SET", "k", "mine", "EX", 1000, "GET") == b"first"
-    assert not has_waited or locker.command("PEXPIRETIME", "k") / 1000 > begun + 1000.5
+    assert locker.command("SET", "k", "mine", "EX", 1000, "GET") == b"first"
+    assert locker.command("PEXPIRETIME", "k") / 1000 > begun + 1000.5
 
 
 def test_time_never_goes_back_for_a_key(node):
