@@ -1,6 +1,7 @@
 """The tarball, the Debian package and `cargo install --git`, each used outside the checkout."""
 
 import contextlib
+import gzip
 import os
 import re
 import shutil
@@ -60,6 +61,17 @@ def test_up_and_a_failover(installed, world):
     status = up.until("a new master", lambda status: status["master"] not in (None, "node-1"))
     port = up.node(status["master"], status)["port"]
     assert up.tool("cli", "-p", port, "append", "greeting", "!").stdout.strip() == "6"
+
+
+@pytest.mark.parametrize(
+    ("installed", "directory"), [("tarball", "man"), ("deb", "usr/share/man/man1")], indirect=["installed"],
+)
+def test_every_man_page_is_packaged(installed, directory, tmp_path):
+    sh(os.environ["REDOUBT_BIN"], "man", str(tmp_path))
+    packaged = {page.stem: gzip.decompress(page.read_bytes()) for page in (installed / directory).iterdir()}
+    assert packaged == {page.name: page.read_bytes() for page in tmp_path.glob("*.1")}
+    for name in ("redoubt.1", "redoubt-group.1", "redoubt-group-status.1"):
+        assert b".TH " in packaged[name]
 
 
 def test_used_memory_and_maxmemory_agree_with_the_allocator(installed, containers):

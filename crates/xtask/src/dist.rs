@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{e2e, paths, recipe, run};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The version of every crate in the workspace.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CARGO_DEB: &str = "cargo-deb@3.8.0";
 
 /// What the packages take from the repository.
@@ -19,6 +20,7 @@ const FILES: &[&str] = &[
     "monitoring",
     "README.md",
     "CHANGELOG.md",
+    "SECURITY.md",
     "LICENSE-APACHE",
     "LICENSE-MIT",
 ];
@@ -92,6 +94,10 @@ fn stage(binary: &Path, directory: &Path) -> Result<()> {
         let script = File::create(completions.join(file))?;
         run::must(Command::new(&stripped).args(["completions", shell]).stdout(script))?;
     }
+    let man = directory.join("man");
+    fs::create_dir_all(&man)?;
+    run::must(Command::new(&stripped).arg("man").arg(&man))?;
+    run::must(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(&man))?;
     run::must(Command::new("cp").arg("-R").args(FILES).arg(directory).current_dir(paths::root()))
 }
 
