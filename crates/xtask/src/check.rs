@@ -108,7 +108,7 @@ impl Tally {
 pub fn check() -> Result<ExitCode> {
     use Part::*;
     test(&Options {
-        only: vec![Format, Tidy, Python, Javascript, Clippy, Unit, Sim],
+        only: vec![Format, Tidy, Python, Javascript, Workflows, Site, Clippy, Unit, Sim],
         ..Options::default()
     })
 }
@@ -153,7 +153,7 @@ pub fn test(options: &Options) -> Result<ExitCode> {
             }
             run(&[Format, Tidy, Clippy]);
             let _ = await_tools.recv();
-            run(&[Python, Javascript]);
+            run(&[Python, Javascript, Workflows, Site]);
             if any(&[Unit]) {
                 steps.prepare("build of the unit tests", parts::build_unit_tests);
             }

@@ -1,15 +1,43 @@
-//! Programs from conda-forge that the tests need and Debian lacks.
+//! Programs from conda-forge that the tests, the site and releases need and Debian lacks.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use crate::parts::Tier;
 use crate::{paths, run};
 
+/// A program in a pinned package.
+pub struct Tool {
+    program: &'static str,
+    package: &'static str,
+    version: &'static str,
+}
+
+pub const ACTIONLINT: Tool =
+    Tool { program: "actionlint", package: "actionlint", version: "1.7.12" };
+pub const HELM: Tool = Tool { program: "helm", package: "kubernetes-helm", version: "4.2.0" };
+pub const MDBOOK: Tool = Tool { program: "mdbook", package: "mdbook", version: "0.5.2" };
+
+impl Tool {
+    /// Installs the program if necessary. The command runs at the root of the workspace.
+    pub fn command(&self) -> Result<Command> {
+        let prefix = paths::target().join("tools").join(self.package);
+        install(&prefix, self.package, self.version)
+            .with_context(|| format!("cannot fetch {} with micromamba", self.program))?;
+        let mut command = Command::new(prefix.join("bin").join(self.program));
+        command.current_dir(paths::root());
+        Ok(command)
+    }
+}
+
 /// Installs a package in `prefix`, unless that version is there.
 pub fn install(prefix: &Path, package: &str, version: &str) -> Result<()> {
+    // The parts of a test run share one package cache, from two threads.
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _guard = INSTALLING.lock().unwrap();
     let stamp = prefix.join(format!("installed-{version}"));
     if !stamp.exists() {
         let _ = std::fs::remove_dir_all(prefix);
@@ -42,7 +70,7 @@ const OLDER_KUBERNETES: [&str; 2] = ["1.30.3", "1.33.4"];
 
 /// Installs what the tests of the Helm chart and of backups need in this tier. Returns directories for `PATH`.
 pub fn test_tools(tier: Tier) -> Result<Vec<PathBuf>> {
-    let mut packages = vec![("kubernetes-helm", "4.2.0")];
+    let mut packages = vec![(HELM.package, HELM.version)];
     if tier.is_long() {
         packages.extend([
             ("kubernetes-server", "1.34.3"),

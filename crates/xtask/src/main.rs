@@ -16,6 +16,7 @@ mod machines;
 mod newer;
 mod parts;
 mod paths;
+mod publish;
 mod python;
 mod recipe;
 mod redis;
@@ -23,6 +24,7 @@ mod release;
 mod run;
 mod server;
 mod sim;
+mod site;
 mod storm;
 mod summary;
 mod tidy;
@@ -56,6 +58,11 @@ enum Task {
     Train,
     /// Builds the tarball and the Debian package in target/dist.
     Dist(dist::Options),
+    /// Builds the manual as a searchable site in target/site. It needs micromamba.
+    Site,
+    /// The other steps of a release: the version check, the chart, the images and the draft.
+    #[command(subcommand)]
+    Release(publish::Step),
     /// Runs the fuzz targets.
     Fuzz(fuzz::Options),
     /// Measures beside Redis and Valkey: commands, applications, memory, stalls, failover.
@@ -96,6 +103,8 @@ fn run_task() -> anyhow::Result<ExitCode> {
         Task::Build(options) => recipe::build(&options).map(drop),
         Task::Train => bench::training::run(),
         Task::Dist(options) => dist::run(&options).map(drop),
+        Task::Site => site::build(),
+        Task::Release(step) => publish::run(&step),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Diff(options) => diff::run(&options).map(drop),

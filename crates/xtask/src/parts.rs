@@ -10,8 +10,8 @@ use clap::ValueEnum;
 
 use crate::run::{self, Counts, cargo};
 use crate::{
-    diff, dist, docker, e2e, javascript, newer, paths, python, recipe, redis, release, storm,
-    summary, tidy,
+    diff, dist, docker, e2e, javascript, newer, paths, publish, python, recipe, redis, release,
+    site, storm, summary, tidy,
 };
 
 /// Newer servers for the differential test, and a filter on its grammar.
@@ -54,6 +54,10 @@ pub enum Part {
     Python,
     /// ESLint and the TypeScript checker.
     Javascript,
+    /// actionlint.
+    Workflows,
+    /// The site: its table of contents and its links.
+    Site,
     /// clippy, with warnings denied.
     Clippy,
     /// The Rust tests, including the loom models.
@@ -86,7 +90,7 @@ impl Part {
     pub fn is_in(self, tier: Tier) -> bool {
         use Part::*;
         match self {
-            Format | Tidy | Python | Javascript | Clippy => {
+            Format | Tidy | Python | Javascript | Workflows | Site | Clippy => {
                 !matches!(tier, Tier::Core | Tier::Extra)
             }
             Unit | Sim => tier != Tier::Rest,
@@ -117,6 +121,11 @@ impl Part {
             Python => count([python::lint()]),
             Javascript if !e2e::have("npm") => skip("needs npm, which is not installed"),
             Javascript => count([javascript::lint()]),
+            Workflows | Site if !e2e::have("micromamba") => {
+                skip("needs micromamba, which is not installed")
+            }
+            Workflows => count([publish::lint_workflows()]),
+            Site => count([site::build()]),
             Clippy => {
                 let flags = ["--quiet", "--all-targets", "--", "-D", "warnings"];
                 count([run::must(workspace(&["clippy"]).args(flags))])

@@ -60,13 +60,8 @@ pub fn run() -> Result<()> {
 
 /// Broken links and cited paths in the documentation, sources and test data.
 fn broken_references(root: &Path) -> Result<Vec<String>> {
-    let mut files = vec![root.join("Dockerfile")];
-    for entry in std::fs::read_dir(root)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "md") {
-            files.push(path);
-        }
-    }
+    let mut files = top_level_pages(root)?;
+    files.push(root.join("Dockerfile"));
     for dir in ["crates", "docker", "docs", "examples", "fuzz", "tests"] {
         for extension in ["md", "rs", "py", "sh", "toml", "tsv", "txt", "yml"] {
             collect(&root.join(dir), extension, &mut files)?;
@@ -95,7 +90,20 @@ fn loose_ends(name: &str, text: &str) -> Vec<String> {
     found
 }
 
-fn collect(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) -> Result<()> {
+/// The Markdown files directly in `root`.
+pub fn top_level_pages(root: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(root)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "md") {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}
+
+/// Adds the files with this extension under `dir`, except generated ones.
+pub fn collect(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) -> Result<()> {
     if !dir.exists() {
         return Ok(());
     }
@@ -114,7 +122,8 @@ fn collect(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) -> Result<()> 
     Ok(())
 }
 
-fn read(path: &Path) -> Result<String> {
+/// Reads a text file. An error names the file.
+pub fn read(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("{}", path.display()))
 }
 

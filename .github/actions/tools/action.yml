@@ -1,0 +1,13 @@
+name: Tools
+description: Installs Rust and micromamba, with which `cargo xtask` fetches its other tools
+
+runs:
+  using: composite
+  steps:
+    - uses: dtolnay/rust-toolchain@v1
+      with:
+        toolchain: "1.95"
+        components: clippy, llvm-tools, rustfmt
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
