@@ -23,7 +23,7 @@ struct Scene {
 const SCENES: &[Scene] = &[
     Scene {
         name: "stop-5000",
-        what: "SIGTERM, the planned switch, down-after 5000",
+        what: "SIGTERM, a switchover, down-after 5000",
         bound: Some(0.05),
         redis_runs: 2,
     },

@@ -15,10 +15,12 @@ mod growth;
 mod load;
 mod memory;
 mod mixes;
+mod pages;
 mod peers;
 mod probe;
 mod replay;
 mod report;
+mod results;
 mod router;
 mod scrape;
 mod shapes;
@@ -32,6 +34,7 @@ pub mod training;
 
 pub use sync_mode::{TIMEOUT, retry};
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
@@ -66,6 +69,9 @@ pub struct Options {
     /// An error when a bound is missed.
     #[arg(long)]
     strict: bool,
+    /// Measures nothing, and rewrites the manual's charts and tables from the results that earlier runs saved in DIR.
+    #[arg(long, value_name = "DIR", exclusive = true)]
+    redraw: Option<PathBuf>,
     #[command(flatten)]
     peers: peers::Options,
 }
@@ -82,6 +88,8 @@ struct Setting {
     clients: usize,
     peers: peers::Options,
     pgo: bool,
+    /// `None` for a run that is unfit for the manual.
+    store: Option<results::Store>,
 }
 
 type Measurement = fn(&Setting) -> Result<report::Report>;
@@ -119,6 +127,9 @@ const OWN_NETWORK: &str = "REDOUBT_BENCH_OWN_NETWORK";
 
 /// Runs the measurements.
 pub fn run(options: &Options) -> Result<()> {
+    if let Some(directory) = &options.redraw {
+        return pages::redraw(directory);
+    }
     if let Some(unknown) =
         options.names.iter().find(|name| ALL.iter().all(|(known, _)| known != name))
     {
@@ -161,7 +172,12 @@ pub fn run(options: &Options) -> Result<()> {
         Some(line) => Program::parse(line)?,
         None => Program::redoubt()?,
     };
+    let is_for_manual =
+        options.program.is_none() && !options.quick && options.peers.peer == peers::PEERS;
     let setting = Setting {
+        store: is_for_manual
+            .then(|| results::Store::of(&paths::redoubt_binary(), options.pgo))
+            .transpose()?,
         redis: Program::redis()?,
         ours,
         product: options.program.is_none(),
@@ -185,11 +201,19 @@ pub fn run(options: &Options) -> Result<()> {
     {
         touch_memory()?;
     }
+    measure_all(&setting, &chosen, options.strict)
+}
+
+fn measure_all(setting: &Setting, chosen: &[&(&str, Measurement)], strict: bool) -> Result<()> {
     let (mut met, mut missed) = (0, 0);
     for (name, measure) in chosen {
         println!("bench: {name}");
         let stolen = probe::Stolen::so_far()?;
-        let mut report = measure(&setting)?;
+        let mut report = measure(setting)?;
+        // `peers` has saved each of its parts.
+        if let Some(store) = setting.store.as_ref().filter(|_| *name != "peers") {
+            store.save(name, report.section())?;
+        }
         let what = "time that the machine's host took, in the whole run";
         report.add(report::Row::new(what, "%", None, stolen.percent_since()?));
         report.write()?;
@@ -197,7 +221,10 @@ pub fn run(options: &Options) -> Result<()> {
         missed += report.verdict().1;
     }
     println!("bounds: {met} met, {missed} missed");
-    if options.strict && missed > 0 {
+    if let Some(store) = &setting.store {
+        println!("To update the manual: cargo xtask bench --redraw {}", store.directory.display());
+    }
+    if strict && missed > 0 {
         bail!("{missed} bounds missed");
     }
     Ok(())

@@ -30,7 +30,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
     let batches = if setting.quick { 1000 } else { 30_000 };
     let about = format!(
         "A master with two replicas in sync mode; no persistence; {CLIENTS} clients, {VALUE_BYTES}-byte values; medians of \
-         {rounds} interleaved rounds. The redis-server column holds the router with --replay no."
+         {rounds} interleaved rounds. The other column holds the router with --replay no."
     );
     let mut report = Report::new("replay", about);
     let up = Up::start(&paths::redoubt_binary(), &["--sync"])?;

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use serde_json::{Value, json};
 
+use super::results::{Figure, Section};
 use crate::paths;
 
 /// A bound on a figure or a ratio.
@@ -174,6 +175,27 @@ impl Report {
         text
     }
 
+    /// The rows for the manual, which shows no bounds.
+    pub fn section(&self) -> Section {
+        let programs = vec!["Redoubt".into(), "Compared with".into()];
+        let mut section = Section { about: self.about.clone(), programs, figures: Vec::new() };
+        for row in &self.rows {
+            let separator = if row.unit.is_empty() { "" } else { ", " };
+            let figures = [row.ours].into_iter().chain(row.redis);
+            // A ratio of differences means nothing once one is negative.
+            let ratio = row.ratio_value().filter(|_| figures.clone().all(|it| it >= 0.0));
+            section.add(Figure {
+                table: String::new(),
+                what: format!("{}{separator}{}", row.what, row.unit),
+                rounds: figures.map(|it| vec![it]).collect(),
+                ratios: Vec::from_iter(ratio),
+                is_rate: row.unit.ends_with("/s")
+                    || matches!(row.ratio_bound.or(row.bound), Some(Bound::AtLeast(_))),
+            });
+        }
+        section
+    }
+
     fn json(&self) -> Value {
         let rows: Vec<Value> = self
             .rows
@@ -246,6 +268,7 @@ mod tests {
         let mut report = Report::new("x", "y");
         report.add(row(Bound::AtMost(0.6)).within(Bound::AtMost(0.5)));
         assert_eq!(report.verdict(), (0, 1));
+        assert!(report.section().markdown().ends_with("| x, us | 1.0 | 2.0 | 0.50 |\n"));
         assert!(
             report
                 .table()

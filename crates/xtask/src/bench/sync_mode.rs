@@ -32,7 +32,7 @@ pub fn run(setting: &Setting) -> Result<Report> {
     let rounds = setting.rounds.unwrap_or(if setting.quick { 1 } else { 5 });
     let about = format!(
         "A master with two replicas, or one shard with one replica of a six-node cluster; no persistence; {CLIENTS} \
-         clients, {VALUE_BYTES}-byte values; medians of {rounds} interleaved rounds. The redis-server column holds \
+         clients, {VALUE_BYTES}-byte values; medians of {rounds} interleaved rounds. The other column holds \
          what the row compares with. Peers get one WAIT 2 per pipeline."
     );
     let mut bench = Bench { report: Report::new("sync-mode", about), rounds, quick: setting.quick };

@@ -15,11 +15,15 @@ use anyhow::{Context, Result, ensure};
 
 use self::applications::Shape;
 pub use self::scenarios::Certificate;
+pub use self::table::{CPU, RATIOS, TIME};
 use self::table::{Series, Table};
 use super::Setting;
 use super::report::Report;
+use crate::newer;
 use crate::server::{Program, Server};
-use crate::{newer, paths};
+
+/// The peers that the manual compares with.
+pub const PEERS: [&str; 2] = ["redis-8.8", "valkey-9.1"];
 
 /// The command line's options for this measurement.
 #[derive(Clone, clap::Args)]
@@ -29,33 +33,35 @@ pub struct Options {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// What `peers` compares with: a name or a command line, such as "old/redoubt server".
-    #[arg(long, default_values = ["redis-8.8", "valkey-9.1"])]
+    #[arg(long, default_values = PEERS)]
     pub(super) peer: Vec<String>,
-    /// Writes the tables of `peers` into docs/reference/benchmarks.md.
-    #[arg(long, conflicts_with_all = ["only", "peer"])]
-    update_docs: bool,
 }
 
 type Part = fn(&Bench, &mut Table) -> Result<()>;
 
-const PARTS: &[(&str, Part)] = &[
-    ("pipeline-16", |bench, table| commands(bench, table, 16)),
-    ("pipeline-1", |bench, table| commands(bench, table, 1)),
-    ("replicas", scenarios::replicas),
-    ("tls", scenarios::tls),
-    ("cache", scenarios::cache),
-    ("applications", |bench, table| applications::run(bench, table, Shape::Alone)),
-    ("sync", |bench, table| applications::run(bench, table, Shape::Sync)),
-    ("node", node::run),
-    ("node-idle", node::idle),
-    ("node-alone", node::alone),
-    ("node-wide", node::wide),
-    ("node-far", node::far),
-    ("shards", shards::run),
-    ("connections", scenarios::connections),
-    ("idle", scenarios::idle),
-    ("collections", scenarios::collections),
-    ("keys", scenarios::many_keys),
+/// Each with its name and its heading in the manual.
+const PARTS: &[(&str, &str, Part)] = &[
+    ("pipeline-16", "Commands, pipeline 16", |bench, table| commands(bench, table, 16)),
+    ("pipeline-1", "Commands without pipelining", |bench, table| commands(bench, table, 1)),
+    ("replicas", "Asynchronous replicas", scenarios::replicas),
+    ("tls", "TLS", scenarios::tls),
+    ("cache", "A cache with eviction", scenarios::cache),
+    ("applications", "Applications on one server", |bench, table| {
+        applications::run(bench, table, Shape::Alone)
+    }),
+    ("sync", "Applications in sync mode", |bench, table| {
+        applications::run(bench, table, Shape::Sync)
+    }),
+    ("node", "Port 6379 of `redoubt node`", node::run),
+    ("node-idle", "An idle group", node::idle),
+    ("node-alone", "A group of one machine", node::alone),
+    ("node-wide", "Many workers", node::wide),
+    ("node-far", "Distant machines", node::far),
+    ("shards", "Shards", shards::run),
+    ("connections", "New connections", scenarios::connections),
+    ("idle", "An idle server", scenarios::idle),
+    ("collections", "Memory of collections", scenarios::collections),
+    ("keys", "Millions of keys", scenarios::many_keys),
 ];
 
 /// In these lines `#` stands for a random number and `$` for a 64-byte value.
@@ -124,7 +130,7 @@ impl<'a> Turn<'a> {
 /// The measurement.
 pub fn run(setting: &Setting) -> Result<Report> {
     let options = &setting.peers;
-    let names: Vec<_> = PARTS.iter().map(|(name, _)| *name).collect();
+    let names: Vec<_> = PARTS.iter().map(|(name, ..)| *name).collect();
     for part in &options.only {
         ensure!(names.contains(&part.as_str()), "there is no part {part:?}; choose from {names:?}");
     }
@@ -141,46 +147,24 @@ pub fn run(setting: &Setting) -> Result<Report> {
         programs,
     };
     let names = bench.programs.iter().map(|program| program.name.clone()).collect();
-    let mut table = Table::new(names, setting.pgo);
-    for (name, part) in
-        PARTS.iter().filter(|(name, _)| bench.is_product || !name.starts_with("node"))
+    let mut table = Table::new(names, bench.rounds, setting.pgo);
+    for (name, heading, part) in
+        PARTS.iter().filter(|(name, ..)| bench.is_product || !name.starts_with("node"))
     {
         if options.only.is_empty() || options.only.iter().any(|only| only == name) {
             part(&bench, &mut table).context(*name)?;
+            let section = table.end_section(heading);
+            if let Some(store) = setting.store.as_ref().filter(|_| !section.figures.is_empty()) {
+                store.save(&format!("peers-{name}"), section)?;
+            }
         }
     }
-    let report = table.into_report(&describe(&bench, setting.pgo)?);
-    if options.update_docs {
-        update_docs(table::without_targets(&report.table()))?;
-    }
-    Ok(report)
+    Ok(table.into_report())
 }
 
-fn describe(bench: &Bench, pgo: bool) -> Result<String> {
-    let build = if pgo { "with" } else { "without" };
-    let info = std::fs::read_to_string("/proc/cpuinfo")?;
-    let model =
-        info.lines().find_map(|line| Some(line.strip_prefix("model name")?.split_once(": ")?.1));
-    let (model, cores) =
-        (model.unwrap_or(std::env::consts::ARCH), std::thread::available_parallelism()?);
-    let load = std::fs::read_to_string("/proc/loadavg")?;
-    let load = load.split(' ').nth(1).unwrap_or_default();
-    let (rounds, size) =
-        (bench.rounds, if bench.scale > 1 { " at a tenth of the size" } else { "" });
-    Ok(format!(
-        "Built {build} PGO, and measured on {cores} cores ({model}) in {rounds} rounds{size}.\nThe five-minute load average was {load}, benchmark included."
-    ))
-}
-
-fn update_docs(tables: &str) -> Result<()> {
-    const BEGIN: &str = "<!-- begin: cargo xtask bench peers --update-docs -->\n";
-    const END: &str = "<!-- end -->";
-    let path = paths::root().join("docs/reference/benchmarks.md");
-    let page = std::fs::read_to_string(&path)?;
-    let parts =
-        page.split_once(BEGIN).and_then(|(head, rest)| Some((head, rest.split_once(END)?.1)));
-    let (head, tail) = parts.context("docs/reference/benchmarks.md lacks its markers")?;
-    Ok(std::fs::write(&path, format!("{head}{BEGIN}\n{tables}\n{END}{tail}"))?)
+/// The name under which each part is saved, and its heading.
+pub fn headings() -> impl Iterator<Item = (String, &'static str)> {
+    PARTS.iter().map(|(name, heading, _)| (format!("peers-{name}"), *heading))
 }
 
 fn commands(bench: &Bench, table: &mut Table, pipeline: u64) -> Result<()> {

@@ -26,7 +26,7 @@ const AOF: [(&str, &str); 3] =
     [("appendonly", "yes"), ("appendfsync", "everysec"), ("auto-aof-rewrite-percentage", "0")];
 
 /// The first two servers of a group of machines.
-const ENTRANCES: [&str; 2] = ["the master's machine", "another machine"];
+pub const ENTRANCES: [&str; 2] = ["the master's machine", "another machine"];
 
 /// Sentinels and routers poll a new group more often.
 const SETTLING: Duration = Duration::from_secs(15);

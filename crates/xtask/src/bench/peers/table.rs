@@ -1,6 +1,13 @@
-//! Ratios to the better peer, and the Markdown tables that show them.
+//! Ratios to the better peer, their targets, and the rows that the parts collect.
 
+use super::node::ENTRANCES;
 use crate::bench::report::{Bound, Report, Row, figure, median};
+use crate::bench::results::{Figure, Section};
+
+/// Captions of tables.
+pub const CPU: &str = "CPU, µs";
+pub const TIME: &str = "Time, µs";
+pub const RATIOS: &str = "Comparison";
 
 /// One figure by program, Redoubt first, and then by round.
 pub struct Series(pub Vec<Vec<f64>>);
@@ -18,12 +25,9 @@ impl Series {
         inverse(&Series(self.0.iter().map(inverse).collect()).ratios())
     }
 
-    fn medians(&self) -> String {
-        self.0.iter().map(|rounds| figure(median(rounds))).collect::<Vec<_>>().join(" / ")
-    }
-
-    fn cells(&self) -> String {
-        format!("{} | {}", self.medians(), with_spread(&self.ratios()))
+    fn figure(&self, table: &str, what: &str, is_rate: bool) -> Figure {
+        let ratios = if is_rate { self.rate_ratios() } else { self.ratios() };
+        Figure { table: table.into(), what: what.into(), rounds: self.0.clone(), ratios, is_rate }
     }
 }
 
@@ -36,151 +40,118 @@ pub fn mean_ratios<'a>(all: impl Iterator<Item = &'a Series>) -> Vec<f64> {
     (0..all[0].len()).map(mean).collect()
 }
 
-fn with_spread(ratios: &[f64]) -> String {
-    spread(ratios, median(ratios) > 1.0)
-}
-
-fn rate_with_spread(ratios: &[f64]) -> String {
-    spread(ratios, median(ratios) < 1.0)
-}
-
-fn spread(ratios: &[f64], is_worse: bool) -> String {
-    let middle = median(ratios);
-    let (low, high) =
-        ratios.iter().fold((middle, middle), |(low, high), &one| (low.min(one), high.max(one)));
-    let bold = if is_worse { "**" } else { "" };
-    let spread = if ratios.len() > 1 { format!(" ({low:.2}–{high:.2})") } else { String::new() };
-    format!("{bold}{middle:.2}{bold}{spread}")
-}
-
 /// A target for the release build, and one for the profile-guided build.
 pub type Target = [f64; 2];
-
-/// Begins the report's last table.
-const TARGETS: &str = "\n| Measure | Target |\n|---|---|\n";
-
-/// The part of a report that goes into the manual.
-pub fn without_targets(report: &str) -> &str {
-    report.split_once(TARGETS).map_or(report, |(results, _)| results)
-}
 
 /// The results so far.
 pub struct Table {
     is_profiled: bool,
-    names: Vec<String>,
+    /// The rows of the running part.
+    section: Section,
     report: Report,
-    summary: String,
+    /// The finished parts in Markdown.
+    finished: String,
     targets: String,
-    commands: String,
-    scenarios: String,
-    node: String,
 }
 
 impl Table {
-    pub fn new(names: Vec<String>, is_profiled: bool) -> Table {
-        let (summary, targets, commands, scenarios) = Default::default();
+    pub fn new(programs: Vec<String>, rounds: usize, is_profiled: bool) -> Table {
+        let about = format!("Rounds for each timed load: {rounds}.");
         Table {
             is_profiled,
-            node: String::new(),
-            names,
+            section: Section { about, programs, figures: Vec::new() },
             report: Report::new("peers", "Ratios to the better peer."),
-            summary,
-            targets,
-            commands,
-            scenarios,
+            finished: String::new(),
+            targets: String::new(),
         }
     }
 
     pub fn add(&mut self, what: &str, series: &Series) {
         self.report.add(Row::new(what, "x", None, median(&series.ratios())));
-        self.scenarios += &format!("| {what} | {} |\n", series.cells());
+        self.section.add(series.figure("", what, false));
     }
 
     /// A load on port 6379, with its [costs](super::costs::Costs) through each machine.
     pub fn add_costs(&mut self, what: &str, entrances: &[[Series; 5]], cpu_target: Option<f64>) {
-        if self.node.is_empty() {
-            self.node = "\n| Port 6379 | CPU | Time | Rounds | System calls | Wake-ups |\n|---|---|---|---|---|---|\n".into();
+        for ([cpu, seconds, rounds, calls, woken], entrance) in entrances.iter().zip(ENTRANCES) {
+            let row = if entrances.len() > 1 { &format!("{what} ({entrance})") } else { what };
+            let mut time = seconds.figure(TIME, row, false);
+            time.rounds.iter_mut().flatten().for_each(|seconds| *seconds *= 1e6);
+            self.section.add(cpu.figure(CPU, row, false));
+            self.section.add(time);
+            let own_rounds = Series(rounds.0[..1].to_vec());
+            for (table, counts) in [
+                ("Waits for the replicas", &own_rounds),
+                ("System calls", calls),
+                ("Wake-ups", woken),
+            ] {
+                self.section.add(Figure { ratios: Vec::new(), ..counts.figure(table, row, false) });
+            }
         }
-        let each = |show: &dyn Fn(&[Series; 5]) -> String| {
-            Vec::from_iter(entrances.iter().map(show)).join(", ")
-        };
-        let [cpu, time] =
-            [0, 1].map(|at| each(&|costs| with_spread(&[median(&costs[at].ratios())])));
-        let own = |at: usize| each(&|costs| figure(median(&costs[at].0[0])));
-        let peer = |at: usize| {
-            figure(
-                entrances[0][at].0[1..]
-                    .iter()
-                    .map(|rounds| median(rounds))
-                    .fold(f64::NAN, f64::min),
-            )
-        };
-        self.node += &format!(
-            "| {what} | {cpu} | {time} | {} | {}; {} | {}; {} |\n",
-            own(2),
-            own(3),
-            peer(3),
-            own(4),
-            peer(4)
-        )
-        .replace("NaN", "-");
         let worst = entrances.iter().map(|costs| median(&costs[0].ratios())).fold(0.0, f64::max);
-        cpu_target.into_iter().for_each(|most| {
-            self.hold_to(&format!("Port 6379, {what}: CPU"), worst, Bound::AtMost(most))
-        });
+        if let Some(most) = cpu_target {
+            self.hold_to(&format!("Port 6379, {what}: CPU"), worst, Bound::AtMost(most));
+        }
     }
 
     /// A row that the peers have no figure for.
     pub fn add_own(&mut self, what: &str, rounds: &[f64]) {
         self.report.add(Row::new(what, "", None, median(rounds)));
-        self.scenarios += &format!("| {what} | {} | |\n", figure(median(rounds)));
+        self.section.add(Series(vec![rounds.into()]).figure("", what, false));
     }
 
     /// A row in which higher is better.
     pub fn add_rate(&mut self, what: &str, series: &Series) {
-        let ratios = series.rate_ratios();
-        self.report.add(Row::new(what, "x", None, median(&ratios)));
-        self.scenarios +=
-            &format!("| {what} | {} | {} |\n", series.medians(), rate_with_spread(&ratios));
+        self.report.add(Row::new(what, "x", None, median(&series.rate_ratios())));
+        self.section.add(series.figure("", what, true));
     }
 
+    /// The ratios get a row of their own, unless a row shows them already.
     pub fn add_target(&mut self, what: &str, ratios: &[f64], target: Target) {
-        let bound = Bound::AtMost(target[usize::from(self.is_profiled)]);
-        self.judge(what, median(ratios), &with_spread(ratios), bound);
+        if self.section.figures.iter().all(|figure| figure.ratios != ratios) {
+            self.add_ratios(what, ratios);
+        }
+        self.hold_to(what, median(ratios), Bound::AtMost(target[usize::from(self.is_profiled)]));
+    }
+
+    fn add_ratios(&mut self, what: &str, ratios: &[f64]) {
+        self.section.add(Figure {
+            table: RATIOS.into(),
+            what: what.into(),
+            ratios: ratios.into(),
+            ..Figure::default()
+        });
     }
 
     /// A limit on Redoubt's own figure.
     pub fn add_limit(&mut self, what: &str, rounds: &[f64], most: f64) {
-        self.judge(what, median(rounds), &spread(rounds, false), Bound::AtMost(most));
+        self.section.add(Series(vec![rounds.into()]).figure("", what, false));
+        self.hold_to(what, median(rounds), Bound::AtMost(most));
     }
 
+    /// A target for a rate that a table shows already.
     pub fn add_rate_target(&mut self, what: &str, series: &Series, target: Target) {
-        let (ratios, least) = (series.rate_ratios(), target[usize::from(self.is_profiled)]);
-        self.judge(what, median(&ratios), &rate_with_spread(&ratios), Bound::AtLeast(least));
-    }
-
-    fn judge(&mut self, what: &str, ratio: f64, shown: &str, bound: Bound) {
-        self.summary += &format!("| {what} | {shown} |\n");
-        self.hold_to(what, ratio, bound);
+        let least = target[usize::from(self.is_profiled)];
+        self.hold_to(what, median(&series.rate_ratios()), Bound::AtLeast(least));
     }
 
     /// A target for a ratio that a table shows already.
     pub fn hold_to(&mut self, what: &str, ratio: f64, bound: Bound) {
         self.report.add(Row::new(what, "x", None, ratio).within(bound));
         let verdict = if bound.holds(ratio) { "met" } else { "**missed**" };
-        self.targets += &format!("| {what} | {}, {verdict} |\n", bound.text());
+        self.targets += &format!("| {what} | {} | {}, {verdict} |\n", figure(ratio), bound.text());
     }
 
     /// Each row has the CPU, p99 and rate of one command.
     pub fn add_commands(&mut self, pipeline: u64, rows: &[(String, [Series; 3])]) {
-        self.commands += &format!(
-            "\n| Pipeline {pipeline} | CPU per request, µs | Ratio | p99, ms | Ratio | Thousand requests/s |\n|---|---|---|---|---|---|\n"
-        );
-        for (name, [cpu, p99, rate]) in rows {
-            self.commands +=
-                &format!("| {name} | {} | {} | {} |\n", cpu.cells(), p99.cells(), rate.medians());
-        }
         let mean = |column: usize| mean_ratios(rows.iter().map(|(_, series)| &series[column]));
+        self.add_ratios("CPU per request, mean of the commands", &mean(0));
+        self.add_ratios("p99, mean of the commands", &mean(1));
+        for (name, [cpu, p99, rate]) in rows {
+            self.section.add(cpu.figure(CPU, name, false));
+            self.section.add(p99.figure("p99, ms", name, false));
+            self.section.add(rate.figure("Thousand requests/s", name, true));
+        }
         let what = format!("pipeline {pipeline}, mean of {} commands", rows.len());
         self.add_target(
             &format!("CPU per request, {what}"),
@@ -193,13 +164,21 @@ impl Table {
         }
     }
 
-    pub fn into_report(self, about: &str) -> Report {
-        let Table { names, report, summary, targets, commands, scenarios, node, .. } = self;
-        let names = names.join(" / ");
+    /// Returns the rows since the last call.
+    pub fn end_section(&mut self, heading: &str) -> Section {
+        self.finished += &format!("### {heading}\n\n{}\n", self.section.markdown());
+        let Section { about, programs, figures } = &mut self.section;
+        Section {
+            about: about.clone(),
+            programs: programs.clone(),
+            figures: std::mem::take(figures),
+        }
+    }
+
+    pub fn into_report(self) -> Report {
+        let Table { report, finished, targets, .. } = self;
         report.with_markdown(format!(
-            "{about}\n\n| Summary | Ratio |\n|---|---|\n{summary}\n\
-             Cells with several figures list {names}.\n\n\
-             | Scenario | Figures | Ratio |\n|---|---|---|\n{scenarios}{node}{commands}{TARGETS}{targets}"
+            "{finished}| Measure | Result | Target |\n|---|---|---|\n{targets}"
         ))
     }
 }
@@ -210,23 +189,32 @@ mod tests {
 
     #[test]
     fn the_manual_gets_a_worse_result_but_not_its_target() {
-        let mut table = Table::new(Vec::new(), true);
+        let mut table = Table::new(Vec::new(), 1, true);
         table.add_target("CPU", &[1.2], [0.5; 2]);
-        let report = table.into_report("").table();
-        let manual = without_targets(&report);
-        assert!(report.contains("missed") && !manual.contains("missed"));
-        assert!(manual.contains("| CPU | **1.20** |\n"));
+        let manual = table.end_section("").markdown();
+        assert!(table.into_report().table().contains("missed") && !manual.contains("missed"));
+        assert!(manual.contains("| CPU | **1.2** |\n"));
+    }
+
+    #[test]
+    fn costs_without_a_count_of_system_calls_can_be_saved_and_read() {
+        let mut table = Table::new(vec!["a".into(), "b".into()], 1, true);
+        let costs =
+            || [4.0, 2e-5, 1.0, f64::NAN, 0.0].map(|it| Series(vec![vec![it], vec![it / 2.0]]));
+        table.add_costs("GET", &[costs(), costs()], None);
+        let saved = serde_json::to_string(&table.end_section("")).unwrap();
+        let manual = serde_json::from_str::<Section>(&saved).unwrap().markdown();
+        assert!(manual.contains("| GET (another machine) | 20 | 10 | **2.0** |\n"), "{manual}");
+        assert!(manual.contains("| Wake-ups | a | b |\n") && !manual.contains("System calls"));
     }
 
     #[test]
     fn every_round_is_compared_with_the_peer_whose_median_is_lower() {
+        let shown = |ratios: Vec<f64>| format!("{ratios:.2?}");
         let series = Series(vec![vec![1.0, 2.0, 6.0], vec![1.0, 9.0, 9.0], vec![4.0, 4.0, 4.0]]);
-        assert_eq!(series.cells(), "2.00 / 9.00 / 4.00 | 0.50 (0.25–1.50)");
-        assert_eq!(rate_with_spread(&series.rate_ratios()), "**0.67** (0.22–1.00)");
+        assert_eq!(shown(series.ratios()), "[0.25, 0.50, 1.50]");
+        assert_eq!(shown(series.rate_ratios()), "[1.00, 0.22, 0.67]");
         let other = Series(vec![vec![8.0; 3], vec![1.0; 3]]);
-        assert_eq!(
-            with_spread(&mean_ratios([&series, &other].into_iter())),
-            "**2.00** (1.41–3.46)"
-        );
+        assert_eq!(shown(mean_ratios([&series, &other].into_iter())), "[1.41, 2.00, 3.46]");
     }
 }
