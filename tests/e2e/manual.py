@@ -9,6 +9,9 @@ from typing import NamedTuple
 
 from harness import PATIENCE, ROOT, _die_with_parent, redoubt_binary
 
+# What a command prints. The block is indented if it belongs to a numbered step.
+OUTPUT = re.compile(r"^( *)```output\n.*?^\1```\n", re.S | re.M)
+
 
 class Block(NamedTuple):
     """A fenced block and the text between it and the block or heading before it."""
@@ -24,8 +27,8 @@ class Block(NamedTuple):
 
 
 def blocks(page, heading, **replacements):
-    """The blocks of one section, with each key of `replacements` replaced by its value."""
-    text = (ROOT / page).read_text()
+    """The blocks of one section except its output, with each key of `replacements` replaced by its value."""
+    text = OUTPUT.sub("", (ROOT / page).read_text())
     for old, new in replacements.items():
         text = text.replace(old, new)
     found, section = [], text.split(f"# {heading}\n", 1)[1]
