@@ -93,6 +93,11 @@ pub struct Command {
 }
 
 impl Command {
+    /// Whether it changes subscriptions, or is a PING.
+    pub fn is_for_subscribers(&self) -> bool {
+        matches!(self.kind, Kind::Subscribe(_) | Kind::Unsubscribe(_)) || self.spec.name == "ping"
+    }
+
     /// Whether running it twice may differ from running it once.
     pub fn is_write(&self) -> bool {
         self.spec.flags.contains(Flags::WRITE)

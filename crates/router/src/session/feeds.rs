@@ -5,6 +5,7 @@
 
 mod change;
 mod order;
+mod waiting;
 
 use super::lease::{Step, command};
 use super::link::{Health, Link};
@@ -31,6 +32,7 @@ pub struct Feeds {
     serial: u64,
     shards: Vec<Feed>,
     change: Option<Box<change::Change>>,
+    pub waiting: waiting::Waiting,
     /// Masters that a change has waited for in vain.
     late: Vec<SocketAddr>,
     /// Since when a barrier holds messages back.
@@ -122,7 +124,7 @@ impl Session {
             self.feeds.shards.retain(|feed| {
                 self.links.iter().any(|it| it.is_listening() && it.shard() == feed.shard)
             });
-            if self.feeds.change.is_none() {
+            if self.feeds.change.is_none() && self.feeds.waiting.subscribes().next().is_none() {
                 self.feeds.stuck_since = None;
                 return self.feeds.shards.iter_mut().for_each(|feed| while feed.pop().is_some() {});
             }
@@ -156,9 +158,16 @@ impl Session {
             former.stop_listening(cx);
         }
         self.withhold_logged_messages(at);
-        let (link, Feeds { names, shards, .. }) = (&mut self.links[at], &mut self.feeds);
+        let (link, Feeds { names, shards, waiting, .. }) = (&mut self.links[at], &mut self.feeds);
         shards.retain(|feed| feed.shard != shard || !names.is_empty());
         let feed = shards.iter().find(|feed| feed.shard == shard);
+        // Times are estimates, so only a failure makes a waiting command reach into the past.
+        let is_late = |time: &MonoMs| feed.is_some() || cx.failover_at >= Some(*time);
+        for it in waiting.subscribes() {
+            it.send(link, link.node_time(it.arrived));
+        }
+        let arrivals = waiting.subscribes().map(|it| it.arrived).filter(is_late);
+        let earliest = names.values().map(|it| it.1).chain(arrivals).min();
         for ((topic, name), &(serial, time)) in &*names {
             let since =
                 if feed.is_some_and(|it| it.serial >= serial) { 0 } else { link.node_time(time) };
@@ -166,7 +175,7 @@ impl Session {
         }
         let start = match feed {
             Some(feed) => vec![feed.ring, feed.position],
-            None => Vec::from_iter(names.values().map(|it| link.node_time(it.1)).min()),
+            None => Vec::from_iter(earliest.map(|time| link.node_time(time))),
         };
         link.send_setup(Setup::Replay(Step::Follow), &command("LISTEN", &start));
         link.listening = Listening::Asked(Vec::new());
@@ -212,11 +221,20 @@ impl Session {
 
     /// A message for a new subscription waits for its confirmation.
     fn release_messages(&mut self) {
-        let is_subscribing = self.feeds.change.as_ref().is_some_and(|change| change.subscribes());
-        while let Some(item) = order::next(&mut self.feeds.shards, |item| {
-            !is_subscribing
-                || frame::frames(&item.frames).all(|it| self.state.subscriptions.wants(it))
-        }) {
+        loop {
+            let Feeds { shards, change, waiting, .. } = &mut self.feeds;
+            let is_early = |message: &[u8]| {
+                (change.is_some() || waiting.subscribes().next().is_some())
+                    && !self.state.subscriptions.wants(message)
+                    && super::state::subscription_of(message).is_some_and(|(topic, name)| {
+                        change.as_ref().is_some_and(|it| it.subscribes(topic, name))
+                            || waiting.has(topic, name)
+                    })
+            };
+            let Some(item) = order::next(shards, |item| !frame::frames(&item.frames).any(is_early))
+            else {
+                return;
+            };
             self.push_messages(&item.frames);
         }
     }

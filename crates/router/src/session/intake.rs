@@ -67,6 +67,7 @@ impl Session {
                         input.consume(len);
                     } else if self.take(cx, command, args) {
                         input.consume(consumed);
+                        self.feeds.waiting.advance();
                     } else {
                         break;
                     }
@@ -131,6 +132,9 @@ impl Session {
         // Over a Sentinel group, EXEC travels with the commands that it ends.
         if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
             return false;
+        }
+        if runs_alone || self.place.is_some() {
+            self.note_subscribing(cx, command);
         }
         if cx.settings.spread.is_some() && !self.prepare_feeds(cx, command, &args) {
             return false;

@@ -96,6 +96,8 @@ pub struct Settings {
 pub struct Common {
     pool: Mutex<lease::Pool>,
     scripts: Mutex<scripts::Scripts>,
+    /// Has a clone for each session with a SUBSCRIBE in its queue, or with a command that one may wait behind.
+    subscribing: Arc<()>,
 }
 
 /// What the sessions of one event loop share.
@@ -186,6 +188,7 @@ pub struct Session {
     holds_writes_until: MonoMs,
     /// Present while its subscriptions can be resumed.
     place: Option<subscriber::Place>,
+    subscribing: Option<Arc<()>>,
     events: events::Events,
     feeds: feeds::Feeds,
     blocking: blocking::Blocking,
@@ -219,6 +222,7 @@ impl Session {
             self.refuse_suspects(cx);
             self.tend_feeds(cx);
             self.take_requests(cx);
+            self.subscribe_ahead(cx);
             self.restore(cx);
             self.restore_watch(cx);
             self.send(cx);
@@ -227,7 +231,7 @@ impl Session {
             }
         }
         if self.queue.is_empty() {
-            self.held_since = None;
+            (self.held_since, self.subscribing) = (None, None);
         }
         self.links.iter_mut().for_each(Link::acknowledge);
         self.check_limits(cx);

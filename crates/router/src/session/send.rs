@@ -215,6 +215,7 @@ impl Session {
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
         ((self.links[at].is_ready() || self.may_follow_setup(number, at))
             && not_before.is_none_or(|time| self.is_due(cx, time))
+            && !self.yields_to_subscribers(cx, at)
             && (traits.kind != Kind::Wait || self.inherit_writes(cx, at))
             && (!commits || self.watches_on(cx, at))
             && (!traits.is_write || self.lease_for_write(cx, at)))

@@ -76,6 +76,17 @@ pub struct Subscriptions {
     bytes: usize,
 }
 
+/// The subscription that a message is for.
+pub fn subscription_of(message: &[u8]) -> Option<(Topic, &[u8])> {
+    let mut words = frame::elements(message).filter_map(frame::string);
+    let topic = match words.next()? {
+        b"pmessage" => Topic::Pattern,
+        b"smessage" => Topic::Shard,
+        _ => Topic::Channel,
+    };
+    Some((topic, words.next()?))
+}
+
 impl Subscriptions {
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
@@ -87,13 +98,7 @@ impl Subscriptions {
 
     /// Whether an encoded message is for one of them.
     pub fn wants(&self, message: &[u8]) -> bool {
-        let mut words = frame::elements(message).filter_map(frame::string);
-        let topic = match words.next() {
-            Some(b"pmessage") => Topic::Pattern,
-            Some(b"smessage") => Topic::Shard,
-            _ => Topic::Channel,
-        };
-        words.next().is_some_and(|name| self.of(topic).contains_key(name))
+        subscription_of(message).is_some_and(|(topic, name)| self.of(topic).contains_key(name))
     }
 
     pub fn insert(&mut self, topic: Topic, name: &[u8], node: Option<SocketAddr>) {

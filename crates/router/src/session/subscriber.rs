@@ -18,6 +18,13 @@ pub struct Place {
     has_events: bool,
 }
 
+/// How long after a failover other clients wait for held subscriptions, at most.
+const PRECEDENCE_MS: u64 = 2000;
+
+fn subscribers_go_first(cx: &Context) -> bool {
+    cx.failover_at.is_some_and(|time| cx.now < time + PRECEDENCE_MS)
+}
+
 fn hears_events(subscriptions: &[(Topic, Vec<u8>)]) -> bool {
     subscriptions.iter().any(|(topic, name)| may_be_notified(*topic, name))
 }
@@ -43,6 +50,26 @@ impl Session {
             None => command("LISTEN", &[]),
         };
         self.links[at].send_setup(Setup::Replay(Step::Listen), &listen);
+    }
+
+    /// A command enters the queue. Nobody waits for a session that has already caught up on the new master.
+    pub(super) fn note_subscribing(&mut self, cx: &Context, command: &crate::command::Command) {
+        if !command.is_for_subscribers() {
+            self.subscribing = None;
+        } else if !subscribers_go_first(cx) || !self.links.iter().any(Link::is_ready) {
+            self.subscribing = Some(cx.common.subscribing.clone());
+        }
+    }
+
+    /// After a failover, a held SUBSCRIBE goes first. Its client may have gone on to check, on another connection, that the message is
+    /// still to come.
+    #[inline]
+    pub(super) fn yields_to_subscribers(&mut self, cx: &Context, at: usize) -> bool {
+        subscribers_go_first(cx)
+            && self.subscribing.is_none()
+            && std::sync::Arc::strong_count(&cx.common.subscribing) > 1
+            && self.links[at].resumes_subscribers(cx)
+            && !self.is_due(cx, cx.now + 1)
     }
 
     /// A SUBSCRIBE is about to be sent.

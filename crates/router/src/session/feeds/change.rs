@@ -29,8 +29,8 @@ pub struct Change {
 }
 
 impl Change {
-    pub fn subscribes(&self) -> bool {
-        self.topic.is_some_and(|it| it.1)
+    pub fn subscribes(&self, topic: Topic, name: &[u8]) -> bool {
+        self.topic == Some((topic, true)) && self.names.iter().any(|it| it == name)
     }
 }
 
@@ -61,18 +61,21 @@ impl Session {
             return !self.feeds.is_on;
         }
         self.feeds.change.get_or_insert_with(|| {
-            let names = match topic {
+            let mut names = match topic {
                 Some((topic, _)) if args.len() == 1 => {
                     self.state.subscriptions.of(topic).keys().cloned().collect()
                 }
                 Some(_) => args.tail(1).iter().map(<[u8]>::to_vec).collect(),
                 None => Vec::new(),
             };
+            if let Some((topic, false)) = topic {
+                names.retain(|name: &Vec<u8>| !self.feeds.waiting.has(topic, name));
+            }
             let (asked, answered, is_denied) = Default::default();
             Box::new(Change {
                 topic,
                 names,
-                began: cx.now,
+                began: self.feeds.waiting.arrival().unwrap_or(cx.now),
                 active_at: cx.now,
                 asked,
                 answered,
