@@ -9,6 +9,7 @@ from node_support import PASSWORD, SETTLE, found, master_of, plan, wait_whole
 from sync_support import others, redoubt
 from test_tls import make
 from web import probe, scrape, value, wait_probe
+from wire import encode
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -75,6 +76,24 @@ def test_a_master_with_a_full_disk_hands_over_and_every_tool_says_why(world):
     assert all("CONFIG REWRITE" not in machine.log() for machine in machines)
     disk.fill().unlink()
     wait_whole(machines)
+
+
+@pytest.mark.full
+@pytest.mark.root
+def test_the_client_port_hides_a_full_disk_of_the_master(world):
+    machines, disk = plan(world), world.disk("tmpfs", 16)
+    hit, other = machines[2], machines[0]
+    hit.data = disk.dir / "data"
+    wait_whole(start_with_http(machines))
+    other.group("switchover", "--to", hit.address)
+    first, *later = (other.raw(SETTLE) for _ in range(4))
+    assert all(it.command("AUTH", PASSWORD) == b"OK" for it in (first, *later))
+    disk.fill()
+    first.send(encode("SET", "large", "x" * 2_000_000))
+    hit.wait_log("No space left")
+    for connection, words in zip(later, (["INCR", "a"], ["EVAL", "return redis.call('INCR', 'b')", 0], ["PING"])):
+        connection.send(encode(*words))
+    assert [it.read() for it in (first, *later)] == [b"OK", 1, 1, b"PONG"]
 
 
 @pytest.mark.full

@@ -37,6 +37,8 @@ pub struct Aof {
     state: AtomicU8,
     error: Mutex<Option<String>>,
     has_error: AtomicBool,
+    /// When a router first met the present disk fault, in monotonic milliseconds, or 0.
+    pub(crate) fault_met_at: std::sync::atomic::AtomicU64,
     by_workers: AtomicBool,
     /// Position up to which a replica has dropped records instead of writing them.
     dropped_to: AtomicU64,

@@ -93,7 +93,10 @@ impl DataPlane for Node {
         match self.refuse_writes(&self.settings().config, Writer::Command) {
             Some(error) if error.text().starts_with("MISCONF") => Some(WriteFault::DiskError),
             Some(_) => Some(WriteFault::TooFewReplicas),
-            None => (self.aof.is_stalled() || self.aof.hangs()).then_some(WriteFault::DiskStalled),
+            None => {
+                self.aof.fault_met_at.store(0, std::sync::atomic::Ordering::Relaxed);
+                (self.aof.is_stalled() || self.aof.hangs()).then_some(WriteFault::DiskStalled)
+            }
         }
     }
 

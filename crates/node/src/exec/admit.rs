@@ -90,10 +90,21 @@ impl Node {
         if needs_memory && (!worker.has_room || (budget.is_limited() && !fits())) {
             return Admission::refuse("OOM command not allowed when used memory > 'maxmemory'.");
         }
-        if (is_write || spec.name == "ping")
+        let needs_disk = is_write || spec.name == "ping";
+        if (needs_disk || may_grow)
             && let Some(error) = self.refuse_for_disk(config, Writer::Command)
         {
-            return Admission::Refuse(error);
+            if session.info.is_router.load(std::sync::atomic::Ordering::Relaxed)
+                && error.text().starts_with("MISCONF")
+                && self.expects_successor(worker)
+            {
+                return Admission::refuse(
+                    "NOREPLICAS disk-error: The master cannot write to its disk. Wait for the failover.",
+                );
+            }
+            if needs_disk {
+                return Admission::Refuse(error);
+            }
         }
         let stuck = || self.aof.is_stalled() || self.aof.hangs();
         // Sentinels judge by PING. A redis-server whose disk hangs does not answer; here only writes wait.
@@ -385,6 +396,17 @@ impl Node {
     ) -> Option<CommandError> {
         let for_replicas = || self.refuse_for_replicas(config).filter(|_| !self.is_replica());
         self.refuse_for_disk(config, writer).or_else(for_replicas)
+    }
+
+    /// Whether a failover may still end this master's disk fault, so that routers should hold their requests.
+    #[cold]
+    fn expects_successor(&self, worker: &Worker) -> bool {
+        use std::sync::atomic::Ordering::Relaxed;
+        const FAILOVER_MS: u64 = 15_000;
+        let now = worker.now.mono().0;
+        let since =
+            self.aof.fault_met_at.compare_exchange(0, now, Relaxed, Relaxed).err().unwrap_or(now);
+        self.in_sync().awaits_members() && now < since + FAILOVER_MS
     }
 
     /// The disk fails us. Source: redis 7.0 `server.c:writeCommandsDeniedByDiskError`, `script.c:scriptPrepareForRun`.
