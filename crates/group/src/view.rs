@@ -179,6 +179,7 @@ impl<'a> View<'a> {
         // A takeover precedes the first record, and every generation.
         losses
             .chain(self.roster.has_taken_over().then_some([0, 1]))
+            .chain(self.roster.abandoned().map(|it| it.0))
             .filter(|loss| !self.roster.has_confirmed(*loss))
             .max()
     }

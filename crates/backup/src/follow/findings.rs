@@ -41,6 +41,11 @@ impl Findings {
         if has_loss && loss_epoch(info) > 0 {
             hold(term, info);
         }
+        // A blocked shard may be given up, and then has no master to announce the loss.
+        if verdict.state == State::Blocked && !master.report.cluster.is_empty() {
+            let index = &mut term.draft.lock().index;
+            index.held = index.held.or_else(|| index.newest());
+        }
         // A shard that is blocked may be the one with the loss.
         if has_loss || verdict.state == State::Blocked {
             self.loss_seen_at = Instant::now();

@@ -4,8 +4,8 @@ use super::takeover::Takeover;
 use super::{Call, Operation, Plan, Step, order_failover, spread};
 use crate::verdict;
 use crate::view::{Phase, ReplicaSet, View};
-use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId};
-use membership::Slots;
+use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding};
+use membership::{Reason, Slots};
 use stdx::MonoMs;
 
 /// A shard's node drops the order while it still believes in its master.
@@ -142,9 +142,14 @@ impl AcceptLoss {
             let slots = Some(layout.missing_slots()).filter(|slots| !slots.is_empty())?;
             if self.advice.is_none() {
                 // By the new owner's clock, so that the time precedes its first empty state in the archive.
-                self.advice = Some(restore_advice(
-                    &slots,
-                    view.card(first.master).and_then(|it| it.clock).unwrap_or(view.unix_ms),
+                let now = view.card(first.master).and_then(|it| it.clock).unwrap_or(view.unix_ms);
+                self.advice = Some(restore_advice(&slots, now));
+                let change =
+                    Sharding { abandoned: vec![(now, slots)], ..view.roster.sharding.clone()? };
+                return Some(Step::send(
+                    first.master,
+                    Call::Request(Request::Amend(change)),
+                    ADOPTED,
                 ));
             }
             Some(Step::send(
@@ -202,7 +207,10 @@ impl Operation for AcceptLoss {
         self.ordered_at = Some(now);
     }
 
-    fn give_up(&mut self, _: &View, why: String) -> Result<String, String> {
+    fn give_up(&mut self, view: &View, mut why: String) -> Result<String, String> {
+        if view.cards().any(|card| card.health.trouble.reason == Reason::TooFewCopies) {
+            why += " The master has fewer copies than sync-min-copies. Start empty machines, or run `redoubt group set sync-min-copies 1`.";
+        }
         Err(if self.ordered_at.is_none() { format!("Nothing was changed: {why}") } else { why })
     }
 }
@@ -216,7 +224,7 @@ impl Operation for ConfirmLoss {
 
     fn next(&mut self, _: MonoMs, view: &View) -> Step {
         self.0 = self.0.or(view.unconfirmed_loss());
-        let Some(loss @ [_, epoch]) = self.0 else {
+        let Some(loss) = self.0 else {
             return Step::Done("There is no possible loss to confirm.".into());
         };
         // Release 0.2.0, which sends no vitals, stores no confirmation.
@@ -225,13 +233,19 @@ impl Operation for ConfirmLoss {
                 .then_some(Request::ConfirmLoss(loss))
         };
         spread(view, "the confirmation", missing).unwrap_or_else(|| {
-            let more = view.unconfirmed_loss().map(|[_, next]| {
+            let name = |loss: Loss| match view.roster.abandoned().any(|it| it.0 == loss) {
+                true => "of a whole shard's keys".into(),
+                false => format!("in epoch {}", loss[1]),
+            };
+            let more = view.unconfirmed_loss().map(|next| {
                 format!(
-                    " Another shard has one in epoch {next}. Check its data, and run this again."
+                    " Another shard has one {}. Check its data, and run this again.",
+                    name(next)
                 )
             });
             Step::Done(format!(
-                "The status no longer warns of the possible loss in epoch {epoch}.{}",
+                "The status no longer warns of the possible loss {}.{}",
+                name(loss),
                 more.unwrap_or_default()
             ))
         })

@@ -9,10 +9,15 @@ const BACKUP_SECS: u64 = 60;
 const FIRST_BACKUP_SECS: u64 = 10;
 
 pub(super) fn possible_loss(view: &View) -> Option<Finding> {
-    let [_, epoch] = view.unconfirmed_loss()?;
-    let text = format!(
-        "Epoch {epoch} began with a possible loss of acknowledged writes. Check the data, and then run `redoubt group confirm-loss`."
-    );
+    let loss @ [_, epoch] = view.unconfirmed_loss()?;
+    let what = match view.roster.abandoned().find(|it| it.0 == loss) {
+        Some(([_, time], slots)) => format!(
+            "A shard was lost with all its keys. {}",
+            crate::ops::restore_advice(slots, time)
+        ),
+        None => format!("Epoch {epoch} began with a possible loss of acknowledged writes."),
+    };
+    let text = format!("{what} Check the data, and then run `redoubt group confirm-loss`.");
     Some(Finding::warning(Code::PossibleLoss, &text))
 }
 

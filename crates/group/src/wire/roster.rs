@@ -209,6 +209,11 @@ impl Roster {
         self.active().all(|machine| machine.renewed.is_some())
     }
 
+    /// The shards that were given up. Such a loss has a time in place of an epoch.
+    pub fn abandoned(&self) -> impl Iterator<Item = (Loss, &membership::Slots)> {
+        self.sharding.iter().flat_map(|it| &it.abandoned).map(|(time, slots)| ([0, *time], slots))
+    }
+
     /// Whether an operator has confirmed this possible loss. Only in a plain group does a later confirmation cover it.
     pub fn has_confirmed(&self, loss: Loss) -> bool {
         match &self.sharding {

@@ -86,6 +86,9 @@ pub struct Sharding {
     pub is_filled: bool,
     /// The possible losses that an operator has confirmed. Those of different shards have no order.
     pub confirmed_losses: BTreeSet<Loss>,
+    /// The slots of each shard that was given up, by the time before they got a new owner, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<(u64, Slots)>,
     /// The plan that the operator has agreed to: its goal's serial, and the number of each whole database's shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<(u64, BTreeMap<u16, u8>)>,
@@ -104,6 +107,9 @@ impl Sharding {
         self.is_filled |= other.is_filled;
         self.placement = self.placement.take().max(other.placement.clone());
         self.confirmed_losses.extend(&other.confirmed_losses);
+        self.abandoned.extend_from_slice(&other.abandoned);
+        self.abandoned.sort_by(|a, b| (a.0, &a.1.0).cmp(&(b.0, &b.1.0)));
+        self.abandoned.dedup();
     }
 
     pub(crate) fn is_valid(&self) -> bool {
