@@ -495,8 +495,12 @@ impl Node {
     pub fn may_listen_on(&self, session: &Session) -> bool {
         let rules = session.user.rules.load();
         let mut channels = session.channels.iter().chain(&session.shards);
+        let mut routed =
+            session.events.iter().map(|(topic, name)| (*topic, name)).chain(session.feed.names());
         channels.all(|channel| rules.may_listen(channel, false))
             && session.patterns.iter().all(|pattern| rules.may_listen(pattern, true))
+            && routed
+                .all(|(topic, name)| rules.may_listen(name, topic == crate::pubsub::Topic::Pattern))
     }
 
     /// Puts these users in force, and removes all that do not `stay`; their connections end. Returns whether

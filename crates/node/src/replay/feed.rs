@@ -23,6 +23,13 @@ impl Feed {
         self.0.iter().all(BTreeMap::is_empty)
     }
 
+    pub fn names(&self) -> impl Iterator<Item = (Topic, &Vec<u8>)> {
+        TOPICS
+            .into_iter()
+            .zip(&self.0)
+            .flat_map(|(topic, names)| names.keys().map(move |name| (topic, name)))
+    }
+
     /// Writes a missed message once for each subscription that was in place at its `time`.
     pub fn encode(&self, event: &Event<'_>, time: MonoMs, reply: &mut Reply) {
         let topic = if event.shard { Topic::Shard } else { Topic::Channel };
@@ -83,7 +90,7 @@ pub(super) fn change(
 
 /// The connection has ended.
 pub(crate) fn forget(node: &Node, session: &mut Session) {
-    for (topic, names) in TOPICS.into_iter().zip(std::mem::take(&mut session.feed).0) {
-        names.keys().for_each(|name| _ = node.feeds.unsubscribe(topic, name, session.id()));
+    for (topic, name) in std::mem::take(&mut session.feed).names() {
+        node.feeds.unsubscribe(topic, name, session.id());
     }
 }

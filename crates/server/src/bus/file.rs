@@ -49,11 +49,14 @@ impl NodesFile {
     /// Takes the lock to the file that has come in the old one's place.
     pub fn hold(&self) -> io::Result<()> {
         let new = File::open(&self.path)?;
-        if new.try_lock().is_err() {
+        let mut locked = self.locked.lock().unwrap_or_else(PoisonError::into_inner);
+        // The old handle may be of the same file, so it is closed first.
+        *locked = new;
+        if locked.try_lock().is_err() {
             let line = format!("{} is in use by another process", self.path.display());
             crate::log::write(WARNING, &line);
         }
-        *self.locked.lock().unwrap_or_else(PoisonError::into_inner) = new;
+
         Ok(())
     }
 }
