@@ -201,7 +201,7 @@ class Pod:
             )
 
     def execute(self, *words):
-        """As `kubectl exec POD -- redoubt WORDS`."""
+        """As `kubectl exec POD -- redoubt WORDS`. Returns the output."""
         pid = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()[0]
         user = self.spec["securityContext"]
         done = subprocess.run(
@@ -213,7 +213,7 @@ class Pod:
         )
         if done.returncode != 0:
             raise ChildProcessError(done.stdout + done.stderr)
-        return True
+        return done.stdout
 
     def send_signal(self, number):
         if self.process and self.process.poll() is None:

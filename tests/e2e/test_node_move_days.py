@@ -46,11 +46,11 @@ def test_scripts_of_the_source_can_be_hidden(world, hides, exists):
     assert machine.at(machine.port, "SCRIPT", "EXISTS", old.cmd("SCRIPT", "LOAD", "return 1")) == [exists]
 
 
-def test_the_plan_warns_of_oom(world):
+def test_the_status_warns_of_oom_after_the_cutover(world):
     old = source(world)
     [machine] = follow(world, address(old), "--maxmemory", "10mb", count=1)
-    old.cmd("SETRANGE", "large", 12_000_000, "x")
-    wait_until(lambda: "WILL REFUSE WRITES" in machine.group("cutover", code=None), "the plan warns", SETTLE, 0.3)
+    old.cmd("SET", "large", "x" * 12_000_000)
+    wait_until(lambda: "WILL REFUSE WRITES" in machine.group("status", code=None), "the status warns", SETTLE, 0.3)
 
 
 def test_data_outlives_three_empty_restarts_of_the_source(world):

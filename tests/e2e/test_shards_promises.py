@@ -10,7 +10,7 @@ import redis
 
 from backup_support import Archive
 from harness import RELEASES, Raw, redoubt_binary, wait_until
-from node_support import PASSWORD, SETTLE
+from node_support import PASSWORD, SETTLE, found, master_of
 from router_support import OverCluster
 from shards_support import Shards
 from test_shards import KEYS, contents, tool
@@ -114,6 +114,11 @@ def test_each_subscriber_gets_each_message_once(world):
     assert payloads(subscriber) == payloads(direct) == []
     assert subscriber.command("UNSUBSCRIBE")[2] == client.publish("news", "late") == 0
 
+    assert client.execute_command("ACL", "SETUSER", "app", "on", ">x", "+@all", "&news")
+    as_router = connect(master, "AUTH app x", "HELLO 2 ROUTER", "ROUTER FEED 0 subscribe news", port=master.data_port)
+    assert as_router.command("ROUTER", "FEED", 0, "subscribe", "secrets").startswith("NOPERM")
+    assert client.execute_command("ACL", "SETUSER", "app", "resetchannels") and as_router.read_all() == b""
+
 
 @FULL
 def test_messages_and_events_keep_their_order_through_failovers_and_resizes(world):
@@ -156,6 +161,32 @@ def test_a_subscriber_hears_a_shard_that_was_silent_when_it_subscribed(world):
     assert subscriber.read()[2] == b"after"
 
 
+@pytest.mark.parametrize("silent", [1, pytest.param(2, marks=FULL)])
+def test_a_subscription_counts_from_its_arrival_while_a_shard_is_silent(world, silent):
+    shards = Shards(world, 2, *CALM).start()
+    entrance, database = shards.members(3 - silent)[1], shards.databases()[2 - silent][0]
+    subscriber, publisher = (connect(entrance, f"SELECT {database}") for _ in range(2))
+    assert subscriber.command("SUBSCRIBE", "old")[2] == 1
+    shards.members(silent)[0].pause()
+    subscriber.send(encode("UNSUBSCRIBE", "old") + encode("SUBSCRIBE", "new") + encode("SUBSCRIBE", "old"))
+    time.sleep(0.5)
+    assert [publisher.command("PUBLISH", name, "x") for name in ("new", "old")] == [1, 1]
+    heard = [b" ".join(subscriber.read()[:2]) for _ in range(5)]
+    for name in b"new", b"old":
+        assert heard.index(b"unsubscribe old") < heard.index(b"subscribe " + name) < heard.index(b"message " + name)
+
+
+@FULL
+def test_a_held_subscription_precedes_a_later_publish(world):
+    machines = found(world)
+    master = master_of(machines)
+    entrance = next(it for it in machines if it is not master)
+    subscriber, publisher = connect(entrance, "SUBSCRIBE old"), connect(entrance, "PUBLISH other x")
+    master.pause()
+    subscriber.send(encode("UNSUBSCRIBE", "old") * 3 + encode("SUBSCRIBE", "new"))
+    assert publisher.command("PUBLISH", "new", "x") == 1
+
+
 def test_flushdb_through_a_separate_router_can_be_undone(world):
     cluster, archive = OverCluster(world), Archive(world)
     archive.follow(cluster.nodes[0])
@@ -176,7 +207,8 @@ def test_flushdb_through_a_separate_router_can_be_undone(world):
 def test_a_lost_shard_comes_back_by_the_printed_remedy(world, lost):
     archive = Archive(world)
     archive.location.mkdir()
-    shards = Shards(world, 2, "--spread", 0, "--backup-to", archive.location, "--down-after-milliseconds", 3000).start()
+    backup = "--backup-to", archive.location, "--backup-keep", "5s"
+    shards = Shards(world, 2, "--spread", 0, *backup, "--down-after-milliseconds", 3000).start()
     left, databases = shards.members(3 - lost)[0], shards.databases()
     healthy = databases[2 - lost][0]
     cache, orders, queue = (shards.client(db, left) for db in (0, databases[lost - 1][0], healthy))
@@ -190,12 +222,15 @@ def test_a_lost_shard_comes_back_by_the_printed_remedy(world, lost):
     tool(*restore, "--before-flush", "--db", healthy)
     assert queue.keys() == ["kept"]
     remedy = re.search(r"ADDRESS (.*)`", left.group("accept-loss", "--yes"))[1].split()
-    assert orders.set("new", 1)
+    assert orders.set("new", 1) and " ".join(remedy) in " ".join(left.group("status", code=None).split())
     archive.wait_current()
+    # Several times as long as points are kept.
+    time.sleep(30)
     tool(*restore, *remedy)
     assert contents(cache) == KEYS and contents(orders) == KEYS | {"new": "1"} and queue.keys() == ["kept"]
     tool(*restore, *remedy, "--replace")
     assert contents(cache) == KEYS and not orders.exists("new") and queue.keys() == ["kept"]
+    assert "whole shard" in left.group("confirm-loss") and "--slots" not in left.group("status", code=None)
 
 
 @FULL

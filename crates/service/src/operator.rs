@@ -68,7 +68,10 @@ impl Operator {
                 Err(failure) => reasons.push(format!("{at}: {}.", explain(&failure))),
             }
         }
-        Err(format!("No machine of a group answers.\n  {}", reasons.join("\n  ")))
+        Err(format!(
+            "No machine of a group answers.\n  {}\nA machine that reaches no majority closes its client port. Its Sentinel port, by default 26379, and --dir still work.",
+            reasons.join("\n  ")
+        ))
     }
 
     /// The group at the last look.

@@ -84,7 +84,7 @@ fn where_is(group: &Group, addr: &Address, why: &Cause) -> &'static str {
     } else if why.as_str().contains("CertificateRequired") {
         "It asks for a client certificate: pass --cert and --key."
     } else if lost.is_empty() {
-        "Is it running?"
+        "Is it running? An isolated machine of `redoubt node` closes its client port, but answers on its Sentinel port."
     } else if lost.iter().all(|&lost| lost) {
         "The sentinels can't reach it either: it is down."
     } else {
