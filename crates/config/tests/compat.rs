@@ -116,6 +116,7 @@ fn names_defaults_and_mutability() {
         "sync-ack-timeout",
         "sync-min-copies",
         "threads",
+        "walk-whole-databases",
     ];
     assert_eq!(newer, expected);
     assert!(listed.is_sorted());

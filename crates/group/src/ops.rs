@@ -18,7 +18,7 @@ mod verify;
 
 pub use add::{AwaitMachine, check_newcomer};
 pub use cutover::Cutover;
-pub use loss::{AcceptLoss, ConfirmLoss, restore_advice};
+pub use loss::{AcceptLoss, ConfirmLoss};
 pub use password::{CheckPassword, Rotate};
 pub use remove::Remove;
 pub use resize::{Resize, show_bytes};

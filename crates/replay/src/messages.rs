@@ -328,6 +328,13 @@ impl Replay {
         is_logged
     }
 
+    /// Call it before a shard takes its first slots, so that its ring is known to have every message.
+    pub fn prepare_ring(&self, host: &impl Host) {
+        if host.log().wants_stream() {
+            self.if_writable(host, |table| self.begin_ring(host, table, true));
+        }
+    }
+
     /// Logs a new ring unless there is one.
     pub(crate) fn begin_ring(&self, host: &impl Host, table: &mut Table, takes_events: bool) {
         if table.ring.id == 0 {

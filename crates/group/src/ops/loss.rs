@@ -5,7 +5,7 @@ use super::{Call, Operation, Plan, Step, order_failover, spread};
 use crate::verdict;
 use crate::view::{Phase, ReplicaSet, View};
 use crate::wire::{Card, Holding, Id, Loss, Machine, Order, Request, Roster, ShardId, Sharding};
-use membership::{Reason, Slots};
+use membership::Reason;
 use stdx::MonoMs;
 
 /// A shard's node drops the order while it still believes in its master.
@@ -143,7 +143,7 @@ impl AcceptLoss {
             if self.advice.is_none() {
                 // By the new owner's clock, so that the time precedes its first empty state in the archive.
                 let now = view.card(first.master).and_then(|it| it.clock).unwrap_or(view.unix_ms);
-                self.advice = Some(restore_advice(&slots, now));
+                self.advice = Some(verdict::restore_advice(&slots, now));
                 let change =
                     Sharding { abandoned: vec![(now, slots)], ..view.roster.sharding.clone()? };
                 return Some(Step::send(
@@ -159,15 +159,6 @@ impl AcceptLoss {
             ))
         })
     }
-}
-
-/// The command that brings back the keys of lost slots, which had no new owner yet at this time.
-pub fn restore_advice(slots: &Slots, unix_ms: u64) -> String {
-    let ranges = Vec::from_iter(slots.0.iter().map(|(from, to)| format!("{from}-{to}"))).join(",");
-    let time = format!("@{}.{:03}", unix_ms / 1000, unix_ms % 1000);
-    format!(
-        "With a backup, `redoubt backup restore ARCHIVE --to ADDRESS --slots {ranges} --before {time}` brings the lost keys back, and leaves the other shards alone."
-    )
 }
 
 fn outcome(view: &View, advice: Option<&str>) -> String {

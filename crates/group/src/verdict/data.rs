@@ -8,13 +8,21 @@ use crate::wire::{Code, show_id};
 const BACKUP_SECS: u64 = 60;
 const FIRST_BACKUP_SECS: u64 = 10;
 
+/// The command that brings back the keys of lost slots, which had no new owner yet at this time.
+pub fn restore_advice(slots: &membership::Slots, unix_ms: u64) -> String {
+    let ranges = Vec::from_iter(slots.0.iter().map(|(from, to)| format!("{from}-{to}"))).join(",");
+    let time = format!("@{}.{:03}", unix_ms / 1000, unix_ms % 1000);
+    format!(
+        "With a backup, `redoubt backup restore ARCHIVE --to ADDRESS --slots {ranges} --before {time}` brings the lost keys back, and leaves the other shards alone."
+    )
+}
+
 pub(super) fn possible_loss(view: &View) -> Option<Finding> {
     let loss @ [_, epoch] = view.unconfirmed_loss()?;
     let what = match view.roster.abandoned().find(|it| it.0 == loss) {
-        Some(([_, time], slots)) => format!(
-            "A shard was lost with all its keys. {}",
-            crate::ops::restore_advice(slots, time)
-        ),
+        Some(([_, time], slots)) => {
+            format!("A shard was lost with all its keys. {}", restore_advice(slots, time))
+        }
         None => format!("Epoch {epoch} began with a possible loss of acknowledged writes."),
     };
     let text = format!("{what} Check the data, and then run `redoubt group confirm-loss`.");

@@ -94,6 +94,7 @@ fn obey(node: &Node, order: &Order) -> Result<(), String> {
         }
         Order::AcceptLoss => Ok(node.ha().accept_loss()?),
         Order::Adopt(slots) => {
+            node.replay().prepare_ring(node);
             node.call_cluster(|machine, now| machine.take_free_slots(now, slots))
         }
     }
@@ -237,7 +238,7 @@ impl Adapter for Cluster {
                 })
                 .is_ok(),
             ClusterAction::Obey(order) => obey(node, order).inspect(|()| if let Order::Adopt(slots) = order {
-    let advice = group::ops::restore_advice(slots, asked_at);
+    let advice = group::verdict::restore_advice(slots, asked_at);
     log::warning(&format!("This shard takes over the slots of a lost shard, without their keys. {advice}"));
 })
                 .inspect_err(|why| log::warning(&format!("An operator's order was refused: {why}")))
