@@ -169,8 +169,11 @@ fn outcome(view: &View, advice: Option<&str>) -> String {
             master.me.title()
         ),
         None => format!(
-            "Every slot has a master again, and acknowledged writes may be missing. Empty machines take the absent ones' places. {}",
-            advice.unwrap_or("`redoubt backup restore` adds missing keys.")
+            "Every slot has a master again, and acknowledged writes may be missing. Empty machines take the absent ones' places{}",
+            advice
+                .map_or(", and `redoubt backup restore` adds missing keys.".into(), |it| format!(
+                    ". {it}"
+                ))
         ),
     }
 }
