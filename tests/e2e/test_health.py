@@ -91,7 +91,8 @@ def test_the_client_port_hides_a_full_disk_of_the_master(world):
     disk.fill()
     first.send(encode("SET", "large", "x" * 2_000_000))
     hit.wait_log("No space left")
-    for connection, words in zip(later, (["INCR", "a"], ["EVAL", "return redis.call('INCR', 'b')", 0], ["PING"])):
+    requests = ["INCR", "a"], ["EVAL", "return redis.call('INCR', 'b')", 0], ["PING"]
+    for connection, words in zip(later, requests, strict=True):
         connection.send(encode(*words))
     assert [it.read() for it in (first, *later)] == [b"OK", 1, 1, b"PONG"]
 

@@ -254,7 +254,7 @@ def test_a_full_cache_makes_room_for_a_queue(world):
     cache, queue = shards.client(), shards.client(shards.databases()[1][0])
     assert all(queue.set(number, "x" * 50_000) for number in range(60))
     assert all(cache.set(number, "x" * 50_000) for number in range(1500))
-    wait_until(lambda: "shard 1 will evict" in shards.group("shards", 1, code=None), "the sizes are sampled", SETTLE, 0.5)
+    wait_until(lambda: "shard 1 will evict" in shards.group("shards", 1, code=None), "it has the sizes", SETTLE, 0.5)
     shards.group("shards", 1, "--yes")
     assert queue.dbsize() == 60 and cache.dbsize() > 100
 

@@ -27,9 +27,9 @@ pub struct Committed {
 fn outgrows_limit(old: &Image, new: &Image) -> bool {
     let sizes = |image: &Image| {
         let mut image = Image { stamp: [0; 3], offset: 0, ..image.clone() };
-        let whole = image.to_file().len();
+        let whole = image.to_line().len();
         image.libraries.clear();
-        let settings = image.to_file().len();
+        let settings = image.to_line().len();
         (settings, whole - settings)
     };
     let ((old_settings, old_functions), (settings, functions)) = (sizes(old), sizes(new));

@@ -82,13 +82,21 @@ impl Image {
         self.stamp != Stamp::default()
     }
 
-    /// The text of the file.
+    /// The text of the file. Its checksum is a first entry for the default user, which older releases overwrite with the real one.
     pub fn to_file(&self) -> Vec<u8> {
+        self.to_text(&format!("user default {}\n", self.checksum()))
+    }
+
+    fn checksum(&self) -> String {
+        format!("checksum:{:016x}", structures::crc64::crc64(&self.to_line()))
+    }
+
+    fn to_text(&self, first_entry: &str) -> Vec<u8> {
         let ([generation, epoch, count], offset) = (self.stamp, self.offset);
         let head = format!(
             "redoubt-settings {FORMAT}\nstamp {generation} {epoch} {count} offset {offset}\n"
         );
-        let mut text = head.into_bytes();
+        let mut text = (head + first_entry).into_bytes();
         let users = self.users.iter().map(|(name, rules)| ("user ", &name[..], rules));
         let directives =
             self.directives.iter().map(|(name, value)| ("set ", name.as_bytes(), value));
@@ -108,7 +116,7 @@ impl Image {
 
     /// The text for the handshake, the RDB and the log.
     pub fn to_line(&self) -> Vec<u8> {
-        self.to_file().into_iter().map(|byte| if byte == b'\n' { b' ' } else { byte }).collect()
+        self.to_text("").into_iter().map(|byte| if byte == b'\n' { b' ' } else { byte }).collect()
     }
 
     /// Reads either form.
@@ -136,6 +144,12 @@ impl Image {
         };
         let stamp = [number(generation)?, number(epoch)?, number(count)?];
         let mut image = Image { stamp, offset: number(offset)?, ..Image::default() };
+        let (checksum, entries) = match entries {
+            [b"user", b"default", sum, rest @ ..] if sum.starts_with(b"checksum:") => {
+                (Some(*sum), rest)
+            }
+            _ => (None, entries),
+        };
         for entry in entries.chunks(3) {
             match *entry {
                 [b"user", name, rules] => image.users.insert(name.to_vec(), rules.to_vec()),
@@ -149,6 +163,9 @@ impl Image {
                 }
                 _ => return Err(DAMAGED.into()),
             };
+        }
+        if checksum.is_some_and(|sum| sum != image.checksum().as_bytes()) {
+            return Err(DAMAGED.into());
         }
         image.users.contains_key(&b"default"[..]).then_some(image).ok_or(DAMAGED.into())
     }

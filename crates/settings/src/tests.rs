@@ -83,3 +83,16 @@ fn only_what_a_restart_would_find_is_in_force() {
         assert_eq!((node.config.borrow().timeout, node.settings.stamp()), (5, [1, 1, 1]));
     }
 }
+
+#[test]
+fn a_file_with_a_changed_digit_is_refused() {
+    let older = b"redoubt-settings 1 stamp 1 2 3 offset 4 user default #56 set timeout 7 end";
+    let image = Image::parse(older).unwrap();
+    let text = image.to_file();
+    assert!(Image::parse(&text) == Ok(image));
+    for at in (0..text.len()).filter(|at| text[*at].is_ascii_digit()) {
+        let mut damaged = text.clone();
+        damaged[at] ^= 1;
+        assert!(Image::parse(&damaged).is_err(), "{at}");
+    }
+}
