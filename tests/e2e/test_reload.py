@@ -123,8 +123,9 @@ def test_who_reads_beside_reloads_sees_all_or_is_told_to_wait(world):
                 served.add(reader)
 
     def reload():
-        assert node.raw().command("DEBUG", "RELOAD") == b"OK"
-        return len(served) == 4 and time.monotonic() > until
+        reply = node.raw().command("DEBUG", "RELOAD")
+        assert reply in (b"OK", "ERR DEBUG RELOAD is not possible while a script runs")
+        return reply == b"OK" and len(served) == 4 and time.monotonic() > until
 
     with ThreadPoolExecutor() as pool:
         readers = pool.map(read, range(4))
