@@ -14,6 +14,7 @@ from node_support import PASSWORD, SETTLE, found, master_of
 from router_support import OverCluster
 from shards_support import Shards
 from test_shards import KEYS, contents, tool
+from web import Console
 from wire import encode, text
 
 pytestmark = pytest.mark.redoubt_only
@@ -46,6 +47,7 @@ def test_a_whole_database_is_one_on_the_data_port_too(world):
     assert queue.rpush("jobs", "a") and cache.randomkey() is None and cache.set("page", 1)
     assert (cache.keys(), list(cache.scan_iter()), cache.dbsize(), cache.randomkey()) == (["page"], ["page"], 1, "page")
     assert cache.keys("{redoubt-db*") == [STORED]
+    assert cache.info("server") and list(cache.scan_iter(count=2000)) == ["page"]
     for value, size in ("yes", 2), ("no", 1):
         assert cache.config_set("walk-whole-databases", value) and cache.dbsize() == size
     in_script, in_multi = "return redis.call('FLUSHDB')", cache.pipeline().flushdb()
@@ -291,3 +293,24 @@ def test_replicas_of_0_3_0_keep_queues_and_hear_a_message_once(world):
     subscriber = connect(new, "SUBSCRIBE news")
     assert shards.client(1, old).publish("news", "again") and subscriber.read()[2] == b"again"
     assert (shards.client(1).llen("jobs"), shards.client().dbsize()) == (1, 0)
+
+
+@FULL
+@pytest.mark.upgrade
+@pytest.mark.skipif(not RELEASES["d7ef6f0"], reason="needs the releases: cargo xtask test --full --only upgrade")
+def test_the_restore_and_the_console_of_0_3_0_see_whole_databases(world):
+    archive, old = Archive(world), RELEASES["d7ef6f0"]
+    archive.location.mkdir()
+    shards = Shards(world, 1, "--spread", 0, "--backup-to", archive.location, *CALM).start()
+    queue, master = shards.client(1), shards.members(1)[0]
+    target = f"{master.ip}:{master.data_port}"
+    assert queue.rpush("jobs", "a")
+    archive.wait_current()
+    moment = f"@{time.time():.3f}"
+    time.sleep(1.5)
+    assert queue.set("later", 1)
+    archive.wait_current()
+    tool("backup", "restore", archive.location, "--to", target, "--until", moment, "--replace", "--yes", binary=old)
+    assert queue.keys() == ["jobs"]
+    session = Console(world, target, binary=old).login(password=PASSWORD)
+    wait_until(lambda: "jobs" in session.post("data").text, "the console shows the key")

@@ -566,7 +566,7 @@ impl Node {
                 let is_cluster_client = is_routed && numbered::is_cluster_client(self, session);
                 env.hides_pinned = is_cluster_client
                     && command.spec.flags.contains(Flags::WALKS)
-                    && !numbered::walks_everything(&worker.settings.config, &session.info);
+                    && !numbered::walks_everything(&worker.settings.config, &session.info, args);
                 let flushes = is_routed && command.spec.name == "flushdb";
                 let (begins_flush, is_atomic) =
                     (flushes && session.flush_slot == 0 && env.recorded, in_exec || env.in_script);

@@ -39,6 +39,8 @@ pub struct Marks {
     has_events: AtomicBool,
     /// The node belongs to a group with shards, where messages move with their slots.
     has_shards: AtomicBool,
+    /// It has sent `INFO server`, with which the tools of 0.3.0 begin.
+    has_probed: AtomicBool,
 }
 
 impl Marks {
@@ -70,6 +72,12 @@ impl Marks {
 
     pub(crate) fn has_shards(&self) -> bool {
         self.has_shards.load(Relaxed)
+    }
+
+    pub(crate) fn note_info(&self, args: &Args<'_>) {
+        if args.iter().eq([&b"INFO"[..], b"server"]) {
+            self.has_probed.store(true, Relaxed);
+        }
     }
 
     pub(crate) fn set_listening(&self, listens: bool) {
@@ -130,8 +138,27 @@ pub(crate) fn is_cluster_client(node: &Node, session: &Session) -> bool {
 }
 
 /// Whether such a client's walks and counts include those keys.
-pub(crate) fn walks_everything(config: &config::Config, client: &ClientInfo) -> bool {
-    config.walk_whole_databases || crate::lock(&client.names).name == stdx::STORED_NAMES_CLIENT
+pub(crate) fn walks_everything(
+    config: &config::Config,
+    client: &ClientInfo,
+    args: &Args<'_>,
+) -> bool {
+    let names = crate::lock(&client.names);
+    let is_anonymous = names.name.is_empty() && names.lib_name.is_empty();
+    config.walk_whole_databases
+        || names.name == stdx::STORED_NAMES_CLIENT
+        || (is_anonymous
+            && client.numbered.has_probed.load(Relaxed)
+            && is_scan_of_released_tool(args))
+}
+
+/// The restore and the console of 0.3.0 need every key but do not name themselves, so their exact requests identify them.
+/// Another client that sends the same requests gets the replies of 0.3.0.
+fn is_scan_of_released_tool(args: &Args<'_>) -> bool {
+    matches!(
+        args.iter().collect::<Vec<_>>()[..],
+        [b"SCAN", _, b"COUNT", b"2000" | b"250"] | [b"SCAN", _, b"MATCH", _, b"COUNT", b"2500"]
+    )
 }
 
 impl Node {
