@@ -151,6 +151,14 @@ def refused(node, certs, **options):
 # --- clients
 
 
+@pytest.mark.redoubt_only
+def test_a_port_check_is_no_warning(world, certs):
+    node = tls_server(world, certs)
+    assert client(node, certs).config_set("loglevel", "verbose")
+    socket.create_connection((node.ip, node.tls_port)).close()
+    node.wait_log(" - Error accepting a client connection: unexpected eof")
+
+
 def test_clients_and_their_certificates(world, certs):
     node = tls_server(world, certs)
     assert client(node, certs).ping()

@@ -68,6 +68,7 @@ Network:
   --port PORT                   For plain clients; reaches the master from any machine [default: 6379]
   --data-port PORT              This machine's data node [default: --port + 1]
   --sentinel-port PORT          The Sentinel protocol [default: --port + 20000]
+  --cluster-port PORT           With shards, the bus between the machines [default: --data-port + 10000]
   --client-socket PATH          A Unix socket that does the same as --port, with the permissions of --unixsocketperm
   --router-threads N            Threads for the clients of that port and socket [default: half of the cores, up to 16]
   --name NAME                   The group's name for Sentinel clients [default: mymaster]

@@ -25,8 +25,10 @@ pub(super) fn accepted(tls: &Tls, stream: TcpStream, peer: SocketAddr) -> Option
 /// Source: redis 7.0 `networking.c:clientAcceptHandler`.
 fn say_failed(error: &Error, addr: &str, laddr: &str) {
     let why = tls::error_text(error);
+    // Load balancers and the machines of a shard test a port by connecting and hanging up.
+    let level = if error.kind() == ErrorKind::UnexpectedEof { VERBOSE } else { WARNING };
     crate::log::write(
-        WARNING,
+        level,
         &format!("Error accepting a client connection: {why} (addr={addr} laddr={laddr})"),
     );
 }
