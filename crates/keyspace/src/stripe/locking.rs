@@ -15,6 +15,9 @@ const BACK_OFF_TICKS: u32 = 2;
 const BACK_OFFS: u32 = 2;
 /// Ticks after which a wait counts as a stall. They do not advance while the process is stopped.
 const STALL_TICKS: u32 = 1000;
+/// After this many ticks, a thread sleeps as many at a time. On a busy machine each wake-up comes late, which would delay the report of a stall.
+const STRIDE_TICKS: u32 = 10;
+const _: () = assert!(STALL_TICKS.is_multiple_of(STRIDE_TICKS));
 
 /// The lock that an attempt found taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,8 +142,9 @@ impl Keyspace {
     ) -> Option<MutexGuard<'a, T>> {
         let (mut guard, mut ticks) = (spin(lock), 0u32);
         while guard.is_none() && !give_up(ticks) {
-            guard = lock.try_lock_for(TICK);
-            ticks = ticks.saturating_add(1);
+            let stride = if ticks < STRIDE_TICKS { 1 } else { STRIDE_TICKS };
+            guard = lock.try_lock_for(TICK * stride);
+            ticks = ticks.saturating_add(stride);
             if ticks == STALL_TICKS {
                 self.stalled.fetch_add(1, Ordering::Relaxed);
             }
