@@ -161,6 +161,9 @@ class Process:
     def command(self):
         return program(self.kind, self.role) + [str(self.config_path)] + self.args
 
+    def before_exec(self):
+        _die_with_parent()
+
     def start(self, wait=True):
         assert self.process is None, f"{self.name} runs already"
         words = self.command()
@@ -169,7 +172,7 @@ class Process:
         log = open(self.log_path, "ab")
         self.process = subprocess.Popen(
             words, cwd=self.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            env=self.environment, preexec_fn=_die_with_parent,
+            env=self.environment, preexec_fn=self.before_exec,
         )
         log.close()
         if wait:

@@ -29,6 +29,7 @@ class Tasks:
         self.worker = Aside(words, world, "worker", **environment)
         wait_until(lambda: "ready." in self.worker.text(), "the worker is ready", 60)
         self.site = Aside([WORK / "marks.py", 0, RATE], world, "site", **environment)
+        wait_until(self.ran, "the site has started, and its first task has run", 90)
 
     def _lines(self, name):
         path = self.record / name

@@ -41,7 +41,7 @@ def sources():
 def known(protocol):
     rows = [line.split("\t") for line in KNOWN.read_text().splitlines() if line and not line.startswith("#")]
     assert all(len(row) == 3 and row[2] for row in rows), rows
-    return [row[0] for row in rows if str(protocol) in row[1].split(",")]
+    return {row[0]: row[2] for row in rows if str(protocol) in row[1].split(",")}
 
 
 def run_suite(world, protocol, files, *arguments, without="", at_least):
@@ -65,7 +65,7 @@ def run_suite(world, protocol, files, *arguments, without="", at_least):
     assert passed >= at_least, f"only {passed} tests passed"
     failing = {p for nodeid, outcome, _ in rows if outcome == "failed" for p in listed[nodeid]}
     ran = {p for nodeid, outcome, _ in rows if outcome == "passed" for p in listed[nodeid]}
-    for pattern in sorted(ran - failing):
+    for pattern in sorted(it for it in ran - failing if not patterns[it].startswith("varies")):
         warnings.warn(f"{KNOWN.name}: {pattern} passes now (RESP{protocol}): its row can go")
 
 

@@ -25,6 +25,8 @@ class Cluster:
         for node in self.nodes:
             node.wait_ready()
         self.target, self.source, self.real, self.replica = self.nodes
+        # A loaded machine must not change the master for all later tests.
+        self.replica.cmd("CONFIG", "SET", "cluster-replica-no-failover", "yes")
         build(self.nodes[:3], [self.replica])
 
     def move(self, slots, to=None):
@@ -304,6 +306,7 @@ def test_a_node_dies_between_the_gift_and_the_claim(cluster, victim):
         owner, other = cluster.target, cluster.source
     else:
         cluster.source.cmd("DEBUG", "DROP-CLUSTER-PACKET-FILTER", -1)
+        cluster.replica.cmd("CONFIG", "SET", "cluster-replica-no-failover", "no")
         cluster.replica.wait_role("master")
         owner, other = cluster.source, cluster.replica
     wait_until(lambda: succeeds(lambda: client.set(keys[0], keys[0])), "the slots are served")

@@ -28,8 +28,13 @@ class Member(Machine):
         self.peers, self.args = self.fleet.machines, self.fleet.options(self)
         if not self.data.exists():
             self.password = self.fleet.passwords["default"]
-        # With a process group of its own, a fault also hits the backup's child process.
-        return ["setsid", *super().command()]
+        return super().command()
+
+    def before_exec(self):
+        # With a process group of its own, a fault also hits the backup's child process. A new session would do that too,
+        # but Linux gives each session an equal share of the CPU, which starves the tests that run beside this one.
+        os.setpgrp()
+        super().before_exec()
 
     def signal_all(self, number):
         with contextlib.suppress(ProcessLookupError):

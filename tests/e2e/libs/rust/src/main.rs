@@ -98,7 +98,11 @@ fn messages(client: &Client, connection: &mut redis::Connection) -> RedisResult<
 }
 
 async fn at_once(client: &Client, resp3: bool) -> RedisResult<()> {
-    let mut connection = client.get_multiplexed_async_connection().await?;
+    // By default the library gives up after half a second.
+    let patient = redis::AsyncConnectionConfig::new()
+        .set_response_timeout(Some(Duration::from_secs(30)))
+        .set_connection_timeout(Some(Duration::from_secs(30)));
+    let mut connection = client.get_multiplexed_async_connection_with_config(&patient).await?;
     let mut tasks = Vec::new();
     for number in 0..200_i64 {
         let mut connection = connection.clone();
@@ -115,7 +119,10 @@ async fn at_once(client: &Client, resp3: bool) -> RedisResult<()> {
     let _: i64 = connection.publish("async-news", "hi").await?;
     let heard = tokio::time::timeout(Duration::from_secs(30), listener.on_message().next()).await;
     assert_eq!(heard.expect("in time").expect("a message").get_payload::<String>()?, "hi");
-    let mut manager = client.get_connection_manager().await?;
+    let managed = redis::aio::ConnectionManagerConfig::new()
+        .set_response_timeout(Some(Duration::from_secs(30)))
+        .set_connection_timeout(Some(Duration::from_secs(30)));
+    let mut manager = client.get_connection_manager_with_config(managed).await?;
     let id: i64 = redis::cmd("CLIENT").arg("ID").query_async(&mut manager).await?;
     let _: i64 =
         redis::cmd("CLIENT").arg("KILL").arg("ID").arg(id).query_async(&mut connection).await?;
@@ -125,7 +132,7 @@ async fn at_once(client: &Client, resp3: bool) -> RedisResult<()> {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let waiting = tokio::spawn({
-        let mut blocked = client.get_multiplexed_async_connection().await?;
+        let mut blocked = client.get_multiplexed_async_connection_with_config(&patient).await?;
         async move {
             redis::cmd("BLPOP")
                 .arg("queue")
@@ -135,11 +142,7 @@ async fn at_once(client: &Client, resp3: bool) -> RedisResult<()> {
         }
     });
     let _: i64 = connection.rpush("queue", "job").await?;
-    // The library gives up after half a second unless told otherwise; either way the server has answered or kept the job.
-    match waiting.await.expect("no panic") {
-        Ok(popped) => assert_eq!(popped, ("queue".into(), "job".into())),
-        Err(error) => assert!(error.is_timeout(), "{error}"),
-    }
+    assert_eq!(waiting.await.expect("no panic")?, ("queue".into(), "job".into()));
     let hello: Value = redis::cmd("HELLO").query_async(&mut connection).await?;
     assert_eq!(matches!(hello, Value::Map(_)), resp3);
     Ok(())
