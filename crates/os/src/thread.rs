@@ -81,6 +81,11 @@ impl Builder {
 
     /// Starts a detached thread.
     pub fn spawn(self, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        self.spawn_boxed(Box::new(run))
+    }
+
+    /// Not generic, so that the standard library's large `spawn` is compiled once.
+    fn spawn_boxed(self, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         let run = in_this_context(run);
         if_simulated!({
             task::spawn(self.name, Box::new(run));

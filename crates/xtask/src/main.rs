@@ -27,6 +27,7 @@ mod sim;
 mod site;
 mod storm;
 mod summary;
+mod test_build;
 mod tidy;
 mod wire;
 
@@ -95,6 +96,7 @@ fn closing_docker(outcome: docker::Outcome) -> anyhow::Result<()> {
 
 fn run_task() -> anyhow::Result<ExitCode> {
     recipe::wrap_rustc()?;
+    test_build::wrap_rustc()?;
     let outcome = match Arguments::parse().task {
         Task::Check => return check::check(),
         Task::Test(options) => return check::test(&options),

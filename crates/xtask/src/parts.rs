@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use crate::run::{self, Counts, cargo};
 use crate::{
     diff, dist, docker, e2e, javascript, newer, paths, publish, python, recipe, redis, release,
-    site, storm, summary, tidy,
+    site, storm, summary, test_build, tidy,
 };
 
 /// Newer servers for the differential test, and a filter on its grammar.
@@ -199,7 +199,7 @@ pub fn build_product() -> Result<()> {
 
 /// Compiles what [`Part::Unit`] runs.
 pub fn build_unit_tests() -> Result<()> {
-    run::must(workspace(&["test"]).args(["--tests", "--no-run", "--quiet"]))
+    run::must(test_build::wrap(&mut workspace(&["test"]))?.args(["--tests", "--no-run", "--quiet"]))
 }
 
 fn unit_tests(tier: Tier) -> Result<(Counts, bool)> {
