@@ -5,6 +5,7 @@ import random
 import re
 import signal
 import threading
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -329,6 +330,31 @@ def test_a_full_disk_delays_the_archive_and_loses_nothing(world):
     archive.wait_current()
     assert is_whole(archive)
     load.check(archive, [world.server(PRODUCT)])
+
+
+@pytest.mark.full
+@pytest.mark.root
+@pytest.mark.parametrize("free", [0, 100_000])
+def test_a_standby_lets_the_writer_store_its_buffer_after_a_full_disk(world, free):
+    disk, source = world.disk("tmpfs", 16), world.server(PRODUCT, "repl-backlog-size 16kb")
+    archive = Archive(world, disk.dir / "archive")
+    writer, standby = archive.follow(source), Follower(archive, source)
+    standby.wait_log("Standing by")
+    ballast = disk.fill()
+    with ballast.open("r+b") as file:
+        file.truncate(ballast.stat().st_size - free)
+    for number in range(5):
+        source.cmd("SET", number, random.Random(number).randbytes(400_000))
+    writer.wait_log("Cannot write the archive.*No space left")
+    # Longer than any lease.
+    time.sleep(20)
+    # The standby is the first to find room.
+    writer.pause()
+    ballast.unlink()
+    time.sleep(1.5)
+    writer.resume()
+    archive.wait_current()
+    assert is_whole(archive) and "Writing the archive" not in standby.log()
 
 
 def test_a_store_that_ignores_conditional_writes_is_refused(world):

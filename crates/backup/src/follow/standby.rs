@@ -2,6 +2,7 @@
 //!
 //! The writer counts as dead when the store has answered for the length of its lease without showing a new generation. Only
 //! within one group may clocks, process IDs or the master's word shorten that wait.
+//! The lease does not run while the store refuses writes, because the writer then holds a buffer that a takeover would lose.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub struct Standby {
     confirmed_at: Option<Instant>,
     /// When the store last failed.
     failed_at: Option<Instant>,
+    /// The last attempt to write has failed.
+    is_unwritable: bool,
 }
 
 impl Standby {
@@ -58,6 +61,7 @@ impl Standby {
             witness: None,
             confirmed_at: None,
             failed_at: None,
+            is_unwritable: false,
         }
     }
 
@@ -131,6 +135,20 @@ impl Standby {
         Ok(true)
     }
 
+    /// After a failed takeover, finds out whether the store takes writes again. The generation exists, so nothing changes.
+    fn probe(&mut self) -> Result<()> {
+        if let Some(seen) = self.seen.as_ref().filter(|_| self.is_unwritable) {
+            self.archive.create_index(&seen.index).context("Cannot write the archive")?;
+        }
+        self.is_unwritable = false;
+        Ok(())
+    }
+
+    fn note_failure(&mut self) {
+        self.failed_at = Some(Instant::now());
+        self.seen.iter_mut().for_each(|seen| seen.since = Instant::now());
+    }
+
     /// Looks for signs of the writer's life, on the master if that suffices. Returns whether the archive was read.
     fn watch(&mut self) -> Result<bool> {
         let report = self.witness.as_ref().map(|witness| witness.report);
@@ -141,10 +159,11 @@ impl Standby {
             return Ok(false);
         }
         let was_confirmed = self.confirmed_at.take().is_some();
-        let is_new = self.read_archive().context("Cannot read the archive").inspect_err(|_| {
-            self.failed_at = Some(Instant::now());
-            self.seen.iter_mut().for_each(|seen| seen.since = Instant::now());
-        })?;
+        let is_new = self
+            .read_archive()
+            .context("Cannot read the archive")
+            .inspect_err(|_| self.note_failure())?;
+        self.probe().inspect_err(|_| self.note_failure())?;
         let Some(seen) = self.seen.as_mut().filter(|_| is_new) else { return Ok(true) };
         if is_working && seen.is_fresh && seen.index.writer.lease_ms > 0 {
             self.confirmed_at = Some(Instant::now());
@@ -222,11 +241,16 @@ impl Standby {
             }
             next.switch_series(&layout.identity);
         }
-        Ok(self.take_over(next, layout)?.inspect(|(next, _)| {
-            if next.number() != index.number() {
+        let (number, source) = (index.number(), index.source.clone());
+        let taken = self.take_over(next, layout).inspect_err(|_| {
+            self.is_unwritable = true;
+            self.note_failure();
+        })?;
+        Ok(taken.inspect(|(next, _)| {
+            if next.number() != number {
                 self.shared.log(&format!(
-                    "This group writes series {}. Series {} is that of another {}, and stays until `redoubt backup delete` removes it.",
-                    next.number(), index.number(), index.source
+                    "This group writes series {}. Series {number} is that of another {source}, and stays until `redoubt backup delete` removes it.",
+                    next.number()
                 ));
             }
         }))

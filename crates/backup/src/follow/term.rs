@@ -288,22 +288,28 @@ impl Term {
                 match result.recv_timeout(SLOW_UPLOAD) {
                     Err(RecvTimeoutError::Timeout)
                         if commits.written_at.elapsed() < options.interval => {}
-                    Err(RecvTimeoutError::Timeout) => {
-                        // If the store is down, the upload reports that.
-                        let index = commits.index.clone();
-                        _ = self.write_index(
-                            commits,
-                            index,
-                            options.lease_ms(options.idle_interval()),
-                        );
-                    }
+                    Err(RecvTimeoutError::Timeout) => self.renew_lease(commits),
                     result => return result?,
                 }
             }
         });
         self.count(&unstored);
         commits.unstored = unstored;
-        stored
+        // A nearly full store may take a standby's index, which would lose the buffer.
+        stored.inspect_err(|_| {
+            if !self.shared.is_stopped()
+                && self.has_room()
+                && commits.written_at.elapsed() >= options.interval
+            {
+                self.renew_lease(commits);
+            }
+        })
+    }
+
+    /// Repeats the last index. If the store is down, the upload reports that.
+    fn renew_lease(&self, commits: &mut Commits) {
+        let (options, index) = (&self.shared.options, commits.index.clone());
+        _ = self.write_index(commits, index, options.lease_ms(options.idle_interval()));
     }
 
     /// False if another follower has taken over.
