@@ -244,3 +244,11 @@ def test_the_only_machine_is_never_told_to_give_up_its_data(world):
     first.start()
     group.settle()
     assert first.cmd("GET", "k") == "v"
+
+
+def test_a_master_that_refuses_new_data_is_named(group):
+    machine = group.machines[0]
+    assert machine.cmd("CONFIG", "SET", "maxmemory", "100kb") == "OK"
+    wait_finding(group, "out-of-memory", "raise maxmemory")
+    assert machine.cmd("CONFIG", "SET", "maxmemory", "75%") == "OK"
+    wait_gone(group, "out-of-memory")

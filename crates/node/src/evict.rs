@@ -214,7 +214,7 @@ impl Node {
     }
 
     /// Whether writes are refused for lack of memory.
-    pub(crate) fn is_out_of_memory(&self) -> bool {
+    pub fn is_out_of_memory(&self) -> bool {
         let settings = self.settings.load();
         let cannot_evict = settings.config.maxmemory_policy == MaxmemoryPolicy::Noeviction
             || self.eviction.over.load(Acquire);

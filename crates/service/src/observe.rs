@@ -8,7 +8,7 @@ use group::wire::{Health, Id, Machine, RECORD_SETTINGS, Sample, Vitals};
 use node::Node;
 use runtime::tls::Tls;
 use sentinel::{GroupReport, MasterStatus};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::MonoMs;
 
@@ -83,8 +83,9 @@ impl Observer {
 
         vitals.clock_ahead =
             self.clocks.iter().map(|(id, it)| (*id, it.seconds_behind())).collect();
-        let silent = self.down_since.iter().filter(|(_, since)| now.since(**since) >= SILENT_MS);
-        vitals.silent_ports = silent.map(|((id, _, port), _)| (*id, *port)).collect();
+        let failing =
+            self.down_since.iter().map(|((id, _, port), since)| (*id, *port, now.since(*since)));
+        vitals.silent_ports = silent_ports(&Vec::from_iter(failing), SILENT_MS);
         vitals.certificate_left =
             self.tls.expires().map(|at| at.saturating_sub(crate::unix_ms() / 1000));
         self.backup_empty_since =
@@ -147,6 +148,13 @@ fn of_data(data: &server::data::Server) -> Health {
     }
 }
 
+/// Chooses the ports to report, given how long each has failed. A machine's failing ports are reported together,
+/// because the verdict takes a port that is left out for one that answers.
+pub fn silent_ports(failing: &[(Id, u16, u64)], for_ms: u64) -> BTreeSet<(Id, u16)> {
+    let is_due = |machine| failing.iter().any(|&(id, _, ms)| id == machine && ms >= for_ms);
+    failing.iter().map(|&(id, port, _)| (id, port)).filter(|&(id, _)| is_due(id)).collect()
+}
+
 fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
     let (settings, backup) = (node.shared_settings(), node.log().backup_point());
@@ -164,6 +172,7 @@ fn vitals_of(node: &Node, record: Option<&membership::Record>) -> Vitals {
         can_shrink_aof: config.appendonly && node.aof().sizes().0 > data_bytes,
         memory_used: node.counted_memory(),
         memory_limit: limits.into_iter().find(|limit| *limit > 0),
+        is_out_of_memory: node.is_out_of_memory(),
         evicts: matches!(
             config.maxmemory_policy,
             AllkeysLfu | AllkeysLrm | AllkeysLru | AllkeysRandom
@@ -186,5 +195,14 @@ fn add_sentinel(health: &mut Health, report: &GroupReport, has_guests: bool) {
         let nodes = group.replicas.iter().chain([&group.node]).filter(|node| !node.s_down);
         let peers = group.peers.iter().filter(|peer| !peer.s_down).map(|peer| peer.runid.clone());
         health.seen = nodes.map(|node| node.runid.clone()).chain(peers).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_dead_machine_is_never_reported_with_one_silent_port() {
+        let failing = [(1, 26379, 3000), (1, 6380, 2000), (2, 6380, 2000)];
+        assert_eq!(super::silent_ports(&failing, 3000), [(1, 6380), (1, 26379)].into());
     }
 }

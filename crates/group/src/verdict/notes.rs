@@ -32,7 +32,15 @@ pub(super) fn all(view: &View) -> Vec<Finding> {
     notes.extend(old_secrets(view));
     notes.extend(view.cards().filter_map(set_aside));
     notes.extend(view.cards().filter_map(foreign_file));
+    notes.extend(view.sets().into_iter().filter_map(|set| out_of_memory(set.serving()?)));
     notes
+}
+
+/// A note, so that a full store passes `--strict`, as in 0.3.0.
+fn out_of_memory(master: &Card) -> Option<Finding> {
+    master.health.vitals.as_ref().filter(|it| it.is_out_of_memory)?;
+    let text = "is out of memory, and refuses new data with OOM. Delete data, raise maxmemory, or give the machines more memory.";
+    Some(Finding::note(Code::OutOfMemory, text).about(&master.me))
 }
 
 fn remarks(card: &Card) -> impl Iterator<Item = Finding> {

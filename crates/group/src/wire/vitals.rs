@@ -40,6 +40,9 @@ pub struct Vitals {
     pub memory_limit: Option<u64>,
     /// Beyond that, it may evict any key.
     pub evicts: bool,
+    /// As master, it refuses writes with OOM.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_out_of_memory: bool,
     /// How many seconds its clock is ahead of each other machine's.
     pub clock_ahead: BTreeMap<Id, i64>,
     /// The ports of other machines that have not answered it for some seconds.

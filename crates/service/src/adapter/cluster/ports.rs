@@ -50,11 +50,13 @@ impl Ports {
         }
     }
 
-    /// The ports that have failed for so long, and at least twice.
+    /// The failing ports of each machine that has had one for so long, and for at least two tests.
     pub fn silent(&self, now: MonoMs, for_ms: u64) -> BTreeSet<(Id, u16)> {
         let for_ms = for_ms.max(2 * PERIOD.as_millis() as u64);
-        let silent =
-            self.0.iter().filter(|(_, since)| lock(since).is_some_and(|it| now.since(it) > for_ms));
-        silent.map(|((id, _, _, port), _)| (*id, *port)).collect()
+        let failing = self
+            .0
+            .iter()
+            .filter_map(|((id, _, _, port), since)| Some((*id, *port, now.since((*lock(since))?))));
+        crate::observe::silent_ports(&Vec::from_iter(failing), for_ms + 1)
     }
 }
