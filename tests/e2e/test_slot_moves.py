@@ -38,12 +38,12 @@ class Cluster:
 
 
 @pytest.fixture(scope="module")
-def cluster():
+def cluster(request):
     world = World("slot-moves")
     try:
         yield Cluster(world)
     finally:
-        world.close(keep=False)
+        world.close(keep=request.session.testsfailed > 0)
 
 
 def status(node, name):

@@ -11,8 +11,9 @@ use anyhow::{Context, Result};
 /// Set while this program is cargo's wrapper.
 const IS_WRAPPER: &str = "XTASK_BUILDS_TESTS";
 
-/// The packages whose tests compute for longer than optimising them takes.
-const OPTIMISED: [&str; 4] = ["cluster", "membership", "sentinel", "structures"];
+/// The packages whose tests compute for longer than optimising them takes, and `scripting`, whose nesting limits assume optimised stack frames.
+const OPTIMISED: &[&str] =
+    &["cluster", "membership", "persistence", "scripting", "sentinel", "structures"];
 
 /// Makes this program the rustc wrapper of a cargo command. Later commands reuse what that command builds.
 pub fn wrap(cargo: &mut Command) -> Result<&mut Command> {
