@@ -207,6 +207,8 @@ impl Cluster {
             self.note_agreement(*id, myself, epoch, slots);
         }
         self.changed(true);
+        // The claim uses up the votes of this epoch, so a replica that stands for election must know to take a later one.
+        self.promise(Promise::PongToAll);
         Some(Claim { epoch, base, refused, agreed, since: now, renewed: now, sent: None })
     }
 

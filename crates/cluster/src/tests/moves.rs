@@ -188,6 +188,10 @@ fn a_source_claims_back_what_the_target_does_not_want() {
     let [MoveMessage::Claim { epoch: 10, base: 5, refused: 9, .. }, _] = &claims[..] else {
         panic!("two masters are asked: {claims:?}");
     };
+    let (to_replica, _) = bench.links.iter().find(|(_, it)| it.master.is_some()).expect("a link");
+    let is_told =
+        bench.sent.iter().any(|(conn, it)| conn == to_replica && it.header.current_epoch == 10);
+    assert!(is_told, "the target's replica would ask for votes in the claim's epoch");
     assert!(!bench.machine.serves(150));
     bench.receive(other, &two(), &MoveMessage::Agreed { id: name, epoch: 9 }.body());
     assert!(!bench.machine.serves(150), "an answer to something else");
