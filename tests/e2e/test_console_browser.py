@@ -30,7 +30,7 @@ def page():
         page.on("pageerror", lambda error: errors.append(error.stack))
         page.on("console", lambda message: message.type == "error" and errors.append(message.text))
         page.on("request", lambda request: urls.append(request.url))
-        # Chromium aborts its pending requests whenever the host's addresses change, as they do in the tests beside this one.
+        # Chromium aborts its pending requests whenever the host's addresses change, as they do in other tests.
         page.route(lambda url: "/api/" not in url, lambda route: route.fulfill(response=route.fetch()))
         yield page
         page.unroute_all(behavior="ignoreErrors")

@@ -31,7 +31,7 @@ class Member(Machine):
         return super().command()
 
     def before_exec(self):
-        # With a process group of its own, a fault also hits the backup's child process. A new session would do that too,
+        # With a process group of its own, a fault also hits the backup's child process. So would a new session,
         # but Linux gives each session an equal share of the CPU, which starves the tests that run beside this one.
         os.setpgrp()
         super().before_exec()
