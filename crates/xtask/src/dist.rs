@@ -132,6 +132,8 @@ pub fn install_from_git() -> Result<Option<PathBuf>> {
     let head = Command::new("git").args(["rev-parse", "HEAD"]).current_dir(paths::root()).output();
     let Some(head) = head.ok().filter(|head| head.status.success()) else { return Ok(None) };
     let home = paths::target().join("cargo-installed");
+    // Cargo assumes that a git source never changes, and would reuse crates that it built from an earlier commit.
+    let _ = std::fs::remove_dir_all(&home);
     run::must(
         unoptimised_install(&home)
             .args(["redoubt", "--git", &format!("file://{}", paths::root().display())])
