@@ -163,6 +163,20 @@ def test_a_subscriber_hears_a_shard_that_was_silent_when_it_subscribed(world):
     assert subscriber.read()[2] == b"after"
 
 
+def test_a_subscription_waits_for_a_shard_that_is_only_slow(world):
+    shards = Shards(world, 2, "--threads", 1, *CALM).start()
+    entrance, master, (near, far) = shards.members(1)[1], shards.members(2)[0], shards.databases()
+    subscriber, *readers = (connect(entrance, f"SELECT {near[0]}") for _ in range(9))
+    began = time.monotonic()
+    master.pause()
+    for reader in readers:
+        reader.send(encode("SELECT", far[0]) + encode("GET", "k"))
+    # By now the router prefers another shard for commands without keys.
+    time.sleep(0.4)
+    assert subscriber.command("SUBSCRIBE", "news")[2] == 1
+    assert time.monotonic() - began > 0.99, "confirmed, although the slow shard would not count the subscriber"
+
+
 @pytest.mark.parametrize("silent", [1, pytest.param(2, marks=FULL)])
 def test_a_subscription_counts_from_its_arrival_while_a_shard_is_silent(world, silent):
     shards = Shards(world, 2, *CALM).start()

@@ -39,6 +39,12 @@ impl Outages {
         self.0.borrow_mut().clear();
     }
 
+    /// The time between the first and the latest sign that this master serves no reads, if that may still be so.
+    fn length_ms(&self, node: SocketAddr, now: MonoMs) -> Option<u64> {
+        let (first, latest) = *self.0.borrow().get(&(Some(node), false))?;
+        (now.since(latest) < GAP_MS).then(|| latest.since(first))
+    }
+
     /// Returns when the outage began.
     fn note(&self, cx: &Context, key: Key, held_since: MonoMs, is_failing: bool) -> Option<MonoMs> {
         let mut all = self.0.borrow_mut();
@@ -51,13 +57,15 @@ impl Outages {
 }
 
 impl Context {
+    /// For how long this master has been reported down, or has been seen to hold up requests.
+    pub(super) fn silence_ms(&self, node: SocketAddr) -> u64 {
+        let reported = self.topology.down_since(node).map(|it| self.now.since(it));
+        reported.max(self.outages.length_ms(node, self.now)).unwrap_or(0)
+    }
+
     /// Whether commands without keys should go to another master. A blocked shard of `redoubt node` is up, but accepts no login.
     pub(super) fn avoids(&self, node: SocketAddr) -> bool {
-        let is_out = |node| {
-            let all = self.outages.0.borrow();
-            all.get(&(Some(node), false))
-                .is_some_and(|(_, latest)| self.now.since(*latest) < GAP_MS)
-        };
+        let is_out = |node| self.outages.length_ms(node, self.now).is_some();
         self.settings.spread.is_some() && is_out(node) && !self.topology.live_masters().all(is_out)
     }
 }

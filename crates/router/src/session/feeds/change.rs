@@ -107,11 +107,8 @@ impl Session {
             }
         }
         let masters = cx.topology.masters().iter().map(|master| master.1);
-        let is_out = |node| {
-            cx.avoids(node)
-                || cx.topology.down_since(node).is_some_and(|it| cx.now.since(it) >= SILENCE_MS)
-        };
-        let wanted = masters.filter(|node| !self.feeds.late.contains(node) && !is_out(*node));
+        let wanted = masters
+            .filter(|node| !self.feeds.late.contains(node) && cx.silence_ms(*node) < SILENCE_MS);
         let mut missing = Vec::from_iter(
             wanted.chain(self.links.iter().filter(|it| it.is_listening()).map(|it| it.node)),
         );

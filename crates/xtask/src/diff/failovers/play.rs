@@ -107,6 +107,8 @@ pub struct Player<'a> {
     walk: (String, BTreeSet<Value>),
     /// One for each step that was played. An error ends the conversation.
     seen: Vec<Result<Value, String>>,
+    /// How long each of those steps took, which shows whether a timeout had a part in a mismatch.
+    took: Vec<Duration>,
 }
 
 impl<'a> Player<'a> {
@@ -126,6 +128,7 @@ impl<'a> Player<'a> {
             id: None,
             walk: ("0".into(), BTreeSet::new()),
             seen: Vec::new(),
+            took: Vec::new(),
         })
     }
 
@@ -141,7 +144,9 @@ impl<'a> Player<'a> {
         while self.seen.len() < end && self.seen.last().is_none_or(Result::is_ok) {
             let (client, action, line) = &self.conversation.steps[self.seen.len()];
             let line = line.replace("<id>", &self.id.unwrap_or(0).to_string());
+            let began = Instant::now();
             let seen = self.step(*client, *action, &line);
+            self.took.push(began.elapsed());
             self.seen.push(seen.map_err(|error| format!("{error:#}")));
         }
     }
@@ -214,6 +219,7 @@ impl<'a> Player<'a> {
             text += if at == *cut { "  (the master changes)\n" } else { "" };
             text += &format!("  {client}: {action:?} {line:.100} -> {}\n", show(&self.seen[at]));
         }
+        text += &format!("  (the group's steps took {:.0?})\n", &group.took[..=last]);
         Some(format!("{text}  but from the group: {}", show(&group.seen[last])))
     }
 }
