@@ -68,6 +68,27 @@ def test_a_whole_database_is_one_on_the_data_port_too(world):
     assert re.search(r"Shard 1, zones z\d z\d z\d, databases 1 2 ", tool("doctor", replica.address))
 
 
+def test_a_kill_on_any_shard_ends_a_client_but_an_idle_timeout_on_one_does_not(world):
+    shards = Shards(world, 2, *CALM).start()
+    former = shards.members(1)[0]
+    visits = [it for dbs in shards.databases() for it in (f"SELECT {dbs[-1]}", "SET k 1")]
+    victim = connect(shards.machines[1], "CLIENT SETNAME victim", *visits)
+    admin = redis.Redis(former.ip, former.data_port, password=PASSWORD)
+
+    def links(name):
+        return [it for it in admin.client_list() if it["name"] == name]
+
+    assert admin.client_kill_filter(_id=links("victim")[0]["id"]) == 1 and victim.read_all() == b""
+
+    busy = connect(shards.machines[1], "CLIENT SETNAME busy", *visits)
+    busy.send(encode("BLPOP", "q", 0))
+    wait_until(lambda: int(links("busy")[0]["age"]) > 2, "the link to the first shard has been idle")
+    assert shards.client().config_set("timeout", 2)
+    wait_until(lambda: any(int(it["age"]) <= 2 for it in links("busy")), "the router has asked why that link ended")
+    assert shards.client().config_set("timeout", 0) and shards.client(shards.databases()[1][-1]).rpush("q", "x")
+    assert busy.read() == [b"q", b"x"]
+
+
 def test_server_commands_reach_every_shard(world):
     shards = Shards(world, 2, *CALM).start()
     first, second = (shards.client(databases[-1]) for databases in shards.databases())

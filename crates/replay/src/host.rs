@@ -57,9 +57,23 @@ pub trait Client: Send + Sync {
     fn is_killed(&self) -> bool;
 }
 
+/// Why a node has closed a router's connection on purpose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Dismissal {
+    /// As by CLIENT KILL, which is meant for the client on all its shards.
+    Killed,
+    /// As by the idle timeout, which says nothing about the client's other connections.
+    Closed,
+}
+
 impl dyn Client + '_ {
-    pub(crate) fn is_dismissed(&self) -> bool {
-        (self.is_killed() || self.marks().is_dismissed.load(Relaxed))
-            && !self.marks().is_interrupted.load(Relaxed)
+    pub(crate) fn dismissal(&self) -> Option<Dismissal> {
+        if self.marks().is_interrupted.load(Relaxed) {
+            None
+        } else if self.is_killed() {
+            Some(Dismissal::Killed)
+        } else {
+            self.marks().is_dismissed.load(Relaxed).then_some(Dismissal::Closed)
+        }
     }
 }

@@ -29,7 +29,7 @@ mod upkeep;
 mod watch;
 mod write;
 
-pub use host::{Client, Host};
+pub use host::{Client, Dismissal, Host};
 pub use messages::{Message, Place, Start, encode_event, wrap};
 pub use numbering::{Ending, Numbering, Slip, is_refusal};
 pub use scripts::{SCRIPTS_AUX, ScriptChange};
@@ -151,8 +151,8 @@ pub struct Replay {
     logs_events: AtomicBool,
     /// Monotonic milliseconds.
     next_upkeep: AtomicU64,
-    /// Client IDs, oldest first.
-    dismissed: Mutex<VecDeque<u64>>,
+    /// By client ID, oldest first.
+    dismissed: Mutex<VecDeque<(u64, Dismissal)>>,
     flaw: AtomicU8,
 }
 
@@ -259,19 +259,19 @@ impl Replay {
 
     /// A router's connection has ended.
     pub fn note_closed(&self, client: &dyn Client) {
-        if client.is_dismissed() {
+        if let Some(dismissal) = client.dismissal() {
             let mut dismissed = lock(&self.dismissed);
             if dismissed.len() == DISMISSED_MAX {
                 dismissed.pop_front();
             }
-            dismissed.push_back(client.id());
+            dismissed.push_back((client.id(), dismissal));
         }
     }
 
-    /// Whether this connection was closed on purpose.
-    pub fn has_dismissed(&self, host: &impl Host, id: u64) -> bool {
-        host.client(id).is_some_and(|client| client.is_dismissed())
-            || lock(&self.dismissed).iter().rev().any(|other| *other == id)
+    /// `None` unless this connection was closed on purpose.
+    pub fn dismissal(&self, host: &impl Host, id: u64) -> Option<Dismissal> {
+        let remembered = || Some(lock(&self.dismissed).iter().rfind(|it| it.0 == id)?.1);
+        host.client(id).and_then(|client| client.dismissal()).or_else(remembered)
     }
 
     /// Adds the fields of INFO replication, once a router has used the group.

@@ -135,21 +135,23 @@ impl<'a> Call<'a> {
 
     /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, the
     /// lineage, and whether the group has flushed its scripts. That last element also shows that the node has MARK, WATCH, ID and INVALIDATE.
-    /// A shard adds its monotonic clock, which shows that it has FEED.
+    /// A shard adds its monotonic clock, which shows that it has FEED, and whether the named connection was killed.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
         let run = run_name(node);
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
-        self.reply.array(6 + usize::from(node.managed.is_on()));
+        let dismissal = earlier.and_then(|id| node.replay.dismissal(node, id));
+        self.reply.array(6 + 2 * usize::from(node.managed.is_on()));
         self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
-        self.reply.integer(earlier.is_some_and(|id| node.replay.has_dismissed(node, id)).into());
+        self.reply.integer(dismissal.is_some().into());
         self.reply.text(&node.ha.appointment().map(lineage).unwrap_or_default());
         self.reply.integer(node.scripts.was_flushed_in_group().into());
         if node.managed.is_on() {
             self.reply.integer(self.worker.now.mono().0 as i64);
+            self.reply.integer((dismissal == Some(replay::Dismissal::Killed)).into());
         }
         Ok(Next::Continue)
     }
@@ -171,7 +173,7 @@ impl<'a> Call<'a> {
         let claim = (is_believed && !node.replay.has_flaw(Flaw::NoClientId))
             .then(|| node.clients.claim_id(own, id as u64, origin));
         if let Some(Claim::Replaces(old)) = &claim
-            && !node.replay.has_dismissed(node, old.id)
+            && node.replay.dismissal(node, old.id).is_none()
             && !node.replay.has_flaw(Flaw::NoFence)
         {
             // The router has lost that connection, which would stay subscribed until TCP gives up.

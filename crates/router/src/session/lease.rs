@@ -213,7 +213,7 @@ impl Session {
     pub(super) fn ask_for_offer(&mut self, cx: &Context, at: usize) {
         let link = &mut self.links[at];
         if cx.settings.replay != Replay::No {
-            let earlier = self.broken.as_ref().filter(|broken| broken.node == link.node);
+            let earlier = self.broken.iter().find(|broken| broken.node == link.node);
             let words = [&b"ROUTER"[..], b"HELLO"].into_iter();
             let words = words.chain(earlier.map(|broken| &broken.connection[..]));
             link.send_setup(Setup::Replay(Step::Offer), &frame::command(words));
@@ -337,7 +337,7 @@ impl Session {
 
     fn on_offer(&mut self, cx: &Context, at: usize, reply: &[u8]) {
         let link = &mut self.links[at];
-        let was_broken = self.broken.take_if(|broken| broken.node == link.node).is_some();
+        let broken = self.broken.extract_if(.., |broken| broken.node == link.node).next();
         let [mode, shard, connection, was_dismissed, ..] =
             frame::elements(reply).collect::<Vec<_>>()[..]
         else {
@@ -371,7 +371,10 @@ impl Session {
             link.gate.cancel(Setup::LoggedScript);
         }
         link.offer = Some(Box::new(offer));
-        if was_broken && frame::integer(was_dismissed) == Some(1) {
+        let was_killed = || frame::elements(reply).nth(7).and_then(frame::integer) == Some(1);
+        if frame::integer(was_dismissed) == Some(1)
+            && broken.is_some_and(|broken| broken.was_in_use || was_killed())
+        {
             self.halt(cx, Halt::Disconnect("the node has closed its connection on purpose"));
         }
     }

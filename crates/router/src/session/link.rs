@@ -328,21 +328,23 @@ impl Session {
     pub fn link_closed(&mut self, cx: &Context, at: usize) {
         let link = &self.links[at];
         // A cluster node's idle timeout says nothing about a client that is busy on other shards.
-        let is_in_use = !cx.settings.is_cluster
+        let was_in_use = !cx.settings.is_cluster
             || !link.is_idle()
             || self.feeds.needs(link)
             || (cx.settings.spread.is_some()
                 && self.links.iter().all(|it| it.last_request <= link.last_request))
             || !self.state.subscriptions.on(Some(link.node)).is_empty();
-        let mut closed_by = (link.health == Health::Serving && is_in_use).then_some(link.node);
-        if let Some(offer) = &link.offer
-            && let Some(node) = closed_by.take()
-        {
-            let connection = offer.connection.clone();
-            self.broken = Some(Box::new(Broken { node, connection, was_tried: false }));
+        let (node, was_serving) = (link.node, link.health == Health::Serving);
+        match &link.offer {
+            Some(offer) if was_serving && (was_in_use || cx.settings.spread.is_some()) => {
+                let connection = offer.connection.clone();
+                self.broken.retain(|broken| broken.node != node);
+                self.broken.push(Broken { node, connection, was_in_use, was_tried: false });
+            }
+            None if was_serving && was_in_use => self.closed_by = Some(node),
+            _ => {}
         }
         self.drop_link(cx, at);
-        self.closed_by = closed_by.or(self.closed_by);
     }
 
     pub(super) fn drop_due_links(&mut self, cx: &Context) {

@@ -183,7 +183,8 @@ pub struct Session {
     wake_at: Option<MonoMs>,
 
     orphans: Vec<resume::Orphan>,
-    broken: Option<Box<resume::Broken>>,
+    /// At most one for each node.
+    broken: Vec<resume::Broken>,
     /// Until then a write waits for the reads before it, whose replies have been too large for the node to keep.
     holds_writes_until: MonoMs,
     /// Present while its subscriptions can be resumed.

@@ -35,6 +35,8 @@ pub struct Orphan {
 pub struct Broken {
     pub node: SocketAddr,
     pub connection: Vec<u8>,
+    /// False if the client has since turned to another shard, so that only a kill concerns it.
+    pub was_in_use: bool,
     /// A link was opened to ask. If it fails, the client's next link asks.
     pub was_tried: bool,
 }
@@ -204,8 +206,8 @@ impl Session {
 
     /// Opens a link to a node that has closed one, although the client may be idle.
     pub(super) fn check_broken_link(&mut self, cx: &Context) {
-        self.broken.take_if(|broken| !cx.topology.is_master(broken.node));
-        if let Some(broken) = self.broken.as_mut().filter(|broken| !broken.was_tried) {
+        self.broken.retain(|broken| cx.topology.is_master(broken.node));
+        while let Some(broken) = self.broken.iter_mut().find(|broken| !broken.was_tried) {
             broken.was_tried = true;
             let node = broken.node;
             if self.links.iter().all(|link| link.node != node) {
