@@ -214,6 +214,31 @@ def test_a_subscription_counts_from_its_arrival_while_a_shard_is_silent(world, s
 
 
 @FULL
+def test_subscribers_follow_a_master_that_was_down_a_moment_ago(world):
+    shards = Shards(world, 2, *CALM).start()
+    master, *replicas = shards.members(1)
+    others = [it for it in shards.machines if it is not master]
+
+    def leads(machine):
+        return machine.at(machine.data_port, "ROLE")[0] == "master"
+
+    def switch_back():
+        others[0].group("switchover", "--to", master.address, code=None)
+        return leads(master)
+
+    for _ in range(6):
+        master.kill9()
+        wait_until(lambda: any(map(leads, replicas)), "a failover", SETTLE)
+        master.start()
+        wait_until(lambda: not leads(master), "it returns as a replica", SETTLE)
+        subscribers = [connect(it, "SUBSCRIBE news") for it in others]
+        wait_until(switch_back, "it leads again", SETTLE)
+        connect(others[0], "PUBLISH news x")
+        assert [it.command("UNSUBSCRIBE", "news")[0] for it in subscribers] == [b"message"] * len(others)
+        shards.settle()
+
+
+@FULL
 def test_a_held_subscription_precedes_a_later_publish(world):
     machines = found(world)
     master = master_of(machines)

@@ -234,12 +234,19 @@ impl Topology {
     ) -> Topology {
         let mut new = Topology { has_source: true, ..Topology::default() };
         let (mut up, mut suspected, mut down) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        // A source that has missed a node's election may still report the outage that came before it.
+        let mut elected = BTreeMap::new();
+        for (claim, addr, _) in claims.iter().filter(|it| it.2 && !it.0.slots.is_empty()) {
+            let epoch = elected.entry(*addr).or_insert(0);
+            *epoch = claim.config_epoch.max(*epoch);
+        }
         for &(claim, addr, is_recent) in &claims {
+            let is_current = elected.get(&addr).is_none_or(|epoch| claim.config_epoch >= *epoch);
             let Some(addr) = addr else { continue };
             let node = new.nodes.entry(addr).or_default();
             node.hostname.clone_from(&claim.hostname);
             node.ids.extend(claim.ids.iter().cloned());
-            match claim.liveness.filter(|_| is_recent) {
+            match claim.liveness.filter(|_| is_recent && is_current) {
                 Some(Liveness::Up) => up.insert(addr),
                 Some(Liveness::Suspected) => suspected.insert(addr),
                 Some(Liveness::Down) => down.insert(addr),
@@ -272,6 +279,22 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_report_from_before_an_election_does_not_mark_the_winner_as_down() {
+        let node = SocketAddr::from(([127, 0, 0, 1], 1));
+        let claim = |epoch, liveness| Claim::sole_master(Address::default(), epoch, liveness);
+        let is_down = |report: Claim, is_election_recent| {
+            let election = claim(2, Liveness::Up);
+            let claims =
+                vec![(&report, Some(node), true), (&election, Some(node), is_election_recent)];
+            Topology::default().merge(MonoMs(0), claims).is_down(node)
+        };
+        assert!(!is_down(claim(1, Liveness::Down), true));
+        assert!(!is_down(Claim { slots: Vec::new(), ..claim(1, Liveness::Down) }, true));
+        assert!(is_down(claim(2, Liveness::Down), true));
+        assert!(is_down(claim(1, Liveness::Down), false));
+    }
 
     #[test]
     fn runs_give_each_slot_to_its_last_claim() {
