@@ -222,10 +222,11 @@ def test_no_key_goes_for_halves_of_requests(world):
 
 
 @pytest.mark.full
-def test_no_key_goes_for_a_client_that_is_evicted(world):
+@pytest.mark.parametrize("megabytes", [34, 35, 40, 42, 43])
+def test_no_key_goes_for_a_client_that_is_evicted(world, megabytes):
     node = a_cache(world)
     node.cmd("SET", "mb", "x" * MB)
-    hoarder = hoard_output(node, "hoarder", 40)
+    hoarder = hoard_output(node, "hoarder", megabytes)
     assert node.cmd("CONFIG", "SET", "maxmemory-clients", "3mb", "maxmemory", "14mb") == "OK"
     wait_until(lambda: "hoarder" not in listed(node), "the hoarder goes")
     assert node.cmd("DBSIZE") == 51

@@ -54,10 +54,9 @@ pub(crate) fn limit(config: &Config) -> u64 {
     if bytes == 0 { 0 } else { bytes.max(LIMIT_MIN) }
 }
 
-/// What the allocator has given a connection's buffers beyond their capacity: up to a quarter more.
-fn slack_of(client: &ClientInfo) -> u64 {
-    let capacities = [&client.input_bytes, &client.output_bytes].map(|bytes| bytes.load(Relaxed));
-    capacities.iter().map(|&bytes| stdx::class_size(bytes as usize) as u64 - bytes).sum()
+/// The most that closing a connection frees. The allocator rounds each of its buffers up by as much as a quarter.
+fn footprint(client: &ClientInfo) -> u64 {
+    client.memory() / 4 * 5
 }
 
 impl Node {
@@ -147,14 +146,14 @@ impl Node {
         // The one that came last goes first among equals.
         largest.sort_by_key(|(bytes, client)| std::cmp::Reverse((*bytes, client.id)));
         let now = self.host.now().mono().0;
-        for (bytes, client) in largest {
+        for (_, client) in largest {
             if self.client_memory_total() <= limit {
                 return;
             }
             let last = client.last_command.load(Relaxed) as usize;
             let command = registry().by_index.get(last).map_or("NULL", |entry| entry.spec.name);
             self.host.log(2, &format!("Evicting client: {}", client.line(now, command)));
-            lock(&self.client_memory.going).push((client.id, bytes + slack_of(&client)));
+            lock(&self.client_memory.going).push((client.id, footprint(&client)));
             self.client_memory.evicted.fetch_add(1, Relaxed);
             self.kill_client(&client);
             // Its memory is as good as free.
