@@ -51,6 +51,7 @@ def test_a_short_life(world, shape):
 
 
 @pytest.mark.full
+@pytest.mark.lives
 @pytest.mark.root
 def test_a_long_life(world, shape, seed):
     live_long(world, shape, seed, PRODUCT, steps=40)

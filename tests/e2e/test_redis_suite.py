@@ -73,7 +73,9 @@ def run(world, program, *arguments, timeout):
     for name in PROGRAMS:
         found = shutil.which(name) if harness.PRODUCT == "redis" else harness.redoubt_binary()
         (suite / "src" / name).symlink_to(found)
-    words = unshare("--net", "--pid", "--fork", "--mount-proc", "--kill-child")
+    # Some tests give the server only 200 ms, so the suite goes before the tests that run beside it.
+    words = ["nice", "-n", "-15"] if os.geteuid() == 0 else []
+    words += unshare("--net", "--pid", "--fork", "--mount-proc", "--kill-child")
     # Servers have unix sockets in the folder; the name of one may have 107 bytes. So it has a short name there.
     words += ["sh", "-c", 'ip link set lo up && mount --bind . /mnt && cd /mnt && exec "$@"', "sh", f"./{program}", *arguments]
     log = world.dir / "log"

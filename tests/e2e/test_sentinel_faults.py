@@ -153,7 +153,7 @@ def test_an_old_master_that_returns_at_another_address_is_found_again(world):
     old.config_path.write_text(old.config_text().replace(old.ip, elsewhere.ip))
     old.host, old.ip = elsewhere, elsewhere.ip
     old.start().wait_replica_of(new)
-    assert old.cmd("MGET", "ours", "later") == ["kept", "kept"]
+    wait_until(lambda: old.cmd("MGET", "ours", "later") == ["kept", "kept"], "it has applied the backlog")
     wait_until(lambda: [entry["ip"] for entry in replicas_of(sentinel)] == [old.ip], "it is listed once")
 
 

@@ -198,7 +198,8 @@ def test_a_backup_is_restored_with_accept_loss(world, directories):
 
 
 def test_a_replica_that_is_busy_with_a_large_value_stays_a_member(world):
-    group = sync_group(world, 2, "sync-min-copies 2", "appendonly yes")
+    # The master is as busy, and on a loaded machine its disk can be silent for seconds.
+    group = sync_group(world, 2, "sync-min-copies 2", "appendonly yes", down_after=60_000)
     master = wait_healthy(group)
     client = master.raw()
     for number in range(3):

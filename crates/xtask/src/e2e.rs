@@ -68,8 +68,8 @@ pub fn run_tier(tier: Tier) -> Result<(Counts, bool)> {
         Tier::Core => "core and not full",
         Tier::Rest => "not core and not full",
         Tier::Quick => "not full",
-        Tier::Extra => "full and not upgrade and not packages",
-        Tier::Full => "not upgrade and not packages",
+        Tier::Extra => "full and not upgrade and not packages and not lives",
+        Tier::Full => "not upgrade and not packages and not lives",
     };
     run_against(pytest_with_peers(tier)?.args(["-m", markers, "-n", workers(tier)]), "redoubt")
 }
@@ -87,6 +87,11 @@ pub fn run_upgrades(released: Vec<(String, PathBuf)>) -> Result<(Counts, bool)> 
     let mut command = pytest()?;
     command.args(["-m", "upgrade", "-n", "2"]).envs(released);
     run_against(&mut command, "redoubt")
+}
+
+/// The long runs of the lifetime test.
+pub fn run_lives() -> Result<(Counts, bool)> {
+    run_against(pytest_with_peers(Tier::Quick)?.args(["-m", "lives", "-n", "4"]), "redoubt")
 }
 
 /// The tests of the packages in the directory `dist`, and of the binary that `cargo install` built.

@@ -76,6 +76,8 @@ pub enum Part {
     Packages,
     /// The image and the examples, with a Docker engine (full tier).
     Containers,
+    /// Long lives of groups under random faults (full tier).
+    Lives,
     /// The image's profile-guided build, and the quick end-to-end tests on it (full tier).
     Profiled,
 }
@@ -96,7 +98,7 @@ impl Part {
             Unit | Sim => tier != Tier::Rest,
             E2e => true,
             Diff => tier != Tier::Core,
-            Storm | Upgrade | Packages | Containers | Profiled => tier.is_long(),
+            Storm | Upgrade | Packages | Containers | Lives | Profiled => tier.is_long(),
         }
     }
 
@@ -108,7 +110,7 @@ impl Part {
             Ok((Counts::default(), true))
         };
         match self {
-            Python | E2e | Upgrade | Packages | Containers | Profiled
+            Python | E2e | Upgrade | Packages | Containers | Lives | Profiled
                 if !python::is_available() =>
             {
                 skip("needs python3 with its venv module")
@@ -157,6 +159,7 @@ impl Part {
                 docker::Outcome::Ran(counts, succeeded) => Ok((counts, succeeded)),
                 docker::Outcome::Skipped(why) => skip(&why),
             },
+            Lives => e2e::run_lives(),
             Profiled => {
                 let options = recipe::Options { is_static: true, ..Default::default() };
                 e2e::run_on(&recipe::build(&options)?)
