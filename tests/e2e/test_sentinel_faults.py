@@ -153,7 +153,8 @@ def test_an_old_master_that_returns_at_another_address_is_found_again(world):
     old.config_path.write_text(old.config_text().replace(old.ip, elsewhere.ip))
     old.host, old.ip = elsewhere, elsewhere.ip
     old.start().wait_replica_of(new)
-    wait_until(lambda: old.cmd("MGET", "ours", "later") == ["kept", "kept"], "it has applied the backlog")
+    # The link can be up before the sentinel's transaction ends with CLIENT KILL.
+    wait_until(lambda: old.cmd("MGET", "ours", "later") == ["kept", "kept"], "it has both keys")
     wait_until(lambda: [entry["ip"] for entry in replicas_of(sentinel)] == [old.ip], "it is listed once")
 
 

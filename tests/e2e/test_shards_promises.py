@@ -184,6 +184,33 @@ def test_a_subscriber_hears_a_shard_that_was_silent_when_it_subscribed(world):
     assert subscriber.read()[2] == b"after"
 
 
+def test_an_unsubscribe_that_overtakes_a_message_is_a_gap(world):
+    shards = Shards(world, 2, *CALM).start()
+    entrance, master, (near, far) = shards.members(1)[1], shards.members(2)[0], shards.databases()
+    names = "SUBSCRIBE news", "PSUBSCRIBE n*", "SUBSCRIBE quiet", "SSUBSCRIBE news"
+    subscribers = [connect(entrance, f"SELECT {near[0]}") for _ in names]
+    publisher = connect(master, f"SELECT {far[0]}", "PUBLISH quiet before")
+    master.pause()
+    assert all(it.command(*line.split())[2] == 1 for it, line in zip(subscribers, names, strict=True))
+    entrance.pause()
+    master.resume()
+    assert publisher.command("PUBLISH", "news", "owed") == 0
+    master.pause()
+    entrance.resume()
+    for subscriber, line in zip(subscribers, names, strict=True):
+        assert subscriber.command(*line.replace("SUB", "UNSUB").split())[2] == 0
+    entrance.pause()
+    time.sleep(0.1)
+    master.resume()
+    assert isinstance(publisher.command("PUBLISH", "quiet", "after"), int)
+    entrance.resume()
+    assert [it.read_all() for it in subscribers[:2]] == [b"", b""]
+    for subscriber in subscribers[2:]:
+        assert subscriber.command("SUBSCRIBE", "again")[2] == 1
+    assert isinstance(publisher.command("PUBLISH", "again", "x"), int)
+    assert [it.read()[2] for it in subscribers[2:]] == [b"x", b"x"]
+
+
 def test_a_subscription_waits_for_a_shard_that_is_only_slow(world):
     shards = Shards(world, 2, "--threads", 1, *CALM).start()
     entrance, master, (near, far) = shards.members(1)[1], shards.members(2)[0], shards.databases()

@@ -15,6 +15,7 @@ use crate::{Client, Flaw, Host, Replay};
 use replication::AppendRecord;
 use resp::{Decoded, Decoder, Limits, Protocol, Reply};
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use stdx::MonoMs;
@@ -379,6 +380,24 @@ impl Replay {
         client.marks().is_listening.store(true, Relaxed);
         table.listeners.insert(client.id(), Listener { client, told: table.ring.position });
         Some(Place { ring: table.ring.id, position: table.ring.position })
+    }
+
+    /// Whether a wanted message follows this place and reached this node during these times. Also true if the ring can no longer tell.
+    pub fn may_have_logged(
+        &self,
+        after: Place,
+        times: RangeInclusive<MonoMs>,
+        is_wanted: impl Fn(Message<'_>) -> bool,
+    ) -> bool {
+        let ring = &mut self.lock().ring;
+        let starts = [Start::After(after), Start::Since(*times.start())];
+        let Some(index) = starts.into_iter().filter_map(|it| ring.index_of(it)).max() else {
+            return true;
+        };
+        let early = ring.messages.range(index..).take_while(|it| it.1 <= *times.end());
+        early.filter(|it| times.contains(&it.1)).any(|(command, _)| {
+            matches!(parse(&mut ring.decoder, command, true), Some(Entry::Message(it)) if is_wanted(it))
+        })
     }
 
     /// From now on the client gets messages like any other.

@@ -236,6 +236,21 @@ fn a_subscriber_catches_up_by_position_or_time_or_learns_of_the_gap() {
 }
 
 #[test]
+fn a_ring_tells_whether_an_ended_subscription_missed_a_message() {
+    let (host, replay) = Fake::new(true);
+    host.listen(&replay, Start::Now).unwrap();
+    [b"a", b"b"].iter().for_each(|channel| host.publish(&replay, *channel));
+    let missed = |position, since, until, name: &[u8]| {
+        let times = MonoMs(since)..=MonoMs(until);
+        replay.may_have_logged(Place { ring: 7, position }, times, |it| it.channel == name)
+    };
+    assert!(missed(0, 0, 99, b"a") && missed(1, 0, 99, b"b"));
+    assert!(!missed(1, 0, 99, b"a") && !missed(0, 11, 99, b"a") && !missed(0, 0, 10, b"b"));
+    (0..10).for_each(|_| host.publish(&replay, b"c"));
+    assert!(missed(0, 0, 99, b"x") && !missed(12, 0, 99, b"x"));
+}
+
+#[test]
 fn no_client_can_publish_a_barrier() {
     let (host, replay) = Fake::new(true);
     assert!(replay.log_barrier(&host, Place { ring: 9, position: 1 }));

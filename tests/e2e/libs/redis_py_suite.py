@@ -40,6 +40,8 @@ def main():
     try:
         master = start(world)
         paths = [str(Path(__file__).parent), os.environ.get("PYTHONPATH", "")]
+        # The suite's timeout must not count the time that pytest takes to print a known failure.
+        arguments += ["-o", "timeout_func_only=true"]
         done = subprocess.run(
             [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "suite_plugin", "--tb=short", *arguments],
             cwd=sources, env={**os.environ, "PYTHONPATH": ":".join(filter(None, paths)), "E2E_SUITE_RESULTS": results},

@@ -112,6 +112,12 @@ impl<'a> Call<'a> {
                 self.reply,
             )
             .map(|()| Next::Continue),
+            7.. if args.is(1, "missed") => self.while_serving(Needs::Reads, |call| {
+                let bounds = [number(2)?, number(3)?, number(4)?, number(5)?];
+                let has_missed = feed::has_missed(call.node, call.session, bounds, &args.tail(6))?;
+                call.reply.integer(has_missed.into());
+                Ok(())
+            }),
             2 if args.is(1, "plain") => self.plain(),
             _ => self.about_databases(args),
         }

@@ -9,7 +9,7 @@ use crate::session::NAME_BYTES;
 use crate::{Node, Session, Worker};
 use commands::CommandError;
 use resp::{Args, Reply};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::MonoMs;
 
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
@@ -44,6 +44,38 @@ impl Feed {
     }
 }
 
+/// Logs nothing, because the client's own command gets the entry in ACL LOG.
+fn check_permission(node: &Node, session: &Session, args: &Args<'_>) -> Result<(), CommandError> {
+    match node.find_command(args).is_some_and(|it| node.check_session(session, it, args).is_ok()) {
+        true => Ok(()),
+        false => Err(CommandError::new("NOPERM No permissions to access a channel")),
+    }
+}
+
+/// `MISSED ring position since until command name...` tells whether this subscription may have had a message after that position
+/// and between those times. Without names, any message counts.
+pub(super) fn has_missed(
+    node: &Node,
+    session: &Session,
+    [ring, position, since, until]: [u64; 4],
+    args: &Args<'_>,
+) -> Result<bool, CommandError> {
+    let topic = TOPICS.into_iter().find(|it| args.is(0, WORDS[*it as usize].0));
+    let topic = topic.filter(|_| node.managed.is_on()).ok_or(CommandError::SYNTAX)?;
+    let names = BTreeSet::from_iter(args.tail(1).iter());
+    if !names.is_empty() {
+        check_permission(node, session, args)?;
+    }
+    let is_wanted = |it: replay::Message<'_>| match topic {
+        _ if names.is_empty() => true,
+        _ if it.shard != (topic == Topic::Shard) => false,
+        Topic::Pattern => names.iter().any(|name| stdx::glob_match(name, it.channel, false)),
+        _ => names.contains(it.channel),
+    };
+    let place = replay::Place { ring, position };
+    Ok(node.replay.may_have_logged(place, MonoMs(since)..=MonoMs(until), is_wanted))
+}
+
 /// `FEED since command name...` applies a command of the SUBSCRIBE family, or PING. All earlier messages precede its reply.
 pub(super) fn change(
     node: &Node,
@@ -61,11 +93,8 @@ pub(super) fn change(
     if !node.in_sync().is_serving() {
         return Err(crate::exec::NOT_APPOINTED);
     }
-    // The client's own command gets the entry in ACL LOG.
-    if added.is_some()
-        && node.find_command(args).is_none_or(|it| node.check_session(session, it, args).is_err())
-    {
-        return Err(CommandError::new("NOPERM No permissions to access a channel"));
+    if added.is_some() {
+        check_permission(node, session, args)?;
     }
     for (topic, name) in removed.into_iter().cycle().zip(args.tail(1).iter()) {
         if session.feed.0[topic as usize].remove(name).is_some() {

@@ -4,6 +4,7 @@
 //! was out of reach at a SUBSCRIBE, or did not exist, later sends what it has logged since that time.
 
 mod change;
+mod ended;
 mod order;
 mod waiting;
 
@@ -33,6 +34,7 @@ pub struct Feeds {
     shards: Vec<Feed>,
     change: Option<Box<change::Change>>,
     pub waiting: waiting::Waiting,
+    ended: ended::Ended,
     /// Masters that a change has waited for in vain.
     late: Vec<SocketAddr>,
     /// Since when a barrier holds messages back.
@@ -119,6 +121,9 @@ impl Session {
         if self.links.iter().any(Link::lacks_ring) {
             return self.end_feeds(cx);
         }
+        if !self.feeds.ended.is_empty() {
+            cx.topology.live_masters().for_each(|node| self.follow(cx, node, None));
+        }
         if self.feeds.names.is_empty() {
             // A node tells no positions to a connection without subscriptions.
             self.feeds.shards.retain(|feed| {
@@ -141,6 +146,11 @@ impl Session {
         self.await_barrier(cx);
     }
 
+    fn hears_every_shard(&self, cx: &Context) -> bool {
+        let hears = |node| self.links.iter().any(|it| it.node == node && it.is_listening());
+        cx.topology.masters().iter().all(|master| hears(master.1))
+    }
+
     /// Sees to it that a link listens on this node, unless it belongs to another shard than the `wanted` one.
     fn follow(&mut self, cx: &Context, node: SocketAddr, wanted: Option<&[u8]>) {
         let is_new = |link: &Link| {
@@ -158,7 +168,11 @@ impl Session {
             former.stop_listening(cx);
         }
         self.withhold_logged_messages(at);
-        let (link, Feeds { names, shards, waiting, .. }) = (&mut self.links[at], &mut self.feeds);
+        let (link, Feeds { names, shards, waiting, ended, .. }) =
+            (&mut self.links[at], &mut self.feeds);
+        for question in ended.questions(&shard, |time| link.node_time(time)) {
+            link.send_setup(Setup::Replay(Step::Missed), &question);
+        }
         shards.retain(|feed| feed.shard != shard || !names.is_empty());
         let feed = shards.iter().find(|feed| feed.shard == shard);
         // Times are estimates, so only a failure makes a waiting command reach into the past.
@@ -205,8 +219,20 @@ impl Session {
             (feed.node, feed.position, feed.serial) = (link.node, position, serial);
         }
         feeds.late.retain(|node| *node != link.node);
+        feeds.ended.settle(link.shard());
         link.listening = Listening::Yes;
+        if self.hears_every_shard(cx) {
+            self.feeds.ended = Default::default();
+        }
         true
+    }
+
+    /// Takes the reply to MISSED. False if the link is unusable.
+    pub(super) fn on_missed(&mut self, cx: &Context, reply: &[u8]) -> bool {
+        if number(reply) == Some(1) {
+            self.note_gap(cx);
+        }
+        !frame::is_error(reply) || reply.starts_with(b"-NOPERM")
     }
 
     /// Takes a push with a position.

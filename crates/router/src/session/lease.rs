@@ -40,6 +40,7 @@ pub enum Step {
     /// LISTEN on a shard.
     Follow,
     Feed,
+    Missed,
     Watch,
     Id,
     /// Makes WAIT count the earlier writes to this slot's shard.
@@ -322,6 +323,7 @@ impl Session {
             Step::Id => self.on_id(cx, reply),
             Step::Listen => return self.on_listen(cx, at, refusal.is_some(), reply),
             Step::Follow => return self.on_follow(cx, at, reply),
+            Step::Missed => return self.on_missed(cx, reply),
             Step::Feed => return self.on_feed_changed(at, reply),
             Step::Inherit(_) if refusal.is_some() || reply.starts_with(b"-BUSY ") => {
                 self.backoff.fail(cx.now)

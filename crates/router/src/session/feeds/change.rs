@@ -3,6 +3,7 @@
 //! So PUBLISH counts a subscriber from its confirmation on, and UNSUBSCRIBE and PING follow the messages that were published before them.
 //! A shard that does not answer in time loses its link, and catches up on the next.
 
+use super::ended::{Seen, Unsubscribed};
 use super::{Link, Listening};
 use crate::command::{Command, Kind, Topic};
 use crate::session::lease::{Replay, Step};
@@ -115,7 +116,10 @@ impl Session {
         missing.retain(|node| {
             !self.links.iter().any(|it| it.node == *node && change.answered.contains(&it.id))
         });
-        let is_done = missing.is_empty() || self.is_due(cx, change.active_at + SILENCE_MS);
+        // Messages that wait behind a barrier precede an UNSUBSCRIBE too.
+        let is_held = matches!(change.topic, Some((_, false))) && self.feeds.stuck_since.is_some();
+        let is_done =
+            !is_held && (missing.is_empty() || self.is_due(cx, change.active_at + SILENCE_MS));
         self.feeds.late.extend(missing.into_iter().filter(|_| is_done));
         is_done
     }
@@ -137,6 +141,10 @@ impl Session {
             }
         }
         let Some((topic, subscribes)) = change.topic else { return };
+        if !subscribes && !self.hears_every_shard(cx) {
+            self.remember_ended(cx, topic, change.names.clone());
+        }
+        let feeds = &mut self.feeds;
         for name in change.names.iter().map(|name| (topic, name.clone())) {
             match subscribes {
                 true if change.is_denied => {}
@@ -144,6 +152,18 @@ impl Session {
                 false => _ = feeds.names.remove(&name),
             }
         }
+    }
+
+    fn remember_ended(&mut self, cx: &Context, topic: Topic, mut names: Vec<Vec<u8>>) {
+        let feeds = &mut self.feeds;
+        let began = |name: &Vec<u8>| Some(feeds.names.get(&(topic, name.clone()))?.1);
+        names.retain(|name| began(name).is_some());
+        let Some(since) = names.iter().filter_map(began).min() else { return };
+        let seen = feeds.shards.iter().map(|it| match it.serial == feeds.serial {
+            true => (it.shard.clone(), Seen::All),
+            false => (it.shard.clone(), Seen::UpTo(it.ring, it.position)),
+        });
+        feeds.ended.add(Unsubscribed { topic, names, since, until: cx.now, seen: seen.collect() });
     }
 
     /// Takes a shard's reply. False if the link is unusable.
