@@ -134,8 +134,9 @@ def remove(life, step):
     when=lambda life: life.is_redundant() and not life.is_sharded() and not life.older_machines(),
 )
 def shrink_to_one(life, step):
-    """Stops and removes all machines but the master, and restarts that."""
+    """Stops and removes all machines but the master, as the manual says, and restarts that."""
     [last] = life.with_role("master")
+    life.operate(step, "set", "sync-min-copies", "1")
     for machine in step.shuffled("stop_order", others(life.machines, last)):
         life.disturb(machine)
         machine.shut_down()
@@ -143,6 +144,7 @@ def shrink_to_one(life, step):
         life.wait_serving_without(machine)
         life.operate(step, "remove", machine.ip)
         life.settle()
+    life.operate(step, "set", "sync-min-copies", "auto")
     life.disturb(last)
     last.shut_down()
     last.start()
