@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import time
 
 import pytest
 import redis
@@ -35,6 +36,11 @@ def on_small_disks(world, shape, megabytes, *args):
         machine.disk = world.disk("tmpfs", megabytes)
         machine.data = machine.disk.dir / "data"
     return group.start()
+
+
+def wait_rewritten(*machines):
+    for machine in machines:
+        wait_until(lambda: "aof_rewrite_in_progress:0" in machine.at(machine.data_port, "INFO"), "no rewrite runs")
 
 
 def overwrite(machine, keys):
@@ -149,8 +155,11 @@ def test_an_aof_that_cannot_be_written_again_fails_the_verdict_and_delays_a_stop
 @pytest.mark.parametrize("shape", SHAPES)
 def test_constant_data_fits_a_disk_of_three_times_its_size(world, shape):
     group = on_small_disks(world, shape, 60)
-    for _ in range(5):
-        overwrite(group.machines[0], range(400))
+    for first in [*range(0, 400, 20)] * 5:
+        overwrite(group.machines[0], range(first, first + 20))
+        # Writes that outrun a rewrite are a heavy load, for which the manual asks for five times the size.
+        time.sleep(0.1)
+        wait_rewritten(*group.machines)
     group.settle()
     for machine in group.machines:
         assert "No space left" not in machine.log() and not (machine.data / "dump.rdb").exists()
@@ -165,7 +174,7 @@ def test_the_printed_way_out_of_full_disks_loses_nothing(world, shape):
     overwrite(first, range(60))
     for machine in group.machines:
         machine.at(machine.data_port, "BGREWRITEAOF")
-        wait_until(lambda: "aof_rewrite_in_progress:0" in machine.at(machine.data_port, "INFO"), "it has rewritten")
+        wait_rewritten(machine)
     overwrite(first, [0] * 115)
     wait_finding(group, "disk-space")
     with pytest.raises((redis.ResponseError, OSError)):

@@ -53,6 +53,8 @@ def resize_with_a_kill(shards, count, side):
         moves = [dict(zip(move[::2], move[1::2], strict=True)) for move in reply] if isinstance(reply, list) else []
         return any(move["operation"] == side and not move["end_time"] for move in moves)
 
+    # A source lists a migration for 20 s after its target was killed.
+    wait_until(lambda: not any(map(is_on_that_side, shards.machines)), "earlier migrations have ended", SETTLE, 0.2)
     slow_down(50_000)
     words = [redoubt_binary(), "group", "--dir", shards.machines[0].data, "shards", str(count), "--yes"]
     with subprocess.Popen(words, env=ENVIRONMENT) as command:
