@@ -44,6 +44,24 @@ def test_times_stay_exact_while_the_follower_is_away(world):
     load.check(archive, [world.server(PRODUCT)])
 
 
+@pytest.mark.parametrize("shape", ["one", pytest.param("shards", marks=pytest.mark.full)])
+def test_functions_and_users_are_restored_as_of_the_moment(world, shape):
+    archive = Archive(world)
+    archive.location.mkdir()
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    machine = Group(world, shape, "--backup-to", archive.location).start().machines[0]
+    archive.wait_current()
+    assert machine.cmd("FUNCTION", "LOAD", "#!lua name=app\nredis.register_function('f', function() return 1 end)")
+    assert machine.cmd("ACL", "SETUSER", "app") == machine.cmd("SET", "k", 1) == "OK"
+    when = moment()
+    for words in ["ACL", "DELUSER", "app"], ["FUNCTION", "FLUSH"]:
+        assert machine.cmd(*words)
+        archive.wait_current()
+        archive.restore(machine, "--replace", "--with-settings", until=when)
+        assert "app" in machine.cmd("ACL", "USERS") and machine.cmd("FCALL", "f", 1, "k") == 1
+        when = moment()
+
+
 def test_a_follower_is_no_replica_and_its_age_is_reported(world):
     master, replica = with_http(world).pair()
     archive = Archive(world)

@@ -45,6 +45,8 @@ pub struct Record {
     itself: Option<(usize, Targets)>,
     /// The messages in `bytes` that routers' subscribers get when they are logged.
     messages: Vec<Range<usize>>,
+    /// It changes the group's users or settings.
+    has_settings: bool,
     /// A router's replies that go with the effects.
     pub(crate) replies: ::replay::PendingReplies,
     /// Collected in sync mode. Keys of effects that were undone stay, which does no harm.
@@ -97,6 +99,7 @@ impl Record {
         // A PING carries the group's settings, which decide what any read may see.
         if args.is(0, "ping") {
             self.changed.add_all();
+            self.has_settings = true;
         }
         let start = self.bytes.len();
         self.push_args(None, Targets::REPLICAS, args);
@@ -115,6 +118,7 @@ impl Record {
     /// Forgets everything: what was collected is undone.
     pub(crate) fn clear(&mut self) {
         self.itself = None;
+        self.has_settings = false;
         self.parts.clear();
         self.messages.clear();
         self.replies.clear();
@@ -124,10 +128,12 @@ impl Record {
         }
     }
 
-    /// Whether it has more than Pub/Sub messages.
+    /// Whether it changes anything that a backup restores. Functions belong to no database, but unlike messages they go to the AOF.
     #[inline]
     fn has_writes(&self) -> bool {
-        self.itself.is_some() || self.parts.iter().any(|part| part.db.is_some())
+        self.itself.is_some()
+            || self.has_settings
+            || self.parts.iter().any(|part| part.db.is_some() || part.targets != Targets::REPLICAS)
     }
 
     /// Nothing collected.
