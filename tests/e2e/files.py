@@ -35,6 +35,11 @@ def wait_persistence(node, **wanted):
     wait_until(lambda: all(node.info("persistence")[name] == str(value) for name, value in wanted.items()), str(wanted))
 
 
+def wait_aof_complete(node):
+    """After a full sync the AOF is briefly off, with no rewrite pending. SIGTERM fails until it has a base."""
+    wait_persistence(node, aof_enabled=1, aof_pending_rewrite=0)
+
+
 def rewrite(node):
     before = int(persistence(node)["aof_rewrites"])
     node.cmd("BGREWRITEAOF")

@@ -12,7 +12,7 @@ import time
 import pytest
 import redis
 
-from files import check_aof, data_of, folder, manifest, parts, persistence, refused_start, rewrite, start_writers, wait_rewritten
+from files import check_aof, data_of, folder, manifest, parts, persistence, refused_start, rewrite, start_writers, wait_aof_complete, wait_rewritten
 from harness import PRODUCT, RespError, encode, fill_with_everything, wait_until
 from test_streams import facts, raw
 
@@ -597,7 +597,7 @@ def test_a_replica_with_a_full_disk_goes_on_in_memory(world):
     replica = world.server(PRODUCT, "appendonly yes", "replica-aof-memory-max 1mb", f"dir {disk.dir}",
                            f"replicaof 127.0.0.1 {master.port}", name="replica")
     replica.wait_link_up()
-    wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
+    wait_aof_complete(replica)
     connection = master.raw()
 
     def write(times):
@@ -622,7 +622,7 @@ def test_a_replica_with_a_full_disk_goes_on_in_memory(world):
     replica.start()
     replica.wait_link_up()
     wait_until(lambda: replica.digest() == master.digest(), "the replica has the same data")
-    wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
+    wait_aof_complete(replica)
     write(1)
     assert connection.command("WAITAOF", "0", "1", "20000") == [0, 1]
     before = master.digest()
@@ -647,7 +647,7 @@ def test_waitaof(world):
     assert connection.command("WAITAOF", "2", "0", "0") == "ERR value is out of range, value must between 0 and 1"
     replica = world.server(PRODUCT, "appendonly yes", f"replicaof 127.0.0.1 {node.port}", name="replica")
     replica.wait_link_up()
-    wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
+    wait_aof_complete(replica)
     connection.command("SET", "b", "1")
     assert connection.command("WAITAOF", "1", "1", "20000") == [1, 1]
     assert replica.cmd("GET", "b") == "1"
@@ -694,7 +694,7 @@ def test_a_replica_keeps_a_file_of_its_own(world, kinds):
     client.publish("channel", "no write")
     master.cmd("SET", "last", "1")
     wait_until(lambda: replica.cmd("GET", "last") == "1", "the replica has it")
-    wait_until(lambda: persistence(replica).get("aof_pending_rewrite") == "0", "the replica has its file")
+    wait_aof_complete(replica)
     wait_until(lambda: client.exists("short") == 0 and replica.client(db=4).dbsize() == 2, "the key has expired")
     master.cmd("SET", "very last", "1")
     wait_until(lambda: replica.cmd("GET", "very last") == "1", "the replica has it")

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from files import data_of, parts, persistence, rewrite, wait_persistence
+from files import data_of, parts, rewrite, wait_aof_complete, wait_persistence
 from harness import PRODUCT, encode, fill_with_everything, program, same_data, wait_until
 
 pytestmark = pytest.mark.redoubt_only
@@ -143,7 +143,7 @@ def test_a_killed_replica_goes_on_by_partial_sync(world):
     master = world.server(PRODUCT, QUIET, name="master")
     replica = world.server(PRODUCT, "appendonly yes", QUIET, f"replicaof 127.0.0.1 {master.port}", name="replica")
     replica.wait_link_up()
-    wait_until(lambda: persistence(replica)["aof_pending_rewrite"] == "0", "the replica has its file")
+    wait_aof_complete(replica)
     client = master.client(db=3)
     with client.pipeline(transaction=True) as pipe:
         pipe.set("a", 1).incr("a").execute()
@@ -300,7 +300,7 @@ def test_a_replica_that_has_heard_keepalives_goes_on_by_partial_sync(world):
     master = world.server(PRODUCT, "repl-ping-replica-period 1", name="master")
     replica = world.server(PRODUCT, f"replicaof 127.0.0.1 {master.port}", "appendonly yes", name="replica")
     replica.wait_link_up()
-    wait_persistence(replica, aof_enabled=1, aof_pending_rewrite=0)
+    wait_aof_complete(replica)
     wait_until(lambda: parts(replica, "incr")[-1].read_bytes().count(b"#REPL:") >= 3, "its file has told of some")
     replica.restart()
     replica.wait_link_up()

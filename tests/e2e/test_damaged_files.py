@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from copies_support import assert_equal, fill, own, rewrite, wait_aof
-from files import check_aof, folder, refused_start
+from files import check_aof, folder, refused_start, wait_aof_complete
 from files import rewrite as rewrite_server
 from harness import PRODUCT, free_port, wait_until
 from node_support import SETTLE, found, master_of, plan, wait_whole
@@ -171,10 +171,8 @@ def test_a_replica_whose_base_was_replaced_by_hand_syncs_in_full(world):
     master.cmd("SAVE")
     master.cmd("SET", "in-base", 1)
     replica = world.server(PRODUCT, "appendonly yes", f"replicaof {master.ip} {master.port}")
-    wait_until(
-        lambda: replica.cmd("DBSIZE") == 1 and replica.info("persistence")["aof_pending_rewrite"] == "0",
-        "it has an AOF",
-    )
+    wait_until(lambda: replica.cmd("DBSIZE") == 1, "it has synced")
+    wait_aof_complete(replica)
     master.cmd("SET", "later", 1)
     wait_until(lambda: replica.cmd("DBSIZE") == 2, "it has both keys")
     replica.stop()
