@@ -66,8 +66,10 @@ impl Fetcher {
         let node = &*Arc::clone(&self.shared.node);
         let (state, layout) = (node.group_settings().shards(), shards::layout(node));
         state.observe(&layout, node.now().mono());
+        // The role is read first: a replica that was ready is not yet a master that serves.
+        let is_master = !node.is_replica();
         let is_ready = !node.persistence().is_loading() && node.has_shard_settings();
-        let own = if is_ready && !node.is_replica() {
+        let own = if is_ready && is_master {
             self.commit(node, &layout)
         } else {
             state.set_committed(None);
@@ -94,9 +96,10 @@ impl Fetcher {
             if gate.is_on() {
                 gate.add_write(&mut needs.copies, node.log(), node.now().mono().0);
             }
-            let (image, term) = (shards::logged_image(node), needs.copies);
-            let is_lost = || node.is_replica() || gate.discards(term);
-            if !wait(COMMIT, |_| is_lost() || node.may_send(&mut needs)) || is_lost() {
+            let image = shards::logged_image(node);
+            // `may_send` itself discards `needs` if the gate is closed.
+            let is_lost = |needs: &Dependency| node.is_replica() || gate.discards(needs.copies);
+            if !wait(COMMIT, |_| is_lost(&needs) || node.may_send(&mut needs)) || is_lost(&needs) {
                 return None;
             }
             state.set_committed(Some(Arc::clone(&image)));
