@@ -38,6 +38,7 @@ impl Cluster {
             _ => None,
         };
         let sender = self.identify(conn, &header, report);
+        let is_first = sender.is_some_and(|ix| self.node(ix).understands & OURS == 0);
         if let Some(sender) = sender {
             self.take_header(sender, &header);
         }
@@ -93,6 +94,14 @@ impl Cluster {
                     self.move_message(sender, &header, message);
                 }
             }
+        }
+        // Earlier heartbeats to this node had no extensions, so it may have an old shard ID. Gossip can put off the next ping for long.
+        if is_first
+            && header.message_flags & OURS != 0
+            && !self.is_copy
+            && let Some(sender) = self.find(&header.sender)
+        {
+            self.send_beat_with(sender, Beat::Pong, Tells::News);
         }
     }
 
