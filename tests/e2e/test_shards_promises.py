@@ -140,6 +140,7 @@ def test_each_subscriber_gets_each_message_once(world):
     assert client.execute_command("ACL", "SETUSER", "app", "on", ">x", "+@all", "&news")
     as_router = connect(master, "AUTH app x", "HELLO 2 ROUTER", "ROUTER FEED 0 subscribe news", port=master.data_port)
     assert as_router.command("ROUTER", "FEED", 0, "subscribe", "secrets").startswith("NOPERM")
+    assert as_router.command("ROUTER", "MISSED", 0, 0, 0, 0, "subscribe", "secrets").startswith("NOPERM")
     assert client.execute_command("ACL", "SETUSER", "app", "resetchannels") and as_router.read_all() == b""
 
 
