@@ -45,6 +45,24 @@ def test_changes_of_master_without_a_follower_leave_no_gap(world, shape, restart
         assert f"Wrote {count} keys" in restored(world, archive, until)
 
 
+@pytest.mark.parametrize("end", ["stop", "kill9"])
+def test_restarts_of_one_machine_without_a_follower_leave_no_gap(world, end):
+    group, archive = Group(world, "one").start(), Archive(world)
+    [machine] = group.machines
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    archive.follow(machine).stop()
+    machine.cmd("SET", "first", 1)
+    before = moment()
+    for number in range(3):
+        getattr(machine, end)()
+        machine.start()
+        group.settle()
+        machine.cmd("SET", number, 1)
+    assert "Taking a snapshot" not in archive.follow(machine).log()
+    assert "Wrote 1 keys" in restored(world, archive, before)
+    assert "Wrote 4 keys" in restored(world, archive, archive.list()["newest"])
+
+
 def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):
     archive = Archive(world)
     group = Group(world, "three", "--backup-to", archive.location, "--backup-keep", "5s").start()

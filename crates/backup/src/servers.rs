@@ -163,6 +163,9 @@ impl Servers {
         let info = masters.first().filter(|_| !is_cluster).map(|master| &master.report.info);
         let group =
             info.map(|info| info.get("redoubt_group_id").to_owned()).filter(|id| !id.is_empty());
+        // A single machine has no group ID, and its other IDs do not outlast two restarts.
+        let node = info.map(|info| info.get("redoubt_node_id").to_owned());
+        names.extend(node.filter(|id| !id.is_empty()));
         let gives_ids =
             |report: &Report| report.views.iter().any(|view| view.master.has("node-id"));
         let is_watched = reports(found).any(|(_, report)| gives_ids(report));

@@ -177,7 +177,9 @@ fn find_chain<'a>(
                 if is_failover {
                     chain.distrust_from(switch);
                 }
-                chain.position.before_restart = (!is_failover).then(|| (former.to_owned(), switch));
+                let left_at = lineage::histories(info).next().map_or(switch, |(_, end)| end);
+                chain.position.before_restart =
+                    (!is_failover).then(|| (former.to_owned(), left_at));
             }
         }
         draft.index.chains.retain(|chain| !chain.snapshots.is_empty());

@@ -72,8 +72,18 @@ impl Log {
     /// The earlier histories that this one continues, newest first, each with the offset up to which it is known to.
     pub fn ancestors(&self) -> Vec<(ReplId, u64)> {
         let inner = self.lock();
-        let is_current = inner.ancestors.first().is_some_and(|(id, _)| *id == inner.ids.replid2);
-        if is_current { inner.ancestors.clone() } else { Vec::new() }
+        let all = [&inner.ancestors[..], &inner.inherited].concat();
+        let is_current = all.first().is_some_and(|(id, _)| *id == inner.ids.replid2);
+        if is_current { all } else { Vec::new() }
+    }
+
+    /// After [`Log::restore_as_master`]: the restored history continues these, newest first.
+    pub fn inherit(&self, earlier: &[(ReplId, u64)]) {
+        self.change(|inner| {
+            let restored = (inner.ids.replid2, inner.store.end());
+            inner.inherited = [&[restored], earlier].concat();
+            inner.inherited.truncate(ANCESTORS_MAX);
+        });
     }
 
     /// Replaces the id and forgets the second one (DEBUG CHANGE-REPL-ID).

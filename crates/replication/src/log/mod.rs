@@ -172,6 +172,8 @@ struct Inner {
     selected_at: u64,
     /// The earlier histories that the kept bytes continue, each with its end.
     ancestors: Vec<(ReplId, u64)>,
+    /// Those before the last restart, as the AOF names them. No bookmark may belong to them, because the AOF keeps no messages.
+    inherited: Vec<(ReplId, u64)>,
     active: bool,
     /// A replica writes nothing of its own into the stream.
     following: bool,
@@ -197,6 +199,7 @@ impl Log {
             selected_db: None,
             selected_at: 0,
             ancestors: Vec::new(),
+            inherited: Vec::new(),
             active: false,
             following: false,
             backlog_bytes,
@@ -719,6 +722,7 @@ impl Inner {
         }
         self.store.reset(offset);
         self.ancestors.clear();
+        self.inherited.clear();
         self.offset_in_file = 0;
         self.selected_db = None;
     }

@@ -174,10 +174,13 @@ fn rdb_end(end: Option<&Restored>) -> DataFile {
 
 /// Where the AOF ends in a history. A master takes that history up here, with the AOF's tail as its backlog.
 fn go_on_from_file(node: &Node, config: &Config, place: Option<Place>) -> Option<Restored> {
-    let Place { history, tail, is_torn, .. } =
+    let Place { history, tail, earlier, is_torn, .. } =
         place.filter(|place| (place.history.db as usize) < node.keyspace().databases())?;
     let replid = ReplId::parse(&history.id)?;
-    let restored = Restored { replid, offset: history.offset, stream_db: history.db, is_torn };
+    let earlier =
+        earlier.iter().rev().filter_map(|it| Some((ReplId::parse(&it.id)?, it.offset))).collect();
+    let restored =
+        Restored { replid, offset: history.offset, stream_db: history.db, is_torn, earlier };
     if !is_torn {
         crate::log::routine(
             crate::log::NOTICE,
@@ -215,18 +218,21 @@ pub struct Restored {
     offset: u64,
     pub stream_db: u32,
     is_torn: bool,
+    /// The histories that it continues, newest first, each with its end.
+    earlier: Vec<(ReplId, u64)>,
 }
 
 impl Restored {
     /// Does with the history what the role machine decides. `backlog` is the end of the stream, as far as the file has it.
     pub fn apply(&self, node: &Node, is_replica: bool, backlog: &[u8]) {
-        let Restored { replid, offset, stream_db, is_torn } = *self;
+        let Restored { replid, offset, stream_db, is_torn, .. } = *self;
         let has_only_foreign_keys = is_replica && node.has_only_foreign_keys();
         let facts = role::HistoryFacts { is_replica, is_torn, has_only_foreign_keys };
         match node.role().ask(|role| role.restore_history(facts)) {
             role::Restore::Nothing => {}
             role::Restore::AsMaster => {
-                node.log().restore_as_master(replid, offset, stream_db, backlog)
+                node.log().restore_as_master(replid, offset, stream_db, backlog);
+                node.log().inherit(&self.earlier);
             }
             role::Restore::AsAncestor => node.log().restore_near(replid, offset),
             role::Restore::AsReplica { keeps_data } => {
@@ -287,5 +293,5 @@ fn restored_of(node: &Node, report: &LoadReport) -> Option<Restored> {
     // Above that the offsets of the stream would leave what INFO and ACK can say.
     let offset = report.repl_offset.filter(|&offset| offset <= i64::MAX as u64 / 2)?;
     let stream_db = report.selected_db(node).ok()?;
-    Some(Restored { replid, offset, stream_db, is_torn: false })
+    Some(Restored { replid, offset, stream_db, is_torn: false, earlier: Vec::new() })
 }

@@ -3,6 +3,7 @@
 //!
 //! A line about the history says where the stream stands, and whether the commands since the line
 //! before are the stream's very bytes. Only an unbroken run of such commands is kept.
+//! A run continues through a restart, which gives the same data at the same offset a new ID.
 //!
 //! Messages are not in the file, only how long they were. A replica that lacks some gets so many
 //! newlines instead, which mean nothing wherever it goes on among them: messages reach those who listen
@@ -37,6 +38,8 @@ pub struct Place {
     pub history: History,
     /// The last bytes of the stream.
     pub tail: Vec<u8>,
+    /// The ends of the earlier histories in the same run, oldest first.
+    pub earlier: Vec<History>,
     /// The last batch is incomplete, so the offset is an estimate. It shows whether a replica is ahead, but nobody may
     /// continue from it.
     pub is_torn: bool,
@@ -50,7 +53,9 @@ pub struct Tail {
     /// How many bytes are of use.
     most: usize,
     bytes: Vec<u8>,
-    /// How many of them no line about the history has confirmed yet.
+    /// See [`Place::earlier`].
+    earlier: Vec<History>,
+    /// How many of the bytes no line about the history has confirmed yet.
     open: usize,
     /// The last such line.
     last: Option<History>,
@@ -72,6 +77,7 @@ impl Tail {
         Tail {
             most,
             bytes: Vec::new(),
+            earlier: Vec::new(),
             open: 0,
             last: None,
             behind: false,
@@ -128,11 +134,21 @@ impl Tail {
             return;
         };
         let last = self.last.filter(|last| history.verbatim && last.id == history.id);
+        let renamed = self.last.filter(|last| {
+            self.open == 0
+                && last.offset == history.offset
+                && last.id != history.id
+                && self.edited != Some(last.id)
+        });
         match last.map(|last| last.offset.saturating_add(self.open as u64)) {
+            _ if renamed.is_some() => self.earlier.extend(renamed),
             Some(reached) if reached == history.offset => {}
             // Earlier versions wrote such lines, without anything before them, for a replica's keepalives.
             Some(_) if self.open > 0 => self.edited = Some(history.id),
-            _ => self.bytes.clear(),
+            _ => {
+                self.bytes.clear();
+                self.earlier.clear();
+            }
         }
         (self.open, self.padded) = (0, None);
         self.last = Some(history);
@@ -158,6 +174,7 @@ impl Tail {
             return Some(Place {
                 history: History { offset, ..history },
                 tail: Vec::new(),
+                earlier: Vec::new(),
                 is_torn: true,
                 is_extended: self.padded == Some(true),
             });
@@ -170,7 +187,13 @@ impl Tail {
         self.bytes.truncate(self.bytes.len().saturating_sub(self.open));
         let surplus = self.bytes.len().saturating_sub(self.most);
         self.bytes.drain(..surplus);
-        Some(Place { history, tail: self.bytes, is_torn: false, is_extended: false })
+        Some(Place {
+            history,
+            tail: self.bytes,
+            earlier: self.earlier,
+            is_torn: false,
+            is_extended: false,
+        })
     }
 }
 
@@ -215,6 +238,34 @@ mod tests {
         let place = tail.into_place().unwrap();
         assert_eq!(place.history.offset, (end + SET.len()) as u64);
         assert_eq!(place.tail, [SET, PING, SET].concat());
+    }
+
+    #[test]
+    fn a_run_continues_through_a_restart_with_the_same_data_and_offset() {
+        let end = 100 + SET.len();
+        for (reached, between, restart, continues) in [
+            (end, &b""[..], end, true),
+            (end, b"", end + 1, false),
+            (end, SET, end, false),
+            (end + 1, b"", end + 1, false),
+        ] {
+            let mut tail = Tail::new(1000);
+            say(&mut tail, b'z', 100, false);
+            say(&mut tail, b'a', 100, false);
+            tail.command(SET);
+            say(&mut tail, b'a', reached, true);
+            between.chunks(SET.len()).for_each(|command| tail.command(command));
+            say(&mut tail, b'b', restart, false);
+            tail.command(SET);
+            say(&mut tail, b'b', restart + SET.len(), true);
+            let place = tail.into_place().unwrap();
+            let ends = Vec::from_iter(place.earlier.iter().map(|it| (it.id[0], it.offset)));
+            let expected = match continues {
+                true => (vec![(b'z', 100), (b'a', end as u64)], SET.repeat(2)),
+                false => (Vec::new(), SET.to_vec()),
+            };
+            assert_eq!((ends, place.tail), expected, "{reached} {restart}");
+        }
     }
 
     #[test]
@@ -278,7 +329,13 @@ mod tests {
         tail.begin(&aux_value(&history, SET));
         assert_eq!(
             tail.into_place(),
-            Some(Place { history, tail: SET.to_vec(), is_torn: false, is_extended: false })
+            Some(Place {
+                history,
+                tail: SET.to_vec(),
+                earlier: Vec::new(),
+                is_torn: false,
+                is_extended: false
+            })
         );
         let mut tail = Tail::new(1000);
         tail.begin(&aux_value(&history, SET));

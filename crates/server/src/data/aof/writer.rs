@@ -215,6 +215,8 @@ impl Writer {
         self.node.log().open_file();
         self.node.set_aof_state(AofState::On);
         self.node.set_file_gate();
+        // The new replication ID precedes every write, so that the next start sees where it began.
+        self.appender().take();
         self.node.aof().schedule_rewrite(loaded.is_some_and(|chain| chain.replaced.is_some()));
         note_busy(&self.node, false);
         Ok(())
