@@ -1,6 +1,7 @@
 """Rollouts of the Helm chart under the real StatefulSet controller. The test plays the kubelet."""
 
 import datetime
+import re
 
 import pytest
 
@@ -65,8 +66,9 @@ class Site:
     def wait_refusal(self, ordinal, *tags):
         """The controller has tried to delete this pod, and has been refused."""
         def has_tried():
-            events = self.api.call("/api/v1/namespaces/shop/events?fieldSelector=reason=FailedDelete")["items"]
-            return any(f"redoubt-node-{ordinal} in" in event["message"] for event in events)
+            # Not the events: Kubernetes drops most of them once an object has had 25.
+            log = (self.api.dir / "kube-controller-manager.log").read_text()
+            return re.search(rf"redoubt-node-{ordinal}\W+is forbidden: ValidatingAdmissionPolicy", log)
         wait_until(lambda: has_tried() or self.tags() != list(tags), "the controller acts", 2 * PATIENCE, 0.2)
         assert self.tags() == list(tags)
 
