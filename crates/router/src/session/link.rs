@@ -18,7 +18,7 @@ pub(super) const SETUP_MS: u64 = 5000;
 /// If any node will do, another is tried after this time.
 const HEDGE_MS: u64 = 100;
 /// How long a former master may be silent while it owes replies. After a switchover they are on their way.
-const GRACE_MS: u64 = 2000;
+pub(super) const GRACE_MS: u64 = 2000;
 /// The same if it was replaced because it is down.
 const DOWN_GRACE_MS: u64 = 100;
 

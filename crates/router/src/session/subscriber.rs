@@ -3,7 +3,7 @@
 use super::ending::Halt;
 use super::events::may_be_notified;
 use super::lease::{Replay, Step, command};
-use super::link::Link;
+use super::link::{GRACE_MS, Link};
 use super::setup::Setup;
 use super::{Context, Session};
 use crate::command::Topic;
@@ -18,8 +18,9 @@ pub struct Place {
     has_events: bool,
 }
 
-/// How long after a failover other clients wait for held subscriptions, at most.
-const PRECEDENCE_MS: u64 = 2000;
+/// How long after a failover other clients wait for held subscriptions, at most. A subscriber may first wait for the
+/// former master, and must still have time to reach the new one.
+const PRECEDENCE_MS: u64 = GRACE_MS + 2000;
 
 fn subscribers_go_first(cx: &Context) -> bool {
     cx.failover_at.is_some_and(|time| cx.now < time + PRECEDENCE_MS)

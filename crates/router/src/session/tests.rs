@@ -356,3 +356,29 @@ fn a_first_read_counts_only_if_its_setup_succeeds() {
         assert_eq!(&*session.output, expected.as_bytes());
     }
 }
+
+#[test]
+fn a_subscription_goes_first_even_if_its_silent_master_was_never_reported_down() {
+    let mut cx = context(&[1]);
+    let connect = |cx: &Context, request: &[u8]| {
+        let mut session = Session::new(false);
+        session.input.extend(request);
+        session.step(cx);
+        exchange(&mut session, cx, "");
+        let sent = exchange(&mut session, cx, &format!("+OK\r\n{}{HELLO}", fuzz::OFFER));
+        (session, sent)
+    };
+    let (mut subscriber, sent) = connect(&cx, b"SUBSCRIBE news\r\n");
+    assert!(sent.ends_with("SUBSCRIBE news"), "{sent}");
+
+    (cx.topology, cx.failover_at) = (context(&[2]).topology, Some(cx.now));
+    subscriber.topology_changed(&cx, true);
+    cx.now = subscriber.links[0].deadline().unwrap();
+    subscriber.step(&cx);
+    assert_eq!(subscriber.links[0].node.port(), 2);
+
+    let (mut other, sent) = connect(&cx, b"GET result\r\n");
+    assert_eq!(sent, "");
+    drop(subscriber);
+    assert_eq!(exchange(&mut other, &cx, ""), "GET result");
+}
