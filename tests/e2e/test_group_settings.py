@@ -122,7 +122,9 @@ def test_a_change_during_a_full_sync_and_a_chain(world):
     assert stat.S_IMODE((replica.dir / "dump.rdb").stat().st_mode) == 0o600
 
 
-@pytest.mark.parametrize("kind", ["redis", PRODUCT, pytest.param("65ccdb6", marks=pytest.mark.full)])
+@pytest.mark.parametrize("kind", [
+    "redis", PRODUCT, pytest.param("65ccdb6", marks=[pytest.mark.full, pytest.mark.upgrade]),
+])
 def test_other_servers_ignore_the_settings(world, kind):
     if kind in RELEASES and not RELEASES[kind]:
         pytest.skip("the release's binary is not built")

@@ -67,6 +67,7 @@ def test_walks_and_waits_outlast_a_switchover(world):
 
 
 @pytest.mark.full
+@pytest.mark.upgrade
 @pytest.mark.skipif(not RELEASES["e4ff18d"], reason="it needs the released binary")
 def test_they_outlast_switchovers_to_and_from_an_older_release(world):
     machines = plan(world)
