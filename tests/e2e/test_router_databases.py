@@ -173,6 +173,8 @@ def test_other_servers_refuse_what_they_cannot_confine(world):
     assert "Redoubt 0.2.0" in route(world, node, "--pin-database-0").raw().command("SET", "a", 1)
 
 
+@pytest.mark.full
+@pytest.mark.upgrade
 def test_what_a_released_router_stored_is_the_same_database(world):
     released = RELEASES["65ccdb6"] or pytest.skip("needs the binary of commit 65ccdb6")
 
