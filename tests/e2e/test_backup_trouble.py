@@ -63,6 +63,25 @@ def test_restarts_of_one_machine_without_a_follower_leave_no_gap(world, end):
     assert "Wrote 4 keys" in restored(world, archive, archive.list()["newest"])
 
 
+def test_one_machine_that_grows_and_is_replaced_without_a_follower_keeps_its_series(world):
+    group, archive = Group(world, "one").start(), Archive(world)
+    [founder] = group.machines
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    founder.cmd("SET", "first", 1)
+    archive.follow(founder).stop()
+    before = archive.list()["newest"]
+    # Each change of master displaces one of the replication IDs that the archive has recorded.
+    for master in [group.add() for _ in range(3)]:
+        group.run("switchover", "--to", master.address)
+        group.settle()
+    master.group("remove", founder.address)
+    master.cmd("SET", "second", 1)
+    archive.follow(SimpleNamespace(ip=master.ip, port=master.sentinel_port))
+    assert [series["number"] for series in archive.list()["series"]] == [1]
+    assert "Wrote 1 keys" in restored(world, archive, before)
+    assert "Wrote 2 keys" in restored(world, archive, archive.list()["newest"])
+
+
 def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):
     archive = Archive(world)
     group = Group(world, "three", "--backup-to", archive.location, "--backup-keep", "5s").start()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
+use group::wire::FOUNDER_FIELD;
 use topology::{Address, Failure, Found, Master, Member, Options, Report, Trust, survey};
 
 use crate::archive::{ADDRESS, Identity};
@@ -163,9 +164,11 @@ impl Servers {
         let info = masters.first().filter(|_| !is_cluster).map(|master| &master.report.info);
         let group =
             info.map(|info| info.get("redoubt_group_id").to_owned()).filter(|id| !id.is_empty());
-        // A single machine has no group ID, and its other IDs do not outlast two restarts.
-        let node = info.map(|info| info.get("redoubt_node_id").to_owned());
-        names.extend(node.filter(|id| !id.is_empty()));
+        // The group ID comes with the first replica, perhaps while no follower runs. The node ID outlasts restarts until
+        // then, and the founder's ID also outlasts every change of master.
+        for field in ["redoubt_node_id", &FOUNDER_FIELD.replace('-', "_")] {
+            names.extend(info.map(|info| info.get(field).to_owned()).filter(|id| !id.is_empty()));
+        }
         let gives_ids =
             |report: &Report| report.views.iter().any(|view| view.master.has("node-id"));
         let is_watched = reports(found).any(|(_, report)| gives_ids(report));

@@ -13,7 +13,7 @@ use crate::roles::{self, Roles};
 use crate::{EXIT_BAD_INPUT, Options, file, lock, logins, now};
 use group::controller::{Action, At, Controller, Logins, Publication, Readings};
 use group::formation::Input;
-use group::wire::{Request, Roster, Saved};
+use group::wire::{FOUNDER_FIELD, Request, Roster, Saved, show_id};
 use os::mpsc::{Receiver, Sender, channel};
 use os::time::Duration;
 use runtime::tls::Tls;
@@ -289,7 +289,10 @@ impl Driver {
             Action::Resync(round) => {
                 roles.data.iter().for_each(|it| it.role().replace_data_of(round))
             }
-            Action::Show(fields) => self.adapter.show(&roles, formation.me(), fields),
+            Action::Show(mut fields) => {
+                fields.extend(self.founder_field());
+                self.adapter.show(&roles, formation.me(), fields)
+            }
             Action::SetImpaired(is_on) => node.for_each(|it| it.ha().set_impaired(is_on)),
             Action::ExtendBacklog(is_on) => node.for_each(|it| it.extend_backlog(is_on)),
             Action::SetCutOff(is_on) => {
@@ -324,6 +327,10 @@ impl Driver {
         file::write(self.saved(), &dir)
     }
 
+    fn founder_field(&self) -> Option<(&'static str, String)> {
+        Some((FOUNDER_FIELD, show_id(self.saved().roster.as_ref()?.group)))
+    }
+
     fn start_data(&mut self, master: Option<At>) -> Result<(), String> {
         let (saved, masters, events) =
             (self.saved(), Arc::clone(&self.moving.masters), self.events.clone());
@@ -338,6 +345,8 @@ impl Driver {
             (data.role().node(), saved.roster.as_ref(), self.events.clone());
         node.group_settings().set_moving_in(roster.is_some_and(|it| it.has_guests));
         node.access().become_machine();
+        // A backup follower may ask before the first verdict.
+        node.managed().show(Vec::from_iter(self.founder_field()));
         data.role().guard_history(self.moving.guards_history(saved));
         if roster.is_some_and(Roster::awaits_origin) {
             node.ha().set_mandate(membership::Mandate::Withheld);

@@ -39,3 +39,6 @@ pub const PASSWORD_USER: &str = "__default";
 
 /// The field of a data node's INFO that has its machine's Sentinel port.
 pub const PORT_FIELD: &str = "group_sentinel_port";
+
+/// The field of SENTINEL MASTER that has the ID of the group's founder. INFO spells it with an underscore.
+pub const FOUNDER_FIELD: &str = "group-founder";
