@@ -207,7 +207,7 @@ def lose_two(life, step):
     survivor.group("accept-loss")
     if step.is_repeated:
         output = survivor.group("accept-loss", code=None)
-        assert "not blocked" in output, output
+        assert ("No shard is blocked" if life.is_sharded() else "The group is not blocked") in output, output
     for machine in lost:
         machine.wipe()
         machine.start()
