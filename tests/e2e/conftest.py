@@ -11,12 +11,16 @@ import machine
 
 # The tests of each of these files share one cluster, so they run on one worker and in their order.
 SEQUENTIAL = ("test_cluster_tools.py", "test_slot_moves.py")
+# Each of these may run nine machines or more. Three at once starve two cores, so they take turns.
+SHARDED_LIVES = "test_a_long_life[shards-"
 
 
 class Scheduler(LoadScopeScheduling):
     """Hands out single tests, and SEQUENTIAL files whole. The pinned xdist and pytest ignore `xdist_group`."""
 
     def _split_scope(self, nodeid):
+        if SHARDED_LIVES in nodeid:
+            return SHARDED_LIVES
         file = nodeid.partition("::")[0]
         return file if file.endswith(SEQUENTIAL) else nodeid
 
