@@ -7,7 +7,7 @@ import pytest
 
 from backup_support import RECOVERY, Archive, moment
 from group_shapes import Group
-from harness import wait_until
+from harness import PRODUCT, wait_until
 from node_support import PASSWORD
 from sync_support import kill_all
 from test_advice import wait_finding, wait_gone
@@ -80,6 +80,19 @@ def test_one_machine_that_grows_and_is_replaced_without_a_follower_keeps_its_ser
     assert [series["number"] for series in archive.list()["series"]] == [1]
     assert "Wrote 1 keys" in restored(world, archive, before)
     assert "Wrote 2 keys" in restored(world, archive, archive.list()["newest"])
+
+
+def test_a_follower_whose_working_link_is_closed_again_and_again_does_not_back_off(world):
+    source, archive = world.server(PRODUCT), Archive(world)
+    follower = archive.follow(source)
+    # A pause that doubled each time would reach 25 s.
+    for count in range(1, 10):
+        source.cmd("CLIENT", "KILL", "USER", "default")
+        source.cmd("SET", count, 1)
+        wait_until(lambda count=count: follower.log().count("Following") > count, "the follower is back", 15)
+        archive.wait_current()
+    assert follower.log().count("Taking a snapshot") == 1
+    assert "Wrote 9 keys" in restored(world, archive, archive.list()["newest"])
 
 
 def test_the_point_before_a_possible_loss_stays_until_it_is_confirmed(world):

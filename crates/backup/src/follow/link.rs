@@ -66,8 +66,13 @@ struct Link<'a> {
     ends_at: Option<u64>,
 }
 
-/// Runs until the link fails or `cancel` is set.
-pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<()> {
+/// Runs until the link fails or `cancel` is set. Sets `has_extended` if the link has extended a chain that it resumed.
+pub fn follow(
+    term: &Term,
+    master: &Master,
+    cancel: &Arc<AtomicBool>,
+    has_extended: &mut bool,
+) -> Result<()> {
     let mut source = Source::open(master, &term.servers.options())?;
     source.report(term.newest())?;
     let Facts { info: before, slots, .. } = source.facts()?;
@@ -85,6 +90,7 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     let facts = source.facts()?;
     let (Synced::Continue { replid } | Synced::Full { replid, .. }) = &synced;
     ensure!(replid == facts.info.get("master_replid"), "its history has changed");
+    let is_resumed = matches!(synced, Synced::Continue { .. });
     let (chain, rest) = match (synced, resumed) {
         (Synced::Continue { replid }, Some(chain)) => {
             ensure!(replid == before.get("master_replid"), "its history has changed");
@@ -110,7 +116,9 @@ pub fn follow(term: &Term, master: &Master, cancel: &Arc<AtomicBool>) -> Result<
     link.note(&facts)?;
     link.feed(&rest)?;
     std::thread::scope(|scope| {
+        let start = link.chain_end();
         let result = link.run(scope, cancel);
+        *has_extended = is_resumed && link.chain_end() > start;
         // This ends a snapshot that is under way.
         if cancel.swap(true, Relaxed) { Ok(()) } else { result }
     })
@@ -260,6 +268,11 @@ impl<'a> Link<'a> {
             self.feed(bytes)?;
         }
         Ok(())
+    }
+
+    /// The chain's offset, and its time, which also advances while the master is idle.
+    fn chain_end(&self) -> (u64, i64) {
+        self.chain.with(|chain, _| (chain.position.offset, chain.until))
     }
 
     /// In the end, closing the link rather than not reading it spares the master's memory.

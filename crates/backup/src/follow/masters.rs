@@ -20,12 +20,13 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 const SEARCH: Duration = Duration::from_millis(250);
 /// A link that fails again and again, perhaps after a snapshot each time, waits up to this long.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A link that has lasted this long was no failure.
+/// A link that has lasted this long was no failure. Nor was one that extended the archive without a new snapshot.
 const STEADY: Duration = Duration::from_secs(10);
 
 struct Running<'scope> {
     cancel: Arc<AtomicBool>,
-    thread: ScopedJoinHandle<'scope, ()>,
+    /// Returns whether the link has extended a chain that it resumed.
+    thread: ScopedJoinHandle<'scope, bool>,
     started: Instant,
 }
 
@@ -51,7 +52,9 @@ pub fn supervise(term: &Term, layout: Layout) {
         while !term.has_ended() {
             let now = Instant::now();
             for (id, ended) in links.extract_if(.., |_, link| link.thread.is_finished()) {
-                let last = pauses.get(&id).filter(|_| ended.started.elapsed() < STEADY);
+                let has_extended = ended.thread.join().unwrap_or(false);
+                let has_failed = !has_extended && ended.started.elapsed() < STEADY;
+                let last = pauses.get(&id).filter(|_| has_failed);
                 let pause = last.map_or(RETRY_MIN, |(pause, _)| (*pause * 2).min(RETRY_MAX));
                 pauses.insert(id, (pause, now + pause));
                 look_at = now;
@@ -98,11 +101,13 @@ pub fn supervise(term: &Term, layout: Layout) {
                 let cancel = Arc::new(AtomicBool::new(false));
                 let own = Arc::clone(&cancel);
                 let thread = scope.spawn(move || {
-                    if let Err(error) = link::follow(term, &master, &own)
+                    let mut has_extended = false;
+                    if let Err(error) = link::follow(term, &master, &own, &mut has_extended)
                         && !term.has_ended()
                     {
                         term.fail(&format!("Not following {}: {error:#}", master.address));
                     }
+                    has_extended
                 });
                 links.insert(id, Running { cancel, thread, started: Instant::now() });
             }
