@@ -55,6 +55,8 @@ def function(life, step):
 
 def change_password(life, step, user, overlap):
     new = f"secret-{next(life.serials)}"
+    if overlap != LASTING:
+        life.clients.retired_logins.add((user, life.passwords[user]))
     life.operate(step, "password", "--of", user, "--overlap", overlap, REDOUBT_NEW_PASSWORD=new)
     life.overlapping.append((user, life.passwords[user]))
     life.passwords[user] = new

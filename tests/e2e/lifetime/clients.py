@@ -35,7 +35,8 @@ class Client(threading.Thread):
         """Compares the group's data with what this client was told."""
 
     def may_notice(self, error):
-        return self.machine in self.clients.disturbed
+        is_locked_out = (self.user, self.password) in self.clients.retired_logins and "WRONGPASS" in str(error)
+        return self.machine in self.clients.disturbed or is_locked_out
 
     def call(self, *words):
         reply = self.connection.command(*words)
@@ -234,12 +235,14 @@ class Subscriber(Client):
 
 
 class Clients:
-    """Only the clients of the machines in `disturbed` may see an error or lose their connection."""
+    """Only the clients of the machines in `disturbed`, or with `retired_logins`, may see an error or be cut off."""
 
     def __init__(self, fleet, seed):
         self.fleet, self.rng = fleet, random.Random(seed)
         self.disturbed, self.failures, self.is_paused, self.is_closed = set(), [], False, threading.Event()
         self.has_older_release = False
+        # These end before the clients get the new ones, and a router checks a login again on each new link.
+        self.retired_logins = set()
         publisher = Publisher(self)
         self.all = [
             Counter(self, "a", "default", 0), Counter(self, "b", "shop", 0), Counter(self, "c", "shop", 1),
