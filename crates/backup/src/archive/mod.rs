@@ -2,6 +2,7 @@
 
 mod chain;
 mod cipher;
+mod flushes;
 mod index;
 pub mod object;
 mod record;
@@ -17,10 +18,11 @@ use bytes::Bytes;
 
 pub use chain::{Chain, Flush, Position, Ranges, Routed, Slots, Snapshot, merged};
 pub use cipher::Key;
+pub use flushes::FlushEvent;
 pub use index::{Id, Index, Name, Writer};
 pub use record::Record;
 pub use series::{ADDRESS, Identity};
-pub use timeline::{FlushEvent, Part, Point, Span, has as has_slot};
+pub use timeline::{Part, Point, Span, has as has_slot};
 
 use crate::refusal;
 use crate::store::Store;

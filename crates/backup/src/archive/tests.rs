@@ -125,6 +125,39 @@ fn a_flush_of_several_shards_is_one_event() {
 }
 
 #[test]
+fn flushes_that_reach_different_shards_within_a_minute_stay_apart() {
+    let steady =
+        |serial, owned, from, until| shard(serial, &[(from, owned, None), (until, owned, None)]);
+    let halves = || vec![steady(0, (0, 49), 0, 900), steady(1, (50, 99), 0, 900)];
+    let grown =
+        [(0, (0, 49), None), (400, (0, 49), None), (500, (0, 99), None), (900, (0, 99), None)];
+    let shrunk = || vec![shard(0, &grown), steady(1, (50, 99), 0, 400)];
+    let interrupted = vec![steady(0, (0, 99), 0, 400), steady(1, (0, 99), 500, 799)];
+    for (chains, flushes, expected) in [
+        (shrunk(), vec![(0, 100), (1, 101), (0, 800)], [(800, 1), (100, 2)]),
+        (shrunk(), vec![(1, 100), (0, 800)], [(800, 1), (100, 1)]),
+        (halves(), vec![(0, 100), (1, 101), (0, 800)], [(800, 1), (100, 2)]),
+        (halves(), vec![(0, 100), (1, 800), (0, 801)], [(800, 2), (100, 1)]),
+        (halves(), vec![(0, 100), (1, 400), (0, 401), (1, 800)], [(401, 2), (100, 2)]),
+        (interrupted, vec![(0, 100), (1, 800)], [(800, 1), (100, 1)]),
+    ] {
+        let mut index = index(chains);
+        for &(at, time) in &flushes {
+            index.chains[at].note_flush(Flush {
+                time,
+                offset: time as u64,
+                is_all: true,
+                db: None,
+                routed: None,
+            });
+        }
+        let seen =
+            Vec::from_iter(index.flushes().iter().map(|event| (event.time, event.shards.len())));
+        assert_eq!(seen, expected, "{flushes:?}");
+    }
+}
+
+#[test]
 fn a_failover_discards_the_tail_with_its_flushes_and_snapshots() {
     let mut chain = chain(0, 100, 200);
     chain.snapshots.push(Snapshot { id: Id(1, 1), offset: 70, time: 190, ..Snapshot::default() });

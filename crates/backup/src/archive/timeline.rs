@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::chain::{Chain, Flush, Ranges, Routed, Slots};
-use super::index::{Id, Index};
+use super::chain::{Chain, Ranges, Slots};
+use super::flushes::FlushEvent;
+use super::index::Index;
 
 const SLOTS: u16 = keyspace::SLOTS;
-/// Flushes on different shards that follow each other within this time are one order to the whole cluster.
-const SAME_FLUSH_MS: i64 = 60_000;
 
 /// How to rebuild one moment.
 pub struct Point<'a> {
@@ -37,19 +36,6 @@ pub struct Span {
     pub from: i64,
     pub to: i64,
     pub exact: bool,
-}
-
-/// One FLUSHALL or FLUSHDB, on all shards that got it.
-pub struct FlushEvent {
-    /// That of the first shard.
-    pub time: i64,
-    pub shards: Vec<(Id, Flush)>,
-}
-
-impl FlushEvent {
-    pub fn name(&self) -> String {
-        self.shards[0].1.name()
-    }
 }
 
 pub fn has(ranges: &Ranges, slot: u16) -> bool {
@@ -155,35 +141,6 @@ impl Index {
             .rev()
             .map(|edge| time.min(edge - 1))
             .find(|&at| self.point(at).is_some())
-    }
-
-    /// The flushes, newest first.
-    pub fn flushes(&self) -> Vec<FlushEvent> {
-        let of_chain = |chain: &Chain| {
-            chain.flushes.iter().map(|flush| (chain.id, *flush)).collect::<Vec<_>>()
-        };
-        let mut all: Vec<(Id, Flush)> = self.chains.iter().flat_map(of_chain).collect();
-        all.sort_by_key(|(_, flush)| Reverse((flush.time, flush.offset)));
-        let mut events: Vec<FlushEvent> = Vec::new();
-        for (chain, flush) in all {
-            let is_like = |other: &Flush| {
-                other.routed == flush.routed
-                    && (flush.routed.is_none() || other.concerns(flush.db.map(|db| db as usize)))
-            };
-            match events.iter_mut().rfind(|event| is_like(&event.shards[0].1)) {
-                Some(event)
-                    if self.source.is_cluster
-                        && flush.routed != Some(Routed::Whole)
-                        && event.time - flush.time <= SAME_FLUSH_MS
-                        && event.shards.iter().all(|(other, _)| *other != chain) =>
-                {
-                    event.time = flush.time;
-                    event.shards.push((chain, flush));
-                }
-                _ => events.push(FlushEvent { time: flush.time, shards: vec![(chain, flush)] }),
-            }
-        }
-        events
     }
 
     /// The moment before a flush: each flushed shard ends at its own flush, and the others at the event's time.

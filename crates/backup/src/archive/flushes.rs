@@ -1,0 +1,123 @@
+//! Which flushes of a cluster's shards came from one command. Nothing in the streams says so.
+//!
+//! Invariant: one event empties no chain and no slot twice. Of the groupings that keep this, the one with the fewest
+//! events counts, and of those the one whose events are shortest.
+
+use std::cmp::Reverse;
+
+use super::chain::{Chain, Flush, Ranges, Routed};
+use super::index::{Id, Index};
+
+/// The longest time between one shard's flush and the next one's in the same event.
+const SAME_FLUSH_MS: i64 = 60_000;
+
+/// One FLUSHALL or FLUSHDB, on all shards that got it.
+pub struct FlushEvent {
+    /// That of the first shard.
+    pub time: i64,
+    pub shards: Vec<(Id, Flush)>,
+}
+
+impl FlushEvent {
+    pub fn name(&self) -> String {
+        self.shards[0].1.name()
+    }
+}
+
+/// The flush of one shard.
+struct Share {
+    chain: Id,
+    flush: Flush,
+    /// The slots that the shard owned both before and after it.
+    slots: Ranges,
+}
+
+impl Share {
+    fn new(chain: &Chain, flush: Flush) -> Share {
+        // A flush may precede the chain's first sample, or follow its last.
+        let ends = chain.claims.first().zip(chain.claims.last());
+        let claims = ends.and_then(|(first, last)| {
+            chain.slots_around(flush.time.max(first.from).min(last.until))
+        });
+        let slots = claims.map(|[before, after]| common(&before.owned, &after.owned).collect());
+        Share { chain: chain.id, flush, slots: slots.unwrap_or_default() }
+    }
+
+    fn is_same_command(&self, other: &Share) -> bool {
+        self.flush.routed == other.flush.routed
+            && (self.flush.routed.is_none()
+                || self.flush.concerns(other.flush.db.map(|db| db as usize)))
+    }
+
+    fn excludes(&self, other: &Share) -> bool {
+        self.chain == other.chain
+            || self.flush.routed == Some(Routed::Whole)
+            || common(&self.slots, &other.slots).next().is_some()
+    }
+}
+
+/// The slots that are in both.
+fn common<'a>(one: &'a Ranges, other: &'a Ranges) -> impl Iterator<Item = (u16, u16)> + 'a {
+    one.iter().flat_map(|&(first, last)| {
+        let rest = &other[other.partition_point(|range| range.1 < first)..];
+        rest.iter()
+            .take_while(move |range| range.0 <= last)
+            .map(move |range| (range.0.max(first), range.1.min(last)))
+    })
+}
+
+/// Divides the shares of one kind of command, oldest first, into events.
+fn divide(mut shares: &[Share]) -> Vec<&[Share]> {
+    // For each prefix, its best grouping: the number of events, their total duration, and where the last one begins.
+    let mut best: Vec<(usize, i64, usize)> = vec![(0, 0, 0)];
+    let mut earliest = 0;
+    for (at, share) in shares.iter().enumerate() {
+        let since = |start: usize| share.flush.time.saturating_sub(shares[start].flush.time);
+        if at > 0 && since(at - 1) > SAME_FLUSH_MS {
+            earliest = at;
+        }
+        earliest = (earliest..at)
+            .rfind(|&other| share.excludes(&shares[other]))
+            .map_or(earliest, |other| other + 1);
+        let groupings = (earliest..=at).map(|start| {
+            let (count, duration, _) = best[start];
+            (count + 1, duration.saturating_add(since(start)), start)
+        });
+        best.extend(groupings.min());
+    }
+    let mut events = Vec::new();
+    while !shares.is_empty() {
+        let (_, _, start) = best[shares.len()];
+        events.push(&shares[start..]);
+        shares = &shares[..start];
+    }
+    events
+}
+
+impl Index {
+    /// The flushes, newest first.
+    pub fn flushes(&self) -> Vec<FlushEvent> {
+        let mut all = Vec::from_iter(
+            self.chains
+                .iter()
+                .flat_map(|chain| chain.flushes.iter().map(|flush| Share::new(chain, *flush))),
+        );
+        all.sort_by_key(|share| (share.flush.time, share.flush.offset));
+        let mut kinds: Vec<Vec<Share>> = Vec::new();
+        for share in all {
+            match kinds.iter_mut().find(|kind| kind[0].is_same_command(&share)) {
+                Some(kind) => kind.push(share),
+                None => kinds.push(vec![share]),
+            }
+        }
+        let groups = kinds.iter().flat_map(|kind| {
+            if self.source.is_cluster { divide(kind) } else { kind.chunks(1).collect() }
+        });
+        let mut events = Vec::from_iter(groups.map(|shares| FlushEvent {
+            time: shares[0].flush.time,
+            shards: shares.iter().rev().map(|share| (share.chain, share.flush)).collect(),
+        }));
+        events.sort_by_key(|event| Reverse((event.shards[0].1.time, event.shards[0].1.offset)));
+        events
+    }
+}
