@@ -88,6 +88,8 @@ def lose_source(life, step):
             machine.shut_down()
             machine.start()
         for machine in life.machines:
+            # The status may come from another machine, so it does not show that this one has started.
+            wait_until(lambda: machine.connect(machine.sentinel_port), f"{machine.name} listens", SETTLE).close()
             wait_until(lambda: machine.wants(lambda it: it["state"] == "blocked"), "the group is blocked", SETTLE)
         life.may_announce_loss = True
         life.operate(step, "accept-loss")
