@@ -334,6 +334,26 @@ def test_a_cluster_through_slot_moves_and_a_flush(world):
     assert len(archive.list()["flushes"]) == 1
 
 
+def test_flushes_of_two_shards_that_lie_apart_are_named(world):
+    nodes, archive = members(world, *[PRODUCT] * 3), Archive(world)
+    build(nodes, [])
+    first, _, third = nodes
+    archive.follow(first)
+    first.cmd("SET", "b", "older")
+    archive.wait_current()
+    first.cmd("FLUSHALL")
+    archive.wait_current()
+    third.cmd("SET", "a", "newer")
+    time.sleep(1.2)
+    third.cmd("FLUSHALL")
+    archive.wait_current()
+    output = archive.restore(first, "--before-flush")
+    assert (first.cmd("GET", "b"), third.cmd("GET", "a")) == ("older", "newer")
+    [between] = re.findall(r"another shard was flushed .* --until (\S+)", output)
+    archive.restore(first, "--until", between, "--replace")
+    assert (first.cmd("GET", "b"), third.cmd("GET", "a")) == (None, "newer")
+
+
 @pytest.mark.root
 def test_a_full_disk_delays_the_archive_and_loses_nothing(world):
     disk, source = world.disk("tmpfs", 16), world.server(PRODUCT)

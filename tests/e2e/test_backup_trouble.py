@@ -63,6 +63,27 @@ def test_restarts_of_one_machine_without_a_follower_leave_no_gap(world, end):
     assert "Wrote 4 keys" in restored(world, archive, archive.list()["newest"])
 
 
+def test_a_new_master_and_a_restart_of_all_without_a_follower_leave_a_gap_that_is_refused(world):
+    group, archive = Group(world, "three").start(), Archive(world)
+    first, second, _ = group.members()
+    seed = SimpleNamespace(ip=second.ip, port=second.sentinel_port)
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    first.cmd("SET", "before", 1)
+    archive.follow(seed).stop()
+    before = archive.list()["newest"]
+    first.cmd("SET", "missed", 1)
+    missed = moment()
+    group.run("switchover", "--to", second.address)
+    group.settle()
+    for machine in group.machines:
+        machine.kill9()
+    group.start()
+    archive.follow(seed)
+    assert "is in a gap" in restored(world, archive, missed)
+    assert "Wrote 1 keys" in restored(world, archive, before)
+    assert "Wrote 2 keys" in restored(world, archive, archive.list()["newest"])
+
+
 def test_one_machine_that_grows_and_is_replaced_without_a_follower_keeps_its_series(world):
     group, archive = Group(world, "one").start(), Archive(world)
     [founder] = group.machines

@@ -10,6 +10,8 @@ use super::index::{Id, Index};
 
 /// The longest time between one shard's flush and the next one's in the same event.
 const SAME_FLUSH_MS: i64 = 60_000;
+/// A shard's flush that follows another's by more than this may be a command of its own.
+const DOUBTFUL_MS: i64 = 1_000;
 
 /// One FLUSHALL or FLUSHDB, on all shards that got it.
 pub struct FlushEvent {
@@ -21,6 +23,15 @@ pub struct FlushEvent {
 impl FlushEvent {
     pub fn name(&self) -> String {
         self.shards[0].1.name()
+    }
+
+    /// The times of the flushes that may not belong to the event, oldest first. A router's flush is one command.
+    pub fn doubtful(&self) -> impl Iterator<Item = i64> + '_ {
+        self.shards.windows(2).rev().filter_map(|pair| {
+            let (later, earlier) = (pair[0].1, pair[1].1);
+            (later.routed.is_none() && later.time.saturating_sub(earlier.time) > DOUBTFUL_MS)
+                .then_some(later.time)
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use topology::spread;
 
 use super::state::Rebuilt;
 use super::{Moment, present};
-use crate::archive::{Archive, Index, Part, Ranges, Record};
+use crate::archive::{Archive, FlushEvent, Index, Part, Ranges, Record};
 use crate::dataset::{Build, Dataset};
 use crate::report::{say, show_series};
 use crate::servers::{Layout, Servers};
@@ -83,8 +83,9 @@ pub fn rebuild(
     if !whole.earlier.is_empty() {
         say!("Series:  {}", show_series(&index));
     }
-    let flush = moment
-        .flush(&index, db)
+    let event = moment.flush(&index, db);
+    let flush = event
+        .as_ref()
         .map(|event| event.shards[0].1)
         .filter(|it| !is_cluster || it.routed.is_some());
     let marks_flushes = source
@@ -98,6 +99,13 @@ pub fn rebuild(
     }
     let (point, name) = moment.point(&index, db)?;
     say!("Point:   {name} ({} ago)", time::show_length(time::now() - point.time));
+    for time in event.iter().flat_map(FlushEvent::doubtful) {
+        say!(
+            "Warning: another shard was flushed at {}, and both flushes are undone. To leave the earlier one in effect, use --until {} instead.",
+            show(time),
+            show(time - 1)
+        );
+    }
     if let Some(newest) = index.newest().filter(|newest| *newest < present)
         && moment.time().is_none()
     {
