@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from backup_support import RECOVERY, Archive, moment
+from backup_support import RECOVERY, Archive, address, moment
 from harness import PRODUCT, wait_until
 from node_support import found, master_of
 from sync_support import others
@@ -90,6 +90,22 @@ def test_a_successor_that_is_behind_the_only_snapshot_does_not_delete_it(world):
     fail_over(archive, master, replica)
     assert "Wrote 3 keys" in dump(archive, *then)
     assert "Wrote 2 keys" in dump(archive)
+
+
+def test_a_chain_that_was_kept_whole_outlives_the_next_failover(world):
+    (master, replica, proxy), archive = lagging_pair(world), Archive(world)
+    third = world.server(PRODUCT, f"replicaof 127.0.0.1 {replica.port}")
+    third.wait_link_up()
+    proxy.hold.clear()
+    master.cmd("MSET", "first", 1, "second", 1)
+    archive.follow(master, address(replica), address(third))
+    then = until_now()
+    fail_over(archive, master, replica)
+    replica.cmd("SET", "newer", 1)
+    wait_until(lambda: third.cmd("EXISTS", "newer"), "the third server is beyond the second snapshot")
+    fail_over(archive, replica, third)
+    archive.restore(third, "--replace", *then)
+    assert sorted(third.cmd("KEYS", "*")) == ["first", "kept", "second"]
 
 
 @pytest.mark.full

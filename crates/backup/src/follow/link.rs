@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use net::Stream;
-use topology::{Info, Master};
+use topology::Master;
 
 use super::Term;
 use super::findings::Findings;
@@ -19,7 +19,8 @@ use super::recorder::Recorder;
 use super::snapshot::{self, Reserved};
 use super::source::{Facts, Source, Synced, acknowledge, receive};
 use super::stream::Splitter;
-use crate::archive::{Chain, Id, Index, Position, Slots, Snapshot};
+use super::succession::{Succession, Successor};
+use crate::archive::{Chain, Id, Index, Position, Snapshot};
 use crate::time::show;
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
@@ -82,8 +83,10 @@ pub fn follow(
         Vec::from_iter(term.draft.lock().index.chains.iter().map(|chain| chain.position.clone()));
     let donor =
         source.choose_donor(&before, |info| ends.iter().any(|end| lineage::continues(info, end)));
-    let resumed =
-        find_chain(term, master, &before, donor.as_ref().unwrap_or(&before), slots.as_ref())?;
+    let address = &master.address.to_string();
+    let successor =
+        Successor { address, info: &before, donor: donor.as_ref(), slots: slots.as_ref() };
+    let resumed = find_chain(term, &successor)?;
     let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
     let from = from.as_ref().map(|position| (&*position.replid, position.offset));
     let (mut stream, synced) = source.psync(&before, from, false, cancel)?;
@@ -124,73 +127,26 @@ pub fn follow(
     })
 }
 
-/// The chain that this master continues, cut back to what the master has. `sender` is the INFO of the server that sends the stream.
-fn find_chain<'a>(
-    term: &'a Term,
-    master: &Master,
-    info: &Info,
-    sender: &Info,
-    slots: Option<&Slots>,
-) -> Result<Option<Acquired<'a>>> {
-    let (replid, former) = (info.get("master_replid"), info.get("master_replid2"));
+/// The chain that this master continues, cut back to what the master has.
+fn find_chain<'a>(term: &'a Term, master: &Successor<'_>) -> Result<Option<Acquired<'a>>> {
+    let (address, replid) = (master.address, master.info.get("master_replid"));
     let mut draft = term.draft.lock();
     let current = |index: &Index| {
         index.chains.iter().rfind(|chain| chain.position.replid == replid).map(|chain| chain.id)
     };
-    let shared = |chain: &Chain| lineage::shared_with(sender, &chain.position);
-    if current(&draft.index).is_none()
-        && let Some((last, switch)) =
-            draft.index.chains.iter().rev().find_map(|chain| Some((chain, shared(chain)?)))
-    {
-        let is_followed = draft.acquired().contains(&last.id);
-        // A replica that has left its shard names the same history as a successor, but has none of the shard's slots.
-        if let Some((own, claim)) = slots.zip(last.claims.last())
-            && !own.overlaps(&claim.slots)
-            && (is_followed || !claim.slots.owned.is_empty())
-        {
-            return Ok(None);
-        }
-        ensure!(!is_followed, "its predecessor is still being followed");
-        let is_failover = match info.has("redoubt_version") {
-            true => info.has("redoubt_promoted"),
-            false => last.position.node != master.address.to_string(),
-        };
-        if switch < last.position.offset {
-            // Whatever was archived stays restorable. So the chains stay whole if the master has restarted from an older
-            // file, if it lacks acknowledged writes, or if a cut would delete a snapshot.
-            let has_accepted_loss = loss_epoch(info) != last.position.loss_epoch;
-            let loses_snapshot = last.snapshots.iter().any(|snapshot| snapshot.offset > switch);
-            // Of an earlier change of master, a server knows only how far it had come itself, and not whether that was a failover.
-            // A cut is then safe only if every acknowledged write will be read again.
-            let is_direct =
-                std::ptr::eq(info, sender) && last.position.shared_with(former, 0).is_some();
-            let is_safe = is_direct
-                || (info.get("replication_mode") == "sync"
-                    && lineage::continues(sender, &last.position));
-            if !is_failover || has_accepted_loss || loses_snapshot || !is_safe {
-                let (address, end) = (&master.address, show(last.end()));
+    if current(&draft.index).is_none() {
+        let followed = draft.acquired();
+        match master.inherit(&mut draft.index.chains, &followed) {
+            Succession::Unrelated | Succession::Continues { discarded_bytes: 0 } => {}
+            Succession::Premature => bail!("its predecessor is still being followed"),
+            Succession::Behind { end } => {
+                let end = show(end);
                 term.log(&format!("{address} lacks the end of the archived stream. `restore --until {end}` has it."));
-                return Ok(None);
             }
-            let (address, bytes) = (&master.address, last.position.offset - switch);
-            term.log(&format!("The failover to {address} discarded the last {bytes} bytes of the stream. They will not be restored without --with-discarded."));
-        }
-        // With gaps, one history has several chains.
-        for chain in &mut draft.index.chains {
-            if let Some(switch) = shared(chain) {
-                chain.switch(replid, switch);
-                let ends = lineage::histories(sender).map(|(_, end)| end);
-                chain.position.later_switches =
-                    ends.filter(|end| *end > chain.position.offset && *end != switch).collect();
-                if is_failover {
-                    chain.distrust_from(switch);
-                }
-                let left_at = lineage::histories(info).next().map_or(switch, |(_, end)| end);
-                chain.position.before_restart =
-                    (!is_failover).then(|| (former.to_owned(), left_at));
+            Succession::Continues { discarded_bytes: bytes } => {
+                term.log(&format!("The failover to {address} discarded the last {bytes} bytes of the stream. They will not be restored without --with-discarded."));
             }
         }
-        draft.index.chains.retain(|chain| !chain.snapshots.is_empty());
     }
     let Some(id) = current(&draft.index) else { return Ok(None) };
     ensure!(draft.acquire(id), "it is being followed already");

@@ -15,6 +15,7 @@ mod snapshot;
 mod source;
 mod standby;
 pub(crate) mod stream;
+mod succession;
 mod term;
 #[cfg(test)]
 mod tests;
