@@ -178,10 +178,14 @@ class Network:
     """Hosts on a bridge of our own; a second bridge is the other side of a partition."""
 
     def __init__(self):
-        self.tag = f"rd{os.getpid() % 10000}"
+        # A run that was killed leaves its bridges behind, with their names and routes.
+        taken = sh("ip", "-brief", "addr")
+        tags = (f"rd{number % 10000}" for number in itertools.count(os.getpid(), 1009))
+        self.tag = next(tag for tag in tags if f"{tag}a " not in taken)
         # Tests that run side by side have networks of their own.
         worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-        self.prefix = f"10.{213 + worker % 40}.{random.randint(1, 250)}"
+        prefixes = (f"10.{213 + worker % 40}.{number}" for number in range(1, 251))
+        self.prefix = random.choice([prefix for prefix in prefixes if f" {prefix}." not in taken])
         self.bridges = [f"{self.tag}a", f"{self.tag}b"]
         self.hosts = []
         for bridge in self.bridges:
