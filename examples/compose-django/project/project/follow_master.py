@@ -17,6 +17,9 @@ from redis.retry import Retry
 
 # A master that is well sends its clients away itself, within 0.3 s, and answers them before.
 COURTESY = 0.4
+# Connecting imports modules and resolves names. A fork waits for that, or the child would inherit half of it.
+CONNECTING = threading.Lock()
+os.register_at_fork(before=CONNECTING.acquire, after_in_parent=CONNECTING.release, after_in_child=CONNECTING.release)
 
 
 def follow_master(name, sentinels):
@@ -30,15 +33,17 @@ def follow_master(name, sentinels):
 def listen(name, sentinels):
     master = None
     while True:
-        # First of all, too: a process that forks others at its start had better be alone.
         time.sleep(1)
         for host, port in sentinels:
             options = {"socket_timeout": 1, "socket_connect_timeout": 1, "retry": Retry(NoBackoff(), 0)}
-            sentinel = redis.Redis(host, port, decode_responses=True, **options)
+            with CONNECTING:
+                sentinel = redis.Redis(host, port, decode_responses=True, **options)
             with suppress(redis.RedisError, OSError), sentinel, sentinel.pubsub() as news:
-                news.subscribe("+switch-master")
+                with CONNECTING:
+                    news.subscribe("+switch-master")
                 while True:
-                    now = sentinel.sentinel_get_master_addr_by_name(name)
+                    with CONNECTING:
+                        now = sentinel.sentinel_get_master_addr_by_name(name)
                     if master and now and now != master:
                         time.sleep(COURTESY)
                         hang_up(master)
