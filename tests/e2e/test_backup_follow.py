@@ -566,3 +566,26 @@ def test_a_replica_that_leaves_its_shard_gets_a_chain_of_its_own(world):
     wait_until(lambda: followed() == 4, "the master and the three spares are followed", RECOVERY)
     group.run("shards", 2, "--yes")
     archive.wait_current()
+
+
+@pytest.mark.full
+def test_a_spare_that_restarts_leaves_the_chain_of_its_former_shard_whole(world):
+    master, spare = members(world, PRODUCT, PRODUCT, lines=["appendonly yes"])
+    build([master], [spare])
+    archive = Archive(world)
+    follower = archive.follow(master)
+    master.cmd("SET", "before", 1)
+    master.cmd("WAIT", 1, 0)
+    spare.cmd("CLUSTER", "RESET")
+    bus = re.search(r"@(\d+)\S* myself", master.cmd("CLUSTER", "NODES"))[1]
+    spare.cmd("CLUSTER", "MEET", master.ip, master.port, bus)
+    follower.wait_log(f"Following {address(spare)}")
+    master.cmd("SET", "after", 1)
+    then = moment()
+    archive.wait_current()
+    mark = follower.log_mark()
+    spare.restart()
+    follower.wait_log(f"Following {address(spare)}", mark)
+    archive.wait_current()
+    output = archive.run("restore", "--output", world.dir / "dump.rdb", "--until", f"@{then / 1000:.3f}")
+    assert "Wrote 2 keys" in output and "discarded" not in output
