@@ -209,6 +209,34 @@ def test_a_follower_that_fell_behind_leaves_a_listed_gap(world):
     load.check(archive, [world.server(PRODUCT)])
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("event", ["stop", "gap"])
+def test_a_cluster_s_last_write_is_restorable_although_no_periodic_sample_followed_it(world, event):
+    [source], archive = members(world, PRODUCT, lines=["repl-backlog-size 16kb"]), Archive(world)
+    build([source], [])
+    follower = archive.follow(source)
+    calls = source.info("commandstats")["cmdstat_cluster|nodes"]
+    wait_until(lambda: source.info("commandstats")["cmdstat_cluster|nodes"] != calls, "the follower takes a sample")
+    source.cmd("SET", "last", 1)
+    then = moment()
+    if event == "stop":
+        assert follower.stop() == 0
+    else:
+        source.cmd("SET", "later", 1)
+        follower.pause()
+        for _ in range(200):
+            source.cmd("SET", "filler", "x" * 100_000)
+        source.cmd("CLIENT", "KILL", "TYPE", "normal")
+        source.cmd("CLIENT", "KILL", "TYPE", "replica")
+        for _ in range(20):
+            source.cmd("SET", "filler", "x" * 100_000)
+        follower.resume()
+        follower.wait_log("the archive has a gap")
+        archive.wait_current()
+    output = archive.run("restore", "--output", world.dir / "dump.rdb", "--until", f"@{then / 1000:.3f}")
+    assert "Wrote 1 keys" in output
+
+
 def test_retention_deletes_only_what_no_kept_point_needs(world):
     source, archive = world.server(PRODUCT), Archive(world)
     load = Load(lambda: [source])

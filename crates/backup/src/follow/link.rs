@@ -29,7 +29,7 @@ const READ_TIMEOUT: Duration = Duration::from_millis(100);
 /// they are repeated this often until the stream has begun, for at most [`START`].
 const START_PERIOD: Duration = Duration::from_millis(10);
 const START: Duration = Duration::from_secs(5);
-/// How long the stream of a master that has stopped answering is still read.
+/// How long the stream is still read after the master has stopped answering, or the follower was told to stop.
 const DRAIN: Duration = Duration::from_secs(2);
 /// How long the stream is left unread for the writer to empty a full buffer.
 const BACKPRESSURE: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ pub fn follow(
 ) -> Result<()> {
     let mut source = Source::open(master, &term.servers.options())?;
     source.report(term.newest())?;
-    let Facts { info: before, slots, .. } = source.facts()?;
+    let Facts { info: before, slots, sample } = source.facts()?;
     term.protect_hashes(&before);
     let findings = Findings::new(term, &before);
     let ends =
@@ -84,8 +84,13 @@ pub fn follow(
     let donor =
         source.choose_donor(&before, |info| ends.iter().any(|end| lineage::continues(info, end)));
     let address = &master.address.to_string();
-    let successor =
-        Successor { address, info: &before, donor: donor.as_ref(), slots: slots.as_ref() };
+    let successor = Successor {
+        address,
+        info: &before,
+        donor: donor.as_ref(),
+        slots: slots.as_ref(),
+        time: sample.time,
+    };
     let resumed = find_chain(term, &successor)?;
     let from = resumed.as_ref().map(|chain| chain.with(|chain, _| chain.position.clone()));
     let from = from.as_ref().map(|position| (&*position.replid, position.offset));
@@ -102,7 +107,11 @@ pub fn follow(
         (Synced::Continue { .. }, None) => bail!("it sends no snapshot"),
         (Synced::Full { replid, offset }, resumed) => {
             if let Some(chain) = resumed {
-                let until = show(chain.with(|chain, _| chain.until));
+                let until = chain.with(|chain, _| {
+                    // The chain's last writes are restorable only if a claim follows them.
+                    facts.slots.iter().for_each(|slots| chain.note_slots(facts.sample.time, slots));
+                    show(chain.until)
+                });
                 term.log(&format!("{} has dropped the log after {until}, so the archive has a gap. A larger repl-backlog-size prevents that.", master.address));
             }
             term.log(&format!("Taking a snapshot of {}.", master.address));
@@ -194,7 +203,7 @@ impl<'a> Link<'a> {
                 .is_none_or(|end| self.chain.with(|chain, _| chain.position.offset < end))
         {
             if Instant::now() >= sample_at {
-                self.sample(&mut reported).inspect_err(|_| self.drain(&mut buffer))?;
+                self.sample(&mut reported).inspect_err(|_| self.drain(&mut buffer, u64::MAX))?;
                 sample_at = Instant::now() + SAMPLE_PERIOD;
                 if let Some(done) = snapshot.take_if(|thread| thread.is_finished())
                     && let Ok(Err(error)) = done.join()
@@ -212,7 +221,10 @@ impl<'a> Link<'a> {
                 }
             }
             self.wait_for_room()?;
-            let bytes = receive(&mut self.stream, &mut buffer)?;
+            let bytes = match receive(&mut self.stream, &mut buffer) {
+                Err(_) if cancel.load(Relaxed) => break,
+                result => result?,
+            };
             if starting_since
                 .take_if(|since| !bytes.is_empty() || since.elapsed() > START)
                 .is_some()
@@ -222,6 +234,12 @@ impl<'a> Link<'a> {
                 acknowledge(&mut self.stream)?;
             }
             self.feed(bytes)?;
+        }
+        if self.term.has_ended() {
+            // The archive then reaches the moment of the stop, and not just the last periodic sample.
+            let facts = self.source.facts()?;
+            self.note(&facts)?;
+            self.drain(&mut buffer, facts.sample.offset);
         }
         Ok(())
     }
@@ -283,10 +301,11 @@ impl<'a> Link<'a> {
         Ok(())
     }
 
-    /// Takes what a master has sent before it failed.
-    fn drain(&mut self, buffer: &mut [u8]) {
+    /// Takes what the master has already sent, until the chain reaches the offset `end`.
+    fn drain(&mut self, buffer: &mut [u8], end: u64) {
         let deadline = Instant::now() + DRAIN;
         while Instant::now() < deadline
+            && self.chain_end().0 < end
             && let Ok(bytes @ [_, ..]) = receive(&mut self.stream, buffer)
             && self.feed(bytes).is_ok()
         {}

@@ -17,6 +17,8 @@ pub struct Successor<'a> {
     /// The INFO of the replica that sends the stream in the master's place.
     pub donor: Option<&'a Info>,
     pub slots: Option<&'a Slots>,
+    /// When it had those slots.
+    pub time: i64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -32,10 +34,10 @@ pub enum Succession {
 }
 
 impl Successor<'_> {
-    /// Changes `chains` only if the result is [`Succession::Continues`].
+    /// Changes a chain's position only if the result is [`Succession::Continues`].
     pub fn inherit(&self, chains: &mut Vec<Chain>, followed: &BTreeSet<Id>) -> Succession {
         let shared = |chain: &Chain| lineage::shared_with(self.sender(), &chain.position);
-        let Some((last, switch)) = chains.iter().rev().find_map(|it| Some((it, shared(it)?)))
+        let Some((switch, last)) = chains.iter_mut().rev().find_map(|it| Some((shared(it)?, it)))
         else {
             return Succession::Unrelated;
         };
@@ -56,6 +58,8 @@ impl Successor<'_> {
         };
         let discarded_bytes = last.position.offset.saturating_sub(switch);
         if discarded_bytes > 0 && !(is_failover && self.may_cut(last, switch)) {
+            // Only the archive has the last writes now, and they are restorable only if a claim follows them.
+            self.slots.iter().for_each(|slots| last.note_slots(self.time, slots));
             return Succession::Behind { end: last.end() };
         }
         // With gaps, one history has several chains. The earlier ones get the new ID too, or a stale replica could cut them.
@@ -120,14 +124,19 @@ mod tests {
         }
     }
 
-    /// The master `c`, which has no slots, left `b` at 90. That left `a` at 50.
+    fn slot(number: u16) -> Slots {
+        Slots { owned: vec![(number, number)], ..Slots::default() }
+    }
+
+    /// The master `c`, which has slot 10 if the chains are a cluster's, left `b` at 90. That left `a` at 50.
     fn inherit(chains: &mut Vec<Chain>, origin: &str, followed: &[Id]) -> Succession {
         let info = Info::parse(&format!(
             "redoubt_version:1\r\nmaster_replid:c\r\nmaster_replid2:b\r\nsecond_repl_offset:91\r\n\
              backup_histories:b=90,a=50\r\n{origin}"
         ));
-        let slots = Some(&Slots::default());
-        let successor = Successor { address: "host:1", info: &info, donor: None, slots };
+        let own = slot(10);
+        let slots = chains[0].claims.first().map(|_| &own);
+        let successor = Successor { address: "host:1", info: &info, donor: None, slots, time: 999 };
         successor.inherit(chains, &followed.iter().copied().collect())
     }
 
@@ -155,9 +164,16 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_that_is_kept_whole_is_restorable_up_to_its_last_write() {
+        let mut chains = vec![Chain { until: 400, ..chain("b", 60, 95) }];
+        chains[0].note_slots(100, &slot(10));
+        assert_eq!(inherit(&mut chains, RESTARTED, &[]), Behind { end: 400 });
+    }
+
+    #[test]
     fn a_master_that_continues_no_chain_changes_none() {
         let mut shard = chain("b", 60, 80);
-        shard.note_slots(0, &Slots { owned: vec![(0, 9)], ..Slots::default() });
+        shard.note_slots(0, &slot(9));
         let after_loss = format!("{PROMOTED}sync_possible_loss_epoch:3\r\n");
         for (before, origin, followed, expected) in [
             (chain("x", 60, 80), PROMOTED, None, Unrelated),
