@@ -222,17 +222,12 @@ def test_a_cluster_s_last_write_is_restorable_although_no_periodic_sample_follow
     if event == "stop":
         assert follower.stop() == 0
     else:
-        source.cmd("SET", "later", 1)
-        follower.pause()
-        for _ in range(200):
-            source.cmd("SET", "filler", "x" * 100_000)
-        source.cmd("CLIENT", "KILL", "TYPE", "normal")
-        source.cmd("CLIENT", "KILL", "TYPE", "replica")
+        source.cmd("FLUSHALL")
+        wait_until(lambda: "FLUSHALL" in archive.run("list"), "the archive has a later write")
+        follower.kill9()
         for _ in range(20):
             source.cmd("SET", "filler", "x" * 100_000)
-        follower.resume()
-        follower.wait_log("the archive has a gap")
-        archive.wait_current()
+        archive.follow(source).wait_log("the archive has a gap")
     output = archive.run("restore", "--output", world.dir / "dump.rdb", "--until", f"@{then / 1000:.3f}")
     assert "Wrote 1 keys" in output
 
