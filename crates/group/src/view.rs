@@ -101,7 +101,10 @@ impl<'a> View<'a> {
     /// The replica sets that have a master or lack one. A plain group is one replica set that owns everything.
     pub fn sets(&self) -> Vec<ReplicaSet<'_>> {
         let Some(layout) = &self.layout else { return vec![self.set(None)] };
-        let listed = self.roster.machines.values().filter_map(Machine::shard);
+        // A replaced machine names its last shard for good. That may be a lost shard, or one that a resize has dissolved since.
+        let has_all_shards = layout.has_all_shards();
+        let counts = |it: &&Machine| !(has_all_shards && self.roster.is_replaced(it));
+        let listed = self.roster.machines.values().filter(counts).filter_map(Machine::shard);
         let mut shards: Vec<ShardId> = listed.chain(layout.leads.keys().copied()).collect();
         shards.sort_by_key(|shard| (shard.number(), *shard));
         shards.dedup();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::view::example::{Group, MB};
-use crate::wire::{NO_PASSWORD, Roster, Sample, Verification, show_id};
+use crate::wire::{Goal, NO_PASSWORD, Roster, Sample, ShardId, Verification, show_id};
 
 impl Group {
     /// The state, the codes, and the impaired machines.
@@ -231,6 +231,21 @@ fn a_shard_that_lacks_its_voters_is_not_told_to_remove_them() {
     let status = judge(&group.view());
     assert_eq!(status.state, State::Blocked);
     assert!(status.findings.iter().all(|it| !it.text.contains("group remove")), "{status:?}");
+}
+
+#[test]
+fn a_shard_that_only_replaced_machines_name_is_lost_unless_the_group_has_all_its_shards() {
+    for (shards, is_reached, is_lost) in [(1, true, false), (2, true, true), (1, false, true)] {
+        let mut group = Group::sharded(5);
+        group.roster.sharding.as_mut().unwrap().goal = Goal { serial: 1, shards, is_reached };
+        let replaced = group.roster.machines.get_mut(&4).unwrap();
+        replaced.place.as_mut().unwrap().shard = Some(ShardId::new(2, 7));
+        group.roster.replaced.insert(4, 0);
+        group.cards.retain(|id, _| ![0, 4].contains(id));
+        let why = why_blocked(&group.view()).unwrap();
+        assert!(why.starts_with("shard 1: no master is appointed"), "{why}");
+        assert_eq!(why.contains("shard 2: none of its machines answers"), is_lost, "{why}");
+    }
 }
 
 #[test]

@@ -157,6 +157,13 @@ impl Layout {
         shards
     }
 
+    /// Whether no resize is under way, and the machines make up as many shards as the goal has, none of them known to be empty.
+    pub fn has_all_shards(&self) -> bool {
+        let may_have_slots = |it: &ShardId| !self.leads.contains_key(it) || self.has_slots(*it);
+        let goal = self.sharding.goal;
+        goal.is_reached && self.shards().into_iter().filter(may_have_slots).count() >= goal.shards
+    }
+
     /// The shard that changes users and settings, if its master answers.
     pub fn root(&self) -> Option<ShardId> {
         self.owner(0)
