@@ -37,9 +37,9 @@ def address(node):
 
 
 class Follower(Process):
-    def __init__(self, archive, seed, *args):
+    def __init__(self, archive, seed, *args, interval="300ms"):
         world = archive.world
-        words = ["follow", address(seed), "--to", archive.location, "--interval", "300ms", *archive.args, *args]
+        words = ["follow", address(seed), "--to", archive.location, "--interval", interval, *archive.args, *args]
         super().__init__(world, PRODUCT, "backup", f"follower-{len(world.processes)}", [], args=map(str, words))
         self.environment = archive.environment
         world.processes.append(self)

@@ -232,6 +232,23 @@ def test_a_cluster_s_last_write_is_restorable_although_no_periodic_sample_follow
     assert "Wrote 1 keys" in output
 
 
+@pytest.mark.full
+def test_a_stopped_follower_commits_without_waiting_for_a_silent_master(world):
+    """A machine that shuts down kills its follower after a second."""
+    source, archive = world.server(PRODUCT), Archive(world)
+    source.cmd("SET", "key", 1)
+    follower = Follower(archive, source, interval="1m")
+    wait_until(lambda: "Following" in follower.log(), "the snapshot is stored")
+    assert archive.list()["newest"] is None
+    source.pause()
+    follower.send_signal(signal.SIGTERM)
+    wait_until(lambda: archive.list()["newest"], "the snapshot is committed")
+    assert "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "dump.rdb")
+    assert follower.alive(), "it still waits for the master"
+    source.resume()
+    assert follower.wait_exit() == 0
+
+
 def test_retention_deletes_only_what_no_kept_point_needs(world):
     source, archive = world.server(PRODUCT), Archive(world)
     load = Load(lambda: [source])

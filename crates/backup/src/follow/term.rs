@@ -31,6 +31,8 @@ const CHECK_INTERVALS: u32 = 7;
 const CHECK_REST: u32 = 100;
 /// During an upload that takes longer, the lease is renewed.
 const SLOW_UPLOAD: Duration = Duration::from_secs(1);
+/// How long a stopped follower waits for its threads before it commits without them.
+const STOP_WAIT: Duration = Duration::from_millis(300);
 
 pub struct Term {
     shared: Arc<Shared>,
@@ -60,6 +62,18 @@ struct Commits {
     /// `None` if a sweep is due.
     swept_at: Option<Instant>,
     is_failing: bool,
+}
+
+fn all_end_soon<'a, 'scope: 'a>(
+    mut threads: impl Iterator<Item = &'a ScopedJoinHandle<'scope, ()>>,
+) -> bool {
+    let deadline = Instant::now() + STOP_WAIT;
+    threads.all(|thread| {
+        while !thread.is_finished() && Instant::now() < deadline {
+            std::thread::sleep(TICK / 5);
+        }
+        thread.is_finished()
+    })
 }
 
 impl Term {
@@ -141,7 +155,7 @@ impl Term {
             is_failing: false,
         };
         std::thread::scope(|scope| {
-            scope.spawn(|| masters::supervise(self, layout));
+            let links = scope.spawn(|| masters::supervise(self, layout));
             let mut upkeep = None::<ScopedJoinHandle<'_, ()>>;
             while !self.has_ended() {
                 if !self.is_commit_due(&commits) {
@@ -162,6 +176,11 @@ impl Term {
                     Ok(_) => {}
                     Err(error) => self.note_failure(&mut commits, &error),
                 }
+            }
+            // A stopped follower may soon be killed, so what it holds must not wait for a server that does not answer.
+            if self.shared.is_stopped() && !all_end_soon(upkeep.iter().chain([&links])) {
+                // The commit below tries again, and reports a failure.
+                _ = self.commit(&mut commits, true);
             }
         });
         // A follower that has resigned may hold the last writes of a group that is gone.
