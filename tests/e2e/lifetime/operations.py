@@ -120,11 +120,14 @@ def removable(life):
 @action(3, when=removable)
 def remove(life, step):
     machine, is_dead = life.victim(step, removable(life)), step.whether("dead", one_in=3)
+    # Once it is gone, its address means the machines that were replaced there. The tool refuses to choose between two.
+    replaced = sum(it["code"] == "replaced" for it in life.status.get("notices", []))
+    name = life.entry(machine)["id"] if step.is_repeated and replaced > 1 else machine.ip
     life.machines.remove(machine)
     if is_dead:
         machine.kill9()
         life.wait_serving_without(machine)
-    life.operate(step, "remove", machine.ip)
+    life.operate(step, "remove", name)
     if not is_dead:
         assert "was removed" in machine.fails()
 
