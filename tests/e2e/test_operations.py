@@ -10,7 +10,7 @@ import pytest
 from group_shapes import Group
 from harness import wait_until
 from node_support import PASSWORD, SETTLE
-from sync_support import kill_all
+from sync_support import kill_all, redoubt
 
 pytestmark = pytest.mark.redoubt_only
 
@@ -267,3 +267,13 @@ def test_a_loss_is_accepted_and_confirmed(group):
     group.run("status", "--strict", code=1)
     assert_lines(group.run("confirm-loss"), "The status no longer warns of the possible loss in epoch <n>.")
     group.run("status", "--strict")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("shape", ["three", "shards"])
+def test_doctor_passes_right_after_a_switchover(world, shape):
+    group = Group(world, shape).start()
+    for machine in group.members()[::-1] * 10:
+        group.run("switchover", "--to", machine.address)
+        report = redoubt("doctor", machine.address, "-a", PASSWORD)
+        assert report.returncode == 0 and "verdict ok" in report.stdout, report.stdout

@@ -305,8 +305,11 @@ impl Controller {
             }
         }
         let view = self.formation.view(&card, local.unix_ms);
-        let (status, is_isolated): (Status, _) =
-            view.map(|it| (verdict::judge(&it), self.is_isolated(&it, local))).unwrap_or_default();
+        let (status, is_isolated): (Status, _) = view
+            .as_ref()
+            .map(|it| (verdict::judge(it), self.is_isolated(it, local)))
+            .unwrap_or_default();
+        card.summary = view.map(|it| verdict::summarize(&it, &status));
         let awaited =
             status.findings.iter().filter(|it| matches!(it.code, Code::Absent | Code::Blocked));
         card.problems.extend(awaited.map(|it| it.text.clone()));

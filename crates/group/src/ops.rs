@@ -119,6 +119,15 @@ pub fn check_phase<O: Operation>(view: &View) -> Result<(), String> {
     }
 }
 
+/// Whether the group is as sound as it was `before` a change, and each machine's own verdict says so. `doctor` and the metrics
+/// show those verdicts, which follow the cards with a short delay.
+pub fn verdicts_have_settled(view: &View, before: &verdict::Status) -> bool {
+    let own = verdict::summarize(view, &verdict::judge(view));
+    let mut published = view.cards().flat_map(|card| &card.summary);
+    own.failures <= before.of(verdict::Severity::Failure).count()
+        && published.all(|it| it.masters == own.masters && it.failures <= own.failures)
+}
+
 impl<T> Step<T> {
     fn send(to: Id, call: Call, until: &str) -> Step<T> {
         Step::Send { calls: vec![(to, call)], until: until.into() }

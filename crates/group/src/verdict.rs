@@ -25,7 +25,15 @@ pub use notes::old_secrets;
 pub use status::{Finding, Severity, State, Status};
 
 use crate::view::{ReplicaSet, View};
-use crate::wire::{Code, Id};
+use crate::wire::{Code, Id, Summary};
+
+/// `status` is the verdict on `view`.
+pub fn summarize(view: &View, status: &Status) -> Summary {
+    Summary {
+        masters: view.sets().into_iter().filter_map(|set| Some(set.serving()?.me.id)).collect(),
+        failures: status.of(Severity::Failure).count(),
+    }
+}
 
 /// Judges a group.
 pub fn judge(view: &View) -> Status {

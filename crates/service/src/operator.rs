@@ -10,6 +10,7 @@ pub use access::{Access, explain};
 
 use crate::now;
 use group::ops::{self, Call, Operation, Plan, Remaining, Step};
+use group::verdict::{self, Status};
 use group::view::View;
 use group::wire::{Card, Id, LOGIN_IN_DOUBT, Machine, Request, Roster, is_login_name};
 use net::Client;
@@ -21,6 +22,8 @@ use topology::{Address, Failure, printable};
 const POLL: Duration = Duration::from_millis(100);
 /// How long a refusal that may pass is tried again.
 const NOT_YET_MS: u64 = 10_000;
+/// How long a finished change waits for the machines' verdicts. That of a machine which is cut off may never agree.
+const SETTLE_MS: u64 = 2000;
 
 /// The operator's side of an operation.
 pub trait Terminal {
@@ -89,12 +92,16 @@ impl Operator {
         self.check::<O>()?;
         let (mut waits, mut refused_since) = (BTreeMap::new(), None);
         let timeout_ms = self.timeout_secs * 1000;
+        let mut before_change = None;
         loop {
             let since = refused_since.take().unwrap_or(now());
             let is_final = now().since(since) >= NOT_YET_MS.min(timeout_ms);
             let mut awaited = None;
             match operation.next(now(), &self.view()) {
-                Step::Done(output) => return Ok(output),
+                Step::Done(output) => {
+                    before_change.iter().for_each(|before| self.await_verdicts(before));
+                    return Ok(output);
+                }
                 Step::NotYet(_) if !is_final => refused_since = Some(since),
                 Step::NotYet(why) | Step::Refuse(why) => return Err(why),
                 Step::Confirm(plan) => self.terminal.confirm(&plan)?,
@@ -107,6 +114,7 @@ impl Operator {
                 Step::Send { calls, until } => match self.send(&calls) {
                     Ok(()) => {
                         operation.note_sent(now());
+                        before_change.get_or_insert_with(|| verdict::judge(&self.view()));
                         awaited = Some(until);
                     }
                     Err(why) if is_final => return operation.give_up(&self.view(), why),
@@ -122,6 +130,15 @@ impl Operator {
                 );
                 return operation.give_up(&self.view(), why);
             }
+            os::thread::sleep(POLL);
+            self.look();
+        }
+    }
+
+    /// Lets a script check the group's health right after a change.
+    fn await_verdicts(&mut self, before: &Status) {
+        let deadline = now() + SETTLE_MS;
+        while !ops::verdicts_have_settled(&self.view(), before) && now() < deadline {
             os::thread::sleep(POLL);
             self.look();
         }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::view::example::Group;
-use crate::wire::{Order, Rotation, ShardId};
+use crate::wire::{Order, Rotation, ShardId, Summary};
 
 fn step<O: Operation>(operation: &mut O, group: &Group) -> Step<O::Output> {
     operation.next(MonoMs(0), &group.view())
@@ -85,6 +85,20 @@ fn a_switchover_is_ordered_again_only_once_the_master_has_given_it_up() {
         switchover.note_sent(MonoMs(0));
         assert!(matches!(switchover.next(MonoMs(5000), &group.view()), Step::Wait(_)));
         assert_eq!(calls(switchover.next(MonoMs(9000), &group.view())), order);
+    }
+}
+
+#[test]
+fn a_change_has_not_settled_while_a_verdict_is_out_of_date_or_worse_than_before() {
+    for mut group in Group::both(3) {
+        let before = verdict::judge(&group.view());
+        for (master, failures, expected) in [(1, 0, false), (0, 1, false), (0, 0, true)] {
+            group.card(2).summary = Some(Summary { masters: [master].into(), failures });
+            assert_eq!(verdicts_have_settled(&group.view(), &before), expected);
+        }
+        group.cards.remove(&1);
+        assert!(!verdicts_have_settled(&group.view(), &before));
+        assert!(verdicts_have_settled(&group.view(), &verdict::judge(&group.view())));
     }
 }
 

@@ -5,7 +5,7 @@ use super::{
     Rotation, Sharding, Verification, is_hash, is_login_name,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a password may change nothing; see [`Card::doubts_logins`].
 pub const LOGIN_IN_DOUBT: &str = "Most machines do not answer, so the password may have been revoked. Run the command on a machine, \
@@ -96,6 +96,19 @@ pub struct Card {
     pub revision: u32,
     /// See [`Card::add_remark`].
     pub remarks: Vec<Remark>,
+    /// What its own verdict says. Releases before 0.4.0 do not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Summary>,
+}
+
+/// Enough of a verdict to tell whether it is out of date.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// The masters that accept writes.
+    pub masters: BTreeSet<Id>,
+    /// The number of findings that are failures.
+    pub failures: usize,
 }
 
 /// A machine's part in a founding.
