@@ -96,6 +96,12 @@ impl Slots {
     pub fn overlaps(&self, other: &Slots) -> bool {
         self.owned.iter().any(|a| other.owned.iter().any(|b| a.0 <= b.1 && b.0 <= a.1))
     }
+
+    /// Whether this master owns every slot of the other.
+    pub fn covers(&self, other: &Slots) -> bool {
+        let mut slots = other.owned.iter().flat_map(|&(first, last)| first..=last);
+        slots.all(|slot| self.owned.iter().any(|&(first, last)| (first..=last).contains(&slot)))
+    }
 }
 
 /// A master said the same at `from`, at `until` and whenever it was asked between them.

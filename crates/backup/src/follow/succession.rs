@@ -57,6 +57,13 @@ impl Successor<'_> {
             false => last.position.node != self.address,
         };
         let discarded_bytes = last.position.offset.saturating_sub(switch);
+        // A replica that has left may have got some of the slots since, so only the owner of all may cut or end the chain.
+        if let Some((own, claim)) = self.slots.zip(last.claims.last())
+            && discarded_bytes > 0
+            && !own.covers(&claim.slots)
+        {
+            return Succession::Unrelated;
+        }
         if discarded_bytes > 0 && !(is_failover && self.may_cut(last, switch)) {
             // Only the archive has the last writes now, and they are restorable only if a claim follows them.
             self.slots.iter().for_each(|slots| last.note_slots(self.time, slots));
@@ -174,10 +181,14 @@ mod tests {
     fn a_master_that_continues_no_chain_changes_none() {
         let mut shard = chain("b", 60, 80);
         shard.note_slots(0, &slot(9));
+        let mut split = chain("b", 60, 95);
+        split.note_slots(0, &Slots { owned: vec![(9, 10)], ..Slots::default() });
         let after_loss = format!("{PROMOTED}sync_possible_loss_epoch:3\r\n");
         for (before, origin, followed, expected) in [
             (chain("x", 60, 80), PROMOTED, None, Unrelated),
             (shard, PROMOTED, None, Unrelated),
+            (split.clone(), PROMOTED, None, Unrelated),
+            (split, RESTARTED, None, Unrelated),
             (chain("b", 60, 80), PROMOTED, Some(Id(1, 60)), Premature),
             (chain("b", 60, 95), RESTARTED, None, Behind { end: 0 }),
             (chain("b", 60, 95), &after_loss, None, Behind { end: 0 }),
