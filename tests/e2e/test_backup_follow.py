@@ -234,7 +234,7 @@ def test_a_cluster_s_last_write_is_restorable_although_no_periodic_sample_follow
 
 @pytest.mark.full
 def test_a_stopped_follower_commits_without_waiting_for_a_silent_master(world):
-    """A machine that shuts down kills its follower after a second."""
+    """A machine that shuts down gives its follower only a few seconds."""
     source, archive = world.server(PRODUCT), Archive(world)
     source.cmd("SET", "key", 1)
     follower = Follower(archive, source, interval="1m")

@@ -1,5 +1,6 @@
 """The backup of a group through changes of master, a possible loss and changes of passwords."""
 
+import threading
 import time
 from types import SimpleNamespace
 
@@ -8,6 +9,7 @@ import pytest
 from backup_support import RECOVERY, Archive, moment
 from group_shapes import Group
 from harness import PRODUCT, wait_until
+from mock_s3 import MockS3
 from node_support import PASSWORD
 from sync_support import kill_all
 from test_advice import wait_finding, wait_gone
@@ -156,3 +158,21 @@ def test_a_restored_password_ends_with_its_overlap(world, shape):
     wait_gone(target, "old-password")
     assert logins() == ["WRONGPASS", "PONG"]
     assert "is left out" in restore() and logins() == ["WRONGPASS", "PONG"]
+
+
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_a_stopping_machine_waits_for_a_slow_store_and_warns_of_a_stuck_one(world, is_stuck):
+    s3, has_stopped = MockS3(world), threading.Event()
+    archive = Archive(world, s3=s3)
+    group = Group(world, "one", "--backup-to", archive.location, "--backup-interval", "1m")
+    machine = group.machines[0]
+    machine.variables.update(s3.variables)
+    group.start()
+    wait_until(lambda: "Backup: Following" in machine.log(), "the snapshot is stored")
+    machine.cmd("SET", "a", 1)
+    assert archive.list()["newest"] is None
+    s3.hook = lambda request: "/log/" in request.key and not has_stopped.wait(RECOVERY if is_stuck else 2) and None
+    machine.stop()
+    has_stopped.set()
+    assert ("could not finish its last write" in machine.log()) == is_stuck
+    assert is_stuck or "Wrote 1 keys" in archive.run("restore", "--output", world.dir / "out")

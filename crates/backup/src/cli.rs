@@ -25,6 +25,8 @@ use crate::{report, time};
 
 /// A follower that has found no master for so long after its start has a wrong address or login.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a silent server may delay the stop of a machine's follower.
+const MACHINE_STOP: Duration = Duration::from_secs(1);
 
 /// Reads the present login of a `redoubt node` from its directory.
 pub type MachineLogin = fn(&Path) -> Option<Login>;
@@ -296,9 +298,12 @@ fn follow(args: FollowArgs, machine_login: MachineLogin) -> Result<()> {
         ..defaults
     };
     let is_signalled = Arc::new(AtomicBool::new(false));
+    let is_of_machine = args.group.machine_dir.is_some();
     for signal in [SIGINT, SIGTERM] {
-        // A second signal does not wait for the last commit.
-        signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_signalled))?;
+        // A second signal does not wait for the last commit. But a machine repeats a signal that went to all its processes.
+        if !is_of_machine {
+            signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_signalled))?;
+        }
         signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
     }
     let log = |line: &str| report::say!("{} {line}", time::show(time::now()));
@@ -316,7 +321,7 @@ fn follow(args: FollowArgs, machine_login: MachineLogin) -> Result<()> {
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    follower.stop()
+    if is_of_machine { follower.stop_within(MACHINE_STOP) } else { follower.stop() }
 }
 
 fn restore(args: RestoreArgs, machine_login: MachineLogin) -> Result<()> {

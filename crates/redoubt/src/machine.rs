@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 /// The pause before a backup process that has ended is started again. It doubles up to the second value.
 const RESTART: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(60)];
-/// How long that process gets for its last commit.
-const LAST_COMMIT: Duration = Duration::from_secs(1);
+/// How long that process gets for its last commit: half of the time that `docker stop` gives the machine.
+const LAST_COMMIT: Duration = Duration::from_secs(5);
 
 /// How long an address of `bind` may take to appear, as at a boot with DHCP or a VPN.
 const BIND_WAIT: Duration = Duration::from_secs(120);
@@ -161,12 +161,21 @@ fn keep_backup(options: &Options, service: &Handle<Service>, stopped: &Receiver<
             });
         }
     }
-    let Some(mut child) = child else { return };
+    child.into_iter().for_each(stop_backup);
+}
+
+fn stop_backup(mut child: Child) {
     let pid = rustix::process::Pid::from_child(&child);
     let (_, begun) =
         (rustix::process::kill_process(pid, rustix::process::Signal::TERM), Instant::now());
     while matches!(child.try_wait(), Ok(None)) && begun.elapsed() < LAST_COMMIT {
         std::thread::sleep(Duration::from_millis(10));
+    }
+    // The signal itself ends a process that has only just started.
+    if !matches!(child.try_wait(), Ok(Some(status)) if status.code().unwrap_or(0) == 0) {
+        log::warning(
+            "The backup could not finish its last write to the archive. `redoubt backup list` shows the newest point.",
+        );
     }
     _ = (child.kill(), child.wait());
 }

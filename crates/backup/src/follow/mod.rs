@@ -118,6 +118,8 @@ struct Shared {
     options: FollowOptions,
     log: Box<dyn Fn(&str) + Send + Sync>,
     is_stopped: AtomicBool,
+    /// It is the writer, and has not made its last commit.
+    owes_commit: AtomicBool,
     status: Mutex<Status>,
     logged: Mutex<BTreeMap<String, Instant>>,
 }
@@ -174,8 +176,15 @@ impl Follower {
     ) -> Result<Follower> {
         let archive =
             Archive { store: Store::open(&options.location, true)?, key: options.key.clone() };
-        let (is_stopped, status, logged) = Default::default();
-        let shared = Arc::new(Shared { options, log: Box::new(log), is_stopped, status, logged });
+        let (is_stopped, owes_commit, status, logged) = Default::default();
+        let shared = Arc::new(Shared {
+            options,
+            log: Box::new(log),
+            is_stopped,
+            owes_commit,
+            status,
+            logged,
+        });
         let own = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("backup".into()).spawn(move || {
             let result = Standby::new(Arc::clone(&own), archive, servers).run();
@@ -197,6 +206,19 @@ impl Follower {
         self.shared.is_stopped.store(true, Relaxed);
         let joined = self.thread.take().map_or(Ok(Ok(())), JoinHandle::join);
         joined.map_err(|_| anyhow!("the follower has panicked"))?
+    }
+
+    /// Like [`Follower::stop`], for a process that is about to exit: after `limit` it waits only for the last commit.
+    pub fn stop_within(self, limit: Duration) -> Result<()> {
+        self.shared.is_stopped.store(true, Relaxed);
+        let began = Instant::now();
+        while self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            if began.elapsed() >= limit && !self.shared.owes_commit.load(Relaxed) {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        self.stop()
     }
 }
 

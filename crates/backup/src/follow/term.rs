@@ -154,6 +154,7 @@ impl Term {
             swept_at: None,
             is_failing: false,
         };
+        self.shared.owes_commit.store(true, Relaxed);
         std::thread::scope(|scope| {
             let links = scope.spawn(|| masters::supervise(self, layout));
             let mut upkeep = None::<ScopedJoinHandle<'_, ()>>;
@@ -180,9 +181,11 @@ impl Term {
             // A stopped follower may soon be killed, so what it holds must not wait for a server that does not answer.
             if self.shared.is_stopped() && !all_end_soon(upkeep.iter().chain([&links])) {
                 // The commit below tries again, and reports a failure.
-                _ = self.commit(&mut commits, true);
+                let has_failed = self.commit(&mut commits, true).is_err();
+                self.shared.owes_commit.store(has_failed, Relaxed);
             }
         });
+        self.shared.owes_commit.store(true, Relaxed);
         // A follower that has resigned may hold the last writes of a group that is gone.
         while !self.is_deposed.load(Relaxed)
             && let Err(error) = self.commit(&mut commits, true)
@@ -193,6 +196,7 @@ impl Term {
             self.note_failure(&mut commits, &error);
             std::thread::sleep(SLOW_UPLOAD);
         }
+        self.shared.owes_commit.store(false, Relaxed);
         Ok(())
     }
 
