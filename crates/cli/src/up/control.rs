@@ -139,19 +139,48 @@ pub fn ask(layout: &Layout, request: &Request) -> io::Result<Option<Response>> {
     stream.set_read_timeout(Some(PATIENCE))?;
     let mut text = serde_json::to_string(request)?;
     text.push('\n');
-    stream.write_all(text.as_bytes())?;
     let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line)?;
-    if line.is_empty() {
-        // It was about to end.
-        return Ok(None);
+    let sent = stream.write_all(text.as_bytes());
+    // An `up` that ends closes the connection: before the request, with the request unread, or before the end of its response.
+    match sent.and_then(|()| BufReader::new(stream).read_line(&mut line)) {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
+            ) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+        Ok(_) if !line.ends_with('\n') => Ok(None),
+        Ok(_) => Ok(Some(serde_json::from_str(&line)?)),
     }
-    Ok(Some(serde_json::from_str(&line)?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_supervisor_that_ends_during_a_request_is_not_running() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path()).unwrap();
+        let (path, _dir) = short_path(&layout.socket()).unwrap();
+        let listener = UnixListener::bind(path).unwrap();
+        let request = Request { verb: Verb::Status, nodes: Vec::new() };
+        for (read_bytes, response) in [(0, ""), (1, ""), (REQUEST_MAX, ""), (REQUEST_MAX, "{")] {
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    let (mut stream, _) = listener.accept().unwrap();
+                    BufReader::new((&stream).take(read_bytes))
+                        .read_line(&mut String::new())
+                        .unwrap();
+                    stream.write_all(response.as_bytes()).unwrap();
+                });
+                assert_eq!(ask(&layout, &request).unwrap(), None);
+            });
+        }
+    }
 
     #[test]
     fn requests_reach_the_supervisor_also_in_deep_folders() {
