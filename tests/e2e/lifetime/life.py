@@ -79,6 +79,8 @@ class Life:
 
     def disturb(self, *machines):
         """Until the end of the step, the clients of these machines may notice."""
+        if set(machines) == set(self.machines):
+            self.backups.wait_if_unfollowed()
         self.clients.disturbed.update(machines)
         if not self.is_redundant() and any(self.is_needed(machine) for machine in machines):
             self.clients.disturbed.update(self.machines)
