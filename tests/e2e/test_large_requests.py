@@ -126,6 +126,9 @@ def test_a_group_delivers_what_it_pops_through_the_router_of_its_master(world):
     assert lacks_memory(transaction(client, ("LRANGE", "jobs", 0, -1))[0])
     pop_the_most(client, lambda count: transaction(client, ("LPOP", "jobs", count))[0])
     pop_the_most(client, lambda count: client.command("RPOP", "jobs", count))
+    # How many jobs those pops leave depends on the free memory.
+    for _ in range(500 - client.command("LLEN", "jobs")):
+        assert isinstance(client.command("RPUSH", "jobs", JOB), int)
     for count in [50, 100, 150, 200]:
         assert len(client.command("LPOP", "jobs", count)) == count
     wait_whole(machines)
