@@ -1,7 +1,7 @@
 """Writes the fixtures of a release: `python tests/e2e/freeze_release.py BINARY NAME`, with the tests' Python.
 
-They go to tests/fixtures/NAME. A fixture that exists is never written again. Everything runs in a new network
-namespace, so it needs root or unprivileged user namespaces.
+They go to tests/fixtures/NAME and tests/cards/NAME. A fixture that exists is never written again. Everything runs in a
+new network namespace, so it needs root or unprivileged user namespaces.
 """
 
 import json
@@ -16,17 +16,19 @@ from files import rewrite
 from harness import Raw, World, encode, library, wait_until
 from machine import unshare
 from network import sh
-from node_support import PASSWORD as GROUP_PASSWORD, SETTLE, master_of
+from node_support import PASSWORD as GROUP_PASSWORD, SETTLE, Machine, master_of
 from stored import (
-    FIXTURES, PLACEHOLDER, Node, cluster_state, contents, machines_at, machines_from, pairs, replace_path,
+    FIXTURES, PLACEHOLDER, Node, cluster_state, contents, machines_at, machines_from, own_archive, pairs, replace_path,
     sentinel_state, shard_layout, shards_at,
 )
-from sync_support import SYNC, replication, wait_in_sync as wait_members
+from sync_support import SYNC, others, replication, wait_in_sync as wait_members
 from test_cluster import build, key_slot, node_id, wait_whole
 from test_node_from import wait_note
+from test_node_move_days import wait_finding, write
 from test_up import Up
 
 YEAR_2200 = 7_258_118_400_000
+CENTURY = 100 * 365 * 86_400
 PASSWORD = "fixture-password"
 # From the range reserved for documentation: no machine that opens the fixture has this address.
 FORMER_ADDRESS = "192.0.2.10"
@@ -37,6 +39,13 @@ class Scene:
 
     def __init__(self, world, first_port):
         self.world, self.first_port, self.launches = world, first_port, []
+        self.cards = {}
+
+    def record_card(self, name, machine):
+        card = wait_until(lambda: machine.at(machine.sentinel_port, "SENTINEL", "GROUP", '"Status"'), "it answers")
+        assert "me" in json.loads(card)
+        self.cards[f"{name}.card.json"] = card.replace(str(self.world.dir / "data"), PLACEHOLDER)
+        self.cards[f"{name}.machine.json"] = (machine.data / "redoubt-machine").read_text()
 
     @property
     def next_port(self):
@@ -454,6 +463,7 @@ def fill_group(scene, machine):
 def machine_alone(scene):
     machine = master_of([machines_at(scene.world, scene.first_port, count=1)[0].start()])
     facts = fill_group(scene, machine)
+    scene.record_card("alone", machine)
     stop_all([machine])
     return facts
 
@@ -470,6 +480,7 @@ def move(scene, is_cut_over):
         first.group("cutover", "--yes")
         master_of(group).cmd("SET", "after the cutover", 1)
         facts |= {"contents": contents(first), "users": first.cmd("ACL", "LIST")}
+    scene.record_card("after-cutover" if is_cut_over else "following", first)
     stop_all([*group, source])
     return facts
 
@@ -482,6 +493,8 @@ def shards_with_spare(scene):
         shards.client(shard["databases"][-1]).set("shard", shard["number"])
     shards.group("switchover", "--to", shards.members(2)[1].address)
     facts = {"layout": shard_layout(shards)} | fill_group(scene, shards.machines[0])
+    scene.record_card("shard-master", shards.members(1)[0])
+    scene.record_card("spare", shards.members(None)[0])
     stop_all(shards.machines)
     return facts
 
@@ -492,6 +505,9 @@ def password_overlap(scene, count, seconds):
     master = master_of(group)
     change_settings(master)
     master.group("password", "--of", "app", "--overlap", seconds, REDOUBT_NEW_PASSWORD="newer")
+    if count > 1:
+        scene.record_card("overlap-master", master)
+        scene.record_card("overlap-replica", others(group, master)[0])
     stop_all(group)
     for machine in group:
         rotation = json.loads((machine.data / "redoubt-machine").read_text())["roster"]["rotation"]
@@ -512,6 +528,96 @@ def archive_with_series(scene):
         follower.stop()
         stop_all([node])
     return {"series": series}
+
+
+def move_taken_over(scene):
+    """The source restarted empty, so each machine set its copy aside. Then the source died and was given up."""
+    lines = [f"requirepass {GROUP_PASSWORD}", "repl-diskless-sync-delay 0"]
+    source = scene.with_file("source", *lines, password=GROUP_PASSWORD)
+    group = first, *_ = [machine.start() for machine in machines_from(source)]
+    wait_note(first, "Every machine has the data")
+    write(source, group, "set aside")
+    source.kill9()
+    fill(source.start())
+    write(source, group, "last")
+    source.kill9()
+    wait_finding(first, "blocked")
+    first.group("accept-loss")
+    facts = {"contents": contents(master_of(group))}
+    scene.record_card("after-takeover", first)
+    stop_all(group)
+    return facts
+
+
+def log_scripts_and_messages(machine):
+    """Puts a script, a keyspace event and both kinds of message into the replication log, and so into the archive."""
+    machine.cmd("CONFIG", "SET", "notify-keyspace-events", "Eg")
+    listener = machine.raw(SETTLE)
+    listener.command("PSUBSCRIBE", "__keyevent@*")
+    machine.cmd("EVAL", "redis.call('SET', KEYS[1], 1, 'PXAT', ARGV[1])", 1, "by a script", YEAR_2200)
+    assert listener.read()[-1] == b"by a script"
+    for command in "PUBLISH", "SPUBLISH":
+        machine.cmd(command, "channel", "message")
+
+
+def machine_removed(scene):
+    """Three of four machines are left, one after a full sync with a script. Two users have overlapping passwords."""
+    archive, options = own_archive(scene.world)
+    group = machines_at(scene.world, scene.first_port, *options)
+    scene.record_card("unfounded", group[0].start())
+    master = master_of([group[0], *(machine.start() for machine in group[1:])])
+    replica, removed = others(group, master)[0], Machine(scene.world)
+    archive.wait_current()
+    log_scripts_and_messages(master)
+    fill(master)
+    stop_all([replica])
+    shutil.rmtree(replica.data / "appendonlydir")
+    (replica.data / "dump.rdb").unlink(missing_ok=True)
+    replica.start()
+    master_of(group).group("verify")
+    scene.record_card("verified-master", master)
+    scene.record_card("verified-replica", replica)
+    removed.peers = group
+    master_of([*group, removed.start()])
+    master.group("remove", removed.address)
+    removed.fails()
+    for user in "app", "shop":
+        master.cmd("ACL", "SETUSER", user, "on", ">secret", "~*", "+@all")
+        master.group("password", "--of", user, "--overlap", CENTURY, REDOUBT_NEW_PASSWORD="newer")
+    archive.wait_current()
+    facts = {"first_port": scene.first_port, "removed": removed.address, "contents": contents(master)}
+    scene.record_card("after-removal", master)
+    stop_all(group)
+    return facts
+
+
+def shard_given_up(scene):
+    """After a FLUSHDB, the second shard was lost and given up. Nobody has confirmed the loss."""
+    archive, options = own_archive(scene.world)
+    shards = shards_at(scene.world, scene.first_port, *options, spares=0)
+    for machine in shards.machines:
+        machine.args += ["--physical-host", machine.name]
+    left = shards.start().members(1)[0]
+    archive.wait_current()
+    spread = shards.client(2, left)
+    spread.mset({f"flushed:{number}": number for number in range(20)})
+    facts = {"first_port": scene.first_port, "before_flush": contents(left)}
+    spread.flushdb()
+    log_scripts_and_messages(left)
+    spread.mset({f"spread:{number}": number for number in range(20)})
+    facts |= {"before_loss": contents(left), "before_loss_at": moment()}
+    archive.wait_current()
+    for machine in shards.members(2):
+        machine.kill9()
+        machine.wipe()
+    wait_until(lambda: "none of its machines answers" in left.group("status", code=None), "the shard is missed", SETTLE)
+    left.group("accept-loss", "--yes")
+    left.group("shards", 1, "--yes")
+    facts |= {"layout": shard_layout(shards), "contents": contents(left)}
+    archive.wait_current()
+    scene.record_card("after-shard-loss", left)
+    stop_all(shards.running())
+    return facts
 
 
 # A fixture's ports follow from its position: add new ones at the end.
@@ -542,17 +648,23 @@ SCENES = {
     "move-in-progress": lambda scene: move(scene, is_cut_over=False),
     "move-cut-over": lambda scene: move(scene, is_cut_over=True),
     "shards-with-spare": shards_with_spare,
-    "password-overlap": lambda scene: password_overlap(scene, count=3, seconds=100 * 365 * 86_400),
+    "password-overlap": lambda scene: password_overlap(scene, count=3, seconds=CENTURY),
     "password-overlap-ended": lambda scene: password_overlap(scene, count=1, seconds=45),
     "archive-with-series": archive_with_series,
+    "move-taken-over": move_taken_over,
+    "machine-removed": machine_removed,
+    "shard-given-up": shard_given_up,
 }
-SINCE_0_2, SINCE_0_3 = (list(SCENES)[list(SCENES).index(first):] for first in ("group-settings", "machine-alone"))
+SINCE_0_2, SINCE_0_3, SINCE_0_4 = (
+    list(SCENES)[list(SCENES).index(first):] for first in ("group-settings", "machine-alone", "move-taken-over")
+)
 # What a release cannot write.
 LACKS = {
     "2eb4707": {"rdb-14", "sync-group", "sync-cluster", "up-with-router", *SINCE_0_2},
     "65ccdb6": {"aof-with-failed-commands", *SINCE_0_2},
     "e4ff18d": {"aof-with-failed-commands", *SINCE_0_3},
-    "d7ef6f0": {"aof-with-failed-commands"},
+    "d7ef6f0": {"aof-with-failed-commands", *SINCE_0_4},
+    "055e45c": {"aof-with-failed-commands"},
 }
 
 
@@ -568,6 +680,10 @@ def freeze(play, first_port, target):
     (target / "fixture.json").write_text(json.dumps(recorded, indent=1, sort_keys=True) + "\n")
     for path in target.rglob("*"):
         assert path.is_dir() or bytes(world.dir) not in path.read_bytes(), f"{path} holds a path of this machine"
+    cards = FIXTURES.parent / "cards" / target.parent.name
+    for name, text in scene.cards.items():
+        cards.mkdir(exist_ok=True)
+        (cards / name).write_text(text)
     shutil.rmtree(world.dir)
 
 

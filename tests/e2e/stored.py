@@ -13,8 +13,9 @@ import socket
 
 import redis
 
+from backup_support import Archive
 from harness import ROOT, RespError, SentinelNode, Server, redoubt_binary, text, wait_until
-from node_support import plan
+from node_support import PASSWORD, plan
 from shards_support import Shards
 
 FIXTURES = ROOT / "tests" / "fixtures"
@@ -52,15 +53,23 @@ def machines_from(source):
     return machines_at(source.world, source.port + 1, "--from", f"{source.ip}:{source.port}", has_console=False)
 
 
-def shards_at(world, first_port):
-    """Two shards and a spare, with database 2 spread. All but their client ports lie below the other fixtures'."""
-    shards = Shards(world, 2, "--spread", 2, count=7)
+def shards_at(world, first_port, *args, spares=1):
+    """Two shards and spares, with database 2 spread. All but their client ports lie below the other fixtures'."""
+    shards = Shards(world, 2, "--spread", 2, *args, count=6 + spares)
     for number, machine in enumerate(shards.machines):
         ports = [first_port + number - distance for distance in (0, 500, 1000, 1500)]
         machine.port, machine.data_port, machine.sentinel_port, machine.bus_port = ports
         machine.args[machine.args.index("--cluster-port") + 1] = machine.bus_port
         machine.data = world.dir / "data" / f"machine-{number}"
     return shards
+
+
+def own_archive(world):
+    """An archive inside the fixture, and the options with which machines write it."""
+    archive = Archive(world, world.dir / "data" / "archive")
+    archive.location.mkdir(parents=True, exist_ok=True)
+    archive.environment["REDISCLI_AUTH"] = PASSWORD
+    return archive, ["--backup-to", archive.location, "--backup-keep", "5000w"]
 
 
 def shard_layout(shards):

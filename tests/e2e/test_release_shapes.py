@@ -1,13 +1,18 @@
-"""Groups of one, moves, shards, password overlaps and series in archives, as the releases since 0.3.0 stored them."""
+"""Groups of one, moves, shards, losses, overlaps and series in archives, as releases since 0.3.0 stored them."""
+
+import itertools
 
 import pytest
 
 from backup_support import Archive, now
 from harness import PRODUCT, wait_until
-from node_support import Machine, master_of, wait_whole
-from stored import FIXTURES, contents, machines_at, machines_from, releases_with, shard_layout, shards_at, thaw
+from node_support import PASSWORD, Machine, master_of, wait_whole
+from stored import (
+    FIXTURES, contents, machines_at, machines_from, own_archive, releases_with, shard_layout, shards_at, thaw,
+)
 from test_node import ACCEPTED, REFUSED, wait_logins
 from test_node_from import wait_note
+from test_node_move_days import tool, wait_finding
 from test_release_machines import assert_kept
 
 pytestmark = pytest.mark.redoubt_only
@@ -125,3 +130,53 @@ def test_each_series_of_an_archive_is_restored_and_the_last_is_continued(world, 
     assert_restorable()
     archive.restore(target, "--replace", "--series", 3)
     assert contents(target) == contents(source)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("release", releases_with("move-taken-over"))
+def test_a_takeover_stands_and_the_copy_of_its_source_is_restored(world, release):
+    facts, source = thaw(world, FIXTURES / release / "move-taken-over")
+    machines = first, *_ = machines_from(source.start())
+    for _ in two_runs(machines):
+        assert contents(master_of(machines)) == facts["contents"]
+        wait_finding(first, "possible-loss")
+    assert source.info("stats")["sync_full"] == "0"
+    [copy] = first.data.glob("set-aside/source-*")
+    assert tool("backup", "restore", copy, "--to", first.address, "--yes")[0] == 0
+    assert first.cmd("GET", "set aside") == "1"
+
+
+@pytest.mark.parametrize("release", releases_with("machine-removed"))
+def test_a_removal_two_overlaps_and_an_archive_with_scripts_are_kept(world, release):
+    [facts] = thaw(world, FIXTURES / release / "machine-removed")
+    (archive, options), target = own_archive(world), world.server(PRODUCT, f"requirepass {PASSWORD}", password=PASSWORD)
+    archive.restore(target)
+    assert contents(target) == facts["contents"]
+    for machines in two_runs(machines_at(world, facts["first_port"], *options)):
+        master = master_of(machines)
+        assert contents(master) == facts["contents"]
+        assert "The group has 3 machines" in master.group("remove", facts["removed"])
+        assert master.group("status").count("stays valid") == 2
+        for login in itertools.product(["app", "shop"], ["secret", "newer"]):
+            wait_logins(machines, ACCEPTED, *login)
+    archive.wait_current()
+    archive.run("verify")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("release", releases_with("shard-given-up"))
+def test_a_lost_shard_is_still_reported_and_can_be_restored(world, release):
+    [facts] = thaw(world, FIXTURES / release / "shard-given-up")
+    (archive, options), target = own_archive(world), world.server(PRODUCT, f"requirepass {PASSWORD}", password=PASSWORD)
+    archive.restore(target, "--before-flush", "--db", 2)
+    assert contents(target) == facts["before_flush"]
+    shards = shards_at(world, facts["first_port"], *options, spares=0)
+    machines = first, *_ = [machine for machine in shards.machines if machine.data.exists()]
+    for _ in two_runs(machines):
+        assert shard_layout(shards) == facts["layout"]
+        assert contents(first) == facts["contents"] != facts["before_loss"]
+        wait_finding(first, "possible-loss")
+    archive.wait_current()
+    archive.restore(first, until=facts["before_loss_at"])
+    assert contents(first) == facts["before_loss"]
+    assert "no longer warns" in first.group("confirm-loss")

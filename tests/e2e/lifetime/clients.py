@@ -207,13 +207,6 @@ class Subscriber(Client):
         super().__init__(clients)
         self.published, self.subscribed, self.last = publisher.published, None, None
 
-    def _is_excused(self):
-        """With shards, 0.3.0 does not resume subscribers."""
-        return self.clients.fleet.shards and self.clients.has_older_release
-
-    def may_notice(self, error):
-        return super().may_notice(error) or (self._is_excused() and isinstance(error, ConnectionError))
-
     def turn(self):
         if self.subscribed is not self.connection:
             self.call("SUBSCRIBE", "numbers")
@@ -228,7 +221,7 @@ class Subscriber(Client):
     def _see(self, number):
         if self.last is not None:
             is_complete = self.published.isdisjoint(range(self.last + 1, number))
-            assert is_complete or self._is_excused(), f"lost: {number} follows {self.last}"
+            assert is_complete, f"lost: {number} follows {self.last}"
             assert number > self.last or number not in self.published, f"doubled: {number} follows {self.last}"
         self.last = max(number, self.last or 0)
         self.progress += 1
@@ -240,7 +233,6 @@ class Clients:
     def __init__(self, fleet, seed):
         self.fleet, self.rng = fleet, random.Random(seed)
         self.disturbed, self.failures, self.is_paused, self.is_closed = set(), [], False, threading.Event()
-        self.has_older_release = False
         # These end before the clients get the new ones, and a router checks a login again on each new link.
         self.retired_logins = set()
         publisher = Publisher(self)

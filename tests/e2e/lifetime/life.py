@@ -183,5 +183,4 @@ class Life:
             if not self.fleet.source:
                 self.backups.record(data)
         self.clients.disturbed.clear()
-        self.clients.has_older_release = bool(self.older_machines())
         self.may_announce_loss = False
