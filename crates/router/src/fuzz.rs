@@ -1,6 +1,6 @@
 //! Entry points for the fuzz targets, which the unit tests also run on seeded input.
 
-use crate::session::{Context, Replay, Session, Settings};
+use crate::session::{Context, Replay, Session, Settings, Shape};
 use stdx::MonoMs;
 use topology::{Address, Claim, Liveness, Topology};
 
@@ -15,10 +15,9 @@ pub(crate) fn context(ports: &[u16]) -> Context {
         refuses_sentinels: true,
         machine_ports: None,
         is_moving_in: Default::default(),
-        is_cluster: ports.len() > 1,
+        shape: if ports.len() > 1 { Shape::Cluster } else { Shape::Group },
         splits_transactions: true,
         pins_database_0: false,
-        spread: None,
         allows_unconfined_scripts: false,
         databases: 2,
         hold_timeout_ms: 10_000,

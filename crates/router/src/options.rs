@@ -1,6 +1,6 @@
 //! The command line. Secrets come from the environment, because arguments are visible to other users.
 
-use crate::session::{Replay, Settings};
+use crate::session::{Replay, Settings, Shape};
 use clap::{ArgAction, ArgGroup, Parser, value_parser};
 use runtime::channel::LocalNode;
 use std::net::IpAddr;
@@ -173,15 +173,22 @@ impl Options {
         }
     }
 
+    pub(crate) fn shape(&self) -> Shape {
+        match &self.spread {
+            _ if self.cluster.is_empty() => Shape::Group,
+            None => Shape::Cluster,
+            Some(spread) => Shape::Shards { spread: spread.clone() },
+        }
+    }
+
     pub(crate) fn settings(&self) -> Settings {
         Settings {
-            is_cluster: !self.cluster.is_empty(),
+            shape: self.shape(),
             splits_transactions: self.split_transactions || self.spread.is_some(),
             pins_database_0: self
                 .spread
                 .as_ref()
                 .map_or(self.pin_database_0, |it| !it.contains(&0)),
-            spread: self.spread.clone(),
             allows_unconfined_scripts: self.allow_unconfined_scripts,
             databases: self.databases,
             hold_timeout_ms: self.hold_timeout,

@@ -90,7 +90,7 @@ impl EventLoop {
                 now: now(),
                 settings: options.settings(),
                 topology: Topology::default(),
-                layout: if options.cluster.is_empty() || options.spread.is_some() {
+                layout: if options.shape() != crate::session::Shape::Cluster {
                     Layout::Agreed
                 } else {
                     Layout::Unknown

@@ -61,7 +61,7 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
             discovery::start(&options, credentials.clone(), publish).map_err(explain)?;
         let endpoint =
             http::start(&options, &credentials, Arc::clone(&discovery), Arc::clone(&loops))?;
-        if !options.cluster.is_empty() && options.spread.is_none() {
+        if options.shape() == crate::session::Shape::Cluster {
             let all = Arc::clone(&loops);
             let publish = move |layout: crate::cluster::Layout| {
                 all.broadcast(|| Message::Layout(layout.clone()))

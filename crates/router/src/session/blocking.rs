@@ -1,8 +1,9 @@
 //! Sends a blocking command late, or again, as if it had been waiting all along: with its deadline, and with its place in a stream.
 
 use super::lease::Step;
+use super::link::Link;
+use super::queue::Request;
 use super::setup::Setup;
-use super::{Context, Session};
 use crate::frame;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -81,16 +82,18 @@ fn remaining(timeout: &[u8], in_seconds: bool, elapsed_ms: u64) -> Option<Vec<u8
     (ms >= 2.0).then(|| text.into_bytes())
 }
 
-impl Session {
-    /// Prepares a blocking request for a link, and returns its bytes if they have to differ.
-    pub(super) fn prepare_blocking(
-        &mut self,
-        cx: &Context,
-        number: usize,
-        at: usize,
-    ) -> Option<Vec<u8>> {
-        let (request, blocking) = (&self.queue[number], &self.blocking);
-        let (bytes, elapsed_ms) = (self.queue.bytes(number), cx.now.since(blocking.since));
+impl Blocking {
+    /// Prepares the request for a link, and returns its bytes if they have to differ. The error is a reason to disconnect the client.
+    /// Nothing may be sent ahead of a request that `follows_caching`, because CLIENT CACHING applies to the very next command.
+    pub fn prepare(
+        &self,
+        now: MonoMs,
+        link: &mut Link,
+        request: &Request,
+        bytes: &[u8],
+        follows_caching: bool,
+    ) -> Result<Option<Vec<u8>>, &'static str> {
+        let elapsed_ms = now.since(self.since);
         let is_late = elapsed_ms >= DELAY_MS_MIN;
         let mut words: Vec<_> =
             frame::elements(bytes).filter_map(frame::string).map(Cow::from).collect();
@@ -101,14 +104,13 @@ impl Session {
         {
             (words[at], has_changed) = (left.into(), true);
         }
-        // CLIENT CACHING applies to the very next command.
-        let may_ask = !blocking.is_denied && self.state.caching.is_none();
+        let may_ask = !self.is_denied && !follows_caching;
         for argument in ids.clone() {
-            match blocking.last_ids.get(&argument) {
+            match self.last_ids.get(&argument) {
                 _ if *words[argument] != *b"$" => {}
                 Some(id) => (words[argument], has_changed) = (id.into(), true),
                 None if may_ask => {
-                    let (key, link) = (&*words[argument - ids.len()], &mut self.links[at]);
+                    let key = &*words[argument - ids.len()];
                     if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
                         link.send_setup(Setup::Ignore, &frame::command(["ASKING"]));
                     }
@@ -116,22 +118,22 @@ impl Session {
                     link.send_setup(Setup::Replay(Step::LastId(argument)), &ask);
                 }
                 None if request.is_replay => {
-                    self.disconnect(
-                        "XREAD cannot keep its place without the permission for XREVRANGE",
-                    );
-                    return None;
+                    return Err("XREAD cannot keep its place without the permission for XREVRANGE");
                 }
                 None => {}
             }
         }
-        has_changed |= blocking.is_bounded && super::resume::bound_count(&mut words);
-        has_changed.then(|| frame::command(words))
+        has_changed |= self.is_bounded && super::resume::bound_count(&mut words);
+        Ok(has_changed.then(|| frame::command(words)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fuzz::context;
+    use crate::session::queue::{Finish, Queue, Traits};
+    use crate::session::testing::{encode, link, sent};
 
     #[test]
     fn timeouts_and_ids_are_found() {
@@ -161,5 +163,19 @@ mod tests {
         for unchanged in ["0", "-1", "soon", "inf"] {
             assert_eq!((left(unchanged, true), left(unchanged, false)), (None, None));
         }
+    }
+
+    #[test]
+    fn a_replayed_xread_keeps_its_place_and_its_deadline() {
+        let (mut blocking, mut queue) = (Blocking::default(), Queue::default());
+        let (mut link, xread) = (link(&context(&[1]), 1), encode("XREAD BLOCK 900 STREAMS s $"));
+        queue.push(Traits::LOCAL, None, &xread, 1, Finish::Relay);
+        assert_eq!(blocking.prepare(MonoMs(0), &mut link, &queue[0], &xread, false), Ok(None));
+        assert_eq!(sent(&mut link), ["XREVRANGE s + - COUNT 1"]);
+        queue[0].is_replay = true;
+        assert!(blocking.prepare(MonoMs(400), &mut link, &queue[0], &xread, true).is_err());
+        blocking.on_last_id(5, b"*1\r\n*2\r\n$3\r\n7-1\r\n*0\r\n");
+        let again = blocking.prepare(MonoMs(400), &mut link, &queue[0], &xread, false);
+        assert_eq!(again, Ok(Some(encode("XREAD BLOCK 500 STREAMS s 7-1"))));
     }
 }

@@ -89,7 +89,7 @@ impl Session {
                 let queued = std::mem::take(&mut transaction.queued);
                 (self.state.transaction, self.state.watch, self.state.caching) = (None, None, None);
                 for ((command, args), result) in queued.iter().zip(frame::elements(reply)) {
-                    self.settle_script(cx, command, &args.as_args(), result);
+                    self.scripts.settle(cx, &mut self.links, command, &args.as_args(), result);
                     if command.kind.changes_state() && !frame::is_error(result) {
                         self.apply(cx, command.kind, &args.as_args());
                     }
@@ -104,13 +104,13 @@ impl Session {
                 transaction.has_error |= !is_harmless;
             }
             (None, _) if !command.kind.changes_state() => {
-                self.settle_script(cx, command, &args.as_args(), reply)
+                self.scripts.settle(cx, &mut self.links, command, &args.as_args(), reply)
             }
             (None, Some(_)) => {}
             (_, None) => self.apply(cx, command.kind, &args.as_args()),
         }
         for link in self.links.iter_mut().filter(|_| self.state.watch.is_none()) {
-            if std::mem::take(&mut link.is_watching) && cx.settings.is_cluster {
+            if std::mem::take(&mut link.is_watching) && cx.settings.shape.is_cluster() {
                 link.send_setup(Setup::Ignore, &frame::command(["UNWATCH"]));
             }
         }
@@ -118,7 +118,7 @@ impl Session {
 
     /// A command has succeeded on the home link, and the others follow.
     fn apply(&mut self, cx: &Context, kind: Kind, args: &Args<'_>) {
-        if kind == Kind::Select && cx.settings.is_cluster {
+        if kind == Kind::Select && cx.settings.shape.is_cluster() {
             let database = stdx::parse_u64(&args[1]).unwrap_or(0) as u16;
             if database != self.state.database && self.state.subscriptions.is_empty() {
                 self.home = None;
@@ -133,11 +133,11 @@ impl Session {
         }
         self.needs_restore |= kind == Kind::Tracking;
         if matches!(kind, Kind::Auth | Kind::Hello | Kind::Reset) {
-            self.follow_user(cx);
+            self.links.iter_mut().for_each(|link| link.follow_user(cx, self.state.user()));
         }
         for link in &mut self.links {
             match kind {
-                _ if !cx.settings.is_cluster || Some(link.node) == self.home => {}
+                _ if !cx.settings.shape.is_cluster() || Some(link.node) == self.home => {}
                 Kind::Auth | Kind::Hello => {
                     link.send_setup(Setup::Login, &frame::command(args.iter()))
                 }

@@ -7,8 +7,10 @@
 
 use super::ending::Halt;
 use super::lease::{Offer, Step, command};
+use super::link::Link;
 use super::setup::Setup;
-use super::{Context, Session};
+use super::state::State;
+use super::{Context, Session, Shape};
 use crate::command::Topic;
 use crate::frame;
 use resp::Protocol;
@@ -20,7 +22,35 @@ const RECEIVER_MS: u64 = 5000;
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 const FLUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const FLUSH_MESSAGE: &[u8] = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n$-1\r\n";
+/// How the error starts with which a node refuses a REDIRECT to a client that it lacks.
+pub const NO_RECEIVER: &str = "ERR The client ID you want redirect to";
 const LOST: &str = "CLIENT TRACKING REDIRECT depends on a client ID of the former master";
+
+/// A connection's part in client-side caching.
+#[derive(Clone, Copy, Default)]
+pub struct Cache {
+    protocol: Protocol,
+    tracks: bool,
+    is_broadcast: bool,
+    redirects: bool,
+    is_subscriber: bool,
+    /// It has subscribed to the invalidations of other connections.
+    receives: bool,
+}
+
+impl State {
+    pub fn cache(&self) -> Cache {
+        let tracking = self.tracking.as_ref();
+        Cache {
+            protocol: self.protocol,
+            tracks: tracking.is_some(),
+            is_broadcast: tracking.is_some_and(|it| it.is_broadcast),
+            redirects: tracking.is_some_and(|it| it.is_redirected),
+            is_subscriber: !self.subscriptions.is_empty(),
+            receives: self.subscriptions.of(Topic::Channel).contains_key(INVALIDATIONS),
+        }
+    }
+}
 
 #[derive(Default)]
 pub struct Identity {
@@ -36,24 +66,70 @@ pub struct Identity {
 impl Identity {
     /// False if the link has another ID than its client, because it was opened beside the first one.
     pub fn note_offer(&mut self, cx: &Context, offer: &Offer, has_claimed: bool) -> bool {
-        let keeps_id = offer.keeps_state
-            && offer.is_sync
-            && (!cx.settings.is_cluster || cx.settings.spread.is_some());
+        let keeps_id = offer.keeps_state && offer.is_sync && cx.settings.shape != Shape::Cluster;
         !keeps_id
             || *self.connection.get_or_insert_with(|| offer.connection.clone()) == offer.connection
             || has_claimed
     }
+
+    /// Whether the client needs a link even while it is idle, for the sake of its ID or its receiver.
+    pub fn must_be_listed(&self, cache: Cache) -> bool {
+        self.connection.is_some() && (self.is_known || cache.redirects)
+    }
+
+    /// Part of a link's setup, right after the first HELLO.
+    pub fn claim(&self, link: &mut Link) {
+        if let Some(connection) = &self.connection {
+            let claim = frame::command([&b"ROUTER"[..], b"ID", connection]);
+            link.send_setup(Setup::Replay(Step::Id), &claim);
+            link.has_claimed_id = true;
+        }
+    }
+
+    pub fn on_claimed(&mut self, cache: Cache, reply: &[u8]) -> Result<(), Halt> {
+        self.connection.take_if(|_| frame::integer(reply) != Some(1));
+        self.check(cache)
+    }
+
+    /// Fails if a REDIRECT depends on an ID that a new link cannot have. Clients flush their caches when either connection closes.
+    pub fn check(&self, cache: Cache) -> Result<(), Halt> {
+        match self.connection.is_none() && (cache.receives || cache.redirects) {
+            true => Err(Halt::Disconnect(LOST)),
+            false => Ok(()),
+        }
+    }
+
+    /// A link's setup has got [`NO_RECEIVER`]. Fails once further attempts are no longer worth waiting for.
+    pub fn await_receiver(&mut self, now: MonoMs) -> Result<(), Halt> {
+        match now.since(*self.receiver_missing_since.get_or_insert(now)) >= RECEIVER_MS {
+            true => Err(Halt::Disconnect(LOST)),
+            false => Ok(()),
+        }
+    }
+
+    /// Has the node flush the caches that depend on this connection through REDIRECT.
+    pub fn invalidate_redirected(&self, cache: Cache, link: &mut Link) {
+        let may_receive = cache.protocol == Protocol::Resp3 || cache.is_subscriber;
+        if self.connection.is_some() && (may_receive || cache.redirects) {
+            link.send_setup(Setup::Ignore, &command("INVALIDATE", &[]));
+        }
+    }
+
+    /// A link now tracks as the client has asked. True if the cache needs a flush: with BCAST, other connections may have filled it
+    /// while no link heard of changes.
+    pub fn resume_tracking(&mut self, cache: Cache) -> bool {
+        self.receiver_missing_since = None;
+        cache.is_broadcast
+    }
+
+    /// Whether one of these signs of lost contact was absent at the last check.
+    fn has_new_sign(&mut self, signs: [bool; 3]) -> bool {
+        let before = std::mem::replace(&mut self.signs, signs);
+        signs.into_iter().zip(before).any(|(is_on, was_on)| is_on && !was_on)
+    }
 }
 
 impl Session {
-    fn redirects(&self) -> bool {
-        self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_redirected)
-    }
-
-    fn receives(&self) -> bool {
-        self.state.subscriptions.of(Topic::Channel).contains_key(INVALIDATIONS)
-    }
-
     /// Flushes the client's cache if invalidations may have stopped reaching this router. Returns whether it did.
     pub fn check_contact(
         &mut self,
@@ -61,7 +137,8 @@ impl Session {
         is_cut_off: bool,
         is_silent: impl Fn(SocketAddr) -> bool,
     ) -> bool {
-        if self.is_closed || (self.state.tracking.is_none() && !self.receives()) {
+        let cache = self.state.cache();
+        if self.is_closed || !(cache.tracks || cache.receives) {
             return false;
         }
         let mut nodes = self.links.iter().filter(|link| link.has_served).map(|link| link.node);
@@ -70,80 +147,60 @@ impl Session {
             cx.topology.health() == topology::Health::NoSource,
             nodes.any(|node| is_silent(node) || cx.topology.is_down(node)),
         ];
-        let before = std::mem::replace(&mut self.identity.signs, signs);
-        if !signs.into_iter().zip(before).any(|(is_on, was_on)| is_on && !was_on) {
+        if !self.identity.has_new_sign(signs) {
             return false;
         }
-        match self.state.protocol {
-            _ if !self.receives() => self.invalidate_cache(),
+        match cache.protocol {
+            _ if !cache.receives => self.invalidate_cache(),
             Protocol::Resp3 => self.push(FLUSH),
             Protocol::Resp2 => self.push(FLUSH_MESSAGE),
         }
         true
     }
 
-    /// Whether the client needs a link even while it is idle, for the sake of its ID or its receiver.
-    pub(super) fn must_be_listed(&self) -> bool {
-        self.identity.connection.is_some() && (self.identity.is_known || self.redirects())
-    }
-
-    /// Part of a link's setup, right after the first HELLO.
-    pub(super) fn claim_id(&mut self, at: usize) {
-        if let Some(connection) = &self.identity.connection {
-            let claim = frame::command([&b"ROUTER"[..], b"ID", connection]);
-            self.links[at].send_setup(Setup::Replay(Step::Id), &claim);
-            self.links[at].has_claimed_id = true;
-        }
-    }
-
-    pub(super) fn on_id(&mut self, cx: &Context, reply: &[u8]) {
-        self.identity.connection.take_if(|_| frame::integer(reply) != Some(1));
-        self.close_if_id_is_lost(cx);
-    }
-
-    /// Clients flush their caches when either connection of a REDIRECT closes.
-    pub(super) fn close_if_id_is_lost(&mut self, cx: &Context) {
-        if self.identity.connection.is_none() && (self.receives() || self.redirects()) {
-            self.halt(cx, Halt::Disconnect(LOST));
-        }
-    }
-
-    /// Whether this error of the setup says that the receiver is missing. The link is then tried again for a while.
-    pub(super) fn lacks_receiver(&mut self, cx: &Context, error: &str) -> bool {
-        let lacks = error.starts_with("ERR The client ID you want redirect to");
-        if lacks
-            && cx.now.since(*self.identity.receiver_missing_since.get_or_insert(cx.now))
-                >= RECEIVER_MS
-        {
-            self.halt(cx, Halt::Disconnect(LOST));
-        }
-        lacks
-    }
-
-    /// Has the node flush the caches that depend on this connection through REDIRECT.
-    pub(super) fn invalidate_redirected(&mut self, at: usize) {
-        let may_receive =
-            self.state.protocol == Protocol::Resp3 || !self.state.subscriptions.is_empty();
-        if self.identity.connection.is_some() && (may_receive || self.redirects()) {
-            self.links[at].send_setup(Setup::Ignore, &command("INVALIDATE", &[]));
-        }
-    }
-
-    /// A link now tracks as the client has asked. With BCAST, other connections may have filled the cache while no link heard of changes.
-    pub(super) fn resume_tracking(&mut self) {
-        self.identity.receiver_missing_since = None;
-        if self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast) {
-            self.invalidate_cache();
-        }
-    }
-
     pub(super) fn invalidate_cache(&mut self) {
-        if self.state.tracking.is_some()
-            && !self.redirects()
-            && self.state.protocol == Protocol::Resp3
-            && !self.is_closed
+        let cache = self.state.cache();
+        if cache.tracks && !cache.redirects && cache.protocol == Protocol::Resp3 && !self.is_closed
         {
             self.push(FLUSH);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::context;
+    use crate::session::testing::{link, sent};
+
+    #[test]
+    fn only_a_redirect_ends_with_the_id() {
+        let cx = context(&[1]);
+        let (mut identity, mut link) = (Identity::default(), link(&cx, 1));
+        let redirecting = Cache { tracks: true, redirects: true, ..Cache::default() };
+        assert!(identity.note_offer(&cx, link.offer.as_ref().unwrap(), false));
+        assert!(identity.must_be_listed(redirecting) && !identity.must_be_listed(Cache::default()));
+        identity.claim(&mut link);
+        identity.invalidate_redirected(redirecting, &mut link);
+        assert_eq!(sent(&mut link), ["ROUTER ID 1", "ROUTER INVALIDATE"]);
+        assert!(identity.on_claimed(redirecting, b":1\r\n").is_ok());
+        assert!(identity.on_claimed(redirecting, b":0\r\n").is_err());
+        assert!(identity.check(Cache::default()).is_ok());
+    }
+
+    #[test]
+    fn each_absence_of_the_receiver_gets_the_whole_wait() {
+        let mut identity = Identity::default();
+        assert!(identity.await_receiver(MonoMs(0)).is_ok());
+        identity.resume_tracking(Cache::default());
+        assert!(identity.await_receiver(MonoMs(RECEIVER_MS)).is_ok());
+        assert!(identity.await_receiver(MonoMs(2 * RECEIVER_MS)).is_err());
+    }
+
+    #[test]
+    fn a_lasting_sign_of_lost_contact_counts_once() {
+        let mut identity = Identity::default();
+        let checks = [[true, false, false], [true, false, false], [true, true, false], [false; 3]];
+        assert_eq!(checks.map(|signs| identity.has_new_sign(signs)), [true, false, true, false]);
     }
 }

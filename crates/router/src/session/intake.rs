@@ -107,11 +107,14 @@ impl Session {
             self.await_link();
             return false;
         }
-        if cx.settings.is_cluster && args.len() * ARGUMENT_BYTES > cx.settings.held_bytes_max {
+        if cx.settings.shape.is_cluster()
+            && args.len() * ARGUMENT_BYTES > cx.settings.held_bytes_max
+        {
             self.exceed(cx, "--max-held-bytes");
             return false;
         }
-        if self.is_tunnel || (!cx.settings.is_cluster && self.needs_tunnel(command, &args)) {
+        if self.is_tunnel || (!cx.settings.shape.is_cluster() && self.needs_tunnel(command, &args))
+        {
             return self.tunnel(cx, command, &args);
         }
         let mut call =
@@ -119,24 +122,27 @@ impl Session {
         let Traits { kind, may_block, .. } = call.traits;
         let is_pipelined = match kind {
             // The router answers this itself, and keeps nothing of it.
-            Kind::Caching if cx.settings.is_cluster => true,
+            Kind::Caching if cx.settings.shape.is_cluster() => true,
             Kind::Select | Kind::Setting | Kind::Caching => {
-                !cx.settings.is_cluster && self.may_pipeline_state(cx)
+                !cx.settings.shape.is_cluster() && self.may_pipeline_state(cx)
             }
             _ => false,
         };
         let runs_alone = is_first
             || may_block
             || (kind.changes_state() && !is_pipelined)
-            || (matches!(kind, Kind::Global | Kind::Admin) && cx.settings.is_cluster);
+            || (matches!(kind, Kind::Global | Kind::Admin) && cx.settings.shape.is_cluster());
         // Over a Sentinel group, EXEC travels with the commands that it ends.
-        if runs_alone && !self.queue.is_empty() && (kind != Kind::Exec || cx.settings.is_cluster) {
+        if runs_alone
+            && !self.queue.is_empty()
+            && (kind != Kind::Exec || cx.settings.shape.is_cluster())
+        {
             return false;
         }
         if runs_alone || self.place.is_some() {
             self.note_subscribing(cx, command);
         }
-        if cx.settings.spread.is_some() && !self.prepare_feeds(cx, command, &args) {
+        if cx.settings.shape.has_shards() && !self.prepare_feeds(cx, command, &args) {
             return false;
         }
         if matches!(command.kind, Kind::Script | Kind::Global) {
@@ -167,7 +173,7 @@ impl Session {
         }
         if runs_alone {
             self.queue.seal();
-        } else if is_pipelined && !cx.settings.is_cluster {
+        } else if is_pipelined && !cx.settings.shape.is_cluster() {
             self.state_settled_at = self.queue.numbers().end;
         }
         true
@@ -225,7 +231,7 @@ impl Session {
                     call.change(),
                 );
             }
-            _ if cx.settings.is_cluster => return self.dispatch_to_cluster(cx, call),
+            _ if cx.settings.shape.is_cluster() => return self.dispatch_to_cluster(cx, call),
             _ => self.forward(call, None),
         }
         Ok(())
@@ -242,7 +248,7 @@ impl Session {
                 if call.args.is(1, "machine")
                     && let Some([client, sentinel]) = cx.settings.machine_ports =>
             {
-                let has_shards = u8::from(cx.settings.spread.is_some());
+                let has_shards = u8::from(cx.settings.shape.has_shards());
                 self.answer(
                     call,
                     format!("*3\r\n:{client}\r\n:{sentinel}\r\n:{has_shards}\r\n").as_bytes(),
@@ -316,7 +322,7 @@ impl Session {
 fn may_come_first(cx: &Context, command: &Command, args: &Args<'_>) -> bool {
     let is_forwarded = match command.kind {
         Kind::Auth | Kind::Hello => true,
-        Kind::Plain | Kind::Select | Kind::Setting => !cx.settings.is_cluster,
+        Kind::Plain | Kind::Select | Kind::Setting => !cx.settings.shape.is_cluster(),
         _ => false,
     };
     is_forwarded

@@ -5,7 +5,10 @@
 
 use super::ending::Halt;
 use super::link::{Expected, Link};
+use super::queue::Queue;
+use super::resume::Broken;
 use super::setup::Setup;
+use super::state::State;
 use super::{Context, Session};
 use crate::command::Kind;
 use crate::{frame, lock, replay};
@@ -49,6 +52,29 @@ pub enum Step {
     LastId(usize),
 }
 
+/// Why a [`Step`] has failed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It may succeed after a pause.
+    Temporary,
+    /// The session goes on without it, and logs this warning.
+    Lasting(String),
+}
+
+impl Failure {
+    pub fn check_temporary(reply: &[u8]) -> Result<(), Failure> {
+        match replay::refusal(Kind::Plain, reply).is_some() || reply.starts_with(b"-BUSY ") {
+            true => Err(Failure::Temporary),
+            false => Ok(()),
+        }
+    }
+
+    pub fn lasting(consequence: &str, reply: &[u8]) -> Failure {
+        let why = String::from_utf8_lossy(frame::error(reply).unwrap_or_default());
+        Failure::Lasting(format!("{consequence}: {why}"))
+    }
+}
+
 /// What a node that keeps sessions has said about itself.
 pub struct Offer {
     pub is_sync: bool,
@@ -73,6 +99,36 @@ pub struct Offer {
 }
 
 impl Offer {
+    /// Reads the reply to `ROUTER HELLO`.
+    pub fn parse(cx: &Context, reply: &[u8]) -> Option<Offer> {
+        let [mode, shard, connection, _, ..] = frame::elements(reply).collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let text = |frame| frame::string(frame).unwrap_or_default().to_vec();
+        let is_sync = frame::string(mode) == Some(b"sync");
+        let flushed = frame::elements(reply).nth(5).and_then(frame::integer);
+        let mut offer = Offer {
+            keeps_state: flushed.is_some(),
+            clock: frame::elements(reply)
+                .nth(6)
+                .and_then(frame::integer)
+                .map(|ms| (ms.unsigned_abs(), cx.now)),
+            has_flushed_scripts: is_sync && flushed == Some(1),
+            is_sync,
+            shard: text(shard),
+            connection: text(connection),
+            lineage: frame::elements(reply).nth(4).map(text).unwrap_or_default(),
+            ask_at: cx.now,
+            wants_new: false,
+            reclaimed: None,
+        };
+        if !offer.allows(cx.settings.replay) {
+            offer.ask_at = cx.now + RETRY_MS;
+        }
+        Some(offer)
+    }
+
     pub fn allows(&self, replay: Replay) -> bool {
         replay == Replay::Yes || (replay == Replay::Auto && self.is_sync)
     }
@@ -207,42 +263,33 @@ impl Link {
             offer.wants_new = true;
         }
     }
-}
 
-impl Session {
     /// Asks whether the node keeps sessions, and whether it has closed the previous link on purpose.
-    pub(super) fn ask_for_offer(&mut self, cx: &Context, at: usize) {
-        let link = &mut self.links[at];
+    pub(super) fn ask_for_offer(&mut self, cx: &Context, broken: &[Broken]) {
         if cx.settings.replay != Replay::No {
-            let earlier = self.broken.iter().find(|broken| broken.node == link.node);
+            let earlier = broken.iter().find(|broken| broken.node == self.node);
             let words = [&b"ROUTER"[..], b"HELLO"].into_iter();
             let words = words.chain(earlier.map(|broken| &broken.connection[..]));
-            link.send_setup(Setup::Replay(Step::Offer), &frame::command(words));
+            self.send_setup(Setup::Replay(Step::Offer), &frame::command(words));
         }
     }
 
-    fn user(&self) -> Vec<u8> {
-        let login = self.state.login.as_deref().unwrap_or_default();
-        match frame::elements(login).filter_map(frame::string).collect::<Vec<_>>()[..] {
-            [_, user, _] => user.to_vec(),
-            _ => b"default".to_vec(),
-        }
-    }
-
-    /// Whether a write may be sent on a link that is ready. If it has to wait for a session, this sees to that.
-    pub(super) fn lease_for_write(&mut self, cx: &Context, at: usize) -> bool {
-        let needs_login = self.needs_login();
-        let link = &mut self.links[at];
-        let is_idle = link.is_idle();
-        let Some(offer) = link.offer.as_mut().filter(|_| link.lease.is_none() && !needs_login)
-        else {
-            return true;
-        };
+    /// Whether a write may be sent on a link that is ready and has no session. If it has to wait for one, this asks for it once
+    /// `may_ask` allows.
+    pub(super) fn lease_for_write(
+        &mut self,
+        cx: &Context,
+        state: &State,
+        broken: &[Broken],
+        may_ask: impl FnOnce() -> bool,
+    ) -> bool {
+        let is_idle = self.is_idle();
+        let Some(offer) = &mut self.offer else { return true };
         if !offer.allows(cx.settings.replay) {
             // The group may have changed to sync mode.
             if offer.ask_at <= cx.now {
                 offer.ask_at = cx.now + RETRY_MS;
-                self.ask_for_offer(cx, at);
+                self.ask_for_offer(cx, broken);
             }
             return true;
         }
@@ -252,158 +299,74 @@ impl Session {
         }
         // A read without a number could not be told from a later write's view of the data.
         let (shard, wants_new) = (offer.shard.clone(), offer.wants_new);
-        if !is_idle || !self.is_due(cx, self.backoff.until) {
+        if !is_idle || !may_ask() {
             return false;
         }
-        let pooled = if wants_new { None } else { Pool::take(cx, &(shard, self.user())) };
-        let link = &mut self.links[at];
-        match (pooled, &mut link.offer) {
+        let pooled = if wants_new { None } else { Pool::take(cx, &(shard, state.user().to_vec())) };
+        match (pooled, &mut self.offer) {
             (Some(mut lease), Some(offer)) if lease.needs_fence => {
                 let resume = lease.resume(lease.next - 1);
                 offer.reclaimed = Some(lease);
-                link.send_setup(Setup::Replay(Step::Reclaim), &resume);
+                self.send_setup(Setup::Replay(Step::Reclaim), &resume);
             }
-            (Some(lease), _) => link.use_session(lease),
+            (Some(lease), _) => self.use_session(lease),
             (None, _) => {
-                link.send_setup(Setup::Replay(Step::Open), &command("OPEN", &[keep_ms(cx)]))
+                self.send_setup(Setup::Replay(Step::Open), &command("OPEN", &[keep_ms(cx)]))
             }
         }
-        link.lease.is_some()
+        self.lease.is_some()
     }
 
     /// A resume has returned this many bytes of replies. The node keeps them until the session's next header, so the link
     /// takes a session with large ones and acknowledges them at once.
-    pub(super) fn release_resumed(&mut self, cx: &Context, at: usize, lease: Lease, bytes: usize) {
-        let is_own = lease.user == self.user();
-        let link = &mut self.links[at];
-        if bytes >= ACKNOWLEDGE_BYTES && is_own && link.lease.is_none() && link.is_idle() {
-            link.use_session(lease);
-            link.write_header();
+    pub(super) fn release_resumed(
+        &mut self,
+        cx: &Context,
+        user: &[u8],
+        lease: Lease,
+        bytes: usize,
+    ) {
+        let is_own = lease.user == user;
+        if bytes >= ACKNOWLEDGE_BYTES && is_own && self.lease.is_none() && self.is_idle() {
+            self.use_session(lease);
+            self.write_header();
         } else {
             Pool::put(cx, lease);
         }
     }
 
-    /// The client may have logged in as another user, who cannot use the same sessions. Nothing is in flight.
-    pub(super) fn follow_user(&mut self, cx: &Context) {
-        let user = self.user();
-        for link in &mut self.links {
-            if link.lease.as_ref().is_some_and(|lease| lease.user != user) {
-                link.end_lease().into_iter().for_each(|lease| Pool::put(cx, lease));
-            }
+    /// The client may have logged in as another user, who cannot use the same session. Nothing is in flight.
+    pub(super) fn follow_user(&mut self, cx: &Context, user: &[u8]) {
+        if self.lease.as_ref().is_some_and(|lease| lease.user != user) {
+            self.end_lease().into_iter().for_each(|lease| Pool::put(cx, lease));
         }
     }
 
     /// The client is gone.
-    pub(super) fn return_leases(&mut self, cx: &Context) {
-        for link in &mut self.links {
-            let needs_fence = link.requests().any(|number| self.queue[number].traits.is_write);
-            if let Some(lease) = link.lease.take() {
-                Pool::put(cx, Lease { needs_fence, ..*lease });
-            }
-        }
-        self.orphans.drain(..).for_each(|orphan| Pool::put(cx, orphan.lease));
-    }
-
-    /// False if the link is unusable.
-    pub(super) fn on_replay_reply(
-        &mut self,
-        cx: &Context,
-        at: usize,
-        step: Step,
-        reply: &[u8],
-    ) -> bool {
-        let refusal = replay::refusal(Kind::Plain, reply);
-        let is_master = refusal != Some(replay::Refusal::NotMaster);
-        match step {
-            Step::Offer => self.on_offer(cx, at, reply),
-            Step::Open | Step::Reclaim => self.on_session(cx, at, refusal.is_some(), reply),
-            Step::Resume => self.on_resume(cx, at, refusal.is_some(), reply),
-            Step::Watch => self.on_watch_restored(cx, at, refusal.is_some(), reply),
-            Step::Id => self.on_id(cx, reply),
-            Step::Listen => return self.on_listen(cx, at, refusal.is_some(), reply),
-            Step::Follow => return self.on_follow(cx, at, reply),
-            Step::Missed => return self.on_missed(cx, reply),
-            Step::Feed => return self.on_feed_changed(at, reply),
-            Step::Inherit(_) if refusal.is_some() || reply.starts_with(b"-BUSY ") => {
-                self.backoff.fail(cx.now)
-            }
-            Step::Inherit(slot) => self.on_inherit(at, slot, reply),
-            Step::LastId(argument) => {
-                self.blocking.on_last_id(argument, reply);
-                return true;
-            }
-        }
-        is_master
-    }
-
-    fn on_offer(&mut self, cx: &Context, at: usize, reply: &[u8]) {
-        let link = &mut self.links[at];
-        let broken = self.broken.extract_if(.., |broken| broken.node == link.node).next();
-        let [mode, shard, connection, was_dismissed, ..] =
-            frame::elements(reply).collect::<Vec<_>>()[..]
-        else {
-            return;
-        };
-        let text = |frame| frame::string(frame).unwrap_or_default().to_vec();
-        let is_sync = frame::string(mode) == Some(b"sync");
-        let flushed = frame::elements(reply).nth(5).and_then(frame::integer);
-        let mut offer = Offer {
-            keeps_state: flushed.is_some(),
-            clock: frame::elements(reply)
-                .nth(6)
-                .and_then(frame::integer)
-                .map(|ms| (ms.unsigned_abs(), cx.now)),
-            has_flushed_scripts: is_sync && flushed == Some(1),
-            is_sync,
-            shard: text(shard),
-            connection: text(connection),
-            lineage: frame::elements(reply).nth(4).map(text).unwrap_or_default(),
-            ask_at: cx.now,
-            wants_new: false,
-            reclaimed: None,
-        };
-        if !offer.allows(cx.settings.replay) {
-            offer.ask_at = cx.now + RETRY_MS;
-        }
-        if !self.identity.note_offer(cx, &offer, link.has_claimed_id) {
-            link.retire(cx);
-        }
-        if offer.has_flushed_scripts {
-            link.gate.cancel(Setup::LoggedScript);
-        }
-        link.offer = Some(Box::new(offer));
-        let was_killed = || frame::elements(reply).nth(7).and_then(frame::integer) == Some(1);
-        if frame::integer(was_dismissed) == Some(1)
-            && broken.is_some_and(|broken| broken.was_in_use || was_killed())
-        {
-            self.halt(cx, Halt::Disconnect("the node has closed its connection on purpose"));
+    pub(super) fn return_lease(&mut self, cx: &Context, queue: &Queue) {
+        let needs_fence = self.requests().any(|number| queue[number].traits.is_write);
+        if let Some(lease) = self.lease.take() {
+            Pool::put(cx, Lease { needs_fence, ..*lease });
         }
     }
 
-    fn on_session(&mut self, cx: &Context, at: usize, is_refused: bool, reply: &[u8]) {
-        let user = self.user();
-        let link = &mut self.links[at];
-        let Some(offer) = &mut link.offer else { return };
+    /// Takes the reply to [`Step::Open`] or [`Step::Reclaim`].
+    fn on_session(&mut self, cx: &Context, user: &[u8], reply: &[u8]) -> Result<(), Failure> {
+        let Some(offer) = &mut self.offer else { return Ok(()) };
         let id = frame::integer(reply).and_then(|id| u64::try_from(id).ok());
         match (offer.reclaimed.take(), id) {
-            (reclaimed, _) if is_refused => {
+            (reclaimed, _) if replay::refusal(Kind::Plain, reply).is_some() => {
                 reclaimed.into_iter().for_each(|lease| Pool::put(cx, lease));
-                self.backoff.fail(cx.now);
-                // The client learns the reason if it times out.
-                if let Some(number) = self.queue.next_unsent() {
-                    self.queue.take_reply(number);
-                    self.queue.extend_reply(number, reply);
-                }
+                return Err(Failure::Temporary);
             }
             (Some(_), _) if frame::is_error(reply) => offer.wants_new = true,
-            (Some(lease), _) => link.use_session(Lease { needs_fence: false, ..lease }),
+            (Some(lease), _) => self.use_session(Lease { needs_fence: false, ..lease }),
             (None, Some(id)) => {
                 offer.wants_new = false;
                 let shard = offer.shard.clone();
-                link.use_session(Lease {
+                self.use_session(Lease {
                     shard,
-                    user,
+                    user: user.to_vec(),
                     id,
                     attempt: 0,
                     next: 1,
@@ -414,9 +377,101 @@ impl Session {
             }
             (None, None) => {
                 offer.ask_at = cx.now + RETRY_MS;
-                let why = String::from_utf8_lossy(frame::error(reply).unwrap_or_default());
-                self.warning = Some(format!("its writes cannot be replayed for now: {why}"));
+                return Err(Failure::lasting("its writes cannot be replayed for now", reply));
             }
         }
+        Ok(())
+    }
+}
+
+impl Session {
+    /// False if the link is unusable.
+    pub(super) fn on_replay_reply(
+        &mut self,
+        cx: &Context,
+        at: usize,
+        step: Step,
+        reply: &[u8],
+    ) -> bool {
+        let refusal = replay::refusal(Kind::Plain, reply);
+        let is_master = refusal != Some(replay::Refusal::NotMaster);
+        let (link, mut result) = (&mut self.links[at], Ok(()));
+        match step {
+            Step::Offer => self.on_offer(cx, at, reply),
+            Step::Open | Step::Reclaim => {
+                result = link.on_session(cx, self.state.user(), reply);
+                // The client learns the reason if it times out.
+                if result == Err(Failure::Temporary)
+                    && let Some(number) = self.queue.next_unsent()
+                {
+                    self.queue.take_reply(number);
+                    self.queue.extend_reply(number, reply);
+                }
+            }
+            Step::Resume => self.on_resume(cx, at, refusal.is_some(), reply),
+            Step::Watch => {
+                if let Some(watch) = &mut self.state.watch {
+                    result = watch.on_restored(cx, link.node, reply);
+                }
+            }
+            Step::Id => {
+                if let Err(why) = self.identity.on_claimed(self.state.cache(), reply) {
+                    self.halt(cx, why);
+                }
+            }
+            Step::Listen => return self.on_listen(cx, at, refusal.is_some(), reply),
+            Step::Follow => return self.on_follow(cx, at, reply),
+            Step::Missed => return self.on_missed(cx, reply),
+            Step::Feed => return self.on_feed_changed(at, reply),
+            Step::Inherit(slot) => result = self.state.writes.on_inherit(link, slot, reply),
+            Step::LastId(argument) => {
+                self.blocking.on_last_id(argument, reply);
+                return true;
+            }
+        }
+        match result {
+            Ok(()) => {}
+            Err(Failure::Temporary) => self.backoff.fail(cx.now),
+            Err(Failure::Lasting(warning)) => self.warning = Some(warning),
+        }
+        is_master
+    }
+
+    fn on_offer(&mut self, cx: &Context, at: usize, reply: &[u8]) {
+        let link = &mut self.links[at];
+        let broken = self.broken.extract_if(.., |broken| broken.node == link.node).next();
+        let Some(offer) = Offer::parse(cx, reply) else { return };
+        if !self.identity.note_offer(cx, &offer, link.has_claimed_id) {
+            link.retire(cx);
+        }
+        if offer.has_flushed_scripts {
+            link.gate.cancel(Setup::LoggedScript);
+        }
+        link.offer = Some(Box::new(offer));
+        let [was_dismissed, was_killed] =
+            [3, 7].map(|at| frame::elements(reply).nth(at).and_then(frame::integer) == Some(1));
+        if was_dismissed && broken.is_some_and(|broken| broken.was_in_use || was_killed) {
+            self.halt(cx, Halt::Disconnect("the node has closed its connection on purpose"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::context;
+    use crate::session::testing::{encode, link, sent};
+
+    #[test]
+    fn a_pooled_session_serves_only_its_user() {
+        let cx = context(&[1]);
+        let (mut link, mut state) = (link(&cx, 1), State::default());
+        assert_eq!(link.on_session(&cx, b"app", b":5\r\n"), Ok(()));
+        link.follow_user(&cx, state.user());
+        assert!(!link.lease_for_write(&cx, &state, &[], || true));
+        assert_eq!(sent(&mut link), ["ROUTER USE 5 0", "ROUTER USE 0 0", "ROUTER OPEN 120000"]);
+        state.login = Some(encode("AUTH app secret"));
+        assert!(link.lease_for_write(&cx, &state, &[], || true));
+        assert_eq!(sent(&mut link), ["ROUTER USE 5 0"]);
     }
 }

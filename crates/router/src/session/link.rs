@@ -104,6 +104,41 @@ pub struct Link {
 }
 
 impl Link {
+    pub(super) fn new(cx: &Context, id: u32, node: SocketAddr, database: Database) -> Link {
+        Link {
+            id,
+            node,
+            input: Buffer::default(),
+            output: Buffer::default(),
+            end: None,
+            health: Health::Connecting,
+            heard_at: cx.now,
+            expected: VecDeque::new(),
+            gate: Gate::default(),
+            framer: Framer::default(),
+            scanned: 0,
+            is_streaming: false,
+            has_served: false,
+            is_check: false,
+            is_watching: false,
+            written_slot: None,
+            was_master: cx.topology.is_master(node),
+            output_end: 0,
+            offer: None,
+            lease: None,
+            needs_header: true,
+            is_subscriber: false,
+            listening: Default::default(),
+            has_claimed_id: false,
+            last_request: 0,
+            database,
+            database_number: None,
+            knows_databases: false,
+            lacks_state: false,
+            needs_no_login: false,
+        }
+    }
+
     #[inline]
     pub(super) fn write(&mut self, bytes: &[u8]) {
         self.output.extend(bytes);
@@ -164,7 +199,7 @@ impl Session {
     #[inline]
     pub(super) fn link_for(&mut self, cx: &Context, slot: Option<u16>) -> Option<usize> {
         let node = match slot {
-            None if cx.settings.is_cluster => self.find_home(cx),
+            None if cx.settings.shape.is_cluster() => self.find_home(cx),
             _ => cx.topology.owner(slot.unwrap_or(0)),
         };
         self.link_to(cx, node?)
@@ -179,38 +214,9 @@ impl Session {
     pub(super) fn open_link(&mut self, cx: &Context, node: SocketAddr) -> usize {
         self.last_link_id = self.last_link_id.wrapping_add(1).max(1);
         self.links.reserve_exact(1);
-        self.links.push(Link {
-            id: self.last_link_id,
-            node,
-            input: Buffer::default(),
-            output: Buffer::default(),
-            end: None,
-            health: Health::Connecting,
-            heard_at: cx.now,
-            expected: VecDeque::new(),
-            gate: Gate::default(),
-            framer: Framer::default(),
-            scanned: 0,
-            is_streaming: false,
-            has_served: false,
-            is_check: self.closed_by.take_if(|closer| *closer == node).is_some(),
-            is_watching: false,
-            written_slot: None,
-            was_master: cx.topology.is_master(node),
-            output_end: 0,
-            offer: None,
-            lease: None,
-            needs_header: true,
-            is_subscriber: false,
-            listening: Default::default(),
-            has_claimed_id: false,
-            last_request: 0,
-            database: self.database(cx),
-            database_number: None,
-            knows_databases: false,
-            lacks_state: false,
-            needs_no_login: false,
-        });
+        let is_check = self.closed_by.take_if(|closer| *closer == node).is_some();
+        self.links
+            .push(Link { is_check, ..Link::new(cx, self.last_link_id, node, self.database(cx)) });
         self.start_setup(cx, self.links.len() - 1);
         self.links.len() - 1
     }
@@ -228,7 +234,7 @@ impl Session {
         };
         // Each connection begins in database 0, whose lost shard must not keep it from logging in and selecting another.
         let is_usable = |slot: &u16| {
-            cx.settings.spread.is_none()
+            !cx.settings.shape.has_shards()
                 || cx
                     .topology
                     .owner(*slot)
@@ -276,7 +282,7 @@ impl Session {
                 // A shard that has given its last slot away may still owe messages.
                 Health::Serving if !is_down && self.feeds.needs(link) && link.is_idle() => {}
                 _ if !is_master && (link.was_master || is_down) => link.retire(cx),
-                _ if is_down && cx.settings.is_cluster && link.is_idle() => link.retire(cx),
+                _ if is_down && cx.settings.shape.is_cluster() && link.is_idle() => link.retire(cx),
                 Health::Serving if is_down => {
                     link.health = Health::Suspect { grace_ms: cx.settings.hold_timeout_ms };
                     link.heard_at = cx.now;
@@ -290,7 +296,7 @@ impl Session {
             (self.pace, self.needs_restore) = (Pace::Draining, true);
             self.backoff = Default::default();
             cx.outages.clear();
-            if cx.settings.is_cluster {
+            if cx.settings.shape.is_cluster() {
                 // The new owner of a slot does not know who has cached its keys.
                 self.invalidate_cache();
                 if cx.failover_at == Some(cx.now) && !self.feeds.is_on {
@@ -314,7 +320,7 @@ impl Session {
         if link.as_ref().is_some_and(|link| link.has_served && link.heard_at > since) {
             return;
         }
-        let is_concerned = link.is_some() || !cx.settings.is_cluster;
+        let is_concerned = link.is_some() || !cx.settings.shape.is_cluster();
         if let Some(link) = link.filter(|link| link.health == Health::Serving) {
             (link.health, link.heard_at) = (Health::Suspect { grace_ms: 0 }, since);
         }
@@ -328,15 +334,15 @@ impl Session {
     pub fn link_closed(&mut self, cx: &Context, at: usize) {
         let link = &self.links[at];
         // A cluster node's idle timeout says nothing about a client that is busy on other shards.
-        let was_in_use = !cx.settings.is_cluster
+        let was_in_use = !cx.settings.shape.is_cluster()
             || !link.is_idle()
             || self.feeds.needs(link)
-            || (cx.settings.spread.is_some()
+            || (cx.settings.shape.has_shards()
                 && self.links.iter().all(|it| it.last_request <= link.last_request))
             || !self.state.subscriptions.on(Some(link.node)).is_empty();
         let (node, was_serving) = (link.node, link.health == Health::Serving);
         match &link.offer {
-            Some(offer) if was_serving && (was_in_use || cx.settings.spread.is_some()) => {
+            Some(offer) if was_serving && (was_in_use || cx.settings.shape.has_shards()) => {
                 let connection = offer.connection.clone();
                 self.broken.retain(|broken| broken.node != node);
                 self.broken.push(Broken { node, connection, was_in_use, was_tried: false });
@@ -403,7 +409,9 @@ impl Session {
         if !link.has_served {
             return;
         }
-        self.close_if_id_is_lost(cx);
+        if let Err(why) = self.identity.check(self.state.cache()) {
+            self.halt(cx, why);
+        }
         self.invalidate_cache();
     }
 }

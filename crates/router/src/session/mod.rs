@@ -37,10 +37,13 @@ mod resume;
 mod scripts;
 mod send;
 mod setup;
+mod shape;
 mod source;
 mod stage;
 mod state;
 mod subscriber;
+#[cfg(test)]
+mod testing;
 #[cfg(test)]
 mod tests;
 mod tunnel;
@@ -51,6 +54,7 @@ pub use drain::Drain;
 pub use ending::End;
 pub use lease::Replay;
 pub use link::Link;
+pub use shape::Shape;
 
 use crate::buffer::Buffer;
 use crate::cluster::{Layout, Scope};
@@ -73,11 +77,9 @@ const ANONYMOUS_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    pub is_cluster: bool,
+    pub shape: Shape,
     pub splits_transactions: bool,
     pub pins_database_0: bool,
-    /// `--spread`. The nodes then check the layout of each database.
-    pub spread: Option<std::collections::BTreeSet<u16>>,
     pub allows_unconfined_scripts: bool,
     pub databases: u16,
     pub hold_timeout_ms: u64,
@@ -95,7 +97,7 @@ pub struct Settings {
 #[derive(Default)]
 pub struct Common {
     pool: Mutex<lease::Pool>,
-    scripts: Mutex<scripts::Scripts>,
+    scripts: Mutex<scripts::Store>,
     /// Has a clone for each session with a SUBSCRIBE in its queue, or with a command that one may wait behind.
     subscribing: Arc<()>,
 }
@@ -121,6 +123,20 @@ impl Context {
         let is_short = self.stats.buffered_bytes.get() > 2 * self.spare_bytes as u64;
         let spare = if is_short { 0 } else { self.spare_bytes / 2 };
         spare.min(self.settings.held_bytes_max / 4).max(HIGH_WATER)
+    }
+}
+
+/// The earliest time that a part of the session waits for. Each step sets it anew.
+#[derive(Default)]
+struct Alarm(Option<MonoMs>);
+
+impl Alarm {
+    /// Whether `time` has come. If not, the session wakes up then.
+    fn is_due(&mut self, cx: &Context, time: MonoMs) -> bool {
+        if cx.now < time {
+            self.0 = Some(self.0.map_or(time, |other| other.min(time)));
+        }
+        cx.now >= time
     }
 }
 
@@ -180,7 +196,7 @@ pub struct Session {
     /// Since when requests have been held.
     held_since: Option<MonoMs>,
     sent_at: MonoMs,
-    wake_at: Option<MonoMs>,
+    alarm: Alarm,
 
     orphans: Vec<resume::Orphan>,
     /// At most one for each node.
@@ -193,7 +209,7 @@ pub struct Session {
     events: events::Events,
     feeds: feeds::Feeds,
     blocking: blocking::Blocking,
-    scripts: scripts::Used,
+    scripts: scripts::Scripts,
     identity: identity::Identity,
     has_lost_link: bool,
     /// The last one that it has complied with.
@@ -207,7 +223,7 @@ impl Session {
 
     /// Does all that is possible now. Returns when to call it again if nothing else happens.
     pub fn step(&mut self, cx: &Context) -> Option<MonoMs> {
-        self.wake_at = None;
+        self.alarm = Alarm::default();
         if self.input_ended_at.is_some() {
             self.give_up_held_requests(cx);
         }
@@ -241,14 +257,15 @@ impl Session {
             self.wind_down(cx, ended_at);
         }
         if self.is_closed {
-            self.return_leases(cx);
+            self.links.iter_mut().for_each(|link| link.return_lease(cx, &self.queue));
+            self.orphans.drain(..).for_each(|orphan| lease::Pool::put(cx, orphan.lease));
             let (output, warning) = (std::mem::take(&mut self.output), self.warning.take());
             *self = Session { output, warning, is_closed: true, ..Session::default() };
         }
         if cfg!(debug_assertions) {
             self.invariants();
         }
-        self.links.iter().filter_map(Link::deadline).chain(self.wake_at).min()
+        self.links.iter().filter_map(Link::deadline).chain(self.alarm.0).min()
     }
 
     /// No more input will come. Like a server, the session still runs what it has received.
@@ -364,10 +381,7 @@ impl Session {
 
     /// Whether `time` has come. If not, the session wakes up then.
     fn is_due(&mut self, cx: &Context, time: MonoMs) -> bool {
-        if cx.now < time {
-            self.wake_at = Some(self.wake_at.map_or(time, |other| other.min(time)));
-        }
-        cx.now >= time
+        self.alarm.is_due(cx, time)
     }
 
     fn needs_login(&self) -> bool {
@@ -382,9 +396,7 @@ impl Session {
     fn database(&self, cx: &Context) -> Database {
         match self.state.database {
             0 if !cx.settings.pins_database_0 => Database::Spread,
-            number if cx.settings.spread.as_ref().is_some_and(|it| it.contains(&number)) => {
-                Database::Spread
-            }
+            number if cx.settings.shape.spreads(number) => Database::Spread,
             number => Database::Pinned(number),
         }
     }
@@ -396,7 +408,7 @@ impl Session {
             databases: cx.settings.databases,
             protocol: self.state.protocol,
             allows_unconfined_scripts: cx.settings.allows_unconfined_scripts,
-            has_shards: cx.settings.spread.is_some(),
+            has_shards: cx.settings.shape.has_shards(),
         }
     }
 }

@@ -3,7 +3,9 @@
 //! Holding bridges a failover. Once an outage has outlasted the hold timeout, more waiting only ties up the clients, so a request then
 //! gets one short attempt. An outage starts when the master is reported down or when any session first has to hold a request for it.
 
-use super::{Context, Session};
+use super::queue::Request;
+use super::send::Backoff;
+use super::{Alarm, Context};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -66,35 +68,68 @@ impl Context {
     /// Whether commands without keys should go to another master. A blocked shard of `redoubt node` is up, but accepts no login.
     pub(super) fn avoids(&self, node: SocketAddr) -> bool {
         let is_out = |node| self.outages.length_ms(node, self.now).is_some();
-        self.settings.spread.is_some() && is_out(node) && !self.topology.live_masters().all(is_out)
+        self.settings.shape.has_shards()
+            && is_out(node)
+            && !self.topology.live_masters().all(is_out)
     }
 }
 
-impl Session {
-    pub(super) fn may_skip(&self, cx: &Context, number: usize) -> bool {
-        let request = &self.queue[number];
+/// A request that cannot be sent, or was refused.
+pub(super) struct Held<'a> {
+    pub request: &'a Request,
+    pub since: MonoMs,
+    /// The session's node for commands without keys.
+    pub home: Option<SocketAddr>,
+    pub backoff: &'a Backoff,
+}
+
+impl Held<'_> {
+    /// Whether its command can do without it.
+    pub fn may_skip(&self, cx: &Context) -> bool {
+        let request = self.request;
         // The reply to CLIENT KILL or ACL LOG cannot say that a shard is missing, so a shard that is only slow is waited for.
         let has_failed =
             self.backoff.failures > 0 && cx.now.since(self.backoff.until) < OPTIONAL_MS;
         request.is_optional
-            && cx.settings.spread.is_some()
+            && cx.settings.shape.has_shards()
             && (request.traits.kind == crate::command::Kind::Global || has_failed)
     }
 
-    /// Whether this request, which cannot be sent or was refused, has been held long enough.
-    pub(super) fn has_held_too_long(&mut self, cx: &Context, number: usize) -> bool {
-        let (request, timeout_ms) = (&self.queue[number], cx.settings.hold_timeout_ms);
-        let timeout_ms =
-            if self.may_skip(cx, number) { timeout_ms.min(OPTIONAL_MS) } else { timeout_ms };
-        let held_since = *self.held_since.get_or_insert(cx.now);
-        let slot = request.slot.or((!cx.settings.is_cluster).then_some(0));
+    /// Whether it has been held long enough.
+    pub fn has_expired(&self, cx: &Context, alarm: &mut Alarm) -> bool {
+        let (request, timeout_ms) = (self.request, cx.settings.hold_timeout_ms);
+        let timeout_ms = if self.may_skip(cx) { timeout_ms.min(OPTIONAL_MS) } else { timeout_ms };
+        let held_since = self.since;
+        let slot = request.slot.or((!cx.settings.shape.is_cluster()).then_some(0));
         let node = slot.map_or(self.home, |slot| cx.topology.owner(slot));
         let key = (node, request.traits.is_write);
-        let is_failing = self.backoff.is_active(cx.now) || self.is_due(cx, held_since + ATTEMPT_MS);
+        let is_failing =
+            self.backoff.is_active(cx.now) || alarm.is_due(cx, held_since + ATTEMPT_MS);
         let reported = node.and_then(|node| cx.topology.down_since(node));
         let began =
             cx.outages.note(cx, key, held_since, is_failing).into_iter().chain(reported).min();
         let deadline = began.map_or(held_since, |began| began.min(held_since)) + timeout_ms;
-        self.is_due(cx, deadline) && (is_failing || timeout_ms < ATTEMPT_MS)
+        alarm.is_due(cx, deadline) && (is_failing || timeout_ms < ATTEMPT_MS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::context;
+    use crate::session::queue::{Finish, Queue, Traits};
+
+    #[test]
+    fn a_request_in_an_old_outage_gets_one_attempt() {
+        let (mut cx, mut queue, backoff) = (context(&[1]), Queue::default(), Backoff::default());
+        queue.push(Traits::LOCAL, None, &[], 1, Finish::Relay);
+        for expected_ms in [cx.settings.hold_timeout_ms, ATTEMPT_MS] {
+            let held = Held { request: &queue[0], since: cx.now, home: None, backoff: &backoff };
+            let mut alarm = Alarm::default();
+            while !held.has_expired(&cx, &mut alarm) {
+                cx.now = alarm.0.take().unwrap();
+            }
+            assert_eq!(cx.now.since(held.since), expected_ms);
+        }
     }
 }

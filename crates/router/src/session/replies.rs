@@ -5,6 +5,7 @@ use super::queue::{Finish, Redirect, Traits};
 use super::send::RESUBSCRIBE_MS;
 use super::setup::Setup;
 use super::state::Transaction;
+use super::watch::Watch;
 use super::{Context, Session};
 use crate::buffer::Buffer;
 use crate::cluster::transaction;
@@ -95,7 +96,7 @@ impl Session {
         let is_plain =
             |open: &Transaction| open.queued.iter().all(|(it, _)| !it.kind.changes_state());
         let begins = mark == b'*'
-            && !cx.settings.is_cluster
+            && !cx.settings.shape.is_cluster()
             && matches!(link.expected.front(), Some(Expected::Request { number, .. }) if *number == first)
             && self.queue[first].traits.kind == Kind::Exec
             && !self.queue[first].traits.is_silent
@@ -167,16 +168,16 @@ impl Session {
 
     fn on_push(&mut self, cx: &Context, at: usize, word: &[u8], frame: &[u8]) {
         match word {
-            b"position" if cx.settings.is_cluster => self.on_feed(at, frame),
+            b"position" if cx.settings.shape.is_cluster() => self.on_feed(at, frame),
             b"position" => self.on_position(frame),
-            b"event" if cx.settings.is_cluster => self.on_event(frame),
-            b"invalidate" if cx.settings.is_cluster => {
+            b"event" if cx.settings.shape.is_cluster() => self.on_event(frame),
+            b"invalidate" if cx.settings.shape.is_cluster() => {
                 let mut visible = Vec::new();
                 map_strings(frame, &mut visible, |name| Some(Database::split(name).1));
                 self.push(&visible);
             }
             // The channel's slot has moved.
-            b"sunsubscribe" if cx.settings.is_cluster => {
+            b"sunsubscribe" if cx.settings.shape.is_cluster() => {
                 let name =
                     frame::elements(frame).nth(1).and_then(frame::string).unwrap_or_default();
                 if self.state.subscriptions.of(Topic::Shard).contains_key(name) {
@@ -228,7 +229,7 @@ impl Session {
                 let node = cx.topology.find(host, port, link.node);
                 let is_plausible =
                     node != Some(link.node) && (kind != Kind::Script || request.slot == Some(slot));
-                if !cx.settings.is_cluster || !is_plausible {
+                if !cx.settings.shape.is_cluster() || !is_plausible {
                     return false;
                 }
                 self.wants_refresh |= !is_ask || node.is_none();
@@ -239,7 +240,7 @@ impl Session {
                 let status = if is_ask { Status::Migrated } else { Status::Refused };
                 (status, node.map(|node| Box::new(Redirect { node, is_ask })))
             }
-            Some(Refusal::Migrating) if !cx.settings.is_cluster => return false,
+            Some(Refusal::Migrating) if !cx.settings.shape.is_cluster() => return false,
             // Nothing in the slot may overtake a script that can use any of its keys, or a WATCH.
             Some(Refusal::Migrating)
                 if (request.traits.runs_script || kind == Kind::Watch)
@@ -270,10 +271,16 @@ impl Session {
         let node = Some(link.node);
         match request.traits.kind {
             _ if frame::is_error(request.reply()) => {}
-            Kind::Watch => self.on_watch(cx, at, number),
+            Kind::Watch => {
+                let watch =
+                    self.state.watch.get_or_insert_with(|| Watch::new(cx, request.slot, link.node));
+                watch.add(link, self.queue.bytes(number), request.reply());
+                self.queue.take_reply(number);
+                self.queue.extend_reply(number, frame::OK);
+            }
             Kind::Exec => link.is_watching = false,
             // A node with `cluster-databases` has really selected one, and the user may lack the permission to go back.
-            Kind::Select if cx.settings.is_cluster && !link.knows_databases => {
+            Kind::Select if cx.settings.shape.is_cluster() && !link.knows_databases => {
                 let number =
                     frame::elements(self.queue.bytes(number)).nth(1).and_then(frame::string);
                 if number != Some(b"0") {
@@ -317,7 +324,7 @@ impl Session {
         if !request.traits.kind.changes_state() || request.traits.is_write {
             cx.outages.end(self.links[at].node, request.traits.is_write);
         }
-        if request.traits.is_write && (request.slot.is_some() || !cx.settings.is_cluster) {
+        if request.traits.is_write && (request.slot.is_some() || !cx.settings.shape.is_cluster()) {
             self.links[at].written_slot = request.slot.or(Some(0));
             self.state.writes.note_write();
         }

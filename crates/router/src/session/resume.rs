@@ -108,7 +108,7 @@ impl Session {
                         let resume = orphan.lease.resume(orphan.answered);
                         link.send_setup(Setup::Replay(Step::Resume), &resume);
                     }
-                    Some(_) if cx.settings.is_cluster => orphan.foreign.push(node),
+                    Some(_) if cx.settings.shape.is_cluster() => orphan.foreign.push(node),
                     Some(_) => return self.doubt(cx, "the new master belongs to a cluster"),
                 }
             }
@@ -119,7 +119,7 @@ impl Session {
     fn successor(&self, cx: &Context, orphan: &Orphan) -> Option<SocketAddr> {
         let topology = &cx.topology;
         let owner = topology.owner(self.queue[orphan.requests[0]].slot.unwrap_or(0));
-        if !cx.settings.is_cluster {
+        if !cx.settings.shape.is_cluster() {
             return owner;
         }
         // A master that has given its last slot away is no longer listed.
@@ -145,7 +145,7 @@ impl Session {
             return self.doubt(cx, &format!("its session could not be resumed ({why})"));
         }
         lease.needs_fence = false;
-        self.release_resumed(cx, at, lease, reply.len());
+        self.links[at].release_resumed(cx, self.state.user(), lease, reply.len());
         cx.stats.resumes.increment();
         let stored: Vec<_> = frame::elements(reply).filter_map(frame::string).collect();
         if stored.iter().any(|reply| frame::frames(reply).next() != Some(reply)) {
@@ -156,7 +156,7 @@ impl Session {
         };
         let is_open = self.state.transaction.is_some() || self.state.caching.is_some();
         if !stored.is_empty()
-            && !cx.settings.is_cluster
+            && !cx.settings.shape.is_cluster()
             && (is_open || requests.iter().take(stored.len()).any(sets))
         {
             // This link has restored a state that these replies are about to change.
@@ -195,7 +195,7 @@ impl Session {
         if has_replies {
             // This master does not know that the client has read these keys.
             self.invalidate_cache();
-            self.invalidate_redirected(at);
+            self.identity.invalidate_redirected(self.state.cache(), &mut self.links[at]);
         }
     }
 

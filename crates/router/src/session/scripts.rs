@@ -8,7 +8,8 @@
 
 use super::link::{Expected, Health, Link};
 use super::setup::Setup;
-use super::{Common, Context, Session};
+use super::state::Transaction;
+use super::{Alarm, Common, Context, Session};
 use crate::command::{Command, Kind};
 use crate::{frame, lock};
 use resp::Args;
@@ -54,8 +55,8 @@ struct Entry {
 
 /// A session's part.
 #[derive(Default)]
-pub struct Used {
-    hashes: Scripts,
+pub struct Scripts {
+    hashes: Store,
     /// No request from this one on may change the store.
     pub settled_at: usize,
     /// The replies that are being delivered are a former master's, so the present one may lack their scripts.
@@ -66,7 +67,7 @@ pub struct Used {
 
 /// A bounded set of scripts. The router's has their sources, a session's has none.
 #[derive(Default)]
-pub struct Scripts {
+pub struct Store {
     entries: BTreeMap<Hash, Entry>,
     bytes: usize,
     uses: u64,
@@ -74,7 +75,7 @@ pub struct Scripts {
     unseen: std::collections::BTreeSet<Hash>,
 }
 
-impl Scripts {
+impl Store {
     fn note(&mut self, hash: Hash, is_named: bool, source: &[u8], count_max: usize) {
         self.uses += 1;
         let Entry { rank, .. } = self.entries.entry(hash).or_insert_with(|| {
@@ -113,7 +114,7 @@ impl Common {
 
     /// The hashes that were sent to the source of a move, and are not in the store.
     pub fn unseen_scripts(&self) -> Vec<String> {
-        let Scripts { entries, unseen, .. } = &mut *lock(&self.scripts);
+        let Store { entries, unseen, .. } = &mut *lock(&self.scripts);
         unseen.retain(|hash| !entries.contains_key(hash));
         unseen.iter().map(|hash| hash.map(|byte| format!("{byte:02x}")).concat()).collect()
     }
@@ -145,34 +146,93 @@ fn source_in<'a>(command: &Command, args: &Args<'a>) -> Option<&'a [u8]> {
     source.filter(|source| source.len() <= SOURCE_BYTES_MAX / 8)
 }
 
+impl Transaction {
+    /// The source with this hexadecimal hash, among the queued commands.
+    pub fn source(&self, hash: &[u8]) -> Option<&[u8]> {
+        let hash = parse_hash(hash)?;
+        let mut sources =
+            self.queued.iter().filter_map(|(command, args)| source_in(command, &args.as_args()));
+        sources.find(|source| Sha1::digest(source)[..] == hash)
+    }
+}
+
+/// The hashes that a command names.
+fn hashes_in<'a>(command: &Command, args: &Args<'a>) -> Option<Args<'a>> {
+    match command.spec.name {
+        "evalsha" | "evalsha_ro" => Some(args.head(2)?.tail(1)),
+        "script|exists" => Some(args.tail(2)),
+        _ => None,
+    }
+}
+
+/// The hashes to search the shards for. A script that came through another router may be on any one of them.
+fn unknown<'a>(cx: &Context, hashes: &Args<'a>) -> Vec<&'a [u8]> {
+    let is_unknown = |hash: &&[u8]| {
+        cx.settings.shape.has_shards() && lock(&cx.common.scripts).source(hash).is_none()
+    };
+    hashes.iter().filter(is_unknown).take(HASHES_MAX).collect()
+}
+
+/// What decides whether a session's links may lack a script, and how they can get it.
+#[derive(Clone, Copy, Default)]
+struct Connection {
+    has_lost_link: bool,
+    /// MULTI or CLIENT CACHING may be in force, so no command can be put in unnoticed. A new link loads its scripts first.
+    is_open: bool,
+    has_requests: bool,
+}
+
 impl Session {
     /// Sees to it that the links have the scripts that a command names. Returns whether its reply has to go to
-    /// [`Session::settle_script`], or `None` if the command has to stay in the input for now.
+    /// [`Scripts::settle`], or `None` if the command has to stay in the input for now.
     pub(super) fn prepare_scripts(
         &mut self,
         cx: &Context,
         command: &Command,
         args: &Args<'_>,
     ) -> Option<bool> {
+        if self.needs_login() || args.len() < 2 {
+            return Some(false);
+        }
         let is_settled = self.queue.numbers().start >= self.scripts.settled_at;
-        let hashes = match command.spec.name {
-            _ if self.needs_login() || args.len() < 2 => return Some(false),
-            "evalsha" | "evalsha_ro" => args.head(2)?.tail(1),
-            "script|exists" => args.tail(2),
-            "script|load" | "script|flush" => return Some(true),
-            _ => {
-                let is_new = |source| !is_settled || !self.touch_source(cx, source);
-                return Some(source_in(command, args).is_some_and(is_new));
-            }
+        let Some(hashes) = hashes_in(command, args) else {
+            return Some(self.scripts.may_change(cx, command, args, is_settled));
         };
         if cx.topology.guard.is_some() && command.kind == Kind::Script {
             let unseen = &mut lock(&cx.common.scripts).unseen;
             unseen.extend(parse_hash(&hashes[0]).filter(|_| unseen.len() < HASHES_MAX));
         }
-        let is_ready = is_settled
-            && self.search_shards(cx, &hashes)
-            && hashes.iter().all(|hash| self.note_hash(cx, hash));
+        let unknown = is_settled.then(|| unknown(cx, &hashes))?;
+        if !unknown.is_empty() && self.scripts.asks_more_shards(cx.now) {
+            cx.topology.live_masters().for_each(|node| _ = self.link_to(cx, node));
+        }
+        let connection = Connection {
+            has_lost_link: self.has_lost_link,
+            is_open: self.state.transaction.is_some()
+                || self.state.caching.is_some()
+                || self.has_pending_state(),
+            has_requests: !self.queue.is_empty(),
+        };
+        let is_ready = self.scripts.search(cx, &mut self.links, &unknown, &mut self.alarm)
+            && hashes
+                .iter()
+                .all(|hash| self.scripts.provide(cx, &mut self.links, hash, connection));
         is_ready.then_some(false)
+    }
+}
+
+impl Scripts {
+    /// Whether a command that names no hash may change the store. Unless `is_settled`, an earlier one still may.
+    fn may_change(
+        &mut self,
+        cx: &Context,
+        command: &Command,
+        args: &Args<'_>,
+        is_settled: bool,
+    ) -> bool {
+        let is_new = |source| !is_settled || !self.touch_source(cx, source);
+        matches!(command.spec.name, "script|load" | "script|flush")
+            || source_in(command, args).is_some_and(is_new)
     }
 
     /// Notes another use of a source. False if the store lacks it.
@@ -182,15 +242,16 @@ impl Session {
         let is_known = sources.entries.contains_key(&hash);
         if is_known {
             sources.note(hash, false, &[], SOURCES_MAX);
-            self.scripts.hashes.note(hash, false, &[], HASHES_MAX);
+            self.hashes.note(hash, false, &[], HASHES_MAX);
         }
         is_known
     }
 
     /// Changes the store as a command has changed the node's cache.
-    pub(super) fn settle_script(
+    pub fn settle(
         &mut self,
         cx: &Context,
+        links: &mut [Link],
         command: &Command,
         args: &Args<'_>,
         reply: &[u8],
@@ -206,23 +267,23 @@ impl Session {
             return;
         }
         if command.spec.name == "script|flush" {
-            (self.scripts.hashes, *lock(&cx.common.scripts)) = Default::default();
+            (self.hashes, *lock(&cx.common.scripts)) = Default::default();
         }
         let Some(source) = source_in(command, args) else { return };
         let hash = Sha1::digest(source).into();
-        let offer = self.links.first().and_then(|link| link.offer.as_ref());
+        let offer = links.first().and_then(|link| link.offer.as_ref());
         let is_logged =
-            !cx.settings.is_cluster && offer.is_some_and(|it| it.keeps_state && it.is_sync);
+            !cx.settings.shape.is_cluster() && offer.is_some_and(|it| it.keeps_state && it.is_sync);
         let mut sources = lock(&cx.common.scripts);
         sources.note(hash, !is_eval, source, SOURCES_MAX);
         sources.entries.entry(hash).and_modify(|entry| entry.is_logged = is_logged);
-        self.scripts.hashes.note(hash, !is_eval, &[], HASHES_MAX);
+        self.hashes.note(hash, !is_eval, &[], HASHES_MAX);
         // A shard that was skipped may have a link whose setup began before this script was known.
         let may_lack = |link: &&mut Link| {
-            self.scripts.is_recovering
-                || (cx.settings.is_cluster && link.health == Health::Connecting)
+            self.is_recovering
+                || (cx.settings.shape.is_cluster() && link.health == Health::Connecting)
         };
-        for link in self.links.iter_mut().filter(may_lack) {
+        for link in links.iter_mut().filter(may_lack) {
             sources
                 .load_command(&hash)
                 .iter()
@@ -230,34 +291,32 @@ impl Session {
         }
     }
 
-    /// The source with this hexadecimal hash, among the commands of the open transaction.
-    pub(super) fn queued_source(&self, hash: &[u8]) -> Option<&[u8]> {
-        let (hash, queued) = (parse_hash(hash)?, &self.state.transaction.as_ref()?.queued);
-        let mut sources =
-            queued.iter().filter_map(|(command, args)| source_in(command, &args.as_args()));
-        sources.find(|source| Sha1::digest(source)[..] == hash)
+    fn asks_more_shards(&self, now: MonoMs) -> bool {
+        self.search.as_ref().is_none_or(|(since, _)| now < *since + SEARCH_MS)
     }
 
-    /// With shards, a script that came through another router may be on any one of them. False while they are asked for it.
-    fn search_shards(&mut self, cx: &Context, hashes: &Args<'_>) -> bool {
-        if cx.settings.spread.is_none() {
+    /// Asks each shard for the sources of these hashes. False while one may still answer.
+    fn search(
+        &mut self,
+        cx: &Context,
+        links: &mut [Link],
+        unknown: &[&[u8]],
+        alarm: &mut Alarm,
+    ) -> bool {
+        let (since, mut asked) = self.search.take().unwrap_or((cx.now, Vec::new()));
+        if unknown.is_empty() || alarm.is_due(cx, since + cx.settings.hold_timeout_ms) {
             return true;
         }
-        let (since, mut asked) = self.scripts.search.take().unwrap_or((cx.now, Vec::new()));
-        let is_unknown = |hash: &&[u8]| lock(&cx.common.scripts).source(hash).is_none();
-        let unknown: Vec<_> = hashes.iter().filter(is_unknown).take(HASHES_MAX).collect();
-        if unknown.is_empty() || self.is_due(cx, since + cx.settings.hold_timeout_ms) {
-            return true;
-        }
-        let (mut is_done, is_late) = (true, self.is_due(cx, since + SEARCH_MS));
+        let (mut is_done, is_late) = (true, alarm.is_due(cx, since + SEARCH_MS));
         for &(_, node) in cx.topology.masters().iter().filter(|_| !is_late) {
-            let at = if cx.topology.is_down(node) { None } else { self.link_to(cx, node) };
-            is_done &= at.is_some();
-            if let Some(at) = at.filter(|at| !asked.contains(&self.links[*at].id)) {
-                asked.push(self.links[at].id);
-                for hash in &unknown {
+            let link =
+                links.iter_mut().find(|link| link.node == node && !cx.topology.is_down(node));
+            is_done &= link.is_some();
+            if let Some(link) = link.filter(|link| !asked.contains(&link.id)) {
+                asked.push(link.id);
+                for hash in unknown {
                     let show = frame::command([&b"SCRIPT"[..], b"SHOW", hash]);
-                    self.links[at].send_setup(Setup::ScriptSource, &show);
+                    link.send_setup(Setup::ScriptSource, &show);
                 }
             }
         }
@@ -265,36 +324,39 @@ impl Session {
             link.health == Health::Connecting
                 || link.expected.iter().any(|it| matches!(it, Expected::Setup(_)))
         };
-        is_done &= !self.links.iter().filter(|link| asked.contains(&link.id)).any(may_answer);
-        self.scripts.search = (!is_done).then_some((since, asked));
+        is_done &= !links.iter().filter(|link| asked.contains(&link.id)).any(may_answer);
+        self.search = (!is_done).then_some((since, asked));
         is_done
     }
 
-    fn note_hash(&mut self, cx: &Context, text: &[u8]) -> bool {
+    /// Loads a script into the nodes that may lack it. False if that has to wait for the replies to earlier requests.
+    fn provide(
+        &mut self,
+        cx: &Context,
+        links: &mut [Link],
+        text: &[u8],
+        connection: Connection,
+    ) -> bool {
         let sources = &mut *lock(&cx.common.scripts);
         let Some(hash) = parse_hash(text).filter(|hash| sources.entries.contains_key(hash)) else {
             return true;
         };
-        let rank = self.scripts.hashes.entries.get(&hash).map(|entry| entry.rank);
+        let rank = self.hashes.entries.get(&hash).map(|entry| entry.rank);
         let group_decides = |link: &Link| {
             sources.entries[&hash].is_logged
                 && link.offer.as_ref().is_some_and(|it| it.has_flushed_scripts)
         };
         // On a cluster EVAL has reached one shard, and the slot may move to any that already has a link.
-        let may_be_missing = match cx.settings.is_cluster {
+        let may_be_missing = match cx.settings.shape.is_cluster() {
             true => !rank.is_some_and(|rank| rank.is_named),
-            false => self.has_lost_link && rank.is_none() && !self.links.iter().any(group_decides),
+            false => connection.has_lost_link && rank.is_none() && !links.iter().any(group_decides),
         };
         if may_be_missing {
-            // No command can be put in there unnoticed, but a new link loads the script first.
-            let is_open = self.state.transaction.is_some()
-                || self.state.caching.is_some()
-                || self.has_pending_state();
-            let needs_new_link = is_open && !cx.settings.is_cluster;
-            if needs_new_link && !self.queue.is_empty() {
+            let needs_new_link = connection.is_open && !cx.settings.shape.is_cluster();
+            if needs_new_link && connection.has_requests {
                 return false;
             }
-            for link in &mut self.links {
+            for link in links {
                 match sources.load_command(&hash) {
                     Some(load) if link.has_served && !needs_new_link => {
                         link.send_setup(Setup::Script, &load)
@@ -304,18 +366,18 @@ impl Session {
             }
         }
         sources.note(hash, true, &[], SOURCES_MAX);
-        self.scripts.hashes.note(hash, true, &[], HASHES_MAX);
+        self.hashes.note(hash, true, &[], HASHES_MAX);
         true
     }
 
     /// Part of a link's setup, after the login.
-    pub(super) fn load_scripts(&mut self, cx: &Context, at: usize) {
+    pub fn restore(&self, cx: &Context, link: &mut Link) {
         let sources = lock(&cx.common.scripts);
-        for hash in self.scripts.hashes.entries.keys() {
+        for hash in self.hashes.entries.keys() {
             let Some(load) = sources.load_command(hash) else { continue };
             let setup =
                 if sources.entries[hash].is_logged { Setup::LoggedScript } else { Setup::Script };
-            self.links[at].send_setup(setup, &load);
+            link.send_setup(setup, &load);
         }
     }
 }
@@ -323,15 +385,51 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fuzz::context;
+    use crate::session::testing::{link, sent};
 
     #[test]
     fn generated_scripts_do_not_displace_one_that_is_called_by_its_hash() {
-        let mut scripts = Scripts::default();
+        let mut scripts = Store::default();
         scripts.note([0; 20], true, b"kept", 8);
         for n in 1..=255 {
             scripts.note([n; 20], false, b"once", 8);
             assert!(scripts.entries.len() <= 8 && scripts.bytes == 4 * scripts.entries.len());
         }
         assert!([0, 255].iter().all(|n| scripts.load_command(&[*n; 20]).is_some()));
+    }
+
+    const HASH: &[u8] = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+
+    fn settle(cx: &Context, scripts: &mut Scripts, words: &[&str], reply: &[u8]) {
+        let args = resp::OwnedArgs::from_parts(words);
+        scripts.settle(cx, &mut [], crate::command::find(&args.as_args()), &args.as_args(), reply);
+    }
+
+    #[test]
+    fn a_new_link_gets_what_a_node_has_accepted_and_not_flushed() {
+        let cx = context(&[1]);
+        let (mut scripts, mut link) = (Scripts::default(), link(&cx, 1));
+        settle(&cx, &mut scripts, &["EVAL", "return 1", "0"], b":1\r\n");
+        settle(&cx, &mut scripts, &["EVAL", "return 2", "0"], b"-NOPERM no\r\n");
+        settle(&cx, &mut scripts, &["SCRIPT", "FLUSH"], b"-NOPERM no\r\n");
+        scripts.restore(&cx, &mut link);
+        assert_eq!(sent(&mut link), ["SCRIPT LOAD return 1"]);
+        settle(&cx, &mut Scripts::default(), &["SCRIPT", "FLUSH"], frame::OK);
+        scripts.restore(&cx, &mut link);
+        assert!(sent(&mut link).is_empty());
+    }
+
+    #[test]
+    fn a_script_from_one_shard_reaches_all_once() {
+        let (cx, mut scripts) = (context(&[1, 2]), Scripts::default());
+        let mut links = [link(&cx, 1), link(&cx, 2)];
+        assert!(!scripts.search(&cx, &mut links, &[HASH], &mut Alarm::default()));
+        assert!(links.iter_mut().all(|link| sent(link)[0].starts_with("SCRIPT SHOW e0e1")));
+        on_source(&cx, b"$8\r\nreturn 1\r\n");
+        for _ in 0..2 {
+            assert!(scripts.provide(&cx, &mut links, HASH, Connection::default()));
+        }
+        assert!(links.iter_mut().all(|link| sent(link) == ["SCRIPT LOAD return 1"]));
     }
 }

@@ -1,9 +1,11 @@
 //! Sends queued requests, holds them while there is no master, and replays them after a failure.
 
 use super::link::{Expected, Sent};
+use super::outage::Held;
 use super::queue::{Finish, Request};
 use super::setup::Setup;
-use super::{Context, Pace, Session};
+use super::watch::Watch;
+use super::{Context, Pace, Session, source};
 use crate::cluster::{Layout, UNCONFINED, guard};
 use crate::command::Kind;
 use crate::replay::{self, Attempt, Status};
@@ -64,12 +66,23 @@ impl Session {
                 // What a timeout means for it depends on the earlier replies.
                 return;
             }
-            if may_time_out && self.has_held_too_long(cx, number) {
-                self.time_out(cx, number);
-                if self.queue.can_deliver() { return } else { continue }
+            if may_time_out {
+                let (request, since) =
+                    (&self.queue[number], *self.held_since.get_or_insert(cx.now));
+                let held = Held { request, since, home: self.home, backoff: &self.backoff };
+                if held.has_expired(cx, &mut self.alarm) {
+                    match held.may_skip(cx) {
+                        true => self.queue.settle(number, cluster::SKIPPED),
+                        false => self.time_out(cx, number),
+                    }
+                    if self.queue.can_deliver() { return } else { continue }
+                }
             }
             let Some(at) = link else { return };
-            match self.refusal_of_guard(cx, number, at).or_else(|| self.refusal_on(number, at)) {
+            let (kind, bytes) = (self.queue[number].traits.kind, self.queue.bytes(number));
+            let refusal =
+                source::refusal(cx, &self.links[at], kind, bytes, self.state.login.is_none());
+            match refusal.or_else(|| self.refusal_on(number, at)) {
                 Some(reply) => self.queue.settle(number, &reply),
                 None => self.transmit(cx, number, at),
             }
@@ -111,7 +124,7 @@ impl Session {
                         && !is_ordered(self.home)
                 }
                 Some(slot) => {
-                    (traits.kind == Kind::Exec || cx.settings.spread.is_some())
+                    (traits.kind == Kind::Exec || cx.settings.shape.has_shards())
                         && traits.publishes
                         && !is_ordered(cx.topology.owner(slot))
                 }
@@ -140,7 +153,7 @@ impl Session {
         };
         self.queue.in_flight() > 0
             && (self.pace == Pace::Serial
-                || (cx.settings.is_cluster && (follows_keys() || follows_script()))
+                || (cx.settings.shape.is_cluster() && (follows_keys() || follows_script()))
                 || follows_large_read())
     }
 
@@ -177,7 +190,7 @@ impl Session {
     }
 
     fn end_transaction_on_node(&mut self, cx: &Context) {
-        if !cx.settings.is_cluster && self.state.transaction.is_some() {
+        if !cx.settings.shape.is_cluster() && self.state.transaction.is_some() {
             for link in &mut self.links {
                 // An arity error makes EXEC abort. The user may lack the permission for DISCARD.
                 link.send_setup(Setup::Ignore, &frame::command(["GET"]));
@@ -213,12 +226,16 @@ impl Session {
                 false => traits.publishes || traits.names_clients,
             });
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
-        ((self.links[at].is_ready() || self.may_follow_setup(number, at))
+        let is_ready = (self.links[at].is_ready() || self.may_follow_setup(number, at))
             && not_before.is_none_or(|time| self.is_due(cx, time))
-            && !self.yields_to_subscribers(cx, at)
-            && (traits.kind != Kind::Wait || self.inherit_writes(cx, at))
-            && (!commits || self.watches_on(cx, at))
-            && (!traits.is_write || self.lease_for_write(cx, at)))
+            && !self.yields_to_subscribers(cx, at);
+        let needs_lease = traits.is_write && self.links[at].lease.is_none() && !self.needs_login();
+        let (link, state) = (&mut self.links[at], &mut self.state);
+        let mut may_ask = || self.alarm.is_due(cx, self.backoff.until);
+        (is_ready
+            && (traits.kind != Kind::Wait || state.writes.move_to(cx, link, &mut may_ask))
+            && (!commits || state.watch.as_mut().is_none_or(|it| it.move_to(link, &mut may_ask)))
+            && (!needs_lease || link.lease_for_write(cx, state, &self.broken, may_ask)))
         .then_some(at)
     }
 
@@ -235,22 +252,27 @@ impl Session {
             link.name_database(cx, Setup::Restore, database, self.state.database);
         }
         link.database_number
-            .take_if(|_| traits.kind == Kind::Reset && cx.settings.spread.is_some());
+            .take_if(|_| traits.kind == Kind::Reset && cx.settings.shape.has_shards());
         let changed = if self.queue[number].needs_help && !link.knows_databases {
             let scripts = lock(&cx.common.scripts);
             let guarded = guard::rewrite(database, self.queue.bytes(number), |hash| {
-                scripts.source(hash).or_else(|| self.queued_source(hash))
+                scripts.source(hash).or_else(|| self.state.transaction.as_ref()?.source(hash))
             });
             if guarded.is_none() {
                 return self.queue.settle(number, &frame::error_reply(UNCONFINED));
             }
             guarded
         } else if traits.kind == Kind::Watch {
-            self.ask_for_marks(number, at)
+            Watch::ask_for_marks(link, self.queue.bytes(number))
         } else if traits.may_block {
-            self.prepare_blocking(cx, number, at)
+            let (request, bytes) = (&self.queue[number], self.queue.bytes(number));
+            match self.blocking.prepare(cx.now, link, request, bytes, self.state.caching.is_some())
+            {
+                Ok(changed) => changed,
+                Err(reason) => return self.disconnect(reason),
+            }
         } else {
-            self.for_source(cx, number)
+            source::translate(cx, traits.kind, self.queue.bytes(number))
         };
         let (request, link) = (&self.queue[number], &mut self.links[at]);
         if request.redirect.as_ref().is_some_and(|redirect| redirect.is_ask) {
@@ -278,9 +300,6 @@ impl Session {
     }
 
     fn time_out(&mut self, cx: &Context, number: usize) {
-        if self.may_skip(cx, number) {
-            return self.queue.settle(number, cluster::SKIPPED);
-        }
         cx.stats.timeouts.increment();
         let request = &mut self.queue[number];
         let mut text = format!(
@@ -292,7 +311,7 @@ impl Session {
         }
         // What follows in a pipeline would run in the wrong database, or outside its transaction.
         let kind = request.traits.kind;
-        let is_fatal = match cx.settings.is_cluster {
+        let is_fatal = match cx.settings.shape.is_cluster() {
             true => kind.changes_state() && kind != Kind::Exec,
             false => kind.changes_state() || self.state.transaction.is_some(),
         };
@@ -359,7 +378,7 @@ impl Session {
             is_ahead || self.state.transaction.is_some() || self.state.caching.is_some();
         while is_spoiled
             && !replayed.is_empty()
-            && !cx.settings.is_cluster
+            && !cx.settings.shape.is_cluster()
             && !self.links.is_empty()
         {
             self.drop_link(cx, 0);

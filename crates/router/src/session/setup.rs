@@ -6,6 +6,7 @@
 //! On a channel the handshake has confirmed the ID already. A new client's setup then goes out at once, with its login or first reads
 //! after it. They have no effect, and their replies count only if the setup succeeds, so a new client costs no extra exchange.
 
+use super::identity::NO_RECEIVER;
 use super::lease::Step;
 use super::link::{Expected, Health, Link, SETUP_MS};
 use super::{Context, Session, source};
@@ -105,8 +106,11 @@ impl Link {
             }
             (Setup::Probe | Setup::Login | Setup::Verify, false) if gate.is_unidentified => {
                 gate.is_unidentified = false;
-                let words =
-                    if cx.settings.is_cluster { ["CLUSTER", "MYID"] } else { ["INFO", "server"] };
+                let words = if cx.settings.shape.is_cluster() {
+                    ["CLUSTER", "MYID"]
+                } else {
+                    ["INFO", "server"]
+                };
                 gate.waiting.insert(0, (Setup::Identify, frame::command(words)));
             }
             _ => {}
@@ -139,8 +143,8 @@ impl Link {
         number: u16,
     ) {
         let name = match database {
-            Database::Spread if cx.settings.spread.is_some() => format!("SPREAD:{number}"),
-            _ if cx.settings.spread.is_some() => format!("WHOLE:{number}"),
+            Database::Spread if cx.settings.shape.has_shards() => format!("SPREAD:{number}"),
+            _ if cx.settings.shape.has_shards() => format!("WHOLE:{number}"),
             Database::Spread => "SPREAD".into(),
             Database::Pinned(number) => number.to_string(),
         };
@@ -197,11 +201,11 @@ impl Session {
             Setup::Announce,
             &frame::command(["HELLO", "2", "ROUTER"].into_iter().chain(expected)),
         );
-        if cx.settings.is_cluster {
+        if cx.settings.shape.is_cluster() {
             link.name_database(cx, Setup::Database, link.database, self.state.database);
         }
-        self.claim_id(at);
-        self.ask_for_offer(cx, at);
+        self.identity.claim(link);
+        link.ask_for_offer(cx, &self.broken);
         let (link, state) = (&mut self.links[at], &self.state);
         link.send_setup(Setup::Probe, &frame::command(["HELLO", "2"]));
         if link.is_check && self.nodes_need_login == Some(false) {
@@ -219,8 +223,8 @@ impl Session {
         if state.login.is_some() || state.protocol == Protocol::Resp3 {
             link.verify(state.protocol);
         }
-        self.load_scripts(cx, at);
-        if cx.settings.is_cluster {
+        self.scripts.restore(cx, link);
+        if cx.settings.shape.is_cluster() {
             return self.events.restore(&mut self.links[at]);
         }
         let subscriptions = self.state.subscriptions.on(None);
@@ -231,7 +235,7 @@ impl Session {
                     .for_each(|(topic, name)| session.resubscribe(at, *topic, name));
             });
         }
-        self.invalidate_redirected(at);
+        self.identity.invalidate_redirected(self.state.cache(), &mut self.links[at]);
         let link = &mut self.links[at];
         if let Some(command) = &self.state.caching {
             link.send_setup(Setup::Restore, command);
@@ -253,7 +257,7 @@ impl Session {
 
     /// Opens the links that a client needs even while it sends nothing.
     pub(super) fn restore(&mut self, cx: &Context) {
-        let has_old_link = || !cx.settings.is_cluster && !self.links.is_empty();
+        let has_old_link = || !cx.settings.shape.is_cluster() && !self.links.is_empty();
         if !self.needs_restore || self.is_closed || has_old_link() {
             return;
         }
@@ -264,14 +268,15 @@ impl Session {
         self.check_broken_link(cx);
         let mut is_complete = true;
         let tracks_all = self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast);
-        if tracks_all || self.must_be_listed() || !self.events.is_empty() {
+        if tracks_all || self.identity.must_be_listed(self.state.cache()) || !self.events.is_empty()
+        {
             for node in cx.topology.live_masters() {
                 is_complete &= self.link_to(cx, node).is_some();
             }
         }
         for (topic, name) in self.state.subscriptions.on(None) {
             match self.link_for(cx, (topic == Topic::Shard).then(|| stdx::key_hash_slot(&name))) {
-                Some(at) if cx.settings.is_cluster => self.resubscribe(at, topic, &name),
+                Some(at) if cx.settings.shape.is_cluster() => self.resubscribe(at, topic, &name),
                 Some(_) => {}
                 None => is_complete = false,
             }
@@ -301,22 +306,29 @@ impl Session {
             }
             (Setup::Ignore | Setup::Script | Setup::LoggedScript, _) => {}
             (Setup::ScriptSource, _) => super::scripts::on_source(cx, reply),
-            (Setup::Restore, Some(error)) if self.lacks_receiver(cx, error) => is_usable = false,
+            (Setup::Restore, Some(error)) if error.starts_with(NO_RECEIVER) => {
+                is_usable = false;
+                if let Err(why) = self.identity.await_receiver(cx.now) {
+                    self.halt(cx, why);
+                }
+            }
             (Setup::Database, Some(error)) if error.starts_with("LAYOUT") => {
                 self.fail(error.to_owned())
             }
             (Setup::Database, Some(error))
-                if cx.settings.spread.is_some() && is_transient(error) =>
+                if cx.settings.shape.has_shards() && is_transient(error) =>
             {
                 is_usable = false
             }
-            (Setup::Database, Some(_)) if cx.settings.spread.is_some() => self.fail(
+            (Setup::Database, Some(_)) if cx.settings.shape.has_shards() => self.fail(
                 "ERR The router has --spread, which needs the nodes of `redoubt node --shards`"
                     .into(),
             ),
             (Setup::Database, _) => self.links[at].knows_databases = error.is_none(),
             (Setup::Identify | Setup::Restore, Some(error))
-                if error.starts_with("BUSY ") && cx.settings.is_cluster && self.queue.kills() =>
+                if error.starts_with("BUSY ")
+                    && cx.settings.shape.is_cluster()
+                    && self.queue.kills() =>
             {
                 self.links[at].lacks_state = true
             }
@@ -345,7 +357,9 @@ impl Session {
                     self.links[at].needs_no_login = true;
                 }
             }
-            (Setup::Tracking, None) => self.resume_tracking(),
+            (Setup::Tracking, None) if self.identity.resume_tracking(self.state.cache()) => {
+                self.invalidate_cache()
+            }
             (_, None) => {}
         }
         let link = &mut self.links[at];
@@ -361,11 +375,14 @@ impl Session {
             (link.health, link.has_served) = (Health::Serving, true);
             self.is_closed |= is_check;
             // Only now is it certain that the node will queue these, and not run them.
-            let transaction = self.state.transaction.iter().filter(|_| !cx.settings.is_cluster);
+            let transaction =
+                self.state.transaction.iter().filter(|_| !cx.settings.shape.is_cluster());
             for (_, args) in transaction.flat_map(|transaction| &transaction.queued) {
                 link.send_setup(Setup::Restore, &frame::command(args.as_args().iter()));
             }
-            self.resume_tracking();
+            if self.identity.resume_tracking(self.state.cache()) {
+                self.invalidate_cache();
+            }
         }
     }
 }

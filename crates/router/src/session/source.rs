@@ -5,7 +5,7 @@
 //!
 //! SCRIPT EXISTS denies a script that the router has not seen. The client then loads it, and so the group can get it.
 
-use super::{Context, Session};
+use super::{Context, Link};
 use crate::command::Kind;
 use crate::{frame, lock};
 use sha1::{Digest, Sha1};
@@ -60,50 +60,47 @@ pub fn needs_login(cx: &Context) -> bool {
     cx.topology.guard.as_ref().is_some_and(|guard| guard.needs_login)
 }
 
-impl Session {
-    /// The error that a server with the group's password would give, and the source may not.
-    pub(super) fn refusal_of_guard(
-        &self,
-        cx: &Context,
-        number: usize,
-        at: usize,
-    ) -> Option<Vec<u8>> {
-        let guard = cx.topology.guard.as_deref().filter(|guard| guard.needs_login)?;
-        let (request, is_stranger) = (&self.queue[number], self.state.login.is_none());
-        let error = match request.traits.kind {
-            Kind::Auth | Kind::Hello => {
-                let words = words(self.queue.bytes(number));
-                let is_unchecked =
-                    |at: &usize| words[*at] == DEFAULT && !is_own(guard, &words[*at..]);
-                match logins(&words) {
-                    all if self.links[at].needs_no_login && all.iter().any(is_unchecked) => WRONG,
-                    all if all.is_empty() && is_stranger => "NOAUTH Authentication required.",
-                    _ => return None,
-                }
+/// The error that a server with the group's password would give, and the source may not.
+pub fn refusal(
+    cx: &Context,
+    link: &Link,
+    kind: Kind,
+    command: &[u8],
+    is_stranger: bool,
+) -> Option<Vec<u8>> {
+    let guard = cx.topology.guard.as_deref().filter(|guard| guard.needs_login)?;
+    let error = match kind {
+        Kind::Auth | Kind::Hello => {
+            let words = words(command);
+            let is_unchecked = |at: &usize| words[*at] == DEFAULT && !is_own(guard, &words[*at..]);
+            match logins(&words) {
+                all if link.needs_no_login && all.iter().any(is_unchecked) => WRONG,
+                all if all.is_empty() && is_stranger => "NOAUTH Authentication required.",
+                _ => return None,
             }
-            Kind::Reset | Kind::Local => return None,
-            _ => is_stranger.then_some("NOAUTH Authentication required.")?,
-        };
-        Some(frame::error_reply(error))
-    }
-
-    /// The request as the source gets it; `None` if it needs no change.
-    pub(super) fn for_source(&self, cx: &Context, number: usize) -> Option<Vec<u8>> {
-        let command = cx.topology.guard.as_ref().map(|_| self.queue.bytes(number))?;
-        match self.queue[number].traits.kind {
-            Kind::Auth | Kind::Hello => translate_login(cx, command),
-            Kind::Global if cx.topology.guard.as_ref()?.hides_scripts => {
-                let (mut words, scripts) = (words(command), lock(&cx.common.scripts));
-                let [first, second, hashes @ ..] = &mut words[..] else { return None };
-                let asks =
-                    first.eq_ignore_ascii_case(b"script") && second.eq_ignore_ascii_case(b"exists");
-                hashes
-                    .iter_mut()
-                    .filter(|hash| scripts.source(hash).is_none())
-                    .for_each(|hash| *hash = NO_SCRIPT);
-                asks.then(|| frame::command(words))
-            }
-            _ => None,
         }
+        Kind::Reset | Kind::Local => return None,
+        _ => is_stranger.then_some("NOAUTH Authentication required.")?,
+    };
+    Some(frame::error_reply(error))
+}
+
+/// The request as the source gets it; `None` if it needs no change.
+pub fn translate(cx: &Context, kind: Kind, command: &[u8]) -> Option<Vec<u8>> {
+    let guard = cx.topology.guard.as_ref()?;
+    match kind {
+        Kind::Auth | Kind::Hello => translate_login(cx, command),
+        Kind::Global if guard.hides_scripts => {
+            let (mut words, scripts) = (words(command), lock(&cx.common.scripts));
+            let [first, second, hashes @ ..] = &mut words[..] else { return None };
+            let asks =
+                first.eq_ignore_ascii_case(b"script") && second.eq_ignore_ascii_case(b"exists");
+            hashes
+                .iter_mut()
+                .filter(|hash| scripts.source(hash).is_none())
+                .for_each(|hash| *hash = NO_SCRIPT);
+            asks.then(|| frame::command(words))
+        }
+        _ => None,
     }
 }

@@ -141,6 +141,13 @@ impl State {
             + self.settings().chain(&self.login).map(Vec::len).sum::<usize>()
     }
 
+    /// The name under which the client has logged in.
+    pub fn user(&self) -> &[u8] {
+        let login = self.login.as_deref().unwrap_or_default();
+        let mut words = frame::elements(login).filter_map(frame::string);
+        words.nth(1).filter(|_| words.next().is_some()).unwrap_or(b"default")
+    }
+
     /// In RESP2 a subscriber gets its messages as arrays, and may send few commands.
     pub fn is_resp2_subscriber(&self) -> bool {
         self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()

@@ -33,7 +33,7 @@ fn hears_events(subscriptions: &[(Topic, Vec<u8>)]) -> bool {
 impl Link {
     /// Whether subscribers resume on this node, so that publishers need not wait for them.
     pub(super) fn resumes_subscribers(&self, cx: &Context) -> bool {
-        !cx.settings.is_cluster && self.offer.as_ref().is_some_and(|offer| offer.is_sync)
+        !cx.settings.shape.is_cluster() && self.offer.as_ref().is_some_and(|offer| offer.is_sync)
     }
 }
 

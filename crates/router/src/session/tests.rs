@@ -52,7 +52,7 @@ impl World {
         let owner = self.masters[World::list_of(words) % self.masters.len()];
         if owner == port {
             (self.has_faults && self.rng.chance(1)).then(|| "LOADING not yet".into())
-        } else if self.cx.settings.is_cluster {
+        } else if self.cx.settings.shape.is_cluster() {
             Some(format!("MOVED {} 127.0.0.1:{owner}", stdx::key_hash_slot(words[1].as_bytes())))
         } else {
             // Like Redis, a former master still answers reads.

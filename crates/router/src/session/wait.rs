@@ -4,10 +4,10 @@
 //! *lineage* in which they were acknowledged. A master of the same lineage *inherits* them: it counts its whole log as written by this
 //! connection. In any other case the writes may be lost, and the router reports no copies.
 
-use super::lease::Step;
+use super::Context;
+use super::lease::{Failure, Step};
 use super::link::Link;
 use super::setup::Setup;
-use super::{Context, Session};
 use crate::frame;
 
 /// What is known of the client's writes on links that have ended.
@@ -61,13 +61,11 @@ impl EarlierWrites {
         }
         self.doubt == Doubt::Reported
     }
-}
 
-impl Session {
     /// The slots whose masters a WAIT has to ask.
-    pub(super) fn written_slots(&self, cx: &Context) -> Vec<u16> {
-        let mut slots: Vec<u16> = self.links.iter().filter_map(|link| link.written_slot).collect();
-        for &Committed { slot, .. } in &self.state.writes.committed {
+    pub fn slots(&self, cx: &Context, links: &[Link]) -> Vec<u16> {
+        let mut slots: Vec<u16> = links.iter().filter_map(|link| link.written_slot).collect();
+        for &Committed { slot, .. } in &self.committed {
             let owner = cx.topology.owner(slot);
             if owner.is_none() || slots.iter().all(|other| cx.topology.owner(*other) != owner) {
                 slots.push(slot);
@@ -76,26 +74,26 @@ impl Session {
         slots
     }
 
-    /// Whether a WAIT may be sent on a link that is ready. If its node has to inherit writes first, this sees to that.
-    pub(super) fn inherit_writes(&mut self, cx: &Context, at: usize) -> bool {
-        let is_here = |it: &&Committed| cx.topology.owner(it.slot) == Some(self.links[at].node);
-        let Some(Committed { slot, lineage, .. }) =
-            self.state.writes.committed.iter().find(is_here)
-        else {
+    /// Whether a WAIT may be sent on a link that is ready. If its node has to inherit writes first, this asks it once `may_ask` allows.
+    pub fn move_to(&self, cx: &Context, link: &mut Link, may_ask: impl FnOnce() -> bool) -> bool {
+        let is_here = |it: &&Committed| cx.topology.owner(it.slot) == Some(link.node);
+        let Some(Committed { slot, lineage, .. }) = self.committed.iter().find(is_here) else {
             return true;
         };
         let (step, ask) =
             (Step::Inherit(*slot), frame::command([&b"ROUTER"[..], b"INHERIT", lineage]));
-        if self.is_due(cx, self.backoff.until) {
-            self.links[at].send_setup(Setup::Replay(step), &ask);
+        if may_ask() {
+            link.send_setup(Setup::Replay(step), &ask);
         }
         false
     }
 
-    pub(super) fn on_inherit(&mut self, at: usize, slot: u16, reply: &[u8]) {
-        let (link, writes) = (&mut self.links[at], &mut self.state.writes);
-        let Some(index) = writes.committed.iter().position(|it| it.slot == slot) else { return };
-        let Committed { shard, .. } = writes.committed.remove(index);
+    pub fn on_inherit(&mut self, link: &mut Link, slot: u16, reply: &[u8]) -> Result<(), Failure> {
+        Failure::check_temporary(reply)?;
+        let Some(index) = self.committed.iter().position(|it| it.slot == slot) else {
+            return Ok(());
+        };
+        let Committed { shard, .. } = self.committed.remove(index);
         // Release 0.2.0 lacks the command. There, only a later write in the same log stands for the earlier ones.
         let is_covered = reply.starts_with(b"-ERR")
             && link.written_slot.is_some()
@@ -103,7 +101,32 @@ impl Session {
         if frame::integer(reply) == Some(1) || is_covered {
             link.written_slot.get_or_insert(slot);
         } else {
-            writes.doubt = Doubt::Unreported;
+            self.doubt = Doubt::Unreported;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::context;
+    use crate::session::testing::{link, sent};
+
+    #[test]
+    fn wait_counts_earlier_writes_only_if_the_successor_inherits_them() {
+        let cx = context(&[2]);
+        for (reply, is_lost) in [(b":1\r\n", false), (b":0\r\n", true)] {
+            let (mut writes, mut new) = (EarlierWrites::default(), link(&cx, 2));
+            let mut old = link(&cx, 1);
+            old.written_slot = Some(0);
+            writes.add(&old);
+            assert_eq!(writes.slots(&cx, &[]), [0]);
+            assert!(!writes.move_to(&cx, &mut new, || true));
+            assert_eq!(sent(&mut new), ["ROUTER INHERIT "]);
+            assert_eq!(writes.on_inherit(&mut new, 0, reply), Ok(()));
+            assert!(writes.move_to(&cx, &mut new, || true));
+            assert_eq!(writes.report_doubt(), is_lost);
         }
     }
 }

@@ -65,8 +65,8 @@ impl Session {
             Kind::Caching | Kind::Multi | Kind::Unwatch => self.answer(call, frame::OK),
             Kind::Exec => return Err("ERR EXEC without MULTI".into()),
             Kind::Discard => return Err("ERR DISCARD without MULTI".into()),
-            Kind::Wait if !self.written_slots(cx).is_empty() => {
-                let slots = self.written_slots(cx).into_iter();
+            Kind::Wait if !self.state.writes.slots(cx, &self.links).is_empty() => {
+                let slots = self.state.writes.slots(cx, &self.links).into_iter();
                 let parts = slots.map(|slot| Part::new(Some(slot), args.iter())).collect();
                 self.enqueue(traits, Plan { parts, merge: Merge::Min }, None);
             }

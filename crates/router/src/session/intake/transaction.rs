@@ -93,7 +93,7 @@ impl Session {
             command.kind != Kind::Script
                 || self.prepare_scripts(cx, command, args).map(|it| changes_scripts |= it).is_some()
         })?;
-        match (cx.settings.is_cluster, changes_scripts) {
+        match (cx.settings.shape.is_cluster(), changes_scripts) {
             (false, false) => self.queue_for_group(decoder, input, exec, count),
             (false, true) => {
                 self.queue_for_group(decoder, input, exec, 0);

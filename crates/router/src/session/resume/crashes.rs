@@ -9,6 +9,7 @@
 use crate::command::{self, Kind};
 use crate::frame;
 use crate::replay::Status;
+use crate::session::state::Transaction;
 use crate::session::{Context, Link, Session};
 use resp::{Args, OwnedArgs};
 use std::borrow::Cow;
@@ -42,81 +43,86 @@ impl Losses {
     pub fn note(&mut self, number: usize, link: &Link) {
         self.0.entry(number).or_default().insert(process(link));
     }
+
+    /// Whether the first request of the queue was lost on enough processes to be a suspect. Forgets those before it.
+    #[inline]
+    fn has_suspect(&mut self, first: usize) -> bool {
+        while let Some(oldest) = self.0.first_entry().filter(|it| *it.key() < first) {
+            oldest.remove();
+        }
+        self.0.get(&first).is_some_and(|lost| lost.len() >= CRASHES_MAX)
+    }
+
+    /// Whether it still is one, given that the process on the `next` link has not crashed.
+    fn confirms(&self, number: usize, next: &Link) -> bool {
+        let lost = &self.0[&number];
+        lost.len() - usize::from(lost.contains(&process(next))) >= CRASHES_MAX
+    }
+
+    /// A suspect was refused. The rest of its pipeline was lost once, and is probably more of the same.
+    fn pass_on(&mut self, number: usize) {
+        let crashed = self.0.remove(&number).unwrap_or_default();
+        self.0.values_mut().for_each(|lost| lost.extend(crashed.iter().cloned()));
+    }
 }
 
 impl Session {
     /// Answers the next requests if they may have crashed two masters. Replays go one at a time, so each is first before it is sent.
     #[inline]
     pub(in crate::session) fn refuse_suspects(&mut self, cx: &Context) {
-        while !self.is_closed
-            && let Some((&number, _)) = self.queue.losses.0.first_key_value()
-        {
-            let first = self.queue.numbers().start;
-            if number < first {
-                self.queue.losses.0.pop_first();
-            } else if number == first && self.is_suspect(cx, number) {
-                let words = frame::elements(self.queue.bytes(number)).filter_map(frame::string);
-                let mut words = words.map(Cow::from).collect();
-                if self.queue[number].traits.may_block && bound_count(&mut words) {
-                    self.blocking.is_bounded = true;
-                    return;
-                }
-                self.refuse_suspect(cx, number);
-            } else {
+        while !self.is_closed && self.queue.losses.has_suspect(self.queue.numbers().start) {
+            let number = self.queue.numbers().start;
+            let request = &self.queue[number];
+            let (traits, is_group) = (request.traits, !cx.settings.shape.is_cluster());
+            let next = match request.redirect.as_ref().map(|redirect| redirect.node) {
+                _ if request.status() != Status::Unsent => return,
+                Some(node) => self.link_to(cx, node),
+                None => self.link_for(cx, request.slot),
+            };
+            let next = next.map(|at| &self.links[at]).filter(|link| link.is_ready());
+            let (bytes, is_exec) = (self.queue.bytes(number), traits.kind == Kind::Exec);
+            let open = self.state.transaction.as_ref().filter(|_| is_group);
+            if !next.is_some_and(|link| self.queue.losses.confirms(number, link))
+                || is_small_request(bytes, is_exec, open)
+            {
                 return;
             }
-        }
-    }
-
-    fn is_suspect(&mut self, cx: &Context, number: usize) -> bool {
-        let request = &self.queue[number];
-        if request.status() != Status::Unsent || self.queue.losses.0[&number].len() < CRASHES_MAX {
-            return false;
-        }
-        let next = match request.redirect.as_ref().map(|redirect| redirect.node) {
-            Some(node) => self.link_to(cx, node),
-            None => self.link_for(cx, request.slot),
-        };
-        let Some(next) = next.map(|at| &self.links[at]).filter(|link| link.is_ready()) else {
-            return false;
-        };
-        let lost = &self.queue.losses.0[&number];
-        lost.len() - usize::from(lost.contains(&process(next))) >= CRASHES_MAX
-            && !self.is_small(cx, number)
-    }
-
-    fn refuse_suspect(&mut self, cx: &Context, number: usize) {
-        // The rest of its pipeline was lost once, and is probably more of the same.
-        let crashed = self.queue.losses.0.remove(&number).unwrap_or_default();
-        self.queue.losses.0.values_mut().for_each(|lost| lost.extend(crashed.iter().cloned()));
-        let is_exec = self.queue[number].traits.kind == Kind::Exec;
-        if is_exec && !cx.settings.is_cluster {
-            // The link has restored the transaction that ends here.
-            self.links.iter_mut().for_each(|link| link.retire(cx));
-        }
-        let code = if is_exec { "EXECABORT Transaction discarded because of:" } else { "ERR" };
-        self.queue.settle(number, &frame::error_reply(format!("{code} {REASON}")));
-        self.warning = Some("refused a request that was in flight when two masters failed".into());
-        self.deliver(cx);
-    }
-
-    fn is_small(&self, cx: &Context, number: usize) -> bool {
-        let bytes = self.queue.bytes(number);
-        match self.state.transaction.as_ref().filter(|_| !cx.settings.is_cluster) {
-            _ if bytes.len() > BYTES_MAX => false,
-            Some(open) if self.queue[number].traits.kind == Kind::Exec => {
-                let queued = || open.queued.iter().map(|(_, args)| args);
-                queued().len() <= ELEMENTS_MAX
-                    && queued().map(OwnedArgs::mem_usage).sum::<usize>() <= BYTES_MAX
-                    && queued().all(|args| is_small(&args.as_args()))
+            let mut words =
+                frame::elements(bytes).filter_map(frame::string).map(Cow::from).collect();
+            if traits.may_block && bound_count(&mut words) {
+                self.blocking.is_bounded = true;
+                return;
             }
-            // It is only queued.
-            Some(_) => true,
-            None => frame::frames(bytes).enumerate().all(|(index, command)| {
-                let words: Vec<_> = frame::elements(command).filter_map(frame::string).collect();
-                index < ELEMENTS_MAX && is_small(&OwnedArgs::from_parts(&words).as_args())
-            }),
+            self.queue.losses.pass_on(number);
+            if is_exec && is_group {
+                // The link has restored the transaction that ends here.
+                self.links.iter_mut().for_each(|link| link.retire(cx));
+            }
+            let code = if is_exec { "EXECABORT Transaction discarded because of:" } else { "ERR" };
+            self.queue.settle(number, &frame::error_reply(format!("{code} {REASON}")));
+            self.warning =
+                Some("refused a request that was in flight when two masters failed".into());
+            self.deliver(cx);
         }
+    }
+}
+
+/// `open` is the transaction that the node has open.
+fn is_small_request(bytes: &[u8], is_exec: bool, open: Option<&Transaction>) -> bool {
+    match open {
+        _ if bytes.len() > BYTES_MAX => false,
+        Some(open) if is_exec => {
+            let queued = || open.queued.iter().map(|(_, args)| args);
+            queued().len() <= ELEMENTS_MAX
+                && queued().map(OwnedArgs::mem_usage).sum::<usize>() <= BYTES_MAX
+                && queued().all(|args| is_small(&args.as_args()))
+        }
+        // It is only queued.
+        Some(_) => true,
+        None => frame::frames(bytes).enumerate().all(|(index, command)| {
+            let words: Vec<_> = frame::elements(command).filter_map(frame::string).collect();
+            index < ELEMENTS_MAX && is_small(&OwnedArgs::from_parts(&words).as_args())
+        }),
     }
 }
 
