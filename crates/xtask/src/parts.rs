@@ -259,11 +259,11 @@ fn compare(tier: Tier) -> Result<(Counts, bool)> {
     let mut runs: Vec<_> = (1..=seeds).map(|seed| seeded("redis-server", seed, None)).collect();
     runs.push(seeded("redis-server", 1, None).through_router());
     runs.push(seeded("redis-server", 1, None).through_cluster());
-    runs.push(seeded("redis-server", 1, None).across_failovers(4 * seeds, None));
-    let shards = (1..=2).filter(|_| tier.is_long());
-    runs.extend(
-        shards.map(|it| seeded("redis-server", 1, None).across_failovers(4 * seeds, Some(it))),
-    );
+    let rounds = |count, shards| seeded("redis-server", 1, None).across_failovers(count, shards);
+    for shards in [None, Some(2)] {
+        runs.extend([rounds(2 * seeds, shards).calm(), rounds(4 * seeds, shards)]);
+    }
+    runs.extend(tier.is_long().then(|| rounds(4 * seeds, Some(1))));
     if let Some(why) = newer::missing() {
         summary::skip("diff against newer servers", why);
     } else {

@@ -4,7 +4,7 @@
 //! were on the wire (a double stays text, the several nulls stay apart), so that two servers can be compared byte for byte.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -313,6 +313,11 @@ impl Client {
         let sent = self.stream.write_all(&self.outgoing).context("sending failed");
         self.outgoing.clear();
         sent
+    }
+
+    /// Closes the sending side. Replies can still be read.
+    pub fn half_close(&self) -> Result<()> {
+        Ok(self.stream.shutdown(Shutdown::Write)?)
     }
 
     /// The next reply; waits up to the time-out.

@@ -53,7 +53,7 @@ pub struct Options {
     /// Stop after so many differences.
     #[arg(long, default_value_t = 10)]
     mismatches: usize,
-    /// Only templates and scenes whose text contains this word.
+    /// Only templates, scenes and topics whose text contains this word.
     #[arg(long)]
     only: Option<String>,
     /// Test what Redis 8.8 and Valkey 9.1 added (`tests/diff-additions.txt`) instead of the commands of Redis 7.
@@ -71,6 +71,9 @@ pub struct Options {
     /// Run --failovers with this number of shards. With two, every fourth change is a resize.
     #[arg(long, requires = "failovers", value_parser = clap::value_parser!(u8).range(1..=2))]
     shards: Option<u8>,
+    /// Play the rounds of --failovers without any change of master or resize.
+    #[arg(long, requires = "failovers")]
+    calm: bool,
     /// Run --failovers without this feature, which must fail. It needs a development build.
     #[arg(long, requires = "failovers", value_parser = ["watch", "watch-search", "scripts", "events", "client-id", "invalidation"])]
     without: Option<String>,
@@ -90,6 +93,11 @@ impl Options {
     /// The same run with `--failovers`.
     pub fn across_failovers(self, count: u64, shards: Option<u8>) -> Options {
         Options { failovers: Some(count), shards, ..self }
+    }
+
+    /// The same run with `--calm`.
+    pub fn calm(self) -> Options {
+        Options { calm: true, ..self }
     }
 
     /// As [`Options::seeded`] with `--additions`.
@@ -112,6 +120,7 @@ impl Options {
             router_cluster: false,
             failovers: None,
             shards: None,
+            calm: false,
             without: None,
         }
     }

@@ -5,13 +5,19 @@
 use sha1::{Digest, Sha1};
 use stdx::Prng;
 
+use super::SPREAD;
 use super::play::Action::{self, *};
 use super::play::Conversation;
 
 /// Sent once to each side.
-pub const SETUP: [&str; 2] = [
+pub const SETUP: [&str; 7] = [
     "CONFIG SET notify-keyspace-events KA",
     "ACL SETUSER app on >secret ~* &* +@all -@admin -script|flush",
+    "ACL SETUSER runner on >secret ~* +select +evalsha +incr",
+    "ACL SETUSER listener on >secret &*:open +subscribe +ssubscribe +ping",
+    "ACL SETUSER publisher on >secret &*:open +publish +spublish",
+    "ACL SETUSER watcher on >secret ~* +watch +multi +exec +incr",
+    "ACL SETUSER worker on >secret ~* +blpop",
 ];
 
 /// Each topic has so many conversations in a round.
@@ -25,7 +31,7 @@ const NOT_WITH_SHARDS: [&str; 7] =
 
 type Topic = (&'static str, fn(&mut Draft<'_>));
 
-const TOPICS: [Topic; 10] = [
+const TOPICS: [Topic; 19] = [
     ("watches", watches),
     ("watches of changed keys", changed_watch),
     ("scripts", scripts),
@@ -36,6 +42,15 @@ const TOPICS: [Topic; 10] = [
     ("client IDs", ids),
     ("blocking", blocking),
     ("cursors", cursors),
+    ("bursts of subscriptions", bursts),
+    ("own messages", own_messages),
+    ("held subscriptions", held_subscription),
+    ("late readers", late_reader),
+    ("few rights for scripts", restricted_script),
+    ("few rights for messages", restricted_messages),
+    ("few rights for watches", restricted_watch),
+    ("few rights for pops", restricted_pop),
+    ("delivery counts", deliveries),
 ];
 
 pub fn of_round(prng: &mut Prng, round: u64, has_shards: bool) -> Vec<Conversation> {
@@ -87,6 +102,23 @@ impl Draft<'_> {
         self.add(client, Call, choices);
     }
 
+    /// Client 0 sends a pipeline of commands drawn from `choices`, in which `#` is the position, and then `PING done`.
+    fn burst(&mut self, choices: &str) {
+        let choices: Vec<_> = choices.split(" | ").collect();
+        let mut line = String::new();
+        for at in 0..self.prng.between(2, 30) {
+            let choice = choices[self.prng.below(choices.len() as u64) as usize];
+            line += &(choice.replace('#', &at.to_string()) + ", ");
+        }
+        self.add(0, Send, &(line + "PING done"));
+    }
+
+    /// These clients select one of the whole databases that no conversation flushes.
+    fn select(&mut self, clients: &[usize]) {
+        let select = format!("SELECT {}", self.prng.between(EACH + 1, SPREAD - 1));
+        clients.iter().for_each(|client| self.call(*client, &select));
+    }
+
     fn flushes(&self) -> bool {
         self.round.is_multiple_of(FLUSH_EVERY)
     }
@@ -123,13 +155,17 @@ fn changed_watch(it: &mut Draft<'_>) {
     it.call(0, "MULTI; INCR %n; EXEC");
 }
 
+fn hash_of(source: &str) -> String {
+    Sha1::digest(source).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 fn scripts(it: &mut Draft<'_>) {
     if it.flushes() && it.index > 0 {
         return;
     }
     let script = |round: u64, index: u64| {
         let source = format!("return(redis.call('INCRBY',KEYS[1],{round}*10+{index}))");
-        let hash: String = Sha1::digest(&source).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hash_of(&source);
         (source, hash)
     };
     let (source, hash) = script(it.round, it.index);
@@ -239,4 +275,128 @@ fn cursors(it: &mut Draft<'_>) {
     it.call(0, &format!("SADD %s{members}"));
     (0..3).for_each(|client| it.add(client, Page, "%s"));
     it.add(0, LastPages, "%s");
+}
+
+/// There is one pattern and one shard channel, because Redis ends several in the order of a hash table.
+const SUBSCRIPTION_CHANGES: &str = "SUBSCRIBE %a | SUBSCRIBE %b %a | UNSUBSCRIBE %a | UNSUBSCRIBE %a %b | PSUBSCRIBE %a* \
+     | PUNSUBSCRIBE %a* | PUNSUBSCRIBE | SSUBSCRIBE %a | SUNSUBSCRIBE %a | SUNSUBSCRIBE";
+
+fn bursts(it: &mut Draft<'_>) {
+    it.select(&[0, 1]);
+    it.call(0, "HELLO 3 | PING");
+    for n in 0..3 {
+        it.burst(&format!("{SUBSCRIPTION_CHANGES} | PING | PING # | INCR %n | GET %n | SUBSCRIBE"));
+        it.add(0, Drain, "done");
+        it.add(1, Publish, &format!("PUBLISH %a {n}; SPUBLISH %a {n}; PUBLISH %b {n}"));
+    }
+    hear_all(it);
+}
+
+/// A client of RESP3 publishes between its own changes of subscriptions.
+fn own_messages(it: &mut Draft<'_>) {
+    it.select(&[0, 1]);
+    it.call(0, "HELLO 3");
+    it.burst(&format!("{SUBSCRIPTION_CHANGES} | PUBLISH %a # | PUBLISH %b # | SPUBLISH %a #"));
+    it.add(0, Drain, "done");
+    hear_all(it);
+}
+
+fn hear_all(it: &mut Draft<'_>) {
+    it.call(0, "SUBSCRIBE %end");
+    it.add(1, Publish, "PUBLISH %end end");
+    it.add(0, Hear, "end");
+}
+
+fn held_subscription(it: &mut Draft<'_>) {
+    it.call(0, "PING | HELLO 3 | HELLO 3; SUBSCRIBE %b");
+    it.add(0, Send, "BLPOP %q 0, SUBSCRIBE %a, PING done");
+    it.call(1, "INCR %n; PUBLISH %a early; RPUSH %q x");
+    it.add(1, Subscribed, "%a");
+    it.add(1, Publish, "PUBLISH %a end");
+    it.add(0, Drain, "done");
+    it.add(0, Hear, "end");
+}
+
+/// Leaves 6 MiB unread, which is more than the sockets take and less than the output limit, and then subscribes.
+fn late_reader(it: &mut Draft<'_>) {
+    if it.index > 0 {
+        return;
+    }
+    if it.round % 4 == 3 {
+        it.call(0, "HELLO 3; SETRANGE %large 65535 x");
+        it.add(0, Send, &["GET %large"; 96].join(", "));
+    } else {
+        it.call(0, "HELLO 3 | PING");
+        // Each pattern gets a copy, so the messages take little of `replay-pubsub-backlog`.
+        let patterns: String = (0..24).map(|n| format!(" %[a{n}]")).collect();
+        it.add(0, Send, &format!("PSUBSCRIBE{patterns}, PING done"));
+        it.add(0, Drain, "done");
+        for n in 0..4 {
+            it.add(1, Publish, &format!("PUBLISH %a {}", n.to_string().repeat(1 << 16)));
+        }
+    }
+    for channel in ["%b", "%c"] {
+        it.add(0, Send, &format!("SUBSCRIBE {channel} | PING, SUBSCRIBE {channel}"));
+        it.add(1, Subscribed, channel);
+    }
+    it.add(1, Publish, "PUBLISH %b 1; PUBLISH %c end");
+    it.add(0, Send, "PING done");
+    it.add(0, Drain, "done");
+    it.add(0, Hear, "end");
+    it.call(1, "DEL %large");
+}
+
+fn restricted_script(it: &mut Draft<'_>) {
+    if it.flushes() {
+        return;
+    }
+    let source = format!("return(redis.call('INCR',KEYS[1]))--{}", it.prefix);
+    it.call(1, &format!("SCRIPT LOAD {source}"));
+    it.call(0, &format!("AUTH runner secret; SELECT {SPREAD}"));
+    for key in 0..6 {
+        it.call(0, &format!("EVALSHA {} 1 %{key}", hash_of(&source)));
+    }
+    it.call(0, "GET %0 | EVAL return 0");
+}
+
+fn restricted_messages(it: &mut Draft<'_>) {
+    it.call(1, "AUTH publisher secret");
+    it.call(0, "HELLO 3 | PING");
+    it.add(0, Send, "AUTH listener secret, SUBSCRIBE %closed, SUBSCRIBE %open, SSUBSCRIBE %open");
+    it.add(0, Send, "PSUBSCRIBE %*, PING done | UNSUBSCRIBE %open, PING done | PING done");
+    it.add(0, Drain, "done");
+    it.call(2, "PUBLISH %closed secret");
+    it.add(1, Publish, "SPUBLISH %open 1; PUBLISH %closed 2; PUBLISH %open end");
+    it.add(0, Hear, "end");
+}
+
+fn restricted_watch(it: &mut Draft<'_>) {
+    it.call(0, "AUTH watcher secret | HELLO 3 AUTH watcher secret SETNAME %name");
+    it.call(0, "WATCH %a");
+    it.call(1, "INCR %a | INCR %b");
+    it.call(0, "MULTI; INCR %a; EXEC; GET %a");
+}
+
+/// The connection has a database and a name that its present user could not give it.
+fn restricted_pop(it: &mut Draft<'_>) {
+    it.select(&[0, 1]);
+    it.call(0, "CLIENT SETNAME %name; AUTH worker secret");
+    it.add(0, Send, "BLPOP %q 0 | BLPOP %q 999");
+    it.call(1, "RPUSH %q a b");
+    it.add(0, Read, "");
+    it.call(0, "BLPOP %q 0; GET %q");
+}
+
+fn deliveries(it: &mut Draft<'_>) {
+    it.select(&[0, 1]);
+    it.call(1, "XGROUP CREATE %s g $ MKSTREAM; XADD %s 1 f v; XADD %s 2 f v");
+    it.call(0, "XREADGROUP GROUP g c STREAMS %s >");
+    for _ in 0..5 {
+        it.call(
+            0,
+            "XREADGROUP GROUP g c STREAMS %s 0 | XREADGROUP GROUP g c COUNT 1 STREAMS %s 0 | XCLAIM %s g d 0 2 \
+             | MULTI; XREADGROUP GROUP g c STREAMS %s 1; EXEC | XAUTOCLAIM %s g c 0 2 | XCLAIM %s g c 0 2 JUSTID",
+        );
+        it.add(1, Pending, "XPENDING %s g - + 9");
+    }
 }
