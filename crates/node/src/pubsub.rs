@@ -91,14 +91,19 @@ pub(crate) struct Event<'a> {
 }
 
 impl Event<'_> {
-    /// As a connection hears it, once for each subscription that matches.
-    pub(crate) fn encode_for(&self, session: &crate::Session, reply: &mut Reply) {
+    /// As a connection hears it, once for each subscription that matches and `counts`.
+    pub(crate) fn encode_for(
+        &self,
+        session: &crate::Session,
+        counts: impl Fn(Topic, &[u8]) -> bool,
+        reply: &mut Reply,
+    ) {
         let topic = if self.shard { Topic::Shard } else { Topic::Channel };
-        if session.topics(topic).contains(self.channel) {
+        if session.topics(topic).contains(self.channel) && counts(topic, self.channel) {
             self.encode(None, reply);
         }
         for pattern in session.patterns.iter().filter(|_| !self.shard) {
-            if stdx::glob_match(pattern, self.channel, false) {
+            if stdx::glob_match(pattern, self.channel, false) && counts(Topic::Pattern, pattern) {
                 self.encode(Some(pattern), reply);
             }
         }

@@ -12,7 +12,7 @@ pub(crate) use ::replay::{
     Arrivals, MULTI, Numbering, Slip, TABLE_CAPA, is_record, plain_write, wrap,
 };
 pub(crate) use command::run as run_command;
-pub(crate) use feed::{Feed, forget as forget_feed};
+pub(crate) use feed::{Feed, check_permission as check_subscription, forget as forget_feed};
 pub(crate) use watch::mark as mark_watched;
 
 use crate::command::pubsub::HELLO_CHANNEL;

@@ -147,6 +147,8 @@ pub struct Session {
     pub(crate) half_sorted: Option<Box<crate::exec::HalfSorted>>,
     /// Present while a router numbers its commands.
     pub(crate) numbering: Option<Box<crate::replay::Numbering>>,
+    /// Bytes of its output that wait in a router, as of the last `ROUTER UNREAD`. They count against its output limit.
+    pub unread_in_router: u64,
     /// The running WATCH or CLIENT KILL came after `ROUTER MARK`.
     pub(crate) wants_marks: bool,
     /// It is a replica that has asked for the table of routers' sessions.
@@ -239,6 +241,7 @@ impl Session {
             was_monitored: false,
             half_sorted: None,
             numbering: None,
+            unread_in_router: 0,
             wants_marks: false,
             lacks_table: false,
             early_password: Some(Box::default()),

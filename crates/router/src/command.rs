@@ -75,15 +75,6 @@ impl Kind {
         use Kind::*;
         !matches!(self, Multi | Exec | Discard | Watch | Reset | Local)
     }
-
-    /// The first word of the confirmations that answer it.
-    pub fn confirmation(self) -> Option<&'static str> {
-        match self {
-            Kind::Subscribe(topic) => Some(topic.verb(true)),
-            Kind::Unsubscribe(topic) => Some(topic.verb(false)),
-            _ => None,
-        }
-    }
 }
 
 pub struct Command {
@@ -93,11 +84,6 @@ pub struct Command {
 }
 
 impl Command {
-    /// Whether it changes subscriptions, or is a PING.
-    pub fn is_for_subscribers(&self) -> bool {
-        matches!(self.kind, Kind::Subscribe(_) | Kind::Unsubscribe(_)) || self.spec.name == "ping"
-    }
-
     /// Whether running it twice may differ from running it once.
     pub fn is_write(&self) -> bool {
         self.spec.flags.contains(Flags::WRITE)

@@ -47,7 +47,7 @@ pub(crate) fn run(
                 Database::Pinned(number)
             });
         }
-        4 if args.is(1, "events") => events(node, worker, session, &args.tail(2))?,
+        4 if args.is(1, "events") => events(node, session, &args.tail(2))?,
         3 if args.is(1, "layout") => return layout(node, worker, session, args, reply),
         _ => return Err(CommandError::SYNTAX),
     }
@@ -84,12 +84,12 @@ fn permit(node: &Node, worker: &Worker, session: &Session, args: &Args<'_>) -> R
 
 /// `EVENTS (P)SUBSCRIBE|(P)UNSUBSCRIBE name` is about this node's keyspace events, under the router's numbers and plain names.
 /// The connection does not become a subscriber.
-fn events(node: &Node, worker: &Worker, session: &mut Session, args: &Args<'_>) -> Result<()> {
+fn events(node: &Node, session: &mut Session, args: &Args<'_>) -> Result<()> {
     let is_pattern = args.is(0, "psubscribe") || args.is(0, "punsubscribe");
     let topic = if is_pattern { Topic::Pattern } else { Topic::Channel };
     let (name, bytes) = (args.at(1), args.at(1).len() + NAME_BYTES);
     if args.is(0, "subscribe") || args.is(0, "psubscribe") {
-        permit(node, worker, session, args)?;
+        crate::replay::check_subscription(node, session, args)?;
         if session.events.insert((topic, name.to_vec())) {
             node.router_events.subscribe(topic, name, &session.info);
             session.topic_bytes += bytes;

@@ -4,7 +4,7 @@
 //! MULTI, subscriber mode and whatever applies to the next command, because they belong to the router and not to its client.
 
 use super::watch::Watched;
-use super::{any_stripe, feed, write_place};
+use super::{Feed, any_stripe, feed, write_place};
 use crate::client::Claim;
 use crate::connection::HoldReason;
 use crate::exec::LOADING;
@@ -98,10 +98,20 @@ impl<'a> Call<'a> {
             4.. if args.is(1, "watch") => self.watch(&args.tail(2)),
             2 if args.is(1, "invalidate") => self.invalidate(),
             2 if args.is(1, "subscriber") => self.subscriber(),
-            2 if args.is(1, "listen") => self.listen(Start::Now),
-            3 if args.is(1, "listen") => self.listen(Start::Since(MonoMs(number(2)?))),
-            4 if args.is(1, "listen") => {
-                self.listen(Start::After(Place { ring: number(2)?, position: number(3)? }))
+            2 if args.is(1, "listen") => self.listen(Start::Now, &Feed::default()),
+            3 if args.is(1, "listen") => {
+                self.listen(Start::Since(MonoMs(number(2)?)), &Feed::default())
+            }
+            4.. if args.is(1, "listen") => {
+                let (place, recent) =
+                    (Place { ring: number(2)?, position: number(3)? }, Feed::parse(&args.tail(4))?);
+                let earliest = recent.earliest().filter(|_| place.ring == 0);
+                self.listen(earliest.map_or(Start::After(place), Start::Since), &recent)
+            }
+            3 if args.is(1, "unread") => {
+                self.session.unread_in_router = number(2)?;
+                self.reply.ok();
+                Ok(Next::Continue)
             }
             4.. if args.is(1, "feed") => feed::change(
                 self.node,
@@ -141,21 +151,22 @@ impl<'a> Call<'a> {
 
     /// `HELLO [connection]` answers the mode, the shard, this connection's name, whether the named one was closed on purpose, the
     /// lineage, and whether the group has flushed its scripts. That last element also shows that the node has MARK, WATCH, ID and INVALIDATE.
-    /// A shard adds its monotonic clock, which shows that it has FEED, and whether the named connection was killed.
+    /// A group or shard adds its monotonic clock, which shows that LISTEN takes times, and whether the named connection was killed.
     fn hello(self, earlier: Option<&[u8]>) -> Result {
         let node = self.node;
         let run = run_name(node);
         let earlier = earlier.and_then(|name| stdx::parse_u64(name.strip_prefix(run.as_bytes())?));
         let shard = node.cluster.is_on().then(|| node.drive_cluster(|bus, _| bus.my_shard()));
         let dismissal = earlier.and_then(|id| node.replay.dismissal(node, id));
-        self.reply.array(6 + 2 * usize::from(node.managed.is_on()));
+        let has_clock = node.managed.is_on() || !node.cluster.is_on();
+        self.reply.array(6 + 2 * usize::from(has_clock));
         self.reply.text(if node.in_sync().is_on() { "sync" } else { "async" });
         self.reply.text(shard.as_ref().map_or("", |shard| shard.as_str()));
         self.reply.text(&format!("{run}{}", self.session.id()));
         self.reply.integer(dismissal.is_some().into());
         self.reply.text(&node.ha.appointment().map(lineage).unwrap_or_default());
         self.reply.integer(node.scripts.was_flushed_in_group().into());
-        if node.managed.is_on() {
+        if has_clock {
             self.reply.integer(self.worker.now.mono().0 as i64);
             self.reply.integer((dismissal == Some(replay::Dismissal::Killed)).into());
         }
@@ -332,7 +343,9 @@ impl<'a> Call<'a> {
     }
 
     /// `LISTEN [ring position | time]` sends the messages since then and all later ones. It answers the ring and its position.
-    fn listen(self, start: Start) -> Result {
+    /// In a group, triples of a time, a command and a name may follow the position. They say when these `recent` subscriptions began,
+    /// and with ring 0 the earliest of them is the start.
+    fn listen(self, start: Start, recent: &Feed) -> Result {
         let marks = &self.session.info.router;
         if !self.keeps_messages() || !marks.is_subscriber() {
             marks.set_subscriber(false);
@@ -345,7 +358,11 @@ impl<'a> Call<'a> {
                 let (event, mut frames) = (Event::from(message), Reply::new(call.session.protocol));
                 match node.managed.is_on() {
                     true => call.session.feed.encode(&event, time, &mut frames),
-                    false => event.encode_for(call.session, &mut frames),
+                    false => {
+                        let had_begun =
+                            |topic, name: &[u8]| recent.since(topic, name) <= Some(time);
+                        event.encode_for(call.session, had_begun, &mut frames)
+                    }
                 }
                 frames.into_bytes()
             };

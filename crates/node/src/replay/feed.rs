@@ -19,6 +19,27 @@ const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
 pub(crate) struct Feed([BTreeMap<Vec<u8>, MonoMs>; 3]);
 
 impl Feed {
+    /// Reads triples of a time, a command that subscribes, and a name.
+    pub fn parse(args: &Args<'_>) -> Result<Feed, CommandError> {
+        let mut feed = Feed::default();
+        for at in (0..args.len()).step_by(3) {
+            let name = args.get(at + 2).ok_or(CommandError::SYNTAX)?;
+            let topic =
+                WORDS.iter().position(|it| args.is(at + 1, it.0)).ok_or(CommandError::SYNTAX)?;
+            let since = stdx::parse_u64(args.at(at)).ok_or(CommandError::NOT_INTEGER)?;
+            feed.0[topic].insert(name.to_vec(), MonoMs(since));
+        }
+        Ok(feed)
+    }
+
+    pub fn since(&self, topic: Topic, name: &[u8]) -> Option<MonoMs> {
+        self.0[topic as usize].get(name).copied()
+    }
+
+    pub fn earliest(&self) -> Option<MonoMs> {
+        self.0.iter().flat_map(BTreeMap::values).min().copied()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(BTreeMap::is_empty)
     }
@@ -45,7 +66,11 @@ impl Feed {
 }
 
 /// Logs nothing, because the client's own command gets the entry in ACL LOG.
-fn check_permission(node: &Node, session: &Session, args: &Args<'_>) -> Result<(), CommandError> {
+pub(crate) fn check_permission(
+    node: &Node,
+    session: &Session,
+    args: &Args<'_>,
+) -> Result<(), CommandError> {
     match node.find_command(args).is_some_and(|it| node.check_session(session, it, args).is_ok()) {
         true => Ok(()),
         false => Err(CommandError::new("NOPERM No permissions to access a channel")),
@@ -93,7 +118,8 @@ pub(super) fn change(
     if !node.in_sync().is_serving() {
         return Err(crate::exec::NOT_APPOINTED);
     }
-    if added.is_some() {
+    // A denied UNSUBSCRIBE leaves the client subscribed.
+    if added.or(removed).is_some() {
         check_permission(node, session, args)?;
     }
     for (topic, name) in removed.into_iter().cycle().zip(args.tail(1).iter()) {

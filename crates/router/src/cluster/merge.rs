@@ -32,7 +32,6 @@ pub enum Merge {
     /// MGET, with the position of each part's values.
     Values(Vec<Vec<usize>>),
     Union,
-    Concat,
     Keys,
     /// The sizes of nodes, then the names in the slots of numbered databases.
     Size,
@@ -204,7 +203,6 @@ impl Merge {
             }
             Merge::Union => out = frame::command(strings().collect::<BTreeSet<_>>()),
             Merge::Admin(merger) => out = merger.merge(&replies)?,
-            Merge::Concat => out = replies.concat(),
             Merge::Keys => out = frame::command(keys().collect::<BTreeSet<_>>()),
             Merge::IfShared(_, name) => {
                 out = frame::error_reply(super::unsupported(&format!(

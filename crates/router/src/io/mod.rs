@@ -68,6 +68,11 @@ pub fn start(instance: Instance, options: Options) -> Result<Handle<Router>, Str
             };
             layout::start(options.pin_database_0, Arc::clone(&discovery), publish)?;
         }
+        if options.spread.is_some() && !options.close_on_gap && !options.is_embedded {
+            log::warning(
+                "Without --close-on-gap, a subscriber that has missed messages stays connected and is not told. Add that option",
+            );
+        }
         log::notice("Ready to accept connections");
         let (controls, common) = (Arc::<Controls>::default(), Arc::default());
         controls.set_login(credentials.login.clone());

@@ -64,13 +64,10 @@ impl Session {
             match traits.kind {
                 _ if frame::is_error(&reply) => {}
                 Kind::Reply => traits.is_silent = !args.as_args().is(2, "on"),
-                Kind::Reset | Kind::Subscribe(_) | Kind::Unsubscribe(_) => traits.is_silent = false,
+                Kind::Reset => traits.is_silent = false,
                 _ => {}
             }
-            let names = self.events.concerned_by(traits.kind, &args.as_args());
             self.change_state(cx, command, args, &reply);
-            self.forget_events(names);
-            self.settle_feeds(cx, traits.kind);
         }
         if !traits.is_silent {
             self.output.extend(&reply);
@@ -120,7 +117,7 @@ impl Session {
     fn apply(&mut self, cx: &Context, kind: Kind, args: &Args<'_>) {
         if kind == Kind::Select && cx.settings.shape.is_cluster() {
             let database = stdx::parse_u64(&args[1]).unwrap_or(0) as u16;
-            if database != self.state.database && self.state.subscriptions.is_empty() {
+            if database != self.state.database && self.state.subscriber.is_empty() {
                 self.home = None;
             }
             self.state.database = database;
@@ -128,6 +125,9 @@ impl Session {
         }
         let needed_login = self.needs_login();
         self.state.apply(kind, args);
+        if kind == Kind::Reset {
+            self.state.subscriber.reset(cx);
+        }
         if kind == Kind::Multi {
             self.mark_queued();
         }

@@ -19,7 +19,7 @@ use stdx::MonoMs;
 
 /// How long tracking with REDIRECT waits for its receiver to reach the new master.
 const RECEIVER_MS: u64 = 5000;
-const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+pub const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 const FLUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const FLUSH_MESSAGE: &[u8] = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n$-1\r\n";
 /// How the error starts with which a node refuses a REDIRECT to a client that it lacks.
@@ -46,8 +46,8 @@ impl State {
             tracks: tracking.is_some(),
             is_broadcast: tracking.is_some_and(|it| it.is_broadcast),
             redirects: tracking.is_some_and(|it| it.is_redirected),
-            is_subscriber: !self.subscriptions.is_empty(),
-            receives: self.subscriptions.of(Topic::Channel).contains_key(INVALIDATIONS),
+            is_subscriber: !self.subscriber.is_empty(),
+            receives: self.subscriber.has(Topic::Channel, INVALIDATIONS),
         }
     }
 }

@@ -5,7 +5,7 @@ mod transaction;
 
 use super::queue::{Completion, Finish, Traits};
 use super::state::ReplyMode;
-use super::{Context, Session};
+use super::{Context, Session, source};
 use crate::cluster::{Merge, Part, Plan};
 use crate::command::{self, Command, Kind};
 use crate::frame;
@@ -15,6 +15,8 @@ use std::sync::atomic::Ordering::Relaxed;
 const MOVING_IN: &str = "ERR Nothing was changed: the group is still moving in, and its other servers would keep the old users.";
 
 pub(super) const LOCAL_ONLY: &str = "ERR The router is running in protected mode and accepts this command only from the loopback interface.";
+
+const NOAUTH: &[u8] = b"-NOAUTH Authentication required.\r\n";
 
 const NO_DATA_NODE: &str = "ERR This port belongs to a router, which a sentinel must not monitor.";
 
@@ -42,6 +44,7 @@ impl Call<'_> {
 
 impl Session {
     pub(super) fn take_requests(&mut self, cx: &Context) {
+        self.has_waiting_change = false;
         // The state is that of an earlier transaction, whose EXEC is in the queue.
         if self.input.is_empty() || (self.has_pending_state() && self.state.transaction.is_some()) {
             self.is_starved &= self.input.is_empty();
@@ -52,22 +55,28 @@ impl Session {
         let limits = Limits { authenticated: !self.needs_login(), ..Limits::default() };
         self.is_starved = false;
         let (mut lookahead, window_bytes) = (resp::Decoder::new(), cx.window_bytes());
-        while !input.is_empty()
-            && !self.is_closed
-            && self.queue.has_room(window_bytes)
-            && !self.is_congested()
-        {
+        while !input.is_empty() && !self.is_closed {
+            let is_subscriber = self.state.subscriber.is_active();
+            let may_ignore_output = limits.authenticated && !self.is_tunnel;
+            let has_room = self.queue.has_room(window_bytes)
+                && (!self.is_congested() || (may_ignore_output && is_subscriber));
+            // A change of subscriptions needs no room in the queue.
+            let is_known = self.nodes_need_login.is_some();
+            if !(has_room || (may_ignore_output && is_known && self.state.has_change_next(&input)))
+            {
+                break;
+            }
             match decoder.decode(&input, &limits) {
                 Ok(Decoded::Request { consumed }) => {
                     let args = decoder.args(&input);
                     let command = command::find(&args);
                     if command.kind == Kind::Multi
+                        && !self.state.awaits_changes(command)
                         && let Some(len) = self.take_transaction(cx, &mut lookahead, &input)
                     {
                         input.consume(len);
                     } else if self.take(cx, command, args) {
                         input.consume(consumed);
-                        self.feeds.waiting.advance();
                     } else {
                         break;
                     }
@@ -117,6 +126,18 @@ impl Session {
         {
             return self.tunnel(cx, command, &args);
         }
+        let is_stranger = self.state.login.is_none()
+            && (source::needs_login(cx) || (self.needs_login() && cx.settings.shape.is_cluster()));
+        match self.state.verb_of(command, &args) {
+            // The source of a move may need no login, and a shard starts no feed without one.
+            Some(_) if is_stranger && self.queue.is_empty() => {
+                self.queue.push_reply(Traits::LOCAL, NOAUTH, Finish::Relay);
+                return true;
+            }
+            Some(verb) => return !is_stranger && self.take_change(cx, verb, &args),
+            None if self.state.awaits_changes(command) => return false,
+            None => {}
+        }
         let mut call =
             Call { command, args, traits: self.traits(command, &args), changes_scripts: false };
         let Traits { kind, may_block, .. } = call.traits;
@@ -137,12 +158,6 @@ impl Session {
             && !self.queue.is_empty()
             && (kind != Kind::Exec || cx.settings.shape.is_cluster())
         {
-            return false;
-        }
-        if runs_alone || self.place.is_some() {
-            self.note_subscribing(cx, command);
-        }
-        if cx.settings.shape.has_shards() && !self.prepare_feeds(cx, command, &args) {
             return false;
         }
         if matches!(command.kind, Kind::Script | Kind::Global) {
@@ -273,17 +288,10 @@ impl Session {
     /// Queues the command as it is.
     fn forward(&mut self, call: Call<'_>, slot: Option<u16>) {
         let Call { args, traits, .. } = call;
-        let replies = match traits.kind {
-            Kind::Unsubscribe(topic) if args.len() == 1 => {
-                self.state.subscriptions.of(topic).len().max(1)
-            }
-            Kind::Subscribe(_) | Kind::Unsubscribe(_) => (args.len() - 1).max(1),
-            _ => 1,
-        };
         let finish = self.finish(call);
         match args.encoded() {
-            Some(bytes) => self.queue.push(traits, slot, bytes, replies, finish),
-            None => self.queue.push(traits, slot, &frame::command(args.iter()), replies, finish),
+            Some(bytes) => self.queue.push(traits, slot, bytes, 1, finish),
+            None => self.queue.push(traits, slot, &frame::command(args.iter()), 1, finish),
         }
     }
 

@@ -39,11 +39,6 @@ pub enum Step {
     /// Fences the last link of a pooled session.
     Reclaim,
     Resume,
-    Listen,
-    /// LISTEN on a shard.
-    Follow,
-    Feed,
-    Missed,
     Watch,
     Id,
     /// Makes WAIT count the earlier writes to this slot's shard.
@@ -88,7 +83,7 @@ pub struct Offer {
     pub keeps_state: bool,
     /// Its script cache has followed the group's since a SCRIPT FLUSH.
     pub has_flushed_scripts: bool,
-    /// From a shard that keeps messages: its clock, and the router's when that reading arrived.
+    /// From a node that can send the messages since a time: its clock, and the router's when that reading arrived.
     pub clock: Option<(u64, MonoMs)>,
     /// When the link may next ask for the offer or for a session.
     ask_at: MonoMs,
@@ -419,10 +414,6 @@ impl Session {
                     self.halt(cx, why);
                 }
             }
-            Step::Listen => return self.on_listen(cx, at, refusal.is_some(), reply),
-            Step::Follow => return self.on_follow(cx, at, reply),
-            Step::Missed => return self.on_missed(cx, reply),
-            Step::Feed => return self.on_feed_changed(at, reply),
             Step::Inherit(slot) => result = self.state.writes.on_inherit(link, slot, reply),
             Step::LastId(argument) => {
                 self.blocking.on_last_id(argument, reply);

@@ -86,9 +86,8 @@ pub struct Link {
     pub(super) lease: Option<Box<Lease>>,
     /// The next request starts a batch.
     pub(super) needs_header: bool,
-    /// It has asked for messages with their positions.
-    pub(super) is_subscriber: bool,
-    pub(super) listening: super::feeds::Listening,
+    /// What the node was last told of the output that the client has not read.
+    pub(super) unread_bytes: usize,
     pub(super) has_claimed_id: bool,
     /// The number of the last request that it has carried.
     pub(super) last_request: usize,
@@ -127,8 +126,7 @@ impl Link {
             offer: None,
             lease: None,
             needs_header: true,
-            is_subscriber: false,
-            listening: Default::default(),
+            unread_bytes: 0,
             has_claimed_id: false,
             last_request: 0,
             database,
@@ -152,7 +150,13 @@ impl Link {
 
     pub(super) fn is_ready(&self) -> bool {
         matches!(self.health, Health::Serving | Health::Suspect { .. })
-            && !matches!(self.expected.back(), Some(Expected::Setup(_)))
+            && !matches!(self.awaited().next_back(), Some(Expected::Setup(_)))
+    }
+
+    /// The expected replies, without those to changes of subscriptions, which may never pause.
+    #[inline]
+    pub(super) fn awaited(&self) -> impl DoubleEndedIterator<Item = &Expected> {
+        self.expected.iter().filter(|it| !matches!(it, Expected::Setup(Setup::Changes)))
     }
 
     pub(super) fn requests(&self) -> impl DoubleEndedIterator<Item = usize> {
@@ -223,7 +227,7 @@ impl Session {
 
     /// A pinned database uses its own shard. Otherwise the first master that answers will do, so a dead one delays nobody.
     fn find_home(&mut self, cx: &Context) -> Option<SocketAddr> {
-        if self.queue.in_flight() == 0 && self.state.subscriptions.is_empty() {
+        if self.queue.in_flight() == 0 && self.state.subscriber.is_empty() {
             self.home.take_if(|node| cx.avoids(*node));
         }
         if self.home.is_some() {
@@ -269,7 +273,8 @@ impl Session {
         };
         link.health != Health::Serving
             || !self.orphans.is_empty()
-            || (self.output.len() < HIGH_WATER
+            || self.state.subscriber.is_changing()
+            || ((self.output.len() < HIGH_WATER || self.reads_ahead())
                 && (self.queue.reply_bytes() < HIGH_WATER || is_awaited()))
     }
 
@@ -280,7 +285,10 @@ impl Session {
                 (cx.topology.is_master(link.node), cx.topology.is_down(link.node));
             match link.health {
                 // A shard that has given its last slot away may still owe messages.
-                Health::Serving if !is_down && self.feeds.needs(link) && link.is_idle() => {}
+                Health::Serving
+                    if !is_down
+                        && self.state.subscriber.follows_shard_on(link.id)
+                        && link.is_idle() => {}
                 _ if !is_master && (link.was_master || is_down) => link.retire(cx),
                 _ if is_down && cx.settings.shape.is_cluster() && link.is_idle() => link.retire(cx),
                 Health::Serving if is_down => {
@@ -299,17 +307,7 @@ impl Session {
             if cx.settings.shape.is_cluster() {
                 // The new owner of a slot does not know who has cached its keys.
                 self.invalidate_cache();
-                if cx.failover_at == Some(cx.now) && !self.feeds.is_on {
-                    self.note_lost_publisher(cx);
-                } else if !self.events.is_empty()
-                    && cx
-                        .topology
-                        .live_masters()
-                        .any(|node| self.links.iter().all(|it| it.node != node))
-                {
-                    // A new shard has served keys before the router knew of it.
-                    self.note_gap(cx);
-                }
+                self.state.subscriber.owners_changed(cx);
             }
         }
     }
@@ -325,7 +323,7 @@ impl Session {
             (link.health, link.heard_at) = (Health::Suspect { grace_ms: 0 }, since);
         }
         // A client that only listens has no request that could time out.
-        if is_concerned && (!self.state.subscriptions.is_empty() || self.state.tracking.is_some()) {
+        if is_concerned && (!self.state.subscriber.is_empty() || self.state.tracking.is_some()) {
             self.disconnect("the router cannot reach the master, which others can");
         }
     }
@@ -336,10 +334,9 @@ impl Session {
         // A cluster node's idle timeout says nothing about a client that is busy on other shards.
         let was_in_use = !cx.settings.shape.is_cluster()
             || !link.is_idle()
-            || self.feeds.needs(link)
+            || self.state.subscriber.uses(link.id)
             || (cx.settings.shape.has_shards()
-                && self.links.iter().all(|it| it.last_request <= link.last_request))
-            || !self.state.subscriptions.on(Some(link.node)).is_empty();
+                && self.links.iter().all(|it| it.last_request <= link.last_request));
         let (node, was_serving) = (link.node, link.health == Health::Serving);
         match &link.offer {
             Some(offer) if was_serving && (was_in_use || cx.settings.shape.has_shards()) => {
@@ -388,17 +385,14 @@ impl Session {
     }
 
     fn forget_state_on(&mut self, cx: &Context, link: &Link) {
-        let lost = self.state.subscriptions.on(Some(link.node));
-        self.interrupt_subscriptions(cx, if link.has_served { &lost } else { &[] });
-        if link.has_served && lost.is_empty() && !self.events.is_empty() {
-            self.note_gap(cx);
-        }
+        // Between the stages of a move, a client that keeps up has all its messages.
+        let is_seamless = cx.topology.stage.as_deref() == Some(&topology::Stage::Arriving)
+            && !self.is_congested();
+        self.state.subscriber.link_lost(cx, link.id, is_seamless);
+        self.serve_subscriber(cx);
         let state = &mut self.state;
         self.needs_restore = true;
         self.has_lost_link |= link.has_served;
-        for (topic, name) in lost {
-            state.subscriptions.insert(topic, &name, None);
-        }
         if let Some(watch) = &mut state.watch {
             watch.leave(link.node);
         }

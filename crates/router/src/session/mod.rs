@@ -12,6 +12,7 @@
 //! 2. [`State`] describes the connection as of the last delivered reply. A command that changes it, or may block, ends the queue
 //!    until it is delivered, unless a replay session keeps what follows from overtaking it. A link on which such a command has run
 //!    out of turn is dropped. So a link that has `State` is ready for the first request in the queue.
+//!    Changes of subscriptions follow the rules of [`subscriber`] instead.
 //! 3. After a refusal, a lost link or a new master, nothing is sent until nothing is in flight. Then [`crate::replay`] decides, and
 //!    the queue proceeds one request at a time.
 //! 4. The numbered requests of a lost link stay in flight until [`resume`] knows what became of them.
@@ -23,8 +24,6 @@ mod blocking;
 mod deliver;
 mod drain;
 mod ending;
-mod events;
-mod feeds;
 mod identity;
 mod intake;
 mod invariants;
@@ -42,6 +41,7 @@ mod source;
 mod stage;
 mod state;
 mod subscriber;
+mod subscribing;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -98,8 +98,7 @@ pub struct Settings {
 pub struct Common {
     pool: Mutex<lease::Pool>,
     scripts: Mutex<scripts::Store>,
-    /// Has a clone for each session with a SUBSCRIBE in its queue, or with a command that one may wait behind.
-    subscribing: Arc<()>,
+    precedence: Arc<subscriber::Precedence>,
 }
 
 /// What the sessions of one event loop share.
@@ -203,11 +202,8 @@ pub struct Session {
     broken: Vec<resume::Broken>,
     /// Until then a write waits for the reads before it, whose replies have been too large for the node to keep.
     holds_writes_until: MonoMs,
-    /// Present while its subscriptions can be resumed.
-    place: Option<subscriber::Place>,
-    subscribing: Option<Arc<()>>,
-    events: events::Events,
-    feeds: feeds::Feeds,
+    /// The input starts with a change of subscriptions, which waits for earlier replies.
+    has_waiting_change: bool,
     blocking: blocking::Blocking,
     scripts: scripts::Scripts,
     identity: identity::Identity,
@@ -237,10 +233,9 @@ impl Session {
             self.recover(cx);
             self.deliver(cx);
             self.refuse_suspects(cx);
-            self.tend_feeds(cx);
             self.take_requests(cx);
-            self.subscribe_ahead(cx);
             self.restore(cx);
+            self.advance_subscriber(cx);
             self.restore_watch(cx);
             self.send(cx);
             if !self.queue.can_deliver() {
@@ -248,9 +243,13 @@ impl Session {
             }
         }
         if self.queue.is_empty() {
-            (self.held_since, self.subscribing) = (None, None);
+            self.held_since = None;
         }
-        self.links.iter_mut().for_each(Link::acknowledge);
+        let reads_ahead = self.reads_ahead();
+        for link in self.links.iter_mut().filter(|_| !self.is_tunnel) {
+            link.acknowledge();
+            link.report_unread(self.output.len(), reads_ahead);
+        }
         self.check_limits(cx);
         self.follow_stage(cx);
         if let Some(ended_at) = self.input_ended_at {
@@ -295,7 +294,10 @@ impl Session {
 
     fn reply_bytes(&self) -> usize {
         let unparsed: usize = self.links.iter().map(|link| link.input.len()).sum();
-        self.output.len() + self.queue.reply_bytes() + unparsed + self.feeds.bytes()
+        self.output.len()
+            + self.queue.reply_bytes()
+            + unparsed
+            + self.state.subscriber.message_bytes()
     }
 
     /// Bytes of requests and replies that may not have arrived whole.
@@ -376,6 +378,7 @@ impl Session {
         self.input.trim();
         self.output.trim();
         self.queue.trim();
+        self.state.subscriber.trim();
         self.links.iter_mut().for_each(Link::trim);
     }
 

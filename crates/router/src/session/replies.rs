@@ -9,11 +9,11 @@ use super::watch::Watch;
 use super::{Context, Session};
 use crate::buffer::Buffer;
 use crate::cluster::transaction;
-use crate::command::{Kind, Topic};
+use crate::command::Kind;
 use crate::frame::{self, Malformed, map_strings};
 use crate::replay::{self, NotRun, Refusal, Status};
 use keyspace::Database;
-use std::net::SocketAddr;
+use resp::Protocol;
 
 /// A longer reply is passed on while it arrives. Its request can then no longer be replayed.
 const STREAM_BYTES: usize = 64 << 10;
@@ -129,6 +129,16 @@ impl Session {
         }
         let link = &mut self.links[at];
         match link.expected.pop_front() {
+            Some(Expected::Setup(setup @ (Setup::Feed | Setup::Changes))) => {
+                let is_last = self.state.subscriber.on_answer(cx, link.id, frame);
+                if !is_last {
+                    link.expected.push_front(Expected::Setup(setup));
+                }
+                self.serve_subscriber(cx);
+                if is_last {
+                    self.on_setup_reply(cx, at, setup, frame::OK);
+                }
+            }
             None if frame::is_error(frame) => link.health = Health::Broken,
             None => self.push(frame),
             Some(Expected::Setup(setup)) => self.on_setup_reply(cx, at, setup, frame),
@@ -149,46 +159,31 @@ impl Session {
 
     /// The first word of a frame that answers no command.
     fn push_kind<'a>(&self, at: usize, frame: &'a [u8]) -> Option<&'a [u8]> {
-        let is_push = frame[0] == b'>';
-        if !is_push && !self.state.is_resp2_subscriber() {
+        let (link, subscriber, is_push) =
+            (&self.links[at], &self.state.subscriber, frame[0] == b'>');
+        let awaits_feed =
+            matches!(link.expected.front(), Some(Expected::Setup(Setup::Feed | Setup::Changes)));
+        let may_be_message =
+            self.state.protocol == Protocol::Resp2 && (awaits_feed || subscriber.is_active());
+        if !is_push && !may_be_message {
             return None;
         }
         let word = frame::elements(frame).next().and_then(frame::string).unwrap_or_default();
-        let confirmation = match self.links[at].expected.front() {
-            Some(Expected::Request { number, .. }) => {
-                self.queue[*number].traits.kind.confirmation()
-            }
-            Some(Expected::Setup(Setup::Subscribe(topic))) => Some(topic.verb(true)),
-            _ => None,
-        };
         let is_push =
             is_push || matches!(word, b"message" | b"pmessage" | b"smessage" | b"sunsubscribe");
-        (is_push && confirmation.map(str::as_bytes) != Some(word)).then_some(word)
+        (is_push && !(awaits_feed && subscriber.is_confirmation(link.id, word, frame)))
+            .then_some(word)
     }
 
     fn on_push(&mut self, cx: &Context, at: usize, word: &[u8], frame: &[u8]) {
-        match word {
-            b"position" if cx.settings.shape.is_cluster() => self.on_feed(at, frame),
-            b"position" => self.on_position(frame),
-            b"event" if cx.settings.shape.is_cluster() => self.on_event(frame),
-            b"invalidate" if cx.settings.shape.is_cluster() => {
-                let mut visible = Vec::new();
-                map_strings(frame, &mut visible, |name| Some(Database::split(name).1));
-                self.push(&visible);
-            }
-            // The channel's slot has moved.
-            b"sunsubscribe" if cx.settings.shape.is_cluster() => {
-                let name =
-                    frame::elements(frame).nth(1).and_then(frame::string).unwrap_or_default();
-                if self.state.subscriptions.of(Topic::Shard).contains_key(name) {
-                    self.state.subscriptions.insert(Topic::Shard, name, None);
-                    (self.needs_restore, self.wants_refresh) = (true, true);
-                    if !self.feeds.is_on {
-                        self.note_gap(cx);
-                    }
-                }
-            }
-            _ => self.push(frame),
+        if self.state.subscriber.on_push(cx, self.links[at].id, word, frame) {
+            self.serve_subscriber(cx);
+        } else if word == b"invalidate" && cx.settings.shape.is_cluster() {
+            let mut visible = Vec::new();
+            map_strings(frame, &mut visible, |name| Some(Database::split(name).1));
+            self.push(&visible);
+        } else {
+            self.push(frame);
         }
     }
 
@@ -265,10 +260,9 @@ impl Session {
         true
     }
 
-    /// Records the state that belongs to one node: watches and subscriptions.
+    /// Records the state that belongs to one node.
     fn note_node_state(&mut self, cx: &Context, at: usize, number: usize) {
         let (request, link) = (&self.queue[number], &mut self.links[at]);
-        let node = Some(link.node);
         match request.traits.kind {
             _ if frame::is_error(request.reply()) => {}
             Kind::Watch => {
@@ -287,35 +281,7 @@ impl Session {
                     link.retire(cx);
                 }
             }
-            Kind::Subscribe(topic) => self.confirm(number, topic, node),
-            Kind::Unsubscribe(topic) => self.confirm(number, topic, None),
             _ => {}
-        }
-    }
-
-    /// Applies confirmations. A node counts only its own shard channels, so that count is replaced.
-    fn confirm(&mut self, number: usize, topic: Topic, subscribed_on: Option<SocketAddr>) {
-        let subscriptions = &mut self.state.subscriptions;
-        for confirmation in frame::frames(&self.queue.take_reply(number)) {
-            let mut elements = frame::elements(confirmation).skip(1);
-            match elements.next().and_then(frame::string) {
-                Some(name) if subscribed_on.is_some() => {
-                    subscriptions.insert(topic, name, subscribed_on)
-                }
-                Some(name) => subscriptions.remove(topic, name),
-                None => {}
-            }
-            match elements.last().filter(|_| topic == Topic::Shard) {
-                Some(count) => {
-                    self.queue
-                        .extend_reply(number, &confirmation[..confirmation.len() - count.len()]);
-                    self.queue.extend_reply(
-                        number,
-                        format!(":{}\r\n", subscriptions.of(topic).len()).as_bytes(),
-                    );
-                }
-                None => self.queue.extend_reply(number, confirmation),
-            }
         }
     }
 

@@ -60,7 +60,17 @@ impl Session {
                 self.end_transaction_on_node(cx);
                 return self.queue.settle(number, &reply);
             }
-            let link = self.ready_link(cx, number);
+            let subscriber = &self.state.subscriber;
+            let link = match subscriber.requests().filter(|changes| changes.0 == number) {
+                None => self.ready_link(cx, number),
+                Some(_)
+                    if number == self.queue.numbers().start
+                        && subscriber.is_held(cx, &self.links) =>
+                {
+                    None
+                }
+                Some(_) => return,
+            };
             let may_time_out = link.is_none() || self.queue[number].is_replay;
             if may_time_out && self.has_pending_state() && number != self.queue.numbers().start {
                 // What a timeout means for it depends on the earlier replies.
@@ -73,7 +83,8 @@ impl Session {
                 if held.has_expired(cx, &mut self.alarm) {
                     match held.may_skip(cx) {
                         true => self.queue.settle(number, cluster::SKIPPED),
-                        false => self.time_out(cx, number),
+                        false if self.time_out(cx, number) => {}
+                        false => return,
                     }
                     if self.queue.can_deliver() { return } else { continue }
                 }
@@ -82,20 +93,11 @@ impl Session {
             let (kind, bytes) = (self.queue[number].traits.kind, self.queue.bytes(number));
             let refusal =
                 source::refusal(cx, &self.links[at], kind, bytes, self.state.login.is_none());
-            match refusal.or_else(|| self.refusal_on(number, at)) {
+            let is_needless = self.queue[number].is_correction && self.links[at].knows_databases;
+            match refusal.or_else(|| is_needless.then(|| b"*0\r\n".into())) {
                 Some(reply) => self.queue.settle(number, &reply),
                 None => self.transmit(cx, number, at),
             }
-        }
-    }
-
-    /// The reply to a request that this link's node need not serve, or would not serve as one server does.
-    fn refusal_on(&mut self, number: usize, at: usize) -> Option<Vec<u8>> {
-        let request = &self.queue[number];
-        match request.traits.kind {
-            Kind::Subscribe(_) => self.events.take_refusal(),
-            _ if request.is_correction && self.links[at].knows_databases => Some(b"*0\r\n".into()),
-            _ => None,
         }
     }
 
@@ -215,9 +217,7 @@ impl Session {
         if self.links[at].lacks_state && !traits.kills {
             self.links[at].retire(cx);
         }
-        if *self.layout(cx, number) == Layout::Unknown
-            || (matches!(traits.kind, Kind::Subscribe(_)) && !self.has_events_everywhere(cx))
-        {
+        if *self.layout(cx, number) == Layout::Unknown {
             return None;
         }
         let after_failover =
@@ -226,9 +226,22 @@ impl Session {
                 false => traits.publishes || traits.names_clients,
             });
         let not_before = after_failover.map(|time| time + RESUBSCRIBE_MS).max(after_failure);
+        // A client's own later changes are confirmed after this request, so it cannot wait for any.
+        if cx.common.precedence.is_in_use() && !self.state.subscriber.is_changing() {
+            let (since, bytes) = (self.held_since.unwrap_or(cx.now), self.queue.bytes(number));
+            if cx.common.precedence.holds(
+                cx,
+                since,
+                traits,
+                bytes,
+                self.links[at].resumes_subscribers(cx),
+            ) {
+                self.alarm.is_due(cx, cx.now + 1);
+                return None;
+            }
+        }
         let is_ready = (self.links[at].is_ready() || self.may_follow_setup(number, at))
-            && not_before.is_none_or(|time| self.is_due(cx, time))
-            && !self.yields_to_subscribers(cx, at);
+            && not_before.is_none_or(|time| self.is_due(cx, time));
         let needs_lease = traits.is_write && self.links[at].lease.is_none() && !self.needs_login();
         let (link, state) = (&mut self.links[at], &mut self.state);
         let mut may_ask = || self.alarm.is_due(cx, self.backoff.until);
@@ -244,13 +257,8 @@ impl Session {
         if replies == 0 {
             return self.queue.settle(number, &[]);
         }
-        if let Kind::Subscribe(_) = traits.kind {
-            self.before_subscribing(cx, at);
-        }
         let (database, link) = (self.database(cx), &mut self.links[at]);
-        if link.knows_databases && link.database_number != Some(self.state.database) {
-            link.name_database(cx, Setup::Restore, database, self.state.database);
-        }
+        link.follow_database(cx, database, self.state.database);
         link.database_number
             .take_if(|_| traits.kind == Kind::Reset && cx.settings.shape.has_shards());
         let changed = if self.queue[number].needs_help && !link.knows_databases {
@@ -299,7 +307,8 @@ impl Session {
         self.sent_at = cx.now;
     }
 
-    fn time_out(&mut self, cx: &Context, number: usize) {
+    /// False if the request stays in the queue.
+    fn time_out(&mut self, cx: &Context, number: usize) -> bool {
         cx.stats.timeouts.increment();
         let request = &mut self.queue[number];
         let mut text = format!(
@@ -308,6 +317,14 @@ impl Session {
         );
         if let Some(refusal) = frame::frames(request.reply()).find_map(frame::error) {
             text += &format!(" The last reply was: {}", String::from_utf8_lossy(refusal));
+        }
+        let subscriber = &mut self.state.subscriber;
+        if subscriber.requests().is_some_and(|changes| changes.0 == number) {
+            match subscriber.end_ping(Some(&frame::error_reply(&text))) {
+                true => _ = self.alarm.is_due(cx, cx.now + 1),
+                false => self.fail(text),
+            }
+            return false;
         }
         // What follows in a pipeline would run in the wrong database, or outside its transaction.
         let kind = request.traits.kind;
@@ -319,6 +336,7 @@ impl Session {
             request.finish = Finish::Close;
         }
         self.queue.settle(number, &frame::error_reply(text));
+        true
     }
 
     /// A request that was in flight has got no usable reply.

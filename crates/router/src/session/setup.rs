@@ -10,7 +10,7 @@ use super::identity::NO_RECEIVER;
 use super::lease::Step;
 use super::link::{Expected, Health, Link, SETUP_MS};
 use super::{Context, Session, source};
-use crate::command::{Kind, Topic};
+use crate::command::Kind;
 use crate::{frame, replay};
 use keyspace::Database;
 use resp::Protocol;
@@ -39,9 +39,10 @@ pub enum Setup {
     Restore,
     /// The same for CLIENT TRACKING on another shard than the one that has answered the client.
     Tracking,
-    Subscribe(Topic),
-    /// Subscribes to a node's keyspace notifications.
-    Events,
+    /// Any number of commands that restore subscriptions. The subscriber reads their replies.
+    Feed,
+    /// The same for changes of subscriptions, which requests need not wait for.
+    Changes,
     /// Loads a script that the client relies on.
     Script,
     /// Loads a script that the group has logged, in case the group has lost its cache.
@@ -135,13 +136,15 @@ impl Link {
         }
     }
 
-    pub(super) fn name_database(
-        &mut self,
-        cx: &Context,
-        setup: Setup,
-        database: Database,
-        number: u16,
-    ) {
+    /// Names the client's database, unless the node knows it.
+    #[inline]
+    pub(super) fn follow_database(&mut self, cx: &Context, database: Database, number: u16) {
+        if self.knows_databases && self.database_number != Some(number) {
+            self.name_database(cx, Setup::Restore, database, number);
+        }
+    }
+
+    fn name_database(&mut self, cx: &Context, setup: Setup, database: Database, number: u16) {
         let name = match database {
             Database::Spread if cx.settings.shape.has_shards() => format!("SPREAD:{number}"),
             _ if cx.settings.shape.has_shards() => format!("WHOLE:{number}"),
@@ -169,6 +172,7 @@ impl Session {
         let is_confirmed = cx.settings.hold_timeout_ms >= SETUP_MS
             && !cx.topology.is_down(link.node)
             && !(self.has_lost_link || self.is_guarded)
+            && (cx.settings.shape.is_cluster() || !self.state.subscriber.is_active())
             && link.gate.waiting.iter().all(is_simple);
         if is_confirmed {
             (link.gate.is_confirmed, link.gate.is_unidentified) = (true, false);
@@ -224,16 +228,13 @@ impl Session {
             link.verify(state.protocol);
         }
         self.scripts.restore(cx, link);
-        if cx.settings.shape.is_cluster() {
-            return self.events.restore(&mut self.links[at]);
-        }
-        let subscriptions = self.state.subscriptions.on(None);
-        if !subscriptions.is_empty() {
-            self.listen(cx, at, |session| {
-                subscriptions
-                    .iter()
-                    .for_each(|(topic, name)| session.resubscribe(at, *topic, name));
-            });
+    }
+
+    /// The rest of the setup in a group. It depends on the node's offer, so it joins the commands at the gate when the probe returns.
+    fn finish_setup(&mut self, cx: &Context, at: usize) {
+        if self.state.subscriber.is_active() {
+            self.state.subscriber.start_feed(cx, &self.links[at]);
+            self.serve_subscriber(cx);
         }
         self.identity.invalidate_redirected(self.state.cache(), &mut self.links[at]);
         let link = &mut self.links[at];
@@ -243,16 +244,6 @@ impl Session {
         if self.state.transaction.is_some() {
             link.send_setup(Setup::Restore, &frame::command(["MULTI"]));
         }
-    }
-
-    fn resubscribe(&mut self, at: usize, topic: Topic, name: &[u8]) {
-        self.withhold_logged_messages(at);
-        let link = &mut self.links[at];
-        link.send_setup(
-            Setup::Subscribe(topic),
-            &frame::command([topic.verb(true).as_bytes(), name]),
-        );
-        self.state.subscriptions.insert(topic, name, Some(link.node));
     }
 
     /// Opens the links that a client needs even while it sends nothing.
@@ -268,17 +259,9 @@ impl Session {
         self.check_broken_link(cx);
         let mut is_complete = true;
         let tracks_all = self.state.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast);
-        if tracks_all || self.identity.must_be_listed(self.state.cache()) || !self.events.is_empty()
-        {
+        if tracks_all || self.identity.must_be_listed(self.state.cache()) {
             for node in cx.topology.live_masters() {
                 is_complete &= self.link_to(cx, node).is_some();
-            }
-        }
-        for (topic, name) in self.state.subscriptions.on(None) {
-            match self.link_for(cx, (topic == Topic::Shard).then(|| stdx::key_hash_slot(&name))) {
-                Some(at) if cx.settings.shape.is_cluster() => self.resubscribe(at, topic, &name),
-                Some(_) => {}
-                None => is_complete = false,
             }
         }
         self.needs_restore = !is_complete;
@@ -337,7 +320,6 @@ impl Session {
             (Setup::Identify, _) => {}
             (Setup::Role, Some(error)) if error.starts_with("NOAUTH") => {}
 
-            (Setup::Events, Some(error)) => self.on_events_refused(at, error),
             (Setup::Announce, Some(error))
                 if ["NOAUTH", "ERR Syntax", "WRONGNODE"]
                     .iter()
@@ -362,6 +344,12 @@ impl Session {
             }
             (_, None) => {}
         }
+        if setup == Setup::Probe
+            && is_usable
+            && !(is_check || self.is_closed || cx.settings.shape.is_cluster())
+        {
+            self.finish_setup(cx, at);
+        }
         let link = &mut self.links[at];
         if is_usable && !self.is_closed && !link.pass_gate(cx, setup, reply) {
             self.warning = Some(format!("{} does not have the expected node's ID", link.node));
@@ -370,7 +358,7 @@ impl Session {
         if !is_usable {
             (link.health, self.wants_refresh) = (Health::Broken, true);
         } else if link.health == Health::Connecting
-            && !matches!(link.expected.front(), Some(Expected::Setup(_)))
+            && !matches!(link.awaited().next(), Some(Expected::Setup(_)))
         {
             (link.health, link.has_served) = (Health::Serving, true);
             self.is_closed |= is_check;

@@ -15,15 +15,9 @@ impl Session {
         let is_quiet = |link: &Link| {
             link.is_ready() && link.requests().all(|number| self.queue[number].traits.may_block)
         };
-        let complies =
-            || self.links.iter().all(is_quiet) && self.state.subscriptions.on(None).is_empty();
+        let complies = || self.links.iter().all(is_quiet) && self.state.subscriber.is_placed();
         if **stage == Stage::Serving || self.stage.is_none() || complies() {
             self.stage = Some(Arc::clone(stage));
         }
-    }
-
-    /// Whether a subscriber that leaves its node now has all of its messages, and will reach the next before any publisher.
-    pub(super) fn moves_without_gap(&self, cx: &Context) -> bool {
-        cx.topology.stage.as_deref() == Some(&Stage::Arriving) && !self.is_congested()
     }
 }

@@ -1,12 +1,11 @@
 //! What a client has set up on its connection, and the router must restore on a new link.
 
+use super::subscriber::Subscriber;
 use super::wait::EarlierWrites;
 use super::watch::Watch;
-use crate::command::{Command, Kind, Topic};
+use crate::command::{Command, Kind};
 use crate::frame;
 use resp::{Args, OwnedArgs, Protocol};
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 /// Roughly what a stored command or name costs beyond its bytes.
 pub const ENTRY_BYTES: usize = 64;
@@ -24,7 +23,7 @@ pub struct State {
     /// The CLIENT CACHING command that applies to the next request.
     pub caching: Option<Vec<u8>>,
     pub reply_mode: ReplyMode,
-    pub subscriptions: Subscriptions,
+    pub subscriber: Subscriber,
     pub watch: Option<Watch>,
     pub transaction: Option<Transaction>,
     pub writes: EarlierWrites,
@@ -69,60 +68,6 @@ impl Transaction {
     }
 }
 
-/// For each topic, the names and the node on whose link each is subscribed.
-#[derive(Default)]
-pub struct Subscriptions {
-    topics: [BTreeMap<Vec<u8>, Option<SocketAddr>>; 3],
-    bytes: usize,
-}
-
-/// The subscription that a message is for.
-pub fn subscription_of(message: &[u8]) -> Option<(Topic, &[u8])> {
-    let mut words = frame::elements(message).filter_map(frame::string);
-    let topic = match words.next()? {
-        b"pmessage" => Topic::Pattern,
-        b"smessage" => Topic::Shard,
-        _ => Topic::Channel,
-    };
-    Some((topic, words.next()?))
-}
-
-impl Subscriptions {
-    pub fn is_empty(&self) -> bool {
-        self.bytes == 0
-    }
-
-    pub fn of(&self, topic: Topic) -> &BTreeMap<Vec<u8>, Option<SocketAddr>> {
-        &self.topics[topic as usize]
-    }
-
-    /// Whether an encoded message is for one of them.
-    pub fn wants(&self, message: &[u8]) -> bool {
-        subscription_of(message).is_some_and(|(topic, name)| self.of(topic).contains_key(name))
-    }
-
-    pub fn insert(&mut self, topic: Topic, name: &[u8], node: Option<SocketAddr>) {
-        if self.topics[topic as usize].insert(name.to_vec(), node).is_none() {
-            self.bytes += name.len() + ENTRY_BYTES;
-        }
-    }
-
-    pub fn remove(&mut self, topic: Topic, name: &[u8]) {
-        if self.topics[topic as usize].remove(name).is_some() {
-            self.bytes -= name.len() + ENTRY_BYTES;
-        }
-    }
-
-    /// Those that are subscribed on this node, or with `None` on no node.
-    pub fn on(&self, node: Option<SocketAddr>) -> Vec<(Topic, Vec<u8>)> {
-        let of = |topic| {
-            let names = self.of(topic).iter().filter(move |(_, place)| **place == node);
-            names.map(move |(name, _)| (topic, name.clone()))
-        };
-        [Topic::Channel, Topic::Pattern, Topic::Shard].into_iter().flat_map(of).collect()
-    }
-}
-
 /// The options of CLIENT TRACKING in lower case, each with its value if it takes one.
 pub fn tracking_options<'a>(args: &Args<'a>) -> impl Iterator<Item = (Vec<u8>, Option<&'a [u8]>)> {
     let mut words = args.tail(3).iter();
@@ -135,7 +80,7 @@ pub fn tracking_options<'a>(args: &Args<'a>) -> impl Iterator<Item = (Vec<u8>, O
 
 impl State {
     pub fn bytes(&self) -> usize {
-        self.subscriptions.bytes
+        self.subscriber.request_bytes()
             + self.watch.as_ref().map_or(0, |watch| watch.bytes)
             + self.transaction.as_ref().map_or(0, |transaction| transaction.bytes)
             + self.settings().chain(&self.login).map(Vec::len).sum::<usize>()
@@ -150,7 +95,7 @@ impl State {
 
     /// In RESP2 a subscriber gets its messages as arrays, and may send few commands.
     pub fn is_resp2_subscriber(&self) -> bool {
-        self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()
+        self.protocol == Protocol::Resp2 && !self.subscriber.is_empty()
     }
 
     /// The encoded commands that restore the database, names, flags and tracking.
@@ -183,7 +128,8 @@ impl State {
             Kind::Discard => (self.transaction, self.watch) = (None, None),
             Kind::Unwatch => self.watch = None,
             Kind::Reset => {
-                *self = State { writes: std::mem::take(&mut self.writes), ..State::default() }
+                let State { writes, subscriber, .. } = std::mem::take(self);
+                (self.writes, self.subscriber) = (writes, subscriber);
             }
             _ => {}
         }

@@ -1,170 +1,288 @@
-//! Keeps a subscriber's place in the messages of a group in sync mode, and reports a gap wherever that is impossible.
+//! One client's subscriptions, in every shape.
+//!
+//! The [`Subscriber`] owns what the client [wants](wanted), one [`Feed`] for each master, and a [position](order) in each ring of
+//! messages. A plain group has one feed. A feed from Redis, an older release or an asynchronous master has no position.
+//!
+//! Invariants:
+//!
+//! 1. A change goes to the feeds when it is read, without waiting for the answers to earlier changes.
+//! 2. Nodes only decide whether a change is allowed. The router writes the confirmations, so it can send a change any number of times.
+//! 3. A subscription's messages leave after the confirmation that begins it, and before the one that ends it.
+//! 4. Each message that is published during a confirmed subscription leaves once, or [`Subscriber::report_gap`] is called.
+//!
+//! The subscriber reads the session's links, and changes them only through [`Action`]s.
 
+mod answers;
+mod deliver;
+mod ended;
+mod feed;
+mod order;
+mod precedence;
+mod questions;
+mod resume;
+#[cfg(test)]
+mod tests;
+mod wanted;
+
+pub use precedence::Precedence;
+pub use wanted::{Change, Verb};
+
+use super::Context;
 use super::ending::Halt;
-use super::events::may_be_notified;
-use super::lease::{Replay, Step, command};
-use super::link::{GRACE_MS, Link};
+use super::lease::Replay;
 use super::setup::Setup;
-use super::{Context, Session};
 use crate::command::Topic;
-use crate::frame;
+use feed::{Feed, Listening, Mirror};
+use order::Inbox;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use stdx::MonoMs;
+use wanted::Wanted;
 
-/// The last message that the client has got or does not subscribe to.
-#[derive(Clone, Copy)]
-pub struct Place {
-    ring: u64,
-    position: u64,
-    /// The master that gave it logs keyspace events too.
-    has_events: bool,
+/// No further change is taken while the unconfirmed ones have this size.
+const PENDING_BYTES_MAX: usize = 8 << 20;
+
+/// What the session does for its subscriber. Links are named by their IDs.
+pub enum Action {
+    /// Opens a link to this node.
+    Open(SocketAddr),
+    /// Sends commands, whose replies go to [`Subscriber::on_answer`].
+    Send(u32, Setup, Vec<u8>),
+    /// Drops a link once it has no request in flight.
+    Retire(u32),
+    /// A node has refused a command, so new links wait a moment.
+    BackOff,
+    /// A node has contradicted the topology.
+    Refresh,
+    Halt(Halt),
 }
 
-/// How long after a failover other clients wait for held subscriptions, at most. A subscriber may first wait for the
-/// former master, and must still have time to reach the new one.
-const PRECEDENCE_MS: u64 = GRACE_MS + 2000;
-
-fn subscribers_go_first(cx: &Context) -> bool {
-    cx.failover_at.is_some_and(|time| cx.now < time + PRECEDENCE_MS)
+/// Why a client may have missed a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Gap {
+    /// A ring no longer reaches back to its position.
+    Overrun,
+    /// No ring covers the time in question.
+    Uncovered,
 }
 
-fn hears_events(subscriptions: &[(Topic, Vec<u8>)]) -> bool {
-    subscriptions.iter().any(|(topic, name)| may_be_notified(*topic, name))
+#[derive(Default)]
+pub struct Subscriber {
+    /// The session takes these after each event.
+    pub actions: Vec<Action>,
+    wanted: Wanted,
+    feeds: Vec<Feed>,
+    inboxes: Vec<Inbox>,
+    /// The link that has the client's own channels and patterns. Its node lists the client as a subscriber.
+    home: Option<u32>,
+    own: questions::Own,
+    /// A shard keeps no messages, so the client gets all of them from the bus until it has no subscription left.
+    uses_bus: bool,
+    ended: ended::Ended,
+    /// Masters that a change has waited for in vain.
+    late: Vec<SocketAddr>,
+    /// Since when a barrier holds messages back.
+    stuck_since: Option<MonoMs>,
+    /// Each lasts until the change with this serial number is confirmed.
+    claims: VecDeque<(u64, precedence::Claim)>,
+    /// The last change that needs no new claim.
+    claimed: u64,
+    /// It has asked the session to end, and delivers nothing more.
+    has_halted: bool,
 }
 
-impl Link {
-    /// Whether subscribers resume on this node, so that publishers need not wait for them.
-    pub(super) fn resumes_subscribers(&self, cx: &Context) -> bool {
-        !cx.settings.shape.is_cluster() && self.offer.as_ref().is_some_and(|offer| offer.is_sync)
-    }
-}
-
-impl Session {
-    /// Brackets the subscriptions that `subscribe` restores on a link, so that the messages continue from the client's place.
-    pub(super) fn listen(&mut self, cx: &Context, at: usize, subscribe: impl FnOnce(&mut Session)) {
-        if cx.settings.replay == Replay::No {
-            return subscribe(self);
-        }
-        self.links[at].is_subscriber = true;
-        self.links[at].send_setup(Setup::Ignore, &command("SUBSCRIBER", &[]));
-        subscribe(self);
-        let listen = match self.place {
-            Some(Place { ring, position, .. }) => command("LISTEN", &[ring, position]),
-            None => command("LISTEN", &[]),
-        };
-        self.links[at].send_setup(Setup::Replay(Step::Listen), &listen);
-    }
-
-    /// A command enters the queue. Nobody waits for a session that has already caught up on the new master.
-    pub(super) fn note_subscribing(&mut self, cx: &Context, command: &crate::command::Command) {
-        if !command.is_for_subscribers() {
-            self.subscribing = None;
-        } else if !subscribers_go_first(cx) || !self.links.iter().any(Link::is_ready) {
-            self.subscribing = Some(cx.common.subscribing.clone());
-        }
-    }
-
-    /// After a failover, a held SUBSCRIBE goes first. Its client may have gone on to check, on another connection, that the message is
-    /// still to come.
+impl Subscriber {
+    /// Whether the client has no confirmed subscription.
     #[inline]
-    pub(super) fn yields_to_subscribers(&mut self, cx: &Context, at: usize) -> bool {
-        subscribers_go_first(cx)
-            && self.subscribing.is_none()
-            && std::sync::Arc::strong_count(&cx.common.subscribing) > 1
-            && self.links[at].resumes_subscribers(cx)
-            && !self.is_due(cx, cx.now + 1)
+    pub fn is_empty(&self) -> bool {
+        self.wanted.is_empty()
     }
 
-    /// A SUBSCRIBE is about to be sent.
-    pub(super) fn before_subscribing(&mut self, cx: &Context, at: usize) {
-        self.withhold_logged_messages(at);
-        let link = &self.links[at];
-        if link.resumes_subscribers(cx)
-            && !link.is_subscriber
-            && self.state.subscriptions.is_empty()
-            && !self.needs_login()
-        {
-            self.place = None;
-            self.listen(cx, at, |_| {});
-        }
+    /// Whether the client has a subscription or an unconfirmed change.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        !self.is_empty() || self.is_changing()
     }
 
-    /// False if the link is unusable.
-    pub(super) fn on_listen(
-        &mut self,
-        cx: &Context,
-        at: usize,
-        is_refused: bool,
-        reply: &[u8],
-    ) -> bool {
-        if is_refused || reply.starts_with(b"-BUSY ") {
-            return false;
-        }
-        let number = |frame| u64::try_from(frame::integer(frame)?).ok();
-        let has_events = self.links[at].offer.as_ref().is_some_and(|offer| offer.keeps_state);
-        let place = match frame::elements(reply).filter_map(number).collect::<Vec<_>>()[..] {
-            [ring, position] => Some(Place { ring, position, has_events }),
+    #[inline]
+    pub fn is_changing(&self) -> bool {
+        !self.wanted.changes.is_empty()
+    }
+
+    /// Whether [`Subscriber::advance`] would do nothing.
+    #[inline]
+    pub fn is_unused(&self) -> bool {
+        !self.is_active()
+            && self.feeds.is_empty()
+            && self.inboxes.is_empty()
+            && self.ended.is_empty()
+    }
+
+    pub fn has(&self, topic: Topic, name: &[u8]) -> bool {
+        self.wanted.get(topic, name).is_some_and(|entry| entry.began.is_some())
+    }
+
+    /// Whether a subscription can match keyspace notifications.
+    pub fn hears_events(&self) -> bool {
+        self.wanted.hears_events()
+    }
+
+    /// Whether every confirmed subscription has been sent on a link that still exists.
+    pub fn is_placed(&self) -> bool {
+        self.is_empty() || !self.own.has_unplaced
+    }
+
+    /// Whether the client may get messages over this link.
+    pub fn uses(&self, link: u32) -> bool {
+        !self.is_empty() && self.feed(link).is_some_and(|it| it.has_own || it.follows_shard())
+    }
+
+    /// Whether this link brings a shard's logged messages.
+    pub fn follows_shard_on(&self, link: u32) -> bool {
+        self.is_active() && self.feed(link).is_some_and(Feed::follows_shard)
+    }
+
+    pub fn has_room(&self, cx: &Context) -> bool {
+        self.wanted.change_bytes < PENDING_BYTES_MAX.min(cx.settings.held_bytes_max / 4)
+    }
+
+    /// The first and the last request in the session's queue that stand for unconfirmed changes.
+    pub fn requests(&self) -> Option<(usize, usize)> {
+        Some((self.wanted.changes.front()?.request, self.wanted.changes.back()?.request))
+    }
+
+    pub fn request_bytes(&self) -> usize {
+        self.wanted.name_bytes + self.wanted.change_bytes
+    }
+
+    pub fn message_bytes(&self) -> usize {
+        let missed = self.feeds.iter().filter_map(|feed| match &feed.listening {
+            Listening::Asked(missed) => Some(missed),
             _ => None,
+        });
+        self.inboxes.iter().chain(missed).map(|inbox| inbox.bytes).sum()
+    }
+
+    /// The client has sent a command. The next [`Subscriber::advance`] passes it on.
+    pub fn change(&mut self, change: Change) {
+        self.wanted.add(change);
+    }
+
+    /// RESET has ended the client's own subscriptions.
+    pub fn reset(&mut self, cx: &Context) {
+        self.wanted.clear();
+        self.ended = Default::default();
+        self.stop_where(cx, |feed| feed.mirror != Mirror::Nothing);
+    }
+
+    /// Stops asking for positions, because the link becomes a tunnel. False if it has not asked.
+    pub fn end_positions(&mut self) -> bool {
+        let had_positions = self.feeds.iter().any(Feed::has_positions);
+        self.feeds.iter_mut().for_each(|feed| feed.listening = Listening::No);
+        self.inboxes.retain(|inbox| inbox.ring.is_none());
+        had_positions
+    }
+
+    /// A link is gone. If `is_seamless`, the client has all its messages, and reaches the next master before any publisher.
+    pub fn link_lost(&mut self, cx: &Context, link: u32, is_seamless: bool) {
+        if let Some(at) = self.feeds.iter().position(|feed| feed.link == link) {
+            self.end_feed(cx, at, is_seamless);
+            self.feeds.remove(at);
+        }
+    }
+
+    /// The slots of a cluster have new owners.
+    pub fn owners_changed(&mut self, cx: &Context) {
+        // A master may have failed before it passed a message to the bus.
+        let has_lost_publisher =
+            cx.failover_at == Some(cx.now) && self.wanted.count(Topic::Channel) > 0;
+        // A new master may have served keys before the router knew of it.
+        let has_missed_events = || {
+            cx.topology.live_masters().any(|node| self.feed_at(node).is_none())
+                && self.wanted.has_confirmed_events()
         };
-        match (std::mem::replace(&mut self.place, place), place) {
-            (None, _) => {}
-            (Some(old), Some(_))
-                if old.has_events
-                    && !has_events
-                    && hears_events(&self.state.subscriptions.on(Some(self.links[at].node))) =>
-            {
-                self.note_gap(cx)
-            }
-            (Some(_), Some(_)) => cx.stats.subscriber_resumes.increment(),
-            // In sync mode, a connection that stays open has missed nothing.
-            (Some(_), None) if reply.starts_with(b"-GAP ") => {
-                cx.stats.subscriber_gaps.increment();
-                self.halt(
-                    cx,
-                    Halt::Disconnect("the master no longer has the messages that it missed"),
-                );
-            }
-            (Some(_), None) => self.note_gap(cx),
-        }
-        true
-    }
-
-    /// Takes a push with a position, and the frames of that message if the client subscribes to it.
-    pub(super) fn on_position(&mut self, push: &[u8]) {
-        let mut fields = frame::elements(push).skip(1);
-        let position = fields.next().and_then(frame::integer).and_then(|n| u64::try_from(n).ok());
-        if let Some(place) = &mut self.place {
-            place.position = place.position.max(position.unwrap_or(0));
-        }
-        if let Some(frames) = fields.next().and_then(frame::string).filter(|it| !it.is_empty()) {
-            self.push(frames);
+        if !self.follows_shards(cx) && (has_lost_publisher || has_missed_events()) {
+            self.report_gap(cx, Gap::Uncovered);
         }
     }
 
-    /// A link with these subscriptions is gone.
-    pub(super) fn interrupt_subscriptions(&mut self, cx: &Context, lost: &[(Topic, Vec<u8>)]) {
-        let misses_events = || !self.place.is_some_and(|it| it.has_events) && hears_events(lost);
-        let can_resume = self.place.is_some() || self.moves_without_gap(cx);
-        if self.state.subscriptions.is_empty() {
-            self.place = None;
-        } else if !lost.is_empty() && !self.feeds.is_on && (!can_resume || misses_events()) {
-            self.note_gap(cx);
+    /// Frees the spare memory of an idle subscriber.
+    pub fn trim(&mut self) {
+        self.wanted.changes.shrink_to_fit();
+        self.claims.shrink_to_fit();
+        self.feeds.iter_mut().for_each(Feed::trim);
+        self.inboxes.iter_mut().for_each(Inbox::trim);
+    }
+
+    /// Whether messages come from the rings of all shards.
+    fn follows_shards(&self, cx: &Context) -> bool {
+        cx.settings.shape.has_shards() && cx.settings.replay != Replay::No && !self.uses_bus
+    }
+
+    fn live_feeds(&self) -> impl Iterator<Item = &Feed> {
+        self.feeds.iter().filter(|feed| !feed.has_ended)
+    }
+
+    fn feed(&self, link: u32) -> Option<&Feed> {
+        self.live_feeds().find(|feed| feed.link == link)
+    }
+
+    fn feed_at(&self, node: SocketAddr) -> Option<&Feed> {
+        self.live_feeds().find(|feed| feed.node == node)
+    }
+
+    fn hears_every_shard(&self, cx: &Context) -> bool {
+        cx.topology.masters().iter().all(|it| self.feed_at(it.1).is_some_and(Feed::follows_shard))
+    }
+
+    /// Ends these feeds, and their links.
+    fn stop_where(&mut self, cx: &Context, is_meant: impl Fn(&Feed) -> bool) {
+        while let Some(at) = self.feeds.iter().position(|it| !it.has_ended && is_meant(it)) {
+            self.actions.push(Action::Retire(self.feeds[at].link));
+            self.end_feed(cx, at, false);
         }
     }
 
-    /// A master of the cluster is gone, perhaps before it passed a message on to the other nodes.
-    pub(super) fn note_lost_publisher(&mut self, cx: &Context) {
-        let subscriptions = &self.state.subscriptions;
-        if [Topic::Channel, Topic::Pattern].iter().any(|it| !subscriptions.of(*it).is_empty()) {
-            self.note_gap(cx);
+    fn end_feed(&mut self, cx: &Context, at: usize, is_seamless: bool) {
+        if std::mem::replace(&mut self.feeds[at].has_ended, true) {
+            return;
+        }
+        let feed = &self.feeds[at];
+        self.home.take_if(|home| *home == feed.link);
+        let had_names = feed.has_own && self.wanted.unplace(feed.link);
+        if feed.has_own {
+            self.own.has_unplaced = true;
+            self.own.rewind(&self.wanted, feed.may_have_run);
+        }
+        let hears_events = || self.wanted.has_confirmed_events();
+        let has_gap = match (feed.mirror, feed.has_positions()) {
+            _ if !feed.has_accepted => false,
+            (Mirror::Events, _) => had_names || hears_events(),
+            (_, true) => !feed.logs_events && hears_events(),
+            (_, false) => had_names && (!is_seamless || hears_events()),
+        };
+        if has_gap {
+            self.report_gap(cx, Gap::Uncovered);
         }
     }
 
-    /// The client may have missed a message.
-    pub(super) fn note_gap(&mut self, cx: &Context) {
-        if !self.is_closed && self.halted.is_none() {
-            cx.stats.subscriber_gaps.increment();
-            if cx.settings.closes_on_gap {
-                self.halt(cx, Halt::Disconnect("it may have missed a message"));
-            }
+    /// The only place that decides what a gap means for the client.
+    fn report_gap(&mut self, cx: &Context, gap: Gap) {
+        if self.has_halted {
+            return;
         }
+        cx.stats.subscriber_gaps.increment();
+        // A sync group promises every message on any router. Beside shards that takes the option, whose default is released.
+        if cx.settings.closes_on_gap || (gap == Gap::Overrun && !cx.settings.shape.is_cluster()) {
+            self.halt(Halt::Disconnect(match gap {
+                Gap::Overrun => "the master no longer has the messages that it missed",
+                Gap::Uncovered => "it may have missed a message",
+            }));
+        }
+    }
+
+    fn halt(&mut self, why: Halt) {
+        self.has_halted = true;
+        self.actions.push(Action::Halt(why));
     }
 }

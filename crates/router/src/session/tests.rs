@@ -369,7 +369,7 @@ fn a_subscription_goes_first_even_if_its_silent_master_was_never_reported_down()
         (session, sent)
     };
     let (mut subscriber, sent) = connect(&cx, b"SUBSCRIBE news\r\n");
-    assert!(sent.ends_with("SUBSCRIBE news"), "{sent}");
+    assert!(sent.ends_with("subscribe news"), "{sent}");
 
     (cx.topology, cx.failover_at) = (context(&[2]).topology, Some(cx.now));
     subscriber.topology_changed(&cx, true);

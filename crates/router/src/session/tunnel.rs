@@ -24,7 +24,7 @@ impl Session {
             _ if self.state.transaction.is_none() => false,
             // Inside MULTI, these add elements to EXEC's reply or omit some.
             Kind::Subscribe(_) => args.len() > 1,
-            Kind::Unsubscribe(_) => args.len() > 2 || !self.state.subscriptions.is_empty(),
+            Kind::Unsubscribe(_) => args.len() > 2 || !self.state.subscriber.is_empty(),
             Kind::Reply => args.is(2, "off") || args.is(2, "skip"),
             _ => false,
         }
@@ -43,8 +43,7 @@ impl Session {
                 self.await_link();
                 return false;
             };
-            if std::mem::take(&mut link.is_subscriber) || link.lease.is_some() {
-                self.place = None;
+            if self.state.subscriber.end_positions() || link.lease.is_some() {
                 link.end_lease().into_iter().for_each(|lease| Pool::put(cx, lease));
                 link.send_setup(Setup::Ignore, &lease::command("PLAIN", &[]));
                 self.await_link();

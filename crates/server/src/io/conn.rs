@@ -299,6 +299,9 @@ impl Conn {
             return true;
         }
         let Some(limit) = self.limit(config) else { return false };
+        // A waiting connection cannot hear that the router's share has shrunk.
+        let waiting = waiting
+            + if self.session.blocked_on().is_none() { self.session.unread_in_router } else { 0 };
         if limit.hard_bytes > 0 && waiting > limit.hard_bytes {
             return true;
         }

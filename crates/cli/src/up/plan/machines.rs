@@ -92,7 +92,10 @@ pub fn prepare(
         master: 0,
         cluster_replicas: 0,
         password,
-        router_flags: Vec::from_iter(is_sharded.then(|| format!("--spread={spread}"))),
+        router_flags: match is_sharded {
+            true => vec![format!("--spread={spread}"), "--close-on-gap".into()],
+            false => Vec::new(),
+        },
         notes,
     })
 }

@@ -2,11 +2,11 @@
 
 use super::Call;
 use crate::cluster::{self, CROSSSLOT, Merge, Part, Plan, Route, transaction};
-use crate::command::{Kind, Topic};
+use crate::command::Kind;
 use crate::frame;
 use crate::session::queue::Finish;
 use crate::session::state::tracking_options;
-use crate::session::{Context, Pace, Session};
+use crate::session::{Context, Session};
 use commands::Group;
 use commands::numbered::KeyNames;
 use keyspace::Database;
@@ -33,15 +33,13 @@ impl Session {
         match traits.kind {
             Kind::Reset => self.forward(call, None),
             _ if self.state.transaction.is_some() => return self.continue_transaction(cx, call),
-            Kind::Subscribe(Topic::Shard) | Kind::Unsubscribe(Topic::Shard) => {
-                self.shard_channels(call)
+            // Only the links with subscriptions are in subscriber mode, so the router enforces it.
+            _ if self.state.is_resp2_subscriber() && command.spec.name != "ping" => {
+                return Err(format!(
+                    "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                    command.spec.name
+                ));
             }
-            Kind::Subscribe(topic) => {
-                self.subscribe_to_events(topic, &args);
-                self.forward(call, None);
-            }
-            Kind::Unsubscribe(_) => self.forward(call, None),
-            _ if self.state.is_resp2_subscriber() => return self.as_subscriber(call),
             Kind::Auth | Kind::Setting | Kind::Reply => self.forward(call, None),
             Kind::Hello => {
                 let plan = Plan { merge: Merge::Hello, ..Part::new(None, args.iter()).into() };
@@ -124,32 +122,6 @@ impl Session {
                 self.answer(call, frame::QUEUED);
             }
         }
-        Ok(())
-    }
-
-    /// One part for each channel, in turn, so that the confirmations count up in order.
-    fn shard_channels(&mut self, call: Call<'_>) {
-        let part = |name: &[u8]| Part::new(Some(stdx::key_hash_slot(name)), [&call.args[0], name]);
-        let parts: Vec<_> = match call.args.len() {
-            1 => self.state.subscriptions.of(Topic::Shard).keys().map(|name| part(name)).collect(),
-            _ => call.args.tail(1).iter().map(part).collect(),
-        };
-        if parts.is_empty() {
-            return self.forward(call, None);
-        }
-        self.pace = Pace::Serial;
-        self.enqueue(call.traits, Plan { parts, merge: Merge::Concat }, call.change());
-    }
-
-    /// Only the links with subscriptions are in subscriber mode, so the router enforces it.
-    fn as_subscriber(&mut self, call: Call<'_>) -> Result<(), String> {
-        let name = call.command.spec.name;
-        if name != "ping" {
-            return Err(format!(
-                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-            ));
-        }
-        self.answer(call, &frame::command([&b"pong"[..], call.args.get(1).unwrap_or_default()]));
         Ok(())
     }
 
