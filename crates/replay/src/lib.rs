@@ -259,6 +259,9 @@ impl Replay {
 
     /// A router's connection has ended.
     pub fn note_closed(&self, client: &dyn Client) {
+        if client.marks().is_listening() {
+            self.lock().listeners.remove(&client.id());
+        }
         if let Some(dismissal) = client.dismissal() {
             let mut dismissed = lock(&self.dismissed);
             if dismissed.len() == DISMISSED_MAX {

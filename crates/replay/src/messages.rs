@@ -22,8 +22,10 @@ use stdx::MonoMs;
 
 /// Roughly what a stored message costs beyond its bytes.
 const MESSAGE_BYTES: usize = 32;
-/// How much of the ring a copy of the table takes along.
-const IMAGE_BYTES: usize = 256 << 10;
+/// After this many bytes of messages, upkeep tells quiet subscribers the position.
+const UNTOLD_BYTES_MAX: usize = 768 << 10;
+/// How much of the ring a copy of the table takes along. That covers what a quiet subscriber may not have been told.
+const IMAGE_BYTES: usize = UNTOLD_BYTES_MAX + (512 << 10);
 
 /// The ring ends when it has had no subscriber for this long, and takes no more keyspace events when it has had none for those.
 pub(crate) const IDLE_SECS: u64 = 600;
@@ -142,7 +144,7 @@ impl Ring {
 
     /// Whether a quiet subscriber's position may soon be of no use: on a node with only a copy of the ring, or for keyspace events.
     pub fn are_positions_old(&self) -> bool {
-        self.untold > IMAGE_BYTES / 8
+        self.untold > UNTOLD_BYTES_MAX
             || (self.untold > 0 && Some(self.told) <= self.events_ended_at)
     }
 
@@ -257,6 +259,7 @@ impl Table {
             }
             None => {}
         }
+        // Only when messages come too fast for upkeep.
         if self.ring.untold > ring_bytes / 4 {
             self.tell_listeners(host);
         }

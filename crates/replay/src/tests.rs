@@ -40,6 +40,8 @@ struct Fake {
     log: Log,
     is_shard: bool,
     now: Cell<u64>,
+    ring_bytes: usize,
+    pushed: RefCell<Vec<Vec<u8>>>,
     delivered: RefCell<Vec<(u64, Vec<u8>)>>,
     client: Arc<Peer>,
 }
@@ -71,7 +73,7 @@ impl Host for Fake {
     }
     fn log_grew(&self) {}
     fn ring_bytes(&self) -> usize {
-        300
+        self.ring_bytes
     }
     fn is_replica(&self) -> bool {
         false
@@ -109,15 +111,25 @@ impl Host for Fake {
     fn deliver(&self, position: u64, message: Message<'_>) {
         self.delivered.borrow_mut().push((position, message.channel.to_vec()));
     }
-    fn push(&self, _: &dyn Client, _: Vec<u8>) {}
+    fn push(&self, _: &dyn Client, bytes: Vec<u8>) {
+        self.pushed.borrow_mut().push(bytes);
+    }
     fn close(&self, _: &dyn Client) {}
 }
 
 impl Fake {
     fn new(is_shard: bool) -> (Fake, Replay) {
-        let (now, delivered, client) = Default::default();
+        let (now, pushed, delivered, client) = Default::default();
         (
-            Fake { log: Log::new(replication::ReplId::NONE, 0), is_shard, now, delivered, client },
+            Fake {
+                log: Log::new(replication::ReplId::NONE, 0),
+                is_shard,
+                now,
+                ring_bytes: 300,
+                pushed,
+                delivered,
+                client,
+            },
             Replay::default(),
         )
     }
@@ -251,6 +263,23 @@ fn a_ring_tells_whether_an_ended_subscription_missed_a_message() {
 }
 
 #[test]
+fn a_quiet_subscriber_is_rarely_told_and_can_always_resume_on_a_new_replica() {
+    let (mut host, replay) = Fake::new(true);
+    host.ring_bytes = 4 << 20;
+    host.listen(&replay, Start::Now).unwrap();
+    let mut told = Vec::new();
+    for position in 1..=40 {
+        host.publish(&replay, &vec![b'x'; 100_000]);
+        assert!(host.pushed.borrow().is_empty(), "PUBLISH visits no other subscriber");
+        let start = Start::After(Place { ring: 7, position: told.last().copied().unwrap_or(0) });
+        assert!(host.listen(&host.successor(&replay), start).is_some());
+        host.wait(&replay, 1);
+        told.extend((host.pushed.take() == [wrap(position, b"")]).then_some(position));
+    }
+    assert_eq!(told, [8, 16, 24, 32, 40]);
+}
+
+#[test]
 fn no_client_can_publish_a_barrier() {
     let (host, replay) = Fake::new(true);
     assert!(replay.log_barrier(&host, Place { ring: 9, position: 1 }));
@@ -263,6 +292,7 @@ fn only_a_shard_keeps_its_ring_without_subscribers() {
     for is_shard in [false, true] {
         let (host, replay) = Fake::new(is_shard);
         host.listen(&replay, Start::Now).unwrap();
+        replay.note_closed(&*host.client);
         host.wait(&replay, crate::messages::IDLE_SECS + 2);
         assert_eq!((replay.has_ring(), replay.logs_events()), (is_shard, is_shard));
     }

@@ -43,8 +43,9 @@ impl Replay {
             note_connections(host, &mut table, now);
             self.publish(&table);
         }
+        let tells = !table.listeners.is_empty() && table.ring.are_positions_old();
         drop(table);
-        if !(owes_image || is_second || ends_ring) {
+        if !(owes_image || is_second || ends_ring || tells) {
             return;
         }
         self.if_writable(host, |table| {
@@ -60,9 +61,9 @@ impl Replay {
             }
             if is_second {
                 self.expire(host, table, now);
-                if table.ring.are_positions_old() {
-                    table.tell_listeners(host);
-                }
+            }
+            if tells {
+                table.tell_listeners(host);
             }
         });
     }
@@ -112,7 +113,6 @@ fn note_connections(host: &impl Host, table: &mut Table, now: MonoMs) {
         };
         entry.idle_since = (is_serving && !is_used()).then(|| entry.idle_since.unwrap_or(now));
     }
-    table.listeners.retain(|id, _| host.client(*id).is_some());
     if host.is_shard() {
         // A subscriber that could not reach this shard yet counts on its ring too.
         return;
